@@ -14,7 +14,7 @@ pub struct Config {
     pub shards: u16,
     /// The port at which this member's shard 0 streams its log, as announced to the others.
     pub stream_port: Option<u16>,
-    /// A deliberate bug, with which a test shows that the bug would be found.
+    /// A deliberately injected bug, used to prove that the tests would detect it.
     #[doc(hidden)]
     pub mutation: Mutation,
 }
@@ -43,45 +43,45 @@ pub enum Mutation {
     /// No bug.
     #[default]
     None,
-    /// Messages leave before the ballot that they depend on is durable.
+    /// Messages are sent before the epoch and vote that they report are durable.
     PersistAfterAnswer,
     /// Votes of an earlier candidacy count in a later one.
     CountOldVotes,
     /// A primary acknowledges without a lease.
     SkipLease,
-    /// The lease counts from the arrival of answers.
+    /// The lease starts when heartbeat replies arrive, instead of when the heartbeat was sent.
     LeaseFromArrival,
     /// A voter votes although it heard from a primary within `down_after`.
     ForgetDownAfter,
-    /// Writes open before the elected member has what its quorum had.
+    /// The election winner accepts writes before it has fetched its voters' entries.
     OpenBeforeCatchUp,
-    /// Messages of lower epochs count.
+    /// Messages from older epochs are not ignored.
     TrustLowerEpochs,
     /// A vote goes to a candidate that is behind.
     VoteForBehind,
-    /// A member that has just started votes and stands at once.
+    /// A restarted member votes and stands for election without waiting out `down_after`.
     RestartDoesNotWait,
-    /// A member without a ballot takes itself for a new one.
+    /// A member that lost its stored epoch and vote acts as if it had never voted.
     BlankVotes,
     /// A majority of the live members counts as a quorum.
     QuorumOfLive,
-    /// The owner continues streams by their offset, whatever epoch a handshake names.
+    /// Replication resumes by offset alone, ignoring the epoch in the handshake.
     IgnoreEpochInHandshake,
-    /// A majority of the `peers` setting counts, whatever the group has agreed on.
+    /// Quorums are computed from the `peers` setting instead of the agreed member list.
     QuorumOfSetting,
-    /// A change of members takes effect before a majority of the old ones has stored it.
+    /// A membership change takes effect before a majority of the old members has stored it.
     ChangeWithoutMajority,
-    /// A member whose data was repaired or set aside starts as if it had all of it.
+    /// A member whose data was repaired or reset starts as if it still had every write.
     IncompleteCopyVotes,
-    /// A winner ignores the better copy of a member that has not voted for it.
+    /// An election winner ignores newer data on a member that did not vote for it.
     ElectPastBetter,
-    /// A winner writes although no reachable copy is known to have every acknowledged write.
+    /// An election winner accepts writes although no reachable member is known to have every acknowledged write.
     TakeOverStale,
     /// A writer relies on an in-sync set before a majority has stored it.
     UnstoredInSyncSet,
-    /// A winner does not fetch the keys of a removed prefix.
+    /// An election winner does not fetch the keys of a prefix that was removed from `scopes`.
     SkipMerge,
-    /// Members vote for each other although their tables give a scope different keys.
+    /// Members vote for each other although their `scopes` settings assign different keys to the scope.
     IgnoreShapes,
 }
 
@@ -92,10 +92,10 @@ impl Mutation {
     }
 }
 
-/// What a member remembers when it starts.
+/// The election state that a member finds on disk at startup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Memory {
-    /// The ballot in its file.
+    /// The stored epoch and vote.
     Ballot(Ballot),
     /// There is no file, or it cannot be read.
     Lost,

@@ -1,20 +1,20 @@
-//! What an election wants done, and what it reports.
+//! The actions and log events that an election emits.
 
 use alloc::vec::Vec;
 use kevy_proto::election::{Ballot, NodeId, Refusal, ShardPosition};
 use kevy_proto::ids::ShardId;
 use kevy_proto::replication::Epoch;
 
-/// A request or a report to the owner of the election, which must handle them in order.
+/// An action or an event for the caller that drives the election. They must be handled in order.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Effect {
-    /// First stop acknowledging anything that comes from primaries of lower epochs than the ballot's; then make the ballot
-    /// durable; then [`crate::Election::handle_persisted`], with the positions as they are after that stop. Until then nothing is
-    /// said to anybody. If another such effect follows before it is done, only the later one has to be carried out.
+    /// Stop acknowledging writes from primaries of epochs below the ballot's, make the ballot durable, and then call
+    /// [`crate::Election::handle_persisted`] with the positions as of that stop. No messages are sent until then. A
+    /// later `Persist` supersedes an unfinished one.
     Persist(Ballot),
     /// This member asks for votes.
     BecameCandidate {
-        /// The epoch in which it stands.
+        /// The epoch of the candidacy.
         epoch: Epoch,
     },
     /// A majority voted for this member. Fetch what is missing, then
@@ -32,7 +32,7 @@ pub enum Effect {
         /// The data that is still missing.
         missing: Vec<Missing>,
     },
-    /// Begin the branch of this epoch on all shards, and accept writes.
+    /// Start a new branch of the replication history for this epoch on all shards, and accept writes.
     OpenWrites {
         /// The epoch.
         epoch: Epoch,
@@ -47,8 +47,8 @@ pub enum Effect {
         /// The epoch.
         epoch: Epoch,
     },
-    /// This member is not the primary of this epoch any more, and never will be again: refuse writes, and close the streams that
-    /// replicas follow. What it has beyond the next primary was not acknowledged under `min_replicas`.
+    /// This member has permanently stopped being the primary of this epoch: refuse writes, and close the replication
+    /// streams. Any of its writes that the next primary lacks were not acknowledged under `min_replicas`.
     StepDown {
         /// The epoch that is given up.
         epoch: Epoch,
@@ -62,18 +62,18 @@ pub enum Effect {
         /// The primary's epoch. Streams of lower epochs must be refused.
         epoch: Epoch,
     },
-    /// The primary was not heard for `down_after`, gave up, or belongs to an epoch that is over. A stream that still flows from it
-    /// may flow on until the next `Persist` of a higher epoch.
+    /// The primary was silent for `down_after`, resigned, or belongs to a past epoch. Replication from it may continue
+    /// until the next `Persist` of a higher epoch.
     LostPrimary {
-        /// The epoch it was primary of.
+        /// The lost primary's epoch.
         epoch: Epoch,
     },
     /// A handover is over.
     HandoverEnded {
         /// The member that was to become the primary.
         target: NodeId,
-        /// Whether the target is the primary now. If not and there was no `StepDown`, this member
-        /// is primary as before; else there is an election in which it takes part.
+        /// Whether the target is now the primary. If not, this member remains the primary, unless a `StepDown` was
+        /// emitted, in which case it takes part in a new election.
         done: bool,
     },
     /// A member was not heard for `down_after`.
@@ -95,18 +95,18 @@ pub struct Missing {
     pub holders: Vec<NodeId>,
 }
 
-/// An event of the election that the owner should log.
+/// An election event that the caller should log.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Report {
-    /// There was no readable ballot: this member neither votes nor stands before it has learned the epoch from enough others, and,
-    /// if that epoch had a primary, before it has followed one up to its end.
+    /// The stored epoch and vote were unreadable. This member takes no part in elections until it has learned the epoch
+    /// from enough others and, if that epoch had a primary, has fully caught up with a primary.
     BallotLost,
     /// This member has learned the current epoch after losing its ballot.
     BallotLearned {
         /// The epoch.
         epoch: Epoch,
     },
-    /// This member's copy of the data, which was lost, is whole again: it may vote.
+    /// This member has resynced after losing its data, and may vote again.
     CopyWhole {
         /// The primary's epoch.
         epoch: Epoch,
@@ -115,7 +115,7 @@ pub enum Report {
     VoteRefused {
         /// The candidate that was refused.
         candidate: NodeId,
-        /// The epoch it stood in.
+        /// The epoch of the candidacy.
         epoch: Epoch,
         /// The reason for the refusal.
         reason: Refusal,
@@ -134,8 +134,8 @@ pub enum Report {
         /// The number of votes, including this member's own.
         votes: usize,
     },
-    /// Writes open without the extra entries of these voters, which could not be reached in time.
-    /// No majority has those entries, so they were not acknowledged under `min_replicas`.
+    /// The winner accepts writes without the extra entries of these voters, which it could not reach in time. No
+    /// majority has those entries, so they were not acknowledged under `min_replicas`.
     OpenedWithout {
         /// The epoch.
         epoch: Epoch,
@@ -147,31 +147,31 @@ pub enum Report {
         /// The epoch.
         epoch: Epoch,
     },
-    /// The owner says that it has caught up, and has not.
+    /// The caller reported that the catch-up is complete, but entries are still missing.
     NotCaughtUp {
         /// The epoch.
         epoch: Epoch,
     },
-    /// A member has another number of shards: it can be neither primary nor follower of this one.
+    /// A member has a different number of shards, so it can be neither this member's primary nor its follower.
     ShardsMismatch {
         /// Which member.
         member: NodeId,
         /// Its number of shards.
         shards: usize,
     },
-    /// A message came from a member with another table, and was ignored.
+    /// A message from a member with a different member list was ignored.
     OtherTable {
         /// Who sent it.
         member: NodeId,
     },
-    /// A message came from, or was meant for, somebody else, and was ignored.
+    /// A message from a non-member, or addressed to another member, was ignored.
     Stranger {
         /// The sender.
         from: NodeId,
         /// The intended receiver.
         to: NodeId,
     },
-    /// Another member says that it is primary of the epoch that this one is primary of. This cannot be, and is ignored.
+    /// Another member claims to be the primary of the same epoch as this one. That should be impossible, and is ignored.
     TwoPrimaries {
         /// The epoch.
         epoch: Epoch,

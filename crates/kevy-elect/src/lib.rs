@@ -1,14 +1,14 @@
-//! Elections by a majority of a static table of members. The machine that kevy runs is internal, in the module `group`.
+//! Leader election by majority vote among the configured members. kevy itself uses the state machine in the internal module `group`.
 //!
 //! **Offered to users:** only what earlier releases made public, which keeps working. To form a group, set `[cluster] peers`
 //! of a server. Items that this documentation hides are for kevy's own crates, and may change in any release.
 //!
-//! * [`Membership`]: who the members are, and how many are a quorum.
-//! * [`Reconfiguration`]: how they agree to add or remove one.
-//! * [`Timing`]: the timeouts, and the rule that ties lease, silence and clock drift together.
-//! * [`Election`]: the machine of earlier releases, which kevy no longer uses.
+//! * [`Membership`]: the list of members, and the size of a quorum.
+//! * [`Reconfiguration`]: how the members agree to add or remove one.
+//! * [`Timing`]: the timeouts, and the rule that relates the lease, failure detection and clock drift.
+//! * [`Election`]: the state machine of earlier releases, which kevy no longer uses.
 //!
-//! Nothing here knows of sockets, files or clocks. The design is in docs/decisions/0011-elections.md.
+//! This crate does no I/O and reads no clock. The design is in docs/decisions/0011-elections.md.
 
 #![no_std]
 #![forbid(unsafe_code)]

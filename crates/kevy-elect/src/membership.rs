@@ -1,4 +1,4 @@
-//! Who the members are. The table changes only with a restart.
+//! The table of members from the `peers` setting. It changes only with a restart.
 
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
@@ -9,15 +9,15 @@ use kevy_proto::log::checksum;
 
 /// The maximum number of members.
 pub const MAX_MEMBERS: usize = 31;
-/// The distance from a member's client port to its election port, unless a setting names the latter.
+/// A member's election port defaults to its client port plus this offset.
 const ELECTION_PORT_OFFSET: u16 = 200;
 /// The longest name of a host.
 const MAX_HOST_BYTES: usize = 253;
 
-/// One member of the table.
+/// One entry of the `peers` setting.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Member {
-    /// Its name.
+    /// The member's `node_id`.
     pub id: NodeId,
     /// The name or address of its host; an IPv6 address in brackets.
     pub host: String,
@@ -27,18 +27,18 @@ pub struct Member {
     pub client_port: u16,
 }
 
-/// The table of members, seen by one of them.
+/// The table of all members, and which of them is the local one.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Membership {
     /// The members, sorted by name.
     members: Vec<Member>,
     own: usize,
-    /// The names in the setting, without those that [`Membership::including`] has added.
+    /// The ids in the `peers` setting, without those that [`Membership::including`] has added.
     configured: Vec<NodeId>,
     checksum: u32,
 }
 
-/// What is wrong with a table.
+/// Why a `peers` setting is invalid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum MembershipFault {
     /// The table is empty.
@@ -56,7 +56,7 @@ pub enum MembershipFault {
     /// An entry's host is empty, too long, or not visible ASCII.
     #[error("'{0}' in peers has no valid host")]
     Host(String),
-    /// An entry's port is no number from 1 to 65535.
+    /// An entry's port is not a number from 1 to 65535.
     #[error("'{0}' in peers: a port is a number from 1 to 65535")]
     Port(String),
     /// Two entries have this name.
@@ -70,7 +70,7 @@ pub enum MembershipFault {
     UnknownOwn(NodeId),
 }
 
-/// A weakness of a valid table that an operator should know of.
+/// A warning about a valid `peers` setting whose number of members is a poor choice.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MembershipWarning {
     /// There is only one member, so nobody can take over.
@@ -82,10 +82,10 @@ pub enum MembershipWarning {
 }
 
 impl Membership {
-    /// Reads `id@host:elect_port:client_port,...`, or `id@host:port`, seen by the member `own`.
+    /// Parses comma-separated `id@host:elect_port:client_port` or `id@host:port` entries. `own` is the local member.
     ///
     /// # Errors
-    /// The first fault.
+    /// The first problem found in the setting.
     pub fn parse(own: NodeId, peers: &str) -> Result<Self, MembershipFault> {
         let entries = peers.split(',').map(str::trim);
         let entries: Vec<_> = entries.filter(|entry| !entry.is_empty()).collect();
@@ -93,10 +93,10 @@ impl Membership {
         Self::new(own, members?)
     }
 
-    /// A table of these members, seen by the member `own`.
+    /// Builds the table from `members`. `own` is the local member.
     ///
     /// # Errors
-    /// The first fault.
+    /// The first problem found in `members`.
     pub fn new(own: NodeId, mut members: Vec<Member>) -> Result<Self, MembershipFault> {
         if members.is_empty() {
             return Err(MembershipFault::Empty);
@@ -123,11 +123,10 @@ impl Membership {
         })
     }
 
-    /// Takes the one port of each entry `id@host:port` for the client port. The election port is `base`, or with 0 the client
-    /// port + 200.
+    /// Sets the election port of each `id@host:port` entry, whose only port is the client port: to `base`, or if that is 0 to port + 200.
     ///
     /// # Errors
-    /// If that gives no port, or two members the same address.
+    /// If a port exceeds 65535, or two members get the same election address.
     pub fn with_election_ports(&self, base: u16) -> Result<Self, MembershipFault> {
         let mut members = self.members().to_vec();
         for member in members
@@ -150,8 +149,8 @@ impl Membership {
         Self::new(self.own().id, members)
     }
 
-    /// Adds the members of `former`, in the form of `peers`, that the table lacks: a member that is
-    /// being removed has to be reached until the group has agreed on that. The checksum stays.
+    /// Adds the missing members of `former`, an earlier `peers` setting. A member that is being removed must stay
+    /// reachable until the group has agreed on the removal. The checksum does not change.
     #[must_use]
     pub fn including(mut self, former: &str) -> Self {
         let own = self.own().id;
@@ -168,12 +167,12 @@ impl Membership {
         self
     }
 
-    /// The names in the setting, in order.
+    /// The ids in the `peers` setting, sorted.
     pub fn configured(&self) -> &[NodeId] {
         &self.configured
     }
 
-    /// More than half of the table, whoever is alive.
+    /// The size of a majority of all members, whether they are up or not.
     pub fn quorum(&self) -> usize {
         kevy_proto::lease::quorum(self.members.len())
     }
@@ -329,7 +328,7 @@ mod tests {
     }
 
     #[test]
-    fn each_invalid_table_gets_its_own_error() {
+    fn each_kind_of_invalid_peers_setting_gets_its_own_error() {
         let fault = |peers: &str| parse(peers).map(|_| ()).unwrap_err().to_string();
         assert_eq!(fault(""), "peers is empty");
         assert_eq!(fault(" , "), "peers is empty");
@@ -358,7 +357,7 @@ mod tests {
     }
 
     #[test]
-    fn a_quorum_is_more_than_half_of_the_table() {
+    fn a_quorum_is_more_than_half_of_the_members() {
         let of = |count: usize| {
             let peers: Vec<_> = ["b", "a", "c", "d", "e"][..count]
                 .iter()

@@ -1,10 +1,10 @@
 //! How a group, with or without scopes, adds or removes a member (decision 0023).
 //!
-//! The `peers` setting only proposes a list. Majorities are those of the list that the group has stored, until
+//! The `peers` setting only proposes a member list. Quorums come from the list that the group has stored, which changes in two steps:
 //!
-//! 1. all members of the new list run with it and have caught up. Whoever sees that stores it as the *next* list, and so does
-//!    whoever hears of it. From then on they need a majority of both lists.
-//! 2. a majority of the old list has stored it. Then it is the list of the next version, and spreads with every message.
+//! 1. All members of the new list run with it and have caught up. Any member that sees or hears of this stores it as the
+//!    *next* list, and from then on needs a majority of both lists.
+//! 2. Once a majority of the old members has stored the next list, it becomes the new version, and spreads with every message.
 
 use crate::membership::checksum_of;
 use crate::{Member, Membership, Mutation};
@@ -16,7 +16,7 @@ use kevy_proto::group::{ListStatus, MemberList};
 use kevy_proto::lease::Quorum;
 use kevy_proto::time::Instant;
 
-/// One member's knowledge of who the members are.
+/// One member's view of the agreed member list, and of any change in progress.
 #[derive(Clone, Debug)]
 pub struct Reconfiguration {
     membership: Membership,
@@ -46,7 +46,7 @@ pub enum Change {
 }
 
 impl Reconfiguration {
-    /// A member that starts with `list`, which is not durable yet. Without one, its setting stands in.
+    /// Starts with the member `list`, which does not count as durable yet. Without a list, the `peers` setting is used.
     pub fn new(
         membership: Membership,
         list: Option<MemberList>,
@@ -73,18 +73,17 @@ impl Reconfiguration {
         self.mutation = mutation;
     }
 
-    /// The list. The owner stores it whenever it changes, and then calls [`Reconfiguration::handle_stored`].
+    /// The current member list. The caller stores it whenever it changes, and then calls [`Reconfiguration::handle_stored`].
     pub fn list(&self) -> &MemberList {
         &self.list
     }
 
-    /// The checksum of its members' names.
+    /// The checksum of the ids in the current member list.
     pub fn checksum(&self) -> u32 {
         checksum_of(&self.list.members)
     }
 
-    /// The quorum of the current list. The owner applies it before it handles the message that came
-    /// with a status.
+    /// The quorum of the current list. After [`Reconfiguration::hear`], apply it before handling the rest of that message.
     pub fn quorum(&self) -> Quorum {
         let (table, own) = (&self.membership, self.membership.own_index());
         let place = |id: &NodeId| table.index_of(id);
@@ -98,7 +97,7 @@ impl Reconfiguration {
         quorum.and(self.list.next.iter().map(place))
     }
 
-    /// The members that stay. A write that a majority of them has is on every majority of the old list and of the new one.
+    /// The members in both the old and the new list. A majority of them intersects every majority of either list.
     pub fn staying(&self) -> impl Iterator<Item = NodeId> {
         let next = Some(&self.list.next[..]).filter(|next| !next.is_empty());
         let next = next.or(self.proposal());
@@ -112,7 +111,7 @@ impl Reconfiguration {
         !list.members.contains(id) && !list.next.contains(id) && !configured.contains(id)
     }
 
-    /// The setting, if it is a safe change: one member more or less, or any number beside a single one.
+    /// The list in `peers`, if it is a safe change: it adds or removes one member, or adds any number to a group of one.
     fn proposal(&self) -> Option<&[NodeId]> {
         let (old, new) = (&self.list.members, self.membership.configured());
         let kept = old.iter().filter(|id| new.contains(id)).count();
@@ -121,18 +120,18 @@ impl Reconfiguration {
         (changes == 1 || grows_from_one).then_some(new)
     }
 
-    /// While there is a change to make: the owner has to catch up with what the group has at this time, or later.
+    /// If a membership change is pending, the time up to which this member must have caught up with the group before it is ready.
     pub fn catch_up_since(&self) -> Option<Instant> {
         self.proposal().map(|_| self.settled_at)
     }
 
-    /// Sets whether the owner has caught up, and whether all writes go to members that stay.
+    /// Sets whether this member is ready for the membership change: it has caught up, and no writer is about to be removed.
     pub fn set_ready(&mut self, is_ready: bool, now: Instant) {
         self.is_ready = is_ready && self.catch_up_since().is_some_and(|since| since <= now);
         self.advance(now);
     }
 
-    /// Whether `id` is to be removed, and all others run without it. If it is the primary, it has to hand over now.
+    /// Whether all remaining members have dropped `id` from `peers`. If it is the primary, it must hand over now.
     pub fn is_leaving(&self, id: &NodeId, now: Instant) -> bool {
         self.proposal().is_some_and(|new| {
             !new.contains(id)
@@ -154,8 +153,7 @@ impl Reconfiguration {
         status
     }
 
-    /// The group member that is missing from the `peers` setting of member `to`, which has no address for it after
-    /// losing its directory.
+    /// The group member that is missing from the `peers` setting of member `to`. If `to` lost its data directory, it needs this address.
     pub fn missing_from(&self, to: usize) -> Option<&Member> {
         let configured = self.heard[to].as_ref()?.0.configured;
         let list = &self.list;
@@ -172,7 +170,7 @@ impl Reconfiguration {
         Some(&self.membership.members()[self.membership.index_of(missing)?])
     }
 
-    /// Takes the status of the member at place `from`. False if it contradicts this list: then its message must be dropped.
+    /// Handles the member list sent by the member at index `from`. Returns false if it contradicts ours: drop the message then.
     pub fn hear(&mut self, from: usize, status: &ListStatus, now: Instant) -> bool {
         let theirs = &status.list;
         self.heard[from] = Some((status.clone(), now));
@@ -217,6 +215,7 @@ impl Reconfiguration {
             }
             return;
         }
+        // The next list takes effect once a majority of the old members has stored it.
         let old = &self.list.members;
         let stored = old.len()
             - self
@@ -239,13 +238,13 @@ impl Reconfiguration {
         self.lacking(new, now, |status| self.agrees(status) && status.is_ready)
     }
 
-    /// What a member that is up has said last.
+    /// The last status from member `id`, if it is recent.
     fn said(&self, id: &NodeId, now: Instant) -> Option<&ListStatus> {
         let (status, at) = self.heard[self.membership.index_of(id)?].as_ref()?;
         (now < *at + self.down_after / 2).then_some(status)
     }
 
-    /// The other members among `ids` whose status is not as `is_wanted`.
+    /// The other members among `ids` that have no recent status that satisfies `is_wanted`.
     fn lacking(
         &self,
         ids: &[NodeId],

@@ -14,12 +14,11 @@
 
 use core::time::Duration;
 
-/// How much a clock may gain or lose against true time, in millionths: a tenth. Crystals stay below 200; a clock that is being
-/// slewed by a time daemon, below 1000.
+/// The maximum supported clock drift in parts per million (10 %). Crystals stay below 200, and a slewed clock below 1000.
 pub const MAX_CLOCK_DRIFT_PPM: u64 = 100_000;
 /// The minimum number of heartbeats within the shortest timeout.
 const MIN_ROUNDS: u32 = 2;
-/// How many rounds are remembered at most.
+/// The maximum number of heartbeat rounds whose send times are remembered.
 const MAX_ROUNDS: u32 = 1024;
 
 /// The timeouts of an election. In production they are [`Timing::default`]; a simulation may pass
@@ -28,14 +27,13 @@ const MAX_ROUNDS: u32 = 1024;
 pub struct Timing {
     /// The interval between heartbeats.
     pub heartbeat: Duration,
-    /// After how much silence a member counts as down; for how long a voter is bound to the primary it heard.
+    /// How long a member may be silent before it counts as down. Also how long a member refuses to vote after hearing the primary.
     pub down_after: Duration,
     /// How long a candidate collects votes.
     pub election_timeout: Duration,
-    /// For how long a primary may acknowledge after it sent a round that a majority answered.
+    /// How long a primary may acknowledge writes after sending a heartbeat that a majority answered.
     pub lease: Duration,
-    /// How long a winner tries to fetch the best copy before it settles for that of a majority.
-    /// After the same time again, it gives up.
+    /// How long an election winner tries to fetch the newest data before it settles for a majority's. After twice as long it resigns.
     pub catch_up: Duration,
 }
 
@@ -54,13 +52,13 @@ impl Default for Timing {
 /// Why a set of timeouts is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TimingFault {
-    /// With clocks that drift, the lease may outlast a voter's promise.
+    /// With clock drift, the lease may outlast `down_after`, when the members become free to elect another primary.
     #[error("with clock drift the lease may outlast down_after")]
     LeaseTooLong,
-    /// With clocks that drift, a candidacy may outlast the wait of a member that starts.
+    /// With clock drift, a candidacy may outlast the time for which a restarted member refuses to vote.
     #[error("with clock drift the election timeout may outlast down_after")]
     ElectionTooLong,
-    /// The heartbeat is zero, or too long for the other spans.
+    /// The heartbeat interval is zero, or too long for the lease or the election timeout.
     #[error("the heartbeat is zero or longer than half of the lease or the election timeout")]
     HeartbeatTooLong,
     /// The heartbeat is too short for `down_after`: too many rounds would have to be remembered.
@@ -97,7 +95,7 @@ impl Timing {
     }
 }
 
-/// Whether `long`, on a clock that gains, is longer than `short` on one that loses.
+/// Whether `long` measured on the fastest allowed clock still exceeds `short` measured on the slowest.
 fn outlasts(long: Duration, short: Duration) -> bool {
     let million = 1_000_000;
     let drift = u128::from(MAX_CLOCK_DRIFT_PPM);

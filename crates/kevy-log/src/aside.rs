@@ -1,9 +1,9 @@
-//! Data that is set aside instead of deleted: a data directory `kevy.replaced.<unix ms>` within the data directory.
+//! Moves unwanted data into a subdirectory `kevy.replaced.<unix ms>` instead of deleting it. This is called *setting it aside*.
 //!
-//! Files only get there by renaming. A marker file in it says why.
+//! The subdirectory is itself a data directory. Files get there only by renaming, and a marker file in it records the reason.
 //!
-//! A sync sets aside the copy that its checkpoint names. It commits by renaming the checkpoint to `<marker>.<unix ms>`, and
-//! then moves the files. Whoever finds such a file finishes that.
+//! A full sync sets aside the replica's old files, which the checkpoint file lists. It commits by renaming the checkpoint to
+//! `<marker>.<unix ms>`, and then moves the files. A startup that finds a renamed checkpoint completes the move.
 
 mod job;
 
@@ -18,18 +18,18 @@ use super::texts::read_layout;
 use crate::Disk;
 use std::io::ErrorKind;
 
-/// Begins the names of the directories.
+/// The name prefix of the subdirectories that hold replaced data.
 pub const ASIDE_PREFIX: &str = "kevy.replaced.";
-/// How many directories there may be for each reason that needs no operator.
+/// The maximum number of `kevy.replaced.*` directories per reason, unless an operator asked for the move.
 pub const MOST_COPIES_ASIDE: usize = 3;
 
-/// Why data is set aside.
+/// Why data is moved to a `kevy.replaced.*` directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub enum AsideReason {
-    /// A sync replaced it, and it has later writes of the same history.
+    /// A full sync replaced the data, which shares the primary's replication history but has writes that the primary lacks.
     Diverged,
-    /// A sync replaced it, and it is of another history.
+    /// A full sync replaced the data, which belongs to a different replication history.
     Unrelated,
     /// Files are damaged or missing.
     Damaged,
@@ -49,18 +49,19 @@ impl AsideReason {
     }
 }
 
-/// Moves the files `first`, and then the log, into a new directory. Returns its name, unless there was nothing to move.
+/// Moves the files in `first`, and then the log, into a new `kevy.replaced.*` directory. Returns the directory's name,
+/// or `None` if there was nothing to move.
 ///
 /// # Errors
-/// If a file operation fails. The next call goes on where this one has stopped.
+/// If a file operation fails. The next call resumes the move.
 pub async fn set_aside(
     disk: &mut impl Disk,
     reason: AsideReason,
     first: &[&str],
     unix_ms: i64,
 ) -> Result<Option<String>, DirectoryFault> {
-    // Finish an interrupted move by a sync first, or its copy would be split. If its record is damaged, that is moved
-    // with the rest.
+    // First finish any move that a full sync began, or its old files would be split over two directories. If the
+    // checkpoint that lists them is damaged, it is moved with the other files.
     if let Ok(Some(layout)) = read_layout(disk).await
         && let Err(fault @ DirectoryFault::Disk(..)) = finish_interrupted(disk, layout).await
     {
@@ -95,8 +96,7 @@ pub async fn is_aside_full(
         && interrupted(disk, reason, &names).await?.is_none())
 }
 
-/// The files to move, in order. The layout is last: until then a crash leaves a log that is known
-/// to lack files.
+/// The files to move, in order. The layout file goes last, so that a startup after a crash notices that files are missing.
 async fn names_to_move(
     disk: &mut impl Disk,
     first: &[&str],
@@ -113,7 +113,7 @@ async fn names_to_move(
     Ok(names)
 }
 
-/// Whether the file holds the full sync of a scope, to which a note of the log may refer.
+/// Whether the file is a spooled full sync of a scope, to which the log may refer.
 fn is_spool_file(name: &str) -> bool {
     name.starts_with("scope-") && name.rsplit('.').next() == Some("sync")
 }
@@ -129,7 +129,8 @@ async fn interrupted(
     Ok(newest.and_then(|(number, held)| (!held.iter().any(is_taken)).then_some(number)))
 }
 
-/// Ends the checkpoint, and sets aside the copy that it names. No manifest may name a file of that copy. Returns the directory.
+/// Moves the checkpoint, and the old files that it lists, to a new `kevy.replaced.*` directory. Returns the directory's
+/// name. No manifest may still list any of these files.
 ///
 /// After an error or a crash, the next start finishes the work or rolls back.
 async fn set_checkpoint_aside(
@@ -158,7 +159,7 @@ pub(super) async fn finish_interrupted(
     Ok(())
 }
 
-/// The reason and the number in the name of a checkpoint that is being set aside.
+/// Parses `<marker>.<number>`, the name of a checkpoint whose files are being moved to `kevy.replaced.<number>`.
 pub(super) fn parse_commit(name: &str) -> Option<(AsideReason, u64)> {
     let (marker, number) = name.rsplit_once('.')?;
     let mut reasons = [AsideReason::Diverged, AsideReason::Unrelated].into_iter();
@@ -208,8 +209,8 @@ async fn finish(
     Ok(())
 }
 
-/// Removes surplus copies, but never the oldest, which has the most data if a primary keeps losing its own. A failure
-/// must not stop the sync.
+/// Removes surplus `kevy.replaced.*` directories. The oldest is kept, because it has the most data if a primary
+/// repeatedly loses its data. Errors are only logged, since they must not stop the full sync.
 async fn make_room(disk: &mut impl Disk, reason: AsideReason) {
     let copies = marked(disk, reason).await.unwrap_or_default();
     let surplus = (copies.len() + 1).saturating_sub(MOST_COPIES_ASIDE);
@@ -218,7 +219,7 @@ async fn make_room(disk: &mut impl Disk, reason: AsideReason) {
             "Removing {ASIDE_PREFIX}{number}: only {MOST_COPIES_ASIDE} directories with a file {} are kept",
             reason.marker()
         );
-        // An operator's own files stay. The marker goes last, so that a half-removed copy still counts.
+        // Keep files that an operator added. Remove the marker last, so that a half-removed directory is found again.
         names.retain(|name| is_shard_file(name) || name.starts_with("kevy."));
         names.sort_by_key(|name| (name != LAYOUT_FILE, name == reason.marker()));
         names.push(String::new());
@@ -231,7 +232,7 @@ async fn make_room(disk: &mut impl Disk, reason: AsideReason) {
     }
 }
 
-/// The directories of this reason, oldest first, with their entries. One that cannot be read does not count.
+/// Lists the `kevy.replaced.*` directories marked with `reason`, oldest first, with their file names. Skips unreadable ones.
 async fn marked(
     disk: &mut impl Disk,
     reason: AsideReason,
@@ -309,7 +310,7 @@ mod tests {
         at_once(open_directory(disk, &opener)).expect("it opens");
     }
 
-    /// The files of a subdirectory, or with an empty prefix of the directory, without markers and checkpoints.
+    /// The data files in the subdirectory `prefix`, or at the top level if `prefix` is empty. Omits markers and checkpoints.
     fn data(disk: &MemoryDisk, prefix: &str) -> Vec<(String, Vec<u8>)> {
         let files = disk.files.iter().filter_map(|(name, bytes)| {
             let name = name.strip_prefix(prefix)?;
@@ -318,7 +319,7 @@ mod tests {
         files.collect()
     }
 
-    /// Gives every shard a new segment in place of its old one, as a sync does under its checkpoint.
+    /// Simulates a full sync: writes a checkpoint that lists the old files, and replaces each shard's segment with a new one.
     fn sync(disk: &mut MemoryDisk) {
         let mut images = Vec::new();
         for shard in 0..LAYOUT.shards {
@@ -346,7 +347,7 @@ mod tests {
     }
 
     #[test]
-    fn the_old_copy_survives_a_crash_anywhere_in_a_sync() {
+    fn the_old_files_survive_a_crash_at_any_step_of_a_full_sync() {
         let mut old = MemoryDisk::default();
         open(&mut old);
         for changes in 0.. {
@@ -366,7 +367,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reset_completes_an_interrupted_move_of_the_old_copy() {
+    fn a_data_reset_first_finishes_moving_the_files_that_a_full_sync_replaced() {
         let mut old = MemoryDisk::default();
         open(&mut old);
         for changes in 1.. {
@@ -394,7 +395,7 @@ mod tests {
     }
 
     #[test]
-    fn syncs_keep_the_first_copy_and_the_last_two_of_each_reason() {
+    fn only_the_first_and_the_last_two_replaced_directories_are_kept_per_reason() {
         let mut disk = MemoryDisk::default();
         open(&mut disk);
         for round in 0..7 {
@@ -406,7 +407,7 @@ mod tests {
     }
 
     #[test]
-    fn an_interrupted_move_goes_on_in_the_same_directory() {
+    fn an_interrupted_move_of_data_files_resumes_into_the_same_directory() {
         let mut old = MemoryDisk::default();
         open(&mut old);
         for changes in 1..=old.files.len() {

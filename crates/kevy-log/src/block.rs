@@ -1,7 +1,7 @@
-//! A block is some effects of a snapshot, compressed: `BLOCK store stores length data padding`.
+//! Snapshot compression. A block is a compressed group of effects, stored as `BLOCK store stores length data padding`.
 //!
-//! `data` is a Zstandard frame with one entry of `length` bytes. Its keys all belong to one of so many stores, so a reader with as
-//! many stores leaves the whole block to that one's core.
+//! `data` is a Zstandard frame that holds one entry of `length` bytes. All its keys belong to store number `store` out
+//! of `stores`, so a reader with the same store count can pass the whole block to that store's thread.
 
 use bytes::BytesMut;
 use kevy_engine::Effects;
@@ -17,7 +17,7 @@ const BLOCK: &[u8] = b"BLOCK";
 const PREFIX: &[u8] = b"\x06\x05BLOCK";
 /// The entry sizes that are compressed. Smaller entries gain nothing, and larger ones would block a shard for too long.
 const ENTRY_BYTES: RangeInclusive<usize> = 256..=512 * 1024;
-/// The padding keeps a block within this ratio. That bounds the memory and the time that a reader spends on one piece of its input.
+/// The maximum compression ratio, enforced by padding. It bounds the memory and time that a reader spends per chunk of input.
 const MOST_RATIO: usize = 16;
 /// Zstandard's fastest level that also encodes the literals.
 const LEVEL: i32 = 1;
@@ -39,7 +39,7 @@ impl Compressor {
         })
     }
 
-    /// Replaces `effects` by one block, if that is worthwhile. They rebuild keys of `store`, which is one of `stores`.
+    /// Replaces `effects` with one compressed block, if that is worthwhile. All their keys must belong to `store` out of `stores`.
     pub fn compress(&mut self, effects: &mut Effects, store: ShardId, stores: u16) {
         if !ENTRY_BYTES.contains(&effects.encoded().bytes().len()) {
             return;
@@ -74,7 +74,7 @@ impl Compressor {
     }
 }
 
-/// Replaces `effects` by a block that every reader sorts into its own stores, for a writer that keeps no [`Compressor`].
+/// Compresses `effects`, whose keys may belong to any store, into one block. For callers that keep no [`Compressor`].
 pub fn compress_unsorted(effects: &mut Effects) {
     if let Some(mut compressor) = Compressor::new() {
         compressor.compress(effects, ShardId(0), 1);
@@ -94,7 +94,7 @@ pub fn compress_entries(entries: &[u8]) -> Option<Vec<u8>> {
         .then(|| zstd::bulk::compress(entries, LEVEL).ok())?
 }
 
-/// Reverses [`compress_entries`]. Returns `None` if the data is damaged, or would grow beyond what that takes.
+/// Reverses [`compress_entries`]. Returns `None` if the data is damaged, or its decompressed size is out of range.
 pub fn expand_entries(data: &[u8]) -> Option<Vec<u8>> {
     let length = usize::try_from(zstd::zstd_safe::get_frame_content_size(data).ok()??).ok()?;
     ENTRY_BYTES
@@ -131,7 +131,7 @@ impl<'a> Block<'a> {
             .then_some(block)
     }
 
-    /// If the entry of `requests` is a block, returns what `read` makes of it.
+    /// If `requests` is a single compressed block, parses it and returns the result of calling `read` on it.
     pub(crate) fn read<T>(
         requests: &Requests<'_>,
         mut read: impl FnMut(&Block<'_>) -> T,
@@ -160,7 +160,7 @@ impl<'a> Block<'a> {
             .saturating_sub(self.data.len().max(self.length / MOST_RATIO)) as u64
     }
 
-    /// Hands its effects to `take`.
+    /// Decompresses the block and calls `take` with its effects.
     pub(crate) fn expand<T>(&self, take: impl FnOnce(Requests<'_>) -> T) -> Result<T, EntryFault> {
         let entry =
             zstd::bulk::decompress(self.data, self.length).map_err(|_| EntryFault::Malformed)?;

@@ -1,4 +1,4 @@
-//! The checkpoint of a replica: its last consistent copy, kept on disk until the replacement is whole (decision 0017).
+//! A replica's checkpoint lists the files of its last consistent state, which are kept until a resync completes (decision 0017).
 //!
 //! The file holds each shard's manifest, followed by the length of its last segment. An empty file is no checkpoint.
 //!
@@ -16,7 +16,7 @@ use super::manifest::{Manifest, ManifestFault, sealed, unsealed};
 use std::fmt::{self, Write};
 use std::str::FromStr;
 
-/// The name of its file.
+/// The name of the checkpoint file.
 pub const CHECKPOINT_FILE: &str = "kevy.checkpoint";
 const TITLE: &str = "kevy checkpoint 1";
 
@@ -27,7 +27,7 @@ pub struct ShardImage {
     pub(super) last_segment_bytes: u64,
 }
 
-/// The images of all shards, in order, or none.
+/// The files of every shard, in shard order. Empty if there is no checkpoint.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Checkpoint(pub Vec<ShardImage>);
 
@@ -82,7 +82,7 @@ mod tests {
     use kevy_proto::ids::ShardId;
 
     #[test]
-    fn a_checkpoint_is_read_back_whole_or_refused() {
+    fn a_checkpoint_round_trips_and_is_rejected_if_truncated_or_modified() {
         let image = |index| ShardImage {
             manifest: Manifest {
                 shard: ShardId(index),

@@ -1,5 +1,5 @@
-//! The greatest consistent cut of logs of which some are damaged. A frame stays only with the frames before it, its prerequisites,
-//! and all parts of its transactions, whether settled or not.
+//! Finds the latest mutually consistent truncation points (the *cut*) of per-shard logs when some are damaged. A frame is kept only if
+//! all earlier frames, the writes that it depends on, and all parts of its transactions, settled or not, are kept too.
 
 use super::decisions::{Decided, Decision};
 use super::directory::DirectoryFault;
@@ -20,7 +20,7 @@ struct Part {
     participants: Vec<ShardId>,
 }
 
-/// The frame at `position` needs the log of `shard` up to `end`.
+/// A dependency: the frame at `position` is valid only if the log of `shard` reaches `end`.
 #[derive(Clone, Copy)]
 struct Need {
     position: u64,
@@ -33,7 +33,7 @@ pub(crate) struct Dependencies<'a> {
     shard: &'a ShardInspection,
     pub(crate) end: u64,
     prerequisites: Vec<Need>,
-    /// An earlier repair has waived the prerequisites before this position.
+    /// Dependencies logged before this position are ignored, because an earlier repair waived them.
     waived: u64,
     parts: BTreeMap<Name, Part>,
     /// The latest epoch of each run.
@@ -41,7 +41,7 @@ pub(crate) struct Dependencies<'a> {
 }
 
 impl<'a> Dependencies<'a> {
-    /// Reads a log. `kept` are the decisions that stood behind its damage.
+    /// Reads a log's dependencies. `kept` holds the rollback decisions from after the damage that the repair must preserve.
     pub(crate) async fn read(
         disk: &mut impl Disk,
         layout: Layout,
@@ -68,7 +68,7 @@ impl<'a> Dependencies<'a> {
 
     fn note(&mut self, decided: &mut Decided, run: u64, frame: &Frame<'_>, entry: &Entry<'_>) {
         let position = frame.position;
-        // The decisions that an interrupted repair has appended do not stand in for the frames that it cut.
+        // An interrupted repair may have appended a frame of rollback decisions. Exclude it, or it would pass for truncated data.
         let is_last = position + frame.len_bytes() as u64 == self.end;
         if is_last && frame.epoch == 0 && Decision::of(entry).is_some() {
             self.end = position;
@@ -103,7 +103,7 @@ impl<'a> Dependencies<'a> {
             .filter(|need| need.position >= self.waived)
     }
 
-    /// Whether a prerequisite lies beyond the end of its log.
+    /// Whether this log depends on a position beyond the end of another log.
     pub(crate) fn has_unmet(&self, logs: &[Self]) -> bool {
         self.binding().any(|need| {
             logs.get(need.shard.index())
@@ -111,7 +111,7 @@ impl<'a> Dependencies<'a> {
         })
     }
 
-    /// The first file that `run` wrote. Runs are random numbers, which only the files put in order.
+    /// The index of the first file that server run `run` wrote. Run ids are random, so only the file order shows which came first.
     fn place_of(&self, run: u64) -> Option<usize> {
         self.shard
             .files
@@ -127,7 +127,7 @@ impl<'a> Dependencies<'a> {
             .run
     }
 
-    /// Whether this participant's snapshot was taken after a transaction of `holder`.
+    /// Whether this shard's snapshot was taken after the given transaction, which is in the log `holder`.
     fn has_in_snapshot(&self, (run, id): Name, holder: &Self) -> bool {
         let has = |surveyed: &SurveyedRun| {
             let settles =
@@ -138,19 +138,19 @@ impl<'a> Dependencies<'a> {
         };
         let is_later = |own| match holder.place_of(own) {
             Some(place) => holder.place_of(run) < Some(place),
-            // The holder has lost that run, or has replaced it with a snapshot.
+            // `holder` has no file from the snapshot's server run: the files were lost, or superseded by its own snapshot.
             None => holder.snapshot_run().is_none() || self.shard.is_whole(),
         };
         self.shard.snapshot_runs.iter().any(has)
             || (self.place_of(run).is_none() && self.snapshot_run().is_some_and(is_later))
     }
 
-    /// How far this log must reach for a transaction of `holder` to be whole.
+    /// The position that this log must reach for the transaction `name`, found in the log `holder`, to be complete.
     fn end_for(&self, name: Name, epoch: u64, holder: &Self) -> u64 {
         if let Some(part) = self.parts.get(&name) {
             return part.position.saturating_add(1);
         }
-        // If a later run continued without this part, it was not this damage that removed it.
+        // If a later server run continued without this part of the transaction, the current damage did not remove it.
         let went_on = self.epochs.iter().any(|(run, latest)| {
             let places = self.place_of(name.0).zip(self.place_of(*run));
             places.map_or(*latest > epoch, |(of_part, other)| of_part < other)
@@ -162,10 +162,10 @@ impl<'a> Dependencies<'a> {
         }
     }
 
-    /// Whether the snapshot has a part of a transaction that the cut takes from another log.
+    /// Whether this shard's snapshot holds part of a transaction that truncating at `cut` would remove from another log.
     fn has_half_in_snapshot(&self, logs: &[Self], cut: &[u64]) -> bool {
         logs.iter().zip(cut).any(|(log, end)| {
-            // The other log has its part, but the cut removes it.
+            // The other log has its part of the transaction, but after the truncation point.
             let is_cut = |(name, part): (&Name, &Part)| {
                 part.position >= *end
                     && part.participants.contains(&self.shard.shard)
@@ -185,8 +185,8 @@ impl<'a> Dependencies<'a> {
         })
     }
 
-    /// Whether the snapshot is known to need nothing that `damaged` has lost. A snapshot does not record its prerequisites, but they
-    /// only grow: either a later one is met, or the other log had seen all of the snapshot before the damage.
+    /// Whether this shard's snapshot provably depends on no write that `damaged` has lost. Snapshots record no dependencies, but
+    /// dependencies only grow. So it suffices that a later one is met, or that `damaged` had seen all of the snapshot before the damage.
     fn snapshot_precedes(&self, damaged: &Self) -> bool {
         let (own, other, start) = (self.shard.shard, damaged.shard.shard, self.shard.start());
         own == other
@@ -202,9 +202,9 @@ impl<'a> Dependencies<'a> {
     }
 }
 
-/// Where each log must end.
+/// Returns the latest position at which each log can end so that all dependencies between the logs are met.
 pub(crate) fn greatest_cut(logs: &[Dependencies<'_>]) -> Vec<u64> {
-    // For each log: the end that is needed of it, by which log, at which position.
+    // For each log, the dependencies on it: (required end, index of the dependent log, position of the dependent frame).
     let mut needed = vec![Vec::new(); logs.len()];
     for (index, log) in logs.iter().enumerate() {
         let of_parts = log.parts.iter().flat_map(|(name, part)| {

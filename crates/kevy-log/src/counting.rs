@@ -24,8 +24,7 @@ impl Counting {
         self.has_gap = false;
     }
 
-    /// Counts an entry. One that follows a skipped entry makes the position unknown, because the
-    /// state is then no prefix.
+    /// Counts an entry. An entry applied after a skipped one makes the position unknown, because the data then has a gap.
     pub(super) fn count(&mut self, in_log: bool, is_skipped: bool, is_dropped: bool) {
         if !in_log {
             return;

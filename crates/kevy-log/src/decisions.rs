@@ -1,9 +1,9 @@
 //! The rollbacks that earlier recoveries logged, and which of them a repair must preserve.
 //!
-//! A start that finds transactions incomplete says in its first frame which parts of earlier runs do not count: *dropped* ones, or
-//! all of later epochs than one (*skipped*). It says so on every shard. If a cut takes that frame away while what it speaks of
-//! stays, this would count again: on one shard, half of a transaction. So whoever cuts writes the decision anew, behind what
-//! is left. It may stand behind the fault, or in the log of another shard; where no log can tell, nobody may cut.
+//! A recovery that finds incomplete transactions logs a rollback *decision* in its first frame on every shard. The decision either lists
+//! transactions (*dropped*), or cancels all entries above an epoch (*skipped*). If a repair truncated that frame but kept the cancelled
+//! entries, half of a transaction would reappear. So the repair logs the decision again at the new end of the log. It reads the decision
+//! from after the damage or from another shard's log, and refuses to truncate if no log has it.
 
 use super::file_inspection::{FileInspection, FileState};
 use super::inspection::ShardInspection;
@@ -18,16 +18,16 @@ use std::collections::BTreeSet;
 /// A rollback that a recovery decided on.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Decision {
-    /// These transactions of a run do not count.
+    /// The listed transactions of the given server run are rolled back.
     Dropped(u64, Vec<TransactionId>),
     /// Of the preceding entries, only those up to this epoch are valid.
     Skipped(u64),
-    /// The logs ended here, so entries that need more of them do not count.
+    /// The logs ended at these positions, so entries that depend on later positions are rolled back.
     Ended(Ends),
 }
 
 impl Decision {
-    /// The decision that an entry tells of, if it does.
+    /// The rollback decision that `entry` records, if any.
     pub(super) fn of(entry: &Entry<'_>) -> Option<Self> {
         match entry {
             Entry::Dropped { run, transactions } => Some(Self::Dropped(*run, transactions.clone())),
@@ -44,7 +44,7 @@ impl Decision {
     }
 }
 
-/// Which entries of one log its decisions cancel, by the loader's rules.
+/// Determines which entries of one log were rolled back, by the same rules as the loader.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Decided {
     pub(crate) rollbacks: Rollbacks,
@@ -61,7 +61,7 @@ impl Decided {
         }
     }
 
-    /// Takes the next entry of the log.
+    /// Whether `entry` was rolled back. Must be called for each entry in log order.
     pub(crate) fn cancels(&mut self, run: u64, frame: &Frame<'_>, entry: &Entry<'_>) -> bool {
         let skips = |(before, above): &(u64, u64)| {
             frame.position < *before && epoch_of(frame, entry) > *above
@@ -72,7 +72,7 @@ impl Decided {
     }
 }
 
-/// A frame that says these decisions at `position` of the log.
+/// Encodes rollback decisions as a frame at log position `position`.
 pub(super) fn frame_of(decisions: &[Decision], position: u64) -> Bytes {
     let mut entries = BytesMut::new();
     for decision in decisions {
@@ -89,7 +89,7 @@ pub(super) fn frame_of(decisions: &[Decision], position: u64) -> Bytes {
 /// `all` are the shards of the process; `stays` says whether `cut` keeps any frames.
 ///
 /// # Errors
-/// The run whose decisions no log can tell.
+/// The id of a server run whose rollback decisions cannot be read from any log.
 pub(super) fn to_be_kept(
     shard: &ShardInspection,
     all: &[ShardInspection],
@@ -126,7 +126,7 @@ fn logs(shard: &ShardInspection) -> impl DoubleEndedIterator<Item = &FileInspect
     shard.files.iter().filter(|file| file.kind == FileKind::Log)
 }
 
-/// The runs that any log has after `run`. All shards begin a run together, so a log that does not have `run` begins later.
+/// The server runs that follow `run` in any log. All shards start a run together, so a log that lacks `run` begins after it.
 fn later_runs(all: &[ShardInspection], run: u64) -> Vec<u64> {
     let (mut earlier, mut later) = (Vec::new(), Vec::new());
     for shard in all {
@@ -139,12 +139,12 @@ fn later_runs(all: &[ShardInspection], run: u64) -> Vec<u64> {
             }
         }
     }
-    // A log that a repair has cut before `run` also lacks it, but its runs are earlier ones.
+    // A log that a repair truncated before `run` also lacks `run`, but holds only earlier runs.
     later.retain(|run| !earlier.contains(run));
     later
 }
 
-/// Whether a shard's log shows what `run` decided: it has that run's first frame, or is empty, so that nothing was decided.
+/// Whether this shard's log shows which rollbacks server run `run` made: the run's first frame is readable, or it logged nothing.
 fn tells(shard: &ShardInspection, run: u64) -> bool {
     let has_snapshot = shard
         .files
@@ -168,7 +168,7 @@ mod tests {
     use kevy_proto::log::{Entries, decode_frame};
 
     #[test]
-    fn decisions_round_trip_through_a_frame() {
+    fn rollback_decisions_round_trip_through_a_frame() {
         let id = TransactionId {
             coordinator: ShardId(1),
             sequence: 7,

@@ -1,7 +1,7 @@
-//! A data directory as a whole: made, opened, and written anew for another number of shards.
+//! Creates, opens and loads a data directory, and converts it if the number of logs differs.
 //!
-//! Opening leaves nothing behind that the layout, the manifests and the backlog do not name, but for what a person may want to look at:
-//! torn tails that were cut, and the files of earlier generations (`*.premigration.<unix ms>`).
+//! Opening removes the log files that the layout, the manifests and the backlog do not list. Only files that an operator may want to
+//! inspect are kept: saved torn tails, and the files of earlier generations (`*.premigration.<unix ms>`).
 
 use super::aside::finish_interrupted;
 use super::checkpoint::CHECKPOINT_FILE;
@@ -33,15 +33,15 @@ use std::io;
 pub struct Opener {
     /// How many shards the process has.
     pub shards: u16,
-    /// A number that no other run has.
+    /// A unique id for this run of the process.
     pub run: u64,
     /// The seed of the hash tables.
     pub seed: u64,
-    /// The time.
+    /// The current time.
     pub now: Now,
 }
 
-/// Opens the directory for a process, and makes it ready: for each shard, in order, what it is to load and go on with.
+/// Creates the data directory's files, or cleans up after a crash. Returns the files to load and append to, in shard order.
 ///
 /// # Errors
 /// If the directory cannot be opened. Its data is then unchanged.
@@ -74,7 +74,7 @@ pub async fn open_directory(
     Ok(configs)
 }
 
-/// Loads everything that the directory holds: a keyspace for each shard it was written by.
+/// Loads all keys in the directory. Returns one keyspace per log.
 ///
 /// # Errors
 /// If a file is missing, unreadable or damaged. Nothing is changed.
@@ -85,7 +85,7 @@ pub async fn load_directory(
     Ok(load_with_libraries(disk, opener).await?.0)
 }
 
-/// As [`load_directory`], and the requests that make its libraries of functions.
+/// As [`load_directory`], but also returns the `FUNCTION` commands that rebuild the function libraries.
 ///
 /// # Errors
 /// If a file is missing, unreadable or damaged. Nothing is changed.
@@ -107,7 +107,7 @@ pub(super) fn files(layout: Layout) -> Files {
 
 // ---- small steps -----------------------------------------------------------------------------------------------------
 
-/// Names of the files there are.
+/// Lists the file names in the data directory.
 ///
 /// # Errors
 /// If the directory cannot be listed.
@@ -116,10 +116,10 @@ pub(super) async fn list(disk: &mut impl Disk) -> Result<Vec<String>, DirectoryF
     names.map_err(|fault| DirectoryFault::Disk("the data directory".to_owned(), fault))
 }
 
-/// Does something with a file.
+/// Performs `action` on the file `name`.
 ///
 /// # Errors
-/// As the file system says, with the file's name.
+/// The I/O error, together with the file name.
 pub(super) async fn perform(
     disk: &mut impl Disk,
     name: &str,
@@ -142,7 +142,7 @@ pub(super) async fn replace(
     Ok(())
 }
 
-/// Writes the files of an empty generation.
+/// Initializes an empty data directory.
 async fn make(disk: &mut impl Disk, opener: &Opener) -> Result<Layout, DirectoryFault> {
     let layout = Layout {
         generation: 1,
@@ -203,7 +203,7 @@ pub(super) async fn clean(disk: &mut impl Disk, layout: Layout) -> Result<(), Di
     Ok(())
 }
 
-/// Whether a file of ours was being written to take the place of another.
+/// Whether `name` is a temporary file left by an unfinished atomic replacement of a kevy file.
 pub(super) fn is_unfinished(name: &str) -> bool {
     let replaced = name.strip_suffix(TEMPORARY_SUFFIX);
     replaced.is_some_and(|name| {
@@ -211,7 +211,7 @@ pub(super) fn is_unfinished(name: &str) -> bool {
     })
 }
 
-/// Removes segments and snapshots that neither the manifest nor the backlog names: what work on the files left when it was cut short.
+/// Removes segments and snapshots that neither the manifest nor the backlog lists. A crash can leave such files.
 pub(super) async fn remove_unnamed(
     disk: &mut impl Disk,
     layout: Layout,
@@ -240,7 +240,7 @@ pub(super) async fn remove_unnamed(
 pub(super) struct Loaded {
     /// One keyspace for each shard that wrote the directory.
     pub(super) keyspaces: Vec<Keyspace>,
-    /// What was done to libraries of functions, as requests. Every shard has them all.
+    /// The `FUNCTION` commands that rebuild the function libraries. Every shard's log has all of them.
     pub(super) libraries: Vec<RequestBuffer>,
     /// Each shard's replication position.
     pub(super) positions: Vec<Option<Position>>,
@@ -248,7 +248,7 @@ pub(super) struct Loaded {
     pub(super) is_closed: bool,
 }
 
-/// Calls `report` with a shard's number and the keys that are loaded of it so far.
+/// Loads every shard's files. Reports progress by calling `report` with the shard index and its key count so far.
 pub(super) async fn load(
     disk: &mut impl Disk,
     layout: Layout,
@@ -295,8 +295,8 @@ pub(super) async fn load(
     Ok(loaded)
 }
 
-/// Runs the loader's current pass over a shard's files, of which the last counts up to byte `end`. The second pass is applied to
-/// `target`, and calls `report` with the bytes read and the keys loaded. Returns the requests that load function libraries.
+/// Runs the loader's current pass over a shard's files, reading the last file only up to byte `end`. The second pass applies the entries
+/// to `target`, and calls `report` with the bytes read and the keys loaded. Returns the `FUNCTION` commands that it found.
 ///
 /// # Errors
 /// If a file is missing or damaged.

@@ -1,4 +1,4 @@
-//! Why a data directory cannot be used, and what an operator is told.
+//! The errors that make a data directory unusable, with their messages for the operator.
 
 use super::load_fault::LoadFault;
 use super::manifest::ManifestFault;
@@ -19,7 +19,7 @@ pub enum DirectoryFault {
     /// A file is damaged.
     #[error("{0}")]
     Load(LoadFault),
-    /// A file asks for what cannot be carried out.
+    /// A file contains a command that cannot be replayed.
     #[error("{0}: cannot replay the command {1}. Check that no newer kevy wrote it")]
     Request(String, String),
 }

@@ -1,7 +1,6 @@
-//! A new data directory, written as its keys come: a snapshot for each shard, and nothing in memory but what waits to be
-//! written.
+//! Writes a new data directory from a stream of keys, with one snapshot per shard. Only pending writes are held in memory.
 //!
-//! The layout is written last: without it the directory holds no data, whenever the work is cut short.
+//! `kevy.layout` is written last, so a directory whose writing was interrupted is never loaded.
 
 use super::directory::{DirectoryFault, files, perform, replace, write_segment};
 use super::manifest::{LAYOUT_FILE, Layout, Manifest, SnapshotFile};
@@ -18,9 +17,9 @@ use kevy_proto::replication::Position;
 use kevy_proto::resp::RequestBuffer;
 use kevy_proto::slot::SlotMap;
 
-/// The generation of a directory that is new.
+/// The generation number in the file names of a new directory.
 const GENERATION: u64 = 1;
-/// The number of the snapshots and of the first segments behind them.
+/// The file number of each shard's snapshot and first segment.
 const NUMBER: u64 = 1;
 /// This many bytes of effects are compressed together.
 const BLOCK_BYTES: usize = 64 * 1024;
@@ -32,7 +31,7 @@ pub struct DirectoryWriter {
     map: SlotMap,
     run: u64,
     shards: Vec<ShardFile>,
-    /// The logs are to end as after a clean shutdown.
+    /// Whether to end each log with the marker of a clean shutdown.
     pub(super) is_closed: bool,
 }
 
@@ -45,7 +44,7 @@ struct ShardFile {
 }
 
 impl DirectoryWriter {
-    /// Begins a directory for `shards` shards; `run` is a number that no other run has.
+    /// Starts a directory for `shards` shards. `run` is a unique id for this run of the process.
     pub fn new(shards: u16, run: u64) -> Self {
         Self::at_position(shards, run, None)
     }
@@ -59,7 +58,7 @@ impl DirectoryWriter {
         Self::with_layout(layout, &[], run, position)
     }
 
-    /// Begins any generation of a directory. Every shard gets the requests that load the function `libraries`.
+    /// Starts writing the files of `layout`. Every shard's snapshot gets `libraries`, the commands that load the function libraries.
     pub(super) fn with_layout(
         layout: Layout,
         libraries: &[RequestBuffer],
@@ -94,7 +93,7 @@ impl DirectoryWriter {
         }
     }
 
-    /// Gives every shard the `requests` that load libraries of functions.
+    /// Adds `requests`, the commands that load the function libraries, to every shard's snapshot.
     pub fn put_libraries(&mut self, requests: &[RequestBuffer]) {
         for shard in &mut self.shards {
             shard.writer.push(requests.iter().map(RequestBuffer::args));
@@ -160,7 +159,7 @@ impl ShardFile {
         self.effects.clear();
     }
 
-    /// Writes what waits to be written.
+    /// Performs the snapshot writer's pending file operations.
     async fn write(&mut self, disk: &mut impl Disk) -> Result<(), DirectoryFault> {
         while let Some(action) = self.writer.poll_action() {
             perform(disk, &self.writer.file, action).await?;

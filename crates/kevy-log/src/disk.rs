@@ -1,29 +1,29 @@
-//! The data directory as the machines' callers see it, one operation after the other.
+//! Sequential access to the files of the data directory.
 
 use crate::operation::{DiskAction, DiskFault, DiskResult};
 use std::pin::pin;
 use std::task::{Context, Poll, Waker};
 
-/// Files of the data directory, one operation after the other: at the start, and for tools. Each name is a plain file name
-/// inside of it, except when data is set aside ([`ALL_ENTRIES`](crate::ALL_ENTRIES)).
+/// Sequential file access, for startup and offline tools. Names are plain file names in the data directory, except when
+/// data is moved to a subdirectory (see [`ALL_ENTRIES`](crate::ALL_ENTRIES)).
 pub trait Disk {
-    /// Does something with a file.
+    /// Performs `action` on `file`.
     ///
     /// # Errors
-    /// As the file system says; [`std::io::ErrorKind::NotFound`] if a file that is to be read is not there.
+    /// Any I/O error. Reading a missing file fails with [`std::io::ErrorKind::NotFound`].
     fn perform(&mut self, file: &str, action: DiskAction) -> impl Future<Output = DiskResult>;
 
-    /// Names of the files there are, in byte order.
+    /// Lists the file names, in byte order.
     ///
     /// # Errors
-    /// As the file system says.
+    /// If the directory cannot be read.
     fn list(&mut self) -> impl Future<Output = Result<Vec<String>, DiskFault>>;
 }
 
-/// The value of a future that awaits nothing but a [`Disk`] whose operations end at once.
+/// Polls `future` once and returns its output. The future may only await a [`Disk`] whose operations complete immediately.
 ///
 /// # Panics
-/// If it has to wait.
+/// If the future is pending.
 #[doc(hidden)]
 pub fn at_once<F: Future>(future: F) -> F::Output {
     let mut context = Context::from_waker(Waker::noop());

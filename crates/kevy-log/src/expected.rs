@@ -1,4 +1,4 @@
-//! Whether a file of frames is the one that a manifest names.
+//! Checks that the header of a segment or snapshot matches the manifest.
 
 use kevy_proto::ids::ShardId;
 use kevy_proto::log::{FileKind, SegmentHeader};
@@ -10,7 +10,7 @@ pub(super) struct Expected {
     pub(super) shard: ShardId,
     pub(super) shards: u16,
     pub(super) number: u64,
-    /// Where the log goes on, if that is known.
+    /// The log position at which the file must begin, if known.
     pub(super) position: Option<u64>,
 }
 

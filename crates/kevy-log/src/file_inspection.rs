@@ -1,4 +1,4 @@
-//! One file of a data directory, read to its end whatever is wrong with it.
+//! Inspects one segment or snapshot for `kevy check`, reading it to the end even if it is damaged.
 
 use super::expected::Expected;
 use super::load_fault::{LoadFault, LoadReason};
@@ -14,56 +14,55 @@ use kevy_proto::log::{
 };
 use std::io;
 
-/// One file of frames.
+/// The result of inspecting one segment or snapshot.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FileInspection {
-    /// Its name.
+    /// The file's name.
     pub file: String,
-    /// What the file should be.
+    /// Whether the manifest lists the file as a segment or a snapshot.
     pub kind: FileKind,
-    /// The number in its name.
+    /// The number in the file's name.
     pub number: u64,
-    /// Its length in bytes.
+    /// The file's length in bytes.
     pub bytes: u64,
-    /// The range of log positions that the intact frames cover. A snapshot counts its own positions.
+    /// The range of log positions that the intact frames cover. In a snapshot, the positions refer only to that file.
     pub positions: (u64, u64),
-    /// Whole frames before any fault, and the entries in them.
+    /// The number of intact frames and entries before any damage.
     pub whole: Count,
-    /// Which run of the process wrote it, if its header can be read.
+    /// The id of the server run that wrote the file, if the header is readable.
     pub run: Option<u64>,
-    /// Of a whole snapshot: how many keys it says it holds.
+    /// The key count that a complete snapshot declares.
     pub keys: Option<u64>,
-    /// How it ends.
+    /// Whether the file is intact, torn, damaged or missing.
     pub state: FileState,
-    /// What can still be read behind a fault.
+    /// The number of frames and entries that are still readable after the damage.
     pub behind: Count,
 }
 
 /// A number of frames and of the entries in them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Count {
-    /// Frames.
+    /// The number of frames.
     pub frames: u64,
-    /// Entries in them.
+    /// The number of entries in those frames.
     pub entries: u64,
 }
 
-/// How a file ends.
+/// The condition of an inspected file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum FileState {
     /// The file is intact.
     Whole,
-    /// A crash has left an incomplete write behind this offset: the next start keeps them aside and
-    /// cuts them.
+    /// A crash left an incomplete write after `offset`. The next startup saves it to a `.torn-*` file and truncates the segment.
     Torn {
-        /// Up to where of the file everything is right.
+        /// The file offset at which the intact data ends.
         offset: u64,
     },
     /// The file has a fault that keeps a server from starting.
     Damaged(LoadFault),
     /// The file is not there.
     Missing,
-    /// The file system does not let it be read.
+    /// Reading the file failed with an I/O error.
     Unreadable(DiskFault),
 }
 
@@ -73,7 +72,7 @@ impl FileInspection {
         matches!(self.state, FileState::Whole | FileState::Torn { .. })
     }
 
-    /// Bytes behind the last whole frame.
+    /// The number of bytes after the last intact frame.
     pub fn rest_bytes(&self) -> u64 {
         match &self.state {
             FileState::Whole | FileState::Missing => 0,
@@ -100,13 +99,13 @@ impl Count {
 /// An item that the reader yields: the file header, or an entry of a frame.
 pub(super) type Met<'a> = Option<(&'a Frame<'a>, &'a Entry<'a>)>;
 
-/// Reads one file to its end, piece by piece.
+/// Reads and verifies one file in chunks.
 pub(super) struct FileReader {
     expected: Expected,
     /// Only the last segment may be torn.
     is_last: bool,
     header: Option<SegmentHeader>,
-    /// What was read and not decoded.
+    /// The bytes that have been read but not yet decoded.
     bytes: BytesMut,
     /// Where in the file `bytes` begins.
     offset: u64,
@@ -117,7 +116,7 @@ pub(super) struct FileReader {
 }
 
 impl FileReader {
-    /// A reader for what `expected` says; only the last segment may be torn.
+    /// Creates a reader for the file that `expected` describes. A torn tail is tolerated only if `is_last`.
     pub(super) fn new(files: Files, expected: Expected, is_last: bool) -> Self {
         let start = expected.position.unwrap_or_default();
         let Expected { shard, number, .. } = expected;
@@ -245,7 +244,7 @@ impl FileReader {
         visit(&header, None);
     }
 
-    /// Why the frame's entries cannot be read, if they cannot.
+    /// Passes the frame's entries to `visit`. Returns the reason if they cannot be decoded.
     fn decode_entries(
         &mut self,
         header: &SegmentHeader,
@@ -295,7 +294,7 @@ impl FileReader {
     }
 }
 
-/// Whole frames behind the fault at the start of `bytes`, which are at `position` of the log.
+/// Counts the intact frames after the damaged frame at the start of `bytes`, which begins at log position `position`.
 fn count_behind(bytes: &[u8], position: u64) -> Count {
     let mut count = Count::default();
     let mut at = 1;

@@ -1,7 +1,7 @@
-//! The frame that is being put together. It is written where it will stay, so sealing it copies nothing.
+//! Builds a log frame in place, after space for its header, so that completing the frame copies nothing.
 //!
-//! Frames are cut from blocks of two sizes. As allocations of their own they would come in every size, and an allocator keeps
-//! megabytes of pages for each class of large sizes.
+//! Frames are split off memory blocks of two sizes. Separate allocations would come in every size, and the allocator
+//! retains megabytes of pages for each large size class.
 
 use bytes::{Bytes, BytesMut};
 use kevy_proto::log::{FRAME_HEADER_BYTES, encode_frame};
@@ -9,7 +9,7 @@ use kevy_proto::log::{FRAME_HEADER_BYTES, encode_frame};
 const SMALL_BLOCK_BYTES: usize = 64 * 1024;
 /// Above mimalloc's largest size class.
 const LARGE_BLOCK_BYTES: usize = 576 * 1024;
-/// The longest frame for which a small block is taken.
+/// The longest frame that is allocated from a small block.
 const SMALL_FRAME_BYTES: usize = SMALL_BLOCK_BYTES / 4;
 /// The space reserved before each entry. A longer entry grows the buffer.
 const USUAL_ENTRY_BYTES: usize = 1024;
@@ -19,7 +19,7 @@ const USUAL_ENTRY_BYTES: usize = 1024;
 pub(crate) struct FrameBuffer {
     /// Invariant: after the first `closed` bytes there is nothing, or room for a header followed by at least one byte of entries.
     bytes: BytesMut,
-    /// The length of the complete frames in front. They stay here so that one write takes them all without a copy.
+    /// The length of the completed frames at the start of `bytes`. They stay there so that one write covers them all without a copy.
     closed: usize,
 }
 
@@ -89,11 +89,11 @@ impl FrameBuffer {
         &self.bytes[..self.closed]
     }
 
-    /// As [`FrameBuffer::close`], and takes all frames. There must be one.
+    /// As [`FrameBuffer::close`], then removes and returns all frames. The buffer must not be empty.
     pub(crate) fn seal(&mut self, position: u64, synced: u64, epoch: u64) -> Bytes {
         self.close(position, synced, epoch);
         self.closed = 0;
-        // What is left of an oversized block would keep all of it allocated.
+        // Do not reuse the remainder of an oversized block, since that would keep the whole block allocated.
         if self.bytes.capacity() > LARGE_BLOCK_BYTES {
             std::mem::take(&mut self.bytes).freeze()
         } else {
@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reserved_entry_is_sealed_where_it_was_written() {
+    fn sealing_a_frame_does_not_copy_an_entry_whose_space_was_reserved() {
         let mut buffer = FrameBuffer::default();
         buffer.reserve(100_000);
         let mut written = std::ptr::null();

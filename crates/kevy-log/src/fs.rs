@@ -1,4 +1,4 @@
-//! The data directory by plain system calls, and the lock that makes it belong to one process.
+//! Blocking file I/O on the data directory, and the lock that gives one process exclusive use of it.
 
 use crate::{Disk, DiskAction, DiskFault, DiskResult, TEMPORARY_SUFFIX};
 use bytes::Bytes;
@@ -7,7 +7,7 @@ use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
-/// The file that is locked; it holds the owner's pid for people to read.
+/// The name of the lock file. It contains the owner's pid, for information only.
 pub const LOCK_FILE: &str = "kevy.lock";
 /// An upper bound on the digits of a pid.
 const LONGEST_PID: u64 = 20;
@@ -15,11 +15,11 @@ const LONGEST_PID: u64 = 20;
 /// Linux's `EIO` and `ENODATA` for a bad sector, and `EBADMSG` and `EUCLEAN` for a file system's own checksums.
 const LOST_DATA: [i32; 4] = [5, 61, 74, 117];
 
-/// Files of one directory, one operation after the other.
+/// A [`Disk`] that accesses one directory with blocking system calls.
 #[derive(Debug)]
 pub struct FileDisk {
     directory: PathBuf,
-    /// The file that was written last: the log's segment, which is written over and over.
+    /// A cached handle of the last written file, which is usually the log's current segment.
     open: Option<OpenFile>,
 }
 
@@ -32,7 +32,7 @@ struct OpenFile {
 }
 
 impl FileDisk {
-    /// The files of `directory`, which exists.
+    /// Creates a disk for `directory`, which must exist.
     pub fn new(directory: &Path) -> Self {
         Self {
             directory: directory.to_owned(),
@@ -40,10 +40,10 @@ impl FileDisk {
         }
     }
 
-    /// Does something with a file.
+    /// Performs `action` on the file `name`.
     ///
     /// # Errors
-    /// As the file system says.
+    /// If the file operation fails.
     pub fn act(&mut self, name: &str, action: DiskAction) -> DiskResult {
         let is_read = matches!(action, DiskAction::Read { .. });
         let fault = if is_read { read_fault } else { DiskFault::from };
@@ -184,7 +184,7 @@ impl Disk for FileDisk {
     }
 }
 
-/// The fault of a read. It is of the kind [`io::ErrorKind::InvalidData`] if the disk has lost the data.
+/// Converts a read error. The result has the kind [`io::ErrorKind::InvalidData`] if the disk has lost the data.
 pub fn read_fault(error: io::Error) -> DiskFault {
     let is_lost = error
         .raw_os_error()
@@ -199,9 +199,9 @@ pub fn read_fault(error: io::Error) -> DiskFault {
 /// Why a directory cannot be locked.
 #[derive(Debug)]
 pub enum LockFault {
-    /// A server or a store has it. Holds its pid, or "unknown".
+    /// Another server or embedded store holds the lock. Contains its pid, or "unknown".
     Taken(String),
-    /// The system refuses.
+    /// A file operation failed.
     Io(io::Error),
 }
 
@@ -211,11 +211,11 @@ impl From<io::Error> for LockFault {
     }
 }
 
-/// Keeps the directory locked while it lives. The kernel lets go of it when the process dies, however it dies.
+/// Keeps the directory locked until dropped. The kernel also releases the lock if the process dies.
 #[derive(Debug)]
 pub struct DirectoryLock {
     file: File,
-    /// The process that took it.
+    /// The process that acquired the lock.
     pid: u32,
 }
 
@@ -237,7 +237,7 @@ impl DirectoryLock {
             Err(TryLockError::WouldBlock) => return Err(LockFault::Taken(owner(&file))),
             Err(TryLockError::Error(error)) => return Err(error.into()),
         }
-        // The pid is only a hint for people: a full disk must not stop the start.
+        // The pid is only informational, so errors are ignored: a full disk must not prevent startup.
         let pid = std::process::id();
         let _ = file.set_len(0).and_then(|()| writeln!(file, "{pid}"));
         Ok(Self { file, pid })
@@ -270,12 +270,12 @@ fn create_durably(directory: &Path) -> io::Result<()> {
 /// Makes the names in a directory durable.
 ///
 /// # Errors
-/// As the file system says, unless it [cannot do that](unless_unsupported).
+/// Any I/O error, except that the file system [does not support the sync](unless_unsupported).
 pub fn sync_directory(directory: &Path) -> io::Result<()> {
     unless_unsupported(File::open(directory)?.sync_all())
 }
 
-/// The outcome of a directory's sync. Some network and FUSE file systems have none, and answer `EINVAL`.
+/// Ignores `EINVAL` from syncing a directory, which some network and FUSE file systems do not support.
 ///
 /// # Errors
 /// Any other error.

@@ -1,8 +1,7 @@
-//! What a data directory holds, read without changing anything: for `kevy check`.
+//! Read-only inspection of a data directory, for `kevy check`.
 //!
-//! The rules are the [`Loader`](super::Loader)'s, which has the last word at a start. But where it stops at the first fault,
-//! this goes on: a person who has to decide wants to know what is whole before a fault and what can be read behind it.
-//! What to do about a fault is a matter of [`repair`](super::repair).
+//! It follows the rules of the [`Loader`](super::Loader), which is authoritative at startup. Unlike the loader, it continues past damage,
+//! so that an operator can see what is intact before it and readable after it. See [`repair`](super::repair) for the fixes.
 
 use super::aside::parse_commit;
 use super::decisions::{Decided, Decision};
@@ -18,20 +17,20 @@ use crate::backlog::file::kept_files;
 use kevy_proto::ids::{ShardId, TransactionId};
 use kevy_proto::log::{Entry, FileKind, Frame, SEGMENT_HEADER_BYTES, SegmentHeader, SurveyedRun};
 
-/// A data directory, looked through.
+/// The result of inspecting a data directory.
 #[derive(Clone, Debug)]
 pub struct Inspection {
-    /// Which files count.
+    /// The content of `kevy.layout`, which selects the current files.
     pub layout: Layout,
     /// Each shard, in order.
     pub shards: Vec<ShardInspection>,
-    /// Transactions that are not carried out at the next start although a log has parts of them, by their runs.
+    /// The incomplete transactions that the next startup will roll back, each with the id of its server run.
     pub dropped: Vec<(u64, TransactionId)>,
     /// The epoch above which the next start rolls entries back, if it does.
     pub above: Option<u64>,
     /// How many entries the next start skips, because they are above that epoch or depend on writes that another log has lost.
     pub skipped_entries: u64,
-    /// Files that are not part of the state, in byte order.
+    /// The files that startup does not load, sorted by name.
     pub leftovers: Vec<(String, Leftover)>,
 }
 
@@ -45,30 +44,30 @@ pub struct ShardInspection {
     /// The snapshot if there is one, and the segments in order.
     pub files: Vec<FileInspection>,
     survey: Survey,
-    /// What the snapshot says of the transactions in it.
+    /// The cross-shard transactions that the snapshot lists, by server run.
     pub(crate) snapshot_runs: Vec<SurveyedRun>,
-    /// What earlier starts decided, up to the first fault, each with its position.
+    /// The rollback decisions that earlier recoveries logged before the first damage, each with its log position.
     pub(crate) logged: Vec<(u64, Decision)>,
     /// All readable rollback decisions, including those after a fault, each with the run that made it.
     decisions: Vec<(u64, Decision)>,
 }
 
-/// The kind of a file that is not part of the state.
+/// The kinds of files that startup does not load.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Leftover {
-    /// A torn tail that an earlier start has cut.
+    /// A torn tail that an earlier startup removed from the log and saved.
     TornTail,
-    /// What a repair has cut.
+    /// Data that a repair removed from the log and saved.
     DamagedPart,
-    /// The data before it was placed over another number of shards.
+    /// A file from before the directory was converted to a different number of logs.
     EarlierGeneration,
-    /// Work that a crash has cut short before it counted: the next start removes it.
+    /// An uncommitted file left by a crash. The next startup removes it.
     Unfinished,
 }
 
 /// Whether files are damaged or missing, and none is inaccessible or of a newer version. An interrupted resync is rolled back first.
 pub async fn is_damaged(disk: &mut impl Disk) -> bool {
-    // Until a rollback is complete, the manifests name files that it has removed.
+    // Finish the rollback first: while it is incomplete, the manifests may list files that it has already removed.
     if let Err(fault) = crate::check_rollback(disk, true).await {
         return fault.is_damage();
     }
@@ -88,10 +87,10 @@ pub async fn is_damaged(disk: &mut impl Disk) -> bool {
     inspection.is_ok_and(|found| !found.is_whole() && found.shards.iter().all(is_understood))
 }
 
-/// Looks through a data directory. `progress` is handed the number of bytes read so far, now and then.
+/// Inspects a data directory. `progress` is called periodically with the number of bytes read so far.
 ///
 /// # Errors
-/// If there is no layout that says what to look at.
+/// If the layout file is missing or unreadable.
 pub async fn inspect_directory(
     disk: &mut impl Disk,
     progress: &mut impl FnMut(u64),
@@ -142,14 +141,14 @@ pub async fn inspect_directory(
 }
 
 impl Inspection {
-    /// Whether a server starts with all of it. A torn tail is fine.
+    /// Whether a server can load the whole directory. A torn tail is tolerated.
     pub fn is_whole(&self) -> bool {
         self.shards.iter().all(ShardInspection::is_whole)
     }
 }
 
 impl ShardInspection {
-    /// Whether a server starts with all of it. A torn tail is fine.
+    /// Whether a server can load all of this shard's files. A torn tail is tolerated.
     pub fn is_whole(&self) -> bool {
         self.manifest.is_ok() && self.files.iter().all(FileInspection::is_whole)
     }
@@ -174,7 +173,7 @@ impl ShardInspection {
         snapshot.map_or(0, |snapshot| snapshot.position)
     }
 
-    /// The position up to which the log is whole.
+    /// The position up to which the log is intact.
     pub(crate) fn end(&self) -> u64 {
         self.readable_logs()
             .last()
@@ -189,7 +188,7 @@ impl ShardInspection {
         decided
     }
 
-    /// Hands each entry of the log before the first fault to `visit`, with its run.
+    /// Reads the log again up to the first damage, and calls `visit` with each entry and the id of the server run that wrote it.
     pub(crate) async fn reread(
         &self,
         disk: &mut impl Disk,
@@ -225,7 +224,7 @@ impl ShardInspection {
         Ok(())
     }
 
-    /// What the start of `run` decided about earlier ones, as far as it can be read.
+    /// The readable rollback decisions that server run `run` logged during its recovery.
     pub(super) fn decisions_of(&self, run: u64) -> impl Iterator<Item = &(u64, Decision)> {
         self.decisions.iter().filter(move |(by, _)| *by == run)
     }
@@ -292,7 +291,7 @@ async fn inspect_shard(
     inspection
 }
 
-/// The files that a manifest names, in their order; positions are left open.
+/// The expected headers of the manifest's files, in order, without log positions.
 fn expectations(manifest: Manifest) -> Vec<Expected> {
     let expected = |kind, number| Expected {
         kind,
@@ -344,7 +343,7 @@ fn newly_dropped(judgement: &Judgement, surveys: &[Survey]) -> Vec<(u64, Transac
     all.filter(|dropped| !known.contains(dropped)).collect()
 }
 
-/// How many writes the `next` decisions cancel that no earlier one has.
+/// Counts the writes that the next startup's rollbacks (`next`) will discard, excluding writes that are already rolled back.
 async fn count_skipped(
     disk: &mut impl Disk,
     layout: Layout,
@@ -382,7 +381,7 @@ async fn leftovers(
         let kept = super::directory::files(layout).named_by(&image.manifest);
         names.retain(|name| !kept.contains(name));
     }
-    // No start reads the superseded segments of the backlog, and their frames are verified when a replica needs them.
+    // Skip the segments kept only for the backlog. Startup does not read them, and they are verified when a replica needs them.
     for manifest in shards.iter().flat_map(|shard| &shard.manifest) {
         let kept = kept_files(disk, super::directory::files(layout), manifest).await;
         names.retain(|name| !kept.contains(name));
@@ -408,7 +407,7 @@ async fn leftovers(
         .collect())
 }
 
-/// What a file is that the manifests do not name; none if it is not kevy's.
+/// Classifies a file that no manifest lists. Returns `None` if it is not a kevy file.
 fn leftover(name: &str, layout: Layout) -> Option<Leftover> {
     if is_unfinished(name) {
         return Some(Leftover::Unfinished);

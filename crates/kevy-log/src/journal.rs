@@ -1,12 +1,12 @@
-//! What one shard keeps on disk: the log that is being written, and the work on its set of files.
+//! Manages one shard's files: appends to the log, starts new segments and installs snapshots.
 //!
-//! A pure machine. It says what is to be done ([`Journal::poll_operation`]) and is told how that ended
-//! ([`Journal::handle_done`]). One piece of work on the set of files is under way at a time:
+//! This is a sans-I/O state machine. [`Journal::poll_operation`] returns file operations, and [`Journal::handle_done`]
+//! receives their results. Only one change to the set of files runs at a time:
 //!
-//! * **rolling**: the segment is synced to its end, the next one's header is written and synced, then the manifest names
-//!   it, then entries go there. So a segment that is named exists, and only the last one can be torn;
-//! * **adopting a snapshot**: once its file is synced the manifest names it and the segments from its position on; what it
-//!   replaces is removed afterwards, but for the segments that the replication backlog needs.
+//! * **Rolling** syncs the current segment, writes and syncs the next one's header, and adds it to the manifest. Only then
+//!   do entries go there. So every listed segment exists, and only the last one can be torn.
+//! * **Adopting a snapshot** syncs it, and writes a manifest that lists it and the segments after it. The superseded files
+//!   are then removed, except for segments that the replication backlog needs.
 
 mod archiving;
 mod backoff;
@@ -39,17 +39,17 @@ use std::sync::Arc;
 /// How long a segment grows before the next begins, in bytes.
 pub const SEGMENT_BYTES: u64 = 64 * 1024 * 1024;
 
-/// Under a limit on the size of files, segments are no shorter than this.
+/// The minimum segment size when the process has a file size limit (`ulimit -f`).
 const SHORTEST_SEGMENT_BYTES: u64 = 256 * 1024;
 
-/// What a shard is told of its files at its start.
+/// The files and the run id with which a shard's journal starts.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct JournalConfig {
     /// The file names of the current generation.
     pub files: Files,
     /// The snapshot and segments that hold the shard's data.
     pub manifest: Manifest,
-    /// This run of the process: a number that no other run has.
+    /// A unique id for this run of the process.
     pub run: u64,
 }
 
@@ -65,7 +65,7 @@ pub struct Journal {
     segment_file: Arc<str>,
     /// How long a segment grows before the next begins.
     segment_bytes: u64,
-    /// What the log tells about transactions.
+    /// The state of the cross-shard transactions in the log.
     pub(crate) survey: Survey,
     file_job: FileJob,
     /// A disk operation for `file_job` is running.
@@ -75,15 +75,15 @@ pub struct Journal {
     backoff: backoff::Backoff,
     /// Every transaction that the snapshot holds is durable on all shards.
     is_snapshot_settled: bool,
-    /// An operation is under way for a snapshot that was given up.
+    /// A disk operation is still in flight for an abandoned snapshot.
     is_abandoned_busy: bool,
-    /// Files that are not needed any more, and what becomes of them. The first is under way if `is_removing`.
+    /// The queue of obsolete files to remove or rename. The first operation is in flight if `is_removing`.
     unneeded: VecDeque<(Arc<str>, DiskAction)>,
     is_removing: bool,
     pin: pinning::Pin,
     retention: retention::Retention,
     notes: Notes,
-    /// What went wrong last, until something succeeds.
+    /// The last disk error, until a retry succeeds.
     fault: Option<DiskFault>,
     health: health::Health,
     /// Size of the snapshot that the log builds on, in bytes.
@@ -91,9 +91,9 @@ pub struct Journal {
     /// How many bytes compression has saved in that snapshot.
     saved_bytes: u64,
     archive: Option<Arc<crate::history::Archive>>,
-    /// What the derived effects since the start of the last snapshot have read.
+    /// The bytes read by `DERIVE` effects (commands that a replay runs again) since the last snapshot began.
     derived_bytes: u64,
-    /// A segment has begun.
+    /// The first segment of this run has been created.
     is_open: bool,
     is_closed: bool,
     may_lack_writes: bool,
@@ -104,37 +104,37 @@ pub struct Journal {
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum FileJob {
     None,
-    /// The segment is synced to its end.
+    /// Sync the current segment to its end.
     Drain,
-    /// The next segment's header is written.
+    /// Write the next segment's header.
     Header,
     HeaderSync,
-    /// The index of the segments that stay behind a snapshot is written, and then this manifest.
+    /// Write the `.backlog` index of the superseded segments that are kept, and then this manifest.
     Backlog(Bytes, Manifest),
-    /// The manifest is replaced by this one.
+    /// Replace the manifest with this one.
     Manifest(Manifest),
-    /// The checkpoint is replaced by this text.
+    /// Replace the checkpoint file with this text.
     Checkpoint(Bytes),
 }
 
 /// The outcome of a completed journal operation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum JournalEvent {
-    /// Nothing that anybody waits for.
+    /// The caller has nothing to do.
     Nothing,
     /// More of the log is durable.
     Synced,
     /// The first segment of this run has begun.
     Opened,
-    /// A snapshot was adopted.
+    /// A snapshot is durable, and the manifest now lists it.
     SnapshotAdopted,
     /// A snapshot could not be written and was given up.
     SnapshotFailed(DiskFault),
 }
 
 impl Journal {
-    /// Continues at `position`, the end of the log; the first segment of this run is still to
-    /// begin. `base_bytes` is the size of the snapshot that was loaded.
+    /// Creates a journal that continues the log at `position`. Its first operations create a new segment. `base_bytes`
+    /// is the size of the loaded snapshot.
     pub fn new(
         config: JournalConfig,
         policy: SyncPolicy,
@@ -179,7 +179,7 @@ impl Journal {
         }
     }
 
-    // ---- what is written -----------------------------------------------------------------------------------------
+    // ---- appending -----------------------------------------------------------------------------------------------
 
     /// Appends an entry of `epoch`: `push` encodes it.
     pub fn append(&mut self, now: Instant, epoch: u64, push: impl FnOnce(&mut BytesMut)) {
@@ -192,22 +192,22 @@ impl Journal {
         self.writer.reserve(bytes);
     }
 
-    /// Records an appended entry in the survey of transactions.
+    /// Updates the state of cross-shard transactions for an appended entry.
     pub fn note(&mut self, entry: &Entry<'_>) {
         self.survey.note(entry);
     }
 
-    /// Where the log ends: what was appended last is durable once [`Journal::synced`] has come here.
+    /// The end position of the log. Everything appended so far is durable once [`Journal::synced`] reaches it.
     pub fn end(&self) -> u64 {
         self.writer.end()
     }
 
-    /// Up to where the log is durable.
+    /// The position up to which the log is durable.
     pub fn synced(&self) -> u64 {
         self.writer.synced()
     }
 
-    /// Up to where the kernel has the log.
+    /// The position up to which the log has been written, but not necessarily synced.
     pub fn written(&self) -> u64 {
         self.writer.written()
     }
@@ -222,7 +222,7 @@ impl Journal {
         self.fault.as_ref()
     }
 
-    /// Keeps segments well below a limit on the size of files: they go on growing while they are synced for a roll.
+    /// Keeps segments well below the file size limit `largest_bytes`, because a full segment keeps growing while it is synced.
     #[doc(hidden)]
     pub fn limit_files(&mut self, largest_bytes: u64) {
         self.segment_bytes = (largest_bytes / 4).clamp(SHORTEST_SEGMENT_BYTES, SEGMENT_BYTES);
@@ -233,18 +233,17 @@ impl Journal {
         self.writer.set_policy(policy);
     }
 
-    /// Wants all that was appended to be durable soon, whatever the policy says.
+    /// Requests a sync of everything appended so far, regardless of `appendfsync`.
     pub fn request_sync(&mut self) {
         self.writer.request_sync();
     }
 
-    /// Names of the files, and what makes up the shard.
+    /// The file names, the current manifest and the run id.
     pub fn config(&self) -> &JournalConfig {
         &self.config
     }
 
-    /// Whether all that was appended is durable and no work on the set of files is under way: then the files say what the
-    /// shard holds.
+    /// Whether everything appended is durable and no snapshot or file change is in progress, so that the files match the shard's data.
     pub fn is_at_rest(&self) -> bool {
         self.is_open
             && self.file_job == FileJob::None
@@ -268,9 +267,9 @@ impl Journal {
         last - first + 1
     }
 
-    // ---- what is to be done --------------------------------------------------------------------------------------
+    // ---- disk operations -----------------------------------------------------------------------------------------
 
-    /// The next thing to be done with a file, if there is one now.
+    /// Returns the next file operation that is due, if any.
     pub fn poll_operation(&mut self, now: Instant) -> Option<DiskOperation> {
         self.roll_if_long();
         let operation = self.writer.poll_operation(now);
@@ -295,13 +294,13 @@ impl Journal {
         self.file_job = FileJob::Drain;
     }
 
-    /// The next write to the log, for a host that writes on the caller's thread and leaves all else to another.
+    /// Returns only the next log write, for callers that write on their own thread and leave other operations to another thread.
     pub fn poll_write(&mut self, now: Instant) -> Option<DiskOperation> {
         let operation = self.writer.poll_write(now)?;
         Some(self.on_segment(operation))
     }
 
-    /// The next write or sync of the log, for a thread that leaves the work on the set of files to another.
+    /// Returns only the next log write or sync, for callers that leave snapshots and new segments to another thread.
     #[doc(hidden)]
     pub fn poll_segment(&mut self, now: Instant) -> Option<DiskOperation> {
         let operation = self.writer.poll_operation(now)?;
@@ -364,7 +363,7 @@ impl Journal {
         })
     }
 
-    /// The next removal of a file, for an owner that must not begin a segment yet.
+    /// Returns only the next removal or rename of an obsolete file, for callers that must not start a segment yet.
     #[doc(hidden)]
     pub fn poll_removal(&mut self) -> Option<DiskOperation> {
         if self.is_removing {
@@ -379,7 +378,7 @@ impl Journal {
         })
     }
 
-    /// When [`Journal::poll_operation`] is to be called at the latest, if anything is left to be done.
+    /// The latest time at which to call [`Journal::poll_operation`] again, if work is pending.
     pub fn deadline(&self) -> Option<Instant> {
         let file_job = self.file_job_retry_at;
         Instant::earliest(&[self.writer.deadline(), file_job])

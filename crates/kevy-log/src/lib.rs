@@ -1,11 +1,11 @@
-//! The log of a node: what it did, on its way to the disk and back from it.
+//! Persistence for kevy: writes and loads the log and the snapshots in a data directory.
 //!
 //! **Offered to users:** only what earlier releases made public, which keeps working. To keep data on disk from your own
 //! process, use `kevy-embedded`. Items that this documentation hides are for kevy's own crates, and may change in any
 //! release.
 //!
-//! Pure machines again: they say what is to be written, synced or read, and are told how that ended. The host does it
-//! beside the shard's turns. Decision record 0008 tells why the log looks as it does; `kevy_proto::log` draws its bytes.
+//! The types are sans-I/O state machines: they request writes, syncs and reads, and the host performs them without
+//! blocking the event loop. Decision record 0008 explains the design, and `kevy_proto::log` documents the byte format.
 
 #![forbid(unsafe_code)]
 

@@ -20,15 +20,15 @@ pub struct LoadFault {
 pub enum LoadReason {
     /// The file's header is invalid.
     Header(SegmentFault),
-    /// It is another file than its name and the manifest say.
+    /// The file's header does not match its name or the manifest.
     Misplaced(String),
     /// Data that was durable is damaged.
     Damaged(FrameFault),
-    /// A frame holds what this version does not know.
+    /// A frame contains an entry that this version cannot decode.
     Entry(EntryFault),
     /// A snapshot ends before its last entry, or a log before entries that were durable.
     Incomplete,
-    /// A snapshot rebuilds another number of keys than it says.
+    /// The number of keys loaded from a snapshot differs from the count that it declares.
     Keys {
         /// The count that the file states.
         said: u64,

@@ -1,11 +1,11 @@
-//! Reads a shard's files back, piece by piece, and judges what it finds.
+//! Loads and validates a shard's snapshot and segments.
 //!
-//! A pure machine: it says which piece it wants next and is handed it. It goes over the files twice. The *survey* finds
-//! out about transactions that other shards may lack, and where the log ends; the second pass hands out what is to be
-//! carried out. Between the two all shards compare their surveys.
+//! The loader does no I/O: it requests chunks of files, and the caller reads them. It makes two passes. The first (the
+//! *survey*) finds the end of the log, and transactions that other shards may lack. All shards then compare their
+//! surveys, and the second pass yields the effects to apply.
 //!
-//! Nothing is repaired by guessing. Bytes behind the last durable frame that are not whole are a torn tail: the loader
-//! says where to cut. Anything else that does not fit is damage: loading ends with file and offset.
+//! Nothing is repaired by guessing. Invalid bytes after the last durable frame are a torn tail, and the loader reports
+//! where to truncate. Any other inconsistency is damage, and loading fails with the file name and offset.
 
 mod entries;
 mod indexing;
@@ -43,14 +43,14 @@ pub struct Loader {
     at: usize,
     pass: Pass,
     reader: Reader,
-    /// Where the log goes on in the next file, once it is known.
+    /// The log position at which the next segment must begin, once known.
     position: Option<u64>,
     survey: Survey,
-    /// Transactions that are not to be carried out, by runs: the log says so.
+    /// The transactions that the log records as rolled back, by server run.
     dropped: BTreeMap<u64, BTreeSet<TransactionId>>,
     /// Further transactions that this recovery rolls back.
     newly_dropped: BTreeMap<u64, BTreeSet<TransactionId>>,
-    /// Earlier rollbacks: before each position, entries above its epoch are skipped.
+    /// Earlier rollbacks as `(position, epoch)`: entries before that position and above that epoch are skipped.
     skipped: Vec<(u64, u64)>,
     /// This recovery rolls back all entries above this epoch.
     above: Option<u64>,
@@ -71,7 +71,7 @@ pub struct Loader {
     pub(crate) saved_bytes: u64,
     /// See [`Loader::leave_blocks_to`].
     stores: u16,
-    /// How many keys the snapshot says it holds that was just loaded.
+    /// The key count declared by the snapshot that has just been loaded.
     snapshot_keys: Option<u64>,
     /// Bytes read so far, both passes.
     read_bytes: u64,
@@ -83,11 +83,11 @@ enum Pass {
     Load,
 }
 
-/// One file, being read.
+/// The read state of the current file.
 #[derive(Debug, Default)]
 struct Reader {
     header: Option<SegmentHeader>,
-    /// What was read and not decoded.
+    /// The bytes that have been read but not yet decoded.
     bytes: BytesMut,
     /// Where in the file `bytes` begins.
     offset: u64,
@@ -139,7 +139,7 @@ impl Loader {
         }
     }
 
-    /// The piece that is to be read next. None: the pass is over.
+    /// The next chunk of a file to read, or `None` if the pass is over.
     pub fn next_piece(&self) -> Option<Piece> {
         let (file, _) = self.files.get(self.at)?;
         Some(Piece {
@@ -155,12 +155,12 @@ impl Loader {
         last.map_or_else(|| Arc::from(""), |(file, _)| Arc::clone(file))
     }
 
-    /// What the survey has found about transactions.
+    /// The state of cross-shard transactions that the first pass found.
     pub fn survey(&self) -> &Survey {
         &self.survey
     }
 
-    /// Begins the second pass, which loads this shard's share of a prefix of the history. `surveys` has one element per shard.
+    /// Starts the second pass, which skips entries that depend on a write lost from any log. `surveys` has one element per shard.
     pub fn recover(&mut self, surveys: &[Survey]) {
         self.ends = short_ends(surveys);
         self.truncation =
@@ -231,11 +231,11 @@ impl Loader {
         self.read_bytes
     }
 
-    /// Takes the piece that was asked for; fewer bytes than that mean that the file ends there. In the second pass `apply`
-    /// is handed what is to be carried out, in order.
+    /// Handles the chunk requested by [`Loader::next_piece`]. A short chunk marks the end of the file. In the second
+    /// pass, `apply` is called with the effects to replay, in order.
     ///
     /// # Errors
-    /// What is wrong with the file.
+    /// If the file is damaged or does not match the manifest.
     pub fn handle_piece(
         &mut self,
         bytes: &[u8],
@@ -259,10 +259,10 @@ impl Loader {
         Ok(self.next_file())
     }
 
-    /// Checks a snapshot that has just ended against the number of keys `found`. Call it after each piece of the second pass.
+    /// If the snapshot has just ended, compares its declared key count with `found`. Call it after each chunk of the second pass.
     ///
     /// # Errors
-    /// If it does not.
+    /// If the counts differ.
     pub fn check_snapshot(&mut self, found: usize) -> Result<(), LoadFault> {
         let found = found as u64;
         let said = self.snapshot_keys.take().filter(|said| *said != found);
@@ -282,7 +282,7 @@ impl Loader {
         self.snapshot_keys.is_some()
     }
 
-    /// What a snapshot says of transactions is in its first frame: the survey needs no more of it.
+    /// Whether the first pass is done with the snapshot. That pass needs only the first frame, which lists the transactions.
     fn is_surveyed_snapshot(&self) -> bool {
         let is_snapshot = matches!(self.files.get(self.at), Some((_, FileKind::Snapshot)));
         let is_read = self.reader.offset > SEGMENT_HEADER_BYTES as u64;
@@ -295,7 +295,7 @@ impl Loader {
             self.saved_bytes = self.reader.joiner.saved_bytes;
             self.snapshot_keys = self.reader.keys.filter(|_| self.pass == Pass::Load);
         }
-        // Drop a pending note, because a crash may have lost the entry that it describes. Each run begins a new segment.
+        // Drop pending scope positions: a new segment may follow a crash that lost the entry that they describe.
         self.notes.pending = None;
         self.at += 1;
         let offset = std::mem::take(&mut self.reader).offset;
@@ -362,7 +362,7 @@ impl Loader {
         expected.check(header)
     }
 
-    /// Where the next frame begins, as frames of this file count.
+    /// The position that the next frame of this file must have.
     fn next_frame(&self) -> u64 {
         let header = self.reader.header.as_ref();
         header.map_or(0, |header| header.position) + self.reader.offset

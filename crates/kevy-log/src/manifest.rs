@@ -10,9 +10,8 @@
 //!                               crc32c 9e8d7c6b
 //! ```
 //!
-//! A *generation* is a complete set of files. Placing the keys anew, over another number of shards, writes the next
-//! generation beside the old one; replacing the layout is the step that makes it count. Files of another generation are
-//! what a crash in between has left.
+//! A *generation* is a complete set of files. Converting to a different number of logs writes the next generation beside the old one, and
+//! commits it by replacing the layout. Files of any other generation are leftovers from a crash during a conversion.
 
 use kevy_proto::ids::ShardId;
 use kevy_proto::log::checksum;
@@ -25,12 +24,12 @@ pub const LAYOUT_FILE: &str = "kevy.layout";
 const LAYOUT_TITLE: &str = "kevy layout 1";
 const MANIFEST_TITLE: &str = "kevy shard 1";
 
-/// How the files of the data directory are to be read.
+/// The content of `kevy.layout`, which selects the current set of files in the data directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Layout {
     /// The generation of the current files.
     pub generation: u64,
-    /// Over how many shards the keys are placed.
+    /// The number of shards that have their own log.
     pub shards: u16,
 }
 
@@ -41,7 +40,7 @@ pub struct Manifest {
     pub shard: ShardId,
     /// How many shards there are.
     pub shards: u16,
-    /// What the segments build on; without one they begin with an empty shard.
+    /// The snapshot to load before the segments. Without one, the segments start from an empty shard.
     pub snapshot: Option<SnapshotFile>,
     /// The numbers of the first and the last segment.
     pub segments: (u64, u64),
@@ -50,16 +49,16 @@ pub struct Manifest {
 /// A complete snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SnapshotFile {
-    /// Its number.
+    /// The number in the snapshot's file name.
     pub number: u64,
     /// The snapshot includes the log up to this position.
     pub position: u64,
 }
 
-/// Why a text is no layout, or no manifest.
+/// Why a layout or manifest cannot be parsed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ManifestFault {
-    /// The checksum line is missing or wrong: it was not written to its end, or damaged.
+    /// The checksum line is missing or wrong, so the file is truncated or damaged.
     #[error("its checksum line is missing or wrong")]
     Checksum,
     /// The manifest is of another kind, or of a newer version.
@@ -70,7 +69,7 @@ pub enum ManifestFault {
     Line(String),
 }
 
-/// The files of one generation, by name.
+/// Builds the file names of one generation of the data directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Files {
     /// The generation.
@@ -83,17 +82,17 @@ impl Files {
         format!("{}.shard-{shard}.manifest", self.generation)
     }
 
-    /// How the names of all its files begin.
+    /// The common prefix of the file names of `shard`.
     pub fn prefix(self, shard: ShardId) -> String {
         format!("{}.shard-{shard}.", self.generation)
     }
 
-    /// A segment of its log.
+    /// The name of a log segment of `shard`.
     pub fn segment(self, shard: ShardId, segment: u64) -> String {
         format!("{}.shard-{shard}.{segment}.log", self.generation)
     }
 
-    /// One of its snapshots.
+    /// The name of a snapshot of `shard`.
     pub fn snapshot(self, shard: ShardId, number: u64) -> String {
         format!("{}.shard-{shard}.{number}.snapshot", self.generation)
     }
@@ -123,7 +122,8 @@ impl Files {
     }
 }
 
-/// Whether a file is a manifest, a segment, a snapshot, the index of a backlog or part of the history, and not a copy that was kept for people.
+/// Whether `name` is a manifest, segment, snapshot, backlog index or history file. Copies saved for the operator, such
+/// as `*.torn-*`, do not match.
 pub fn is_shard_file(name: &str) -> bool {
     let name = name.strip_suffix(crate::TEMPORARY_SUFFIX).unwrap_or(name);
     let kind = name.rsplit('.').next();
@@ -180,7 +180,7 @@ pub(super) fn unsealed<'a>(text: &'a str, title: &str) -> Result<Vec<&'a str>, M
     Ok(lines)
 }
 
-/// The numbers of a line that otherwise reads as `form`, where `#` stands for a number.
+/// Matches `line` against the template `form`, in which `#` stands for a number, and returns the numbers.
 pub(super) fn numbers<const N: usize>(line: &str, form: &str) -> Option<[u64; N]> {
     let mut numbers = [0; N];
     let mut places = numbers.iter_mut();

@@ -1,4 +1,4 @@
-//! A data directory in memory, for tests: what is written is durable at once, and every operation can be the last.
+//! An in-memory data directory for tests. Writes are durable immediately, and a power loss can be simulated after any operation.
 
 use super::operation::{ALL_ENTRIES, DiskAction, DiskFault, DiskResult};
 use crate::Disk;
@@ -33,7 +33,7 @@ impl MemoryDisk {
     }
 }
 
-/// What reading `directory` gives on a disk with files of these names.
+/// The result of reading `directory` on a disk that holds the files `names`: each entry's name, followed by `/`.
 pub fn listing<'a>(directory: &str, names: impl Iterator<Item = &'a String>) -> Bytes {
     let prefix = directory.strip_prefix(ALL_ENTRIES).unwrap_or(directory);
     let entries = names.filter_map(|name| name.strip_prefix(prefix)?.split('/').next());

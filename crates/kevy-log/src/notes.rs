@@ -4,7 +4,7 @@ use kevy_proto::domain::{Copies, Note};
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Notes {
-    /// None if something has changed the keys outside of a group with scopes.
+    /// The replication state of each scope. `None` if the keys were changed while the server ran without scopes.
     pub(crate) copies: Option<Copies>,
     /// A [`Note::Records`] whose entry is still to come.
     pub(crate) pending: Option<Note>,
@@ -22,7 +22,7 @@ impl Notes {
         }
     }
 
-    /// The log has one more entry of effects.
+    /// Applies the pending scope positions for a new entry with effects. An entry without any invalidates all scope positions.
     #[inline]
     pub(crate) fn count_entry(&mut self) {
         match (self.pending.take(), &mut self.copies) {

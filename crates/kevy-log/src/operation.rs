@@ -1,4 +1,4 @@
-//! What is to be done with the files of the data directory, as data: the host does it beside the shard's turns.
+//! Describes file operations as data. The host performs them without blocking the shard's event loop.
 
 use bytes::Bytes;
 use std::io;
@@ -14,10 +14,10 @@ pub const TEMPORARY_SUFFIX: &str = ".tmp";
 /// [`DiskAction::Replace`] and [`DiskAction::Rename`] create if need be.
 pub const ALL_ENTRIES: &str = "./";
 
-/// Something to be done with one file. Of each task at most one operation is under way.
+/// An operation on one file. At most one operation per [`DiskTask`] is in flight.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DiskOperation {
-    /// What the operation is for; its end is reported under this name.
+    /// The purpose of the operation, which also identifies it on completion.
     pub task: DiskTask,
     /// The file's name in the data directory; see [`ALL_ENTRIES`] for subdirectories.
     pub file: Arc<str>,
@@ -36,29 +36,28 @@ impl DiskOperation {
 /// What an operation is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum DiskTask {
-    /// Frames for the log's last segment.
+    /// Writing frames to the log's last segment.
     LogWrite,
-    /// The log's last segment is to become durable.
+    /// Syncing the log's last segment.
     LogSync,
-    /// A step of the work on the set of files: a new segment, the manifest, what a crash has left.
+    /// Changing the set of files: creating a segment, replacing the manifest, or cleaning up after a crash.
     Files,
-    /// Frames for a snapshot, or its sync.
+    /// Writing or syncing a snapshot.
     Snapshot,
-    /// A file that is not needed any more.
+    /// Removing an obsolete file.
     Remove,
-    /// A piece of a file that is being loaded.
+    /// Reading a chunk of a file that is being loaded.
     Load,
-    /// What this node must not forget of elections: its ballot, or outside of the cluster the members' addresses.
+    /// Persisting election state: this node's epoch and vote, or the members' addresses if the node is not a member itself.
     Ballot,
-    /// The stored state of scopes, or the keys of an incoming scope. Without scopes: an RDB file
-    /// that is saved, or a step in switching the log.
+    /// Storing the state of scopes or the keys of an incoming scope. Without scopes: saving an RDB file, or switching `appendonly`.
     Scopes,
 }
 
 /// What to do with a file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum DiskAction {
-    /// Write these bytes there; a missing file is created.
+    /// Write `bytes` at `offset`. A missing file is created.
     Write {
         /// Where in the file.
         offset: u64,
@@ -69,14 +68,14 @@ pub enum DiskAction {
     Sync,
     /// Replace the file's content atomically and durably.
     Replace(Bytes),
-    /// Cut it to this length, durably.
+    /// Truncate the file durably.
     Cut {
-        /// In bytes.
+        /// The new length in bytes.
         length: u64,
     },
-    /// Remove it; a missing file is fine.
+    /// Remove the file. A missing file is not an error.
     Remove,
-    /// Give it another name, durably.
+    /// Rename the file durably.
     Rename {
         /// The new name; a file of that name is replaced.
         to: String,
@@ -90,16 +89,16 @@ pub enum DiskAction {
     },
 }
 
-/// How an operation ended: what was read, else nothing.
+/// The result of a file operation: the bytes read, or no bytes if it was not a read.
 pub type DiskResult = Result<Bytes, DiskFault>;
 
 /// Why an operation failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
 pub struct DiskFault {
-    /// Its kind.
+    /// The kind of I/O error.
     pub kind: io::ErrorKind,
-    /// What the system says.
+    /// The operating system's error message.
     pub message: String,
 }
 

@@ -1,11 +1,11 @@
-//! What a loader asks for, and what it finds at the end.
+//! The loader's read requests and results.
 
 use crate::{DiskAction, DiskOperation, DiskTask};
 use bytes::Bytes;
 use std::fmt;
 use std::sync::Arc;
 
-/// A piece of a file.
+/// A byte range of a file that the loader needs next.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Piece {
     /// The file.
@@ -21,14 +21,14 @@ pub struct Piece {
 pub struct TornTail {
     /// The last segment's file.
     pub file: Arc<str>,
-    /// Up to where it is whole.
+    /// The file offset at which the intact frames end.
     pub offset: u64,
-    /// What is behind that: to be kept aside.
+    /// The torn bytes after `offset`, to be saved in a `.torn-*` file.
     pub bytes: Bytes,
 }
 
 impl TornTail {
-    /// The operations that copy it to a file of its own, and then cut it off.
+    /// The operations that save the torn bytes to a `.torn-*` file, and then truncate the segment.
     pub fn repairs(&self, unix_ms: i64) -> [DiskOperation; 2] {
         let copy = format!("{}.torn-{unix_ms}", self.file).into();
         let (task, length) = (DiskTask::Load, self.offset);
@@ -50,7 +50,7 @@ impl fmt::Display for TornTail {
     }
 }
 
-/// How far loading is.
+/// Whether the loader's current pass has finished.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LoadProgress {
     /// There is more to be read.

@@ -1,6 +1,6 @@
-//! Entries that are too long for one frame: cut into pieces, one to a frame, and put together again.
+//! Splits entries that are too long for one frame into *pieces*, one per frame, and reassembles them.
 //!
-//! Pieces are written one behind the other into one file. A crash may leave the first of them; they count only with the last.
+//! The pieces are consecutive in one file. A crash may lose the later ones, so an entry is applied only if its last piece is present.
 
 use crate::block::Block;
 use crate::stamp::Stamp;
@@ -11,7 +11,7 @@ use kevy_proto::log::{Entries, Entry, EntryFault, Item, Piece, encode_frame, pus
 /// the length field and of one write.
 pub const FRAME_BYTES: usize = 64 * 1024 * 1024;
 
-/// Hands out the entries of frames that carry `entries`: these, or pieces of at most `most_bytes` of them.
+/// Calls `frame` with the payload of each frame needed for `entries`, which are split if they exceed `most_bytes`.
 pub(crate) fn in_frames(entries: &[u8], most_bytes: usize, mut frame: impl FnMut(&[u8])) {
     if entries.len() <= most_bytes {
         return frame(entries);
@@ -36,22 +36,22 @@ pub(crate) fn framed(position: u64, synced: u64, epoch: u64, entries: &[u8]) -> 
     [&header[..], entries].concat().into()
 }
 
-/// Puts entries of one file together again, and expands its blocks.
+/// Reassembles entries that span several frames of a file, and decompresses snapshot blocks.
 #[derive(Debug, Default)]
 pub(crate) struct Joiner {
     bytes: Vec<u8>,
     next: u64,
-    /// Blocks that were made for this many stores are handed out as they are.
+    /// Blocks that were written for this many stores are yielded still compressed.
     pub(crate) stores: u16,
-    /// How much longer the file would be without blocks.
+    /// How many bytes compression has saved in the file.
     pub(crate) saved_bytes: u64,
-    /// A block was made for another number of stores.
+    /// A block had to be decompressed here, because it was written for a different number of stores.
     pub(crate) has_expanded: bool,
     pub(crate) stamp: Option<Stamp>,
 }
 
 impl Joiner {
-    /// Hands out the entries of the next frame; in place of a last piece, the entries that the pieces make.
+    /// Calls `take` with each entry of the next frame. A split entry is yielded whole when its last piece arrives.
     pub(crate) fn read<E: From<EntryFault>>(
         &mut self,
         entries: &[u8],
@@ -63,7 +63,7 @@ impl Joiner {
         })
     }
 
-    /// As `read`, but also yields the notes.
+    /// As `read`, but also yields the logged scope positions (`Item::Note`).
     pub(crate) fn read_items<E: From<EntryFault>>(
         &mut self,
         entries: &[u8],
@@ -111,7 +111,7 @@ impl Joiner {
         !self.bytes.is_empty()
     }
 
-    /// Takes the next piece; hands out the entries if it is the last.
+    /// Buffers the next piece of a split entry. Returns the reassembled bytes after the last piece.
     pub(crate) fn join(&mut self, piece: &Piece<'_>) -> Option<Vec<u8>> {
         if piece.number == 0 {
             self.next = 0;
@@ -132,7 +132,7 @@ mod tests {
     use super::*;
     use kevy_proto::log::{Entries, Entry};
 
-    /// What comes of the frames, put together.
+    /// Reassembles the split entries in `frames`.
     fn joined(frames: &[Vec<u8>]) -> Vec<Vec<u8>> {
         let mut joiner = Joiner::default();
         let entries = frames.iter().flat_map(|frame| Entries::of(frame).flatten());

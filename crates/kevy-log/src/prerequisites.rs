@@ -1,7 +1,7 @@
-//! What a log says of the other logs, so that recovery keeps a write only with those that were acknowledged before it (decision 0021).
+//! Dependencies between per-shard logs. Recovery keeps a write only if it keeps all writes acknowledged before it (decision 0021).
 //!
-//! Both statements are `Reached` entries. A *prerequisite* names positions of other logs: what follows counts only if they reach that
-//! far. A recovery that finds one unmet logs the *ends* that it saw, because the logs grow again.
+//! They are stored as two kinds of `Reached` entries. A *prerequisite* lists positions that other logs must reach for the following
+//! entries to be valid. A recovery that finds one unmet logs the *ends* of all logs, because the logs will grow past them later.
 
 use bytes::BytesMut;
 use kevy_proto::ids::ShardId;
@@ -15,7 +15,7 @@ const ENDS: (ShardId, u64) = (ShardId(u16::MAX), 0);
 pub(crate) struct Ends(pub(crate) Vec<u64>);
 
 impl Ends {
-    /// Logged by a repair that cannot leave a prefix: no later recovery checks the prerequisites before it.
+    /// Logged by a repair that cannot keep the logs consistent. Later recoveries ignore all prerequisites before it.
     pub(crate) const WAIVER: Self = Self(Vec::new());
 
     pub(crate) fn of(entry: &Entry<'_>) -> Option<Self> {
@@ -45,10 +45,10 @@ pub(crate) fn prerequisites_of<'a>(entry: &'a Entry<'_>) -> Option<&'a [(ShardId
     (!pairs.starts_with(&[ENDS])).then_some(pairs)
 }
 
-/// Finds the entries of one log that stand behind an unmet prerequisite.
+/// Finds the entries of one log that were rolled back because they depend on a write that another log lost.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Rollbacks {
-    /// Each recovery's position in the log, and the ends that it saw. In order.
+    /// For each recovery in order: its position in this log, and the ends of all logs at that time.
     recoveries: Vec<(u64, Ends)>,
     void_until: u64,
 }
@@ -67,7 +67,7 @@ impl Rollbacks {
         last.map_or(0, |(at, _)| *at)
     }
 
-    /// Takes the next entry of the log, with the position of its frame. Returns whether it was rolled back.
+    /// Whether `entry`, in the frame at `position`, was rolled back. Must be called for each entry in log order.
     pub(crate) fn is_void(&mut self, position: u64, entry: &Entry<'_>) -> bool {
         if position >= self.void_until
             && let Some(prerequisites) = prerequisites_of(entry)

@@ -1,16 +1,16 @@
-//! Cuts a damaged log where it is still whole, so that a server starts with everything before that.
+//! Truncates a damaged log after its last intact frame, so that a server can start with the earlier data.
 //!
-//! Nothing is thrown away: what is cut is copied aside first (`<file>.damaged-<unix ms>`). The order of the steps makes a
-//! crash between any two of them harmless, and repairing again finishes what is left:
+//! No data is deleted: the removed bytes are first copied to `<file>.damaged-<unix ms>`. A crash between any two steps
+//! is harmless, and running the repair again completes it:
 //!
-//! 1. the damaged rest of the segment and the segments behind it are copied and synced;
-//! 2. the manifest is replaced by one that ends with the segment to be cut; from then on the others do not count;
-//! 3. the segment is cut, or begun anew if not even its header is whole;
-//! 4. the segments that do not count any more are removed.
+//! 1. Copy and sync the damaged rest of the segment, and all later segments.
+//! 2. Replace the manifest with one that ends at the damaged segment.
+//! 3. Truncate the segment, or recreate it empty if its header is damaged.
+//! 4. Remove the later segments.
 //!
-//! [`plan_repair`] also cuts from the other logs whatever depends on the lost entries. What earlier
-//! starts decided about what is left stays: if the cut would take it ([`decisions`](super::decisions)) it is written anew, in
-//! one step with the cut, before the manifest is replaced. Where nobody can know it, nothing is cut.
+//! [`plan_repair`] also truncates the other logs where they depend on the lost entries. Earlier rollback
+//! [`decisions`](super::decisions) that the truncation would remove are logged again, atomically with it and before the
+//! manifest is replaced. If they cannot be read from any log, the repair is refused.
 
 mod plan;
 
@@ -29,10 +29,10 @@ use kevy_proto::ids::ShardId;
 use kevy_proto::log::{FileKind, SEGMENT_HEADER_BYTES, SegmentHeader, encode_frame, push_position};
 use kevy_proto::replication::Position;
 
-/// What is to be cut of a shard's log.
+/// A planned truncation of one shard's log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Cut {
-    /// Whose log.
+    /// The shard whose log is truncated.
     pub shard: ShardId,
     /// The last segment that stays.
     pub segment: u64,
@@ -44,40 +44,40 @@ pub struct Cut {
     pub lost: Count,
     /// Earlier rollback decisions that concern the remaining entries.
     decisions: Vec<Decision>,
-    /// Where in the log the cut is.
+    /// The log position of the truncation.
     position: u64,
-    /// The log is damaged further on. It must not look whole until it is cut, so the manifest is replaced last.
+    /// The log has damage after the truncation point. The manifest is then replaced last, so that the log never looks intact too early.
     is_before_damage: bool,
-    /// Files that go wholly or from an offset on, with what their copies are called.
+    /// The files that are removed or truncated, with the names of their backup copies.
     pub copies: Vec<KeptCopy>,
-    /// The manifest from then on.
+    /// The manifest after the repair.
     manifest: Manifest,
 }
 
-/// A copy of what is cut.
+/// A backup copy of the bytes that a repair removes from one file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KeptCopy {
     /// The name of the file.
     pub file: String,
-    /// From which byte on.
+    /// The file offset at which the copied bytes begin.
     pub offset: u64,
-    /// Where it is kept.
+    /// The name of the copy.
     pub kept_in: String,
 }
 
-/// What can be done about a shard.
+/// How a shard's files can be repaired.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Remedy {
     /// Nothing has to be done.
     Whole,
-    /// Its log is cut.
+    /// The shard's log must be truncated.
     Cut(Cut),
     /// The shard cannot be repaired without guessing. Holds the reason.
     Beyond(String),
 }
 
-/// Says what can be done about a shard of a directory with `all` these. `unix_ms` goes into the names of copies.
-/// It ignores what other logs need of this one: see [`plan_repair`].
+/// Decides how to repair `shard`, given the inspections of `all` shards. `unix_ms` is used in the names of backup
+/// copies. Unlike [`plan_repair`], it ignores dependencies of other logs on this one.
 pub fn remedy(shard: &ShardInspection, all: &[ShardInspection], unix_ms: i64) -> Remedy {
     let manifest = match &shard.manifest {
         Ok(manifest) => *manifest,
@@ -99,7 +99,7 @@ pub fn remedy(shard: &ShardInspection, all: &[ShardInspection], unix_ms: i64) ->
         | FileState::Torn { .. }
         | FileState::Unreadable(_) => 0,
     };
-    // A segment without a valid header is dropped entirely, so the cut moves to the end of the previous one, if any.
+    // A segment without a valid header is dropped entirely, so truncate at the end of the previous segment, if any.
     let is_before =
         |file: &&FileInspection| file.kind == FileKind::Log && file.number + 1 == bad.number;
     let before = shard.files.iter().find(is_before).filter(|_| within == 0);
@@ -135,7 +135,7 @@ pub fn remedy(shard: &ShardInspection, all: &[ShardInspection], unix_ms: i64) ->
     Remedy::Cut(cut)
 }
 
-/// The message for a cut that could bring back a rolled-back transaction.
+/// The error message for a truncation that could bring back a rolled-back transaction.
 fn undecided(file: &str, run: u64) -> String {
     format!(
         "{file}: truncating it would remove the only record of the transactions that run {run} rolled back, so part of one \
@@ -143,7 +143,7 @@ fn undecided(file: &str, run: u64) -> String {
     )
 }
 
-/// Why a fault is not one that a cut mends.
+/// Returns the reason if truncation cannot repair `file`.
 fn beyond_repair(file: &FileInspection) -> Option<String> {
     let name = &file.file;
     if let FileState::Unreadable(fault) = &file.state {
@@ -163,7 +163,7 @@ fn beyond_repair(file: &FileInspection) -> Option<String> {
 }
 
 impl Cut {
-    /// Adds the part of `file` from `offset` on to what is cut.
+    /// Adds the bytes of `file` from `offset` on to the data that the repair removes.
     fn add(&mut self, file: &FileInspection, offset: u64, unix_ms: i64) {
         if file.state == FileState::Missing {
             return;
@@ -187,10 +187,10 @@ impl KeptCopy {
     }
 }
 
-/// Cuts a log. `run` is a number that no run of a server has: it stands in the header of a segment that begins anew.
+/// Truncates a log as planned in `cut`. `run` is an unused run id, for the header of a segment that must be recreated.
 ///
 /// # Errors
-/// As the file system says. Repairing again goes on where this has stopped.
+/// If a file operation fails. Running the repair again resumes it.
 pub async fn cut_log(
     disk: &mut impl Disk,
     inspection: &Inspection,
@@ -228,10 +228,10 @@ pub async fn cut_log(
     Ok(())
 }
 
-/// Records in the log of a repaired shard that its keys are no state that a primary had, so that a replica gets a full sync.
+/// Marks the replication position of a repaired log as unknown, to force a full sync: its keys may match no state of the primary.
 ///
 /// # Errors
-/// As the file system says.
+/// If a file operation fails.
 pub async fn forget_position(
     disk: &mut impl Disk,
     shard: &ShardInspection,
@@ -256,7 +256,7 @@ pub async fn forget_position(
     Ok(())
 }
 
-/// Cuts a segment, which keeps some frames, and lets it end with what was decided about them.
+/// Atomically truncates a segment and appends the rollback decisions that still apply to the remaining entries.
 async fn cut_and_decide(disk: &mut impl Disk, name: &str, cut: &Cut) -> Result<(), DirectoryFault> {
     let mut kept = BytesMut::new();
     while (kept.len() as u64) < cut.offset {
@@ -275,7 +275,7 @@ async fn cut_and_decide(disk: &mut impl Disk, name: &str, cut: &Cut) -> Result<(
     Ok(())
 }
 
-/// The first segment, without anything in it.
+/// The content of an empty first segment, which is only a header.
 fn empty_segment(manifest: &Manifest, run: u64) -> Bytes {
     let header = SegmentHeader {
         kind: FileKind::Log,

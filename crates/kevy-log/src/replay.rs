@@ -1,4 +1,4 @@
-//! Carries out what a log says.
+//! Applies logged effects to a keyspace.
 
 use crate::block::Block;
 use bytes::BytesMut;
@@ -10,14 +10,14 @@ use kevy_proto::resp::{Args, Encoder, ErrorReply, RespVersion};
 use kevy_proto::time::Now;
 use std::sync::{LazyLock, OnceLock};
 
-/// The engine's commands by name. The engine has no standard library, and so no lazy static of its own.
+/// The engine's commands by name. The index lives here because the engine is `no_std` and cannot use `LazyLock`.
 #[doc(hidden)]
 pub static COMMANDS: LazyLock<CommandIndex> = LazyLock::new(CommandIndex::default);
 
 /// The largest reply buffer that is kept for reuse.
 const KEPT_REPLY_BYTES: usize = 1024;
 
-/// An effect whose command is known.
+/// A logged effect whose command has been looked up.
 #[derive(Clone, Copy, Debug)]
 pub struct Effect<'a> {
     /// The database of its key.
@@ -29,10 +29,10 @@ pub struct Effect<'a> {
 }
 
 impl<'a> Effect<'a> {
-    /// Reads an effect as logs and streams have it.
+    /// Parses an effect from the log or the replication stream.
     ///
     /// # Errors
-    /// If it is no command of the engine.
+    /// If the effect is not a valid engine command.
     #[inline]
     pub fn parse(effect: Args<'a>) -> Result<Self, ErrorReply> {
         let (database, args) = split_effect(effect);
@@ -48,7 +48,7 @@ impl<'a> Effect<'a> {
     }
 }
 
-/// Most effects of a snapshot or a log have one of a few names, and these are found without hashing.
+/// Looks up an effect's command. The few names that dominate snapshots and logs are matched without hashing.
 fn find_command(args: Args<'_>) -> Result<&'static Command, ErrorReply> {
     static FREQUENT: [OnceLock<&'static Command>; 7] = [const { OnceLock::new() }; 7];
     let cached = &FREQUENT[match args.at(0) {
@@ -79,7 +79,7 @@ impl Replayer {
     /// Selects the effect's database and applies it.
     ///
     /// # Errors
-    /// If the command fails. The keys have then diverged from those of the effect's writer.
+    /// If the command fails, which means that the keyspace differs from the one on which the effect was logged.
     #[inline]
     pub fn apply_effect(
         &mut self,
@@ -99,11 +99,11 @@ impl Replayer {
     }
 }
 
-/// Carries out the `requests` of an entry on `keyspace`, but for those that concern no key. The keyspace should be one that removes nothing by itself
-/// ([`Ignore`](kevy_engine::keyspace::ExpiryMode::Ignore)).
+/// Applies the `requests` of a log entry to `keyspace`, skipping `FUNCTION` commands. The keyspace should not expire
+/// keys by itself ([`Ignore`](kevy_engine::keyspace::ExpiryMode::Ignore)).
 ///
 /// # Errors
-/// The first request that cannot be carried out, for people: whoever wrote it was wrong, or newer.
+/// A description of the first request that failed. It was logged by a faulty or a newer version.
 pub fn replay(keyspace: &mut Keyspace, now: Now, requests: &Requests<'_>) -> Result<(), String> {
     replay_selected(keyspace, now, requests, |args| !changes_libraries(args))
 }
@@ -179,7 +179,7 @@ pub fn changes_libraries(args: Args<'_>) -> bool {
     args.at(0) == b"FUNCTION"
 }
 
-/// A request, for people: its first words.
+/// Formats the first words of a request for an error message.
 fn describe(args: Args<'_>) -> String {
     let words = args.iter().take(3).map(String::from_utf8_lossy);
     words.collect::<Vec<_>>().join(" ")

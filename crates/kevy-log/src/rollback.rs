@@ -1,4 +1,4 @@
-//! Takes a data directory back to its checkpoint.
+//! Rolls a data directory back to its checkpoint after an interrupted resync.
 
 use super::aside::finish_interrupted;
 use super::checkpoint::{CHECKPOINT_FILE, Checkpoint, ShardImage};
@@ -8,7 +8,7 @@ use super::operation::DiskAction;
 use super::texts::{read_layout, read_text};
 use crate::Disk;
 
-/// The images of the directory's checkpoint; none if it has none.
+/// Reads each shard's file list from the checkpoint. Empty if there is no checkpoint.
 pub(super) async fn read_checkpoint(
     disk: &mut impl Disk,
     layout: Layout,
@@ -16,7 +16,7 @@ pub(super) async fn read_checkpoint(
     read_images(disk, CHECKPOINT_FILE, layout).await
 }
 
-/// Reads the images of a checkpoint under any name.
+/// Reads each shard's file list from the checkpoint file `name`.
 pub(super) async fn read_images(
     disk: &mut impl Disk,
     name: &str,
@@ -39,7 +39,7 @@ pub(super) async fn read_images(
     }
 }
 
-/// Whether a resync was interrupted, so that the next start rolls back. With `restore` that is done now.
+/// Whether a resync was interrupted, so that the next startup would roll back. With `restore`, rolls back now.
 ///
 /// # Errors
 /// If the checkpoint cannot be read or restored.
@@ -55,7 +55,7 @@ pub async fn check_rollback(disk: &mut impl Disk, restore: bool) -> Result<bool,
     Ok(is_due)
 }
 
-/// Restores the checkpoint, if there is one. After a crash in between it can be done again.
+/// Restores the checkpoint, if there is one. It is safe to repeat after a crash.
 pub(super) async fn roll_back(disk: &mut impl Disk, layout: Layout) -> Result<(), DirectoryFault> {
     let images = read_checkpoint(disk, layout).await?;
     if images.is_empty() {
@@ -77,7 +77,7 @@ pub(super) async fn roll_back(disk: &mut impl Disk, layout: Layout) -> Result<()
         )
         .await?;
     }
-    // Remove the new copy's files before writing the manifests, since they may have filled the disk.
+    // Remove the files of the unfinished resync before writing the manifests, since they may have filled the disk.
     for image in &images {
         remove_unnamed(disk, layout, &image.manifest).await?;
     }
@@ -100,7 +100,7 @@ mod tests {
     use crate::{Opener, open_directory};
     use kevy_proto::time::Now;
 
-    /// What is left after opening `disk`, which is the same wherever a first attempt was interrupted.
+    /// Returns `disk` after opening it, and checks that a crash at any step followed by a retry gives the same result.
     fn opened(disk: &MemoryDisk) -> MemoryDisk {
         let opener = Opener {
             shards: 2,

@@ -16,15 +16,15 @@ use kevy_proto::time::Now;
 pub enum Route {
     /// In this store alone.
     One(ShardId),
-    /// In this store, while it [borrows](with_loans) keys of others. All earlier effects on these must have been applied.
+    /// In this store, which temporarily [borrows](with_loans) keys from other stores. Their earlier effects must be applied first.
     Borrowing(ShardId),
-    /// In every store, each by itself.
+    /// In every store, independently.
     Every,
     /// The effect changes the function libraries, which no store holds.
     Libraries,
 }
 
-/// The keyspaces of a reader's stores.
+/// Access to the keyspaces into which effects are replayed.
 pub trait Keyspaces {
     /// The keyspace of one store.
     fn keyspace(&mut self, id: ShardId) -> &mut Keyspace;
@@ -57,15 +57,15 @@ pub fn route(map: SlotMap, effect: Args<'_>) -> Route {
     }
 }
 
-/// Whether the effect uses more keys than the one that it is about.
+/// Whether the effect uses other keys besides the one by which it is routed.
 #[inline]
 fn names_other_keys(effect: Args<'_>) -> bool {
     matches!(split_effect(effect).1.at(0), b"RENAME" | DERIVE)
 }
 
-/// The keys of an effect that lie in other stores than `host`, each once.
+/// The distinct keys of `effect` that belong to stores other than `host`, with their owners.
 fn foreign_keys(map: SlotMap, effect: Args<'_>, host: ShardId) -> Vec<(ShardId, &[u8])> {
-    // An effect that is no command fails when it is applied.
+    // An invalid effect is ignored here, and fails when it is applied.
     let Ok(Effect { command, args, .. }) = Effect::parse(effect) else {
         return Vec::new();
     };
@@ -82,7 +82,7 @@ fn foreign_keys(map: SlotMap, effect: Args<'_>, host: ShardId) -> Vec<(ShardId, 
     keys
 }
 
-/// The other stores than that of its key from which `effect` borrows.
+/// The stores from which `effect` must borrow keys, excluding the store in which it runs.
 #[inline]
 pub fn lenders(map: SlotMap, effect: Args<'_>) -> Vec<ShardId> {
     let Some(key) = key_of_effect(effect).filter(|_| names_other_keys(effect)) else {
@@ -94,7 +94,7 @@ pub fn lenders(map: SlotMap, effect: Args<'_>) -> Vec<ShardId> {
     lenders
 }
 
-/// Calls `apply` while the store `host` holds the keys that `effect` needs of other stores. A loan moves only a pointer.
+/// Moves the keys that `effect` needs from other stores into `host`, calls `apply`, and moves them back. Only pointers are moved.
 pub fn with_loans<K: Keyspaces + ?Sized, R>(
     stores: &mut K,
     (map, host): (SlotMap, ShardId),
@@ -118,10 +118,10 @@ pub fn with_loans<K: Keyspaces + ?Sized, R>(
     applied
 }
 
-/// Calls `apply` for each store in which `effect` is applied, with the loans that it needs. Libraries are skipped.
+/// Calls `apply` for each store that `effect` applies to, borrowing keys from other stores as needed. Skips `FUNCTION` commands.
 ///
 /// # Errors
-/// The first one of `apply`.
+/// The first error that `apply` returns.
 pub fn apply_routed<K: Keyspaces + ?Sized, E>(
     stores: &mut K,
     map: SlotMap,
@@ -170,8 +170,7 @@ mod tests {
         RequestBuffer::from_slices(line.split(' ').map(str::as_bytes))
     }
 
-    /// Replays `lines` into the given number of stores. Returns the strings that their owners hold
-    /// then, as `database:key=value`.
+    /// Replays `lines` into `shards` stores. Returns the resulting keys as `database:key=value`, and the replay's result.
     fn replayed(shards: u16, lines: &[&str]) -> (String, Result<(), String>) {
         let mut stores: Vec<_> = (0..shards).map(|_| Keyspace::new(1)).collect();
         for store in &mut stores {
@@ -202,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn effects_go_to_the_owners_of_their_keys() {
+    fn effects_are_routed_to_the_stores_that_own_their_keys() {
         let (map, [b, c, a]) = (SlotMap::new(4), [0, 1, 3].map(ShardId));
         let cases: [(&str, Route, &[ShardId]); 10] = [
             ("SET a b", Route::One(a), &[]),

@@ -1,7 +1,7 @@
 //! Reads a running shard's files back and verifies their checksums, to find bit rot while memory still has the data.
 //!
-//! A pure machine. A *pass* covers what was durable when it began: the layout (on shard 0), the manifest, the snapshot and the
-//! segments. It ends at the first damage, or when a snapshot has replaced its files.
+//! The scrub does no I/O itself. A *pass* covers the data that was durable when it began: the layout (on shard 0), the manifest, the
+//! snapshot and the segments. It ends early at the first damage, or when a new snapshot has replaced those files.
 
 use super::checkpoint::ShardImage;
 use super::directory::files;
@@ -13,23 +13,23 @@ use super::operation::{DiskAction, DiskOperation, DiskResult, DiskTask};
 use kevy_proto::log::{FileKind, FrameCheck, SEGMENT_HEADER_BYTES, SegmentHeader};
 use std::sync::Arc;
 
-/// How much is read at once. Offsets are multiples of it, as reads past the page cache require.
+/// The size of one read. Offsets are multiples of it, because direct I/O requires alignment.
 const PIECE_BYTES: usize = 256 * 1024;
-/// What any operation costs at least.
+/// The minimum number of bytes that one operation charges to the rate limit.
 const BLOCK_BYTES: usize = 4096;
 
 /// The scrub of one shard.
 #[derive(Debug, Default)]
 pub struct Scrub {
     pass: Option<Box<Pass>>,
-    /// Bytes that must be granted before the next operation. Negative if some are left over.
+    /// The rate limiter's debt: the bytes that must be granted before the next read. Negative if budget is left.
     debt_bytes: i64,
     is_busy: bool,
     /// The layout and last segment at the time damage was found. The damage is gone once a snapshot supersedes that segment.
     damaged: Option<(Layout, u64)>,
 }
 
-/// What has become of an operation.
+/// The outcome of one scrub operation.
 #[derive(Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum ScrubEvent {
@@ -49,7 +49,7 @@ struct Pass {
     step: Step,
     /// How much of the present file was read.
     offset: u64,
-    /// Where its frames begin in the log, and how far they are verified.
+    /// The log position of the current file's first frame, and the state of its checksum verification.
     frames: Option<(u64, FrameCheck)>,
     /// Where the next segment must begin, if that is known.
     position: Option<u64>,
@@ -65,17 +65,17 @@ enum Step {
 }
 
 impl Scrub {
-    /// Allows reading the given number of further bytes. What was not used of earlier ones expires.
+    /// Adds `bytes` to the read budget. Unused budget from earlier calls expires.
     pub fn grant(&mut self, bytes: u64) {
         self.debt_bytes = self.debt_bytes.max(0).saturating_sub_unsigned(bytes);
     }
 
-    /// Reads nothing until the given number of further bytes were granted.
+    /// Pauses reading until another `bytes` of budget have been granted.
     pub fn pause(&mut self, bytes: u64) {
         self.debt_bytes = self.debt_bytes.max(0).saturating_add_unsigned(bytes);
     }
 
-    /// Whether [`Scrub::poll`] may have something.
+    /// Whether [`Scrub::poll`] may return an operation.
     #[inline]
     pub fn is_due(&self) -> bool {
         self.debt_bytes < 0 && !self.is_busy
@@ -86,14 +86,14 @@ impl Scrub {
         self.is_busy
     }
 
-    /// Whether the manifest still names a damaged file. Only a snapshot ends that.
+    /// Whether the manifest still lists a damaged file, which only a new snapshot can replace.
     pub fn needs_snapshot(&self, journal: &Journal) -> bool {
         let first = journal.config().manifest.segments.0;
         self.damaged
             .is_some_and(|(layout, last)| layout == journal.layout() && first <= last)
     }
 
-    /// The next operation. No other of [`DiskTask::Load`] may be under way.
+    /// Returns the next file operation. No other [`DiskTask::Load`] operation may be in flight.
     pub fn poll(&mut self, journal: &Journal) -> Option<DiskOperation> {
         if !self.is_due() || self.needs_snapshot(journal) {
             return None;
@@ -184,7 +184,7 @@ impl Pass {
         }
     }
 
-    /// Takes what was read. Returns whether the pass is complete.
+    /// Verifies the bytes just read, and advances to the next step. Returns whether the pass is complete.
     fn check(&mut self, bytes: &[u8]) -> Result<bool, String> {
         let (manifest, file) = (self.image.manifest, self.file());
         let (first, last) = manifest.segments;
@@ -227,7 +227,7 @@ impl Pass {
         Ok(false)
     }
 
-    /// Returns whether the file has ended.
+    /// Verifies the next chunk of a segment or snapshot. Returns whether the file has ended.
     fn check_frames(
         &mut self,
         kind: FileKind,
@@ -235,7 +235,7 @@ impl Pass {
         piece: &[u8],
     ) -> Result<bool, LoadReason> {
         let manifest = self.image.manifest;
-        // The length of an earlier segment shows in the header of the next.
+        // Only the last segment has a known length. Earlier ones are checked against the position in the next segment's header.
         let length = match kind {
             FileKind::Snapshot => Some(self.snapshot_bytes),
             FileKind::Log => {

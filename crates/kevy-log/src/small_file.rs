@@ -5,7 +5,7 @@ use bytes::Bytes;
 use kevy_proto::time::Instant;
 use std::io::ErrorKind;
 
-/// The operations on one such file.
+/// The pending read or replacement of one small file.
 #[derive(Debug, Default)]
 pub struct SmallFile {
     /// The next operation. A newer one replaces it.
@@ -25,13 +25,13 @@ pub enum SmallFileEvent {
 }
 
 impl SmallFile {
-    /// Asks for the content, and one byte more than it may have.
+    /// Requests the file's content. One byte more than `most_bytes` is read, so that an oversized file can be detected.
     pub fn read(&mut self, name: &'static str, most_bytes: usize) {
         let (offset, length) = (0, most_bytes + 1);
         self.due = Some((name, DiskAction::Read { offset, length }));
     }
 
-    /// Asks to replace it.
+    /// Requests that the file be replaced with `text`.
     pub fn replace(&mut self, name: &'static str, text: String) {
         self.due = Some((name, DiskAction::Replace(text.into())));
     }
@@ -46,7 +46,7 @@ impl SmallFile {
         self.due.is_none() && !self.is_busy()
     }
 
-    /// The next operation. No other of `task` may be under way.
+    /// Returns the next file operation. The caller must have no other operation in flight for `task`.
     pub fn poll(&mut self, task: DiskTask, now: Instant) -> Option<DiskOperation> {
         let is_free = !self.is_busy() && self.not_before <= now;
         let (name, action) = self

@@ -1,5 +1,4 @@
-//! The file of a snapshot, being written: entries are collected into frames of a bounded size and written one after the
-//! other, then synced once.
+//! Writes a snapshot file. Entries are collected into frames of bounded size, written in sequence, and synced once at the end.
 
 use super::frame_buffer::FrameBuffer;
 use super::operation::DiskAction;
@@ -18,39 +17,39 @@ use kevy_proto::resp::Args;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-/// How many bytes of entries are worth a write.
+/// The number of buffered bytes at which a write is issued.
 const FRAME_BYTES: usize = 256 * 1024;
-/// How many bytes may wait behind a write before the walk over the keys pauses. They gather in one frame: a shard completes one
-/// write per turn at most, so a busy one must write much at once.
+/// How many bytes may queue up during a write before the key scan pauses. They go into one frame, because a shard
+/// completes at most one write per event loop iteration, so a busy shard needs large writes.
 const WAITING_BYTES: usize = 1024 * 1024;
 /// The most bytes that the encoding adds to one command argument.
 const WORD_HEAD_BYTES: usize = 10;
 
-/// A stamp that is filled in later has room for any `u64`.
+/// The width of the numbers in a placeholder `STAMP`, so that any `u64` can be filled in later.
 const STAMP_DIGITS: usize = 20;
 
-/// A snapshot's file.
+/// Writes one snapshot file.
 #[derive(Debug)]
 pub struct SnapshotWriter {
     /// The file's name.
     pub file: Arc<str>,
-    /// Its number.
+    /// The snapshot's number.
     pub number: u64,
     /// The log position whose state the snapshot holds.
     pub position: u64,
     next_frame: FrameBuffer,
-    /// What waits to be written; the first of them is being written if `is_writing`.
+    /// The queued writes. The first is in flight if `is_busy`.
     waiting: VecDeque<Bytes>,
     waiting_bytes: usize,
-    /// Where the next frame begins, in the file's own positions.
+    /// The position of the next frame. A snapshot's frames count up from `position`, independently of the log.
     end: u64,
-    /// Up to where of the file was written.
+    /// The number of bytes written to the file.
     written: u64,
     /// How many bytes compression has saved.
     pub(crate) saved_bytes: u64,
-    /// The entries of the first frame before a stamp that is not known yet.
+    /// The first frame's entries before a placeholder `STAMP`, kept to rebuild that frame later.
     before_stamp: Option<BytesMut>,
-    /// The first frame with that stamp. It is written last.
+    /// The rebuilt first frame with the real `STAMP`. It is written last, over the placeholder.
     restamped: Option<Bytes>,
     is_busy: bool,
     state: State,
@@ -60,14 +59,14 @@ pub struct SnapshotWriter {
 enum State {
     /// More entries may be added.
     Open,
-    /// All entries are there.
+    /// All entries have been added.
     Sealed,
     Synced,
 }
 
 impl SnapshotWriter {
-    /// Begins a snapshot of the state at `header.position`; `runs` is what the log before told
-    /// about transactions, `replicated` the state's replication position.
+    /// Starts a snapshot of the state at `header.position`. `runs` lists the cross-shard transactions in the preceding
+    /// log, and `replicated` is the state's replication position.
     pub fn new(
         file: Arc<str>,
         header: &SegmentHeader,
@@ -119,7 +118,7 @@ impl SnapshotWriter {
         }
     }
 
-    /// Ends the first frame with a blank stamp, so that [`SnapshotWriter::stamp`] can follow the keys.
+    /// Ends the first frame with a placeholder, so that [`SnapshotWriter::stamp`] can be called after the keys have been added.
     pub(crate) fn defer_stamp(&mut self) {
         self.before_stamp = Some(self.next_frame.entries().into());
         self.next_frame
@@ -169,7 +168,7 @@ impl SnapshotWriter {
         self.state == State::Open && waiting_bytes + self.next_frame.len_bytes() < WAITING_BYTES
     }
 
-    /// Whether all is durable.
+    /// Whether the whole snapshot is durable.
     pub fn is_synced(&self) -> bool {
         self.state == State::Synced
     }
@@ -201,7 +200,7 @@ impl SnapshotWriter {
         self.waiting.push_back(frame);
     }
 
-    /// The next thing to be done with the file.
+    /// Returns the next write or sync of the file, if one is due.
     pub fn poll_action(&mut self) -> Option<DiskAction> {
         if self.is_busy {
             return None;

@@ -1,4 +1,5 @@
-//! What a snapshot says about its place in the [history](crate::history), in its first frame: `STAMP time bytes 0|1`.
+//! The metadata for [point-in-time recovery](crate::history) in a snapshot's first frame: `STAMP time bytes 0
+//! 1`.
 
 use crate::block::number;
 use bytes::BytesMut;
@@ -13,14 +14,14 @@ const PREFIX: &[u8] = b"\x04\x05STAMP";
 pub struct Stamp {
     /// In Unix milliseconds; 0 if it is not known.
     pub time: u64,
-    /// The memory of the keys.
+    /// The memory used by the keys, in bytes.
     pub data_bytes: u64,
-    /// The log before it leads to the same keys. After a full sync it does not.
+    /// Replaying the preceding log yields the same keys as the snapshot. This is false after a full sync.
     pub continues: bool,
 }
 
 impl Stamp {
-    /// Pads the numbers with zeros to `digits`.
+    /// Appends the `STAMP` entry to `out`, with its numbers zero-padded to `digits`.
     pub(crate) fn push(self, out: &mut BytesMut, digits: usize) {
         let line = format!(
             "STAMP {:0digits$} {:0digits$} {}",
@@ -34,7 +35,7 @@ impl Stamp {
         );
     }
 
-    /// Returns `None` for any other entry.
+    /// Parses a `STAMP` entry. Returns `None` for any other entry.
     pub(crate) fn parse(requests: &Requests<'_>) -> Option<Self> {
         let mut stamp = None;
         if requests.len() == 1 && requests.bytes().starts_with(PREFIX) {

@@ -12,7 +12,7 @@ use std::error::Error;
 /// About how many bytes of entries a frame of keys has.
 const KEYS_FRAME_BYTES: usize = 64 * 1024;
 
-/// Makes frames of the entries of a snapshot for replicas.
+/// Encodes a snapshot's entries as frames to send to replicas.
 #[derive(Debug, Default)]
 pub struct SnapshotFrames {
     entries: BytesMut,
@@ -43,13 +43,12 @@ impl SnapshotFrames {
         self.seal(0)
     }
 
-    /// Where entries are pushed to.
+    /// The buffer to which entries are appended.
     pub fn entries(&mut self) -> &mut BytesMut {
         &mut self.entries
     }
 
-    /// The entries so far as frames, if they have at least the given number of bytes: as one, or in
-    /// pieces that a frame can hold.
+    /// Returns the buffered entries as frames, if there are `at_least` bytes. They are split only if they exceed one frame.
     pub fn seal(&mut self, at_least: usize) -> Vec<Bytes> {
         self.seal_within(at_least, FRAME_BYTES)
     }
@@ -69,10 +68,10 @@ impl SnapshotFrames {
     }
 }
 
-/// Finds the entries in what comes of a snapshot.
+/// Decodes the entries of a snapshot that arrives in chunks.
 #[derive(Debug, Default)]
 pub struct SnapshotReader {
-    /// Bytes of a frame that is not whole.
+    /// The bytes of an incomplete frame.
     buffer: BytesMut,
     /// Where the next frame begins.
     next_frame: u64,
@@ -80,25 +79,24 @@ pub struct SnapshotReader {
 }
 
 impl SnapshotReader {
-    /// Hands out the compressed blocks that were made for the given number of stores as they are.
-    /// [`route`](crate::routing::route) finds their stores, and [`replay`](crate::replay()) expands
-    /// them.
+    /// Yields snapshot blocks still compressed if they were written for `stores` stores.
+    /// [`route`](crate::routing::route) then finds each block's store, and [`replay`](crate::replay()) decompresses it.
     #[doc(hidden)]
     pub fn leave_blocks_to(&mut self, stores: u16) {
         self.joiner.stores = stores;
     }
 
-    /// Whether a block was made for another number of stores, and so was handed out expanded.
+    /// Whether the reader had to decompress a block, because it was written for a different number of stores.
     #[doc(hidden)]
     #[must_use]
     pub fn has_expanded(&self) -> bool {
         self.joiner.has_expanded
     }
 
-    /// Takes the next bytes, and hands each entry that is whole to `take`.
+    /// Consumes the next chunk, and calls `take` with each complete entry.
     ///
     /// # Errors
-    /// Why they cannot be read, for people.
+    /// A message that says why the bytes cannot be decoded, or the error of `take`.
     pub fn take(
         &mut self,
         chunk: &[u8],
@@ -120,7 +118,7 @@ impl SnapshotReader {
         }
     }
 
-    /// Whether nothing is left of a frame.
+    /// Whether the input so far ends at a frame boundary.
     pub fn is_whole(&self) -> bool {
         self.buffer.is_empty()
     }
@@ -131,7 +129,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn entries_come_out_as_they_went_in_whatever_the_frames_and_chunks() {
+    fn streamed_entries_round_trip_with_any_frame_and_chunk_size() {
         let long = "v".repeat(1000);
         for (most_bytes, chunk_bytes) in [(FRAME_BYTES, 7), (100, 1), (100, 5000)] {
             let mut frames = SnapshotFrames::default();

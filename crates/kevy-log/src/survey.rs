@@ -1,12 +1,12 @@
-//! Which transactions count after a crash: those of which every participant's log has its part.
+//! Decides which cross-shard transactions survive a crash: those whose part is in the log of every participating shard.
 //!
-//! Each shard looks through its log once before anything is carried out, and keeps the parts that may be missing
-//! elsewhere. Parts name up to where their coordinator knew transactions to be durable everywhere; so what is kept is
-//! bounded by what was in flight. [`judge`] compares what all shards found. Pure: who reads the logs is somebody else.
+//! Before replaying, each shard scans its log and remembers the transactions that may be missing from other logs. Each
+//! part records up to which number its coordinator knew transactions to be durable everywhere (*settled*), so only
+//! in-flight transactions are remembered. [`judge`] compares the results of all shards. This module does no I/O.
 //!
-//! Each commit group has an epoch of its own, and what a log holds behind a part is of that epoch until the next part. Later
-//! entries may depend on a part that lacks its counterpart, so everything of its epoch and later is dropped on all shards. An
-//! *isolated* part, which release 0.1.0 and embedded stores write, is dropped alone: nobody saw it before it was durable.
+//! Each commit group has its own epoch, and the entries after a part belong to that epoch until the next part. They may
+//! depend on an incomplete transaction, so its epoch and all later ones are dropped on all shards. An *isolated* part,
+//! which release 0.1.0 and embedded stores write, is dropped alone, because no client saw it before it was durable.
 
 use super::prerequisites::{Ends, prerequisites_of};
 use crate::{LoadFault, LoadReason};
@@ -15,39 +15,39 @@ use kevy_proto::log::{Entry, SurveyedRun, TransactionPart};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// What one shard's log tells about transactions over several shards.
+/// The state of cross-shard transactions according to one shard's log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Survey {
     runs: BTreeMap<u64, OpenParts>,
-    /// The runs in the order in which they wrote; the last is the one whose entries are being read.
+    /// The ids of the server runs, in log order. The entries of the last one are being read.
     order: Vec<u64>,
-    /// The run that knew everything before it to be settled.
+    /// The last server run that logged `EarlierRunsSettled`, which makes the recovery of all earlier runs final.
     settled_before: Option<u64>,
     /// For each run that rolled back, the last epoch that it kept. The run wrote nothing else until
     /// that decision was durable on all shards.
     skipped: BTreeMap<u64, u64>,
     /// For each run that found a dependency on a lost write, the ends of the logs that it saw.
     ends: BTreeMap<u64, Ends>,
-    /// The latest epoch met.
+    /// The highest epoch seen.
     epoch: u64,
-    /// How far other logs must reach for all of this one to count. Sorted.
+    /// The position that each other log must reach for all entries of this log to be valid. Sorted by shard.
     needs: Vec<(ShardId, u64)>,
     /// Where this log ends, once that is known.
     end: Option<u64>,
     /// The last file of this log, and the offset of `end` in it.
     end_in_file: (Arc<str>, u64),
-    /// The last part with prerequisites that a later one calls settled, and its run.
+    /// The last transaction part that depends on other logs and is known to be durable on all shards, with its server run.
     last_settled: Option<(u64, TransactionId, OpenPart)>,
-    /// How many of the last run's last entries say that earlier runs are settled.
+    /// The number of consecutive `EarlierRunsSettled` entries at the end of the last run. Two mark a clean shutdown.
     closing_entries: u8,
 }
 
 /// The transactions of one run of the process that a shard has logged and that other shards may lack. Each run has its own numbers.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct OpenParts {
-    /// For each coordinator: before this number all are durable everywhere.
+    /// For each coordinating shard, the sequence number below which its transactions are durable on all shards.
     settled_below: BTreeMap<ShardId, u64>,
-    /// Parts that are here and may be missing elsewhere.
+    /// The transactions that are in this log and may be missing from other logs.
     open: BTreeMap<TransactionId, OpenPart>,
     /// Transactions that an earlier recovery has found incomplete.
     dropped: BTreeSet<TransactionId>,
@@ -58,7 +58,7 @@ struct OpenPart {
     participants: Vec<ShardId>,
     epoch: u64,
     is_isolated: bool,
-    /// The part is in a snapshot, so its transaction was settled.
+    /// The part is in a snapshot, so its transaction was durable on all shards.
     is_in_snapshot: bool,
     /// The positions that other logs must reach for this part to be valid.
     needs: Vec<(ShardId, u64)>,
@@ -71,12 +71,12 @@ impl OpenParts {
             || self.open.get(id).is_some_and(|part| part.is_in_snapshot)
     }
 
-    /// A part is logged.
+    /// Records a logged part of a transaction.
     pub fn note(&mut self, part: &TransactionPart) {
         self.note_behind(part, Vec::new());
     }
 
-    /// Returns the last part that this one settles.
+    /// Records `part` with its dependencies `needs`. Forgets the earlier parts that it proves durable, and returns the last of them.
     fn note_behind(
         &mut self,
         part: &TransactionPart,
@@ -122,16 +122,16 @@ impl OpenParts {
 /// What recovery keeps and rolls back, decided from the surveys of all logs.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Judgement {
-    /// Of each run the transactions that are not to be carried out.
+    /// The transactions to roll back, by server run.
     pub dropped: BTreeMap<u64, BTreeSet<TransactionId>>,
-    /// The last epoch that counts, if not all do.
+    /// If set, all entries above this epoch are rolled back.
     pub above: Option<u64>,
-    /// The latest epoch that any log has met.
+    /// The highest epoch in any log.
     pub epoch: u64,
 }
 
 impl Survey {
-    /// Entries from now on were written by `run`.
+    /// Records that the following entries were written by server run `run`.
     pub fn begin_run(&mut self, run: u64) {
         if self.order.last() != Some(&run) {
             self.order.push(run);
@@ -144,7 +144,7 @@ impl Survey {
         self.closing_entries >= 2
     }
 
-    /// Looks at the next entry of a segment.
+    /// Tracks whether the log ends with the marker of a clean shutdown. Called for each entry of a segment.
     pub(crate) fn note_closing(&mut self, entry: &Entry<'_>) {
         let is_closing = matches!(entry, Entry::EarlierRunsSettled);
         self.closing_entries = if is_closing {
@@ -154,17 +154,17 @@ impl Survey {
         };
     }
 
-    /// The log goes on with a note, so it was not closed before that.
+    /// Resets the detection of a clean shutdown, because the log continues with scope positions.
     pub(crate) fn note_activity(&mut self) {
         self.closing_entries = 0;
     }
 
-    /// The frames that follow are of `epoch`.
+    /// Tracks the highest epoch seen.
     pub fn note_epoch(&mut self, epoch: u64) {
         self.epoch = self.epoch.max(epoch);
     }
 
-    /// Looks at the next entry of the log.
+    /// Updates the survey with the next entry of the log.
     pub fn note(&mut self, entry: &Entry<'_>) {
         match entry {
             Entry::Effects(_)
@@ -189,7 +189,7 @@ impl Survey {
         }
     }
 
-    /// Looks at a part that the run under way writes.
+    /// Records a transaction part written by the current server run.
     pub fn note_part(&mut self, part: &TransactionPart) {
         let run = self.order.last().copied().unwrap_or_default();
         if let Some((id, settled)) = self
@@ -204,12 +204,12 @@ impl Survey {
         self.note_epoch(part.epoch);
     }
 
-    /// Frees the prerequisites, which only recovery needs.
+    /// Frees the list of dependencies on other logs, which only recovery needs.
     pub(crate) fn forget_prerequisites(&mut self) {
         self.needs = Vec::new();
     }
 
-    /// The log is whole up to here.
+    /// Records where the intact log ends, as a log position and as a file name and offset.
     pub(crate) fn note_end(&mut self, end: u64, in_file: (Arc<str>, u64)) {
         self.end_in_file = in_file;
         self.end = Some(end);
@@ -255,8 +255,7 @@ impl Survey {
         self.ends.clear();
     }
 
-    /// Takes over a snapshot's list of transactions. They were all settled before it replaced the log, so only their
-    /// presence matters.
+    /// Loads a snapshot's list of transactions. All were durable everywhere before it replaced the log, so only their presence matters.
     fn adopt(&mut self, runs: &[SurveyedRun]) {
         for surveyed in runs {
             self.begin_run(surveyed.run);
@@ -287,30 +286,30 @@ impl Survey {
         self.order.iter().map(surveyed).collect()
     }
 
-    /// Whether the run under way knows that everything before it is settled.
+    /// Whether the current server run has logged that the recovery of all earlier runs is final.
     pub fn has_settled_earlier_runs(&self) -> bool {
         self.settled_before.is_some() && self.settled_before == self.order.last().copied()
     }
 
-    /// The runs that came before one that knew them to be settled.
+    /// The server runs in this log that precede one of the `settled` runs.
     fn before(&self, settled: &BTreeSet<u64>) -> impl Iterator<Item = u64> {
         let end = self.order.iter().rposition(|run| settled.contains(run));
         self.order[..end.unwrap_or_default()].iter().copied()
     }
 }
 
-/// The runs that knew all earlier ones to be settled, and those earlier ones.
+/// Returns the server runs that logged `EarlierRunsSettled`, and the runs that precede them.
 fn settled_runs(surveys: &[Survey]) -> (BTreeSet<u64>, BTreeSet<u64>) {
     let settled: BTreeSet<u64> = surveys.iter().filter_map(|s| s.settled_before).collect();
     let proven = surveys.iter().flat_map(|s| s.before(&settled)).collect();
     (settled, proven)
 }
 
-/// The ends of the logs, if one is too short for a prerequisite of another.
+/// Returns the end of every log if any log depends on a position that another log does not reach.
 pub(crate) fn short_ends(surveys: &[Survey]) -> Option<Ends> {
     let (settled, proven) = settled_runs(surveys);
     let mut ends = Ends(surveys.iter().map(|s| s.end.unwrap_or(u64::MAX)).collect());
-    // A recovery that was interrupted has made some logs longer.
+    // An interrupted recovery has appended to some logs, so use the ends that it recorded.
     let decided = surveys.iter().flat_map(|survey| &survey.ends);
     for (_, earlier) in decided.filter(|(run, _)| !settled.contains(run) && !proven.contains(run)) {
         for (end, earlier) in ends.0.iter_mut().zip(&earlier.0) {
@@ -320,7 +319,8 @@ pub(crate) fn short_ends(surveys: &[Survey]) -> Option<Ends> {
     surveys.iter().any(|s| !ends.meet(&s.needs)).then_some(ends)
 }
 
-/// The fault of a log that lacks what another knows to have been durable. No crash does that, and no rollback would keep transactions whole.
+/// Returns an error if the log of `shard` lacks entries that another log records as durable. A crash cannot cause this,
+/// and no rollback could keep transactions atomic.
 pub(crate) fn truncation(surveys: &[Survey], shard: ShardId) -> Option<LoadFault> {
     let own = surveys.get(shard.index())?;
     let is_short = |needs: &[(ShardId, u64)]| {
@@ -346,7 +346,7 @@ pub(crate) fn truncation(surveys: &[Survey], shard: ShardId) -> Option<LoadFault
         })
 }
 
-/// Judges transactions. `surveys` has one element per shard, in the order of their numbers.
+/// Decides which transactions recovery rolls back. `surveys` has one element per shard, in shard order.
 pub fn judge(surveys: &[Survey]) -> Judgement {
     let (settled, proven) = settled_runs(surveys);
     let ends = short_ends(surveys);
@@ -440,7 +440,7 @@ mod tests {
     }
 
     #[test]
-    fn a_transaction_counts_if_every_participant_has_its_part() {
+    fn a_transaction_is_kept_only_if_every_participating_shard_logged_its_part() {
         let whole = part(id(0, 1), 0, &[0, 1]);
         let half = part(id(1, 1), 0, &[0, 1, 2]);
         let surveys = [
@@ -455,8 +455,8 @@ mod tests {
     }
 
     #[test]
-    fn a_settled_transaction_is_kept_without_all_its_parts() {
-        // Shard 1 was cut after a snapshot: it has only the later part, which says that the earlier one is settled.
+    fn a_transaction_recorded_as_durable_is_kept_without_all_its_parts() {
+        // A snapshot replaced the start of shard 1's log. Only the later part is left, which records the earlier one as durable.
         let early = part(id(0, 1), 0, &[0, 1]);
         let late = part(id(0, 9), 2, &[1]);
         let surveys = [survey(5, &[early]), survey(5, &[late])];
@@ -464,7 +464,7 @@ mod tests {
     }
 
     #[test]
-    fn a_dropped_transaction_stays_dropped() {
+    fn a_rolled_back_transaction_stays_rolled_back() {
         let mut first = survey(5, &[part(id(0, 1), 0, &[0, 1])]);
         let second = first.clone();
         first.begin_run(6);
@@ -501,7 +501,7 @@ mod tests {
     }
 
     #[test]
-    fn a_snapshot_preserves_the_survey() {
+    fn a_snapshot_preserves_the_state_of_cross_shard_transactions() {
         let mut known = survey(5, &[part(id(0, 3), 2, &[0, 1]), part(id(1, 1), 0, &[1, 0])]);
         known.begin_run(6);
         let dropped = Entry::Dropped {
@@ -539,7 +539,7 @@ mod tests {
     }
 
     #[test]
-    fn a_skipped_part_counts_as_missing_in_later_recoveries() {
+    fn a_rolled_back_transaction_part_counts_as_missing_in_later_recoveries() {
         let mut first = survey(5, &[loose(id(0, 1), &[0, 1]), loose(id(0, 2), &[0, 1])]);
         let second = first.clone();
         assert_eq!(judge(&[first.clone(), second.clone()]).above, None);
@@ -548,7 +548,7 @@ mod tests {
         assert_eq!(judge(&[first, second]).above, Some(11));
     }
 
-    /// The first start after a crash skips what came after a torn transaction, and crashes before all shards have written that down.
+    /// A recovery rolls back everything after an incomplete transaction, and crashes before all shards have logged that rollback.
     #[test]
     fn a_rollback_logged_by_one_shard_applies_to_all() {
         let (torn, late) = (loose(id(0, 1), &[0, 2]), loose(id(1, 2), &[1, 2]));
@@ -575,8 +575,7 @@ mod tests {
         assert_eq!(judge(&surveys).above, None);
     }
 
-    /// Random transactions, logs cut anywhere behind what was synced: those that every participant kept count, no others;
-    /// and little is kept.
+    /// Logs random transactions and truncates each log at a random point after its last sync. Exactly the complete ones must survive.
     #[test]
     fn only_complete_transactions_survive_random_truncation() {
         for seed in 0..200 {

@@ -11,7 +11,7 @@ use std::io;
 /// Longest text that is read as a layout, manifest or checkpoint, in bytes.
 const TEXT_BYTES: usize = 256 * 1024;
 
-/// The layout; none in a directory that holds nothing of kevy's.
+/// Reads the layout file. Returns `None` if the directory holds no kevy data.
 ///
 /// # Errors
 /// If it is missing although there are other files, or cannot be read.
@@ -29,10 +29,10 @@ pub async fn read_layout(disk: &mut impl Disk) -> Result<Option<Layout>, Directo
         .map_err(|fault| DirectoryFault::Text(LAYOUT_FILE.to_owned(), fault))
 }
 
-/// Whether there is more than an interrupted first start leaves: empty first segments, and their manifests.
+/// Whether the directory holds data. Empty first segments and their manifests, left by an interrupted first startup, are ignored.
 async fn has_shard_data(disk: &mut impl Disk) -> Result<bool, DirectoryFault> {
     let names = list(disk).await?;
-    // Copies that were kept for people stay behind when the data is set aside.
+    // Ignore saved copies such as `*.torn-*`, which remain when the data files are moved to `kevy.replaced.*`.
     for name in names.iter().filter(|name| is_shard_file(name)) {
         let parts = name
             .strip_prefix("1.")

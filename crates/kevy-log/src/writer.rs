@@ -1,8 +1,8 @@
-//! Collects entries into frames, has them written and synced, and knows how far the log is durable.
+//! Collects entries into frames, requests their writes and syncs, and tracks how much of the log is durable.
 //!
-//! At most one write and one sync are under way. Entries that come meanwhile meet in the next frame; so under load one
-//! sync covers many turns (group commit), without a timer. What is not synced yet is kept: after a failed sync nobody knows
-//! which of the written bytes are on the disk, so they are written again.
+//! At most one write and one sync are in flight. Entries that arrive meanwhile share the next frame, so under load one
+//! sync covers many requests (group commit), without a timer. Unsynced frames stay in memory: after a failed sync it is
+//! unknown which bytes reached the disk, so they are written again.
 
 use super::frame_buffer::FrameBuffer;
 use super::pieces::{FRAME_BYTES, framed, in_frames};
@@ -12,7 +12,7 @@ use kevy_proto::time::Instant;
 use std::collections::VecDeque;
 use std::time::Duration;
 
-/// How long after a failed operation it is tried again.
+/// The delay before a failed disk operation is retried.
 pub const RETRY_AFTER: Duration = Duration::from_secs(1);
 /// Unused: entries are written without delay.
 #[doc(hidden)]
@@ -24,7 +24,7 @@ pub const WRITE_BYTES: usize = 64 * 1024;
 const JOINED_BYTES: u64 = 1024 * 1024;
 /// How often `everysec` syncs.
 pub const SYNC_INTERVAL: Duration = Duration::from_secs(1);
-/// From how many written bytes on a sync is due under any policy. They stay in memory until they are durable.
+/// The number of unsynced bytes that triggers a sync under any policy, since they stay in memory until they are durable.
 const EARLY_SYNC_BYTES: u64 = 2 * 1024 * 1024;
 /// Under `always`, the next sync waits for the last one's duration divided by this, so that the
 /// clients just answered can join it. Else clients fall into two groups, each of which waits for
@@ -33,37 +33,37 @@ const REGROUP_PART: u32 = 8;
 /// The upper limit of that wait between syncs.
 const REGROUP_DELAY: Duration = Duration::from_micros(500);
 
-/// When what was written is made durable (`appendfsync`).
+/// When the log is synced to disk (`appendfsync`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SyncPolicy {
     /// At once: replies wait for it.
     Always,
     /// Every second.
     EverySecond,
-    /// When the operating system likes to, or once 2 MiB are unsynced: they stay in memory in case a sync fails.
+    /// When the operating system decides to, or once 2 MiB are unsynced, since unsynced data stays in memory in case a sync fails.
     Never,
 }
 
-/// Something to be done with the file of a segment.
+/// A write or a sync of a segment file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Operation {
-    /// Write these bytes at this offset of the file; [`LogWriter::handle_written`] is told the end.
+    /// Write `bytes` at `offset`, and report the result to [`LogWriter::handle_written`].
     Write {
         /// The number of the segment.
         segment: u64,
-        /// Where in its file.
+        /// The byte offset in the segment file.
         offset: u64,
         /// The bytes to write.
         bytes: Bytes,
     },
-    /// Make everything written to the file durable; [`LogWriter::handle_synced`] is told the end.
+    /// Sync the file, and report the result to [`LogWriter::handle_synced`].
     Sync {
         /// The number of the segment.
         segment: u64,
     },
 }
 
-/// The end of one shard's log, being written.
+/// Appends entries to one shard's log.
 #[derive(Debug)]
 pub struct LogWriter {
     policy: SyncPolicy,
@@ -77,19 +77,19 @@ pub struct LogWriter {
     epoch: u64,
     /// When the first entry of the open frame was appended.
     collecting_since: Option<Instant>,
-    /// Where the next segment is to begin; nothing is written from there on until it has.
+    /// The position at which the next segment will begin. Nothing beyond it is written until that segment exists.
     roll_at: Option<u64>,
-    /// Runs of whole frames that may have to be written (again), from `synced` on.
+    /// The completed frames from `synced` on, kept until they are durable. One buffer may hold several frames.
     frames: VecDeque<Bytes>,
-    /// Up to where the log was written. Invariant: `synced <= written <= sealed`.
+    /// The position up to which the log is written. Invariant: `synced <= written <= sealed`.
     written: u64,
-    /// Up to where it is durable.
+    /// The position up to which the log is durable.
     synced: u64,
-    /// Up to where there are whole frames.
+    /// The position at which `frames` ends.
     sealed: u64,
     /// Where the write under way begins and ends.
     writing: Option<(u64, u64)>,
-    /// Up to where the sync under way will make the log durable.
+    /// The position up to which the sync in flight will make the log durable.
     syncing: Option<u64>,
     last_sync: Instant,
     /// Under `always`, no sync begins before this time.
@@ -130,23 +130,22 @@ impl LogWriter {
         }
     }
 
-    /// Where the log ends, all that was appended included. What was appended last is durable once
-    /// [`LogWriter::synced`] has come here.
+    /// The end position of the log. Everything appended so far is durable once [`LogWriter::synced`] reaches it.
     pub fn end(&self) -> u64 {
         self.sealed + self.next_frame.len_bytes() as u64
     }
 
-    /// Up to where the log is durable.
+    /// The position up to which the log is durable.
     pub fn synced(&self) -> u64 {
         self.synced
     }
 
-    /// Up to where the kernel has the log: that much survives a kill of the process.
+    /// The position up to which the log has been written to the kernel, and so survives a kill of the process.
     pub fn written(&self) -> u64 {
         self.written
     }
 
-    /// Whether the last operation failed: writes are better refused than collected.
+    /// Whether the last disk operation failed. Client writes should then be refused rather than buffered.
     pub fn is_failing(&self) -> bool {
         self.retry_at.is_some() || self.has_failed_sync
     }
@@ -185,8 +184,8 @@ impl LogWriter {
         self.next_frame.reserve(bytes);
     }
 
-    /// Appends an entry of `epoch`: `push` encodes it. All entries of a frame are of one epoch; one that is too long for a frame
-    /// stands in several, of which the last makes it count.
+    /// Appends an entry of `epoch`, which `push` encodes. All entries of a frame share one epoch. An entry that is too
+    /// long for a frame is split over several, and is valid only once the last is written.
     pub fn append(&mut self, now: Instant, epoch: u64, push: impl FnOnce(&mut BytesMut)) {
         if epoch != self.epoch {
             self.close_frame();
@@ -198,8 +197,7 @@ impl LogWriter {
         let start = self.next_frame.entries().len();
         self.next_frame.append(push);
         if self.next_frame.entries().len() >= self.frame_bytes {
-            // Earlier entries must keep the positions already reported, so they stay out of this
-            // entry's pieces.
+            // Earlier entries must keep the positions already reported, so they are framed separately from this long entry.
             let all = std::mem::take(&mut self.next_frame);
             let (earlier, last) = all.entries().split_at(start);
             self.collecting_since = None;
@@ -214,12 +212,12 @@ impl LogWriter {
         }
     }
 
-    /// Lets the next entry begin a frame.
+    /// Closes the open frame, so that the next entry starts a new one.
     pub(crate) fn close_frame(&mut self) {
         self.next_frame.close(self.sealed, self.synced, self.epoch);
     }
 
-    /// Appends the entry that stands in `frame` behind room for a header, as a frame of its own. Returns the entry.
+    /// Appends `frame`, which holds space for a header followed by one entry, as a frame of its own. Returns the encoded entry.
     pub(crate) fn append_frame(&mut self, epoch: u64, mut frame: BytesMut) -> Bytes {
         self.seal();
         self.epoch = epoch;
@@ -235,7 +233,7 @@ impl LogWriter {
         frame.slice(FRAME_HEADER_BYTES..)
     }
 
-    /// Where in the log the segment begins that is being written.
+    /// The log position at which the current segment begins.
     pub fn segment_start(&self) -> u64 {
         self.segment_start
     }
@@ -253,7 +251,7 @@ impl LogWriter {
         self.roll_at == Some(self.synced) && self.writing.is_none() && self.syncing.is_none()
     }
 
-    /// The next segment has begun, where [`LogWriter::roll`] said.
+    /// Switches to the new `segment`, at the position that [`LogWriter::roll`] returned.
     pub fn begin_segment(&mut self, segment: u64) {
         if let Some(position) = self.roll_at.take() {
             self.segment = segment;
@@ -266,12 +264,12 @@ impl LogWriter {
         self.policy = policy;
     }
 
-    /// Wants all that was appended to be durable soon, whatever the policy says.
+    /// Requests a sync of everything appended so far, regardless of the policy.
     pub fn request_sync(&mut self) {
         self.sync_up_to = self.end();
     }
 
-    /// The next thing to be done, if there is one now.
+    /// Returns the next write or sync that is due, if any.
     pub fn poll_operation(&mut self, now: Instant) -> Option<Operation> {
         if self.awaits_next_sync() {
             return None;
@@ -327,7 +325,7 @@ impl LogWriter {
         });
     }
 
-    /// The frames of this segment that are not written, as far as one write takes them.
+    /// The unwritten frames of the current segment, as many as fit in one write.
     fn unwritten(&self) -> Option<Bytes> {
         // `frames` also keeps written frames until they are synced, so search back for the first unwritten one.
         let (mut first, mut start) = (self.frames.len(), self.sealed);
@@ -385,7 +383,7 @@ impl LogWriter {
         }
     }
 
-    /// Completes the pending write. `succeeded` says whether it succeeded.
+    /// Handles the completion of the pending write.
     pub fn handle_written(&mut self, succeeded: bool, now: Instant) {
         let Some((start, end)) = self.writing.take() else {
             return;
@@ -400,7 +398,7 @@ impl LogWriter {
         }
     }
 
-    /// Completes the pending sync. `succeeded` says whether it succeeded.
+    /// Handles the completion of the pending sync.
     pub fn handle_synced(&mut self, succeeded: bool, now: Instant) {
         let Some(end) = self.syncing.take() else {
             return;
@@ -408,7 +406,7 @@ impl LogWriter {
         self.has_failed_sync = !succeeded;
         if !succeeded {
             self.sync_up_to = self.sync_up_to.max(end);
-            // The kernel may have dropped the pages it could not write: what was written since is written again.
+            // The kernel may have dropped the pages it could not write, so rewrite everything since the last successful sync.
             self.written = self.synced;
             return self.fail(now);
         }
@@ -440,7 +438,7 @@ impl LogWriter {
         }
     }
 
-    /// When [`LogWriter::poll_operation`] is to be called at the latest, if anything is left to be done.
+    /// The latest time at which to call [`LogWriter::poll_operation`] again, if work is pending.
     pub fn deadline(&self) -> Option<Instant> {
         if let Some(retry_at) = self.retry_at {
             return Some(retry_at);
@@ -482,7 +480,7 @@ mod tests {
         LogWriter::new(policy, 7, BEGIN, at(0))
     }
 
-    /// Appends one entry that carries `number`; the position behind it.
+    /// Appends one entry that carries `number`. Returns the log position after it.
     fn append(log: &mut LogWriter, number: u64) -> u64 {
         let request = RequestBuffer::from_slices([&b"SET"[..], &number.to_le_bytes()]);
         log.append(at(0), 1, |out| {
@@ -512,7 +510,7 @@ mod tests {
         }
     }
 
-    /// The numbers that can be read back from the file's bytes behind the segment's header.
+    /// Decodes the numbers in the intact frames of `file`, which is a segment without its header.
     fn read_back(file: &[u8]) -> Vec<u64> {
         let mut numbers = Vec::new();
         let mut joiner = Joiner::default();
@@ -653,7 +651,7 @@ mod tests {
     }
 
     #[test]
-    fn policy_never_syncs_only_to_bound_its_memory() {
+    fn appendfsync_no_syncs_only_to_bound_memory_use() {
         let mut log = writer(SyncPolicy::Never);
         let now = at(100_000);
         for _ in 0..2 {
@@ -670,7 +668,7 @@ mod tests {
     }
 
     #[test]
-    fn frames_written_under_never_are_written_again_after_a_failed_sync() {
+    fn frames_written_under_appendfsync_no_are_rewritten_after_a_failed_sync() {
         for policy in POLICIES {
             let mut log = writer(SyncPolicy::Never);
             append(&mut log, 1);
@@ -744,10 +742,9 @@ mod tests {
         };
     }
 
-    /// Random turns, failures and power cuts: what was said to be durable is read back, in order, and nothing else comes
-    /// in between.
+    /// Under random appends, disk errors and power losses, every entry reported as durable is read back, in order and without extras.
     #[test]
-    fn what_is_durable_survives_any_crash() {
+    fn entries_reported_as_durable_survive_any_crash() {
         for seed in 0..300 {
             let mut rng = Rng::from_seed(seed);
             let mut log = writer(POLICIES[rng.below(3) as usize]);

@@ -1,4 +1,4 @@
-//! What a long conversion logs. It is a program of its own, because a process has one global subscriber.
+//! Tests the progress messages of a long conversion. It is a separate binary, because a process has one global `tracing` subscriber.
 
 use kevy_engine::keyspace::Expiry;
 use kevy_engine::{Effects, Keyspace};

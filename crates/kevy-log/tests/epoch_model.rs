@@ -1,4 +1,4 @@
-//! The lanes under loom, which explores the interleavings of commits, pins and collectors. Latches and the log's lock are its mutexes.
+//! Model-checks `Lanes` with loom, over the interleavings of commits, pins and collectors. Mutexes model the store and log locks.
 
 #[expect(
     dead_code,
@@ -32,7 +32,7 @@ use records::Records;
 use std::sync::Arc;
 use sync::Mutex;
 
-/// How often loom interrupts a thread in one run.
+/// The maximum number of preemptions in one loom execution.
 const PREEMPTIONS: usize = 3;
 
 #[derive(Clone, Copy, PartialEq)]
@@ -45,7 +45,7 @@ enum Fault {
 
 struct Process {
     lanes: Lanes,
-    /// The names of the units that have run in each store.
+    /// The names of the writes that have run in each store, in order.
     stores: [Mutex<Vec<u8>>; 2],
     /// The epoch, the store and the name of each logged commit.
     log: Mutex<Vec<(u64, u8, u8)>>,
@@ -93,7 +93,7 @@ impl Process {
         }
     }
 
-    /// Collects as a shard does at the end of its turn. A pinned epoch is left to the thread that unpins it.
+    /// Moves commits to the log, as a shard does after each loop iteration. A pinned epoch is left to the thread that unpins it.
     fn collect(&self) {
         let mut log = self.log.lock().expect("no panic");
         let (wanted, mut closed) = (self.lanes.open(), Closed::default());
@@ -110,7 +110,7 @@ impl Process {
         }
     }
 
-    /// Every commit is logged once, whole, and behind those that it depends on. `a` and `b` are writes of one client.
+    /// Checks that every commit is logged once, atomically, and after the commits that it depends on. One client writes `a`, then `b`.
     fn check(&self) {
         let log = self.log.lock().expect("no panic");
         for (store, history) in (0..).zip(&self.stores) {
@@ -173,7 +173,7 @@ fn writes_of_one_client_keep_their_order_while_another_thread_collects() {
 }
 
 #[test]
-fn a_unit_on_two_stores_lies_in_one_epoch_between_its_neighbours() {
+fn a_transaction_on_two_stores_is_logged_in_order_and_within_one_epoch() {
     explore(Fault::None, transaction, two_turns);
 }
 
@@ -184,7 +184,7 @@ fn a_pinned_epoch_is_collected_by_the_thread_that_unpins_it() {
 
 #[test]
 #[should_panic(expected = "a unit is split")]
-fn the_model_detects_a_split_unit_if_its_epoch_is_not_pinned() {
+fn the_model_detects_a_split_transaction_if_its_epoch_is_not_pinned() {
     explore(Fault::NoPin, transaction, two_turns);
 }
 

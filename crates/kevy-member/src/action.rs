@@ -1,10 +1,10 @@
-//! What a member asks of its host.
+//! The actions that a member requests from its host, which is a server or an embedded store.
 
 use kevy_proto::election::NodeId;
 use kevy_proto::scope::StreamPosition;
 use kevy_scope::{Effect, ScopeIndex, View};
 
-/// Names a connection.
+/// Identifies a connection to another member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct LinkId(pub u64);
 
@@ -13,29 +13,29 @@ pub struct LinkId(pub u64);
 pub enum Action {
     /// Connect to `host:port`, then call `handle_connected` or `handle_closed`.
     Connect(LinkId, String),
-    /// The link has output. It is not announced again before all of that is sent.
+    /// The connection has output to send. This action is not repeated until all of that output is sent.
     Send(LinkId),
     /// Close the link, or give up connecting it.
     Close(LinkId),
     /// Commands are checked against this view from now on.
     Publish(View),
-    /// Call `handle_barrier` once no command runs that was checked against an earlier view than the last.
+    /// Call `handle_barrier` once all commands admitted under an earlier view of the scopes have finished.
     Barrier(u64),
-    /// Call `handle_flushed` once everything that was committed so far is this durable.
+    /// Call `handle_flushed` once all writes committed so far have reached this level of durability.
     Flush(Durability, u64),
     /// Followers have acknowledged writes: wake whoever waits for them.
     Acknowledged,
     /// The move that `begin_move` accepted has ended. The error is the text of a reply, starting
     /// with its code.
     MoveEnded(Result<(), String>),
-    /// An event for the simulator's observer.
+    /// An event for the simulator's invariant checks.
     Notice(Notice),
 }
 
-/// What a write has to survive.
+/// The level of durability that a flush must reach.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Durability {
-    /// The failures that the `appendfsync` policy covers for an acknowledged write.
+    /// The write must be as durable as `appendfsync` requires for an acknowledged write.
     Acknowledged,
     /// The write must survive a power loss, but can wait for the next regular sync.
     Synced,
@@ -43,10 +43,10 @@ pub enum Durability {
     Forced,
 }
 
-/// Something that a member has done.
+/// An event that a member reports for the simulator's invariant checks.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Notice {
-    /// An effect of ownership, before it is carried out.
+    /// A change of scope ownership, reported before it is carried out.
     Effect(Effect),
     /// This member began to move a scope to the given member.
     MoveBegan(ScopeIndex, NodeId),
@@ -54,7 +54,7 @@ pub enum Notice {
     Wrote(ScopeIndex, StreamPosition),
     /// This member follows the scope, and acknowledges its stream up to this position.
     Applied(ScopeIndex, StreamPosition),
-    /// This member follows the scope, and has begun a full or a partial sync.
+    /// This member has begun to replicate the scope, with a full sync if the flag is true, or else a partial one.
     Subscribed(ScopeIndex, bool),
     /// A record of the writer's stream could not be applied.
     Diverged(ScopeIndex),

@@ -3,7 +3,7 @@
 use kevy_scope::{Duties, Handback, Mutation, Timing};
 use std::time::Duration;
 
-/// What a member is started with, beside its tables.
+/// A member's startup configuration, apart from the tables of members and scopes.
 #[derive(Clone, Debug)]
 pub struct MemberConfig {
     /// Which scopes the member follows.
@@ -12,7 +12,7 @@ pub struct MemberConfig {
     pub timing: Timing,
     /// What happens to the writes that a fallback accepted, once the configured writer returns.
     pub handback: Handback,
-    /// Whether the host has a disk. Without one, unreplicated writes cannot be saved.
+    /// Whether the host has a disk. Without one, unreplicated writes cannot be saved to a file before a resync.
     pub has_disk: bool,
     /// For tests only.
     #[doc(hidden)]

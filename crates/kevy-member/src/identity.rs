@@ -1,5 +1,5 @@
-//! How the members of a group, with or without scopes, agree on its id and keep other groups out (decision 0022), and keep
-//! the list of its members (decision 0023).
+//! Agrees on the group's id, which keeps members of other groups out (decision 0022), and persists the member list
+//! (decision 0023). Groups with and without scopes both use it.
 
 mod report;
 #[cfg(test)]
@@ -16,17 +16,17 @@ use kevy_proto::rng::Rng;
 use kevy_proto::time::Instant;
 use std::time::Duration;
 
-/// How often a member of another group, an ignored member and a change that does not complete are
-/// logged.
+/// The minimum interval between warnings about a foreign member, an ignored member, or a stalled membership change.
 const REPORT_INTERVAL: Duration = Duration::from_mins(1);
-/// How often the host looks whether a change of members can go on.
+/// The interval at which the host checks whether a membership change can proceed.
 const DRIVE_INTERVAL: Duration = Duration::from_millis(100);
 /// How long a member of another group is shown in `INFO` after its last message.
 const SHOWN_FOR: Duration = Duration::from_secs(5);
-/// For how long the test write may fail or hang. It is well below the lease, so that a sick primary can still keep its role.
+/// How long a test write may fail or hang before the disk counts as unhealthy. It is well below the lease, so that a
+/// primary with the same disk problem learns of it in time to keep its role.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(1500);
 
-/// The addresses with which a member last ran, for [`Membership::including`]. Faults of the file are left to [`Identity`].
+/// Reads the peer addresses stored by the last run, for [`Membership::including`]. [`Identity`] reports any problem with the file.
 pub async fn read_former_peers(disk: &mut impl Disk) -> String {
     let (offset, length) = (0, MAX_GROUP_FILE_BYTES + 1);
     let bytes = disk.perform(GROUP_FILE, DiskAction::Read { offset, length });
@@ -41,19 +41,19 @@ pub struct Identity {
     down_after: Duration,
     mutation: Mutation,
     state: State,
-    /// The member list. Until the group has an id, it is that of the `peers` setting.
+    /// The agreed member list. Until the group has an id, it comes from the `peers` setting.
     members: Reconfiguration,
     rng: Rng,
     nonce: u64,
     /// What is known of each member, in the order of the table.
     peers: Vec<Peer>,
     file: SmallFile,
-    /// The list that the file was last asked to hold, and that of the write under way.
+    /// The member list last queued for writing to the group file, and the list in the write that is in flight.
     saved: Option<MemberList>,
     writing: Option<MemberList>,
-    /// The table and a member of the list that it lacks, once another member has told its address.
+    /// `membership` plus a group member that is missing from `peers`, once another member has sent its address.
     extended: Option<Membership>,
-    /// Whose directory the file says this is.
+    /// The member that the group file records as the owner of this data directory.
     owner: NodeId,
     redis: Option<String>,
     /// The last member of another group that was heard, and when.
@@ -84,7 +84,7 @@ struct Peer {
     is_unhealthy: bool,
 }
 
-/// The last that a member has said of its group.
+/// Which group id a member last reported.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum GroupClaim {
     #[default]
@@ -131,20 +131,20 @@ impl Identity {
         Self { mutation, ..self }
     }
 
-    /// Sets the directory's owner. A member that runs on another's directory keeps the old owner until its copy has caught up.
+    /// Sets the data directory's owner. A member started on another member's directory keeps the old owner until it has caught up.
     #[doc(hidden)]
     pub fn set_owner(&mut self, owner: NodeId) {
         (self.owner, self.saved) = (owner, None);
         self.save();
     }
 
-    /// The address of the Redis that the group follows.
+    /// The address of the external Redis server that the group replicates from.
     #[doc(hidden)]
     pub fn redis(&self) -> Option<&str> {
         self.redis.as_deref()
     }
 
-    /// Stores and announces the address of the Redis that the group follows.
+    /// Stores and announces the address of the external Redis server that the group replicates from.
     #[doc(hidden)]
     pub fn set_redis(&mut self, address: Option<String>) {
         if self.redis != address {
@@ -153,7 +153,7 @@ impl Identity {
         }
     }
 
-    /// Who the members are.
+    /// The agreed member list, and any change in progress.
     pub fn members(&self) -> &Reconfiguration {
         &self.members
     }
@@ -175,33 +175,32 @@ impl Identity {
         }
     }
 
-    /// The id to present to a member, unless its release has none.
+    /// The group id to send to `member`, unless it runs a release without group ids.
     pub(crate) fn group_for(&self, member: usize) -> Option<GroupId> {
         self.group()
             .filter(|_| self.peers[member].group_claim != GroupClaim::NoHello)
     }
 
-    /// Whether a member has the id, and so has to present it.
+    /// Whether `member` is known to have the group id, and so must send it.
     pub(crate) fn is_known_to(&self, member: usize) -> bool {
         self.peers[member].group_claim == GroupClaim::OurId
     }
 
-    /// Fills in the announcement for a message to a member. Returns the checksum of the table to
-    /// send, or none if nothing may be sent.
+    /// Fills in `own` for a message to member `to`. Returns the member list's checksum to send, or `None` if nothing may be sent.
     pub fn announce(&self, to: usize, own: &mut Announcement, now: Instant) -> Option<u32> {
         let (mut hello, peer) = (Hello::default(), &self.peers[to]);
         (hello.group, hello.nonce, hello.echo) = (self.group(), self.nonce, peer.nonce);
         (own.hello, own.list) = (Some(hello), self.group().map(|_| self.members.status()));
         own.redis.clone_from(&self.redis);
         own.missing_peer = self.members.missing_from(to).map(ToString::to_string);
-        // A removed member is notified only while it is still running, since its address may later belong to another.
+        // Send to a removed member only while it is still running, since its address may later belong to another node.
         let is_gone = self.members.is_removed(&self.membership.members()[to].id)
             && peer.heard_at.is_none_or(|at| at + self.down_after <= now);
         (self.state != State::Reading && !is_gone).then(|| self.members.checksum())
     }
 
-    /// Whether a message is to be handled, given its sender, receiver and table, and what came with it. If so, its table counts
-    /// as this member's, and [`Identity::quorum`] applies to it.
+    /// Whether to accept a message, given its sender, receiver, member list checksum (`table`) and announcement. If so,
+    /// the sender's member list counts as matching, and [`Identity::quorum`] applies to the message.
     pub fn admit(
         &mut self,
         (from, to, table): (NodeId, NodeId, u32),
@@ -229,7 +228,7 @@ impl Identity {
             let reason = "it is not in [cluster] peers. To add it, restart this member with the new list; if it was removed, stop it";
             return self.ignore(from, reason, now);
         };
-        // Only members of a group that has an id can tell which of two lists counts.
+        // Member lists are versioned only once the group has an id. Until then, the `peers` settings must match exactly.
         let has_list = announcement.hello.is_some() && ours.or(theirs).is_some();
         if !has_list && table != self.members.checksum() {
             let reason = "it has a different [cluster] peers setting. Give all members the same until the group has an id";
@@ -257,8 +256,8 @@ impl Identity {
         true
     }
 
-    /// Whether the disk has failed a test write. One is made when another member falls sick: the cause may be shared, and this
-    /// member's log gets nothing from a sick writer.
+    /// Whether the disk has failed a test write. The test runs when another member reports a disk fault: the cause may
+    /// be shared, and a failing writer sends no writes that would reveal it here.
     pub fn is_unhealthy(&self, now: Instant) -> bool {
         !self.file.is_idle() && self.probed_at.is_some_and(|at| at + PROBE_TIMEOUT <= now)
     }
@@ -281,13 +280,12 @@ impl Identity {
         }
     }
 
-    /// Whether this member has stored the address of a member that its table lacks. The table
-    /// changes only with a restart.
+    /// Whether this member has stored the address of a group member that is missing from `peers`. Using it requires a restart.
     pub fn needs_restart(&self) -> bool {
         self.extended.is_some() && self.file.is_idle()
     }
 
-    /// Takes a hello. Returns whether its sender is of this group.
+    /// Handles the group id and nonce in an announcement. Returns whether the sender belongs to this group.
     fn take_hello(&mut self, from: usize, announcement: &Announcement, now: Instant) -> bool {
         let (ours, peer) = (self.group(), &mut self.peers[from]);
         let Some(hello) = announcement.hello else {
@@ -295,7 +293,7 @@ impl Identity {
             return true;
         };
         let theirs = hello.group;
-        // Anybody can reach this member by a stale address. The echo shows that it also reaches the sender, at the one in its own table.
+        // A foreign node may reach us through a stale address. An echo of our nonce proves that the sender is the peer we send to.
         let is_verified = hello.echo == self.nonce || (ours.is_some() && ours == theirs);
         if is_verified || theirs.is_none() {
             peer.nonce = hello.nonce;
@@ -323,7 +321,7 @@ impl Identity {
         self.drive_at = Instant::default();
     }
 
-    /// Writes the file if the list has changed.
+    /// Writes the group file if the member list has changed.
     fn save(&mut self) {
         let list = self.members.list();
         if self.saved.as_ref() == Some(list) {
@@ -359,7 +357,7 @@ impl Identity {
         Some(file)
     }
 
-    /// Whether [`Identity::drive`] is due: now and then, and when the list has changed.
+    /// Whether to call [`Identity::drive`], which is due periodically and after the member list changes.
     pub fn is_due(&self, now: Instant) -> bool {
         self.drive_at <= now
     }
@@ -409,7 +407,7 @@ impl Identity {
         false
     }
 
-    /// Only the first member draws an id, and only when all others have said that they have none.
+    /// Generates the group id. Only the first member does so, and only after all others have reported that they have none.
     fn draw_if_due(&mut self, now: Instant) {
         if self.state == State::Unknown
             && self.membership.own_index() == 0
@@ -439,7 +437,7 @@ impl Identity {
         self.file.is_busy()
     }
 
-    /// The next operation on the file. No other of `task` may be under way.
+    /// Returns the next operation on the group file. The caller must have no other operation in flight for `task`.
     pub fn poll_disk(&mut self, task: DiskTask, now: Instant) -> Option<DiskOperation> {
         let operation = self.file.poll(task, now)?;
         self.writing.clone_from(&self.saved);
@@ -475,7 +473,7 @@ impl Identity {
         };
         self.redis.clone_from(&file.redis);
         self.begin(State::Known(file.id), Some(file.list.clone()), now);
-        // A file that is out of date is written again, with the addresses of this run.
+        // Skip rewriting the group file only if it is up to date, including the current peer addresses.
         if self.contents().as_ref() == Some(&file) {
             self.members.handle_stored(&file.list, now);
             self.saved = Some(file.list);

@@ -1,4 +1,4 @@
-//! What a member does with its host's keys: walking over a scope, encoding keys, and applying entries.
+//! A member's access to the keyspace: scanning a scope, encoding its keys, and applying replicated entries.
 
 use bytes::BytesMut;
 use kevy_engine::keyspace::{
@@ -13,9 +13,9 @@ use kevy_scope::{ScopeIndex, ScopeTable, UNSCOPED};
 use std::cmp::Ordering;
 use std::ops::ControlFlow;
 
-/// How many keys one step looks at, so that clients get their turn.
+/// The maximum number of keys visited in one step, so that clients are not blocked for long.
 pub(crate) const KEYS_PER_STEP: usize = 2048;
-/// How many keys one scan of a keyspace is asked for.
+/// The number of keys requested from the keyspace per scan call.
 const KEYS_PER_SCAN: usize = 512;
 
 /// The keys of a host, in one or more stores. A store is locked when it is first used, and stays so until [`Stores::commit`].
@@ -26,27 +26,27 @@ pub trait Stores {
     /// The index of the store that holds `key`.
     fn index_of(&self, key: &[u8]) -> usize;
 
-    /// A store's keys, and where to emit what is done to them.
+    /// Locks a store, and returns its keyspace and the buffer for the effects of changes to it.
     fn get(&mut self, index: usize) -> (&mut Keyspace, &mut Effects);
 
-    /// Takes the effects that were emitted for a store.
+    /// Adds the effects emitted for a store to the pending commit.
     fn record(&mut self, index: usize);
 
-    /// Begins or ends a flush or a swap, which is applied and recorded in every store.
+    /// Marks the start or end of a flush or `SWAPDB`, which is applied and recorded in every store.
     #[doc(hidden)]
     fn set_flushing(&mut self, _is_flushing: bool) {}
 
-    /// Locks all stores, and gives each of them `foreign`.
+    /// Locks all stores, and sets which keys other members write. The stores do not expire or evict those keys.
     fn set_foreign_keys(&mut self, foreign: &ForeignKeys);
 
-    /// Logs what was recorded as one transaction, and passes it to the [`Feeds`](crate::Feeds), as for any write.
+    /// Logs the recorded effects as one transaction, and passes them to the [`Feeds`](crate::Feeds), as for any write.
     fn commit(&mut self);
 
     /// Whether the memory limit allows more keys.
     fn has_room(&mut self) -> bool;
 }
 
-/// A key in a database. A scope has its prefix in every database.
+/// A key and its database number. A scope's prefix applies in every database.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Name {
     pub(crate) database: u32,
@@ -68,7 +68,7 @@ impl Name {
         Some(Self::new(split_effect(effect).0, key_of(effect)?))
     }
 
-    /// An empty collector of effects on this key.
+    /// An empty effects buffer with this key's database selected.
     pub(crate) fn effects(&self) -> Effects {
         let mut effects = Effects::on();
         effects.set_database(self.database);
@@ -76,12 +76,12 @@ impl Name {
     }
 }
 
-/// Where a walk over all stores stands: everything before it was visited.
+/// The position of a scan over all stores. All keys before it have been visited.
 #[derive(Debug, Default)]
 pub(crate) struct Cursor {
     store: usize,
     database: u32,
-    /// The position within that database, once the walk has begun there.
+    /// The position within `database`, once the scan has begun there.
     frontier: Option<Box<Frontier>>,
 }
 
@@ -95,7 +95,7 @@ impl Cursor {
         stores.get(self.store);
     }
 
-    /// Whether the walk has passed the place of `key`, whether or not it was there.
+    /// Whether the scan has passed the position of the key `name`, whether or not the key existed then.
     pub(crate) fn has_passed(&self, stores: &mut dyn Stores, name: &Name) -> bool {
         let store = stores.index_of(&name.key);
         match (store, name.database).cmp(&(self.store, self.database)) {
@@ -122,7 +122,7 @@ pub(crate) struct Keys<'a> {
 }
 
 impl Keys<'_> {
-    /// The keys of a scope of another table.
+    /// Accesses the same stores, but selects the keys of `scope` in a different `table`.
     pub(crate) fn of_region<'a>(
         &'a mut self,
         table: &'a ScopeTable,
@@ -136,7 +136,7 @@ impl Keys<'_> {
         }
     }
 
-    /// One step of a walk, within one database of one store: until `visit` returns false, or enough keys were looked at.
+    /// Scans the scope's next keys in one database of one store, until `visit` returns false or the step's limit is reached.
     pub(crate) fn walk(&mut self, cursor: &mut Cursor, mut visit: impl FnMut(&Entry) -> bool) {
         let (table, scope) = (self.table, self.scope);
         walk(self.stores, cursor, |entry| {
@@ -144,8 +144,8 @@ impl Keys<'_> {
         });
     }
 
-    /// One step of a walk that encodes about `most_bytes` of keys. Returns their entries and their number. With
-    /// `large`, the step ends at a value of more than a piece, and only adds its key there.
+    /// Scans and encodes about `most_bytes` of keys, and returns the entries and their count. If `large` is given, the
+    /// scan stops at a value larger than one transfer chunk, and adds its key to `large` instead of encoding it.
     pub(crate) fn read(
         &mut self,
         cursor: &mut Cursor,
@@ -178,7 +178,7 @@ impl Keys<'_> {
         keyspace
     }
 
-    /// What a key holds, also if it has expired.
+    /// Looks up a key, even if it has expired.
     pub(crate) fn get(&mut self, name: &Name) -> Option<&Entry> {
         self.keyspace_of(name).held(&name.key)
     }
@@ -192,7 +192,7 @@ impl Keys<'_> {
         }
     }
 
-    /// Locks all stores, and cancels the renames into this scope whose values are being staged.
+    /// Locks all stores, and cancels the chunked logging of any large `RENAME` into this scope.
     pub(crate) fn cancel_stagings(&mut self) {
         for index in 0..self.stores.count() {
             let (keyspace, effects) = self.stores.get(index);
@@ -204,8 +204,7 @@ impl Keys<'_> {
     /// Applies the effects of another member.
     ///
     /// # Errors
-    /// The name of the first effect that is not of this scope, or fails. Those before it are
-    /// applied.
+    /// The command name of the first effect that fails or is outside this scope. Earlier effects stay applied.
     pub(crate) fn apply(&mut self, requests: &Requests<'_>) -> Result<(), String> {
         self.apply_all(&[*requests])
     }
@@ -261,7 +260,7 @@ impl Keys<'_> {
         true
     }
 
-    /// Applies a flush or a swap, if it selects exactly the keys of this scope.
+    /// Applies a flush or `SWAPDB`, if it is restricted to exactly the keys of this scope.
     #[cold]
     fn apply_scoped(&mut self, effect: Args<'_>, replayer: &mut Replayer) -> bool {
         let (Some(scoped), Ok(parsed)) = (Scoped::parse(effect), Effect::parse(effect)) else {
@@ -274,7 +273,7 @@ impl Keys<'_> {
         }
         self.stores.set_flushing(true);
         let is_applied = (0..self.stores.count()).all(|index| {
-            // The keyspace emits the form that the host's own readers need.
+            // Let the keyspace emit the effects anew, since this member's own replicas may need them key by key.
             let (keyspace, effects) = self.stores.get(index);
             let applied = replayer
                 .inner
@@ -287,7 +286,7 @@ impl Keys<'_> {
     }
 }
 
-/// What all keys of a scope begin with.
+/// The key prefix of a scope. It is empty for the keys outside any scope.
 pub(crate) fn stem(table: &ScopeTable, scope: ScopeIndex) -> &[u8] {
     match table.scope(scope).prefix.as_str() {
         UNSCOPED => b"",
@@ -330,7 +329,7 @@ pub(crate) fn walk(
     }
 }
 
-/// Appends the log entry that rebuilds a key. `effects` is a buffer, with the database of the key.
+/// Appends the log entry that rebuilds a key. `effects` is a scratch buffer that has the key's database selected.
 pub(crate) fn push_entry(out: &mut BytesMut, entry: &Entry, effects: &mut Effects) {
     effects.clear();
     entry.emit_effects(effects);
@@ -346,7 +345,8 @@ pub(crate) struct Replayer {
 }
 
 impl Replayer {
-    /// Runs an effect as a log is replayed: what was alive for its writer is alive here. False if it fails, or is no effect.
+    /// Applies an effect with expiry disabled, as in log replay, so that it sees the writer's keys. Returns false if it
+    /// is invalid or fails.
     pub(crate) fn replay(&mut self, keyspace: &mut Keyspace, effect: Args<'_>, now: Now) -> bool {
         let Some(key) = key_of(effect) else {
             return false;
@@ -372,7 +372,7 @@ impl Replayer {
     }
 }
 
-/// The key of an effect that has come from another member, and so may be empty.
+/// The key of an effect received from another member. It tolerates a malformed effect without arguments.
 pub(crate) fn key_of(effect: Args<'_>) -> Option<&[u8]> {
     effect.get(0).and_then(|_| key_of_effect(effect))
 }

@@ -1,4 +1,4 @@
-//! The parts of a member of a group that the server and the embedded store share.
+//! The group membership and scope replication code that the server and the embedded store share.
 //!
 //! **Offered to users:** only what earlier releases made public, which keeps working. To join a group from your own process,
 //! use `kevy-embedded`. Items that this documentation hides are for kevy's own crates, and may change in any release.

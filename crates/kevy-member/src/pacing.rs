@@ -25,7 +25,7 @@ impl Pacing {
         self.paused_until.is_some()
     }
 
-    /// The records up to `end` go out now.
+    /// Records that the stream was sent up to offset `end`, and starts a batching pause if sends are frequent.
     pub(crate) fn note_sent(&mut self, end: u64, now: Instant) {
         if end > std::mem::replace(&mut self.sent, end) && self.urgent_until <= now {
             self.pacer.note_send(now);

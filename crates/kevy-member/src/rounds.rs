@@ -23,7 +23,7 @@ impl Rounds {
 pub(crate) struct Barriers(Rounds);
 
 impl Barriers {
-    /// Requests a barrier, which follows the views published in this turn. Returns its number.
+    /// Requests a barrier, which passes once commands admitted under earlier views have finished. Returns its number.
     pub(crate) fn request(&mut self) -> u64 {
         self.0.wanted += 1;
         self.0.wanted
@@ -42,7 +42,7 @@ impl Barriers {
     }
 }
 
-/// From the weakest to the strongest: a round also completes the requests of the kinds before it.
+/// The durability levels, weakest first. A flush at one level also completes the requests at weaker levels.
 const KINDS: [Durability; 3] = [
     Durability::Acknowledged,
     Durability::Synced,
@@ -56,7 +56,7 @@ pub(crate) struct Flushes {
 }
 
 impl Flushes {
-    /// A number for everything that was committed so far, which [`Flushes::is_done`] will confirm for `kind`.
+    /// Requests a flush of everything committed so far at level `kind`. Returns a number for [`Flushes::is_done`].
     pub(crate) fn request(&mut self, kind: Durability) -> u64 {
         self.changes += 1;
         self.rounds[kind as usize].wanted = self.changes;
@@ -83,7 +83,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_round_completes_only_the_requests_made_before_it_began() {
+    fn a_flush_completes_only_the_requests_made_before_it_began() {
         let mut flushes = Flushes::default();
         let first = flushes.request(Durability::Forced);
         assert_eq!(

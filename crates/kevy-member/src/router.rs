@@ -1,5 +1,4 @@
-//! Whether a command may run on this member, by the scopes of its keys. A refused command has no
-//! effect.
+//! Decides from the scopes of a command's keys whether it may run on this member. A refused command has no effect.
 
 use kevy_elect::Membership;
 use kevy_engine::Command;
@@ -20,10 +19,10 @@ pub struct Router {
 /// Why a command is refused.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Refusal {
-    /// The member at this address writes its keys.
+    /// The member at this address is the writer of the command's keys.
     Misdirected(String),
-    /// This member has taken the scope over, and must remember that before it accepts a write: call
-    /// [`Member::handle_first_write`](crate::Member::handle_first_write), and give the client this error.
+    /// This fallback must persist its takeover of the scope before it accepts a write. Call
+    /// [`Member::handle_first_write`](crate::Member::handle_first_write), and reply with this error.
     FirstWrite(ScopeIndex, ErrorReply),
     /// Any other reason.
     Other(ErrorReply),
@@ -55,7 +54,7 @@ impl Router {
         }
     }
 
-    /// Logs what an operator should know of the table.
+    /// Logs warnings about the `scopes` setting.
     pub(crate) fn log_warnings(&self) {
         let (membership, table) = (self.membership(), self.table());
         if let Some(warning) = table.warning(membership.members().len()) {
@@ -87,7 +86,7 @@ impl Router {
         &self.table
     }
 
-    /// The keys that a store must leave alone while this member writes the scopes for which `is_own` holds.
+    /// The keys that a store must not expire or evict: those of the scopes for which `is_own` is false.
     pub fn foreign_keys(&self, is_own: impl Fn(ScopeIndex) -> bool) -> ForeignKeys {
         ForeignKeys::new(self.table.iter().map(|(scope, row)| {
             let prefix = if self.table.unscoped() == Some(scope) {
@@ -99,7 +98,7 @@ impl Router {
         }))
     }
 
-    /// The scopes of a command's keys, if it may run at `now`.
+    /// Checks that a command may run on this member at `now`, and returns the scopes of its keys.
     ///
     /// # Errors
     /// The reason why the command may not run.
@@ -148,7 +147,7 @@ impl Router {
         })
     }
 
-    /// The error of a `SORT` whose patterns may lead to keys that this member has no copy of, and would take for missing.
+    /// The error for a `SORT` whose `BY` or `GET` patterns may match keys that this member lacks, and would treat as missing.
     fn unreadable_by_pattern(&self, view: &View, args: Args<'_>) -> Option<String> {
         let prefixes = sort_prefixes(args);
         let mut reached = prefixes.iter().flat_map(|prefix| {
@@ -167,7 +166,7 @@ impl Router {
         ))
     }
 
-    /// `FLUSHALL` concerns the scopes that this member holds, and needs all of them open.
+    /// `FLUSHALL` applies to the scopes that this member writes, and is refused unless all of them accept writes.
     fn answer_flush(&self, view: &View, touched: &mut Touched, now: Instant) -> Answer {
         let is_held = |scope: &ScopeIndex| match view.scope_role(*scope) {
             ScopeRole::Open | ScopeRole::FirstWrite => true,
@@ -208,7 +207,7 @@ impl Router {
         })
     }
 
-    /// `host:port` at which members reach the one at `index`.
+    /// The `host:port` of the election port of the member at `index`.
     pub(crate) fn peer_address(&self, index: usize) -> String {
         let member = &self.membership.members()[index];
         format!("{}:{}", member.host, member.elect_port)

@@ -32,10 +32,10 @@ impl fmt::Display for ScopesError {
 
 impl std::error::Error for ScopesError {}
 
-/// Reads what this node remembers of scopes. A file that cannot be understood is renamed, for whoever looks for the reason.
+/// Reads `scopes.meta`. A file that cannot be parsed is renamed to `scopes.meta.damaged` for later inspection.
 ///
 /// # Errors
-/// If the node must not start.
+/// If a newer kevy wrote the file, or a file operation fails. The node must not start then.
 pub async fn read_scopes(disk: &mut impl Disk) -> Result<Memory, ScopesError> {
     let read = DiskAction::Read {
         offset: 0,
@@ -49,7 +49,7 @@ pub async fn read_scopes(disk: &mut impl Disk) -> Result<Memory, ScopesError> {
     match ScopeState::decode(&bytes) {
         Ok(state) if state.copies.is_empty() => Ok(Memory::Known(state.memory)),
         Ok(state) => Ok(Memory::Stored(state)),
-        // The member reads the present format itself.
+        // The file has the current format, which `group::Member` reads by itself.
         Err(_) if State::decode(&bytes).is_some() => Ok(Memory::Lost),
         Err(ScopeMemoryFault::Version(version)) => Err(ScopesError::Newer(version)),
         Err(_) => {

@@ -11,10 +11,10 @@ use kevy_proto::time::Instant;
 pub enum Answer {
     /// The command runs on this member.
     Here,
-    /// `-MISDIRECTED writer is <host:port>`: another member writes this.
+    /// `-MISDIRECTED writer is <host:port>`: another member is the scope's writer.
     Misdirected(NodeId),
-    /// `-QUIESCED migrating to <host:port>`: try again in a few hundred milliseconds. If that is this member itself, it is about to
-    /// be the writer.
+    /// `-QUIESCED migrating to <host:port>`: retry in a few hundred milliseconds. A member that is about to become the
+    /// writer names itself.
     Quiesced(NodeId),
     /// `-NOREPLICAS primary lost quorum; writes fenced`: this member is the writer, and does not know whether it still is.
     Fenced,
@@ -25,7 +25,7 @@ pub enum Answer {
 pub enum ScopeRole {
     /// This member accepts writes.
     Open,
-    /// This member has taken over, and accepts writes once that is stored: call `Ownership::handle_first_write`.
+    /// This member has taken over as the fallback, and accepts writes once the takeover is durable: call `Ownership::handle_first_write`.
     FirstWrite,
     /// The named member is the writer.
     Elsewhere(NodeId),
@@ -48,20 +48,20 @@ pub struct View {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ScopeView {
     pub scope_role: ScopeRole,
-    /// Who holds the scope, or was given it. After a move, `scope_role` may still name the table's writer.
+    /// The scope's current or designated writer. After a move, `scope_role` may still redirect to the configured writer.
     pub holder: NodeId,
-    /// Until when a write that was accepted may be acknowledged.
+    /// The end of this member's lease, until which it may acknowledge writes.
     pub until: Option<Instant>,
     /// This member has a complete copy that may be read.
     pub has_keys: bool,
-    /// The scope has no writer, and this member lacks the keys to become it.
+    /// The scope has no writer, and this member cannot take over because it lacks keys.
     pub is_vacant: bool,
 }
 
-/// A command's keys are in scopes that are answered differently.
+/// The `CROSSSCOPE` error: a command's keys are in scopes that different members serve.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Split {
-    /// Each scope, and who writes it; none if that is this member.
+    /// Each scope with its writer. `None` stands for this member.
     pub owners: Vec<(ScopeIndex, Option<NodeId>)>,
 }
 
@@ -105,7 +105,7 @@ impl View {
         writers.all(|writer| writer == Some(first)).then_some(first)
     }
 
-    /// Whether a scope is [`ScopeRole::Fenced`] for want of a member with its keys, and not of a majority.
+    /// Whether a scope is [`ScopeRole::Fenced`] because no member has its keys, rather than because there is no majority.
     pub fn is_vacant(&self, scope: ScopeIndex) -> bool {
         self.scope_views[scope.index()].is_vacant
     }
@@ -113,10 +113,10 @@ impl View {
     /// The response to a read of several scopes.
     ///
     /// # Errors
-    /// No member has all of them.
+    /// If the scopes would have to be read on different members.
     pub fn answer_all_reads(&self, touched: &Touched) -> Result<Answer, Split> {
         combine(touched, |scope| self.answer_read(scope)).map_err(|mut split| {
-            // A follower answers a read, but the error names writers.
+            // The error lists each scope's writer, even for scopes that this member could read as a follower.
             for (scope, owner) in &mut split.owners {
                 if let ScopeRole::Elsewhere(node) = self.scope_role(*scope) {
                     *owner = Some(node);
@@ -129,12 +129,12 @@ impl View {
     /// The response to a write to several scopes, if they have one writer. Keys under no scope are not considered.
     ///
     /// # Errors
-    /// They belong to different writers.
+    /// If the scopes have different writers.
     pub fn answer_all(&self, touched: &Touched, now: Instant) -> Result<Answer, Split> {
         combine(touched, |scope| self.answer(scope, now))
     }
 
-    /// Whether the reply to a write that was carried out may leave at `now`. To be asked right before it leaves.
+    /// Whether the lease allows acknowledging a write at `now`. Call it right before sending the reply.
     pub fn may_acknowledge(&self, scope: ScopeIndex, now: Instant) -> bool {
         let until = self.scope_views[scope.index()].until;
         until.is_some_and(|until| now < until)
@@ -145,7 +145,7 @@ impl View {
         self.scope_views[scope.index()].until
     }
 
-    /// Replaces the end of each lease by what `extend` makes of it.
+    /// Replaces the end of each lease with the result of `extend`.
     #[inline]
     pub fn extend_leases(&mut self, mut extend: impl FnMut(Instant) -> Instant) {
         for scope_view in &mut self.scope_views {
@@ -165,10 +165,10 @@ impl View {
 }
 
 impl ScopeTable {
-    /// Who writes these scopes by the table alone, whoever is up: for a member that takes part in no leases. None if there are none.
+    /// The configured writer of the touched scopes, regardless of failovers, for nodes that track no leases. `None` without scopes.
     ///
     /// # Errors
-    /// They belong to different writers.
+    /// If the scopes have different writers.
     pub fn writer_of(&self, touched: &Touched) -> Result<Option<NodeId>, Split> {
         let scopes = touched.scopes.iter().copied();
         let owners: Vec<_> = scopes
@@ -197,7 +197,7 @@ fn combine(touched: &Touched, answer: impl Fn(ScopeIndex) -> Answer) -> Result<A
     Ok(scopes().map(answer).fold(first, sterner))
 }
 
-/// Who writes, or will; none for this member itself.
+/// The member to which `answer` redirects, or `None` if it does not redirect.
 fn writer(answer: Answer) -> Option<NodeId> {
     match answer {
         Answer::Here | Answer::Fenced => None,
@@ -214,7 +214,7 @@ fn sterner(one: Answer, other: Answer) -> Answer {
 }
 
 impl Split {
-    /// The error that a client gets, its code first: `own` stands for this member.
+    /// Formats the `CROSSSCOPE` error reply. `own` is this member's id.
     pub fn text(&self, table: &ScopeTable, own: NodeId) -> alloc::string::String {
         struct Owners<'a>(&'a Split, &'a ScopeTable, NodeId);
         impl fmt::Display for Owners<'_> {

@@ -12,7 +12,7 @@ pub struct Config {
     pub own: NodeId,
     /// All members, in the order of their names; this one is among them.
     pub members: Vec<NodeId>,
-    /// A checksum of the table of members: that of the election.
+    /// The checksum of the member list, as the election computes it.
     pub members_checksum: u32,
     /// The scopes.
     pub table: ScopeTable,
@@ -25,21 +25,21 @@ pub struct Config {
     pub mutation: Mutation,
 }
 
-/// What a member does for scopes that it is neither writer nor fallback of.
+/// A member's roles for the scopes of which it is neither the writer nor the fallback.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Duties {
-    /// The scopes that it follows as a reader.
+    /// The scopes that the member replicates in order to serve reads.
     pub reads: Vec<ScopeIndex>,
-    /// It follows the keys under no scope, and may be elected to write them.
+    /// The member replicates the keys outside any scope, and may be elected as their writer.
     pub may_be_primary: bool,
 }
 
 impl Duties {
-    /// Reads the setting `follow`: prefixes with commas between, `*` for all scopes, or `none`. Without it a member follows all
-    /// scopes unless it is the writer of one. `may_be_primary` is left false.
+    /// Parses the `follow` setting: comma-separated prefixes, `*` for all scopes, or `none`. If it is unset, a member
+    /// follows all scopes unless it is the writer of one. `may_be_primary` is left false.
     ///
     /// # Errors
-    /// The entry that is no scope's prefix.
+    /// The first entry that is not the prefix of a scope.
     pub fn parse<'a>(
         follow: Option<&'a str>,
         table: &ScopeTable,
@@ -78,13 +78,13 @@ pub enum Handback {
 pub struct Timing {
     /// The interval between heartbeats.
     pub beat: Duration,
-    /// For how long a holder may acknowledge after it sent a round that a majority answered.
+    /// How long a writer may acknowledge writes after sending a heartbeat that a majority answered.
     pub lease: Duration,
-    /// How long after hearing a scope's holder a member grants its lease to nobody else.
+    /// How long a member refuses to grant a scope's lease to anyone else after hearing from its writer.
     pub down_after: Duration,
-    /// How long a claim waits for a majority before it is tried again in a new term.
+    /// How long a candidate waits for a majority before it retries in a new term.
     pub claim_retry: Duration,
-    /// How long a move may block writes, or its copy may stall, before it is aborted.
+    /// How long a scope move may block writes, or its data transfer may stall, before it is aborted.
     pub quiesce_limit: Duration,
 }
 
@@ -107,11 +107,11 @@ pub enum Mutation {
     /// No bug.
     #[default]
     None,
-    /// A holder accepts writes without a lease.
+    /// A writer accepts writes without a lease.
     SkipLease,
-    /// The lease counts from the arrival of answers.
+    /// The lease starts when heartbeat replies arrive, instead of when the heartbeat was sent.
     LeaseFromArrival,
-    /// A member grants a lease to a fallback although its promise to the holder has not expired.
+    /// A member grants a lease to a fallback within `down_after` of hearing from the current writer.
     ForgetDownAfter,
     /// A member treats a lease grant as durable, and never writes it.
     ForgetGrant,
@@ -123,28 +123,28 @@ pub enum Mutation {
     CommitBeforeOk,
     /// A returning writer gets the scope back although the fallback accepted writes.
     GiveAfterWrites,
-    /// A target applies the staged keys once they are complete, before the source has committed.
+    /// The target of a move applies the received keys once they are complete, before the source has committed.
     ApplyWhenSealed,
-    /// A target drops the staged keys on any heartbeat of the source that does not name the move, however old.
+    /// The target of a move drops the received keys on any source heartbeat that omits the move, even an outdated one.
     TrustOldWords,
-    /// A fallback does not follow its scope, and takes over all the same.
+    /// A fallback takes over a scope without having replicated it.
     TakeOverEmpty,
-    /// A copy of an older generation is good enough to take over.
+    /// A member with outdated data may take over.
     TakeOverStale,
     /// Under `min_replicas_to_write` the writer counts any follower, and does not wait for its standbys.
     SkipStandbys,
-    /// A former writer's keys are replaced without being saved.
+    /// A resync overwrites a former writer's unreplicated keys without saving them to a file.
     DiscardTail,
     /// A full sync omits the writes to keys that it has sent already.
     SkipRecordsInSync,
     /// A full sync omits the last piece of a large collection.
     SkipLastPiece,
-    /// A full sync lets a `RENAME` go on whose first pieces the follower lacks.
+    /// A full sync does not cancel a running `RENAME` of a large value, although the follower lacks its first chunks.
     KeepStagingsInSync,
-    /// Members vote for each other although their tables give a scope different keys.
+    /// Members vote for each other although their `scopes` settings assign different keys to the scope.
     IgnorePrefixes,
-    /// A scope opens without the keys of a prefix that was removed from the table.
+    /// A scope accepts writes without first fetching the keys of a nested prefix that was removed from `scopes`.
     SkipMerge,
-    /// A full sync overwrites the old copy as it arrives.
+    /// A full sync overwrites the old keys as it arrives, instead of being buffered in a file first.
     SkipSpool,
 }

@@ -1,4 +1,4 @@
-//! What the machine wants done, and what it reports.
+//! The actions and log events that the scope ownership state machine emits.
 
 use crate::moving::{MovePhase, Outcome};
 use crate::{ScopeIndex, View};
@@ -8,10 +8,10 @@ use core::time::Duration;
 use kevy_proto::election::NodeId;
 use kevy_proto::scope::{MoveId, ScopeMemory, Term};
 
-/// Names a request `MOVE-SCOPE-INGEST` that waits for its reply. Chosen by the owner.
+/// Identifies a `MOVE-SCOPE-INGEST` request that awaits its reply. The caller chooses the value.
 pub type Ticket = u64;
 
-/// What is to be done, in the order in which it is handed out.
+/// An action for the caller. Actions must be performed in order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Effect {
     /// Make this the content of `scopes.meta`, then call `handle_persisted` with the version. If another such effect follows before it
@@ -19,7 +19,7 @@ pub enum Effect {
     Persist {
         /// Increases with each `Persist`.
         version: u64,
-        /// The file.
+        /// The new content of the file.
         memory: ScopeMemory,
     },
     /// Pass this view to all shards, which check commands against it from now on.
@@ -28,92 +28,91 @@ pub enum Effect {
     Opened {
         /// The scope.
         scope: ScopeIndex,
-        /// The term it holds.
+        /// The term in which this member is the writer.
         term: Term,
     },
-    /// A scope is not this member's any more: clients that are blocked on its keys get the answer of a write, `WATCH`es of its keys
-    /// count as broken.
+    /// This member no longer writes the scope. Clients blocked on its keys get the error that a write would, and `WATCH`es on them fail.
     Closed {
         /// The scope.
         scope: ScopeIndex,
     },
 
-    /// Source: see that all shards have the last view, and that every write that was accepted before is carried out, also those in
-    /// transactions; then call `handle_quiesced`.
+    /// On the source of a move: wait until all shards have the latest view and have finished the writes accepted
+    /// earlier, including those in transactions. Then call `handle_quiesced`.
     Quiesce {
         /// The move.
         id: MoveId,
         /// The scope.
         scope: ScopeIndex,
     },
-    /// Source: send `MOVE-SCOPE-INGEST <prefix> <frame>` to the data port of `to`, and give its reply to `handle_ingest_reply`;
-    /// if the connection is lost or cannot be made, that is an error reply, too.
+    /// On the source of a move: send `MOVE-SCOPE-INGEST <prefix> <frame>` to the data port of `to`, and pass the reply
+    /// to `handle_ingest_reply`. Report a connection failure as an error reply.
     Transmit {
         /// The move.
         id: MoveId,
-        /// To whom.
+        /// The target member.
         to: NodeId,
         /// The scope.
         scope: ScopeIndex,
         /// The frame.
         frame: Vec<u8>,
-        /// Whether a reply is waited for. If not, losing it does no harm.
+        /// Whether a reply is expected. If not, the frame may safely be lost.
         awaited: bool,
     },
-    /// Source: read on in the scope's keys, from where the last such reading ended, about `CHUNK_BYTES`; then call `handle_slice`.
+    /// On the source of a move: read about `CHUNK_BYTES` more of the scope's keys, and then call `handle_slice`.
     ReadSlice {
         /// The move.
         id: MoveId,
         /// The scope.
         scope: ScopeIndex,
     },
-    /// Source: a move is over. Close the connection.
+    /// On the source of a move: the move has ended, so close the connection.
     MoveEnded {
-        /// What came of it.
+        /// The move's outcome and statistics.
         report: MoveReport,
     },
-    /// Former source: delete all keys of the scope (those of no longer prefix), log and replicate that, then call `handle_dropped`.
+    /// After moving a scope away: delete its keys (except those of nested scopes), log and replicate that, and call `handle_dropped`.
     DropSlice {
         /// The scope.
         scope: ScopeIndex,
     },
 
-    /// Target: forget what is staged of this move, in memory and on disk, if it is still there.
+    /// On the target of a move: discard any keys received for it, in memory and on disk.
     DropStage {
         /// The move.
         id: MoveId,
         /// The scope.
         scope: ScopeIndex,
     },
-    /// Target: replace all keys of the scope by what is staged of this move, at once, durably, logged and replicated; then
-    /// call `handle_applied`. It may be asked for again after a crash: it must then lead to the same.
+    /// On the target of a move: atomically and durably replace the scope's keys with the received ones, log and
+    /// replicate that, and call `handle_applied`. This must be idempotent, because it may be repeated after a crash.
     ApplyStage {
         /// The move.
         id: MoveId,
         /// The scope.
         scope: ScopeIndex,
     },
-    /// Target: reply `+OK`, or an error with this text, its code first, to a request.
+    /// On the target of a move: reply to a `MOVE-SCOPE-INGEST` request.
     IngestReply {
         /// Which request.
         ticket: Ticket,
-        /// What to say.
+        /// `Ok` for `+OK`, or the error text, starting with its code.
         result: Result<(), String>,
     },
     /// An event to log.
     Report(Report),
 }
 
-/// How a move went.
+/// The outcome and statistics of a scope move.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MoveReport {
     /// The move.
     pub id: MoveId,
     /// The scope.
     pub scope: ScopeIndex,
-    /// Where to.
+    /// The target member.
     pub to: NodeId,
-    /// What came of it.
+    /// Whether the move was committed or aborted.
     pub outcome: Outcome,
     /// The phase that the move had reached.
     pub phase: MovePhase,
@@ -134,10 +133,10 @@ pub enum Report {
     MemoryLearned,
     /// The stored state is another member's, and was copied here with its data.
     MemoryCopied {
-        /// Whose it was.
+        /// The member that wrote the state.
         from: NodeId,
     },
-    /// A fallback asks for the lease, because the holder is down.
+    /// This fallback asks for the scope's lease, because the writer is down.
     TakingOver {
         /// The scope.
         scope: ScopeIndex,
@@ -148,24 +147,24 @@ pub enum Report {
     GaveBack {
         /// The scope.
         scope: ScopeIndex,
-        /// To whom.
+        /// The member that gets the scope back.
         to: NodeId,
     },
-    /// This member has lost a scope, because another was granted it in a newer term.
+    /// This member has lost a scope, because another member became its writer in a newer term.
     Superseded {
         /// The scope.
         scope: ScopeIndex,
-        /// By whom.
+        /// The new writer.
         by: NodeId,
-        /// In which term.
+        /// The new writer's term.
         term: Term,
     },
-    /// The writer is back, and its fallback has accepted writes: they must be handed back.
+    /// The configured writer is back, but its fallback has accepted writes, so the scope must be moved back with its data.
     HandbackNeeded {
         /// The scope.
         scope: ScopeIndex,
     },
-    /// A message came from a member with another table of members, or from a stranger, and was ignored.
+    /// A message from a non-member, or from a member with a different member list, was ignored.
     Ignored {
         /// Who sent it.
         from: NodeId,

@@ -1,4 +1,4 @@
-//! A scope on its way from one writer to another.
+//! The phases and errors of moving a scope to another writer (`MOVE-SCOPE`).
 
 pub use crate::compat::{CHUNK_BYTES, MoveSource, MoveTarget, SourceStep, TargetStep};
 
@@ -8,7 +8,7 @@ use core::fmt;
 use kevy_proto::election::NodeId;
 use kevy_proto::scope::IngestFault;
 
-/// How far a move is.
+/// The phase of a scope move.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MovePhase {
     /// Writes are refused, and those accepted before are being finished.
@@ -31,9 +31,9 @@ pub enum MovePhase {
 /// Why a move was aborted.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum MoveFault {
-    /// The target refused, or could not be reached; with its reply.
+    /// The target refused the move or was unreachable. Holds the error text.
     Target(String),
-    /// The target is not heard any more.
+    /// The target has stopped sending heartbeats.
     TargetDown,
     /// The move was aborted on request.
     Called,
@@ -43,7 +43,7 @@ pub enum MoveFault {
     NotWriter,
 }
 
-/// What came of a move.
+/// The outcome of a scope move.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outcome {
     /// The target is the writer.
@@ -76,10 +76,10 @@ impl fmt::Display for MovePhase {
     }
 }
 
-/// Why a frame, and with it its move, is refused.
+/// Why the target rejects a `MOVE-SCOPE-INGEST` frame, and with it the move.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TargetRefusal {
-    /// The bytes are no frame.
+    /// The frame cannot be decoded.
     #[error("ERR {0}")]
     Frame(IngestFault),
     /// This server has no scopes.
@@ -91,10 +91,10 @@ pub enum TargetRefusal {
     /// The move is meant for this other member.
     #[error("ERR the move is meant for '{0}'")]
     NotTarget(NodeId),
-    /// The source is no member.
+    /// The source is not in `peers`.
     #[error("ERR '{0}' is not in peers here")]
     NotMember(NodeId),
-    /// The target knows a newer term than the source's: this member holds it, or did.
+    /// The target knows a newer term than the source's. Holds the writer of that term.
     #[error("ERR the scope has another writer, '{0}'")]
     NewerTerm(NodeId),
     /// Another move to this target is unfinished.
@@ -109,7 +109,7 @@ pub enum TargetRefusal {
     /// No such move was begun here, or it is over.
     #[error("ERR no such move is in progress here")]
     UnknownMove,
-    /// A frame is missing, or comes before the one before it was answered.
+    /// A frame is missing, or arrived before the previous frame was answered.
     #[error("ERR a frame of the move arrived out of order")]
     OutOfTurn,
     /// The numbers of frames, keys or bytes differ from those announced.
@@ -120,10 +120,10 @@ pub enum TargetRefusal {
     Item {
         /// The refused key.
         key: Vec<u8>,
-        /// Why, with its code: `WRONGTYPE ...`, `OOM ...`.
+        /// The error text, starting with its code: `WRONGTYPE ...`, `OOM ...`.
         reason: String,
     },
-    /// What is staged could not be made durable.
+    /// The received keys could not be made durable.
     #[error("ERR cannot store the received data: {0}")]
     Storage(String),
 }

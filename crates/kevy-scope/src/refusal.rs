@@ -1,11 +1,11 @@
-//! Why a move is not begun, in words for whoever asked for it.
+//! The error replies of `MOVE-SCOPE` and `SCOPE TAKEOVER`.
 
 use crate::ScopeIndex;
 use alloc::string::String;
 use alloc::vec::Vec;
 use kevy_proto::election::NodeId;
 
-/// Why a move is not begun.
+/// Why `MOVE-SCOPE` is refused.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum MoveRefusal {
     /// No scope has this prefix.
@@ -17,10 +17,10 @@ pub enum MoveRefusal {
     /// There is no such member.
     #[error("ERR '{0}' is not in peers")]
     UnknownNode(NodeId),
-    /// Moves are begun on the source.
+    /// The command was not sent to the source of the move.
     #[error("ERR MOVE-SCOPE runs on the current writer: ask '{0}'")]
     NotHere(NodeId),
-    /// The scope is there already.
+    /// The source and the target are the same member.
     #[error("ERR source and target are the same")]
     SameNode,
     /// Somebody else writes the scope.
@@ -54,7 +54,7 @@ pub enum TakeoverRefusal {
     /// This member is already the writer.
     #[error("ERR this server already writes the scope")]
     AlreadyWriter,
-    /// The named member is up, and its copy would be replaced by an older one.
+    /// The named member is up and has newer data, which the takeover would overwrite.
     #[error(
         "ERR '{0}' has a more recent copy of the scope, which would be lost; run SCOPE TAKEOVER there, or stop it first"
     )]

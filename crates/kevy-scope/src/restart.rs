@@ -1,26 +1,26 @@
-//! What a member starts with, and how it restarts without scopes.
+//! The scope state that a member finds at startup, and how it restarts once `scopes` is removed.
 
 use kevy_proto::scope::{ScopeMemory, ScopeState, Term};
 
-/// What a member remembers when it starts.
+/// The scope state that a member finds on disk at startup.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Memory {
-    /// What its file says; an empty memory if there is no file, but a readable ballot.
+    /// The ownership records in `scopes.meta`. They are empty if that file is missing but the election state is readable.
     Known(ScopeMemory),
-    /// There is neither a state file nor a ballot, or the file cannot be read.
+    /// Both `scopes.meta` and the election state are missing, or `scopes.meta` is unreadable.
     Lost,
-    /// What its file says, with what it knows of its copies.
+    /// The ownership records in `scopes.meta`, with the replication state of each scope.
     Stored(ScopeState),
 }
 
-/// How a member goes back to electing.
+/// How a member restarts as part of a group without scopes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Exit {
-    /// Without data: it resyncs from the primary.
+    /// As an empty replica, which resyncs from the primary.
     Replica,
-    /// With the group's data, as of this term.
+    /// As the primary, with the group's data as of this term.
     Primary(Term),
-    /// With the copy that it had before: the first scope was taken back before it could open.
+    /// With its previous data, because the first scope was removed again before it accepted any write.
     Unchanged,
 }

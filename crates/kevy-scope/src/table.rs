@@ -9,37 +9,37 @@ use kevy_proto::scope::{MAX_SCOPES, Prefix, PrefixFault};
 /// The table of scopes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ScopeTable {
-    /// In the order of their prefixes; at least one, if only that of all keys.
+    /// The scopes, sorted by prefix. There is always at least one, which may be the catch-all scope.
     scopes: Vec<Scope>,
-    /// The scope of all other keys, if there is one. It is the last, and outside of that order.
+    /// The catch-all scope for keys that match no prefix, if any. It is always last in `scopes`, regardless of the sort order.
     unscoped: Option<ScopeIndex>,
 }
 
-/// What stands for the prefix of the keys under no scope. No configured prefix ends with it.
+/// The placeholder prefix of the keys outside any scope. No configured prefix may end with it.
 pub const UNSCOPED: &str = "*";
 
-/// Up to so many scopes are tried one by one.
+/// Tables with up to this many scopes are searched linearly.
 const SCANNED_SCOPES: usize = 4;
 
 /// One scope.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Scope {
-    /// What its keys begin with, unless they begin with a longer prefix of the table.
+    /// The prefix of the scope's keys. A key belongs to the scope with the longest matching prefix.
     pub prefix: Prefix,
-    /// Who writes them.
+    /// The configured writer.
     pub writer: NodeId,
-    /// Who does while the writer is down.
+    /// The member that takes over while the writer is down.
     pub fallback: Option<NodeId>,
     /// The scope with the longest prefix that this scope's prefix begins with.
     enclosing: Option<ScopeIndex>,
 }
 
-/// A scope's place in its table.
+/// The index of a scope in its table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ScopeIndex(pub(crate) u16);
 
 impl ScopeIndex {
-    /// The place, counted from 0.
+    /// The zero-based index.
     pub fn index(self) -> usize {
         usize::from(self.0)
     }
@@ -48,13 +48,13 @@ impl ScopeIndex {
 /// Which scopes the keys of a command are in.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Touched {
-    /// Each once, in the order of the table.
+    /// The distinct scopes, in table order.
     pub scopes: Vec<ScopeIndex>,
     /// Some keys are in no scope.
     pub unscoped: bool,
 }
 
-/// What is wrong with a table.
+/// Why a `scopes` setting is invalid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ScopeFault {
     /// An entry is not `prefix=writer` or `prefix=writer|fallback`.
@@ -78,7 +78,7 @@ pub enum ScopeFault {
     /// Two entries have this prefix, and the same writer and fallback.
     #[error("'{0}' is listed twice in scopes")]
     Duplicate(Prefix),
-    /// Two entries give this prefix to different writers or fallbacks, these.
+    /// Two entries assign this prefix to different writers or fallbacks. Holds the two members.
     #[error(
         "'{0}' is listed twice in scopes, for '{1}' and for '{2}': a prefix has one writer and at most one fallback"
     )]
@@ -91,15 +91,15 @@ pub enum ScopeFault {
 /// A warning about a valid table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ScopeWarning {
-    /// A fallback takes over with a majority of the members, and without the writer there is none.
+    /// There are fewer than three members, so a fallback cannot get a majority while the writer is down.
     TooFewForFallbacks,
 }
 
 impl ScopeTable {
-    /// Reads `prefix=writer[|fallback], ...`; none if there are no scopes. A name need not be one of the members.
+    /// Parses `prefix=writer[|fallback], ...`. Returns `None` if there are no scopes. The names need not be members.
     ///
     /// # Errors
-    /// The first fault.
+    /// The first problem found in the setting.
     pub fn parse(setting: &str, _members: &[NodeId]) -> Result<Option<Self>, ScopeFault> {
         let entries = setting.split(',').map(str::trim);
         let entries = entries.filter(|entry| !entry.is_empty());
@@ -123,7 +123,7 @@ impl ScopeTable {
         Self { scopes, unscoped }
     }
 
-    /// A table that only divides the keys: these prefixes and [`UNSCOPED`], without writers.
+    /// Builds a table without writers, only for mapping keys to `prefixes` or to [`UNSCOPED`].
     pub fn of_prefixes<'a>(prefixes: impl IntoIterator<Item = &'a Prefix>) -> Self {
         let named = prefixes
             .into_iter()
@@ -134,7 +134,7 @@ impl ScopeTable {
         Self::of_sorted(scopes).with_unscoped()
     }
 
-    /// Adds the scope [`UNSCOPED`], of all keys that have no other. Its configured writer is no member, so its holder is elected.
+    /// Adds the catch-all scope [`UNSCOPED`] for keys that match no prefix. It has no configured writer, so its writer is elected.
     #[must_use]
     pub fn with_unscoped(mut self) -> Self {
         if let (None, Ok(prefix)) = (self.unscoped, Prefix::new(UNSCOPED)) {
@@ -154,7 +154,7 @@ impl ScopeTable {
         &self.scopes[..self.unscoped.map_or(self.scopes.len(), ScopeIndex::index)]
     }
 
-    /// A checksum of the prefixes: tables with the same put each key into the same scope.
+    /// A checksum of the prefixes. Tables with equal checksums assign each key to the same scope.
     pub fn prefixes_checksum(&self) -> u32 {
         let prefixes: Vec<_> = self.named().iter().map(|row| row.prefix.as_str()).collect();
         kevy_proto::log::checksum(prefixes.join(",").as_bytes())
@@ -216,7 +216,7 @@ impl ScopeTable {
         found.ok().map(|at| ScopeIndex(at as u16))
     }
 
-    /// A scope whose prefix begins with this one, or with which this one begins.
+    /// Finds a scope whose keys overlap those under `prefix`, because either prefix starts with the other.
     pub fn overlapping(&self, prefix: &[u8]) -> Option<ScopeIndex> {
         let inside = |scope: &Scope| scope.prefix.as_bytes().starts_with(prefix);
         let at = self.named().iter().position(inside);
@@ -224,10 +224,10 @@ impl ScopeTable {
         outside.or(at.map(|at| ScopeIndex(at as u16)))
     }
 
-    /// A scope.
+    /// The scope at `index`.
     ///
     /// # Panics
-    /// If the index is one of another, larger table.
+    /// If `index` comes from a different, larger table.
     pub fn scope(&self, index: ScopeIndex) -> &Scope {
         &self.scopes[index.index()]
     }
@@ -253,7 +253,7 @@ impl ScopeTable {
         named.filter(|(_, id)| !is_member(id)).collect()
     }
 
-    /// What an operator should know. `members`: how many there are.
+    /// The warning to log, if any, for using this table in a group of `members` members.
     pub fn warning(&self, members: usize) -> Option<ScopeWarning> {
         let fallbacks = self.scopes.iter().any(|scope| scope.fallback.is_some());
         (fallbacks && members < 3).then_some(ScopeWarning::TooFewForFallbacks)
@@ -282,7 +282,7 @@ fn check_pair(one: &Scope, other: &Scope) -> Result<(), ScopeFault> {
     }
 }
 
-/// The placeholder id for a term without a holder.
+/// A placeholder id that stands for no writer.
 pub(crate) fn nobody() -> NodeId {
     NodeId::new(UNSCOPED).expect("it is a valid name")
 }
@@ -395,13 +395,13 @@ mod tests {
     }
 
     #[test]
-    fn without_scopes_there_is_no_table() {
+    fn an_empty_scopes_setting_gives_no_table() {
         assert_eq!(parse(""), Ok(None));
         assert_eq!(parse(" , "), Ok(None));
     }
 
     #[test]
-    fn errors_include_advice() {
+    fn errors_in_the_scopes_setting_say_how_to_fix_them() {
         for (setting, text) in [
             (
                 "app:",

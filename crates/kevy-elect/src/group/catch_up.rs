@@ -1,15 +1,15 @@
-//! Before it writes, a winner fetches the best copy that it can reach, whoever has it.
+//! Before it accepts writes, an election winner fetches the newest data that any reachable member has.
 //!
 //! A member that has stored the winner's term acknowledges nothing of earlier terms, so the position that it reports is final.
 //! The winner has every acknowledged write once it has reached the final position of
 //! * one member of the newest in-sync set. It knows that set, because a majority has stored it and a majority has voted; or
 //! * without scopes, each of a majority of the members.
 //!
-//! Only trusted copies count for that.
+//! Only *trusted* members count here: those that still have every write that they ever acknowledged.
 //!
-//! A member that returns with an old image of its disk looks like one that was down, so it is trusted. That is harmless if the winner
-//! hears any member that has what the image lacks. Otherwise those writes are lost; and if a majority of restored members and of
-//! members that never heard of a later term elects by itself, that term can have two winners until they meet.
+//! A member restored from an old disk image looks like one that was merely down, so it is trusted. That is harmless if the winner reaches
+//! any member that has the newer writes. Otherwise those writes are lost. Also, if restored members and members that missed a later term
+//! form a majority, they can elect a second winner of that term, until the two sides reconnect.
 
 use super::domain::Role;
 use super::{Domain, Duty, Event, Peers};
@@ -28,14 +28,14 @@ pub(super) struct CatchingUp {
     progress_at: Instant,
     /// The members from which a fetch has made no progress.
     skipped: BTreeSet<usize>,
-    /// The regions and members whose keys were merged.
+    /// The `(key prefix, member index)` pairs whose keys have already been fetched and merged.
     merged: BTreeSet<(Stem, usize)>,
 }
 
 #[derive(Clone, Debug, PartialEq, Hash)]
 enum Step {
     Waiting,
-    /// The winner could write, but the member at this index may have a better copy.
+    /// The winner could start writing, but waits because the member at this index may have newer data.
     Awaiting(usize),
     Fetching(Fetch),
     Ready,
@@ -44,28 +44,28 @@ enum Step {
 /// Keys that the winner needs from another member.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Fetch {
-    /// The index of that member.
+    /// The index of the member to fetch from.
     pub from: usize,
-    /// The keys.
+    /// Selects the keys to fetch, by prefix.
     pub region: Regions<bool>,
     /// Whether the fetched keys replace the local ones, or are added to them.
     pub purpose: Purpose,
-    /// That member's position.
+    /// The replication position that the source member reported.
     pub target: Option<Position>,
 }
 
-/// Why a winner could not write.
+/// Why an election winner could not start accepting writes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Obstacle {
-    /// The domain has never had a writer, and these members may have keys of it.
+    /// These keys have never had a writer, and the listed members, which have not reported yet, may hold some of them.
     AwaitsMembers(Vec<NodeId>),
-    /// Every reachable copy of this region may lack acknowledged writes.
+    /// Every reachable member may lack acknowledged writes under this key prefix.
     NoCurrentCopy(Stem),
-    /// The named member has the best copy, and another `scopes` setting.
+    /// The named member has the newest data, but a different `scopes` setting.
     OtherTable(NodeId),
 }
 
-/// What one member has of one region.
+/// One member's reported replication state for one key prefix.
 #[derive(Clone, Copy)]
 struct Report {
     index: usize,
@@ -73,8 +73,8 @@ struct Report {
     is_trusted: bool,
 }
 
-/// Whether a member's copy may be fetched. Without an in-sync set to check its history against, an untrusted one may be another
-/// group's.
+/// Whether a member's data may be fetched. An untrusted member may hold another group's data, which can be detected
+/// only by checking its history against an in-sync set.
 pub(super) fn is_usable(peers: &Peers, status: &Status) -> bool {
     status.ballot.is_trusted || peers.has_in_sync_sets()
 }
@@ -100,14 +100,14 @@ impl CatchingUp {
 }
 
 impl Domain {
-    /// What would keep a winner from writing, by the last statuses of the members that are up.
+    /// Why an election winner could not start writing, judging by the last heartbeats of the live members.
     pub fn obstacle(&self, peers: &Peers) -> Option<Obstacle> {
         self.regions()
             .into_iter()
             .find_map(|stem| self.obstacle_of(peers, stem))
     }
 
-    /// What would keep a winner from writing one region.
+    /// As [`Domain::obstacle`], but only for the keys under the prefix `stem`.
     pub fn obstacle_of(&self, peers: &Peers, stem: &Stem) -> Option<Obstacle> {
         self.survey(peers, stem, None).err()
     }
@@ -125,7 +125,7 @@ impl Domain {
             .collect()
     }
 
-    /// The fetch is advancing. One that stands still for `catch_up` is given up.
+    /// Records that the winner's fetch has made progress. A fetch that stalls for the `catch_up` timeout is abandoned.
     pub fn note_progress(&mut self, now: Instant) {
         if let Role::CatchingUp(state) = &mut self.role {
             state.progress_at = now;
@@ -217,7 +217,7 @@ impl Domain {
         }
     }
 
-    /// Whether a member may have a better copy that it cannot supply yet. Waiting saves writes that no guarantee covers.
+    /// Whether a member may have newer data that it cannot send yet. Waiting for it preserves writes that a failover is allowed to lose.
     fn is_worth_awaiting(
         &self,
         peers: &Peers,
@@ -250,7 +250,8 @@ impl Domain {
                 .is_none_or(|successor| successor.id != peers.own_id())
     }
 
-    /// What this member and the others have of a region. A winner counts only final positions, also of members that have failed since.
+    /// Collects each member's replication state for the prefix `stem`. An election winner uses only positions reported
+    /// in its own term, which are final, even if the member has failed since.
     fn reports(&self, peers: &Peers, stem: &str, is_winner: bool) -> Vec<Report> {
         let others = peers.others().filter_map(|index| {
             let status = &self.heard[index]
@@ -281,11 +282,11 @@ impl Domain {
             copy: *self.local.copies.get(stem),
             is_trusted: self.ballot.is_trusted,
         };
-        // Of equal copies the last is chosen, so this member fetches nothing that it has.
+        // The caller picks the last of equal positions. Listing this member last avoids fetching data that it already has.
         others.chain([own]).collect()
     }
 
-    /// Decides about one region. Returns the copy to fetch next, if any.
+    /// Checks that every acknowledged write under the prefix `stem` is reachable. Returns the member to fetch from next, if any.
     fn survey(
         &self,
         peers: &Peers,
@@ -303,7 +304,7 @@ impl Domain {
             .filter(can_supply)
             .max_by_key(|report| report.copy.position)
             .expect("this member reports");
-        // While `scopes` is edited, a writer goes on without its followers until its lease ends.
+        // During a rolling change of `scopes`, a writer with the other setting keeps writing unreplicated until its lease ends.
         let is_ahead = |index: &usize| {
             let status = self
                 .differing_status_of(peers, *index)
@@ -328,7 +329,7 @@ impl Domain {
         if best.copy.position.is_some() {
             return Ok(Some(best).filter(|best| best.index != peers.own()));
         }
-        // Without positions no copy is better than another, so the winner takes the keys of all.
+        // Without replication positions the members' data cannot be ranked, so the winner merges the keys of all members.
         let is_merged = |index| {
             index == peers.own()
                 || winner.is_some_and(|state| state.merged.contains(&(stem.clone(), index)))
@@ -338,7 +339,7 @@ impl Domain {
             .find(|report| report.copy.has_unknown_keys && !is_merged(report.index)))
     }
 
-    /// Whether a copy at `best`, which has all writes of the members `covered`, has every acknowledged write.
+    /// Checks that the data at position `best` has every acknowledged write. `covered` lists the members that are not ahead of it.
     fn check_coverage(
         &self,
         peers: &Peers,
@@ -358,8 +359,8 @@ impl Domain {
             }
             _ if covered.iter().any(|report| report.copy.is_forced) => true,
             Some(set) if set.start.term > 0 => {
-                // If all members have answered, no better copy exists. But one from before the set was proposed is known to lack
-                // writes, and the writer's disk may still turn up: then the operator decides.
+                // If all members have answered, no newer data exists. But data older than the in-sync set is known to
+                // lack writes, and the writer's disk may still be recovered, so in that case an operator must decide.
                 let writer_has_keys = covered.iter().any(|report| {
                     peers.id(report.index) == set.writer && report.copy.has_unknown_keys
                 });
@@ -375,8 +376,8 @@ impl Domain {
             .ok_or_else(|| Obstacle::NoCurrentCopy(stem.clone()))
     }
 
-    /// Whether `set` vouches for a member's copy. One that is behind the position at which it joined was restored from a backup.
-    /// After an edit of `scopes` only the writer counts.
+    /// Whether the in-sync `set` guarantees that member `id` has every acknowledged write. A member that is behind the
+    /// position at which it joined was restored from a backup. After a change of `scopes`, only the writer qualifies.
     pub fn is_in_sync(&self, set: &InSync, id: NodeId, copy: Copy) -> bool {
         let followers = set
             .followers

@@ -1,4 +1,4 @@
-//! The state of one domain's election, and what the host may ask of it.
+//! The election state of one *domain*: a set of keys with a single writer, such as a scope.
 
 use super::catch_up::CatchingUp;
 use super::hearing::{Heard, Leader};
@@ -17,40 +17,40 @@ use kevy_proto::election::{NodeId, Vote};
 use kevy_proto::lease::Lease;
 use kevy_proto::time::Instant;
 
-/// How many events wait for the host. They are only reports, so further ones are dropped.
+/// The maximum number of queued events. They are only for logging, so further ones are dropped.
 const MOST_EVENTS: usize = 64;
 
-/// One member's election for one domain.
+/// One member's election state for one set of keys with a single writer: a scope, or all keys outside any scope.
 #[derive(Clone, Debug, Hash)]
 pub struct Domain {
     shape: Shape,
     pub(super) role: Role,
     pub(super) ballot: Ballot,
-    /// The ballot on disk. Only this one is announced to other members.
+    /// The term and vote on disk. Only this durable ballot is announced to other members.
     pub(super) durable: Option<Ballot>,
     pub(super) local: Local,
     /// The last status of each member.
     pub(super) heard: Vec<Option<Heard>>,
-    /// The last winner that was heard, and the promise to it. The promise outlives its term.
+    /// The last known leader, and the promise to vote for nobody else for a time. The promise holds even after the leader's term ends.
     pub(super) leader: Option<Leader>,
     pub(super) resignation: Resignation,
     pub(super) lease: Lease,
-    /// This member does not stand before this time.
+    /// This member does not stand for election before this time.
     pub(super) backoff_until: Instant,
-    /// A position that the writer had after this time, and that the copy has still to reach.
+    /// The writer's position that this member must reach to be caught up, and a time before the writer reported it.
     pub(super) goal: Option<(Position, Instant)>,
-    /// The copy has, durably, all writes from before this time.
+    /// This member durably has all writes made before this time.
     pub(super) caught_up_at: Option<Instant>,
-    /// The last term for which a refusal was reported.
+    /// The last term in which a refused vote was logged.
     pub(super) refused_in: u64,
-    /// The state that the last urgent heartbeat announced.
+    /// The last announced state. A change triggers an immediate heartbeat.
     announced: Option<(RoleName, bool, Resignation, Preferences)>,
     events: VecDeque<Event>,
 }
 
 #[derive(Clone, Debug, Hash)]
 pub(super) enum Role {
-    /// The ballot is lost. The member neither votes, promises nor follows.
+    /// The stored term and vote are lost. The member does not vote, grant leases or replicate until it has relearned the term.
     Recovering,
     Follower {
         /// Since when this member could win an election.
@@ -58,10 +58,10 @@ pub(super) enum Role {
     },
     Candidate(Candidate),
     CatchingUp(CatchingUp),
-    /// The host logs the first record of the term.
+    /// The member has won and caught up, and the host is logging the first record of the new term.
     Opening,
     Writer(Writer),
-    /// The host has stopped writes, and the successor receives the last ones.
+    /// Writes are stopped while the successor receives the last of them.
     HandingOver(Writer, Successor),
 }
 
@@ -71,10 +71,10 @@ impl Role {
     };
 }
 
-/// What the host knows about a domain.
+/// The local replication state and preferences that the host reports to the election.
 #[derive(Clone, Debug, Hash)]
 pub struct Local {
-    /// The host's copy of each region. The positions cover every write that it has acknowledged.
+    /// The state of the local data, by key prefix. The positions cover every write that this member has acknowledged.
     pub copies: Regions<Copy>,
     /// A position that survives a power loss.
     pub synced: Option<Position>,
@@ -82,24 +82,24 @@ pub struct Local {
     pub preferences: Preferences,
     /// This member must not stand for election, not even as a successor.
     pub is_withdrawn: bool,
-    /// The term whose lease some thread of the host may still rely on. Nobody hears of its resignation until that has ended.
+    /// The term whose lease a thread of the host may still rely on. Resigning that term is not announced while this is set.
     pub lease_in_use: Option<u64>,
 }
 
 /// What the host has to do with the keys of a domain.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Duty<'a> {
-    /// Leave the keys as they are, and supply them to the winner of the term.
+    /// Do not change the keys, and send them to the election winner if it asks.
     Wait,
     /// Replicate from the member at this index.
     Follow(usize),
     /// Fetch keys from another member, and report the progress.
     Fetch(&'a Fetch),
-    /// No reachable copy is better. The host may call [`Domain::begin_opening`].
+    /// This member has won, and no reachable member has newer data. The host may call [`Domain::begin_opening`].
     Ready,
     /// Log the first record of the term, and then call [`Domain::open`].
     Open,
-    /// Accept followers, and writes while [`Domain::may_acknowledge`].
+    /// Serve followers, and accept writes while [`Domain::may_acknowledge`] is true.
     Write,
 }
 
@@ -108,23 +108,23 @@ pub enum Duty<'a> {
 pub enum Event {
     /// The member has learned the term from the others.
     Recovered(u64),
-    /// The member's copy is trusted again.
+    /// The member has caught up after losing data, and again has every write that it acknowledged.
     Trusted(u64),
     /// The member has become a candidate.
     Stood(u64),
     /// The member has voted for the named candidate.
     Voted(u64, NodeId),
-    /// The member refuses its vote to the named candidate, whose copy is behind its own.
+    /// The member refused to vote for this candidate, whose data is older than its own.
     Refused(u64, NodeId),
     /// The member has lost the election, with this many votes.
     Lost(u64, usize),
     /// A majority has voted for the member.
     Won(u64),
-    /// The winner proceeds without the better copy of the named member, which it could not fetch.
+    /// The election winner could not fetch the named member's newer data, and proceeds without it.
     Skipped(u64, NodeId),
     /// The winner has resigned, because it could not get all acknowledged writes or a lease.
     GaveUp(u64),
-    /// A higher term has ended the member's own.
+    /// The member has stopped leading because it saw a higher term.
     Deposed(u64),
     /// The named member claims to have won the same term.
     Conflict(u64, NodeId),
@@ -146,7 +146,7 @@ impl Domain {
         }
         let mut ballot = stored.clone().unwrap_or_else(|| Ballot::lost(stem));
         ballot.is_trusted |= stored.is_some() && peers.is_mutant(Mutation::IncompleteCopyVotes);
-        // A restarted writer has lost its lease. Saying so releases the promises to it, and it is elected again at once.
+        // A restarted writer has no lease. Announcing its resignation frees the others to vote, so it is re-elected without delay.
         let last = ballot.in_sync.only().and_then(Option::as_ref);
         let own_term = last
             .filter(|set| set.writer == peers.own_id() && set.shape == shape)
@@ -194,17 +194,17 @@ impl Domain {
         self.ballot.term
     }
 
-    /// The ballot, which need not be durable yet.
+    /// The current term and vote, which may not be durable yet.
     pub fn ballot(&self) -> &Ballot {
         &self.ballot
     }
 
-    /// The ballot that is durable, unless it is lost.
+    /// The term and vote on disk, or `None` if they are lost.
     pub fn durable(&self) -> Option<&Ballot> {
         self.durable.as_ref()
     }
 
-    /// The newest in-sync set of the keys that lie under no removed prefix.
+    /// The newest in-sync set. Keys under a prefix recently removed from `scopes` may have a different one.
     pub fn in_sync(&self) -> Option<&InSync> {
         self.ballot.in_sync.outer().as_ref()
     }
@@ -230,7 +230,7 @@ impl Domain {
         }
     }
 
-    /// What the host has reported.
+    /// The local state that the host last reported.
     pub fn local(&self) -> &Local {
         &self.local
     }
@@ -240,7 +240,7 @@ impl Domain {
         &mut self.local
     }
 
-    /// This member's role. A writer counts as elected until a majority has stored its first in-sync set.
+    /// This member's role. A new writer reports `Elected` until a majority has stored its first in-sync set.
     pub fn role(&self) -> RoleName {
         match &self.role {
             Role::Recovering => RoleName::Recovering,
@@ -282,12 +282,12 @@ impl Domain {
         &self.lease
     }
 
-    /// Whether the reply to a write may leave at `now`.
+    /// Whether this member may acknowledge a write to a client at `now`.
     pub fn may_acknowledge(&self, now: Instant) -> bool {
         self.role() == RoleName::Writer && self.lease.is_valid(now)
     }
 
-    /// The time before which the copy has every write, durably.
+    /// A time such that this member durably has every write made before it.
     pub fn caught_up_at(&self) -> Option<Instant> {
         self.caught_up_at
     }
@@ -303,7 +303,7 @@ impl Domain {
         }
     }
 
-    /// Whether a restart would find the present term.
+    /// Whether the current term is stored on disk.
     pub fn is_term_durable(&self) -> bool {
         self.durable()
             .is_some_and(|durable| durable.term == self.term())
@@ -351,7 +351,7 @@ impl Domain {
         }
     }
 
-    /// Whether the status has changed in a way that others wait for. Positions wait for the next round.
+    /// Whether the status has changed in a way that needs an immediate heartbeat. New positions wait for the regular one.
     pub(super) fn take_news(&mut self, peers: &Peers) -> bool {
         let news = Some((
             self.announced_role(peers),
@@ -362,7 +362,7 @@ impl Domain {
         core::mem::replace(&mut self.announced, news) != news
     }
 
-    /// Whether this member leads, and hears no majority. The others may still hear it.
+    /// Whether this member leads but receives no heartbeats from a majority. The others may still receive its heartbeats.
     fn is_isolated(&self, peers: &Peers) -> bool {
         self.leads()
             && !peers
@@ -370,7 +370,8 @@ impl Domain {
                 .is_met(peers.others().filter(|index| !peers.is_down(*index)))
     }
 
-    /// An isolated writer asks for no promises. They could not renew its lease, and would keep the others from replacing it.
+    /// The role to send in heartbeats. An isolated leader poses as a follower: the others' replies could not reach it
+    /// to renew its lease, and their promises not to vote would keep them from replacing it.
     fn announced_role(&self, peers: &Peers) -> RoleName {
         if self.is_isolated(peers) {
             RoleName::Follower
@@ -392,7 +393,7 @@ impl Domain {
         } else {
             self.durable()
         };
-        // A role or a promise belongs to the present term, of which nobody hears before it is durable.
+        // The role and the lease promise belong to the current term, which must not be announced until it is durable.
         let is_current = is_hasty || self.is_term_durable();
         Status {
             role: match ballot {

@@ -1,4 +1,4 @@
-//! What follows from another member's status: newer terms, promises, leases, and the recovery of a lost ballot.
+//! Handles the status in another member's heartbeat: adopts newer terms, grants and renews leases, and relearns a lost term.
 
 use super::domain::Role;
 use super::{Domain, Event, Peers};
@@ -14,7 +14,7 @@ pub(super) struct Heard {
     pub(super) status: Status,
     /// The status was sent after this time.
     pub(super) sent_after: Option<Instant>,
-    /// The sender's domain has the same keys. Otherwise the status was put together from the domains that overlap this one.
+    /// The sender's `scopes` setting assigns the same keys to this domain. Otherwise the status was derived from its overlapping domains.
     pub(super) is_same_shape: bool,
 }
 
@@ -25,13 +25,13 @@ pub(super) struct Leader {
     pub(super) term: u64,
     /// The winner accepts followers.
     pub(super) is_open: bool,
-    /// The promise to vote for nobody else, and the winner's round upon which it was made.
+    /// The promise to vote for nobody else, and the number of the leader's heartbeat round that it answers.
     pub(super) promise: Promise,
     pub(super) round: u64,
 }
 
 impl Domain {
-    /// The last status of a member that is up and has the same domain.
+    /// The last status of a member, if it is up and assigns the same keys to this domain.
     pub fn status_of(&self, peers: &Peers, index: usize) -> Option<&Status> {
         let heard = self.heard[index]
             .as_ref()
@@ -39,7 +39,7 @@ impl Domain {
         heard.map(|heard| &heard.status)
     }
 
-    /// The last status of a member that is up and divides the keys differently.
+    /// The last status of a member, if it is up and its `scopes` setting divides these keys differently.
     pub fn differing_status_of(&self, peers: &Peers, index: usize) -> Option<&Status> {
         let heard = self.heard[index]
             .as_ref()
@@ -47,12 +47,12 @@ impl Domain {
         heard.map(|heard| &heard.status)
     }
 
-    /// A time after which a member has sent its last status.
+    /// A lower bound on the time at which a member sent its last status.
     pub fn heard_after(&self, index: usize) -> Option<Instant> {
         self.heard[index].as_ref()?.sent_after
     }
 
-    /// The other member that has won the present term, while it is heard and has not resigned.
+    /// The index of the other member that leads the current term, unless it has gone silent or resigned.
     pub fn leader(&self, peers: &Peers) -> Option<usize> {
         self.current_leader()
             .filter(|leader| leader.promise.is_active(peers.now))
@@ -64,7 +64,7 @@ impl Domain {
             .filter(|leader| leader.term == self.term() && leader.term > self.resignation.term)
     }
 
-    /// Takes the status of a member with the same domain. Returns whether that member waits for an answer.
+    /// Handles the status of a member whose domain has the same keys. Returns whether it needs an immediate heartbeat in reply.
     pub(super) fn hear(
         &mut self,
         peers: &Peers,
@@ -107,7 +107,7 @@ impl Domain {
         false
     }
 
-    /// Takes the status of a member with another table. It counts for no vote, but what it says of each key is true.
+    /// Records the status of a member with a different `scopes` setting. Its vote is ignored, but its replication state is still valid.
     pub(super) fn overhear(
         &mut self,
         peers: &Peers,
@@ -148,7 +148,7 @@ impl Domain {
         self.heard[from] = Some(heard);
     }
 
-    /// Enters a higher term, which ends this member's role in the last.
+    /// Moves to a higher term, which ends any leadership or candidacy in the old term.
     pub(super) fn adopt(&mut self, term: u64) {
         assert!(term >= self.term(), "terms only grow");
         if self.leads() {
@@ -161,8 +161,8 @@ impl Domain {
         (self.ballot.term, self.goal) = (term, None);
     }
 
-    /// Promises the winner of this term to vote for nobody else for `down_after`. Returns whether it waits for the answer: to
-    /// begin its lease, or to learn this member's position for a hand-over.
+    /// Promises the leader not to vote for anyone else for `down_after`. Returns whether the leader needs an immediate
+    /// reply, to start its lease or to learn this member's position for a hand-over.
     fn promise(
         &mut self,
         peers: &Peers,
@@ -184,14 +184,15 @@ impl Domain {
         });
         // The election is decided, so the candidacy backoff is no longer needed.
         (self.role, self.backoff_until) = (Role::FOLLOWER, self.backoff_until.min(peers.now));
-        // The goal stays until it is reached, because under load the writer is ahead at every heartbeat.
+        // Keep the catch-up goal fixed until it is reached, because under load the writer is ahead at every heartbeat.
         if is_open && self.goal.is_none() {
             self.goal = status.copies.outer().position.zip(sent_after);
         }
         is_new || (status.preferences.invited.is_some() && !peers.has_in_sync_sets())
     }
 
-    /// The lease counts from when the round was sent. Counting from now would let a late answer extend it beyond the promise.
+    /// Counts a follower's promise not to vote towards the lease, starting when the answered heartbeat was sent.
+    /// Starting now would let a late reply extend the lease beyond the promise.
     fn take_promise(&mut self, peers: &Peers, from: usize, status: &Status) {
         if let Some(sent_at) = status
             .promise
@@ -227,8 +228,8 @@ impl Domain {
         self.resignation
     }
 
-    /// A copy that was lost, repaired or replaced counts again once it has all that the writer had at some time in this run. That
-    /// includes every write that this member has acknowledged in an earlier run.
+    /// Marks this member as caught up and trusted once it has synced a position that the writer reported since this member started. Even
+    /// if its data was lost, repaired or replaced, it then has every write that it acknowledged before the restart.
     pub(super) fn reach_goal(&mut self) {
         let synced = self.local.synced;
         if let Some((_, at)) = self.goal.take_if(|(position, _)| synced >= Some(*position)) {
@@ -239,7 +240,7 @@ impl Domain {
         }
     }
 
-    /// The host has shown by other means that the positions which it reports cover every write that this member has acknowledged.
+    /// Marks this member as trusted. The caller has verified that its positions cover every write that it has acknowledged.
     pub fn trust(&mut self) {
         if matches!(self.role, Role::Follower { .. }) && !self.ballot.is_trusted {
             // This member may have voted in this term, on another disk.
@@ -247,7 +248,7 @@ impl Domain {
         }
     }
 
-    /// A member without a ballot takes the newest term of enough others to intersect every majority that it was part of.
+    /// Relearns a lost term, as the highest term among enough members to intersect every majority that this member was part of.
     pub(super) fn recover(&mut self, peers: &Peers) {
         if !matches!(self.role, Role::Recovering) {
             return;
@@ -255,7 +256,7 @@ impl Domain {
         // Only answers from after the start-up wait count. By then every candidacy that had this member's vote has ended.
         let answers = peers.others().filter_map(|index| {
             let heard = self.heard[index].as_ref()?;
-            // Members with scopes and members without them keep their terms apart.
+            // Members with and without scopes number their terms separately, so only members of the same kind count.
             let is_informed = peers.has_in_sync_sets() == peers.stream_port(index).is_none();
             (is_informed && !peers.heartbeats.is_starting(heard.sent_after?))
                 .then_some((index, &heard.status))

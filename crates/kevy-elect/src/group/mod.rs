@@ -1,4 +1,4 @@
-//! One member's part in choosing the writer of each domain (docs/decisions/0011-elections.md).
+//! Elects the writer of each *domain*: a scope, or the keys outside any scope (docs/decisions/0011-elections.md).
 //!
 //! ```text
 //! recovering --> follower --> candidate --> catching up --> opening --> writer --> handing over
@@ -36,17 +36,17 @@ use kevy_proto::election::NodeId;
 use kevy_proto::lease::{Contact, Quorum};
 use kevy_proto::time::Instant;
 
-/// What a member is started with.
+/// A member's election configuration.
 #[derive(Clone, Debug)]
 pub struct Config {
-    /// The names of all members, in order.
+    /// The ids of all members, sorted.
     pub members: Vec<NodeId>,
-    /// This member's index among them.
+    /// This member's index in `members`.
     pub own: usize,
-    /// The stems of the domains, one of which is empty.
+    /// The key prefix of each domain. The empty prefix stands for the keys outside any scope.
     pub stems: Vec<Stem>,
-    /// Set if every member replicates the whole log, at this port. Writes then wait for a number of members, and a winner
-    /// consults a majority. Otherwise writes wait for an in-sync set, and a winner consults one of that.
+    /// The replication port, set in a group without scopes. Writes then wait for a number of members, and an election winner catches up
+    /// with a majority. With scopes, writes wait for an in-sync set, and a winner catches up with any one member of it.
     pub stream_port: Option<u16>,
     /// The timeouts.
     pub timing: Timing,
@@ -62,7 +62,7 @@ pub struct Group {
 }
 
 impl Group {
-    /// Creates a member from the `stored` ballots, which may be of another table, or lost.
+    /// Creates a member from its `stored` terms and votes, which may be lost or date from a different `scopes` setting.
     /// `entropy` must differ at each start.
     pub fn new(config: Config, stored: &[Ballot], entropy: u64, now: Instant) -> Self {
         let peers = Peers::new(config, entropy, now);
@@ -86,7 +86,7 @@ impl Group {
         }
     }
 
-    /// What the domains share.
+    /// The state of the other members, which all domains share.
     pub fn peers(&self) -> &Peers {
         &self.peers
     }
@@ -101,7 +101,7 @@ impl Group {
         (&mut self.domains[index], &self.peers)
     }
 
-    /// Sets whose votes and promises count. The host does this before it hands in the heartbeat that has changed them.
+    /// Sets the members that count for votes and leases. Call it before passing in the heartbeat that changed the member list.
     pub fn set_quorum(&mut self, quorum: Quorum) {
         self.peers.quorum = quorum;
     }
@@ -114,7 +114,7 @@ impl Group {
         }
     }
 
-    /// Takes a heartbeat of another member of this group.
+    /// Handles a heartbeat from another member of this group.
     pub fn handle_heartbeat(&mut self, heartbeat: &Heartbeat, now: Instant) {
         let sender = self
             .peers
@@ -155,7 +155,8 @@ impl Group {
         }
     }
 
-    /// Takes what keep-alives have shown of a member. All contacts from before a reading of the clock precede any call with it.
+    /// Extends liveness and leases by the keep-alive pings exchanged with member `from`. Before calling any method with
+    /// a clock reading, the host must pass in all contacts from before that reading.
     pub fn handle_contact(&mut self, from: usize, contact: &Contact) {
         self.peers.extend(from, contact);
         self.domains
@@ -163,7 +164,7 @@ impl Group {
             .for_each(|domain| domain.handle_contact(&self.peers, from, contact));
     }
 
-    /// Does what is due. `random` spreads the retries of failed candidates.
+    /// Runs the timeouts and state transitions that are due. `random` staggers the retries of failed candidates.
     pub fn advance(&mut self, random: u64, now: Instant) {
         self.peers.advance(now);
         for domain in &mut self.domains {
@@ -174,7 +175,7 @@ impl Group {
         }
     }
 
-    /// When [`Group::advance`] is due at the latest.
+    /// The latest time at which to call [`Group::advance`] again.
     pub fn deadline(&self) -> Instant {
         let times = self
             .domains
@@ -205,7 +206,7 @@ impl Group {
         self.notify_all();
     }
 
-    /// The next heartbeat, with the index of its receiver. The host fills in its `table`.
+    /// The next heartbeat to send, with the index of its receiver. The host fills in `table`, the checksum of the member list.
     pub fn poll_heartbeat(&mut self) -> Option<(usize, Heartbeat)> {
         let (to, mut heartbeat) = self.peers.poll_heartbeat()?;
         heartbeat.domains = self
@@ -224,7 +225,7 @@ fn is_well_formed(heartbeat: &Heartbeat) -> bool {
         .all(|status| status.copies.stem() == status.ballot.in_sync.stem())
 }
 
-/// The index of the domain among `stems` that has exactly these keys.
+/// The index in `stems` of the domain that covers exactly the keys identified by `stem` and `shape`.
 fn index_of_shape(stems: &[Stem], stem: &Stem, shape: Shape) -> Option<usize> {
     stems
         .iter()
@@ -232,7 +233,7 @@ fn index_of_shape(stems: &[Stem], stem: &Stem, shape: Shape) -> Option<usize> {
         .filter(|_| Shape::of(stem, stems) == shape)
 }
 
-/// What a member with another table says about the keys of the domain at `index` of `stems`.
+/// Derives a status for the local domain at `index` from the statuses of a member with a different `scopes` setting.
 fn translate(theirs: &[Status], stems: &[Stem], index: usize) -> Option<Status> {
     let outer = &theirs[enclosing(
         theirs.iter().map(|status| status.copies.stem()),

@@ -1,4 +1,4 @@
-//! What all domains of a member share: the clock, the rounds of heartbeats, and who is up.
+//! The state that all of a member's elections share: the clock, the heartbeat rounds and the failure detector.
 
 use super::Config;
 use crate::{Mutation, Timing};
@@ -31,7 +31,7 @@ struct Peer {
     /// The member's last heartbeat round, which is echoed to it.
     round: Option<u64>,
     stream_port: Option<u16>,
-    /// The term in which it is the primary of a group without scopes.
+    /// The peer's term, if it is the primary of a group without scopes.
     primary_term: Option<u64>,
     is_unhealthy: bool,
     is_heartbeat_due: bool,
@@ -81,7 +81,7 @@ impl Peers {
         }
     }
 
-    /// What the member was started with.
+    /// The election configuration.
     pub fn config(&self) -> &Config {
         &self.config
     }
@@ -107,7 +107,7 @@ impl Peers {
         (0..self.all.len()).filter(move |index| *index != own)
     }
 
-    /// Whose votes and promises count.
+    /// The members that count for votes and leases.
     pub fn quorum(&self) -> Quorum {
         if self.is_mutant(Mutation::QuorumOfLive) {
             return Quorum::new(
@@ -134,7 +134,7 @@ impl Peers {
         }
     }
 
-    /// Whether a member is neither down nor sick.
+    /// Whether a member is up and has not reported a failing disk.
     pub fn is_healthy(&self, index: usize) -> bool {
         !self.is_down(index) && !self.is_unhealthy(index)
     }
@@ -152,12 +152,12 @@ impl Peers {
         self.now < self.heartbeats.startup_end() + self.timing().down_after * 2
     }
 
-    /// Where a member without scopes streams its log.
+    /// A member's replication port. `None` if it runs with scopes or has not been heard from.
     pub fn stream_port(&self, index: usize) -> Option<u16> {
         self.all[index].stream_port
     }
 
-    /// The latest term in which a member without scopes is up and is the primary.
+    /// The highest term of any live peer that runs without scopes and reports itself as the primary.
     pub fn primary_term(&self) -> Option<u64> {
         self.others()
             .filter(|index| !self.is_down(*index))
@@ -181,8 +181,7 @@ impl Peers {
         self.config.mutation.is(mutation)
     }
 
-    /// Records a heartbeat. Returns a time after which it was sent, if it echoes a round of this
-    /// run.
+    /// Records a heartbeat. If it echoes a round that this process sent, returns that round's time: the heartbeat was sent later.
     pub(super) fn hear(
         &mut self,
         from: usize,
@@ -192,7 +191,7 @@ impl Peers {
         self.now = self.now.max(now);
         let peer = &mut self.all[from];
         peer.liveness.hear(now);
-        // A member that has just started should not wait a round for its first echo.
+        // Reply at once to a member that has just started, so that it need not wait a heartbeat interval for its first echo.
         peer.is_heartbeat_due |=
             peer.round.replace(heartbeat.round).is_none() || heartbeat.echo.is_none();
         (peer.stream_port, peer.is_unhealthy) = (heartbeat.stream_port, heartbeat.is_unhealthy);

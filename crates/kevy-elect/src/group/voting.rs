@@ -1,7 +1,7 @@
-//! Who stands, who votes, and who has won.
+//! Decides when a member stands for election and whom it votes for, and counts the votes.
 //!
-//! Votes only ensure that a term has one winner, and that its lease begins after all earlier ones. The winner fetches the best copy.
-//! So who wins is a matter of preference, not of safety.
+//! Votes only ensure that a term has one winner, whose lease begins after all earlier leases have ended. The winner
+//! then fetches the newest data, so the choice of winner does not affect safety.
 
 use super::catch_up::{CatchingUp, is_usable};
 use super::domain::Role;
@@ -15,7 +15,7 @@ use kevy_proto::time::Instant;
 
 #[derive(Clone, Debug, Hash)]
 pub(super) struct Candidate {
-    /// When the candidacy fails. That is before a voter that has lost its disk can vote again.
+    /// When the candidacy times out. This is before any voter that has since lost its disk could vote again.
     pub(super) until: Instant,
 }
 
@@ -32,10 +32,10 @@ impl Domain {
         let is_bound = self
             .leader
             .is_some_and(|leader| leader.term > resigned && leader.promise.is_active(peers.now));
-        // A restart forgets promises. They have all expired after `down_after`, and are void if the last term was resigned.
+        // A restart forgets promises not to vote. They all expire within `down_after`, and are void if the last leader resigned.
         let may_be_bound = peers.heartbeats.is_starting(peers.now)
             && (resigned == 0 || resigned < term.saturating_sub(1));
-        // Without in-sync sets a winner needs a majority of trusted copies, so an untrusted member's vote is useless.
+        // Without in-sync sets, a winner must catch up with a majority that has lost no data, so an untrusted member's vote is useless.
         let counts = self.ballot.is_trusted || peers.has_in_sync_sets();
         matches!(self.role, Role::Follower { .. } | Role::Candidate(_))
             && counts
@@ -58,8 +58,8 @@ impl Domain {
         let Some((position, id)) = candidates.max() else {
             return;
         };
-        // Where every member may stand, electing the better copy is quicker than fetching it. This member's position is final
-        // once the term is stored. A successor is known to have everything.
+        // Without scopes any member may stand, so electing the one with the newest data is quicker than fetching that data. This member's
+        // position is final only once the term is stored, but a hand-over's successor is known to have every write.
         let is_successor = self.successor().is_some_and(|successor| successor.id == id);
         let is_behind = position < self.local.copies.outer().position && !prefers_stale(peers);
         if peers.has_in_sync_sets() || (!is_behind && (is_successor || self.is_term_durable())) {
@@ -82,14 +82,14 @@ impl Domain {
                 || matches!(self.role, Role::Recovering))
     }
 
-    /// The member that the last writer has named, until the election for the following term is over.
+    /// The successor that the last writer chose when it resigned. It remains valid through the following term.
     pub fn successor(&self) -> Option<Successor> {
         self.resignation
             .successor
             .filter(|_| self.term().saturating_sub(1) <= self.resignation.term)
     }
 
-    /// The successor, if nobody has stood yet.
+    /// The index of the chosen successor, as long as no new election has started.
     fn awaited_successor(&self, peers: &Peers) -> Option<usize> {
         peers.index_of(
             &self
@@ -99,12 +99,12 @@ impl Domain {
         )
     }
 
-    /// The pre-vote: a candidacy that cannot succeed would only depose a writer that others still hear.
+    /// The pre-vote: whether this member could win. A hopeless candidacy would only depose a writer that others still reach.
     fn is_electable(&self, peers: &Peers) -> bool {
         if !(self.may_stand(peers) && self.is_free(peers) && self.durable.is_some()) {
             return false;
         }
-        // A successor's heartbeat carries the resignation, which frees the voters.
+        // The successor needs no pre-vote: its heartbeat carries the old writer's resignation, which frees the others to vote.
         if self.awaited_successor(peers) == Some(peers.own()) {
             return true;
         }
@@ -116,7 +116,7 @@ impl Domain {
         let would_vote = statuses().filter(|(index, status)| {
             status.is_free && peers.heartbeats.is_heard_by(*index, peers.now)
         });
-        // In a new group, a member that first hears of a later term would have to distrust its copy.
+        // In a new group, wait until no member is recovering. One that first saw a term above 0 would have to assume that it lost data.
         let is_forming =
             self.term() == 0 && statuses().any(|(_, status)| status.role == RoleName::Recovering);
         self.local.preferences.priority.is_some()
@@ -125,7 +125,7 @@ impl Domain {
             && self.obstacle(peers).is_none()
     }
 
-    /// When this member stands, if nothing changes. Each delay is bounded, in case the preferred member reaches no majority.
+    /// When this member will stand for election. It yields to preferred members only for a bounded time, since they may fail to win.
     pub(super) fn stands_at(&self, peers: &Peers) -> Option<Instant> {
         let Role::Follower {
             electable_since: Some(since),
@@ -153,6 +153,7 @@ impl Domain {
             ))
         });
         let preferred = rivals.filter(|rival| (*rival < own) != prefers_stale(peers));
+        // Wait one time slot for each preferred member, so that candidates do not split the vote.
         let stagger = timing.election_timeout / peers.config().members.len() as u32
             * preferred.clone().count() as u32;
         // A member of a higher priority may have just started, and be unable to stand for `down_after`.
@@ -166,7 +167,8 @@ impl Domain {
         Some(since.max(self.backoff_until) + for_successor.max(for_priority) + stagger)
     }
 
-    /// When all members start together, the resignation of the last writer can arrive through a third member before its own heartbeat.
+    /// Whether this member has just started and not yet heard from the last writer. When all members start together,
+    /// that writer's resignation can arrive through a third member before its own heartbeat.
     fn expects_last_writer(&self, peers: &Peers) -> bool {
         let last = self.in_sync().and_then(|set| peers.index_of(&set.writer));
         peers.heartbeats.is_starting(peers.now)
@@ -184,7 +186,7 @@ impl Domain {
         if self.stands_at(peers).is_none_or(|at| peers.now < at) {
             return;
         }
-        // Copies may come from terms that no ballot knows, as when a group gets its first scope. New records must outrank them.
+        // Data may carry a higher term than any ballot, as when a group gets its first scope. The new term must exceed those too.
         let others = peers
             .others()
             .filter_map(|index| self.status_of(peers, index));
@@ -235,7 +237,7 @@ impl Domain {
     }
 }
 
-/// The best copy stands first and lacks nothing, so these mutants also let the worst one win.
+/// Whether an injected bug makes the stalest member win. Otherwise the newest member would stand first, and hide these bugs.
 fn prefers_stale(peers: &Peers) -> bool {
     !peers.has_in_sync_sets()
         && (peers.is_mutant(Mutation::VoteForBehind)

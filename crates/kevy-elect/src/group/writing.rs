@@ -1,7 +1,7 @@
-//! The writer: its in-sync set, and the hand-over.
+//! The elected writer's state: changes of its in-sync set, and the hand-over to a successor.
 //!
-//! A write waits for every member of each set that a later winner might take for the newest. So the writer waits for a follower
-//! before it proposes a set with it, and goes on waiting for one until a majority has stored a set without it.
+//! A write must wait for all members of every in-sync set that a later election winner might consider the newest. So the writer waits for
+//! a follower before proposing to add it, and keeps waiting for a removed follower until a majority has stored the removal.
 
 use super::domain::Role;
 use super::{Domain, Duty, Peers};
@@ -14,9 +14,9 @@ use kevy_proto::election::NodeId;
 
 #[derive(Clone, Debug, Hash)]
 pub(super) struct Writer {
-    /// The followers in the last set that a majority has stored, once there is one.
+    /// The followers in the last in-sync set that a majority has stored, if any.
     established: Option<Vec<NodeId>>,
-    /// A later set, which a majority has still to store.
+    /// A newer in-sync set that a majority has not stored yet.
     proposed: Option<InSync>,
 }
 
@@ -40,8 +40,8 @@ impl Domain {
         self.role = Role::Opening;
     }
 
-    /// The host has logged `start`, the first record of the term. With scopes that record is durable, and `followers` are
-    /// members that have every acknowledged write, with their positions.
+    /// Makes this member the writer, after the host has logged `start`, the first record of the term. With scopes, that
+    /// record must be durable, and `followers` lists members that have every acknowledged write, with their positions.
     ///
     /// # Panics
     /// Unless the duty is [`Duty::Open`].
@@ -86,7 +86,7 @@ impl Domain {
             .is_some_and(|writer| writer.proposed.is_none())
     }
 
-    /// Proposes other followers for the in-sync set. Each has every acknowledged write, and writes already wait for it.
+    /// Proposes a new in-sync set. Each follower must have every acknowledged write, and writes must already be waiting for it.
     ///
     /// # Panics
     /// Unless it [may propose](Domain::may_propose).
@@ -108,7 +108,7 @@ impl Domain {
         }
     }
 
-    /// Whether writes have to wait for a member.
+    /// Whether writes must wait for member `id`, because it is in the current or the proposed in-sync set.
     pub fn awaits(&self, id: &NodeId) -> bool {
         self.writer().is_some_and(|writer| {
             let proposed = writer
@@ -134,7 +134,7 @@ impl Domain {
             ballot.term == self.term()
                 && ballot.in_sync.only().and_then(Option::as_ref) == Some(set)
         };
-        // The sender of an older status may have lost its disk since, and recovered from members that lack the set.
+        // Count only recent heartbeats. The sender of an old one may since have lost its disk, and with it the stored in-sync set.
         let is_recent = |index: &usize| {
             self.heard_after(*index)
                 .is_some_and(|at| peers.now < at + peers.timing().lease)
@@ -154,7 +154,7 @@ impl Domain {
         }
     }
 
-    /// Begins a hand-over: the host stops writes, and waits until the successor has them all. False unless this member writes.
+    /// Begins a hand-over: the host stops writes and waits until the successor has them all. Returns false unless this is the writer.
     pub fn begin_handover(&mut self, successor: Successor) -> bool {
         if let (RoleName::Writer, Role::Writer(writer)) = (self.role(), &self.role) {
             self.role = Role::HandingOver(writer.clone(), successor);
@@ -196,8 +196,7 @@ impl Domain {
         }
     }
 
-    /// Gives up the term. A resignation need not be stored: a restart never leads an old term
-    /// again.
+    /// Gives up the term. The resignation need not be stored, because a restarted member never resumes leading an old term.
     pub(super) fn resign_in_favour_of(&mut self, successor: Option<Successor>) {
         assert!(
             self.leads(),

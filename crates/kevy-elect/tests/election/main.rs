@@ -1,4 +1,4 @@
-//! The group's machine in a model checker and with edited tables, and the machine of earlier releases in scripted conversations.
+//! Tests `group` with a model checker and under changes of `scopes`, and the older `Election` with scripted scenarios.
 
 mod cluster;
 mod conversations;

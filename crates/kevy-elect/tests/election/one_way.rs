@@ -7,7 +7,7 @@ use kevy_proto::domain::{Placement, Position};
 use kevy_proto::time::Instant;
 use std::time::Duration;
 
-/// Lets half a minute pass, in which the members `deaf` receive nothing. Returns who may write then, with the term.
+/// Runs for 30 s, during which the members in `deaf` receive nothing. Returns the members that may then write, with their terms.
 fn run(groups: &mut [Group], now: &mut Instant, deaf: &[usize]) -> Vec<(usize, u64)> {
     for _ in 0..600 {
         *now = *now + Duration::from_millis(50);
@@ -45,7 +45,7 @@ fn run(groups: &mut [Group], now: &mut Instant, deaf: &[usize]) -> Vec<(usize, u
 }
 
 #[test]
-fn a_writer_that_hears_nobody_is_replaced_and_keeps_its_term_if_nobody_could_vote() {
+fn a_writer_that_receives_no_heartbeats_is_replaced_only_if_the_others_can_elect() {
     let now = &mut Instant::default();
     let groups = &mut [0, 1, 2].map(|own| {
         let config = Config {

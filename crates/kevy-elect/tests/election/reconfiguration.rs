@@ -1,4 +1,4 @@
-//! An operator who restarts members with any `peers` at any time never gets two disjoint quorums.
+//! Tests that restarting members with any `peers` setting, at any time, never yields two disjoint quorums.
 
 use crate::cluster::id;
 use kevy_elect::{Membership, Mutation, Reconfiguration};
@@ -52,7 +52,7 @@ impl Group {
         })
     }
 
-    /// Exchanges messages without `absent`, perhaps only until a member has changed its version.
+    /// Exchanges random messages among all members but `absent`. May stop early when a member's list changes.
     fn run(&mut self, absent: usize, rng: &mut Rng) -> Result<(), &'static str> {
         self.now = self.now + DOWN_AFTER;
         for _ in 0..200 {
@@ -88,7 +88,7 @@ impl Group {
     }
 }
 
-/// Returns how often the members have changed.
+/// Applies random changes of `peers`. Returns how many membership changes took effect.
 fn operate(seed: u64, mutation: Mutation) -> Result<usize, &'static str> {
     let (mut rng, mut first) = (Rng::from_seed(seed), MemberList::default());
     first.members = (0..=seed as usize % 4).map(id).collect();

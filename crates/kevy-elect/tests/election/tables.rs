@@ -1,4 +1,4 @@
-//! Members whose `scopes` is edited: each key keeps its term, and its best copy.
+//! Tests that changing `scopes` preserves each key's election term and newest data.
 
 use crate::cluster::id;
 use kevy_elect::group::{Config, Domain, Duty, Event, Fetch, Group, Obstacle};
@@ -10,12 +10,12 @@ const ONE: &[&str] = &[""];
 const TWO: &[&str] = &["", "p:"];
 const ALL: &[usize] = &[0, 1, 2];
 
-/// Three members without followers. Only member `i` stands for domain `i`.
+/// Three members that do not replicate. Only member `i` stands for election in domain `i`.
 struct Members {
     groups: Vec<Group>,
     now: Instant,
     mutation: Mutation,
-    /// Who has fetched which region from whom.
+    /// Each fetch as `(fetching member, key prefix, source member)`.
     fetches: Vec<(usize, Stem, usize)>,
     /// Whether a winner that is ready begins to write.
     opens: bool,
@@ -144,7 +144,7 @@ fn a_new_prefix_is_fetched_from_its_former_writer_in_a_later_term() {
 }
 
 #[test]
-fn a_removed_prefix_waits_for_its_writer_and_is_fetched_from_it() {
+fn the_keys_of_a_removed_scope_must_be_fetched_from_its_writer_before_writes_resume() {
     for (mutation, fetches) in [
         (Mutation::None, vec![(0, "p:".into(), 1)]),
         (Mutation::SkipMerge, Vec::new()),
@@ -164,7 +164,7 @@ fn a_removed_prefix_waits_for_its_writer_and_is_fetched_from_it() {
 }
 
 #[test]
-fn a_writer_with_the_old_table_is_fenced_and_awaited() {
+fn a_writer_with_the_old_scopes_setting_is_fenced_and_blocks_the_new_scope() {
     for (mutation, is_fenced) in [(Mutation::None, true), (Mutation::IgnoreShapes, false)] {
         let mut members = Members::formed(ONE, mutation);
         members.restart(&[1, 2], TWO);
@@ -178,7 +178,7 @@ fn a_writer_with_the_old_table_is_fenced_and_awaited() {
 }
 
 #[test]
-fn a_scope_whose_keys_stay_keeps_its_term_through_an_edit() {
+fn an_unchanged_scope_keeps_its_term_when_another_scope_is_added() {
     let mut members = Members::formed(TWO, Mutation::None);
     let term = members.domain(1).term();
     members.restart(&[0, 2], &["", "p:", "q:"]);
@@ -188,7 +188,7 @@ fn a_scope_whose_keys_stay_keeps_its_term_through_an_edit() {
 }
 
 #[test]
-fn a_newer_copy_that_never_becomes_ready_is_reported_and_delays_only_one_election() {
+fn an_election_winner_eventually_skips_a_newer_member_that_never_finishes_its_full_sync() {
     let mut members = Members::formed(ONE, Mutation::None);
     let better = members.domain(0).local().copies.map(|own| Copy {
         position: own.position.map(|position| Position {

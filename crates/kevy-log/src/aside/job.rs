@@ -1,4 +1,4 @@
-//! Runs [`set_checkpoint_aside`] beside a shard's turns: each operation that it awaits is handed to the host.
+//! Runs [`set_checkpoint_aside`] without blocking the event loop, by passing each file operation to the host.
 
 use super::{AsideReason, set_checkpoint_aside};
 use crate::{
@@ -13,15 +13,15 @@ use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
-/// How long a failed operation waits. The replica serves no reads meanwhile.
+/// The delay before a failed file operation is retried. The replica serves no reads meanwhile.
 const RETRY_AFTER: Duration = Duration::from_millis(100);
 
-/// The end of a sync that sets the old copy aside.
+/// The last step of a full sync, which moves the replica's old files to a `kevy.replaced.*` directory.
 pub struct AsideJob {
     work: Pin<Box<dyn Future<Output = Result<String, DirectoryFault>>>>,
     relay: Relay,
     is_busy: bool,
-    /// Set while an operation fails.
+    /// When to retry the failed file operation.
     retry_at: Option<Instant>,
 }
 
@@ -48,7 +48,7 @@ impl Disk for Relay {
 }
 
 impl AsideJob {
-    /// Begins to set aside the copy that the checkpoint names. No manifest may name a file of that copy.
+    /// Starts moving the old files that the checkpoint lists. No manifest may still list any of them.
     pub fn new(layout: Layout, reason: AsideReason, unix_ms: i64) -> Self {
         let relay = Relay::default();
         let mut disk = relay.clone();
@@ -69,7 +69,7 @@ impl AsideJob {
         self.is_busy
     }
 
-    /// The next operation. No other of `task` may be under way.
+    /// Returns the next file operation. The caller must have no other operation in flight for `task`.
     pub fn poll(&mut self, task: DiskTask, now: Instant) -> Option<DiskOperation> {
         if self.is_busy || self.retry_at.is_some_and(|at| now < at) {
             return None;
@@ -113,8 +113,8 @@ impl AsideJob {
     }
 }
 
-/// Whether a fault is passed to the job instead of retried: a missing file, or an older copy that
-/// an operator has changed.
+/// Whether an error is passed to the job without a retry: a file is missing, or an operator has modified an older
+/// `kevy.replaced.*` directory.
 fn is_final(fault: &DiskFault, file: &str, action: &DiskAction) -> bool {
     let is_of_older_copy =
         *action == DiskAction::Remove || (file.ends_with('/') && file != crate::ALL_ENTRIES);

@@ -1,4 +1,5 @@
-//! The index of the superseded segments. It has the number of their snapshot, and is written before the manifest names that.
+//! The `.backlog` file, which indexes the segments that a snapshot has superseded but replicas may still need. It is
+//! numbered like that snapshot, and is written before the snapshot is added to the manifest.
 //!
 //! ```text
 //! kevy backlog 1
@@ -44,7 +45,7 @@ impl Index {
         Some(sealed(text))
     }
 
-    /// The index up to `snapshot`. None if the file is damaged, or belongs to another snapshot.
+    /// Decodes the index of the segments before `snapshot`. Returns `None` if the file is damaged or belongs to another snapshot.
     pub(crate) fn decode(bytes: &[u8], snapshot: SnapshotFile) -> Option<Self> {
         let lines = unsealed(str::from_utf8(bytes).ok()?, TITLE).ok()?;
         let (state, lines) = lines.split_first()?;
@@ -61,6 +62,7 @@ impl Index {
             }
         }
         let (segments, points) = (&index.segments, &index.points);
+        // Lookups use binary search, so reject an index that is not sorted.
         let is_ordered = segments
             .iter()
             .is_sorted_by(|a, b| a.number.checked_add(1) == Some(b.number) && a.start <= b.start)
@@ -74,7 +76,7 @@ impl Index {
     }
 }
 
-/// The names of the index that belongs to the snapshot of `manifest`, and of its segments. Empty if it cannot be read.
+/// The names of the current snapshot's `.backlog` file and of the segments that it lists. Empty if that file is unreadable.
 pub(crate) async fn kept_files(
     disk: &mut impl Disk,
     files: Files,

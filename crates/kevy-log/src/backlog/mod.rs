@@ -1,11 +1,11 @@
 //! The replication backlog on disk: the newest entries of the log, found by their offsets in the stream.
 //!
-//! Each entry with effects is one entry of the stream, and a position entry says where counting starts. The [`Index`] knows the
-//! offsets at some frames. It covers one unbroken history up to the end of the log, so a position that does not continue the count
-//! empties it. The loader and the journal feed it by the same rules.
+//! Each log entry with effects advances the replication offset by one, and a position entry sets the offset. The
+//! [`Index`] records the offsets of selected frames. It covers one unbroken history up to the end of the log, so a jump
+//! in the position empties it. The loader and the journal update it by the same rules.
 //!
-//! Segments that a snapshot has superseded stay while the index reaches into them. A start does not read them: it takes their part
-//! of the index from a [`file`] beside the snapshot. The data depends on neither, so their loss costs at most a full sync.
+//! Segments that a snapshot has superseded are kept while the index refers to them. Startup does not read them, but loads their part of
+//! the index from a [`file`] beside the snapshot. Recovery needs neither, so losing them costs at most a full sync.
 
 pub(crate) mod file;
 mod reader;
@@ -17,17 +17,17 @@ pub use reader::BacklogReader;
 use kevy_proto::replication::Position;
 use std::collections::VecDeque;
 
-/// Into how many stretches the seek points divide the backlog. A reader skips at most one stretch to find its first entry.
+/// The number of intervals into which the seek points divide the backlog. A reader skips at most one to find its first entry.
 const STRETCHES: u64 = 256;
-/// The most superseded segments that are kept. Each start and each snapshot begins a segment, however little was written.
+/// The maximum number of superseded segments to keep. Every startup and snapshot begins a segment, so segments can be tiny.
 const MOST_SUPERSEDED_SEGMENTS: u64 = 4096;
 
-/// Where the entries of the backlog are.
+/// Maps replication offsets to positions in the log's segments.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Index {
-    /// The size of the backlog. Without one, as in an embedded store, nothing is indexed.
+    /// The size limit of the backlog. If it is `None`, as in an embedded store, nothing is indexed.
     pub(crate) limit_bytes: Option<u64>,
-    /// The state at the end of the log, if its history is known.
+    /// The replication position at the end of the log, if its history is known.
     state: Option<Position>,
     /// The seek points in log order. Invariant: empty while `state` is `None`.
     points: VecDeque<SeekPoint>,
@@ -40,7 +40,7 @@ pub(crate) struct Index {
 struct SeekPoint {
     /// Where the frame begins in the log.
     position: u64,
-    /// The offset of the first entry from there on.
+    /// The replication offset of the first entry in or after this frame.
     offset: u64,
 }
 
@@ -51,14 +51,14 @@ struct Segment {
     start: u64,
 }
 
-/// The entries that the log can supply.
+/// The range of replication offsets that can be served from the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BacklogRange {
-    /// The offset of the oldest.
+    /// The offset of the oldest entry.
     pub first: u64,
-    /// The offset of the newest.
+    /// The offset of the newest entry.
     pub last: u64,
-    /// Their size in the log.
+    /// The total size of the entries in the log.
     pub bytes: u64,
 }
 
@@ -67,9 +67,9 @@ impl Index {
         self.state.as_ref()
     }
 
-    /// The log says that the state is at `position`.
+    /// Handles a logged replication position. Empties the backlog if that position does not continue the indexed entries.
     pub(crate) fn note_position(&mut self, position: &Position) {
-        // An offset and the branch that wrote that entry identify a state, and with it all entries before.
+        // An offset and the id of the history branch that wrote it uniquely identify all entries up to that offset.
         let identity = |position: &Position| {
             Some((
                 position.offset,
@@ -84,13 +84,13 @@ impl Index {
         self.state = is_indexed.then(|| position.clone());
     }
 
-    /// A frame can begin at `position`, between two entries. Returns whether it has become a seek point.
+    /// Offers `position`, a frame boundary between two entries, as a seek point. Returns whether it was added.
     #[inline]
     pub(crate) fn note_boundary(&mut self, position: u64) -> bool {
         let Some((state, limit_bytes)) = self.state.as_ref().zip(self.limit_bytes) else {
             return false;
         };
-        // The stretches grow with a backlog that exceeds its limit for a full sync, so that the points stay few.
+        // The backlog may exceed its limit during a full sync. The interval then grows too, which bounds the number of seek points.
         let stretch = limit_bytes.max(self.bytes(position)) / STRETCHES;
         let last = self.points.back();
         let is_due = last.is_none_or(|last| position - last.position > stretch);
@@ -101,7 +101,7 @@ impl Index {
         is_due
     }
 
-    /// The log has one more entry of the stream.
+    /// Advances the replication offset by one entry.
     #[inline]
     pub(crate) fn count_entry(&mut self) {
         if let Some(state) = &mut self.state {
@@ -109,7 +109,7 @@ impl Index {
         }
     }
 
-    /// The segment `number` begins at `start`.
+    /// Records that segment `number` begins at log position `start`.
     pub(crate) fn note_segment(&mut self, number: u64, start: u64) {
         if self.segments.back().is_none_or(|last| last.number < number) {
             self.segments.push_back(Segment { number, start });
@@ -140,7 +140,7 @@ impl Index {
         self.points.drain(..count);
     }
 
-    /// Drops the entries before the segment `number`, if that has begun.
+    /// Drops the entries before segment `number`, if that segment exists.
     pub(crate) fn forget_before_segment(&mut self, number: u64) {
         if let Some(segment) = self
             .segments
@@ -156,7 +156,7 @@ impl Index {
         self.forget_before_segment(first_live.saturating_sub(MOST_SUPERSEDED_SEGMENTS));
     }
 
-    /// Takes the oldest segment before `first_live` out of the index, unless the backlog reaches into it.
+    /// Removes the oldest segment before `first_live` from the index and returns its number, unless it still holds backlog entries.
     pub(crate) fn pop_unneeded(&mut self, first_live: u64) -> Option<u64> {
         let end = self.segments.get(1)?.start;
         let is_needed = self
@@ -188,7 +188,7 @@ impl Index {
         self.points.front().map_or(0, |first| end - first.position)
     }
 
-    /// The last seek point that is not behind the entry `offset`.
+    /// The last seek point at or before the replication offset `offset`.
     fn seek(&self, offset: u64) -> Option<SeekPoint> {
         let count = self.points.partition_point(|point| point.offset <= offset);
         Some(self.points[count.checked_sub(1)?])

@@ -12,7 +12,7 @@ use kevy_proto::replication::MAX_ENTRY_BYTES;
 use std::error::Error;
 use std::sync::Arc;
 
-/// A pure machine that turns reads of segments into verified entries. Between reads it holds at most a part of one frame or entry.
+/// A sans-I/O reader that decodes segments into verified entries. Between reads it buffers at most one partial frame or entry.
 #[derive(Debug, Default)]
 pub struct BacklogReader {
     /// The next frame to decode.
@@ -20,17 +20,17 @@ pub struct BacklogReader {
     /// The bytes read from `next` on and not decoded yet.
     bytes: BytesMut,
     joiner: Joiner,
-    /// The scope positions that the preceding note gives for the next entry.
+    /// The next entry's position in each scope, from the `Note::Records` logged before it.
     records: Vec<(Shape, Position)>,
     /// The file and the length of the last read.
     asked: (Arc<str>, usize),
-    /// Up to where in the log that file had whole frames.
+    /// The log position at which the complete frames in the last-read file end.
     end: u64,
 }
 
 impl BacklogReader {
-    /// The next read towards the entry `offset`, of at most `most_bytes`. None if that entry is not written yet, or no longer kept.
-    /// No other operation of [`DiskTask::Load`] may be under way.
+    /// Returns the next read, of at most `most_bytes`, needed to reach the entry at `offset`. Returns `None` if that
+    /// entry is not written yet or no longer kept. No other [`DiskTask::Load`] operation may be in flight.
     pub fn poll(
         &mut self,
         journal: &Journal,
@@ -39,6 +39,7 @@ impl BacklogReader {
     ) -> Option<DiskOperation> {
         let index = journal.backlog_index();
         let point = index.seek(offset)?;
+        // Restart at the seek point, unless the reader is already between it and the requested entry.
         if !(point.offset..=offset).contains(&self.next.offset)
             || self.next.position < point.position
         {
@@ -50,7 +51,7 @@ impl BacklogReader {
         let position = self.unread();
         let (segment, end) = index.segment_at(position)?;
         if position == segment.start {
-            // Drop a pending note, because a crash may have lost the entry that it describes.
+            // Drop scope positions read from the previous segment: a crash may have lost the entry that they describe.
             self.records.clear();
         }
         self.end = end.unwrap_or(journal.written());
@@ -69,10 +70,10 @@ impl BacklogReader {
         })
     }
 
-    /// The read has ended. Hands each entry that it completes to `take`, with its offset, also those before the wanted one.
+    /// Handles a completed read. Calls `take` with each decoded entry and its offset, including entries before the requested one.
     ///
     /// # Errors
-    /// What is wrong with the file. The reader is then useless, and so is the backlog before [`BacklogReader::end_of_file`].
+    /// If the file is unreadable or damaged. Discard the reader then, and the backlog before [`BacklogReader::end_of_file`].
     pub fn handle(
         &mut self,
         result: DiskResult,
@@ -94,7 +95,7 @@ impl BacklogReader {
         read.map_err(|fault| format!("{}: {fault}", self.asked.0))
     }
 
-    /// Where in the log the file of the last read ended.
+    /// The log position at which the last-read file ends.
     pub fn end_of_file(&self) -> u64 {
         self.end
     }
@@ -139,7 +140,7 @@ impl BacklogReader {
             self.next.position += frame.len_bytes() as u64;
             bytes.advance(frame.len_bytes());
         }
-        // Copying the rest frees the buffer of a long frame.
+        // Copy the remaining bytes, so that the large buffer of a long frame is freed.
         self.bytes = if self.next.position == first {
             bytes
         } else {
@@ -174,7 +175,7 @@ impl BacklogReader {
     }
 }
 
-/// Makes an entry of the stream of joined pieces, without another copy.
+/// Validates an entry that was reassembled from several frames, and returns it as a replication payload without copying.
 fn long_payload(joined: Vec<u8>) -> Result<Bytes, &'static str> {
     let mut entries = Entries::of(&joined);
     match (entries.next(), entries.next()) {

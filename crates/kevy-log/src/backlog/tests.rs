@@ -1,4 +1,4 @@
-//! A journal with a backlog on a disk in memory, across snapshots, restarts and faults.
+//! Tests the replication backlog on an in-memory disk, across snapshots, restarts and disk errors.
 
 mod notes;
 
@@ -119,7 +119,7 @@ impl Node {
         Ok(entries)
     }
 
-    /// The first and the last entry of the backlog, after reading it from each of its offsets.
+    /// Checks that the backlog can be read from each of its offsets. Returns its first and last offset.
     fn verified_range(&mut self) -> Option<(u64, u64)> {
         let range = self
             .journal
@@ -141,7 +141,7 @@ impl Node {
 }
 
 #[test]
-fn entries_are_read_across_snapshots_restarts_and_branches() {
+fn the_backlog_stays_readable_across_snapshots_restarts_and_history_forks() {
     let mut node = Node::with_superseded_segment();
     for round in 0..3 {
         assert_eq!(node.verified_range(), Some((1, 40 + 5 * round)));
@@ -207,7 +207,7 @@ fn a_jump_in_the_replication_position_restarts_the_backlog() {
 }
 
 #[test]
-fn a_log_without_a_position_keeps_no_superseded_segment() {
+fn a_log_without_a_replication_position_keeps_no_superseded_segment() {
     let mut node = Node::start(MemoryDisk::default());
     node.write(20);
     node.snapshot();
@@ -216,7 +216,7 @@ fn a_log_without_a_position_keeps_no_superseded_segment() {
 }
 
 #[test]
-fn a_segment_is_removed_once_the_limit_and_the_reserve_have_passed_it() {
+fn a_superseded_segment_is_removed_once_the_trimmed_backlog_no_longer_needs_it() {
     for (limit_bytes, reserve, is_kept) in [
         (3500, None, true),
         (1500, None, false),
@@ -254,7 +254,7 @@ fn superseded_segments_are_deleted_before_a_full_disk_refuses_writes() {
 }
 
 #[test]
-fn damage_to_a_superseded_segment_fails_the_read_and_not_the_start() {
+fn a_damaged_superseded_segment_fails_backlog_reads_but_not_startup() {
     let (whole, name) = (Node::with_superseded_segment(), "1.shard-0.2.log");
     let bytes = &whole.disk.files[name];
     let mut versions = vec![None];
@@ -278,7 +278,7 @@ fn damage_to_a_superseded_segment_fails_the_read_and_not_the_start() {
 }
 
 #[test]
-fn a_damaged_or_foreign_index_costs_only_the_superseded_segments() {
+fn a_damaged_or_foreign_backlog_index_loses_only_the_superseded_segments() {
     let (whole, name) = (Node::with_superseded_segment(), "1.shard-0.3.backlog");
     let mut other = Node::start(MemoryDisk::default());
     other.journal.append_position(NOW, 1, &position(2, 0));
@@ -318,7 +318,7 @@ fn a_rollback_removes_the_entries_of_the_unfinished_sync_from_the_backlog() {
         node.write(10);
         node.snapshot();
     }
-    // The pinned segment may be set aside, so the backlog begins behind it.
+    // The full sync may move the checkpoint's segment to `kevy.replaced.*`, so the backlog begins after that segment.
     assert!(node.verified_range().unwrap().0 > 110);
     let mut node = node.restarted();
     assert_eq!(node.verified_range(), Some((21, 40)));
@@ -326,7 +326,7 @@ fn a_rollback_removes_the_entries_of_the_unfinished_sync_from_the_backlog() {
 }
 
 #[test]
-fn a_repair_keeps_the_backlog_up_to_its_cut() {
+fn a_repair_keeps_the_backlog_up_to_the_truncation_point() {
     let mut disk = Node::with_superseded_segment().restarted().disk;
     disk.files.get_mut("1.shard-0.3.log").unwrap()[1000] ^= 1;
     let inspection = at_once(inspect_directory(&mut disk, &mut |_| {})).unwrap();

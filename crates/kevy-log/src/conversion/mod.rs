@@ -1,7 +1,7 @@
-//! Converts a directory to another number of logs. A server uses it once, for the log per shard that earlier releases wrote.
+//! Converts a data directory to a different number of logs. A server does this once, to merge the per-shard logs of earlier releases.
 //!
-//! The next generation is written beside the one that counts, and replacing the layout is the step that makes it count. A crash
-//! before that step leaves new files, which the next start removes. A crash after it leaves old files, which that start sets aside.
+//! A new generation of files is written beside the current one, and replacing `kevy.layout` commits it. After a crash before the commit,
+//! startup removes the new files. After a later crash, it renames the old files to `*.premigration.*`.
 
 mod position;
 #[cfg(test)]
@@ -16,7 +16,7 @@ use kevy_engine::Keyspace;
 /// After this many keys, read or written, the progress is logged.
 const KEYS_PER_REPORT: usize = 250_000;
 
-/// Writes the keys of the generation `old` as the next one, with a log for each of the opener's shards.
+/// Rewrites the keys of the layout `old` as a new generation of files, with `opener.shards` logs.
 pub(super) async fn convert(
     disk: &mut impl Disk,
     old: Layout,
@@ -60,16 +60,16 @@ fn logs(count: u16) -> String {
     }
 }
 
-/// Writes the generation `layout` and makes it count. Returns the number of keys.
+/// Writes the files of `layout` and commits them by replacing `kevy.layout`. Returns the number of keys.
 async fn write(
     disk: &mut impl Disk,
     layout: Layout,
     loaded: Loaded,
     opener: &Opener,
 ) -> Result<usize, DirectoryFault> {
-    // Offsets can be added up for one log, but not divided among several.
+    // Replication offsets can be summed for a single log, but cannot be divided among several.
     let position = position::merge(&loaded.positions).filter(|_| layout.shards == 1);
-    // The new files belong to a run of their own. Otherwise a crash of the opener's run could pass for the clean shutdown before it.
+    // The new files get their own run id. Otherwise a crash of this process could be mistaken for the preceding clean shutdown.
     let run = !opener.run;
     let mut writer =
         DirectoryWriter::with_layout(layout, &loaded.libraries, run, position.as_ref());
@@ -93,9 +93,9 @@ async fn write(
     Ok(written)
 }
 
-/// Removes the new files after `fault`, so that they do not keep the disk full. Returns what to tell the operator.
+/// Removes the new files after `fault`, so that they do not keep the disk full. Returns the error to show the operator.
 async fn give_up(disk: &mut impl Disk, old: Layout, mut fault: DirectoryFault) -> DirectoryFault {
-    // A replacement of the layout that reports an error may have taken place, and then the new files count.
+    // Replacing `kevy.layout` may have succeeded despite the error. The new files are then the live ones, and must stay.
     if read_layout(disk).await != Ok(Some(old)) {
         return fault;
     }

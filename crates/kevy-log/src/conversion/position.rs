@@ -1,8 +1,8 @@
-//! One replication position for the positions of several shards, so that a group can elect after its members were converted.
+//! Merges per-shard replication positions into one, so that members can still be compared in an election after conversion.
 
 use kevy_proto::replication::{Branch, History, HistoryId, Position};
 
-/// The position of all shards together: offsets and the starts of branches are added up.
+/// Merges the shards' replication positions by summing their offsets, and the start offsets of each history branch.
 pub(super) fn merge(shards: &[Option<Position>]) -> Option<Position> {
     if shards.iter().flatten().any(Position::is_doubtful) {
         return Some(Position::doubtful());
@@ -12,13 +12,13 @@ pub(super) fn merge(shards: &[Option<Position>]) -> Option<Position> {
         return Some(Position::empty());
     }
     for shard in &mut shards {
-        // A replica knows branches of its primary that it has not reached.
+        // A replica's history may list branches of its primary that start beyond its own offset. Drop those.
         shard.history.cut(shard.offset);
     }
     Some(add_up(&shards).unwrap_or_else(Position::doubtful))
 }
 
-/// Returns nothing if the shards have entries of unrelated histories.
+/// Sums the shards' positions. Returns `None` if they have entries of unrelated histories.
 fn add_up(shards: &[Position]) -> Option<Position> {
     let offset = sum(shards.iter().map(|shard| shard.offset))?;
     let newest = shards
@@ -38,8 +38,8 @@ fn add_up(shards: &[Position]) -> Option<Position> {
             }
         }
         let start = sum(starts.iter().copied())?;
-        // Elections rank a member by its newest branch. One that only some shards have joined must not outrank a member that has
-        // all entries before it.
+        // Elections rank members by their newest history branch. Omit an empty branch that only some shards have
+        // joined, or this member could outrank one that has all earlier entries.
         if is_on_all || start < offset {
             branches.push(Branch { start, ..*branch });
         }
@@ -51,7 +51,7 @@ fn add_up(shards: &[Position]) -> Option<Position> {
     let Some(epoch) = history.tip().map(|tip| tip.epoch) else {
         return (offset == 0).then(Position::empty);
     };
-    // Different states can have equal sums, so the state gets a branch that only equal states share.
+    // Different per-shard offsets can have the same sum, so add a branch whose id is a hash of all shards' positions.
     history.fork(name_of_state(shards), epoch, offset);
     Some(Position { history, offset })
 }
@@ -64,7 +64,7 @@ fn find(history: &History, id: HistoryId) -> Option<&Branch> {
     history.branches().iter().find(|branch| branch.id == id)
 }
 
-/// Whether `history` has the branch of the shard's last entry, or a later one of that shard.
+/// Whether `history` contains the branch that wrote the shard's last entry, or any later branch of that shard.
 fn leads_through(history: &History, shard: &Position) -> bool {
     let branches = shard.history.branches();
     let last_written = branches
@@ -79,7 +79,7 @@ fn name_of_state(shards: &[Position]) -> HistoryId {
     const BASIS: u128 = 0x6c62_272e_07bb_0142_62b8_2175_6295_c58d;
     const PRIME: u128 = (1 << 88) + 0x13b;
     let bytes = shards.iter().flat_map(|Position { history, offset }| {
-        // Imported keys have no entry, so the first branch identifies them.
+        // Imported keys were written by no log entry, so the history's first branch identifies them.
         let first = history.branches().first().filter(|_| *offset > 0);
         let branch = history.branch_of_entry(*offset).or(first);
         let id = branch.map_or(0, |branch| branch.id.0);
@@ -95,7 +95,7 @@ mod tests {
     use super::*;
     use kevy_proto::replication::Epoch;
 
-    /// A position whose branches are named after their epochs.
+    /// Builds a position from `(epoch, start offset)` pairs. Each branch uses its epoch as its id.
     fn at(offset: u64, branches: &[(u64, u64)]) -> Position {
         let mut history = History::unknown();
         for &(epoch, start) in branches {
@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn a_branch_without_entries_counts_only_if_all_shards_have_joined_it() {
+    fn merging_keeps_an_empty_history_branch_only_if_all_shards_have_it() {
         let some = merged([at(5, &[(1, 0), (2, 5)]), at(2, &[(1, 0), (2, 3)])]);
         assert_eq!(outline(&some), (7, vec![(1, 0), (1, 7)]));
         let all = merged([at(5, &[(1, 0), (2, 5)]), at(3, &[(1, 0), (2, 3)])]);

@@ -82,7 +82,7 @@ fn close(journal: &mut Journal, disk: &mut MemoryDisk) {
     }
 }
 
-/// All that a snapshot would say of the keys and libraries.
+/// Loads the directory, and returns the sorted commands that would rebuild its keys and function libraries.
 fn contents(disk: &mut MemoryDisk) -> Vec<String> {
     let opener = opener(1, 2);
     let (keyspaces, libraries) = at_once(load_with_libraries(disk, &opener)).unwrap();
@@ -123,7 +123,7 @@ fn start(disk: &mut MemoryDisk, run: u64) -> (Loader, Journal) {
 }
 
 #[test]
-fn a_kill_at_any_step_loses_neither_data_nor_the_position() {
+fn a_kill_at_any_step_of_a_conversion_loses_neither_data_nor_the_replication_position() {
     let (mut journals, mut old) = running();
     for journal in &mut journals {
         close(journal, &mut old);
@@ -146,7 +146,7 @@ fn a_kill_at_any_step_loses_neither_data_nor_the_position() {
         let is_done = at_once(open_directory(&mut disk, &opener(1, 2))).is_ok();
         disk.changes_left = None;
         let (loader, _) = start(&mut disk, 3);
-        // Once a file has counters, keys without one get the first count.
+        // `found` may have extra lines: if any key has an LFU counter, the other keys get the initial count.
         let found = contents(&mut disk);
         assert!(
             expected.iter().all(|line| found.contains(line)),
@@ -178,7 +178,7 @@ fn the_files_kept_by_a_conversion_restore_the_old_directory() {
 }
 
 #[test]
-fn a_crash_before_or_after_the_conversion_is_no_clean_shutdown() {
+fn a_crash_before_or_after_the_conversion_is_not_mistaken_for_a_clean_shutdown() {
     let (mut journals, mut disk) = running();
     close(&mut journals[0], &mut disk);
     assert!(!start(&mut disk.clone(), 2).0.survey().is_closed());

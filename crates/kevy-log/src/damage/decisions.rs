@@ -10,12 +10,12 @@ use kevy_proto::log::{
     FileKind, SEGMENT_HEADER_BYTES, SegmentHeader, push_dropped, push_earlier_runs_settled,
 };
 
-/// The segment written by the run that decided on the rollback.
+/// The number of the segment written by the server run that logged the rollback.
 const DECIDED: u64 = 5;
 /// The offset of the entries in that segment's first frame.
 const FIRST_ENTRY: usize = SEGMENT_HEADER_BYTES + 32;
 
-/// The sample, and behind it on both shards a run that found its transaction torn.
+/// The sample directory, plus a later server run that logged on both shards that the sample's transaction is rolled back.
 fn decided() -> MemoryDisk {
     let mut disk = sample().disk;
     for shard in 0..SHARDS {
@@ -79,7 +79,7 @@ fn rolled_back_transactions_stay_rolled_back_after_a_repair() {
 }
 
 #[test]
-fn repair_refuses_to_cut_the_only_record_of_a_rollback() {
+fn repair_refuses_to_truncate_the_only_record_of_a_rollback() {
     let mut disk = decided();
     flip(&mut disk, 0, DECIDED, FIRST_ENTRY);
     flip(&mut disk, 1, DECIDED, FIRST_ENTRY);
@@ -93,9 +93,9 @@ fn repair_refuses_to_cut_the_only_record_of_a_rollback() {
     }
 }
 
-/// A crash between any two steps leaves a directory that is repaired by the same means.
+/// After a crash between any two steps, running the repair again completes it.
 #[test]
-fn a_repair_that_is_cut_short_is_finished_by_the_next() {
+fn an_interrupted_repair_is_finished_by_the_next_repair() {
     for steps in 0..20 {
         let mut disk = decided();
         flip(&mut disk, 0, 4, FIRST_ENTRY + 40);

@@ -1,4 +1,4 @@
-//! Any change to what a journal knows to be durable is found: by the scrub while it runs, and by a start after a clean shutdown.
+//! Tests that any corruption of durable data is detected: by the scrub at runtime, and at startup after a clean shutdown.
 
 use super::sample::{FILES, opener, set};
 use super::{inspect, load};
@@ -12,7 +12,7 @@ use kevy_proto::log::{SEGMENT_HEADER_BYTES, push_effects};
 use kevy_proto::time::Instant;
 
 const NOW: Instant = Instant::from_nanos(0);
-/// The bytes of a header behind its checksum.
+/// The padding after a file header's checksum, which is not verified.
 const IGNORED: std::ops::Range<usize> = 48..SEGMENT_HEADER_BYTES;
 
 fn drain(journal: &mut Journal, disk: &mut MemoryDisk) {
@@ -53,7 +53,7 @@ fn close(journal: &mut Journal, disk: &mut MemoryDisk) {
     }
 }
 
-/// Shows `check` the disk with each byte of shard 0's files and the layout changed, and with each file cut there or removed.
+/// Calls `check` with every damaged variant of the layout and shard 0's files: removed, truncated at any byte, or any byte changed.
 fn for_each_damage(disk: &MemoryDisk, mut check: impl FnMut(MemoryDisk, &str)) {
     for (name, bytes) in disk
         .files
@@ -88,7 +88,7 @@ fn scrub_once(scrub: &mut Scrub, journal: &Journal, disk: &mut MemoryDisk) -> Sc
 }
 
 #[test]
-fn after_a_clean_shutdown_no_damage_is_a_torn_tail() {
+fn damage_after_a_clean_shutdown_is_never_mistaken_for_a_torn_tail() {
     for may_lack_writes in [false, true] {
         let (mut journal, mut disk) = running();
         journal.set_may_lack_writes(may_lack_writes);
@@ -117,7 +117,7 @@ fn the_scrub_finds_any_damage_to_open_and_closed_files() {
 }
 
 #[test]
-fn the_scrub_waits_for_a_snapshot_and_for_its_rate() {
+fn the_scrub_obeys_its_rate_limit_and_pauses_after_damage_until_the_next_snapshot() {
     let ((mut journal, mut disk), mut scrub) = (running(), Scrub::default());
     assert_eq!(scrub.poll(&journal), None);
     disk.files.get_mut(&FILES.segment(ShardId(0), 3)).unwrap()[100] ^= 1;
@@ -136,7 +136,7 @@ fn the_scrub_waits_for_a_snapshot_and_for_its_rate() {
 }
 
 #[test]
-fn a_start_knows_whether_the_last_run_was_shut_down() {
+fn startup_detects_whether_the_last_shutdown_was_clean() {
     let recover = |disk: &mut MemoryDisk, run| {
         let config = at_once(open_directory(disk, &Opener { run, ..opener() }))
             .unwrap()

@@ -1,5 +1,4 @@
-//! Every class of damage to a data directory, on a disk in memory: what the loader says, what an inspection says, and what
-//! is left after a repair.
+//! Damages an in-memory data directory in every way, and checks the loader's error, the inspection's report and the repaired data.
 
 mod decisions;
 mod durable;
@@ -47,7 +46,7 @@ fn fault(inspection: &Inspection) -> Option<LoadFault> {
     })
 }
 
-/// Cuts whatever can be cut.
+/// Repairs the directory by truncating every log that the repair plan lists.
 fn repair(disk: &mut MemoryDisk) -> Result<(), DirectoryFault> {
     let inspection = inspect(disk);
     for cut in at_once(plan_repair(disk, &inspection, UNIX_MS))?.cuts {
@@ -56,7 +55,7 @@ fn repair(disk: &mut MemoryDisk) -> Result<(), DirectoryFault> {
     Ok(())
 }
 
-/// What shard 0 has before a frame of a segment; the other shard has all but the transaction.
+/// The keys left if shard 0's log is truncated before `frame` of segment `number`. Shard 1 loses only the cross-shard transaction.
 fn expected_before(number: u64, frame: usize) -> BTreeSet<String> {
     let all = load(&sample().disk).expect("it is whole");
     let is_before = |key: &String| {
@@ -73,7 +72,7 @@ fn expected_before(number: u64, frame: usize) -> BTreeSet<String> {
     all.into_iter().filter(is_before).collect()
 }
 
-/// Checks that the loader and an inspection agree on a fault, and that a repair leaves what is before it.
+/// Checks that the loader and an inspection report the same damage, and that a repair keeps exactly the keys written before it.
 fn check_damage(disk: &MemoryDisk, number: u64, frame: usize, what: &str) {
     let refused = load(disk).expect_err(what);
     let inspection = inspect(disk);
@@ -112,7 +111,7 @@ fn inspection_counts_frames_and_entries_of_an_intact_directory() {
             )
         })
         .collect();
-    // The snapshot has four entries: its first, the settled transactions, a key, and its last.
+    // The snapshot has four entries: `SnapshotBegin`, `EarlierRunsSettled`, one key and `SnapshotEnd`.
     let expected = [
         (FileKind::Snapshot, 3, 1, 4, Some(1)),
         (FileKind::Log, 3, 3, 4, None),
@@ -155,7 +154,7 @@ fn a_flipped_bit_in_the_last_frame_is_a_torn_tail() {
     }
 }
 
-/// The last segment of shard 0 is torn at `offset`; the rest is there, without the transaction that is torn with it.
+/// Checks that shard 0's last segment is reported as torn at `offset`, and that loading also drops the now incomplete transaction.
 fn check_torn(disk: &MemoryDisk, offset: usize, expected: &BTreeSet<String>) {
     let inspection = inspect(disk);
     let state = &inspection.shards[0].files[2].state;
@@ -189,7 +188,7 @@ fn truncation_anywhere_in_the_last_two_frames_is_tolerated() {
 }
 
 #[test]
-fn zeros_behind_the_log_are_a_torn_tail() {
+fn zeros_at_the_end_of_the_log_are_a_torn_tail() {
     let Sample { disk, starts } = sample();
     let mut zeros = disk.clone();
     let content = zeros.files.get_mut(&last()).unwrap();
@@ -234,7 +233,7 @@ fn inserted_or_missing_bytes_are_detected() {
 }
 
 #[test]
-fn missing_segments_are_named_and_what_is_before_them_stays() {
+fn a_missing_segment_is_reported_and_a_repair_keeps_the_earlier_data() {
     for (file, number) in [(first(), 3), (last(), 4)] {
         let Sample { mut disk, .. } = sample();
         disk.files.remove(&file);
@@ -281,7 +280,7 @@ fn a_missing_layout_or_manifest_is_beyond_repair() {
 }
 
 #[test]
-fn a_damaged_snapshot_is_named_and_left_alone() {
+fn a_damaged_snapshot_is_reported_and_not_modified_by_a_repair() {
     let name = FILES.snapshot(ShardId(0), 3);
     let Sample { disk, .. } = sample();
     let length = disk.files[&name].len();
@@ -361,7 +360,7 @@ fn a_repair_can_be_interrupted_at_any_step() {
             crashed.changes_left = Some(changes);
             let ended = repair(&mut crashed);
             crashed.changes_left = None;
-            // Every byte is still there: in its place, or copied aside.
+            // No byte is lost: each is in its original file, or in a `.damaged-*` copy.
             for name in [first(), last()] {
                 let is_cut_within = name == file && byte >= SEGMENT_HEADER_BYTES;
                 let from = if is_cut_within { byte } else { 0 };

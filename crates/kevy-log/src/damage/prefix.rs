@@ -1,4 +1,4 @@
-//! Recovery and repair leave a prefix of the history.
+//! Tests that recovery and repair of per-shard logs keep a prefix of the writes, without gaps.
 
 use super::sample::{FILES, RUN, UNIX_MS, entries_of, header, set};
 use super::{inspect, load, repair};
@@ -91,7 +91,7 @@ impl Logs {
         self.file(shard).extend(frame);
     }
 
-    /// Writes a key behind its prerequisites.
+    /// Logs a write of `key` that depends on everything in the other shards' logs so far.
     fn write(&mut self, shard: u16, key: &str) {
         let others = (0..3).filter(|other| *other != shard);
         let needs: Vec<_> = others
@@ -103,7 +103,7 @@ impl Logs {
         });
     }
 
-    /// Writes a key on a shard, and one on the next that needs it. The first never reaches the disk.
+    /// Logs a write on `shard` and a dependent write on the next shard. The first write never reaches the disk.
     fn write_after_lost(&mut self, shard: u16) {
         let length = self.file(shard).len();
         self.write(shard, &"lost".repeat(100));
@@ -135,13 +135,14 @@ impl Logs {
         }
     }
 
-    /// Damages the last frame, and proves that it was durable.
+    /// Corrupts the last frame, and appends another frame that records it as synced.
     fn damage(&mut self, shard: u16) {
         *self.file(shard).last_mut().unwrap() ^= 1;
         self.frame(shard, log::push_earlier_runs_settled);
     }
 
-    /// Replaces a log with a snapshot of one key. It ends as a replica's does, with offsets that are no prerequisites.
+    /// Replaces a log with a snapshot of one key. Like a replica's snapshot, it ends with a `Reached` entry that holds
+    /// replication offsets rather than dependencies on other logs.
     fn snapshot(&mut self, shard: u16, key: &str) {
         let (position, mut entries) = (self.end(shard), BytesMut::new());
         log::push_snapshot_begin(&mut entries, &self.surveyed(shard).survey().surveyed_runs());
@@ -204,7 +205,7 @@ impl Logs {
         assert_eq!(inspect(&self.disk).skipped_entries, rolled_back);
     }
 
-    /// Wherever a repair is interrupted, the next one leaves `keys`.
+    /// Checks that, wherever a repair is interrupted, a second repair leaves exactly `keys`.
     #[track_caller]
     fn expect_repair(&mut self, keys: &str, later_snapshots: &[ShardId]) {
         let inspection = inspect(&self.disk);
@@ -307,7 +308,7 @@ fn only_frames_not_known_to_be_synced_are_rewritten() {
 }
 
 #[test]
-fn a_repair_cuts_later_writes_and_keeps_earlier_rollbacks() {
+fn a_repair_removes_writes_after_the_damage_and_keeps_earlier_rollbacks() {
     let mut logs = Logs::new();
     logs.write_after_lost(0);
     logs.restart(3);
@@ -323,7 +324,7 @@ fn a_repair_cuts_later_writes_and_keeps_earlier_rollbacks() {
 }
 
 #[test]
-fn a_damaged_log_is_cut_earlier_if_it_needs_what_another_has_lost() {
+fn a_damaged_log_is_truncated_earlier_if_it_depends_on_a_write_that_another_log_lost() {
     let mut logs = Logs::new();
     logs.write(2, "a");
     logs.write(0, "damaged");
@@ -378,7 +379,7 @@ fn half_a_transaction_in_a_snapshot_is_reported_and_rolls_nothing_back() {
 }
 
 #[test]
-fn a_log_that_lacks_parts_of_settled_transactions_is_damaged_until_repaired() {
+fn a_log_that_lacks_parts_of_durable_transactions_is_damaged_until_repaired() {
     for later_groups in 2..5 {
         let mut logs = Logs::new();
         logs.group([0, 1], "a", false);

@@ -46,7 +46,7 @@ pub(super) fn header(kind: FileKind, shard: u16, segment: u64, position: u64) ->
     }
 }
 
-/// The bytes of a segment, and where its frames begin in the file. Each frame knows all before it to be durable.
+/// Builds a segment, and returns its bytes and the file offset of each frame. Each frame records all earlier ones as synced.
 pub(super) fn segment(header: &SegmentHeader, frames: &[BytesMut]) -> (Vec<u8>, Vec<usize>) {
     let mut file = header.encode().to_vec();
     let mut starts = Vec::new();

@@ -1,4 +1,4 @@
-//! One lane for each store, in which its commits wait for the log.
+//! Per-store buffers (*lanes*) in which commits wait to be written to the log.
 //!
 //! Every commit gets an *epoch*, and none gets a lower one than a commit that it depends on. So the commits up to any epoch are a
 //! prefix of the history. At most two epochs are live: the open one, and the one before while it is being closed.
@@ -18,16 +18,16 @@ use kevy_proto::log::{RequestList, Requests};
 use std::sync::PoisonError;
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 
-/// The lanes of a process. `N` is what its host notes beside the effects of a store.
+/// The commit buffers (lanes) of all stores. `N` is extra data that the caller keeps with each lane's effects.
 #[derive(Debug)]
 pub struct Lanes<N = ()> {
     /// The open epoch. The first is 1.
     open: CachePadded<AtomicU64>,
     /// The epoch before the open one has not been collected.
     is_closing: AtomicBool,
-    /// By the parity of an epoch: how many commits are still to come in it.
+    /// The number of outstanding commits that pin each of the two live epochs, indexed by parity.
     pins: CachePadded<[AtomicU64; 2]>,
-    /// The number of the next barrier.
+    /// The sequence number of the next barrier, which is an effect on several stores, such as `FLUSHALL`.
     barriers: AtomicU64,
     /// A bit for each lane that may have records, so that collecting costs nothing for idle stores.
     listed: Box<[CachePadded<AtomicU64>]>,
@@ -36,7 +36,7 @@ pub struct Lanes<N = ()> {
 
 #[derive(Debug, Default)]
 struct Lane<N> {
-    /// The records and notes of the two live epochs, indexed by parity.
+    /// The effects and the caller's extra data for the two live epochs, indexed by parity.
     epochs: [(Records, N); 2],
     /// Whether this lane's bit in `listed` is set.
     is_listed: bool,
@@ -72,13 +72,13 @@ impl<N: Default> Lanes<N> {
         self.open.load(SeqCst)
     }
 
-    /// Keeps the open epoch from being collected until [`Lanes::unpin`] was called `count` times. Returns it.
+    /// Returns the open epoch, and keeps it from being collected until [`Lanes::unpin`] has been called `count` times.
     pub fn pin(&self, count: u64) -> u64 {
         loop {
             let epoch = self.open();
             self.pins[parity(epoch)].fetch_add(count, SeqCst);
             order();
-            // The collector looks at the pins after it has opened the next epoch, so it cannot miss these.
+            // The collector reads the pin count after opening the next epoch. If the epoch is unchanged, it will see this increment.
             if self.open() == epoch {
                 return epoch;
             }
@@ -86,18 +86,19 @@ impl<N: Default> Lanes<N> {
         }
     }
 
-    /// One of the commits for which `epoch` was pinned is in its lane, or will not come. The caller must collect afterwards.
+    /// Releases one pin of `epoch`, after its commit was buffered or abandoned. The caller must call [`Lanes::collect`] afterwards.
     pub fn unpin(&self, epoch: u64) {
         let before = self.pins[parity(epoch)].fetch_sub(1, SeqCst);
         assert!(before > 0, "the epoch is pinned");
     }
 
-    /// Reserves numbers for the barriers of a unit that holds the latches of all their stores. Returns the first.
+    /// Reserves `count` sequence numbers for barriers (effects on several stores), and returns the first. The caller
+    /// must hold the latches of all affected stores.
     pub fn reserve_barriers(&self, count: u64) -> u64 {
         self.barriers.fetch_add(count, Relaxed)
     }
 
-    /// Moves what a unit has staged in a latched store to its lane. The caller must collect afterwards.
+    /// Moves the `staged` effects to the lane of `store`. The caller must hold the store's latch, and call [`Lanes::collect`] later.
     ///
     /// `choose` gets the open epoch, and returns the commit's epoch: the open one, or a pinned one.
     /// Returns that epoch, and the length of its records in this lane before the commit.
@@ -110,7 +111,7 @@ impl<N: Default> Lanes<N> {
         note: impl FnOnce(&mut N),
     ) -> (u64, usize) {
         let mut lane = self.lock(store);
-        // The lane is listed before the epoch is read. A collector that closes this epoch therefore waits for the lane's lock.
+        // Set the lane's bit before reading the epoch. A collector that closes this epoch then sees the bit, and waits for the lock.
         if !lane.is_listed {
             lane.is_listed = true;
             self.listed[store / 64].fetch_or(1 << (store % 64), SeqCst);
@@ -132,10 +133,10 @@ impl<N: Default> Lanes<N> {
         self.listed.iter().any(|word| word.load(SeqCst) != 0)
     }
 
-    /// Closes an epoch, even an empty one, and moves its commits into `closed`. Returns false if it is still pinned; the next call
-    /// then goes on with the same epoch. `take` gets the note and the length of each lane that had records.
+    /// Closes an epoch, even an empty one, and moves its commits into `closed`. Returns false if the epoch is still pinned; the next call
+    /// then retries it. `take` is called with the extra data and the byte length of each non-empty lane.
     ///
-    /// Only one thread may collect at a time. Two calls that return true take all commits from before the first.
+    /// Only one thread may collect at a time. After two successful calls, every commit made before the first call has been collected.
     pub fn collect(&self, closed: &mut Closed, mut take: impl FnMut(&mut N, usize)) -> bool {
         assert_eq!(closed.used, 0, "the last epoch was cleared");
         // If the last call found its epoch pinned, this call retries that epoch and opens no new
@@ -211,7 +212,7 @@ impl Closed {
         matches!(&self.stores[..self.used], [only] if only.is_long())
     }
 
-    /// Takes the effects out if all of them lie in one buffer that can become a frame.
+    /// Removes and returns the effects if they are all in one large buffer, which can become a log frame without copying.
     pub fn take_long(&mut self) -> Option<RequestList> {
         match &mut self.stores[..self.used] {
             [only] => only.take_long(),
@@ -230,7 +231,7 @@ impl Closed {
         self.used = 0;
     }
 
-    /// Takes the records of a lane, which gets an empty buffer.
+    /// Swaps a lane's `records` for an empty buffer, and adds them to this epoch.
     fn exchange(&mut self, records: &mut Records) {
         if self.used == self.stores.len() {
             self.stores.push(Records::default());

@@ -1,4 +1,4 @@
-//! Collects the commits of all stores into batches of which each is a prefix of the history (decision 0021).
+//! Batches the commits of all stores into epochs, so that no commit is logged before one that it depends on (decision 0021).
 //!
 //! These items are internal to kevy, and may change.
 
@@ -15,7 +15,7 @@ mod sync {
     pub(super) use std::sync::atomic::{AtomicBool, AtomicU64};
     pub(super) use std::sync::{Mutex, MutexGuard};
 
-    /// Loom orders sequentially consistent accesses only with a fence between them. Real ones need none.
+    /// A fence under loom, which needs one to order `SeqCst` accesses. Real atomics do not, so this version does nothing.
     #[inline]
     pub(super) fn order() {}
 }

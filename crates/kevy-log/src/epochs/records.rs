@@ -1,4 +1,4 @@
-//! The effects of one store, in order, with the places at which they are ordered against those of other stores.
+//! A buffer of one store's effects, with marks at which they must be ordered relative to the effects of other stores.
 
 use bytes::BytesMut;
 use kevy_proto::log::{RequestList, Requests, push_request};
@@ -16,15 +16,15 @@ pub struct Records {
     bytes: BytesMut,
     /// How many effects there are, including those of `long`.
     count: u64,
-    /// Effects that came in a large buffer of their own, which is not copied while nothing follows it. `bytes` is empty then.
+    /// Effects that arrived in their own large buffer. They are copied to `bytes` only if more follow; until then `bytes` is empty.
     long: Option<RequestList>,
     marks: Vec<Mark>,
 }
 
-/// Where a barrier lies among the effects of a store.
+/// The position of a barrier (an effect on several stores) among the effects of one store.
 #[derive(Clone, Copy, Debug)]
 struct Mark {
-    /// Barriers that share a store are numbered in their order.
+    /// The barrier's sequence number. It increases within each store.
     number: u64,
     /// The byte range of the barrier's effect. It is empty if only another store has the effect.
     start: usize,
@@ -67,14 +67,15 @@ impl Records {
         self.count += effects.len();
     }
 
-    /// Adds the first effects, without copying them.
+    /// Takes ownership of a large buffer of effects without copying it. `self` must be empty.
     pub fn push_long(&mut self, effects: RequestList) {
         assert!(self.is_empty());
         self.count = effects.requests().len();
         self.long = Some(effects);
     }
 
-    /// Marks the barrier with this `number`, which counts from 0 within a unit. At least one of its stores must be given the `effect`.
+    /// Marks a barrier, which is an effect on several stores. `number` counts from 0 within one command, `EXEC` or
+    /// script. At least one of the affected stores must pass the `effect`.
     pub fn push_barrier(&mut self, number: u64, effect: Option<Args<'_>>) {
         assert!(self.marks.last().is_none_or(|last| last.number < number));
         let start = self.buffer().len();
@@ -96,7 +97,7 @@ impl Records {
         (self.count, self.long) = (0, None);
     }
 
-    /// Moves the effects of a unit behind these. `first_barrier` is the number that its barrier 0 has in the process.
+    /// Moves the effects of `unit` to the end of this buffer, and adds `first_barrier` to its barrier numbers to make them process-wide.
     #[inline]
     pub(super) fn append(&mut self, unit: &mut Self, first_barrier: u64) {
         if unit.long.is_some() && self.is_empty() {
@@ -134,7 +135,7 @@ impl Records {
         self.long.is_some()
     }
 
-    /// Takes the effects out if they lie in a buffer that can become a frame.
+    /// Removes and returns the effects if they are in one large buffer, which can become a log frame without copying.
     pub(super) fn take_long(&mut self) -> Option<RequestList> {
         let long = self.long.take()?;
         self.count = 0;
@@ -168,7 +169,7 @@ impl Records {
         }
         slices.retain(|(_, bytes)| !bytes.is_empty());
         slices.sort_by_key(|(order, _)| *order);
-        // Every store may have a copy of a barrier's effect.
+        // Several stores may have recorded the same barrier's effect. Keep only one copy.
         slices.dedup_by(|(order, _), (before, _)| {
             let is_copy = order.1 && order == before;
             count -= u64::from(is_copy);

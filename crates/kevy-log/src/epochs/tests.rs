@@ -1,4 +1,4 @@
-//! The order in which the records of several stores become one entry.
+//! Tests the order in which the effects of several stores are merged into one log entry.
 
 use super::Records;
 use bytes::BytesMut;
@@ -54,7 +54,7 @@ fn a_barrier_orders_the_commits_of_one_store_around_an_effect_of_another() {
 }
 
 #[test]
-fn appended_units_keep_the_places_and_the_order_of_their_barriers() {
+fn appending_commits_preserves_the_position_and_order_of_their_barriers() {
     let mut lanes = ["a", "b"].map(records);
     for (first_barrier, units) in [(7, ["c 0:R", "0: d"]), (8, ["0: e", "f 0:S"])] {
         for (lane, mut unit) in lanes.iter_mut().zip(units.map(records)) {

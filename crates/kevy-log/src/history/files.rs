@@ -1,4 +1,4 @@
-//! The names of the files, and which of them there are.
+//! Names and lists the snapshots and segments used for point-in-time recovery.
 
 use super::reader::FrameReader;
 use super::{Stamp, track};
@@ -52,7 +52,7 @@ impl Name {
         }
     }
 
-    /// Returns `None` for any other file.
+    /// Parses a file name. Returns `None` unless it is the name of a snapshot or a segment.
     pub fn parse(text: &str) -> Option<Self> {
         let (generation, rest) = text.split_once(".shard-0.")?;
         let (number, kind) = rest.split_once('.')?;
@@ -63,13 +63,13 @@ impl Name {
         name.forms().find(|name| name.to_string() == text)
     }
 
-    /// The same file in another form.
+    /// The name of the same file at the stage `form`.
     #[must_use]
     pub fn with(self, form: Form) -> Self {
         Self { form, ..self }
     }
 
-    /// This name, and those that the file may have got since.
+    /// This name, followed by the names that the file gets at later stages (`.kept`, `.zst`).
     pub(super) fn forms(self) -> impl Iterator<Item = Self> {
         let later = [Form::Live, Form::Kept, Form::Compressed]
             .into_iter()
@@ -94,24 +94,24 @@ impl fmt::Display for Name {
     }
 }
 
-/// Whether only the history needs the file of this name.
+/// Whether the named file is kept only for point-in-time recovery.
 pub fn is_kept(name: &str) -> bool {
     Name::parse(name).is_some_and(|name| name.form != Form::Live)
 }
 
-/// The snapshots and segments of a data directory, or of a [track](super::Track).
+/// The snapshots and segments of a data directory, or of a [continuous backup](super::Track).
 #[derive(Clone, Debug)]
 pub struct Listing {
     /// The files in replay order, each under only one of its names.
     pub names: Vec<Name>,
-    /// The first segment begins without keys.
+    /// The first segment starts from an empty keyspace, so it needs no snapshot.
     pub(super) begins_empty: bool,
     /// A time and a log position: everything logged up to that time lies before the position.
     pub(super) complete_until: (u64, u64),
 }
 
 impl Listing {
-    /// Lists the files, also while a server works on them.
+    /// Lists the files. This is safe while a server is using the directory.
     ///
     /// # Errors
     /// If the layout or the manifest cannot be read.
@@ -131,7 +131,7 @@ impl Listing {
         }
         // List twice, because one listing can miss a file that is being renamed.
         let mut all = [list(disk).await?, list(disk).await?].concat();
-        // The files of the manifest count even if they are missing, or the log would seem to end earlier.
+        // Include the manifest's files even if they are missing, or the log would seem to end earlier.
         all.extend(
             live.iter()
                 .flat_map(|(layout, manifest)| files(*layout).named_by(manifest)),
@@ -156,7 +156,7 @@ impl Listing {
         })
     }
 
-    /// Treats the history as ending at its last frame, as for a copy that was set aside.
+    /// Treats the history as ending at its last frame. For directories that no server writes to, such as `kevy.replaced.*`.
     pub fn end_with_last_frame(&mut self) {
         self.complete_until = (0, 0);
     }
@@ -209,10 +209,10 @@ pub(crate) fn empty_snapshot() -> Bytes {
     file.into()
 }
 
-/// Keeps the files that the last run has superseded and not renamed. Opening the directory would remove them.
+/// Renames superseded files that the last run left to `*.kept`, for point-in-time recovery. Opening the directory would delete them.
 ///
 /// # Errors
-/// As the file system says.
+/// If a file operation fails.
 pub async fn adopt_superseded(disk: &mut impl Disk) -> Result<(), DirectoryFault> {
     let Some(layout @ Layout { shards: 1, .. }) = read_layout(disk).await? else {
         return Ok(());
@@ -221,7 +221,7 @@ pub async fn adopt_superseded(disk: &mut impl Disk) -> Result<(), DirectoryFault
         read_manifest(disk, layout, ShardId(0)).await?,
         list(disk).await?,
     );
-    // An interrupted full sync still needs its old files, to roll back or to set them aside.
+    // An interrupted full sync still needs its old files, to roll back or to move them to `kevy.replaced.*`.
     if !read_checkpoint(disk, layout).await?.is_empty()
         || names
             .iter()

@@ -1,4 +1,4 @@
-//! Reads the frames of one file, in whatever form it has, also if it gets another meanwhile.
+//! Reads the frames of one snapshot or segment, even if the file is renamed or compressed during the read.
 
 use super::{Form, Name, Stamp};
 use crate::pieces::Joiner;
@@ -15,11 +15,11 @@ use zstd::stream::raw::{DParameter, Decoder, Operation};
 
 /// The first read is short, because many callers need only the first frame.
 const FIRST_PIECE_BYTES: usize = 4096;
-/// No more is read in search of the end of a frame.
+/// The maximum number of bytes to buffer while looking for the end of a frame.
 const MOST_BUFFERED_BYTES: usize = 2 * FRAME_BYTES;
 /// A compressed file may ask for a window of 8 MiB.
 const MOST_WINDOW_LOG: u32 = 23;
-/// The first format whose frames have times, and where a header names its format.
+/// The first format version whose frames have timestamps, and the offset of the version in the file header.
 const TIMED_FORMAT: (u8, usize) = (5, 8);
 
 pub(super) struct FrameReader {
@@ -32,7 +32,7 @@ pub(super) struct FrameReader {
     lent: usize,
     /// A crash may have torn the file, or it is being written.
     pub(super) may_be_torn: bool,
-    /// What is wrong with the bytes behind the last frame of such a file.
+    /// Why the bytes after the last intact frame could not be decoded, if the file has a torn tail.
     pub(super) tear: Option<FrameFault>,
 }
 
@@ -40,7 +40,7 @@ pub(super) struct FrameReader {
 struct Input {
     name: Name,
     bytes: BytesMut,
-    /// The offset behind `bytes`.
+    /// The offset in the uncompressed file at which `bytes` ends.
     end: u64,
     piece_bytes: usize,
     expansion: Option<Expansion>,
@@ -49,7 +49,7 @@ struct Input {
 struct Expansion {
     decoder: Decoder<'static>,
     unread: Bytes,
-    /// How much was read of the file, and what that has expanded to.
+    /// The number of compressed bytes read, and the number of bytes that they decompressed to.
     read_bytes: u64,
     expanded_bytes: u64,
     is_complete: bool,
@@ -75,7 +75,7 @@ impl Expansion {
         })
     }
 
-    /// Up to `length` bytes from `offset` on; none at the end.
+    /// Reads up to `length` decompressed bytes at `offset`. Returns no bytes at the end of the file.
     async fn read(
         &mut self,
         disk: &mut impl Disk,
@@ -120,7 +120,7 @@ impl Expansion {
 }
 
 impl Input {
-    /// Returns whether there were more bytes.
+    /// Reads the next chunk, trying each name that the file may have by now. Returns false at the end of the file.
     async fn fill(&mut self, disk: &mut impl Disk) -> Result<bool, DirectoryFault> {
         for name in self.name.forms() {
             match self.read(disk, name).await {
@@ -226,7 +226,7 @@ impl FrameReader {
                 }
                 Err(fault) => fault,
             };
-            // Only the frames behind a fault tell a torn tail from damage.
+            // Keep reading after a bad frame, because only later frames distinguish a torn tail from damage.
             let needs_more = (fault == FrameFault::Short || self.may_be_torn)
                 && self.input.bytes.len() < MOST_BUFFERED_BYTES;
             if needs_more && self.input.fill(disk).await? {
@@ -259,7 +259,7 @@ impl FrameReader {
         }))
     }
 
-    /// Names the file, and the offset of the last frame.
+    /// Builds an error with the file's name and the offset of the current frame.
     pub(super) fn fault(&self, reason: LoadReason) -> DirectoryFault {
         self.input.fault(reason)
     }

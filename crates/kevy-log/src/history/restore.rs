@@ -15,17 +15,17 @@ use kevy_proto::replication::Position;
 use kevy_proto::resp::RequestBuffer;
 use kevy_proto::time::Now;
 
-/// What a server had at some moment.
+/// A server's data, restored to a point in time.
 #[derive(Debug, Default)]
 pub struct State {
-    /// The keys, with those that have expired since.
+    /// The keys, including those that have expired since that time.
     pub keyspace: Option<Keyspace>,
-    /// The requests that make the function libraries.
+    /// The `FUNCTION` commands that rebuild the function libraries.
     pub libraries: Vec<RequestBuffer>,
     now: Now,
     counting: Counting,
     notes: Notes,
-    /// The run that wrote the last file.
+    /// The id of the server run that wrote the last-read file.
     run: u64,
     /// How many keys the snapshot says that it has.
     said_keys: Option<u64>,
@@ -33,10 +33,10 @@ pub struct State {
     failed: Option<String>,
 }
 
-/// Replays the files of `cut`. Without an `opener` it finds only the positions, and no keys.
+/// Replays the files up to the restore point `cut`. Without an `opener`, it computes only replication positions and loads no keys.
 ///
 /// # Errors
-/// If a file is damaged or gone, and no earlier snapshot leads there either.
+/// If a file is damaged or missing, and the restore point cannot be reached from an earlier snapshot either.
 pub async fn restore(
     disk: &mut impl Disk,
     cut: &Cut,
@@ -60,6 +60,7 @@ pub async fn restore(
             .read_file(disk, cut.files[base], cut.before, &mut joiner)
             .await
         {
+            // The snapshot is unusable, so retry from an earlier one and replay more segments.
             Err(_) if base > 0 => {
                 end = base;
                 continue;
@@ -95,7 +96,7 @@ impl State {
         self.counting.position()
     }
 
-    /// The state of each scope's copy, if the files are those of a member with scopes.
+    /// The replication state of each scope, if the server that wrote the files had scopes.
     pub fn copies(&self) -> Option<&Copies> {
         self.notes.copies.as_ref()
     }
@@ -113,7 +114,7 @@ impl State {
             if name.is_segment { before } else { u64::MAX },
         );
         if std::mem::replace(&mut self.run, reader.header.run) != reader.header.run {
-            // Drop a pending note, because a crash may have lost the entry that it describes.
+            // The server restarted here. Drop pending scope positions, since a crash may have lost the entry that they describe.
             self.notes.pending = None;
         }
         while reader.position < before
@@ -144,7 +145,7 @@ impl State {
         }
     }
 
-    /// Returns whether the item has effects.
+    /// Applies one log item. Returns whether it had effects.
     fn take(&mut self, item: Item<'_>, in_log: bool) -> bool {
         match item {
             Item::Note(note) => self.notes.take_note(note),

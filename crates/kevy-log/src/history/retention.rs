@@ -7,34 +7,34 @@ use crate::{DirectoryFault, Disk, DiskAction, SEGMENT_BYTES};
 use std::fmt;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-/// The least that a history without a configured size may take.
+/// The minimum size limit of the history when no size is configured.
 const LEAST_BYTES: u64 = 1 << 30;
-/// Each start and each snapshot begins a segment, however little was written.
+/// The maximum number of files in the history. Every startup and snapshot begins a segment, so files can be tiny.
 const MOST_FILES: usize = 10_000;
-/// Snapshots are thinned out until they divide the time and the size into about so many steps.
+/// Redundant snapshots are deleted until the rest divide the history's time and size limits into about this many intervals.
 const STEPS: u64 = 4;
 
-/// The settings.
+/// The retention limits of the history for point-in-time recovery.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Limits {
     /// How far back the history reaches; 0 turns it off.
     pub seconds: u64,
-    /// Its largest size; 0 makes that depend on the data.
+    /// The maximum size of the history. With 0, the limit is derived from the size of the data.
     pub bytes: u64,
 }
 
-/// What the last trimming has left.
+/// The extent of the history after the last [`Archive::trim`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Summary {
     /// The earliest time that can be restored, in Unix milliseconds; 0 if it is not known yet.
     pub oldest_time: u64,
-    /// The number of the snapshot of that time; 0 if there is none.
+    /// The number of the oldest retained snapshot; 0 if there is none.
     pub oldest_snapshot: u64,
     /// The size of the files that only the history needs.
     pub bytes: u64,
 }
 
-/// What a journal shares with the host that trims its history.
+/// The state shared between a journal and the thread that deletes old history files.
 pub struct Archive {
     shared: Mutex<Shared>,
     wake: Box<dyn Fn() + Send + Sync>,
@@ -57,7 +57,7 @@ pub(super) struct File {
 }
 
 impl Archive {
-    /// `wake` is called when [`Archive::trim`] is due. That is also due now and then while the history has files.
+    /// `wake` is called when [`Archive::trim`] should run. The caller should also run it periodically while the history has files.
     pub fn new(wake: impl Fn() + Send + Sync + 'static) -> Self {
         Self {
             shared: Mutex::default(),
@@ -74,7 +74,7 @@ impl Archive {
         (self.wake)();
     }
 
-    /// Takes the settings, or `None` once the log is switched off.
+    /// Sets the retention limits. `None` means that the log is switched off.
     pub fn set_limits(&self, limits: Option<Limits>) {
         let before = std::mem::replace(&mut self.lock().limits, limits);
         if before != limits {
@@ -102,7 +102,7 @@ impl Archive {
     /// Removes the files beyond the limits at the Unix millisecond `now`. Returns the segments that are still to be compressed.
     ///
     /// # Errors
-    /// As the file system says.
+    /// If a file operation fails.
     pub async fn trim(
         &self,
         disk: &mut impl Disk,
@@ -182,7 +182,7 @@ impl Archive {
     }
 }
 
-// A journal holds an archive, and was released as unwind safe. `wake` is never called under the lock.
+// `Journal` holds an `Archive` and must stay unwind safe for API compatibility. `wake` is never called under the lock.
 impl std::panic::RefUnwindSafe for Archive {}
 
 impl fmt::Debug for Archive {
@@ -207,7 +207,7 @@ fn history_bytes(files: &[File]) -> u64 {
     bytes_where(files, |name| name.form != Form::Live)
 }
 
-/// The files that stay.
+/// Selects the files to keep within `limits` and the free disk space.
 pub(super) fn select(all: &[File], limits: Limits, free_bytes: u64, now: u64) -> Vec<File> {
     let Some((live, live_stamp)) = all.iter().rev().find_map(|file| Some((file, file.stamp?)))
     else {
@@ -247,7 +247,7 @@ pub(super) fn select(all: &[File], limits: Limits, free_bytes: u64, now: u64) ->
     files.split_off(first.expect("the live snapshot stays"))
 }
 
-/// Leaves out each snapshot that the log before it can replace, as long as its neighbours are within a step of each other.
+/// Omits each snapshot that can be rebuilt from the preceding log, if its neighbours are within `step_ms` and `step_bytes`.
 fn thin(all: &[File], step_ms: u64, step_bytes: u64) -> Vec<File> {
     let bases: Vec<_> = all
         .iter()

@@ -22,7 +22,7 @@ fn opener(run: u64) -> Opener {
     }
 }
 
-/// Its keys are single letters, and its times are seconds.
+/// A test server whose keys are single letters, and whose methods take times in seconds.
 struct Node {
     disk: MemoryDisk,
     journal: Journal,
@@ -123,7 +123,7 @@ fn sample() -> Node {
     node
 }
 
-/// The keys at each place where the moment lies. A `!` stands for an error.
+/// Restores each point that matches `moment` and returns its keys, or `!` if the restore fails.
 fn states(disk: &mut MemoryDisk, moment: Moment) -> Vec<String> {
     let listing = at_once(Listing::read(disk)).unwrap();
     let cuts = at_once(Timeline::scan(disk, &listing, Some(moment), None)).cuts;
@@ -172,7 +172,7 @@ fn a_point_in_time_stays_restorable_until_the_next_snapshot_exceeds_the_age_limi
 }
 
 #[test]
-fn a_position_tells_the_entries_of_one_frame_apart() {
+fn restoring_by_position_can_stop_between_the_entries_of_one_frame() {
     let (disk, mut positions) = (&mut sample().disk, Vec::new());
     let listing = at_once(Listing::read(disk)).unwrap();
     at_once(Timeline::scan(
@@ -202,7 +202,7 @@ fn a_time_repeated_after_a_clock_step_back_matches_two_restore_points() {
 }
 
 #[test]
-fn the_snapshot_of_a_full_sync_is_never_thinned_out() {
+fn the_snapshot_of_a_full_sync_is_never_deleted_as_redundant() {
     let mut node = sample();
     node.journal.forget_copies();
     for time in [3010, 3020, 3030] {
@@ -253,7 +253,7 @@ fn a_full_disk_deletes_the_history_before_it_refuses_writes() {
 }
 
 #[test]
-fn a_flush_does_not_shrink_the_history_that_can_undo_it_but_a_lack_of_room_does() {
+fn the_history_from_before_a_flush_is_kept_unless_the_disk_is_nearly_full() {
     const GB: u64 = 1 << 30;
     let files = |data_now| {
         let stamp = |time, data_bytes| {
@@ -320,7 +320,7 @@ fn a_continuous_backup_ends_where_the_server_was_restored_or_resynced() {
 }
 
 #[test]
-fn a_snapshot_that_is_stamped_after_its_keys_counts_from_that_time() {
+fn a_snapshot_whose_timestamp_is_written_last_is_restorable_from_that_timestamp() {
     let mut node = sample();
     node.journal.retain_no_present_segment();
     node.journal.begin_snapshot(None);
@@ -340,7 +340,7 @@ fn a_snapshot_that_is_stamped_after_its_keys_counts_from_that_time() {
 }
 
 #[test]
-fn no_time_after_a_torn_tail_is_restored() {
+fn times_after_a_torn_tail_cannot_be_restored() {
     let mut node = sample();
     node.write(3100, "f");
     let last = at_once(Listing::read(&mut node.disk))

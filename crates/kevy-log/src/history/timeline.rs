@@ -1,4 +1,4 @@
-//! Reads all segments to find out which times the files cover, and where in them a moment lies.
+//! Scans all segments to find the time ranges that can be restored, and the log position of a requested restore point.
 //!
 //! The position of an entry is that of its frame, plus the number of entries with effects before it in that frame.
 
@@ -8,7 +8,7 @@ use crate::pieces::Joiner;
 use crate::{DirectoryFault, Disk, LoadReason};
 use kevy_proto::log::{Entries, Entry, Frame, FrameFault, Requests};
 
-/// A clock that goes back by no more than so many milliseconds counts as standing still. Threads read it at slightly different times.
+/// Backward clock steps of up to this many milliseconds are ignored, because threads read the clock at slightly different times.
 const CLOCK_SLACK_MS: u64 = 1000;
 
 /// A point of the history.
@@ -20,7 +20,7 @@ pub enum Moment {
     Before(u64),
 }
 
-/// How the state at a moment is rebuilt.
+/// A restore point: the files to replay, and where to stop.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Cut {
     /// Consecutive files. Replaying may begin at the first, or at any snapshot.
@@ -29,19 +29,19 @@ pub struct Cut {
     pub before: u64,
     /// All that was logged up to this time is included.
     pub time: u64,
-    /// The next thing that the server did was to start or to resync, so another server may have had later writes.
+    /// The server restarted or resynced right after this point, so another server may have had later writes.
     pub may_be_stale: bool,
 }
 
-/// Takes the time, the position and the effects of an entry. Returns whether to go on.
+/// A callback that receives each entry's time, position and effects, and returns whether to continue.
 pub type Visit<'a> = dyn FnMut(u64, u64, &Requests<'_>) -> bool + 'a;
 
-/// What the files cover.
+/// The restorable time ranges and the restore points that a scan found.
 #[derive(Debug, Default)]
 pub struct Timeline {
-    /// The first and the last time of each unbroken part. That of a log that is still open ends with `u64::MAX`.
+    /// The first and last time of each continuous range. If the log is still open, its range ends at `u64::MAX`.
     pub ranges: Vec<(u64, u64)>,
-    /// Where the moment lies: more than once if the clock was set back.
+    /// The restore points that match the requested moment. There can be several if the clock was set back.
     pub cuts: Vec<Cut>,
     /// The faults found. Each ends a continuous range, and the next range begins at the next snapshot.
     pub faults: Vec<DirectoryFault>,
@@ -61,7 +61,7 @@ struct Scan {
     clock: Option<u64>,
     joiner: Joiner,
     is_stopped: bool,
-    /// The last frame has closed the log, or is followed by a torn one.
+    /// The last frame marks a clean shutdown, or is followed by a torn frame.
     has_ended: bool,
 }
 
@@ -176,7 +176,7 @@ impl Scan {
     fn pass_frame(&mut self, frame: &Frame<'_>) {
         let earlier_cuts = self.timeline.cuts.len();
         self.pass(frame.epoch);
-        // A start logs this entry once, and a clean shutdown twice.
+        // A startup logs `EarlierRunsSettled` once, and a clean shutdown logs it twice.
         let entries = || Entries::of(frame.entries).map_while(Result::ok);
         let settled = entries()
             .take_while(|entry| matches!(entry, Entry::EarlierRunsSettled))

@@ -1,7 +1,7 @@
-//! A track is a copy of one snapshot of a server, and of its log from there on.
+//! Continuous backup. A *track* is a copy of one snapshot of a server, and of the log that follows that snapshot.
 //!
-//! The frames keep their positions, and are put into short segments with numbers of their own. The header of each names the
-//! server's segment and run, which is all that a restart needs to go on. Only the last segment ever changes, by growing.
+//! The frames keep their log positions, but are stored in short, separately numbered segments. Each header records the server's segment
+//! number and run id, which suffices to resume after a restart. Only the last segment changes, and only by appending.
 
 use super::reader::FrameReader;
 use super::{Form, Listing, Name, empty_snapshot};
@@ -12,13 +12,13 @@ use crate::texts::read_text;
 use crate::{DirectoryFault, Disk, DiskAction, PIECE_BYTES, SEGMENT_BYTES};
 use kevy_proto::log::{Frame, SEGMENT_HEADER_BYTES, SegmentHeader, checksum};
 
-/// The file that records the time up to which the track is complete.
+/// The file that records the time up to which the backup is complete.
 const PROGRESS_FILE: &str = "kevy.progress";
 const PROGRESS_TITLE: &str = "kevy progress 1";
-/// A segment has the frames of at most so many milliseconds.
+/// The maximum time span of one backup segment, in milliseconds.
 const SEGMENT_MS: u64 = 60_000;
 
-/// How far a server's files can be copied.
+/// The extent of a server's files that a continuous backup may copy.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Head {
     /// The generation in the names of the server's files.
@@ -29,9 +29,9 @@ pub struct Head {
     pub snapshot: u64,
     /// The number of the last segment.
     pub segment: u64,
-    /// Up to where the log is durable. The rest may change in a crash.
+    /// The position up to which the log is durable. Later data may be lost in a crash.
     pub position: u64,
-    /// A time up to which nothing more was logged, or 0.
+    /// Everything logged up to this time lies before `position`. 0 if unknown.
     pub time: u64,
 }
 
@@ -74,16 +74,16 @@ impl Head {
     }
 }
 
-/// What has come of following a server.
+/// The outcome of [`Track::follow`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Followed {
-    /// The track has all that is durable.
+    /// The backup has all of the server's durable log.
     CaughtUp,
-    /// The server's log does not go on from here. Another track can begin with the snapshot of this number.
+    /// The server's log no longer continues this backup. A new backup can start from the snapshot with this number.
     Ended(u64),
 }
 
-/// The end of a track. After an error it has to be [resumed](Track::resume).
+/// Appends a server's log to a continuous backup. After an error it must be [resumed](Track::resume).
 #[derive(Debug)]
 pub struct Track {
     /// The last segment, and its header.
@@ -94,11 +94,11 @@ pub struct Track {
     unwritten: Vec<u8>,
     /// The time of the segment's first frame.
     since: Option<u64>,
-    /// The last frame of an earlier connection, until the server has shown that it still has it.
+    /// The position, time and checksum of the last frame copied before resuming. Cleared once the server proves to have that frame.
     unverified: Option<(u64, u64, u32)>,
-    /// The number that the server has given the snapshot.
+    /// The server's number for the snapshot that this backup starts from.
     snapshot: u64,
-    /// The time up to which the track is complete.
+    /// The time up to which the backup is complete.
     time: u64,
 }
 
@@ -106,7 +106,7 @@ fn identity(frame: &Frame<'_>) -> (u64, u64, u32) {
     (frame.position, frame.epoch, checksum(frame.entries))
 }
 
-/// Reads the progress file. A copy of a growing track may lack it, and then ends at its last frame.
+/// Reads the progress file. A copy taken of a running backup may lack the file, and then ends at its last frame.
 pub(super) async fn read_progress(disk: &mut impl Disk) -> Result<(u64, u64), DirectoryFault> {
     let text = read_text(disk, PROGRESS_FILE).await?.unwrap_or_default();
     let found = unsealed(&text, PROGRESS_TITLE)
@@ -119,7 +119,7 @@ impl Track {
     /// Copies the snapshot of this number from `server` to an empty `disk`.
     ///
     /// # Errors
-    /// If either fails.
+    /// If reading from `server` or writing to `disk` fails.
     pub async fn begin(
         disk: &mut impl Disk,
         server: &mut impl Disk,
@@ -177,7 +177,7 @@ impl Track {
         }
     }
 
-    /// Goes on behind the last whole frame. Returns `None` if the track was finished, or lacks a file.
+    /// Resumes a backup after its last intact frame. Returns `None` if the backup is finished or lacks a file.
     ///
     /// # Errors
     /// If the disk fails.
@@ -193,7 +193,7 @@ impl Track {
         else {
             return Ok(None);
         };
-        // Nothing behind a missing file could be restored. A track has its snapshot, and segments from 1 on.
+        // Nothing after a missing file could be restored. A complete backup has one snapshot, and segments numbered from 1.
         if first.is_segment || listing.names.len() as u64 - 1 != name.number {
             return Ok(None);
         }
@@ -226,7 +226,7 @@ impl Track {
         Ok(Some(track))
     }
 
-    /// The number that the server has given the track's snapshot.
+    /// The server's number for the snapshot that this backup starts from.
     pub fn snapshot(&self) -> u64 {
         self.snapshot
     }
@@ -255,7 +255,7 @@ impl Track {
             Err(DirectoryFault::Missing(_)) if head.oldest_snapshot > self.header.segment => {
                 Followed::Ended(head.oldest_snapshot)
             }
-            // A track from the same snapshot would meet the same damage, so this one waits for the scrub.
+            // A new backup from the same snapshot would hit the same damage, so wait until the server's scrub triggers a newer one.
             Err(DirectoryFault::Missing(_) | DirectoryFault::Load(_))
                 if self.unverified.is_some() || head.snapshot > self.header.segment =>
             {
@@ -303,7 +303,7 @@ impl Track {
         }
         let mut reader =
             FrameReader::open(server, Name::segment(generation, self.header.segment)).await?;
-        // A directory that was restored, repaired or reset has other frames under the same names.
+        // If the server's directory was restored, repaired or reset, the same file names now hold different frames.
         if reader.header.run != self.header.run || !self.verify(server, &mut reader).await? {
             return Ok(Followed::Ended(head.snapshot));
         }
@@ -335,7 +335,7 @@ impl Track {
         Ok(Followed::CaughtUp)
     }
 
-    /// Whether the server has the last frame of the track.
+    /// Whether the server still has the last frame that was copied to the backup.
     async fn verify(
         &mut self,
         server: &mut impl Disk,
@@ -361,7 +361,7 @@ impl Track {
                 .since
                 .is_some_and(|since| since.abs_diff(frame.epoch) >= SEGMENT_MS)
         {
-            // The segment appears with its first frame, so that a restart always has one to verify.
+            // Create the segment atomically with its first frame, so that a resumed backup has a frame to compare with the server's.
             self.roll(
                 disk,
                 SegmentHeader {

@@ -1,4 +1,4 @@
-//! The journal's part in the [history](crate::history): it renames superseded files in place of removing them.
+//! Renames superseded files instead of removing them, to keep them for [point-in-time recovery](crate::history).
 
 use super::Journal;
 use crate::history::{Archive, Form, Head, Name, Stamp, empty_snapshot};
@@ -8,12 +8,12 @@ use std::sync::Arc;
 
 #[doc(hidden)]
 impl Journal {
-    /// Leaves superseded files to the host, which removes them later.
+    /// Sets the archive that retains superseded files for point-in-time recovery. The host removes them later.
     pub fn set_archive(&mut self, archive: Option<Arc<Archive>>) {
         self.archive = archive;
     }
 
-    /// Says when the snapshot has begun, before it gets any keys, and how much memory they have.
+    /// Records the snapshot's start time and the memory used by its keys. Call it before adding keys, unless the stamp is deferred.
     pub fn stamp_snapshot(&mut self, time: u64, data_bytes: u64) {
         self.keep_empty_beginning();
         let continues = self.is_continuous();
@@ -26,14 +26,14 @@ impl Journal {
         }
     }
 
-    /// Lets [`Journal::stamp_snapshot`] follow the keys.
+    /// Allows [`Journal::stamp_snapshot`] to be called after the keys have been added.
     pub fn defer_stamp(&mut self) {
         if let Some(snapshot) = &mut self.snapshot {
             snapshot.defer_stamp();
         }
     }
 
-    /// What a backup may copy at `time`. Returns `None` during a full sync, which may be rolled back.
+    /// The extent of the files that a continuous backup may copy at `time`. `None` during a full sync, which may be rolled back.
     pub fn head(&self, time: u64) -> Option<Head> {
         let manifest = self.config.manifest;
         let snapshot = manifest.snapshot.map_or(0, |file| file.number);
@@ -66,7 +66,8 @@ impl Journal {
         self.unneeded.push_back((file, DiskAction::Remove));
     }
 
-    /// Gives a superseded file to the history. A rollback would use the numbers of new files again, so those are removed.
+    /// Renames a superseded file to `*.kept` if history is kept, and otherwise removes it. Files of an unfinished full
+    /// sync are always removed, because a rollback would reuse their numbers.
     pub(super) fn retire(&mut self, file: Arc<str>) {
         match Name::parse(&file)
             .filter(|name| self.keeps_history() && self.survives_rollback(name.number))
@@ -82,7 +83,7 @@ impl Journal {
     /// Schedules an empty snapshot for a log that began without keys. Without it, the history could not tell that log
     /// from one whose snapshot is lost.
     fn keep_empty_beginning(&mut self) {
-        // A log that was switched on has no first segment, and did not begin without keys.
+        // A log enabled at runtime has no segment 1, and did not start from an empty keyspace.
         let has_first_segment = self.retention.index.first_segment() == Some((1, 0));
         if self.keeps_history() && has_first_segment && self.config.manifest.snapshot.is_none() {
             let name = Name::snapshot(self.config.files.generation, 1).with(Form::Kept);
@@ -93,7 +94,8 @@ impl Journal {
         }
     }
 
-    /// Whether the empty snapshot is still to be written. A crash would lose the history if the first real one counted before that.
+    /// Whether the history's initial empty snapshot is still unwritten. The first real snapshot must wait for it, or a
+    /// crash would lose the history.
     pub(super) fn awaits_empty_beginning(&self) -> bool {
         self.unneeded
             .iter()

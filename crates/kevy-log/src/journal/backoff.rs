@@ -4,15 +4,15 @@ use super::Journal;
 use kevy_proto::time::Instant;
 use std::time::Duration;
 
-/// So many bytes that derived effects read count as one byte of the log.
+/// When `DERIVE` effects read this many bytes, the rewrite threshold counts that as one byte of log growth.
 const DERIVED_BYTES_PER_LOG_BYTE: u64 = 8;
 
-/// The first and the longest delay of an automatic snapshot. The first is Redis's delay after a failed `BGSAVE`.
+/// The first and the longest retry delay for an automatic snapshot. The first matches Redis's delay after a failed `BGSAVE`.
 const AUTOMATIC: (Duration, Duration) = (Duration::from_secs(5), Duration::from_mins(10));
 /// The first and the longest retry delay for the snapshot of a full sync, without which a replica
 /// cannot serve.
 const FULL_SYNC: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(16));
-/// With more segments than this a snapshot is due, whatever their size: each start begins one.
+/// A snapshot is due above this many segments, whatever their size, because every startup adds a segment.
 const SEGMENTS_MAX: u64 = 32;
 
 /// Consecutive failed snapshots.
@@ -47,19 +47,19 @@ impl Journal {
         percentage > 0 && (has_grown || self.segments() > SEGMENTS_MAX)
     }
 
-    /// Derived effects in the log read the given number of further bytes of keys. They are short,
-    /// so the size of the log alone would not bound the time of a replay.
+    /// Counts `bytes` read by logged `DERIVE` effects towards the next rewrite. These effects are short but slow to
+    /// replay, so the log's size alone would not bound the recovery time.
     #[doc(hidden)]
     pub fn count_derived_bytes(&mut self, bytes: u64) {
         self.derived_bytes += bytes;
     }
 
-    /// Whether the last failed snapshot was long enough ago to take one that no client asked for.
+    /// Whether the backoff after a failed snapshot has elapsed for automatic snapshots.
     pub fn allows_automatic_snapshot(&self, now: Instant) -> bool {
         self.backoff.is_over(AUTOMATIC, now)
     }
 
-    /// Whether the last failed snapshot was long enough ago to write that of a full sync.
+    /// Whether the backoff after a failed snapshot has elapsed for the snapshot of a full sync.
     #[doc(hidden)]
     pub fn allows_full_sync_snapshot(&self, now: Instant) -> bool {
         self.backoff.is_over(FULL_SYNC, now)

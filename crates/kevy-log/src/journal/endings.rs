@@ -19,7 +19,7 @@ impl Journal {
         if task == DiskTask::Files
             && let FileJob::Backlog(_, manifest) = self.file_job
         {
-            // The snapshot does not depend on the index. Without it, the next start removes the superseded segments.
+            // Continue even if writing the backlog index failed. The next startup then merely removes the superseded segments.
             self.retention.next_file = Some(manifest.segments.0);
             (self.file_job, self.is_file_job_busy) = (FileJob::Manifest(manifest), false);
             return JournalEvent::Nothing;
@@ -51,7 +51,7 @@ impl Journal {
             // A header in the page cache does not show that the disk works.
             Ok(_) if self.file_job == FileJob::HeaderSync => {}
             Ok(_) => self.note_recovery(),
-            // Replies wait for the retry, and writes are refused only if that fails too.
+            // Old files are being deleted to free space. Replies wait for the retry, and writes are refused only if that fails too.
             Err(_) if has_made_room => {}
             Err(fault) => self.note_fault(fault),
         }
@@ -79,7 +79,7 @@ impl Journal {
         self.is_file_job_busy = false;
         if !succeeded {
             if self.file_job == FileJob::HeaderSync {
-                // The kernel may have dropped the page, and a second sync would succeed without it.
+                // Rewrite the header: after a failed sync the kernel may drop the page, and a second sync would succeed without it.
                 self.file_job = FileJob::Header;
             }
             self.file_job_retry_at = Some(now + RETRY_AFTER);

@@ -1,12 +1,12 @@
-//! Tells a disk that is full, failing or hung from one that has a single error or is slow for a moment.
+//! Detects a full, failing or hung disk, while ignoring single errors and brief slowness.
 
 use super::Journal;
 use kevy_proto::time::Instant;
 use std::time::Duration;
 
-/// For how long the log must fail: longer than its first retry.
+/// How long the log must keep failing before the disk counts as unhealthy. This outlasts the first retry.
 const FAILING_FOR: Duration = Duration::from_millis(1500);
-/// For how long a write or a sync must hang.
+/// How long a write or a sync must hang before the disk counts as unhealthy.
 const HANGING_FOR: Duration = Duration::from_secs(4);
 
 #[derive(Debug, Default)]
@@ -30,7 +30,7 @@ impl Stall {
 }
 
 impl Journal {
-    /// Whether the disk is sick. To be asked several times a second.
+    /// Whether the disk has been failing or hanging for too long. Call this several times a second.
     pub fn poll_unhealthy(&mut self, now: Instant) -> bool {
         let writing = Some(self.written()).filter(|at| *at < self.end());
         let syncing = Some(self.synced()).filter(|_| self.writer.is_syncing());

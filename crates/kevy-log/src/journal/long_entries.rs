@@ -5,7 +5,7 @@ use bytes::Bytes;
 use kevy_proto::log::RequestList;
 
 impl Journal {
-    /// Appends `effects` as one entry of `epoch`. Their buffer becomes a frame. Returns the entry, which shares it.
+    /// Appends `effects` as one entry of `epoch`, reusing their buffer as the frame. Returns the encoded entry, which shares the buffer.
     #[doc(hidden)]
     pub fn append_long(&mut self, epoch: u64, effects: RequestList) -> Bytes {
         self.writer.append_frame(epoch, effects.into_frame())

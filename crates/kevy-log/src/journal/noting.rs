@@ -7,7 +7,8 @@ use kevy_proto::time::Instant;
 
 #[doc(hidden)]
 impl Journal {
-    /// Appends a note. The entry of a [`Note::Records`] must be [counted](Journal::count_entry) and appended next.
+    /// Logs scope positions. After a [`Note::Records`], the entry that it describes must be
+    /// [counted](Journal::count_entry) and appended next.
     pub fn append_note(&mut self, now: Instant, epoch: u64, note: &Note) {
         assert!(self.notes.pending.is_none(), "an entry follows its note");
         self.offer_seek_point();
@@ -15,12 +16,12 @@ impl Journal {
         self.notes.take_note(note.clone());
     }
 
-    /// What the notes say about the keys at the end of the log.
+    /// The replication state of each scope as of the end of the log.
     pub fn copies(&self) -> Option<&Copies> {
         self.notes.copies.as_ref()
     }
 
-    /// The keys were replaced without effects, so the next snapshot must not carry the notes along.
+    /// Forgets the scope positions after the keys were replaced without logging, so that the next snapshot does not record them.
     pub fn forget_copies(&mut self) {
         self.notes.copies = None;
         self.retain_no_present_segment();

@@ -12,12 +12,12 @@ pub(super) struct Pin {
     image: Option<ShardImage>,
     /// Superseded files that are kept only for the checkpoint.
     kept: Vec<Arc<str>>,
-    /// The next text of the checkpoint's file.
+    /// The checkpoint text that is waiting to be written.
     due: Option<Bytes>,
 }
 
 impl Journal {
-    /// Keeps what is durable now until [`Journal::unpin`], unless an earlier image is pinned. Returns the pinned one.
+    /// Protects the currently durable files from removal until [`Journal::unpin`], and returns them. An existing pin is kept instead.
     #[doc(hidden)]
     pub fn pin(&mut self) -> ShardImage {
         debug_assert!(self.is_open);
@@ -46,7 +46,7 @@ impl Journal {
             .is_none_or(|image| number < image.manifest.segments.0)
     }
 
-    /// Whether the manifest names a file of the pinned image.
+    /// Whether the manifest still lists a pinned file.
     #[doc(hidden)]
     pub fn uses_pinned_files(&self) -> bool {
         let first = self.config.manifest.segments.0;
@@ -55,7 +55,7 @@ impl Journal {
             .is_some_and(|image| first <= image.manifest.segments.1)
     }
 
-    /// The files that there are, as far as they are durable.
+    /// The current manifest, and the durable length of its last segment.
     pub(crate) fn image(&self) -> ShardImage {
         ShardImage {
             manifest: self.config.manifest,
@@ -64,7 +64,7 @@ impl Journal {
         }
     }
 
-    /// The layout that names its files.
+    /// The directory layout to which this journal's files belong.
     #[doc(hidden)]
     pub fn layout(&self) -> Layout {
         Layout {

@@ -1,4 +1,4 @@
-//! What a journal logs at the start and at the end of a run.
+//! The entries that a journal logs at startup and at shutdown.
 
 use super::{FileJob, Journal, JournalConfig};
 use crate::{Loader, SyncPolicy};
@@ -6,7 +6,7 @@ use bytes::BytesMut;
 use kevy_proto::log::{Entry, push_dropped, push_earlier_runs_settled, push_skipped};
 use kevy_proto::time::Instant;
 
-/// How often a shutdown begins a new segment, if entries keep coming.
+/// The maximum number of new segments that a shutdown starts while entries keep arriving.
 const CLOSING_ROLLS: u8 = 3;
 
 /// Appends the entries that mark a clean shutdown.
@@ -35,7 +35,7 @@ impl Journal {
         journal
     }
 
-    /// Logs and syncs what recovery has dropped, once the first segment has begun.
+    /// Logs and syncs the rollbacks that recovery made. Call it once the first segment of this run exists.
     pub fn log_dropped(&mut self, loader: &Loader, now: Instant, epoch: u64) {
         if let Some(ends) = loader.ends() {
             self.append(now, epoch, |out| ends.encode(out));
@@ -58,16 +58,16 @@ impl Journal {
         self.note(&Entry::EarlierRunsSettled);
     }
 
-    /// Says whether an earlier crash still has consequences. If so, [`Journal::close`] ends with an entry that has no effect, and the
-    /// next start does not find the log [closed](crate::Survey::is_closed).
+    /// Sets whether the log may still lack writes lost in an earlier crash. If so, [`Journal::close`] writes a no-op entry instead of the
+    /// shutdown marker, and the next startup does not treat the log as [cleanly closed](crate::Survey::is_closed).
     pub fn set_may_lack_writes(&mut self, may_lack_writes: bool) {
         self.may_lack_writes = may_lack_writes;
     }
 
     /// Takes the next step of a clean shutdown; returns whether it is complete.
     ///
-    /// The log ends with an empty segment. Only the last segment can be torn, so any change to the others is known as damage.
-    /// In case the disk has no room for that, a last frame first records that all before it is durable.
+    /// The log ends with an empty segment. Only the last segment can be torn, so any change to the data is then detected as damage. In
+    /// case the disk has no room for that segment, a final frame first records that all earlier frames are durable.
     pub fn close(&mut self, now: Instant, epoch: u64) -> bool {
         if self.synced() != self.end() {
             self.request_sync();

@@ -1,4 +1,4 @@
-//! The journal's part in the [backlog](crate::backlog): it indexes new entries, and keeps superseded segments while they have any.
+//! Indexes new entries for the replication [backlog](crate::backlog), and keeps superseded segments while the backlog needs them.
 
 use super::{FileJob, Journal};
 use crate::DiskFault;
@@ -12,30 +12,30 @@ use std::io::ErrorKind;
 #[derive(Debug, Default)]
 pub(super) struct Retention {
     pub(super) index: Index,
-    /// The snapshot whose index file is on disk.
+    /// The number of the snapshot whose `.backlog` file is on disk.
     pub(super) file: Option<u64>,
-    /// The snapshot that is being adopted, once its index file is written.
+    /// The number of the snapshot about to enter the manifest, once its `.backlog` file is written.
     pub(super) next_file: Option<u64>,
     /// The replication position of the snapshot that is being written.
     pub(super) snapshot_state: Option<Position>,
     /// Segments before this one are not kept once they are superseded.
     first_keepable: u64,
-    /// The segments before this one lack keys that are in memory.
+    /// Replaying the segments before this number would miss keys that were created without logging.
     first_complete: u64,
 }
 
 #[doc(hidden)]
 impl Journal {
-    /// Appends an entry that says where in the stream the state is.
+    /// Logs the current replication position.
     pub fn append_position(&mut self, now: Instant, epoch: u64, position: &Position) {
         self.append(now, epoch, |out| push_position(out, position));
         self.retention.index.note_position(position);
     }
 
-    /// Counts the entry with effects that is appended next.
+    /// Advances the replication offset for the entry with effects that is appended next.
     #[inline]
     pub fn count_entry(&mut self) {
-        // A reader of the backlog must not begin between an entry and its note.
+        // A backlog reader must not start between an entry and the scope positions logged just before it.
         if self.notes.pending.is_none() {
             self.offer_seek_point();
         }
@@ -50,7 +50,7 @@ impl Journal {
         }
     }
 
-    /// Where in the stream the end of the log is, if a backlog is kept and the history is known.
+    /// The replication position at the end of the log, if a backlog is kept and the history is known.
     pub fn stream_position(&self) -> Option<&Position> {
         self.retention.index.state()
     }
@@ -90,17 +90,17 @@ impl Journal {
         self.release_segments();
     }
 
-    /// Makes the next snapshot drop all current segments, because one is damaged or they may be set aside.
+    /// Makes the next snapshot drop all current segments from the backlog, because one is damaged or a full sync may move them away.
     pub fn retain_no_present_segment(&mut self) {
         self.retention.first_keepable = self.next_segment();
     }
 
-    /// Keys were made without the log, so the history cannot do without the next snapshot.
+    /// Records that keys were created without logging, so that point-in-time recovery must keep the next snapshot.
     pub fn note_unlogged_keys(&mut self) {
         self.retention.first_complete = self.next_segment();
     }
 
-    /// Gives up the history and the superseded segments if `fault` says that the disk is full. Returns whether there were any.
+    /// If `fault` means a full disk, schedules the deletion of history files and superseded segments. Returns whether there were any.
     pub fn make_room(&mut self, fault: &DiskFault) -> bool {
         let is_full = matches!(
             fault.kind,
@@ -130,7 +130,7 @@ impl Journal {
         &self.retention.index
     }
 
-    /// Whether the files that the manifest names are intact, and lead to the keys in memory.
+    /// Whether the manifest's files are intact, and replaying them yields the keys in memory.
     pub(super) fn is_continuous(&self) -> bool {
         self.retention
             .first_keepable
@@ -143,7 +143,7 @@ impl Journal {
         first.is_some_and(|(number, _)| number < self.config.manifest.segments.0)
     }
 
-    /// The first step towards `manifest`, which names the new `snapshot`.
+    /// Returns the first step in switching to `manifest`, which lists the new `snapshot`: the backlog index if needed, else the manifest.
     pub(super) fn begin_adoption(&mut self, snapshot: SnapshotFile, manifest: Manifest) -> FileJob {
         self.forget_unkeepable(snapshot.number);
         let state = self.retention.snapshot_state.take();
@@ -153,10 +153,10 @@ impl Journal {
         }
     }
 
-    /// The manifest names a new snapshot. Removes the segments from `old_first` on that it supersedes and the backlog does not need.
+    /// After a new snapshot, removes the superseded segments from `old_first` on, except those that the backlog needs.
     pub(super) fn supersede_segments(&mut self, old_first: u64) {
         let first_live = self.config.manifest.segments.0;
-        // A journal that was not resumed from a loader knows only the segments that it began.
+        // A journal that was not resumed from a loader indexes only the segments that it created, so older ones are removed here.
         let indexed = self.retention.index.first_segment();
         for number in old_first..indexed.map_or(first_live, |(number, _)| number) {
             self.remove_segment(number);

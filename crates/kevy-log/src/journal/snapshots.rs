@@ -1,4 +1,4 @@
-//! A snapshot from its beginning to its adoption.
+//! Starts and writes a snapshot, and adds it to the manifest.
 
 use super::{FileJob, Journal};
 use crate::manifest::{Manifest, SnapshotFile};
@@ -24,8 +24,8 @@ impl Journal {
             && self.is_open
     }
 
-    /// Begins a snapshot of the state behind all that was appended, or of one that takes its place;
-    /// `replicated` is that state's replication position.
+    /// Starts a snapshot of the data as of the end of the log, or of data that replaces it, as in a full sync.
+    /// `replicated` is the replication position of that data.
     pub fn begin_snapshot(&mut self, replicated: Option<&Position>) {
         debug_assert!(self.may_begin_snapshot());
         (self.is_snapshot_settled, self.derived_bytes) = (false, 0);
@@ -40,7 +40,7 @@ impl Journal {
             self.retention.index.note_position(position);
         }
         self.retention.snapshot_state = self.stream_position().cloned();
-        // A server without a stream names no position, although its log may count one.
+        // A server that is not replicating passes no position, but its log may still track one.
         let replicated = replicated.or(self.retention.snapshot_state.as_ref());
         let mut snapshot = SnapshotWriter::new(file, &header, &runs, settled, replicated);
         if let Some(copies) = self.copies() {
@@ -66,7 +66,7 @@ impl Journal {
         self.snapshot.as_ref().map(|snapshot| snapshot.number)
     }
 
-    /// Whether more entries of the snapshot are welcome.
+    /// Whether the snapshot's write queue has room for more entries.
     pub fn wants_entries(&self) -> bool {
         self.snapshot
             .as_ref()
@@ -95,8 +95,8 @@ impl Journal {
         }
     }
 
-    /// Gives the snapshot up. Returns whether that was still possible: once the manifest is being replaced by one that names it,
-    /// it has to stay, whatever becomes of that.
+    /// Abandons the snapshot. Returns false if it is too late: once a manifest that lists the snapshot is being
+    /// written, the file must stay, even if that write fails.
     pub fn abandon_snapshot(&mut self) -> bool {
         let number = self.snapshot_number();
         if let FileJob::Backlog(_, manifest) | FileJob::Manifest(manifest) = &self.file_job

@@ -23,7 +23,7 @@ fn journal() -> Journal {
     Journal::new(config, policy, 0, Survey::default(), 0, BEGIN)
 }
 
-/// Carries everything out up to the first operation of which `stop` says so, which is returned.
+/// Completes the journal's operations until one matches `stop`, and returns that operation without completing it.
 fn run(
     journal: &mut Journal,
     now: Instant,
@@ -38,7 +38,7 @@ fn run(
     None
 }
 
-/// Whether the operation lets the manifest name the snapshot.
+/// Whether the operation writes a manifest that lists snapshot 3.
 fn names_it(operation: &DiskOperation) -> bool {
     matches!(&operation.action, DiskAction::Replace(text)
         if String::from_utf8_lossy(text).contains("snapshot 3 "))
@@ -48,9 +48,9 @@ fn removes(operation: &DiskOperation, file: &str) -> bool {
     matches!(operation.action, DiskAction::Remove) && &*operation.file == file
 }
 
-/// If the keys are replaced while a snapshot is being adopted, its file must stay, or the node could not start again.
+/// Even if the keys are replaced while the new manifest is written, the snapshot must stay, or the node could not restart.
 #[test]
-fn a_snapshot_that_the_manifest_is_about_to_name_stays() {
+fn a_snapshot_cannot_be_abandoned_while_it_is_being_added_to_the_manifest() {
     let file = Files { generation: 1 }.snapshot(ShardId(0), 3);
     for fails in [false, true] {
         let mut journal = journal();
@@ -79,7 +79,7 @@ fn a_snapshot_that_the_manifest_is_about_to_name_stays() {
 }
 
 #[test]
-fn a_snapshot_that_is_not_complete_can_be_given_up() {
+fn an_incomplete_snapshot_can_be_abandoned() {
     let file = Files { generation: 1 }.snapshot(ShardId(0), 3);
     let mut journal = journal();
     assert_eq!(run(&mut journal, BEGIN, |_| false), None);

@@ -1,4 +1,4 @@
-//! What each pass does with an entry.
+//! Handles one entry in each of the loader's two passes.
 
 use super::{Loader, Pass, epoch_of};
 use crate::decisions::Decision;
@@ -7,15 +7,14 @@ use kevy_proto::ids::TransactionId;
 use kevy_proto::log::{Entry, FileKind, Frame, Requests};
 
 impl Loader {
-    /// Hands out the compressed blocks that were made for the given number of stores as they are.
-    /// [`route`](crate::routing::route) finds their stores, and [`replay`](crate::replay()) expands
-    /// them.
+    /// Yields snapshot blocks still compressed if they were written for `stores` stores.
+    /// [`route`](crate::routing::route) then finds each block's store, and [`replay`](crate::replay()) decompresses it.
     #[doc(hidden)]
     pub fn leave_blocks_to(&mut self, stores: u16) {
         self.stores = stores;
     }
 
-    /// What the notes of a member with scopes say about the keys that were loaded.
+    /// The replication state of each scope, as recorded in the loaded files.
     #[doc(hidden)]
     pub fn copies(&self) -> Option<&Copies> {
         self.notes.copies.as_ref()

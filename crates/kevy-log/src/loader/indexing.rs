@@ -7,7 +7,7 @@ use kevy_proto::log::Entry;
 use kevy_proto::replication::Position;
 
 impl Loader {
-    /// The read whose result [`Loader::index_backlog`] needs, if a snapshot may have superseded segments.
+    /// The operation that reads the snapshot's `.backlog` file for [`Loader::index_backlog`], if there is a snapshot.
     #[doc(hidden)]
     pub fn backlog_read(&self, files: Files) -> Option<DiskOperation> {
         let number = self.manifest.snapshot?.number;
@@ -18,7 +18,7 @@ impl Loader {
         })
     }
 
-    /// Lets the second pass index a backlog of `limit_bytes`. `file` is what that read has given, or empty if it has failed.
+    /// Makes the second pass index a backlog of `limit_bytes`. `file` is the content of the `.backlog` file, or empty if unreadable.
     #[doc(hidden)]
     pub fn index_backlog(&mut self, limit_bytes: u64, file: &[u8]) {
         let snapshot = self.manifest.snapshot;
@@ -34,7 +34,7 @@ impl Loader {
         index
     }
 
-    /// The frame at `position` of the log is read next.
+    /// Offers the frame at `position` as a seek point of the backlog, unless it continues an entry.
     pub(super) fn index_frame(&mut self, position: u64) {
         let is_within_entry = self.reader.joiner.is_joining() || self.notes.pending.is_some();
         if !is_within_entry && self.index.note_boundary(position) {
@@ -43,7 +43,7 @@ impl Loader {
     }
 
     pub(super) fn index_entry(&mut self, entry: &Entry<'_>, in_log: bool, is_skipped: bool) {
-        // Only earlier releases wrote parts of transactions, or skipped entries. The backlog begins behind those.
+        // Only earlier releases wrote transaction parts or rolled-back entries. The backlog begins after the last of them.
         if is_skipped || matches!(entry, Entry::Part(..)) {
             self.index.note_position(&Position::doubtful());
         } else if let Entry::Position(position) = entry {

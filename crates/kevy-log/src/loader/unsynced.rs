@@ -1,13 +1,13 @@
-//! The end of the log that no frame knows to be durable.
+//! The tail of the log that no later frame records as synced.
 //!
-//! After a failed sync the kernel may still show pages that it will never write. So recovery writes that end again before it syncs.
+//! After a failed sync, reads may still return cached pages that the kernel will never write. So recovery rewrites the tail and syncs it.
 
 use super::{Loader, Pass};
 use crate::DiskAction;
 use bytes::{Buf, BytesMut};
 use kevy_proto::log::Frame;
 
-/// No writer keeps more unsynced, except earlier releases under `appendfsync no`.
+/// The longest tail that is rewritten. Only earlier releases under `appendfsync no` could leave more data unsynced.
 const UNSYNCED_BYTES: usize = 512 * 1024 * 1024;
 
 #[derive(Debug, Default)]
@@ -19,7 +19,7 @@ pub(super) struct Unsynced {
 }
 
 impl Loader {
-    /// Takes the next frame of the last segment, which is `bytes`.
+    /// Tracks the unsynced tail. Called with each frame of the last segment, and its encoded `bytes`.
     pub(super) fn note_unsynced(&mut self, frame: &Frame<'_>, bytes: &[u8]) {
         let unsynced = &mut self.unsynced;
         if self.pass == Pass::Survey {
@@ -33,7 +33,7 @@ impl Loader {
         }
     }
 
-    /// After the second pass: what to do with [`Loader::last_file`] before it is synced.
+    /// After the second pass, returns the write that rewrites the unsynced tail of [`Loader::last_file`]. Perform it before syncing.
     pub fn take_rewrite(&mut self) -> Option<DiskAction> {
         let bytes = std::mem::take(&mut self.unsynced.bytes).freeze();
         let offset = self.unsynced.end_offset - bytes.len() as u64;

@@ -1,4 +1,4 @@
-//! Plans the repair of a whole directory, so that a prefix of the history is left.
+//! Plans the repair of all logs in a directory, so that no remaining write depends on a removed one.
 
 use super::{Cut, KeptCopy, Remedy, remedy};
 use crate::consistent_cut::{Dependencies, greatest_cut, snapshots_beyond};
@@ -12,16 +12,16 @@ use kevy_proto::log::{Entry, FileKind, Frame, SEGMENT_HEADER_BYTES};
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct RepairPlan {
-    /// For [`cut_log`](super::cut_log), in this order. Damaged logs come last, so that no server starts on half a repair.
+    /// The truncations for [`cut_log`](super::cut_log), in order. Damaged logs come last, so no server starts after a partial repair.
     pub cuts: Vec<Cut>,
     /// The shards that cannot be repaired, and why.
     pub refused: Vec<(ShardId, String)>,
-    /// The shards whose snapshots may hold writes that followed lost ones. If there are any, intact logs keep their entries, and
-    /// what is left need not be a prefix of the history.
+    /// The shards whose snapshots may hold writes made after a lost write. If there are any, intact logs keep their
+    /// entries, and the remaining writes may have gaps.
     pub later_snapshots: Vec<ShardId>,
 }
 
-/// Plans a repair without changing anything. `unix_ms` goes into the names of copies.
+/// Plans a repair without changing anything. `unix_ms` is used in the names of backup copies.
 ///
 /// # Errors
 /// If a file cannot be read again.
@@ -51,7 +51,7 @@ pub async fn plan_repair(
     }
     let ends = greatest_cut(&logs);
     plan.later_snapshots = snapshots_beyond(&logs, &ends);
-    // A snapshot cannot be truncated. If one lies beyond the cut, no consistent prefix exists.
+    // A snapshot cannot be truncated. If one has writes from after the truncation point, the logs cannot be made consistent.
     let has_prefix = plan.later_snapshots.is_empty();
     for ((shard, log), end) in shards.iter().zip(&logs).zip(ends) {
         let mut cut = at_damage(shard.shard).cloned();
@@ -74,7 +74,7 @@ pub async fn plan_repair(
     Ok(plan)
 }
 
-/// The cut at `position`, a frame boundary before any damage.
+/// Plans a truncation at `position`, which must be a frame boundary before any damage.
 async fn cut_at(
     disk: &mut impl Disk,
     layout: Layout,
@@ -100,7 +100,7 @@ async fn cut_at(
     };
     shard.reread(disk, layout, count).await?;
     let offset = position - file.positions.0 + SEGMENT_HEADER_BYTES as u64;
-    // Rollback decisions after the cut may concern entries that stay, so they are logged again.
+    // Rollback decisions after the truncation point may concern entries that stay, so they are logged again.
     let taken = shard.logged.iter().filter(|(at, _)| *at >= position);
     let mut cut = Cut {
         shard: shard.shard,

@@ -1,6 +1,6 @@
-//! The records of a scope, as a view of the log. The newest are in memory, and older ones are read from the segments.
+//! A scope's replication backlog. Its *records* are the log entries that change it: the newest are in memory, and older ones on disk.
 //!
-//! A follower logs each record as it was written. So any member can continue another's copy, also after a restart.
+//! A follower logs each record unchanged, so any member can serve a partial resync to another, even after a restart.
 
 use super::context::Context;
 use super::feeds::{Logged, scope_of};
@@ -14,7 +14,7 @@ use kevy_proto::resp::{Args, RequestBuffer};
 use kevy_scope::{ScopeIndex, ScopeTable};
 use std::collections::{BTreeMap, VecDeque};
 
-/// How many bytes of records stay in memory: of one scope, and of all.
+/// The maximum bytes of backlog in memory: per scope, and for all scopes together.
 const TAIL_BYTES: (usize, usize) = (4 * 1024 * 1024, 16 * 1024 * 1024);
 /// The records in memory are limited to the backlog size divided by this.
 const TAIL_PART: usize = 8;
@@ -25,22 +25,22 @@ const READ_BYTES: usize = 512 * 1024;
 
 pub(super) type Record = (Position, Bytes);
 
-/// The records are no longer kept.
+/// The requested records are no longer in the backlog.
 #[derive(Debug)]
 pub(super) struct Gone;
 
-/// The newest records of one scope.
+/// The in-memory part of one scope's replication backlog.
 #[derive(Debug, Default)]
 pub(super) struct Tail {
-    /// Consecutive records, each with whether its entry is known to concern no other scope.
+    /// Consecutive records. The flag is set once a record is known to contain no effects of other scopes.
     records: VecDeque<(Logged, bool)>,
     bytes: usize,
-    /// The offsets of some older records, with those of their log entries.
+    /// A sparse index from a record's offset in the scope to the offset of its entry in the log.
     index: VecDeque<(u64, u64)>,
     unindexed_bytes: usize,
 }
 
-/// Reads of the segments, for the connections that are behind the tail. They take turns.
+/// The disk readers for connections that need records that are no longer in memory. They are served round-robin.
 #[derive(Debug, Default)]
 pub(super) struct Readers {
     by_link: BTreeMap<LinkId, Reader>,
@@ -51,10 +51,10 @@ pub(super) struct Readers {
 struct Reader {
     scope: ScopeIndex,
     inner: BacklogReader,
-    /// The next entry of the log to look at, and the next record to find.
+    /// The log offset of the next entry to scan, and the scope offset of the next record to find.
     next_entry: u64,
     next_record: u64,
-    /// The records of the last read. There is no other read until they are taken.
+    /// The records from the last disk read. The next read starts only after they are consumed.
     found: VecDeque<Record>,
     is_gone: bool,
 }
@@ -107,7 +107,7 @@ fn narrow(table: &ScopeTable, scope: ScopeIndex, effect: Args<'_>) -> Option<Req
     })
 }
 
-/// Takes records until they have `most_bytes`.
+/// Collects records until their total size reaches `most_bytes`.
 fn batch(most_bytes: usize, mut records: impl Iterator<Item = Record>) -> Vec<Record> {
     let (mut batch, mut bytes) = (Vec::new(), 0);
     while bytes < most_bytes
@@ -169,7 +169,7 @@ impl Context {
         false
     }
 
-    /// The next records behind `offset`, for the connection `link`. There are none at the end, and while the disk is read.
+    /// Returns the next records after `offset` for connection `link`. Empty if there are no more, or a disk read is pending.
     pub(super) fn read_records(
         &mut self,
         scope: ScopeIndex,
@@ -254,7 +254,7 @@ impl Context {
         );
         let read = inner.handle_noted(result.clone(), |log_offset, records, entry| {
             *next_entry = (*next_entry).max(log_offset + 1);
-            // The log may also have records of a branch that this member has left since.
+            // Skip logged records of a diverged history that this member has since abandoned.
             let mut positions = records
                 .iter()
                 .filter(|(other, _)| *other == shape)
@@ -301,6 +301,7 @@ impl Readers {
             .iter_mut()
             .filter(|(_, reader)| reader.is_due())
             .collect();
+        // Serve the readers round-robin, starting after the one that was served last.
         due.sort_by_key(|(link, _)| Some(**link) <= self.last_served);
         due.into_iter().find_map(|(link, reader)| {
             let range = journal

@@ -1,4 +1,4 @@
-//! The parts that a member's writing and following sides share.
+//! The state that a member's writer and follower code share.
 
 use super::backlog::{Readers, Tail};
 use super::feeds::Logged;
@@ -46,18 +46,18 @@ pub(super) struct Context {
     pub(super) has_backlog: bool,
     /// The member is shutting down.
     pub(super) is_leaving: bool,
-    /// Something has happened that concerns the elections or the view. The flow of records alone does not.
+    /// The elections and the published view must be re-evaluated. Ordinary replication traffic does not set this.
     pub(super) has_news: bool,
     pub(super) rng: Rng,
     /// The last reading of the clock.
     pub(super) now: Instant,
 }
 
-/// What this member has of one scope.
+/// This member's replication state for one scope.
 #[derive(Debug)]
 pub(super) struct LocalCopy {
     contents: Regions<Contents>,
-    /// The contents have changed, and the log has no note of that yet.
+    /// `contents` has changed, and the change is not logged yet.
     is_unlogged: bool,
     pub(super) tail: Tail,
     /// A position that survives a power loss.
@@ -86,7 +86,7 @@ impl LocalCopy {
         self.is_unlogged
     }
 
-    /// The history, if all keys are one whole copy.
+    /// The replication history, if the scope's keys are complete and all share one history.
     pub(super) fn history(&self) -> Option<&History> {
         self.contents.only()?.history()
     }
@@ -109,7 +109,7 @@ impl LocalCopy {
     }
 }
 
-/// Converts a position to the type that the simulator's observer uses.
+/// Converts a position to the type that the simulator's invariant checks use.
 pub(super) fn in_stream(position: Position) -> StreamPosition {
     StreamPosition {
         stream: position.branch,
@@ -179,8 +179,7 @@ impl Context {
         &self.copies[scope.index()]
     }
 
-    /// Sets which copy the keys of `region` belong to. [`Context::log_contents`] has to precede any
-    /// change of them.
+    /// Sets the replication state of the keys in `region`. Call [`Context::log_contents`] before changing any of those keys.
     pub(super) fn set_contents(
         &mut self,
         scope: ScopeIndex,
@@ -202,13 +201,13 @@ impl Context {
         }
     }
 
-    /// Whether an install has still to read the spool of this name.
+    /// Whether an unfinished full sync still needs the spool file `scope-<shape>.sync`.
     pub(super) fn needs_spool(&self, shape: Shape) -> bool {
         let mut all = self.copies.iter().flat_map(|copy| copy.contents.values());
         all.any(|contents| matches!(contents, Contents::Installing(spool) if spool.shape == shape))
     }
 
-    /// Logs a record that was received, or that opens a term.
+    /// Logs a record received from another member, or the first record of a new term.
     pub(super) fn log_record(
         &mut self,
         scope: ScopeIndex,
@@ -230,7 +229,7 @@ impl Context {
         );
     }
 
-    /// Takes the records that clients have written. With `awaits`, the next one wakes the member.
+    /// Moves newly logged client writes into the scope's backlog. With `awaits`, the next write wakes the member.
     pub(super) fn take_written(&mut self, scope: ScopeIndex, awaits: bool) {
         for record in self.feeds.take(scope, awaits) {
             self.copies[scope.index()].push(record, false);
@@ -246,7 +245,7 @@ impl Context {
             })
     }
 
-    /// Whether flow control allows another frame of entries. What is under way must stay well within the backlog.
+    /// Whether flow control allows another frame of entries. The data in flight must stay well below the backlog size.
     pub(super) fn has_window(&self, link: LinkId) -> bool {
         self.links
             .has_window(link, self.policy.backlog_bytes / 4 + 1)
@@ -262,7 +261,7 @@ impl Context {
         self.frame_bytes().min(RECORDS_BYTES)
     }
 
-    /// Ends a stream.
+    /// Closes a replication stream and drops its backlog reader.
     pub(super) fn release(&mut self, link: LinkId) {
         self.links.release(link);
         self.readers.forget(link);

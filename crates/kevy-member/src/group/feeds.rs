@@ -1,7 +1,7 @@
-//! Turns log entries into the records of the scopes that this member writes.
+//! Feeds log entries into the replication streams of the scopes that this member writes. An entry of such a stream is a *record*.
 //!
-//! A commit only notes which scopes it has changed. Whoever turns commits into a log entry numbers that entry as the next record of
-//! each of these scopes, and leaves it here for the member.
+//! A commit only marks the scopes that it changed. The thread that turns commits into a log entry gives that entry the
+//! next offset in each of those scopes, and queues it here for the member.
 
 use super::table::shapes;
 use crate::keys::stem;
@@ -13,10 +13,10 @@ use kevy_scope::{ScopeIndex, ScopeTable};
 use parking_lot::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
-/// How many bytes of entries wait for a member that a slow command holds up. It reads older ones from the log.
+/// The maximum bytes queued while a slow command blocks the member. Beyond that, older entries must be read back from the log.
 const QUEUED_BYTES: usize = 256 * 1024 * 1024;
 
-/// What a member shares with the threads that write.
+/// The replication state that a member shares with the threads that execute writes.
 #[derive(Debug)]
 pub struct Feeds {
     table: ScopeTable,
@@ -38,15 +38,15 @@ struct State {
 #[derive(Debug, Default)]
 struct Feed {
     is_open: bool,
-    /// The last record.
+    /// The position of the scope's last record.
     end: Position,
     queued: Vec<Logged>,
-    /// A client has asked how far the followers are.
+    /// A client is waiting for followers to acknowledge writes, as with `WAIT`.
     is_waited_for: bool,
     acks: Acks,
 }
 
-/// An entry of the log that holds a record.
+/// A log entry, with its position in a scope's replication stream.
 #[derive(Clone, Debug)]
 pub(super) struct Logged {
     pub(super) position: Position,
@@ -58,19 +58,19 @@ pub(super) struct Logged {
 /// What the followers of a scope have acknowledged.
 #[derive(Debug, Default, PartialEq)]
 pub(super) struct Acks {
-    /// The applied and the durable offset of each follower with a whole copy.
+    /// The applied and the durable offset of each fully synced follower.
     pub(super) followers: Vec<(u64, u64)>,
-    /// The least offset in the in-sync set, if that has a follower.
+    /// The lowest offset acknowledged by the followers in the in-sync set, if there are any.
     pub(super) in_sync: Option<u64>,
-    /// The least offset that a connected follower has reached, also in a full sync.
+    /// The lowest offset that a connected follower has reached, including followers in a full sync.
     pub(super) slowest: Option<u64>,
 }
 
-/// The scopes that some commits have changed.
+/// The set of scopes that a group of commits has changed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Changed {
     all: u128,
-    /// The scopes that a client has written. Nobody waits for the replication of an expiry.
+    /// The scopes whose replication a client reply waits for. Changes made by expiry are not included.
     awaited: u128,
 }
 
@@ -90,7 +90,7 @@ impl Changed {
         (self.all | self.all >> 64) as u64
     }
 
-    /// Replies are to wait until followers have these changes.
+    /// Makes client replies wait until followers have these changes.
     pub fn await_followers(&mut self) {
         self.awaited = self.all;
     }
@@ -101,12 +101,12 @@ impl Changed {
     }
 }
 
-/// The position of one record in each of several scopes, for which a reply may wait.
+/// The position of a write in each scope that it changed. A reply may wait for followers to reach these positions.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Written(Vec<(ScopeIndex, Position)>);
 
 impl Feeds {
-    /// Creates the feeds, all closed.
+    /// Creates a feed for each scope. A feed queues no writes until this member becomes that scope's writer.
     pub fn new(table: ScopeTable) -> Self {
         let by_scope = table.iter().map(|_| Feed::default()).collect();
         Self {
@@ -134,8 +134,8 @@ impl Feeds {
         }
     }
 
-    /// Numbers the next log entry, under the log's lock. `append` logs the note and the entry, and returns the entry with its
-    /// offset in the backlog. Returns the records that replies wait for, and whether the member has to be woken.
+    /// Assigns the next log entry a position in each changed scope. Call it under the log's lock. `append` logs these positions and the
+    /// entry, and returns the entry with its backlog offset. Returns the positions that replies wait for, and whether to wake the member.
     pub fn log(
         &self,
         changed: Changed,
@@ -176,12 +176,12 @@ impl Feeds {
         (Written(records), wakes)
     }
 
-    /// Whether the member has to be driven because of new records. Asking resets it.
+    /// Whether new records require driving the member. The call clears the flag.
     pub fn take_news(&self) -> bool {
         self.has_news.swap(false, Ordering::AcqRel)
     }
 
-    /// The last record of each chosen scope, or else of the scope with the most followers. Commits count once they are logged.
+    /// The last logged position of each chosen scope. If none is chosen, uses the scope with the most followers.
     pub fn ends(&self, is_chosen: impl Fn(ScopeIndex) -> bool) -> Written {
         let (feeds, all) = (&mut self.state.lock().by_scope, || {
             self.table.iter().map(|(scope, _)| scope)
@@ -210,8 +210,7 @@ impl Feeds {
         self.good[scope.index()].load(Ordering::Acquire)
     }
 
-    /// The number of followers that have applied `written`, or with `durably` synced it. Of several
-    /// scopes, the lowest number counts.
+    /// The number of followers that have applied `written`, or with `durably` synced it. For several scopes, returns the minimum.
     pub fn followers_with(&self, written: &Written, durably: bool) -> usize {
         let feeds = &self.state.lock().by_scope;
         written
@@ -222,7 +221,7 @@ impl Feeds {
             .unwrap_or(0)
     }
 
-    /// Whether no connected follower still needs `written`. A writer of much data waits for that, or the backlog would overflow.
+    /// Whether all connected followers have reached `written`. Bulk writers wait for this, so that the backlog does not overflow.
     pub fn is_consumed(&self, written: &Written) -> bool {
         self.all(written, |feed, record| {
             feed.acks
@@ -231,7 +230,7 @@ impl Feeds {
         })
     }
 
-    /// Whether `written` is on `count` followers, and on the whole in-sync set. The view decides about a term that has ended.
+    /// Whether `count` followers and the whole in-sync set have `written`. Also true if its term has ended: the lease check then decides.
     pub fn is_replicated(&self, written: &Written, count: usize) -> bool {
         self.all(written, |feed, record| {
             feed.acks
@@ -241,7 +240,7 @@ impl Feeds {
         })
     }
 
-    /// Whether `holds` is true of each record whose term still lasts.
+    /// Whether `holds` is true for each position in `written`, ignoring those whose term has ended.
     fn all(&self, written: &Written, holds: impl Fn(&Feed, Position) -> bool) -> bool {
         written.0.iter().all(|(scope, record)| {
             let feed = &self.state.lock().by_scope[scope.index()];
@@ -265,7 +264,7 @@ impl Feeds {
         self.good[scope.index()].store(0, Ordering::Release);
     }
 
-    /// Takes the entries that were logged since the last call. With `awaits`, the next one wakes the member.
+    /// Drains the entries logged since the last call. With `awaits`, the next entry wakes the member.
     pub(super) fn take(&self, scope: ScopeIndex, awaits: bool) -> Vec<Logged> {
         let state = &mut *self.state.lock();
         let queued = std::mem::take(&mut state.by_scope[scope.index()].queued);
@@ -281,8 +280,8 @@ impl Feeds {
         std::mem::take(&mut self.state.lock().by_scope[scope.index()].is_waited_for)
     }
 
-    /// Publishes the followers' acknowledgements. Returns whether they changed, and the last record that the previous
-    /// ones may have released to a client.
+    /// Publishes the followers' acknowledgements. Returns whether they changed, and the scope's end offset. No later
+    /// write can have been acknowledged to a client under the previous values.
     pub(super) fn set_acks(&self, scope: ScopeIndex, acks: Acks, good: usize) -> (bool, u64) {
         let feed = &mut self.state.lock().by_scope[scope.index()];
         let is_other_count = self.good_followers(scope) != good;
@@ -309,7 +308,7 @@ impl Feed {
     }
 }
 
-/// The scope whose followers get an effect on one key.
+/// The scope of an effect's key. `None` for effects without a key, and for keyspace event labels.
 #[inline]
 pub(super) fn scope_of(table: &ScopeTable, effect: Args<'_>) -> Option<ScopeIndex> {
     table.lookup(key_of_effect(effect).filter(|_| !is_label(effect))?)

@@ -1,7 +1,7 @@
 //! `MOVE-SCOPE`, `FAILOVER` and a shutdown all hand a scope over in the same way.
 //!
-//! The target follows until it has nearly caught up. Then writes stop, the target syncs the last ones, and the writer resigns in
-//! its favour. Nothing about a hand-over is stored: after any failure an ordinary election finds the best copy.
+//! The target replicates until it has nearly caught up. Then writes stop, the target makes the last ones durable, and the writer resigns
+//! in its favour. A hand-over is not persisted: after any failure, an ordinary election finds the newest data.
 
 use super::context::Context;
 use super::placement::writer;
@@ -25,13 +25,13 @@ pub(super) struct Handover {
     to: Successor,
     /// The target's index among the members.
     target: usize,
-    /// A client waits for the end.
+    /// A client is waiting for the result.
     pub(super) is_requested: bool,
     /// When the hand-over is aborted, unless the writer has resigned by then.
     pub(super) deadline: Option<Instant>,
     stage: Stage,
     quiesced_at: Option<Instant>,
-    /// Keys and bytes that the target's full sync has sent.
+    /// The number of keys and bytes sent to the target in its full sync.
     copied: (u64, u64),
 }
 
@@ -51,9 +51,9 @@ struct Copying {
     /// The target's progress, and when that last changed.
     progress: Option<(u64, Option<u64>)>,
     progress_at: Instant,
-    /// The offset that the target is to reach next, and since when.
+    /// The current catch-up round: the offset that the target must reach, and when the round began.
     round: Option<(u64, Instant)>,
-    /// How long the round before took.
+    /// How long the previous catch-up round took.
     last_round: Duration,
 }
 
@@ -156,7 +156,7 @@ impl Handover {
         if let Stage::Copying(copying) = &mut self.stage {
             let subscriber = term.source.subscriber(self.target);
             self.copied = subscriber.map_or(self.copied, Subscriber::copied);
-            // A member that has lost its ballot cannot run for election.
+            // A target that is still recovering its lost term and vote cannot stand for election.
             let may_stand = cx.status(scope, self.target).is_some_and(|status| {
                 status.role == RoleName::Follower && status.preferences.follows
             });
@@ -176,7 +176,7 @@ impl Handover {
             .ok_or_else(|| MoveFault::Target("the connection to the target was lost".into()))?;
         if term.changes == Changes::Stopped {
             self.stage = Stage::Sealing;
-            // Replies that wait for other followers need the lease, so they go first.
+            // Resign only when no client reply still waits for other followers, because sending those replies needs the lease.
             if (subscriber.sync_to(cx, end) && term.source.is_acknowledged(cx))
                 || cx.is_mutant(Mutation::CommitBeforeOk)
             {
@@ -193,7 +193,7 @@ impl Handover {
         let has_opened = domain
             .in_sync()
             .is_some_and(|set| set.start.term > self.term && set.writer == self.to.id);
-        // A fallback that merely stands in does not open its term before a write comes.
+        // A temporary fallback starts its term only at the first client write, so its election already completes the hand-over.
         let is_standing_in =
             is_elected && !self.to.is_permanent && cx.row(self.scope).fallback == Some(self.to.id);
         let has_other_winner =
@@ -278,6 +278,7 @@ impl Copying {
         };
         if let Some((_, since)) = self.round.take_if(|(offset, _)| *offset <= applied) {
             let took = cx.now.saturating_since(since);
+            // If the rounds stop getting shorter, waiting longer would not shorten the pause in writes.
             if took <= CAUGHT_UP_WITHIN || took >= std::mem::replace(&mut self.last_round, took) {
                 return Ok(true);
             }

@@ -23,7 +23,7 @@ struct Peer {
     address: String,
     link: Option<LinkId>,
     is_open: bool,
-    /// When the link was made; without one, when the next may be asked for.
+    /// When the connection was established or, if there is none, when to connect again.
     since: Instant,
     was_down: bool,
 }
@@ -38,8 +38,7 @@ impl Heartbeats {
         Self(peers.collect())
     }
 
-    /// A heartbeat of `member` has come over `link`. If the link is new, this member connects back
-    /// at once.
+    /// Records that a heartbeat from `member` arrived on `link`. If the link is new, this member connects back at once.
     pub fn note_heard(&mut self, links: &mut Links, link: LinkId, member: usize, now: Instant) {
         if links.set_role(link, Role::From(member)) && self.0[member].link.is_none() {
             self.0[member].since = now;

@@ -1,4 +1,4 @@
-//! What a member needs of its host's keys and log.
+//! The interface through which a member accesses the keys and the log of its server or embedded store.
 
 use crate::Stores;
 use bytes::Bytes;
@@ -10,21 +10,21 @@ pub trait Host: Stores {
     /// [`Stores::commit`], so that no write can follow. Returns false if that is not possible in this step.
     fn log_commits(&mut self) -> bool;
 
-    /// Appends a note to the log, ahead of commits that are not logged yet.
+    /// Logs a change of the scopes' replication state, ahead of any commits that are not logged yet.
     fn log_note(&mut self, note: &Note);
 
-    /// Logs `entry` as it is, behind its [`Note::Records`]. It stands for all effects that were recorded since the last commit or
-    /// record, which may be none. Returns the entry's offset in the log's backlog, if the host keeps one.
+    /// Logs `note`, a [`Note::Records`], followed by the unchanged `entry`. The entry replaces any effects recorded
+    /// since the last commit or call. Returns the entry's offset in the log's backlog, if the host keeps one.
     fn log_record(&mut self, note: &Note, entry: &Bytes) -> Option<u64>;
 }
 
-/// What the host has found at its start.
+/// The replication state that the host recovered from its log at startup.
 #[derive(Debug, Default)]
 pub struct Recovered {
-    /// What the log says about the keys, unless it has writes from outside of a group with scopes.
+    /// The logged replication state of each scope. `None` if the log has writes that were made without scopes.
     pub copies: Option<Copies>,
     /// The history of the log, if an elected primary of a group without scopes wrote its last entry.
     pub elected: Option<History>,
-    /// The host keeps a backlog on disk, and lends its journal to [`Member::poll_disk`](super::Member::poll_disk).
+    /// The host keeps a backlog on disk, and passes its journal to [`Member::poll_disk`](super::Member::poll_disk).
     pub has_backlog: bool,
 }

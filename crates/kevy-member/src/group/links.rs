@@ -16,7 +16,7 @@ const WINDOW_BYTES: u64 = 4 * 1024 * 1024;
 const FRAME_COST_BYTES: u64 = 256;
 /// How many frames of a stream may wait to be processed.
 const INBOX_FRAMES: usize = 64 * 1024;
-/// Above this much unsent output, frames that are repeated anyway are left out.
+/// Above this much unsent output, heartbeats and acknowledgements are skipped, since later ones supersede them.
 const OUTPUT_BYTES: usize = 64 * 1024;
 
 /// The longest frame of a stream, which may hold the largest transaction.
@@ -53,18 +53,17 @@ struct Link {
     inbox_bytes: u64,
     /// The bytes that were sent, and for which the peer has not returned credit yet.
     in_flight: u64,
-    /// Frames that wait for credit. Senders ask for the window before each step, so these are the rest of one step, and
-    /// the frames without entries behind it.
+    /// Frames that wait for flow control credit. Senders check the window before each step, so this holds at most the
+    /// rest of one step, and any control frames after it.
     held: VecDeque<Frame>,
-    /// Keys within the window, and the frames behind them. They are compressed at the end of the turn, when no store is latched.
+    /// `Keys` frames that await compression, and the frames after them. They are encoded in `drive`, when no store is locked.
     unencoded: Vec<Frame>,
     /// The bytes that were processed, and for which the peer has not got credit yet.
     owed: u64,
     is_credit_due: bool,
     heard_at: Instant,
     credited_at: Instant,
-    /// Why the connection has ended. It stays until its user removes it, who may process the inbox
-    /// first.
+    /// Why the connection ended. The link is kept until its owner removes it, so that the inbox can still be processed.
     fault: Option<String>,
 }
 
@@ -73,9 +72,9 @@ struct Link {
 pub struct Links {
     by_id: BTreeMap<LinkId, Link>,
     last_id: u64,
-    /// How many accepted connections may be without a role.
+    /// The maximum number of accepted connections whose peer has not identified itself.
     unknown_max: usize,
-    /// Silence before this time does not count.
+    /// Silence before this time does not count towards a connection's timeout.
     excused_until: Instant,
     last_fault: Option<String>,
     /// The member that last connected with the protocol of an earlier release.
@@ -90,7 +89,7 @@ fn cost(frame: &Frame) -> u64 {
 }
 
 impl Links {
-    /// At most `unknown_max` accepted connections may be unidentified.
+    /// Creates an empty set that allows at most `unknown_max` accepted connections from unidentified peers.
     pub fn new(unknown_max: usize) -> Self {
         Self {
             by_id: BTreeMap::new(),
@@ -135,7 +134,7 @@ impl Links {
         id
     }
 
-    /// A connection has come to the election port.
+    /// Registers a connection accepted on the election port. Closes the oldest unidentified one if there are too many.
     pub fn accept(&mut self, now: Instant) -> LinkId {
         let unknown = self.with_role(Role::Unknown);
         if unknown.len() >= self.unknown_max {
@@ -183,7 +182,7 @@ impl Links {
         }
     }
 
-    /// Decodes what has come. Frames of a stream go to its inbox; the next other one is returned.
+    /// Decodes received bytes. A replication stream's frames go to its inbox. For other connections, returns the next frame.
     pub fn poll_frame(&mut self, id: LinkId) -> Option<Frame> {
         let link = self
             .by_id
@@ -221,7 +220,7 @@ impl Links {
         }
     }
 
-    /// The sender of the last frame, if that was refused for being of an earlier release.
+    /// The member whose frame was last rejected for using the protocol of an earlier release.
     pub fn take_outdated(&mut self) -> Option<NodeId> {
         self.outdated.take()
     }
@@ -257,7 +256,7 @@ impl Links {
         }
     }
 
-    /// Tells the peer why, and closes the connection.
+    /// Sends `reason` to the peer, and then closes the connection.
     pub(super) fn refuse(&mut self, id: LinkId, reason: String) {
         if let Some(link) = self.by_id.get_mut(&id) {
             link.held.clear();
@@ -280,7 +279,7 @@ impl Links {
         }
     }
 
-    /// Whether the connection is established, and its peer reads.
+    /// Whether the connection is established and its output is not backed up.
     pub(super) fn is_draining(&self, id: LinkId) -> bool {
         let link = self.by_id.get(&id);
         link.is_some_and(|link| {
@@ -307,7 +306,7 @@ impl Links {
         Some(frame)
     }
 
-    /// As [`Links::pop`], for a frame that no acknowledgement will follow.
+    /// As [`Links::pop`], but returns flow control credit promptly, because no acknowledgement will follow to carry it.
     pub(super) fn pop_and_credit(&mut self, id: LinkId) -> Option<Frame> {
         self.by_id.get_mut(&id)?.is_credit_due = true;
         self.pop(id)
@@ -319,7 +318,7 @@ impl Links {
         self.excused_until = self.excused_until.max(at);
     }
 
-    /// Closes silent connections, sends credit, and announces output. Call it last in a turn.
+    /// Closes silent connections, returns flow control credit, and emits `Action::Send`. Call it after all frames are queued.
     pub fn drive(&mut self, down_after: Duration, now: Instant) {
         let mut silent = Vec::new();
         for (id, link) in self
@@ -351,7 +350,7 @@ impl Links {
         }
     }
 
-    /// What is to be sent over a connection.
+    /// The bytes waiting to be sent on a connection.
     pub fn output(&self, id: LinkId) -> &[u8] {
         self.by_id.get(&id).map_or(&[], |link| &link.output)
     }
@@ -368,7 +367,7 @@ impl Links {
         }
     }
 
-    /// The next connection to make, to send over or to close.
+    /// The next connect, send or close action for the host.
     pub fn poll_action(&mut self) -> Option<Action> {
         self.actions.pop_front()
     }

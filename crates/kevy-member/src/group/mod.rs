@@ -1,10 +1,11 @@
-//! One member of a group with scopes, as a pure machine. The server and the embedded store are its two hosts.
+//! One member of a group with scopes, as a sans-I/O state machine. Its *host* is the server or the embedded store.
 //!
-//! [`kevy_elect::group`] decides who writes each scope. This module replicates the scopes, and tells the host who answers what.
+//! [`kevy_elect::group`] elects each scope's writer. This module replicates the scopes, and tells the host which member serves each.
 //!
-//! A host hands in bytes, disk results and answers with `handle_*`, then calls [`Member::drive`]. While [`Member::has_work`] it lends
-//! its keys to [`Member::work`], one short step at a time, and drives again. It carries out [`Member::poll_action`] and
-//! [`Member::poll_disk`] in order, and returns by [`Member::deadline`]. It passes every log entry through [`Feeds::log`].
+//! The host passes in network bytes, disk results and completions with `handle_*`, and then calls [`Member::drive`].
+//! While [`Member::has_work`], it calls [`Member::work`] with its keys, one short step at a time, and drives again. It
+//! performs the results of [`Member::poll_action`] and [`Member::poll_disk`] in order, and drives again by
+//! [`Member::deadline`]. Every log entry must pass through [`Feeds::log`].
 //!
 //! These items are internal to kevy, and may change.
 

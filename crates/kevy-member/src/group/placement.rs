@@ -1,5 +1,5 @@
-//! What the table of scopes adds to an election: who keeps a copy, who may stand and in which order, and where a scope belongs.
-//! None of it bears on safety.
+//! Derives election preferences from `scopes`: which members replicate a scope, which stand for election and in what
+//! order, and when a scope returns to its configured writer. None of this affects safety.
 
 use super::context::Context;
 use kevy_proto::domain::{
@@ -8,27 +8,27 @@ use kevy_proto::domain::{
 use kevy_proto::election::NodeId;
 use kevy_scope::{Handback, Mutation, ScopeIndex};
 
-/// The order in which members stand for election. Within each priority, the best copy stands first.
+/// The order in which members stand for election. Within one priority, the member with the newest data stands first.
 #[derive(Clone, Copy)]
 enum Priority {
     /// An operator has run `SCOPE TAKEOVER` here.
     Forced,
-    /// The last writer, with its copy intact.
+    /// The last writer, if its data is intact.
     Incumbent,
-    /// A fallback, or a configured writer that follows it.
+    /// A fallback, or a configured writer that currently replicates from its fallback.
     Standby,
-    /// An incumbent or a standby without a trusted copy. Writes would wait while it fetches one.
+    /// An incumbent or standby that may have lost data. Writes would have to wait while it fetches that data.
     Uncertain,
 }
 
 /// What this member and its operator intend for one scope.
 #[derive(Debug, Default)]
 pub(super) struct Intent {
-    /// The regions whose copy an operator has declared complete, until the scope has a writer.
+    /// The key prefixes whose local data `SCOPE TAKEOVER` has declared complete. Cleared once the scope has a writer.
     pub(super) forced: Option<Regions<bool>>,
-    /// This member is the configured writer, has lost its copy or its state, and is to get the scope back.
+    /// This member is the configured writer, and asks to get the scope back after losing its data or its election state.
     pub(super) wants_back: bool,
-    /// By the last view, clients wait for this member to open the scope.
+    /// The last published view tells clients to retry, because this member is about to become the writer.
     pub(super) is_opening: bool,
 }
 
@@ -37,7 +37,7 @@ impl Intent {
         self.forced.as_ref().is_some_and(|regions| *regions.outer())
     }
 
-    /// Tells the election what this member has and wants. `invited` is the target of a move from here.
+    /// Reports this member's replication state and preferences to the election. `invited` is the target of an outgoing move.
     pub(super) fn report(&mut self, cx: &mut Context, scope: ScopeIndex, invited: Option<NodeId>) {
         self.forced.take_if(|_| writer(cx, scope).is_some());
         let forced = self
@@ -60,7 +60,7 @@ impl Intent {
         let is_mutant =
             cx.is_mutant(Mutation::TakeOverEmpty) && cx.row(scope).fallback == Some(cx.own());
         let follows = (is_needed || cx.config.duties.reads.contains(&scope)) && !is_mutant;
-        // A member without a copy vouches for nothing, so it has nothing to catch up with.
+        // A member that does not replicate the scope has nothing to catch up on, so it reports the highest position as synced.
         let synced = if !follows && cx.copy(scope).is_empty() {
             Some(Position {
                 term: u64::MAX,
@@ -106,7 +106,7 @@ impl Intent {
         match domain.in_sync() {
             _ if cx.is_unscoped(scope) && !cx.config.duties.may_be_primary => None,
             _ if self.is_forced() => Some(Priority::Forced),
-            // The group had no scopes before. Its best copy serves them until they have moved.
+            // The group had no scopes before. The member with the newest data serves each scope until it has moved to its writer.
             None if has_position => Some(Priority::Incumbent),
             None => (row.writer == own || may_be_primary).then_some(Priority::Standby),
             Some(set) if set.writer == own && (set.start.term == 0 || is_standby(cx, scope)) => {
@@ -114,7 +114,7 @@ impl Intent {
             }
             Some(set) if set.writer == own => Some(Priority::Uncertain),
             Some(set) => {
-                // A configured writer has no part in a scope that an operator has moved to a third member.
+                // The configured writer does not stand for a scope that an operator has moved to a member other than the fallback.
                 let is_near =
                     Some(set.writer) == row.fallback || cx.peers().index_of(&set.writer).is_none();
                 let is_returning = row.writer == own
@@ -149,7 +149,7 @@ fn describe(contents: &Contents) -> Copy {
     }
 }
 
-/// The member that accepts followers now, which may be this one.
+/// The index of the scope's current writer, which may be this member.
 pub(super) fn writer(cx: &Context, scope: ScopeIndex) -> Option<usize> {
     let domain = cx.domain(scope);
     let is_writer = |index: &usize| {
@@ -163,7 +163,7 @@ pub(super) fn writer(cx: &Context, scope: ScopeIndex) -> Option<usize> {
     }
 }
 
-/// Whether the scope is on its way to this member.
+/// Whether another member is handing the scope over to this member.
 pub(super) fn is_invited(cx: &Context, scope: ScopeIndex) -> bool {
     let mut statuses = cx
         .peers()
@@ -172,7 +172,7 @@ pub(super) fn is_invited(cx: &Context, scope: ScopeIndex) -> bool {
     statuses.any(|status| status.preferences.invited == Some(cx.own()))
 }
 
-/// Whether this member's copy alone would let the scope go on.
+/// Whether this member is known to have every acknowledged write of the scope, and so could take over without fetching.
 pub(super) fn is_standby(cx: &Context, scope: ScopeIndex) -> bool {
     let domain = cx.domain(scope);
     domain.ballot().is_trusted
@@ -188,7 +188,8 @@ pub(super) fn is_moved_here(cx: &Context, scope: ScopeIndex) -> bool {
         .is_some_and(|successor| successor.id == cx.own() && successor.is_permanent)
 }
 
-/// The placement of the last writer. A scope whose keys have changed has none, and returns to its configured writer.
+/// The last writer's record of why it held the scope. Empty if a change of `scopes` altered the scope's keys, which
+/// sends the scope back to its configured writer.
 fn inherited(cx: &Context, scope: ScopeIndex) -> Placement {
     let set = cx
         .domain(scope)
@@ -197,7 +198,7 @@ fn inherited(cx: &Context, scope: ScopeIndex) -> Placement {
     set.map(|set| set.placement).unwrap_or_default()
 }
 
-/// The placement of a term that this member opens.
+/// Records why this member is becoming the writer. That later decides whether the scope returns to its configured writer.
 pub(super) fn placement(cx: &Context, scope: ScopeIndex) -> Placement {
     let configured = cx.row(scope).writer;
     if configured == cx.own() || cx.is_unscoped(scope) || is_moved_here(cx, scope) {
@@ -218,8 +219,8 @@ pub(super) fn placement(cx: &Context, scope: ScopeIndex) -> Placement {
     }
 }
 
-/// The member whose `maxmemory` has to hold a scope that this member opens. That is the configured writer if this member stands in for it,
-/// or only passes the scope on. The keys under no scope have no such member, because every server keeps them.
+/// The member against whose `maxmemory` a scope counts when this member starts writing it: the configured writer if
+/// this member holds it only temporarily. `None` for the keys outside any scope, which every server keeps.
 pub(super) fn share_of(cx: &Context, scope: ScopeIndex) -> Option<NodeId> {
     let (placement, configured) = (placement(cx, scope), cx.row(scope).writer);
     let is_temporary = placement.is_takeover || placement.configured != Some(configured);
@@ -239,7 +240,7 @@ pub(super) fn first_followers(cx: &Context, scope: ScopeIndex) -> Vec<(NodeId, P
         let was_in_sync =
             status.ballot.is_trusted && last.is_some_and(|set| domain.is_in_sync(set, id, copy));
         let has_all = was_in_sync || position.offset.saturating_add(1) == history.position().offset;
-        // A last writer that no longer stands is shutting down, or does not keep its copy.
+        // If the last writer no longer stands for election, it is shutting down or about to delete its keys.
         let is_leaving =
             status.preferences.priority.is_none() && last.is_some_and(|set| set.writer == id);
         (has_all && status.preferences.follows && !is_leaving && cx.peers().is_connected(index))
@@ -248,7 +249,7 @@ pub(super) fn first_followers(cx: &Context, scope: ScopeIndex) -> Vec<(NodeId, P
     followers.collect()
 }
 
-/// For a writer: the configured writer, if that is back, and whether the scope is to move there without an operator.
+/// If the scope should return to its configured writer and that member is up, returns its id and whether to move automatically.
 pub(super) fn returned_writer(
     cx: &Context,
     scope: ScopeIndex,

@@ -1,4 +1,4 @@
-//! One scope of a member: it carries out the duty that the election gives it.
+//! A member's state for one scope. It writes, replicates or supplies the keys, as the election directs.
 
 use super::Host;
 use super::context::{Context, in_stream};
@@ -21,15 +21,15 @@ pub(super) struct Scope {
     pub(super) index: ScopeIndex,
     pub(super) intent: Intent,
     pub(super) follower: Follower,
-    /// The term in which this member writes, from its first record until its last.
+    /// Set while this member is the writer, from the first record of its term until the last.
     pub(super) term: Option<Term>,
     pub(super) handover: Option<Handover>,
     /// The stream to an election winner that fetches keys from this member.
     supply: Option<Subscriber>,
-    /// The last term in which this member has waited as a fallback, and the last in which a client has asked it to write.
+    /// The last term in which this member, as the elected fallback, waited for a first write, and the last term in which one arrived.
     stood_in: u64,
     written_in: u64,
-    /// Some member has led the scope in this run.
+    /// The scope has had an election winner since this member started.
     pub(super) has_had_winner: bool,
 }
 
@@ -38,13 +38,13 @@ pub(super) struct Scope {
 pub(super) struct Term {
     pub(super) source: Source,
     pub(super) changes: Changes,
-    /// The member whose `maxmemory` has to hold the keys.
+    /// The member against whose `maxmemory` the scope's keys count.
     pub(super) share: Option<NodeId>,
     /// The flush that makes the first record durable.
     flush: u64,
     /// Set when the term is lost: the barrier after which no thread relies on its lease.
     closing: Option<u64>,
-    /// After an edit of `scopes`: where the scope goes next, and until when clients wait for that.
+    /// After a change of `scopes`: the member that the scope will move to next, and until when clients are told to retry.
     pub(super) in_transit: Option<(NodeId, Instant)>,
 }
 
@@ -55,7 +55,7 @@ pub(super) enum Changes {
     Stopped,
     /// Clients, expiry and eviction change the keys.
     Allowed,
-    /// The view refuses clients. Commands that it has admitted before may run until this barrier has passed.
+    /// New writes are refused, but commands admitted earlier may run until this barrier has passed.
     Quiescing(u64),
     /// Nobody changes the keys, but the last commits may not be logged yet.
     Draining,
@@ -80,14 +80,14 @@ impl Scope {
         self.term.as_ref().map(|term| &term.source)
     }
 
-    /// The term, while clients, expiry and eviction change the keys.
+    /// This member's term as the writer, if clients, expiry and eviction can currently change the keys.
     pub(super) fn changing_term(&self) -> Option<&Term> {
         self.term
             .as_ref()
             .filter(|term| matches!(term.changes, Changes::Allowed | Changes::Quiescing(_)))
     }
 
-    /// Whether this member has lost a term whose writes may still run. No ballot of a later term is stored until then.
+    /// Whether this member has stopped leading, but writes of its term may still be running. No later term is stored until they end.
     pub(super) fn is_closing(&self, cx: &Context) -> bool {
         let domain = cx.domain(self.index);
         self.source()
@@ -99,7 +99,7 @@ impl Scope {
             && cx.domain(self.index).handover().is_none()
     }
 
-    /// Whether this member has won as a fallback, and waits for a write before it opens the term.
+    /// Whether this member was elected as the fallback, and waits for a client's write before it starts its term.
     pub(super) fn is_standing_in(&self, cx: &Context) -> bool {
         cx.domain(self.index).leads() && self.stood_in == cx.domain(self.index).term()
     }
@@ -108,7 +108,7 @@ impl Scope {
         self.written_in = cx.domain(self.index).term();
     }
 
-    /// Accepts a subscription, or says why not.
+    /// Accepts another member's request to replicate or fetch the scope, or returns the reason for refusing.
     pub(super) fn subscribe(
         &mut self,
         cx: &mut Context,
@@ -139,7 +139,7 @@ impl Scope {
         Ok(())
     }
 
-    /// Whether the keys are one copy, which does not change during the term of `request`.
+    /// Whether an election winner can fetch the requested keys: they share one replication state, and will not change in its term.
     fn can_supply(&self, cx: &Context, request: &Subscription) -> bool {
         let (domain, contents) = (
             cx.domain(self.index),
@@ -152,7 +152,7 @@ impl Scope {
         is_still && matches!(contents, Some(Contents::Whole(_) | Contents::Unknown))
     }
 
-    /// Does what is due and needs no keys.
+    /// Does all pending work that needs no access to the keyspace.
     pub(super) fn drive(&mut self, cx: &mut Context) {
         if self.term.is_some() {
             self.drive_term(cx);
@@ -171,7 +171,8 @@ impl Scope {
         }
     }
 
-    /// A fallback opens its term only for a client's write. Until then the last writer may return, and keeps all of its writes.
+    /// Decides whether this election winner starts its term now. A fallback waits for a client's write, so that until
+    /// then the last writer can return without losing any of its writes.
     fn decide_opening(&mut self, cx: &mut Context) {
         let (scope, domain) = (self.index, cx.domain(self.index));
         let is_fallback = cx.row(scope).fallback == Some(cx.own())
@@ -200,7 +201,7 @@ impl Scope {
                 cx.report(Effect::Report(Report::GaveBack { scope, to: last }));
                 cx.domain_mut(scope).resign();
             }
-            // The last writer has lost its copy, or was up all the time and could not be elected.
+            // The last writer is up, but has lost its data or could not be elected, so do not wait for it.
             Some(_) => cx.domain_mut(scope).begin_opening(),
         }
     }
@@ -214,7 +215,7 @@ impl Scope {
         }
         if is_closing {
             term.source.disconnect(cx);
-            // Closing the feed releases replies, so every thread must first know that the lease is gone.
+            // Closing the feed unblocks waiting replies, so every thread must first know that the lease is gone.
             let barrier = *term.closing.get_or_insert_with(|| cx.barriers.request());
             if term.changes == Changes::Stopped && cx.barriers.has_passed(barrier) {
                 cx.feeds.close(scope);
@@ -237,7 +238,7 @@ impl Scope {
         }
     }
 
-    /// The next state of [`Term::changes`], if entering it changes which keys the stores treat as foreign.
+    /// The next state of [`Term::changes`], if that transition must enable or disable expiry and eviction for the scope.
     pub(super) fn due_changes(&self, cx: &Context) -> Option<Changes> {
         match self.term.as_ref()?.changes {
             Changes::Stopped if self.should_write(cx) => Some(Changes::Allowed),
@@ -293,7 +294,7 @@ impl Scope {
         }
     }
 
-    /// Logs an empty record on a new branch. Every copy that has it outranks all copies of earlier terms.
+    /// Starts this member's term by logging an empty record on a new history branch. Data with that record outranks all earlier terms.
     fn open(&mut self, cx: &mut Context, host: &mut dyn Host) {
         assert!(self.follower.is_idle(), "a scope is written or followed");
         let (scope, term, branch) = (
@@ -304,7 +305,7 @@ impl Scope {
         if let Some(position) = cx.copy(scope).position() {
             cx.notice(Notice::Applied(scope, in_stream(position)));
         } else {
-            // The keys were merged, or are new. No other copy can continue to this state by records.
+            // The keys are new, or merged from several histories. Start a new history, which other members can join only by a full sync.
             let histories = cx
                 .copy(scope)
                 .contents()
@@ -360,7 +361,8 @@ impl Scope {
         });
     }
 
-    /// Who is about to write a scope that this member only passes on after an edit. A small scope then has no writer in between.
+    /// The next writer, if this member holds the scope only to pass it on after a change of `scopes`. Clients wait for
+    /// that move, so a small scope has no interim writer.
     fn next_writer(&self, cx: &Context) -> Option<NodeId> {
         let (scope, configured) = (self.index, cx.row(self.index).writer);
         if cx.router.table().len() == 1 {

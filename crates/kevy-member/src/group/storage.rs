@@ -1,4 +1,4 @@
-//! A member's spools and files of unreplicated keys. One operation runs at a time.
+//! Queues the I/O on spooled full syncs and on files of unreplicated keys. One operation runs at a time.
 
 use bytes::Bytes;
 use kevy_log::{DiskAction, DiskOperation, DiskResult, DiskTask, MOST_COPIES_ASIDE};
@@ -15,13 +15,13 @@ const SMALL_FILES: (usize, u64) = (256, 16 * 1024 * 1024);
 
 #[derive(Debug, Default)]
 pub(super) struct Storage {
-    /// A follower waits for its writes and reads, so there are only a few jobs for each scope.
+    /// The queued jobs. There are only a few per scope, because a follower waits for its reads and writes.
     jobs: VecDeque<Job>,
     /// How many actions of the first job have succeeded.
     step: usize,
     /// How many jobs have ended.
     done: u64,
-    /// The number and the result of each scope's last attempt.
+    /// The job number and the result of each scope's last `attempt`.
     results: BTreeMap<ScopeIndex, (u64, DiskResult)>,
     retry_at: Instant,
     /// The files of unreplicated keys, the oldest first.
@@ -33,7 +33,7 @@ pub(super) struct Storage {
 struct Job {
     file: String,
     actions: Vec<DiskAction>,
-    /// The scope that takes the result. Without one, the job is repeated until it succeeds.
+    /// The scope that receives the result. If `None`, the job is retried until it succeeds.
     attempt_of: Option<ScopeIndex>,
 }
 
@@ -66,7 +66,7 @@ impl Storage {
         number <= self.done
     }
 
-    /// Asks for actions that may fail. Returns a number for [`Storage::take_result`].
+    /// Queues file actions that are not retried on failure. Returns a number for [`Storage::take_result`].
     pub(super) fn attempt(
         &mut self,
         scope: ScopeIndex,
@@ -98,8 +98,7 @@ impl Storage {
         file
     }
 
-    /// Records the size of a file of unreplicated keys, and removes those beyond the bound. The
-    /// oldest stays, as with `kevy.replaced.*`.
+    /// Records the size of a file of unreplicated keys, and deletes surplus files. The oldest is always kept, like `kevy.replaced.*`.
     pub(super) fn note_file(&mut self, file: SavedKeys) {
         self.last_number = self.last_number.max(file.number);
         match self
@@ -118,7 +117,7 @@ impl Storage {
                     .fold(0, u64::saturating_add)
                     <= SMALL_FILES.1
         };
-        // A file without a size is still being written, and may turn out to be needless.
+        // Ignore files of size 0: they are still being written, and may turn out to be unnecessary.
         while let complete = self
             .saved
             .iter()

@@ -1,4 +1,4 @@
-//! Converts between the table of scopes and the stems and regions of the election.
+//! Converts between the scope table and the election's types for key prefixes (`Stem`, `Shape`, `Regions`).
 
 use crate::Stores;
 use crate::keys::Keys;
@@ -23,7 +23,7 @@ pub(super) fn shapes(table: &ScopeTable) -> Vec<Shape> {
     all.iter().map(|stem| Shape::of(stem, &all)).collect()
 }
 
-/// A scope, or one region of it, as a scope of a finer table.
+/// Selects the keys of a scope, or of one prefix within it. `table` has extra prefixes, so that the selection is exactly one scope.
 #[derive(Clone, Debug)]
 pub(super) struct Selection {
     pub(super) region: Regions<bool>,

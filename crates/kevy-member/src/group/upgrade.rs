@@ -1,4 +1,4 @@
-//! Converts formats 1 and 2 of `scopes.meta`. They have terms from 0 on, and generations in place of positions.
+//! Converts formats 1 and 2 of `scopes.meta`. They count terms from 0, and version the data by *generations* instead of positions.
 
 use super::table::stem_of;
 use kevy_proto::domain::{
@@ -8,7 +8,7 @@ use kevy_proto::election::Vote;
 use kevy_proto::scope::{CopyState, Generation, Prefix, ScopeState};
 use kevy_scope::ScopeTable;
 
-/// Generations rank copies as positions do. Within a generation the writer's copy is ahead.
+/// Maps an old data version (generation) to a position that ranks the same. Within a generation, the writer ranks highest.
 fn position(generation: Generation, is_written: bool, branch: u64) -> Position {
     let offset = generation.number.min(u64::MAX / 8) * 2 + u64::from(is_written);
     Position {
@@ -18,7 +18,7 @@ fn position(generation: Generation, is_written: bool, branch: u64) -> Position {
     }
 }
 
-/// The state and the contents that an old file stands for. `branch` is a random id.
+/// Converts an old `scopes.meta` to the election state and each scope's replication state. `branch` is a random history id.
 pub(super) fn convert(
     old: &ScopeState,
     table: &ScopeTable,
@@ -66,7 +66,7 @@ fn convert_scope(
     let configured = table
         .find(prefix.as_bytes())
         .map(|scope| table.scope(scope).writer);
-    // A scope in its first term may have no record.
+    // The old file may have no entry for a scope that is still in its first term.
     let record = old
         .memory
         .scopes

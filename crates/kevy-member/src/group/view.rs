@@ -1,4 +1,4 @@
-//! What a member answers for each scope.
+//! Decides for each scope whether this member serves, redirects or refuses commands.
 
 use super::context::Context;
 use super::scope::{Changes, Scope};
@@ -8,14 +8,14 @@ use kevy_proto::election::NodeId;
 use kevy_scope::{ScopeRole, ScopeView};
 
 impl Scope {
-    /// How this member answers commands on the scope. `before` is the posture in the last view.
+    /// How this member answers commands on the scope. `before` is its role in the last published view.
     pub(super) fn scope_view(&self, cx: &Context, before: Option<ScopeRole>) -> ScopeView {
         let (holder, domain) = (self.holder(cx), cx.domain(self.index));
         let is_vacant = self.is_vacant(cx, holder);
         let scope_role = match &self.handover {
             // Clients wait here until the target knows that it is the next writer.
             Some(handover) if handover.has_stopped_writes() => ScopeRole::Moving(handover.to().id),
-            // Without a lease, this state tells the host to abandon the replies of the lost term.
+            // `Moving` without a lease tells the host to abandon the pending replies of the lost term.
             _ if self.is_closing(cx) => ScopeRole::Moving(cx.own()),
             _ if domain.leads() => self.role_of_winner(cx, before),
             _ if is_vacant => ScopeRole::Fenced,
@@ -53,7 +53,7 @@ impl Scope {
             < cx.policy.min_replicas;
         match term.in_transit {
             Some((to, until)) if cx.now < until => ScopeRole::Moving(to),
-            // Clients retry after `-QUIESCED`, and would fail on `-NOREPLICAS`.
+            // While followers are still connecting, reply `-QUIESCED`, which clients retry, instead of `-NOREPLICAS`.
             _ if lacks_followers
                 && term.source.expects_followers(cx.now)
                 && before != Some(ScopeRole::Open) =>
@@ -64,7 +64,7 @@ impl Scope {
         }
     }
 
-    /// The member that writes the scope, is about to, or did last. It is no member if the scope has never had a writer.
+    /// The scope's current, next or last writer. If it has never had one, this is the configured writer, which may not be a member.
     pub(super) fn holder(&self, cx: &Context) -> NodeId {
         let (domain, peers) = (cx.domain(self.index), cx.peers());
         if domain.leads() {
@@ -98,7 +98,7 @@ impl Scope {
             .unwrap_or(cx.row(self.index).writer)
     }
 
-    /// Whether this member would be the next to write.
+    /// Whether this member is likely to become the scope's next writer.
     fn is_next(&self, cx: &Context, holder: NodeId) -> bool {
         let domain = cx.domain(self.index);
         holder == cx.own()
@@ -118,7 +118,7 @@ impl Scope {
             || (domain.role() == RoleName::Follower && self.is_next(cx, holder) && lacks_keys())
     }
 
-    /// Where writes go while another member holds the scope, or nobody.
+    /// Decides where to redirect writes while this member is not the scope's writer.
     fn redirect(&self, cx: &Context, holder: NodeId) -> ScopeRole {
         let (domain, row, own) = (cx.domain(self.index), cx.row(self.index), cx.own());
         if self.is_next(cx, holder) {
@@ -134,7 +134,7 @@ impl Scope {
                 ScopeRole::Fenced
             };
         }
-        // Members without a part in the scope follow their table as long as that leads anywhere, also after a move.
+        // Members with no role in the scope redirect to its configured writer while that is up, even after a move.
         let fallback = row.fallback.filter(|id| cx.peers().index_of(id).is_some());
         let knows_better = row.writer == own
             || [Some(own), Some(holder)].contains(&fallback)
@@ -148,7 +148,7 @@ impl Scope {
         })
     }
 
-    /// Whether the copy has records of an earlier term that the present writer lacks.
+    /// Whether this member has writes from an earlier term that the current writer lacks.
     pub(super) fn is_outdated(&self, cx: &Context) -> bool {
         let both = cx
             .copy(self.index)
@@ -168,7 +168,7 @@ impl Scope {
             && !cx.is_unscoped(self.index)
             && cx.peers().index_of(&cx.row(self.index).writer).is_none()
         {
-            // The scope has never had a writer, so it is empty unless a member has brought keys.
+            // The scope has never had a writer, so it is empty unless some member has keys from before it was configured.
             let is_empty = |index| {
                 cx.status(self.index, index)
                     .is_some_and(|status| status.copies == domain.local().copies)
@@ -183,7 +183,7 @@ impl Scope {
             return false;
         }
         let is_last_writer = domain.in_sync().is_some_and(|set| set.writer == cx.own());
-        // The clients of a returning writer expect it to have their writes, also those that went to its fallback.
+        // A returning writer serves no reads until it has caught up: clients expect it to have the writes that its fallback accepted.
         let is_replaced = cx.row(self.index).writer == cx.own()
             && domain.in_sync().is_some_and(|set| {
                 set.placement.is_takeover && !is_last_writer && !is_gone(cx, set.writer)

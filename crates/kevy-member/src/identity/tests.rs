@@ -1,4 +1,4 @@
-//! Members agree on one id.
+//! Tests that the members agree on one group id.
 
 use super::*;
 use bytes::Bytes;
@@ -63,7 +63,7 @@ fn settle(sites: &mut [Site]) {
 }
 
 #[test]
-fn crashes_never_leave_two_ids() {
+fn members_agree_on_one_group_id_despite_crashes() {
     for seed in 0..200 {
         let (mut rng, mut sites) = (Rng::from_seed(seed), new_group(seed));
         for _ in 0..100 {
@@ -92,7 +92,7 @@ fn a_group_id_is_generated_only_after_the_last_member_is_upgraded() {
 }
 
 #[test]
-fn a_member_with_or_without_its_disk_ignores_another_group() {
+fn a_member_ignores_another_group_even_after_losing_its_disk() {
     let (mut ours, mut theirs) = (new_group(1), new_group(2));
     settle(&mut ours);
     settle(&mut theirs);

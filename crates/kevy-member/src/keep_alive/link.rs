@@ -1,4 +1,4 @@
-//! One keep-alive connection. It goes to the election port of a member that has announced a token.
+//! One keep-alive connection to another member's election port. Each end is identified by the token that its heartbeats announce.
 //!
 //! ```text
 //! connection   magic  from:u64  to:u64  ping*    the tokens of both ends; little-endian
@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-/// The first bytes of a keep-alive connection. As the length of an election frame it is invalid.
+/// The first bytes of a keep-alive connection. They are invalid as the length of an election frame, so the two cannot be confused.
 pub const KEEP_ALIVE_MAGIC: [u8; 4] = *b"\xffKA1";
 
 /// A ping that only shows that the connection works.
@@ -21,12 +21,12 @@ const BUSY: u8 = 1;
 /// A ping that is sent because the receiver is busy.
 const ANSWER: u8 = 2;
 
-/// How many idle pings are sent within the time after which a silent connection ends.
+/// How many idle pings are sent per `down_after`, the timeout of a silent connection.
 const IDLE_PINGS: u32 = 4;
-/// How many connections of others are kept, for each member.
+/// The maximum number of incoming keep-alive connections per member.
 const ACCEPTED_PER_MEMBER: usize = 4;
 
-/// A connection that a host serves apart from the shards, by [`KeepAlive::step`].
+/// A keep-alive connection. The host drives it with [`KeepAlive::step`], outside the shard threads.
 #[derive(Debug)]
 pub struct KeepAlive {
     shared: Arc<KeepAlives>,
@@ -61,7 +61,7 @@ impl KeepAlives {
         self.link(end, Vec::new(), now)
     }
 
-    /// A connection has begun with [`KEEP_ALIVE_MAGIC`], which `input` includes. None if there are too many.
+    /// Accepts a connection whose `input` starts with [`KEEP_ALIVE_MAGIC`]. Returns `None` if there are too many connections.
     pub fn accepted(self: &Arc<Self>, input: Vec<u8>, now: Instant) -> Option<KeepAlive> {
         let state = &mut *self.state.lock();
         (state.accepted_links < state.peers.len() * ACCEPTED_PER_MEMBER).then(|| {
@@ -97,8 +97,8 @@ impl KeepAlives {
 }
 
 impl KeepAlive {
-    /// Takes the bytes that have come, if any, and appends those to send. Returns the longest time until the next call, or none
-    /// if the connection is to end. `clock` reads the shards' monotonic clock.
+    /// Handles any received `bytes`, and appends the bytes to send to `out`. Returns the longest delay until the next
+    /// call, or `None` if the connection must close. `clock` reads the shards' monotonic clock.
     pub fn step(
         &mut self,
         bytes: &[u8],
@@ -156,8 +156,7 @@ impl KeepAlive {
         (now < self.heard_at + timing.down_after).then_some(wait)
     }
 
-    /// Answers the pings that have arrived. Returns `None` if the peer is not a member in its
-    /// present run, or breaks the protocol.
+    /// Echoes the received pings. Returns `None` if the peer's tokens are unknown or outdated, or it violates the protocol.
     fn echo(
         &mut self,
         state: &mut State,
@@ -258,7 +257,7 @@ mod tests {
             self.members[0].hold(leases, Quorum::of_table(0, 2), Some(at(5000)));
         }
 
-        /// Returns the end of the lease after `seconds`, in which member `busy` takes no turn.
+        /// Runs until `seconds` while the event loop of member `busy` is blocked. Returns the end of the lease.
         fn run(&mut self, busy: usize, seconds: u64) -> Instant {
             for now in (1000..=seconds * 1000).step_by(200).map(at) {
                 self.members[1 - busy].note_turn(0, now);
@@ -276,7 +275,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lease_lasts_while_either_end_is_busy_up_to_the_limit() {
+    fn keep_alives_extend_the_lease_while_either_member_is_busy_but_not_forever() {
         for busy in [0, 1] {
             assert_eq!(Pair::new().run(busy, 20), at(24_000));
             assert!(Pair::new().run(busy, 60) < at(36_000));
@@ -284,7 +283,7 @@ mod tests {
     }
 
     #[test]
-    fn a_hung_disk_or_a_yielding_member_gets_no_keep_alives() {
+    fn keep_alives_do_not_extend_the_lease_of_a_member_with_a_hung_or_failing_disk() {
         let mut pair = Pair::new();
         pair.members[0].note_disk_call(0, true);
         assert_eq!(pair.run(0, 8), at(5000));
@@ -304,7 +303,7 @@ mod tests {
     }
 
     #[test]
-    fn pings_for_another_run_or_to_a_stopped_member_are_not_answered() {
+    fn a_keep_alive_connection_ends_when_its_member_restarts_or_stops() {
         let (pair, mut out) = (Pair::new(), Vec::new());
         let [(mut to, mut from), _] = pair.links;
         to.step(&[], &mut out, || at(0));

@@ -1,8 +1,7 @@
-//! Keep-alives renew promises and leases while a slow command holds up the thread that sends heartbeats.
+//! Keep-alive pings renew leases, and hold off elections, while a slow command blocks the thread that sends heartbeats.
 //!
-//! Each [`KeepAlive`] connection runs on a thread of its own and records a [`Contact`] here. The election or the scopes take the
-//! contacts before they act on a reading of the clock, and other shards extend their leases by them
-//! (docs/decisions/0025-failing-over.md).
+//! Each [`KeepAlive`] connection runs on its own thread and records its pings here as a [`Contact`]. The election reads the contacts
+//! before it acts on a clock reading, and other shards use them to extend their leases (docs/decisions/0025-failing-over.md).
 
 mod link;
 
@@ -14,18 +13,18 @@ use kevy_proto::time::Instant;
 use parking_lot::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-/// After this many heartbeats without a turn, shard 0 counts as busy.
+/// Shard 0 counts as busy once its event loop has been blocked for this many heartbeat intervals.
 const BUSY_AFTER_HEARTBEATS: u32 = 2;
-/// After this many times `down_after` without a turn, a shard counts as stuck: 30 s.
+/// A shard counts as stuck once its event loop has been blocked for this multiple of `down_after` (30 s).
 const STUCK_AFTER_DOWNS: u32 = 6;
 
 /// What the shards of a member share with its keep-alive connections.
 #[derive(Debug)]
 pub struct KeepAlives {
-    /// The last turn of each shard.
+    /// When each shard last began an iteration of its event loop.
     turns: Box<[Turn]>,
-    /// Raised under the lock, before a connection reads the clock to record a contact. So whoever finds it unchanged after reading
-    /// the clock has every contact from before that reading.
+    /// Incremented under the lock, before a connection reads the clock to record a ping. So a thread that reads the
+    /// clock and then finds this unchanged has seen every ping from before that reading.
     changes: AtomicU64,
     state: Mutex<State>,
 }
@@ -40,7 +39,7 @@ struct Turn {
 #[derive(Debug, Default)]
 struct State {
     timing: Timing,
-    /// Names this run of the member. None before its start and after its stop.
+    /// Identifies this run of the member. `None` before `start` and after `stop`.
     token: Option<u64>,
     is_yielding: bool,
     /// The state of each member, in the order of the table. This member's entry is unused.
@@ -48,7 +47,7 @@ struct State {
     last_link: u64,
     accepted_links: usize,
     held: Option<Held>,
-    /// The latest end of a lease that a shard may know.
+    /// The latest lease expiry that any shard may have been told.
     latest_end: Instant,
 }
 
@@ -65,7 +64,7 @@ struct Peer {
     contact: Contact,
 }
 
-/// The leases that shard 0 has last told the others of.
+/// The leases that shard 0 last published to the other shards.
 #[derive(Debug)]
 struct Held {
     /// The name of each lease: a scope and its term, or 0 and an epoch in a group without scopes.
@@ -87,32 +86,32 @@ impl KeepAlives {
         }
     }
 
-    /// The member has begun to announce `token`.
+    /// Enables keep-alives. `token` identifies this run of the member, and is announced in its heartbeats.
     pub fn start(&self, token: u64, members: usize, timing: Timing) {
         let mut state = self.state.lock();
         (state.token, state.timing) = (Some(token), timing);
         state.peers = vec![Peer::default(); members];
     }
 
-    /// Ends all connections. It must be called before another run starts, which knows nothing of their promises.
+    /// Ends all connections. Call it before restarting the member, since the new run would not know of the leases that they extend.
     pub fn stop(&self) {
         self.state.lock().token = None;
     }
 
-    /// A shard begins a turn.
+    /// Records that a shard begins an iteration of its event loop.
     #[inline]
     pub fn note_turn(&self, shard: usize, now: Instant) {
         self.turns[shard].began.store(now.nanos, Ordering::Relaxed);
     }
 
-    /// A shard enters or leaves a call that blocks on a hung disk. Such a stall gets no keep-alives.
+    /// Records that a shard enters or leaves a blocking disk call. Keep-alives do not extend leases during a stall in such a call.
     #[inline]
     pub fn note_disk_call(&self, shard: usize, is_inside: bool) {
         let flag = &self.turns[shard].is_in_disk_call;
         flag.store(is_inside, Ordering::Relaxed);
     }
 
-    /// Whether some shard has had no turn for too long.
+    /// Whether any shard's event loop has been blocked for too long.
     pub fn is_stuck(&self, now: Instant) -> bool {
         let state = self.state.lock();
         state.token.is_some() && self.is_stuck_by(&state.timing, now)
@@ -123,12 +122,12 @@ impl KeepAlives {
         self.turns.iter().any(|turn| turn.began() + limit <= now)
     }
 
-    /// While the member is silent in order to be replaced, it sends no keep-alives either.
+    /// Suspends lease renewal by keep-alives while the member withholds its heartbeats so that another member takes over.
     pub fn set_yielding(&self, is_yielding: bool) {
         self.state.lock().is_yielding = is_yielding;
     }
 
-    /// A member has announced its token, or that it has no keep-alives.
+    /// Records the keep-alive token in a member's heartbeat. `None` means that the member has no keep-alives.
     pub fn hear(&self, member: usize, token: Option<u64>, now: Instant) {
         let peer = &mut self.state.lock().peers[member];
         if peer.run.map(|(known, _)| known) != token {
@@ -148,7 +147,7 @@ impl KeepAlives {
         Some(member)
     }
 
-    /// The contacts, unless nothing has changed since the call that set `seen`. To be called after reading the clock.
+    /// The keep-alive state of each member, or nothing if unchanged since the call that set `seen`. Call it after reading the clock.
     #[inline]
     pub fn poll_contacts(&self, seen: &mut u64) -> Vec<(usize, Contact)> {
         let changes = self.changes.load(Ordering::SeqCst);
@@ -162,8 +161,7 @@ impl KeepAlives {
             .collect()
     }
 
-    /// Records all leases of the member. Call it before shards are told of leases that end by
-    /// `told`.
+    /// Records all of this member's leases. Call it before publishing them to the shards. `told` is the latest expiry to be published.
     pub fn hold<'a>(
         &self,
         leases: impl Iterator<Item = ((usize, u64), &'a Lease)>,
@@ -186,8 +184,7 @@ impl KeepAlives {
         });
     }
 
-    /// The end of a lease that a shard knows to last until `end`, with any extension by
-    /// keep-alives.
+    /// Extends `end`, the lease expiry that a shard knows, by any renewals from keep-alives.
     pub fn lease_end(&self, end: Instant) -> Instant {
         let state = &mut *self.state.lock();
         let length = state.timing.lease;

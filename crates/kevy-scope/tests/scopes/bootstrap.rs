@@ -1,4 +1,4 @@
-//! Keys that are there before a member knows of scopes: in a new group, and after `scopes.meta` was lost.
+//! Tests of members that have keys but no scope state: in a new group, and after `scopes.meta` was lost.
 
 use super::cluster::{A, B, C};
 use super::world::{Options, World};
@@ -16,7 +16,7 @@ fn options(scopes: &'static str, seed: u64) -> Options {
     }
 }
 
-/// A group that has not formed, in which each member has so many keys of each scope.
+/// A new group of stopped members, in which member `i` has `counts[i]` keys of each scope on disk.
 fn with_keys(counts: [u64; 3], seed: u64) -> World {
     let mut world = World::new(options("p:=a|b, q:=b", seed));
     for (member, count) in counts.into_iter().enumerate() {
@@ -32,7 +32,7 @@ fn with_keys(counts: [u64; 3], seed: u64) -> World {
     world
 }
 
-/// Starts all members, and checks that no scope opens with fewer keys than `count`.
+/// Starts all members, and checks that a scope accepts writes only when its writer has all `count` keys.
 fn opens_with(world: &mut World, count: usize) {
     world.heal();
     for _ in 0..1_500 {
@@ -83,10 +83,10 @@ fn every_scope_starts_from_the_newest_copy_when_a_group_gains_scopes() {
 }
 
 #[test]
-fn a_generation_from_before_the_elections_does_not_outrank_their_copies() {
+fn stale_scope_state_does_not_outrank_data_written_later_without_scopes() {
     let mut earlier = World::new(options("p:=a|b, q:=b", 1));
     earlier.pass(8_000);
-    // `b` got its scopes back early, and has heard of the last generations without learning any term.
+    // `b` re-enabled `scopes` early. It learned the scopes' last data versions (generations), but no terms.
     let mut heard = earlier.sites[B].file.clone().expect("it has joined");
     heard.memory.forgotten = true;
     heard.memory.scopes.clear();
@@ -121,7 +121,7 @@ fn a_scope_whose_only_copy_is_gone_is_not_served_empty() {
 }
 
 #[test]
-fn keys_without_their_state_file_outrank_an_empty_writer() {
+fn an_empty_writer_cannot_take_over_while_a_member_without_a_state_file_has_keys() {
     let mut world = World::new(Options {
         min_replicas: 1,
         ..options("p:=a, q:=b", 1)
@@ -156,7 +156,7 @@ fn keys_without_their_state_file_outrank_an_empty_writer() {
 }
 
 #[test]
-fn a_follower_saves_the_writes_that_its_writer_has_lost() {
+fn a_follower_dumps_writes_that_its_writer_lost_to_a_file_before_dropping_them() {
     let mut world = World::new(Options {
         min_replicas: 1,
         ..options("p:=a, q:=b", 1)

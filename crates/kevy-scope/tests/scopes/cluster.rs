@@ -1,15 +1,15 @@
-//! Starting a cluster, and what its members answer.
+//! Tests of cluster startup, and of which members accept or redirect writes.
 
 use super::world::{Options, World, id};
 use kevy_scope::{Answer, Handback, Mutation, ScopeIndex, ScopeRole};
 
-/// The scope `p:`, written by `a`, with `b` as its fallback.
+/// A key in the scope `p:`, whose writer is `a` and whose fallback is `b`.
 pub(crate) const P: &[u8] = b"p:1";
 pub(crate) const A: usize = 0;
 pub(crate) const B: usize = 1;
 pub(crate) const C: usize = 2;
 
-/// Three members that have found each other.
+/// A running cluster of three members that has finished starting up.
 pub(crate) fn settled(handback: Handback) -> World {
     world(3, handback, Mutation::None)
 }
@@ -85,7 +85,7 @@ fn without_faults_writers_accept_writes_and_other_members_redirect_to_them() {
     let files = |world: &World| [A, B, C].map(|member| world.sites[member].file.clone());
     let before = files(&world);
     assert!(world.put(A) && !world.put(B) && !world.put(C));
-    // Nothing has happened that must be remembered.
+    // Ordinary writes do not change `scopes.meta`.
     assert_eq!(files(&world), before);
     assert_eq!([A, B, C].map(|member| world.copy_of(member)), [1, 1, 0]);
     world.is_clean();

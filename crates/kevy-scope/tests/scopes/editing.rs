@@ -1,10 +1,10 @@
-//! Edits of `scopes`, at once and by rolling restart.
+//! Tests of changing `scopes`, on all members at once and by rolling restart.
 
 use super::cluster::{A, B, C, misdirected};
 use super::world::{Options, World, id, index_of};
 use kevy_scope::{Answer, Mutation};
 
-/// Clients write keys that end in digits, so each of these has keys under every prefix of the others.
+/// The `scopes` settings to switch between. Test keys end in random digits, so nested prefixes such as `p:1` always have keys.
 pub(crate) const TABLES: [&str; 8] = [
     "p:=a|b, q:=c",
     "p:=a|b, p:1=c|a, q:=c",
@@ -37,7 +37,7 @@ impl World {
         self.start(member);
     }
 
-    /// Each scope is with its configured writer, and has every write that was accepted.
+    /// Checks that each scope ends up at its configured writer, with every accepted write.
     #[track_caller]
     pub(crate) fn check_settled(&mut self, what: &str) {
         self.writes = 0;
@@ -79,7 +79,7 @@ fn simultaneous_edits_of_the_scope_table_lose_no_write() {
 }
 
 #[test]
-fn a_scope_keeps_the_writes_that_its_last_writer_accepted_after_the_majority_had_left() {
+fn a_rolling_change_of_scopes_keeps_the_writes_of_the_member_that_restarts_last() {
     for (from, to) in [(TABLES[0], TABLES[1]), (TABLES[1], TABLES[0])] {
         let mut world = busy(from, servers());
         world.push_table(to);
@@ -95,7 +95,7 @@ fn a_scope_keeps_the_writes_that_its_last_writer_accepted_after_the_majority_had
 }
 
 #[test]
-fn while_members_disagree_the_other_scopes_go_on_and_clients_are_sent_to_the_writer() {
+fn while_scopes_settings_differ_clients_reach_the_writer_and_unchanged_scopes_fail_over() {
     let mut world = busy("p:=a|b, q:=c|b", servers());
     world.push_table("p:=a|b, p:2=c, q:=c|b");
     world.writes = 0;
@@ -123,7 +123,7 @@ fn while_members_disagree_the_other_scopes_go_on_and_clients_are_sent_to_the_wri
 }
 
 #[test]
-fn a_member_takes_over_from_a_holder_whose_term_an_edit_has_ended() {
+fn a_forced_takeover_succeeds_after_a_change_of_scopes_ended_the_last_writers_term() {
     let mut world = busy("p:=c", servers());
     let rest = world.table.unscoped().expect("a scope");
     assert_eq!(world.writers(rest), [A]);
@@ -144,7 +144,7 @@ fn a_member_takes_over_from_a_holder_whose_term_an_edit_has_ended() {
 }
 
 #[test]
-fn a_new_prefix_first_opens_at_its_own_writer() {
+fn a_new_scope_first_accepts_writes_on_its_configured_writer() {
     let mut world = busy(TABLES[0], servers());
     world.push_table(TABLES[1]);
     [A, B, C]
@@ -173,7 +173,7 @@ fn a_scope_stays_where_it_was_moved_until_its_own_entry_is_edited() {
 }
 
 #[test]
-fn a_removed_prefix_whose_writer_is_gone_waits_for_an_operator() {
+fn removing_a_scope_whose_writer_is_down_blocks_the_enclosing_scope_until_a_forced_takeover() {
     let mut world = busy("p:=a, p:1=c|b", servers());
     world.writes = 0;
     world.pass(1_000);
@@ -200,7 +200,7 @@ fn a_removed_prefix_whose_writer_is_gone_waits_for_an_operator() {
 }
 
 #[test]
-fn a_prefix_whose_writer_is_no_member_opens_once_it_has_one() {
+fn a_scope_is_fenced_until_its_configured_writer_is_a_member() {
     let mut world = busy("p:=z|b, q:=c", servers());
     assert_eq!(
         [A, B, C].map(|member| world.answer(member)),
@@ -215,7 +215,7 @@ fn a_prefix_whose_writer_is_no_member_opens_once_it_has_one() {
 }
 
 #[test]
-fn a_scope_that_opens_without_a_removed_prefix_is_caught() {
+fn the_checker_reports_lost_writes_if_the_keys_of_a_removed_scope_are_not_merged() {
     let mutation = Mutation::SkipMerge;
     let mut world = busy(
         TABLES[1],

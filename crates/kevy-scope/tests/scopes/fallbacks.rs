@@ -30,7 +30,7 @@ fn a_writer_that_is_cut_off_is_fenced_before_its_fallback_writes() {
 }
 
 #[test]
-fn a_fallback_that_alone_hears_nothing_does_not_take_over() {
+fn a_fallback_does_not_take_over_while_the_majority_still_reaches_the_writer() {
     let mut world = settled(Handback::Manual);
     world.cut.extend([(A, B), (B, A)]);
     world.pass(60_000);
@@ -126,7 +126,7 @@ fn a_returning_writer_resumes_only_once_it_has_the_writes_of_its_fallback() {
 }
 
 #[test]
-fn a_returned_writer_stands_by_for_its_fallback() {
+fn a_returned_writer_takes_over_when_its_fallback_crashes() {
     let mut world = settled(Handback::Manual);
     world.crash(A);
     world.pass(8_000);
@@ -157,7 +157,7 @@ fn a_fallback_persists_its_takeover_before_it_accepts_the_first_write() {
 }
 
 #[test]
-fn with_auto_the_fallback_hands_back_by_itself() {
+fn with_auto_handback_the_fallback_returns_the_scope_to_the_writer() {
     let mut world = settled(Handback::Auto);
     assert!(world.put(A));
     world.crash(A);
@@ -172,7 +172,7 @@ fn with_auto_the_fallback_hands_back_by_itself() {
 }
 
 #[test]
-fn with_auto_a_scope_that_was_moved_to_the_fallback_stays_there() {
+fn with_auto_handback_a_scope_that_was_moved_to_the_fallback_stays_there() {
     let mut world = settled(Handback::Auto);
     assert!(world.put(A));
     let scope = world.scope();
@@ -182,7 +182,7 @@ fn with_auto_a_scope_that_was_moved_to_the_fallback_stays_there() {
     world.pass(30_000);
     assert_eq!(world.answer(B), Answer::Here);
     assert_eq!((world.copy_of(A), world.copy_of(B)), (2, 2));
-    // The same holds if the writer was down.
+    // The scope also stays with the fallback after the configured writer restarts.
     world.crash(A);
     world.pass(8_000);
     world.start(A);
@@ -192,7 +192,7 @@ fn with_auto_a_scope_that_was_moved_to_the_fallback_stays_there() {
 }
 
 #[test]
-fn with_auto_a_writer_that_lost_its_disk_gets_the_scope_back_too() {
+fn with_auto_handback_a_writer_that_lost_its_disk_gets_the_scope_back() {
     let mut world = settled(Handback::Auto);
     world.crash(A);
     world.pass(8_000);
@@ -222,14 +222,14 @@ fn a_writer_whose_files_are_damaged_after_its_shutdown_gets_an_idle_scope_back()
 }
 
 #[test]
-fn a_copied_directory_brings_the_scope_back_and_loses_nothing() {
+fn copying_the_fallbacks_directory_to_the_writer_returns_the_scope_without_losing_writes() {
     let mut world = settled(Handback::Manual);
     world.crash(A);
     world.pass(8_000);
     assert!(world.put(B));
     let scope = world.scope();
     world.copy_back(scope);
-    // Accepted after the copy.
+    // The fallback accepts this write after its directory was copied.
     assert!(world.put(B));
     world.start(A);
     world.pass(20_000);
@@ -240,7 +240,7 @@ fn a_copied_directory_brings_the_scope_back_and_loses_nothing() {
 }
 
 #[test]
-fn a_copied_directory_is_enough_if_the_fallback_is_gone() {
+fn copying_the_fallbacks_directory_returns_the_scope_even_while_the_fallback_is_down() {
     let mut world = settled(Handback::Manual);
     world.crash(A);
     world.pass(8_000);
@@ -260,8 +260,8 @@ fn a_copied_directory_is_enough_if_the_fallback_is_gone() {
 }
 
 #[test]
-fn with_two_members_nobody_takes_over() {
-    // `c` and its scopes are in the table, and never there: as if a table of three had two.
+fn a_fallback_does_not_take_over_without_a_majority() {
+    // `c` stays down, so the group effectively has only two members.
     let mut world = settled(Handback::Manual);
     world.crash(C);
     world.pass(1_000);
@@ -290,14 +290,14 @@ fn a_lease_grant_survives_a_crash_of_the_granting_member() {
 }
 
 #[test]
-fn a_target_that_lost_its_term_to_the_fallback_does_not_take_over_with_stale_keys() {
+fn a_move_target_that_lost_the_election_to_the_fallback_does_not_take_over_with_stale_keys() {
     for hears_the_fallback in [false, true] {
         let mut world = settled(Handback::Manual);
         assert!(world.put(A));
         world.disk[A] = 100;
         world.move_scope(world.scope(), C);
         world.pass_until(|world| world.sites[A].records().any(|record| record.leftover));
-        // The move is committed. The target claims the next term unheard, and the fallback wins the same one.
+        // The move is committed. The target's bid for the next term reaches nobody, and the fallback wins that term.
         world.cut.extend([(C, A), (C, B)]);
         world.pass(1_000);
         world.isolate(C);
@@ -348,7 +348,7 @@ fn a_writer_does_not_resign_while_its_standby_lacks_a_write() {
 }
 
 #[test]
-fn a_fallback_that_shuts_down_waits_for_a_writer_that_it_has_not_heard_yet() {
+fn a_fallback_delays_its_shutdown_until_it_can_hand_over_to_the_restarting_writer() {
     let mut world = settled(Handback::Manual);
     world.resign(A, false);
     world.pass(100);

@@ -1,4 +1,4 @@
-//! A follower saves the writes that its writer has lost with its power.
+//! Tests that a follower dumps to a file the writes that its writer lost in a power failure.
 
 use super::cluster::{A, B, C, started};
 use super::world::{Options, World};
@@ -27,7 +27,7 @@ fn has_saved(world: &World, member: usize, key: &[u8]) -> bool {
 }
 
 #[test]
-fn a_clean_restart_right_after_a_crash_does_not_hide_the_crash() {
+fn writes_lost_in_a_crash_are_still_dumped_by_the_follower_after_a_further_clean_restart() {
     let mut world = written("p:=a|b");
     let key = lose_power(&mut world, A);
     world.start(A);
@@ -39,7 +39,7 @@ fn a_clean_restart_right_after_a_crash_does_not_hide_the_crash() {
 }
 
 #[test]
-fn merging_a_removed_prefix_starts_a_new_generation_only_if_its_writer_crashed() {
+fn merging_a_removed_scope_bumps_the_data_generation_only_if_its_writer_crashed() {
     for has_crashed in [true, false] {
         let mut world = written("p:=a|b, p:1=c|b");
         let key = has_crashed.then(|| lose_power(&mut world, C));

@@ -1,4 +1,4 @@
-//! Moves, and crashes at every step of them.
+//! Tests of `MOVE-SCOPE`, including crashes at every step.
 
 use super::cluster::{A, B, C, misdirected, quiesced, settled, world};
 use super::world::{MILLISECOND, World};
@@ -42,7 +42,7 @@ fn uninvolved_members_redirect_to_the_configured_writer_while_it_is_up() {
     let scope = world.scope();
     world.move_scope(scope, C);
     world.pass(2_000);
-    // The fallback has a part in the scope, `d` has none.
+    // The fallback `b` redirects to the actual writer. `d` has no role in the scope, and redirects to the configured writer.
     assert_eq!(world.answer(B), misdirected(C));
     assert_eq!(world.answer(3), misdirected(A));
     assert!(world.ownership(3).disagrees_with_table(scope));
@@ -54,7 +54,7 @@ fn uninvolved_members_redirect_to_the_configured_writer_while_it_is_up() {
 }
 
 #[test]
-fn a_source_takes_a_scope_back_although_the_target_of_its_move_is_gone() {
+fn a_scope_can_move_back_to_its_source_while_the_earlier_target_is_down() {
     let mut world = filled(settled(Handback::Manual));
     world.move_scope(world.scope(), C);
     world
@@ -108,7 +108,7 @@ fn a_fallback_takes_over_from_whoever_the_scope_was_moved_to() {
     assert_eq!(world.answer(A), misdirected(B));
     world.start(C);
     world.pass(2_000);
-    // Nothing was written: not `a`, which the table names, but `c` has the keys.
+    // The fallback wrote nothing, so the scope returns to `c`, which has the keys, and not to the configured writer `a`.
     assert_eq!(world.answer(C), Answer::Here);
     assert_eq!(world.answer(A), misdirected(C));
     assert_eq!(world.copy_of(C), 12);
@@ -116,7 +116,7 @@ fn a_fallback_takes_over_from_whoever_the_scope_was_moved_to() {
 }
 
 #[test]
-fn an_abort_restores_the_source_and_leaves_nothing() {
+fn an_aborted_move_reopens_the_source_and_leaves_no_keys_on_the_target() {
     let mut world = filled(settled(Handback::Manual));
     let scope = world.scope();
     world.move_scope(scope, C);
@@ -145,7 +145,7 @@ fn a_stalled_move_times_out() {
 }
 
 #[test]
-fn a_move_does_not_wait_for_a_target_that_is_not_heard() {
+fn a_move_is_aborted_early_when_the_target_stops_sending_heartbeats() {
     let mut world = filled(settled(Handback::Manual));
     quiesce(&mut world);
     world.paused_until[C] = world.now + 60_000 * MILLISECOND;
@@ -156,8 +156,8 @@ fn a_move_does_not_wait_for_a_target_that_is_not_heard() {
     world.is_clean();
 }
 
-/// A move, and one or the other side that crashes at the n-th event after its beginning. Gives whether it was committed, or nothing
-/// if it was over before.
+/// Starts a move, and after `step` events crashes the members in `crashing`. With `cut`, also isolates the source.
+/// Returns whether the move was committed, or `None` if it ended before that step.
 fn crash_at(step: usize, crashing: &[usize], cut: bool) -> Option<bool> {
     let mut world = filled(settled(Handback::Manual));
     let scope = world.scope();
@@ -213,7 +213,7 @@ fn a_move_is_atomic_under_a_crash_at_any_step() {
 }
 
 #[test]
-fn a_source_does_not_commit_what_the_target_cannot_store() {
+fn a_move_is_not_committed_if_the_target_cannot_store_the_keys() {
     for (mutation, broken) in [(Mutation::None, false), (Mutation::CommitBeforeOk, true)] {
         let mut lost = 0;
         for attempt in 0..20 {

@@ -1,4 +1,4 @@
-//! Random networks, clocks, disks and crashes, with moves, take-overs and hand-backs. Each seed is a run; a run that fails says its seed.
+//! Randomized tests of moves, take-overs and hand-backs under network, clock and disk faults and crashes. A failure prints its seed.
 
 use super::cluster::started;
 use super::editing::TABLES;
@@ -6,9 +6,9 @@ use super::world::{MILLISECOND, Options, World};
 use kevy_scope::{Handback, Mutation};
 use std::collections::BTreeMap;
 
-/// How many runs there are.
+/// The number of seeds to test.
 const RUNS: u64 = 200;
-/// How many things are done to the members in one run.
+/// The number of random faults and operator actions per seed.
 const STEPS: u64 = 60;
 
 fn options(seed: u64, mutation: Mutation) -> Options {
@@ -166,7 +166,7 @@ fn step_with_edits(world: &mut World) {
     }
 }
 
-/// Changes the network whenever a member claims a term, votes or steps aside, so that few hear of it.
+/// Repartitions the network whenever a member stands, votes or yields its term, so that few others learn of it.
 fn step_with_split_votes(world: &mut World) {
     let scope = world.table.unscoped().expect("a scope");
     let members = world.options.members;

@@ -1,4 +1,4 @@
-//! What is refused, and with which words.
+//! Tests of the error replies for invalid scope moves.
 
 use super::cluster::{A, B, C, settled};
 use super::world::{World, id};
@@ -56,7 +56,7 @@ fn a_move_is_refused_with_a_reason() {
 }
 
 #[test]
-fn a_target_that_is_down_is_not_tried() {
+fn a_move_to_a_member_that_is_down_is_refused() {
     let mut world = settled(Handback::Manual);
     world.crash(C);
     world.pass(6_000);
@@ -67,7 +67,7 @@ fn a_target_that_is_down_is_not_tried() {
     assert_eq!(begin(&mut world, A, "p:", A, B), fenced);
 }
 
-/// What a target replies at once.
+/// Passes a `MOVE-SCOPE-INGEST` frame to a target, and returns its immediate reply.
 fn ingest(
     ownership: &mut Ownership,
     now: Instant,

@@ -1,4 +1,4 @@
-//! Who succeeds the source of a move that fails right after its commit, or a candidate that fails to win.
+//! Tests which member becomes the writer when the source of a move crashes right after committing, or a candidate fails to win.
 
 use super::cluster::{A, B, C, started};
 use super::world::{Options, World, id};
@@ -38,7 +38,7 @@ fn restart_source(world: &mut World) -> Vec<usize> {
 }
 
 #[test]
-fn a_standby_that_is_the_target_takes_over_without_the_commit() {
+fn a_standby_that_is_the_move_target_takes_over_even_if_it_missed_the_commit() {
     for deaf in [&[B][..], &[B, C]] {
         let mut world = commit_and_crash("p:=a|b", B, deaf);
         assert!(world.put(B), "{deaf:?}");
@@ -48,7 +48,7 @@ fn a_standby_that_is_the_target_takes_over_without_the_commit() {
 }
 
 #[test]
-fn another_standby_takes_over_and_the_target_saves_what_it_lacks() {
+fn if_the_standby_takes_over_the_move_target_dumps_its_extra_writes_to_a_file() {
     for deaf in [&[C][..], &[B, C]] {
         let mut world = commit_and_crash("p:=a|b", C, deaf);
         assert_eq!((world.copy_of(B), world.copy_of(C)), (1, 2));
@@ -60,7 +60,7 @@ fn another_standby_takes_over_and_the_target_saves_what_it_lacks() {
 }
 
 #[test]
-fn a_target_that_was_cut_off_saves_what_the_standby_lacks_after_the_source_has_moved_on() {
+fn a_partitioned_move_target_dumps_the_writes_that_the_new_writer_lacks_when_it_reconnects() {
     let mut world = started(Options {
         scopes: "p:=a|b, q:=c",
         ..Options::default()
@@ -88,14 +88,14 @@ fn a_target_that_was_cut_off_saves_what_the_standby_lacks_after_the_source_has_m
 }
 
 #[test]
-fn without_a_standby_the_target_waits_for_the_source() {
+fn without_a_standby_a_move_target_that_missed_the_commit_waits_for_the_source() {
     let mut world = commit_and_crash("p:=a", C, &[C]);
     assert_eq!(world.writers(world.scope()), []);
     assert_eq!(restart_source(&mut world), [C]);
 }
 
 #[test]
-fn an_operator_can_make_the_target_take_over() {
+fn an_operator_can_force_a_move_target_that_missed_the_commit_to_take_over() {
     for deaf in [&[C][..], &[B, C]] {
         let mut world = commit_and_crash("p:=a", C, deaf);
         let now = world.clock(C);
@@ -107,7 +107,7 @@ fn an_operator_can_make_the_target_take_over() {
 }
 
 #[test]
-fn a_term_from_a_failed_candidate_does_not_release_a_promise_to_the_writer() {
+fn a_term_inherited_from_a_failed_candidate_does_not_override_the_writers_lease() {
     for is_writer_cut_off in [true, false] {
         let mut world = started(Options {
             embedded: 0,
@@ -117,7 +117,7 @@ fn a_term_from_a_failed_candidate_does_not_release_a_promise_to_the_writer() {
         world.move_scope(scope, A);
         world.pass(4_000);
         assert_eq!(world.writers(scope), [A]);
-        // Nobody hears the claim of `b`. Then `c` renews the lease of `a`, and gets ahead of `b`.
+        // The candidacy of `b` reaches nobody. Then `c` renews the lease of `a`, and gets a write that `b` lacks.
         world.isolate(A);
         world.pass_until(|world| world.ownership(B).record(scope).holder == id(B));
         world.cut.clear();
@@ -125,7 +125,7 @@ fn a_term_from_a_failed_candidate_does_not_release_a_promise_to_the_writer() {
         world.pass(2_000);
         assert!(world.write(A, scope));
         world.pass(1_000);
-        // `b` hears only `c`, and gives it the term.
+        // `b` hears only `c`, and yields its term to `c`.
         world.cut = [(A, B)].into();
         if is_writer_cut_off {
             world.isolate(A);

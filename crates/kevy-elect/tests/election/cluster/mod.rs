@@ -22,7 +22,7 @@ pub(crate) struct Options {
     pub(crate) mutation: Mutation,
 }
 
-/// All members, and what an observer of all of them knows.
+/// All simulated members, and the global history that the invariant checks need.
 #[derive(Clone, Debug, Hash, PartialEq, Eq)]
 pub(crate) struct Cluster {
     pub(crate) sites: Vec<Site>,
@@ -49,7 +49,7 @@ pub(crate) fn index_of(id: NodeId) -> usize {
     usize::from(id.as_bytes()[0] - b'a')
 }
 
-/// The table, seen by a member.
+/// The election configuration of the member at index `own`.
 pub(crate) fn config(own: usize, options: &Options) -> Config {
     let peers: Vec<_> = (0..options.members)
         .map(|index| format!("{}@host-{index}:1:2", id(index)))
@@ -65,7 +65,7 @@ pub(crate) fn config(own: usize, options: &Options) -> Config {
 }
 
 impl Cluster {
-    /// Members without any memory that start at `now` of their clocks.
+    /// Starts a cluster whose members have empty disks, with all clocks at `now`.
     pub(crate) fn new(options: &Options, now: Instant) -> Self {
         let site = |_| Site::new(options.shards, now);
         let mut cluster = Self {
@@ -165,13 +165,13 @@ impl Cluster {
         messages
     }
 
-    /// Records the vote in a message. An offer counts as the candidate's vote for itself.
+    /// Records the vote in a message. A vote request (`Offer`) counts as the candidate's vote for itself.
     pub(crate) fn note(&mut self, envelope: &Envelope) {
         let from = index_of(envelope.from);
         match &envelope.message {
             Message::Offer(offer) => {
                 let key = (envelope.from, offer.epoch);
-                // The rank grows while an elected member that catches up asks for more votes.
+                // Keep the highest rank, because a winner that is catching up asks for more votes with newer positions.
                 let known = self.offers.entry(key).or_default();
                 *known = (*known).max(offer.positions.rank());
                 self.note_vote(from, offer.epoch, envelope.from, &offer.positions);
@@ -215,8 +215,7 @@ impl Cluster {
         }
     }
 
-    /// Checks that a member that opens writes has all acknowledged writes, and all entries of a
-    /// majority of its voters.
+    /// Checks that a new primary has all acknowledged writes, and all entries of enough voters to form a majority.
     pub(crate) fn note_opening(&mut self, index: usize, epoch: Epoch) {
         let own = self.sites[index].positions();
         let covered = self
@@ -248,7 +247,7 @@ impl Cluster {
         }
     }
 
-    /// A client writes to a member, if that would take it.
+    /// Simulates a client write to a member. Does nothing unless that member accepts writes.
     pub(crate) fn write(&mut self, index: usize, shard: u16) {
         let (site, value) = (&mut self.sites[index], self.next_value);
         if let Some(epoch) = site.writes_in()
@@ -271,7 +270,7 @@ impl Cluster {
         self.drain(index);
     }
 
-    /// Up to `count` entries of a shard flow from the member that another follows, and are acknowledged.
+    /// Replicates up to `count` entries of `shard` to `follower` from its primary, and acknowledges them.
     pub(crate) fn replicate(&mut self, follower: usize, shard: u16, count: usize) {
         let Some((primary, epoch)) = self.sites[follower].following else {
             return;
@@ -316,7 +315,7 @@ impl Cluster {
         self.check();
     }
 
-    /// Lets a winner fetch one missing shard from a holder, or report that it has caught up.
+    /// Lets an election winner fetch one missing shard from a voter that has it, or report that it has caught up.
     pub(crate) fn catch_up(&mut self, index: usize, reachable: impl Fn(usize) -> bool) {
         let Some(missing) = self.sites[index].fetching.clone() else {
             return;
@@ -343,7 +342,7 @@ impl Cluster {
         }
     }
 
-    /// A client asks a member to give its place to another; writes to it stop until that is over.
+    /// Asks the primary `index` to hand over to `target`. Its writes pause until the hand-over ends.
     pub(crate) fn hand_over(&mut self, index: usize, target: usize, timeout: Duration) {
         let site = &mut self.sites[index];
         let now = site.now;

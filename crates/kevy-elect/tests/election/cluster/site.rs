@@ -1,4 +1,4 @@
-//! The state that the owner of an election keeps for one member.
+//! One simulated member: its election, disk and data.
 
 use super::{Cluster, index_of};
 use kevy_elect::{Effect, Election, Missing, Report};
@@ -7,27 +7,26 @@ use kevy_proto::replication::Epoch;
 use kevy_proto::time::Instant;
 use std::collections::BTreeMap;
 
-/// A write.
 #[derive(Clone, Copy, Debug, Hash, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Entry {
     pub(crate) epoch: Epoch,
     pub(crate) value: u32,
 }
 
-/// One shard's copy.
+/// One member's data for one shard.
 #[derive(Clone, Debug, Default, Hash, PartialEq, Eq)]
 pub(crate) struct Shard {
-    /// The epoch of the branch that the state is of.
+    /// The epoch of the primary whose history these entries belong to.
     pub(crate) branch: Epoch,
     pub(crate) entries: Vec<Entry>,
 }
 
-/// One member.
+/// One simulated member.
 #[derive(Clone, Debug, Hash, PartialEq, Eq)]
 pub(crate) struct Site {
     /// The member's clock.
     pub(crate) now: Instant,
-    /// None while it is down.
+    /// `None` while the member is down.
     pub(crate) election: Option<Election>,
     pub(crate) runs: u64,
     pub(crate) disk: Option<Ballot>,
@@ -36,9 +35,9 @@ pub(crate) struct Site {
     pub(crate) shards: Vec<Shard>,
     /// The primary that the member follows, and its epoch.
     pub(crate) following: Option<(usize, Epoch)>,
-    /// The branch that it writes or serves as a primary.
+    /// The epoch in which this member is the primary, if it is.
     pub(crate) branch: Option<Epoch>,
-    /// What replicas acknowledged in that branch: shard and replica, offset.
+    /// The offset acknowledged to this primary, by shard and replica.
     pub(crate) acks: BTreeMap<(u16, usize), u64>,
     /// What the election has told the member to fetch.
     pub(crate) fetching: Option<Vec<Missing>>,
@@ -72,8 +71,7 @@ impl Shard {
         }
     }
 
-    /// Takes up to `count` entries of a primary; first drops what the primary does not have.
-    /// Returns the offset reached.
+    /// Copies up to `count` entries from the primary's `source`, dropping any that the primary lacks. Returns the offset reached.
     pub(super) fn follow(&mut self, source: &Self, epoch: Epoch, count: usize) -> u64 {
         let pairs = self.entries.iter().zip(&source.entries);
         let common = pairs.take_while(|(one, other)| one == other).count();

@@ -36,7 +36,7 @@ fn a_winner_fetches_the_entries_of_its_quorum_before_it_accepts_writes() {
     assert_eq!(table.election(2).primary(), None, "and nobody follows");
     table.fetches = true;
     table.pass(500);
-    // That everything acknowledged is there is checked by the cluster when writes open.
+    // The simulated cluster has already checked that the new primary has every acknowledged write.
     assert_eq!(table.primary(), Some(1));
     assert!(table.all_follow(1));
 }
@@ -63,7 +63,7 @@ fn a_winner_resigns_if_it_cannot_fetch_what_a_majority_had() {
     table.until(8_000, |table| {
         matches!(table.election(1).role(), Role::Elected(_))
     });
-    // Both who have shard 1 die: b and c are no majority, and must not write.
+    // Both members with shard 1's writes crash. `b` and `c` are not a majority, and must not accept writes.
     table.cluster.crash(3);
     table.cluster.crash(4);
     table.pass(6_000);
@@ -85,7 +85,7 @@ fn unacknowledged_entries_of_a_dead_voter_do_not_block_the_election() {
     assert_eq!(table.cluster.acknowledged.len(), 0);
     table.cluster.crash(0);
     table.stalled.clear();
-    // e is furthest, and dies right after the others have heard how far it is.
+    // `e` has the newest data, and crashes right after the others have learned its position.
     table.pass(4_000);
     table.cluster.crash(4);
     table.until(20_000, |table| table.primary().is_some());
@@ -119,7 +119,7 @@ fn a_deposed_primary_follows_and_discards_what_was_never_acknowledged() {
 #[test]
 fn a_member_in_a_newer_epoch_acknowledges_nothing_of_the_old_one() {
     let mut table = Table::settled(5, 1);
-    // c does not hear a, and takes a higher epoch from somebody who stood in vain.
+    // `c` is cut off from the primary `a`, and adopts a higher epoch from a candidate that will not win.
     table.cut.extend([(0, 2), (2, 0)]);
     table.pass(6_000);
     assert!(table.election(2).takes_epoch(Epoch(1)));
@@ -139,7 +139,7 @@ fn a_member_in_a_newer_epoch_acknowledges_nothing_of_the_old_one() {
     );
 }
 
-/// Marks the shards of a member as an inconsistent mix of copies, or as consistent again.
+/// Marks a member as partially synced, so that its shards are mutually inconsistent, or as consistent again.
 fn mix(table: &mut Table, member: usize, is_mixed: bool) {
     let site = &mut table.cluster.sites[member];
     let before = is_mixed.then(|| site.positions());

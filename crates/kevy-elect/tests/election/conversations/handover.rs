@@ -22,7 +22,7 @@ fn the_target_of_a_handover_becomes_primary_at_once() {
 }
 
 #[test]
-fn a_target_that_does_not_catch_up_changes_nothing() {
+fn a_handover_to_a_lagging_target_times_out_and_the_primary_stays() {
     let mut table = Table::settled(3, 1);
     table.stalled.insert((2, 0));
     table.cluster.write(0, 0);

@@ -1,4 +1,4 @@
-//! Who may acknowledge, and until when.
+//! Tests of the lease that allows a primary to acknowledge writes.
 
 use super::table::Table;
 use crate::cluster::id;
@@ -6,7 +6,7 @@ use kevy_elect::Role;
 use kevy_proto::election::{Envelope, Message};
 use std::time::Duration;
 
-/// Answers that members gave to the primary a.
+/// The recorded heartbeat replies that renew the lease of the primary `a`.
 fn answers(table: &Table) -> Vec<Envelope> {
     let promise = |message: &Message| matches!(message, Message::Heartbeat(heartbeat) if heartbeat.echo.is_some_and(|echo| echo.promise.is_some()));
     let to_a = table
@@ -17,7 +17,7 @@ fn answers(table: &Table) -> Vec<Envelope> {
 }
 
 #[test]
-fn the_lease_counts_from_when_the_round_was_sent() {
+fn the_lease_starts_when_the_heartbeat_was_sent_and_not_when_replies_arrive() {
     let mut table = Table::settled(3, 1);
     table.pass(1_000);
     let answers = answers(&table);
@@ -29,7 +29,7 @@ fn the_lease_counts_from_when_the_round_was_sent() {
         Some(fresh),
         "nothing is heard"
     );
-    // All answers come once more, late.
+    // Deliver late duplicates of all heartbeat replies.
     answers
         .iter()
         .for_each(|answer| table.cluster.deliver(answer));
@@ -58,7 +58,7 @@ fn a_one_way_loss_of_messages_is_detected() {
         (election.is_heard_by(&id(1), now), election.is_down(&id(1)))
     };
     assert_eq!(hears(&table), (true, false));
-    // What a says to b is lost; what b says to a is not.
+    // Messages from `a` to `b` are lost, while those from `b` to `a` arrive.
     table.cut.insert((0, 1));
     table.pass(6_000);
     assert_eq!(hears(&table), (false, false));
@@ -68,9 +68,9 @@ fn a_one_way_loss_of_messages_is_detected() {
 }
 
 #[test]
-fn a_restarted_member_waits_out_the_promises_it_may_have_forgotten() {
+fn a_restarted_member_waits_for_down_after_before_it_stands_for_election() {
     let mut table = Table::settled(5, 1);
-    // `d` and `e` have just heard `a`, and then restart without contact to it. `b` and `c` have not heard it for a while.
+    // The primary `a` is cut off. All others restart while its lease lasts, and so forget their promises not to vote.
     table.isolate(0);
     table.pass(3_000);
     for member in [1, 2, 3, 4] {
@@ -117,7 +117,7 @@ fn a_primary_without_a_majority_acknowledges_nothing() {
 }
 
 #[test]
-fn a_pause_does_not_stretch_a_lease() {
+fn a_process_pause_does_not_extend_a_lease() {
     let mut table = Table::settled(3, 1);
     let site = &mut table.cluster.sites[0];
     site.now = site.now + Duration::from_secs(8);
@@ -130,7 +130,7 @@ fn a_minority_with_the_primary_is_fenced_before_the_majority_elects() {
     for far in [2, 3, 4] {
         table.cut.extend([(0, far), (1, far), (far, 0), (far, 1)]);
     }
-    // The table checks at each step that two leases never overlap.
+    // The test harness checks at each step that two leases never overlap.
     table.until(8_000, |table| table.primary() == Some(2));
     table.cut.clear();
     table.pass(1_000);
@@ -154,7 +154,7 @@ fn a_fenced_primary_is_unfenced_if_nobody_was_elected() {
 #[test]
 fn a_follower_that_cannot_hear_the_primary_does_not_depose_it() {
     let mut table = Table::settled(3, 1);
-    // c hears nothing of a, b does.
+    // Messages from `a` reach `b` but not `c`.
     table.cut.insert((0, 2));
     table.pass(60_000);
     assert_eq!(table.primary(), Some(0));
@@ -175,7 +175,7 @@ fn a_member_that_was_cut_off_deposes_nobody_when_it_is_back() {
 }
 
 #[test]
-fn a_writer_that_is_no_primary_knows_whether_a_majority_hears_it() {
+fn a_follower_also_tracks_whether_a_majority_receives_its_heartbeats() {
     let mut table = Table::settled(3, 1);
     table.pass(1_000);
     let until = table.election(2).heard_by_majority_until().expect("heard");

@@ -5,8 +5,7 @@ use crate::cluster::id;
 use kevy_proto::election::{Message, Positions, ShardPosition, Standing};
 use kevy_proto::replication::Epoch;
 
-/// Member 2 tells member 0 that it leads epoch 9, with the given number of shards of the given
-/// number of entries. Returns what member 0 would adopt.
+/// Member 2 tells member 0 that it leads epoch 9 with `shards` shards, each at `offset`. Returns the shard count that 0 would adopt.
 fn announce(table: &mut Table, shards: usize, offset: u64) -> Option<u16> {
     let mut said = table.said.iter().rev();
     let mut envelope = said
@@ -42,7 +41,7 @@ fn a_member_with_another_shard_count_deposes_nobody() {
 }
 
 #[test]
-fn an_empty_member_adopts_the_shard_count_of_the_data_or_else_the_smallest() {
+fn an_empty_member_adopts_the_shard_count_of_a_member_with_data_or_else_the_smallest() {
     let mut table = Table::new(3, 2);
     table.pass(2_000);
     assert_eq!(announce(&mut table, 3, 0), None);

@@ -1,4 +1,4 @@
-//! Members that talk over a network without delay, from which connections can be cut.
+//! A test cluster on a network without latency, whose links can be disconnected.
 
 use crate::cluster::{Cluster, Options, id, index_of};
 use kevy_elect::{Election, Mutation, Timing};
@@ -9,7 +9,7 @@ use std::time::Duration;
 
 const STEP: Duration = Duration::from_millis(50);
 
-/// The members.
+/// A simulated cluster and its network.
 pub(crate) struct Table {
     pub(crate) cluster: Cluster,
     pub(crate) options: Options,
@@ -17,7 +17,7 @@ pub(crate) struct Table {
     pub(crate) cut: BTreeSet<(usize, usize)>,
     /// The members and shards whose replication is stalled.
     pub(crate) stalled: BTreeSet<(usize, u16)>,
-    /// Whether elected members fetch.
+    /// Whether election winners are allowed to fetch missing entries.
     pub(crate) fetches: bool,
     /// All messages sent since this list was cleared.
     pub(crate) said: Vec<Envelope>,
@@ -160,7 +160,7 @@ impl Table {
         *self.election(member).ballot().expect("it has one")
     }
 
-    /// Whether everybody who is up takes this member for the primary.
+    /// Whether all running members regard `primary` as the primary.
     pub(crate) fn all_follow(&self, primary: usize) -> bool {
         let mut up = (0..self.options.members).filter(|member| self.cluster.is_up(*member));
         up.all(|member| self.election(member).primary() == Some(id(primary)))

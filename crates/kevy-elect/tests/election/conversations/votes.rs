@@ -1,4 +1,4 @@
-//! Who votes for whom, and what is remembered of it.
+//! Tests of granting, refusing and persisting votes.
 
 use super::table::Table;
 use crate::cluster::site::Entry;
@@ -29,7 +29,7 @@ fn offer(table: &Table, from: usize, to: usize, epoch: u64, offset: u64) -> Enve
     }
 }
 
-/// What a member answers to an offer.
+/// Delivers a vote request, and returns the receiver's reply.
 fn answer(table: &mut Table, envelope: &Envelope) -> Message {
     table.cluster.note(envelope);
     table.cluster.deliver(envelope);
@@ -47,7 +47,7 @@ fn refusal(message: &Message) -> Option<(Refusal, Epoch)> {
     Some((refuse.reason, refuse.epoch))
 }
 
-/// Three members whose primary `a` has died. The promise of `b` has expired, but it is not a candidate yet.
+/// Three members whose primary `a` has crashed. `b` is free to vote again, but is not a candidate yet.
 fn free() -> Table {
     let mut table = Table::settled(3, 1);
     table.cluster.write(0, 0);
@@ -106,12 +106,12 @@ fn a_member_votes_once_per_epoch_even_across_restarts() {
 }
 
 #[test]
-fn a_member_without_its_ballot_does_not_vote_until_it_learns_the_epoch() {
+fn a_member_that_lost_its_disk_does_not_vote_until_it_learns_the_epoch() {
     let mut table = Table::settled(3, 1);
     table.cluster.crash(1);
     table.cluster.wipe(1, &table.options);
     table.cluster.start(1, &table.options);
-    // c is not heard: a alone is not enough.
+    // `b` cannot reach `c`, and hearing from `a` alone is not enough to learn the epoch.
     table.cut.extend([(2, 1), (1, 2)]);
     table.pass(9_000);
     assert_eq!(table.election(1).ballot(), None);
@@ -154,7 +154,7 @@ fn empty_members_delay_the_election_only_for_data_that_a_primary_wrote() {
         let mut table = Table::new(3, 1);
         table.stalled.extend([(1, 0), (2, 0)]);
         table.until(8_000, |table| table.primary() == Some(0));
-        // The owners of empty members keep them from standing.
+        // Keep the empty members from standing for election, as their servers would.
         for site in &mut table.cluster.sites[1..] {
             let election = site.election.as_mut().expect("it is up");
             election.hold_bootstrap(true, site.now);
@@ -201,7 +201,7 @@ fn no_vote_for_a_candidate_that_is_behind() {
 }
 
 #[test]
-fn entries_that_arrive_while_the_ballot_is_written_count_against_the_candidate() {
+fn a_vote_is_refused_if_the_voter_gets_ahead_of_the_candidate_while_storing_it() {
     let mut table = free();
     let equal = offer(&table, 2, 1, 2, 1);
     table.cluster.deliver(&equal);
@@ -327,7 +327,7 @@ fn a_vote_of_an_earlier_candidacy_does_not_count() {
     table.until(3_000, |table| {
         matches!(table.election(1).role(), Role::Candidate(_)) || table.primary() == Some(1)
     });
-    // Epoch 2 is decided by now; c's vote of it, said again, gives nothing in epoch 3.
+    // The election is decided by now. A late vote from `c` for the previous epoch must change nothing.
     let epoch = table.election(1).epoch();
     let again = Envelope {
         from: id(2),
@@ -347,7 +347,7 @@ fn a_vote_of_an_earlier_candidacy_does_not_count() {
 }
 
 #[test]
-fn everybody_names_the_same_primary_after_healing() {
+fn all_members_agree_on_the_primary_after_a_partition_heals() {
     let mut table = Table::settled(5, 1);
     table.isolate(0);
     table.isolate(4);
@@ -428,10 +428,10 @@ fn the_maximum_epoch_does_not_overflow() {
 
 /// Regression: the voters all stood at once and split the vote, and this repeated for ever.
 #[test]
-fn the_voters_of_a_failed_candidacy_stand_one_after_the_other() {
+fn the_voters_of_a_failed_candidate_stagger_their_own_candidacies() {
     let mut table = Table::settled(5, 1);
     table.cluster.crash(0);
-    // b hears that a majority is free, and stands; the votes do not reach it.
+    // `b` learns that a majority is free to vote and stands for election, but the votes do not reach it.
     table.pass(4_400);
     table
         .cut

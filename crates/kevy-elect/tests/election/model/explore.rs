@@ -1,4 +1,4 @@
-//! All states that can be reached, breadth first.
+//! Explores all reachable states, breadth first.
 
 use super::site::{Input, fingerprint};
 use super::world::{Violation, World, pairs};
@@ -7,16 +7,16 @@ use kevy_elect::group::Domain;
 use kevy_proto::domain::RoleName;
 use std::collections::{BTreeSet, HashMap, VecDeque};
 
-/// A limit on the number of states, which no scene reaches.
+/// A safety limit on the number of states, which no scenario reaches.
 const MAX_STATES: usize = 400_000;
-/// One in this many states is also healed, and must then recover in time.
+/// In one of this many states, all faults are also removed to check that the group recovers in time.
 const HEAL_ONE_IN: usize = 499;
 const RECOVERY_TICKS: u32 = 16;
 
 /// The remaining budget for each kind of event.
 #[derive(Clone, Copy, Debug, Hash)]
 pub(super) struct Bounds {
-    /// How far each clock may go.
+    /// How many ticks each clock may advance.
     pub(super) ticks: u8,
     /// Whether clocks may be a tick apart.
     pub(super) has_skew: bool,
@@ -59,7 +59,7 @@ pub(super) struct Found {
 /// Looks at every state that can be reached over `links`, until one breaks an invariant.
 pub(super) fn explore(world: World, bounds: Bounds, links: &str, heals: bool) -> Found {
     let (mut found, links) = (Found::default(), pairs(links));
-    // A state is looked at again only if more heartbeats may still arrive than the last time.
+    // Revisit a state only if it has a larger remaining budget of heartbeats than on the last visit.
     let mut seen = HashMap::new();
     let mut trail: Vec<(Option<usize>, Step)> = Vec::new();
     let mut waiting = VecDeque::from([(world, bounds, None)]);

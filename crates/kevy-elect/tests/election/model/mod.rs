@@ -1,6 +1,5 @@
-//! A model checker that tries every order of events, within bounds. The network loses, repeats and
-//! reorders heartbeats, clocks run apart by up to a tick, disks take their time, and members
-//! restart. Each scene begins where something can go wrong.
+//! A model checker that tries every order of events, within bounds. The network loses, duplicates and reorders heartbeats, clocks differ
+//! by up to a tick, disk writes are delayed, and members restart. Each scenario (`Scene`) starts from a risky state.
 //!
 //! Safety is checked in every state. Recovery is checked from a sample of the states.
 
@@ -29,7 +28,7 @@ fn no_reachable_state_breaks_an_invariant() {
     }
 }
 
-/// A member cannot tell a restored disk image from a long downtime. In these two cases no other member can either.
+/// A known limitation: a member cannot tell a restored disk image from a long downtime, and here no reachable member can either.
 #[test]
 fn a_restored_disk_breaks_safety_if_the_majority_knows_nothing_newer() {
     for (scene, harm) in LIMITS {
@@ -42,8 +41,7 @@ fn a_restored_disk_breaks_safety_if_the_majority_knows_nothing_newer() {
     }
 }
 
-/// Each mutation, its scene and the expected violation. Mutations that need an edited table are in
-/// `tables`.
+/// Each injected bug, the scenario that exposes it, and the expected violation. Bugs that need a change of `scopes` are in `tables`.
 const MUTANTS: &[(Mutation, &str, Violation)] = &[
     (Mutation::PersistAfterAnswer, "crashes", Violation::TwoVotes),
     (Mutation::CountOldVotes, "votes", Violation::NoMajority),

@@ -1,4 +1,4 @@
-//! Where the exploration begins, and how far it goes.
+//! The model checker's scenarios: their initial states and exploration bounds.
 
 use super::explore::{Bounds, Found, explore};
 use super::site::{Disk, Input, TICK};
@@ -28,7 +28,7 @@ pub(super) struct Scene {
     prepare: fn(&mut World),
     links: &'static str,
     bounds: Bounds,
-    /// Exactly these members get to write.
+    /// The exact set of members that must become the writer in some reachable state.
     pub(super) writers: &'static str,
 }
 
@@ -118,7 +118,7 @@ impl Scene {
     }
 }
 
-/// Lets `down_after` pass, before any member has heard that the others' promises have expired.
+/// Advances time by `down_after`, stopping before any member learns that the others are free to vote.
 fn wait(world: &mut World, links: &str) {
     world.run(3, links);
     world.tick();
@@ -134,11 +134,11 @@ fn a_stands(world: &mut World) {
     world.hear(B, A);
 }
 
-/// All follow a, and the fallback of a scope is in sync.
+/// Makes `a` the writer, with all others following. For a scope, also adds the fallback `b` to the in-sync set.
 fn a_writes(world: &mut World) {
     let all = &"abcde"[world.members()];
     world.run(5, all);
-    // Some mutants prefer another member.
+    // Some injected bugs elect another member, which then hands over to `a`.
     if let Some(other) = world.writer().filter(|writer| *writer != A) {
         world.give(other, Input::HandOver(A));
     }
@@ -188,7 +188,7 @@ fn c_and_d_are_ahead(world: &mut World) {
     a_dies_after_a_write(world, "acd");
 }
 
-/// Only a and b had the last write, and a is cut off for a while.
+/// Restarts `b` with a damaged disk after a write that only `a` and `b` have, and cuts `a` off for a while.
 fn damage_b(world: &mut World, damage: fn(&mut Disk)) {
     a_writes(world);
     write(world, "ab");
@@ -210,7 +210,7 @@ fn b_is_repaired(world: &mut World) {
     });
 }
 
-/// All have stopped. Only a has the last write, and the others have heard so just before they may vote.
+/// All members restart, `a` last. Only `a` has the last write, and the others learn that just before they may vote.
 fn a_starts_late(world: &mut World) {
     a_writes(world);
     write(world, "");
@@ -232,7 +232,7 @@ fn a_tries_to_drop_b(world: &mut World) {
     wait(world, "bc");
 }
 
-/// Only the reader has heard that `a` dropped `b` from the in-sync set.
+/// Only `c`, which never stands for election, knows that `a` dropped `b` from the in-sync set.
 fn a_has_dropped_b(world: &mut World) {
     a_writes(world);
     world.give(A, Input::Toggle(B));
@@ -250,7 +250,7 @@ fn restore_a(world: &mut World, meanwhile: fn(&mut World)) {
     world.give(A, Input::Start(image));
 }
 
-/// Only b has the last write. The writer of a scope stands again without a wait.
+/// Restores `a` from an old image, so that only `b` has the last write. With scopes, `a` stands for election again at once.
 fn a_is_restored(world: &mut World) {
     restore_a(world, |world| write(world, "ab"));
     if !world.has_sets() {

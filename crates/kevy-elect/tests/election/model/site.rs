@@ -1,4 +1,4 @@
-//! One member with its clock, its disk and its copy, and what a host does with them.
+//! One member in the model: its clock, disk and data, and a minimal host that drives its election.
 
 use crate::cluster::id;
 use kevy_elect::group::{Config, Domain, Duty, Group};
@@ -13,7 +13,7 @@ use std::time::Duration;
 /// A unit of the members' clocks.
 pub(super) const TICK: Duration = Duration::from_secs(1);
 
-/// Among ten million values, two have the same 64 bits with a probability of 3 in a million.
+/// A 64-bit hash. Among ten million values, the probability of any collision is 3 in a million.
 pub(super) fn fingerprint(value: &impl Hash) -> u64 {
     let mut hasher = DefaultHasher::new();
     value.hash(&mut hasher);
@@ -60,7 +60,7 @@ pub(super) enum Input {
     Store,
     Write,
     Replace(Vec<Position>),
-    /// This follower has all records.
+    /// The follower at this index acknowledges all of the writer's records.
     Ack(usize),
     /// The writer adds this member to its in-sync set, or removes it.
     Toggle(usize),
@@ -79,12 +79,12 @@ pub(super) struct Site {
     pub(super) acks: Vec<usize>,
     /// The heartbeat that this member would send to each other one now.
     pub(super) outbox: Vec<Option<Shared<Heartbeat>>>,
-    /// The member has opened a term although a member that is up had reported a better copy.
+    /// The member became the writer although a live member had reported newer data.
     pub(super) has_passed_better: bool,
 }
 
 impl Site {
-    /// A member of a group that has formed, and has not elected yet.
+    /// Creates a member of a new group that has not held an election yet.
     pub(super) fn new(priority: Option<u8>) -> Self {
         let ballot = Some(Ballot {
             vote: Vote::None,
@@ -169,7 +169,7 @@ impl Site {
         }
     }
 
-    /// One turn of the host. Returns whether another is due.
+    /// Drives the election one step, as a server would. Returns whether another step is needed.
     fn advance(&mut self, config: &Config, has_slow_disk: bool) -> bool {
         let Some(group) = &mut self.group else {
             return false;
@@ -182,7 +182,7 @@ impl Site {
             .copied()
             .or((!has_sets).then(Position::default));
         let domain = group.domain_mut(0).0;
-        // The target of a move stays eligible.
+        // The last writer may stand for election again, even if it only got the scope through a move.
         let is_incumbent = domain
             .in_sync()
             .is_some_and(|set| set.writer == id(config.own));

@@ -27,11 +27,11 @@ pub(super) enum Violation {
     NoRecovery,
 }
 
-/// What all states of a scene share.
+/// The data that all states of one scenario share.
 struct Stage {
     configs: Vec<Config>,
     has_slow_disks: bool,
-    /// A member's next state by its last and an input. Many states of the group contain the same state of a member.
+    /// Caches a member's next state by its current state and input, since many group states contain the same member state.
     successors: RefCell<HashMap<u64, Shared<Site>>>,
 }
 
@@ -44,7 +44,7 @@ pub(super) struct World {
     /// The votes that were announced, by term and voter.
     votes: Shared<BTreeMap<(u64, usize), usize>>,
     winners: Shared<BTreeMap<u64, usize>>,
-    /// The last record that a client was told of. A copy that has it has all earlier ones.
+    /// The last write acknowledged to a client. A log that has it also has all earlier writes.
     pub(super) acknowledged: Option<Position>,
     pub(super) violation: Option<Violation>,
 }
@@ -62,7 +62,7 @@ impl Hash for World {
     }
 }
 
-/// Each link as its sender and its receiver.
+/// Expands a description such as `"ab bc"` into `(sender, receiver)` pairs.
 pub(super) fn pairs(links: &str) -> Vec<(usize, usize)> {
     let words = links
         .split(' ')
@@ -74,7 +74,7 @@ pub(super) fn pairs(links: &str) -> Vec<(usize, usize)> {
     all.filter(|(from, to)| from != to).collect()
 }
 
-/// Inserts a value, and returns the one before.
+/// Inserts a value, and returns the previous value.
 fn insert<K: Clone + Hash + Ord>(
     map: &mut Shared<BTreeMap<K, usize>>,
     key: K,
@@ -165,7 +165,7 @@ impl World {
         self.delayed.extend(self.sites[from].outbox[to].clone());
     }
 
-    /// Whether `to` follows or fetches from `from`, and that serves it.
+    /// Whether `to` wants to replicate or fetch from `from`, and `from` can serve it.
     pub(super) fn can_sync(&self, from: usize, to: usize) -> bool {
         let Some((source, sink)) = self.sites[from].domain().zip(self.sites[to].domain()) else {
             return false;
@@ -238,7 +238,7 @@ impl World {
         Some(Violation::NoRecovery)
     }
 
-    /// A restored member has forgotten its votes, and so does the observer. It still checks what follows from them.
+    /// Forgets the votes of a member restored from a backup. Voting twice is then no violation, but its consequences still are.
     pub(super) fn forget_votes(&mut self, member: usize) {
         let mut votes = BTreeMap::clone(&self.votes);
         votes.retain(|(_, voter), _| *voter != member);
@@ -283,7 +283,7 @@ impl World {
             .then_some(Violation::PassedBetterCopy)
     }
 
-    /// The writer acknowledges as early as it may.
+    /// Checks that there is at most one lease and that no acknowledged write is lost. Writes are acknowledged as early as allowed.
     fn check_writer(&mut self) -> Option<Violation> {
         let mut writers = self.sites.iter().filter(|site| site.may_acknowledge());
         let site = writers.next()?;

@@ -1,4 +1,4 @@
-//! The notes of a member with scopes.
+//! Tests the log entries (`Note`) in which a member records its position in each scope.
 
 use super::{NOW, Node, entry, position};
 use crate::memory_disk::MemoryDisk;
@@ -30,7 +30,7 @@ impl Node {
         node
     }
 
-    /// The note gets a frame of its own, as before a long entry.
+    /// Logs `note` in a frame of its own, as happens when a long entry follows it.
     fn note(&mut self, note: &Note) {
         self.journal.append_note(NOW, 1, note);
         self.drain();
@@ -67,7 +67,7 @@ impl Node {
 }
 
 #[test]
-fn positions_survive_snapshots_and_starts_without_writes() {
+fn scope_positions_survive_snapshots_and_restarts_without_writes() {
     let mut node = Node::member();
     for offset in 1..=3 {
         node.write_record(offset);
@@ -84,7 +84,7 @@ fn positions_survive_snapshots_and_starts_without_writes() {
 }
 
 #[test]
-fn a_note_whose_entry_was_lost_is_not_attached_to_a_write_after_the_restart() {
+fn the_scope_position_of_a_lost_write_is_not_attached_to_a_write_after_the_restart() {
     let mut node = Node::member();
     node.write_record(1);
     node.note(&Note::Records(vec![record(2)]));
@@ -108,7 +108,7 @@ fn forgotten_scope_positions_stay_on_disk_until_the_next_snapshot() {
 }
 
 #[test]
-fn a_reader_gets_the_note_of_its_first_entry_at_every_seek_point() {
+fn backlog_entries_come_with_their_scope_positions_wherever_the_read_starts() {
     let mut node = Node::member();
     for offset in 1..=60 {
         node.write_record(offset);

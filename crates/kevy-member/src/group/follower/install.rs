@@ -1,7 +1,7 @@
-//! Replaces the keys of a region by those of a full sync, or by none.
+//! Replaces the keys of a scope, or of part of it, with those of a full sync, or deletes them. This is called an *install*.
 //!
-//! A note in the log precedes the first change, and another follows the last. So a start knows of an interrupted install. With a
-//! spool it completes that without any other member.
+//! Its start and end are logged, so a restart detects an interrupted install. If the full sync was spooled to a file,
+//! the member completes it without contacting any other member.
 
 use super::lost::LostKeys;
 use super::resync::Resync;
@@ -21,8 +21,8 @@ use kevy_proto::resp::ErrorReply;
 use kevy_proto::time::Now;
 use kevy_scope::ScopeIndex;
 
-/// The log is synced after this many bytes, and the install waits if the sync before is not done.
-/// Long syncs would hold up the replies of other scopes.
+/// The log is fsynced after this many bytes, and loading pauses if the previous fsync is still running. Long fsyncs
+/// would delay replies for other scopes.
 const SYNC_BYTES: usize = 8 * 1024 * 1024;
 
 #[derive(Debug)]
@@ -34,7 +34,7 @@ pub(super) struct Install {
     /// Once this barrier has passed, no command reads the keys.
     barrier: u64,
     resync: Resync,
-    /// The entries to apply next, and whether they rebuild keys.
+    /// The entries to apply next, and whether they hold whole keys (`Frame::Keys`) rather than later changes.
     next: Option<(Bytes, bool)>,
     /// The last flush, and how many bytes were applied since.
     flush: u64,
@@ -52,7 +52,7 @@ enum Input {
 #[derive(Debug)]
 enum Phase {
     Applying,
-    /// The remaining old keys are deleted. Then the region has these contents.
+    /// The remaining old keys are being deleted. The scope's replication state then becomes this value.
     Finishing(Contents),
     /// The install waits for the last flush, which makes the new contents durable.
     Flushing,
@@ -83,7 +83,7 @@ impl Install {
         }
     }
 
-    /// An install straight from the connection, for a member that has no old copy to protect.
+    /// Applies a full sync directly from the connection, without a spool file. For members that have no old data to protect.
     pub(super) fn from_link(
         cx: &mut Context,
         scope: ScopeIndex,
@@ -118,7 +118,7 @@ impl Install {
         )
     }
 
-    /// Begins an interrupted install again, if there is one.
+    /// Restarts applying a spooled full sync, if one was interrupted.
     pub(super) fn resume(cx: &mut Context, scope: ScopeIndex) -> Option<Self> {
         let contents = cx.copy(scope).contents();
         let (stem, spool) =
@@ -172,8 +172,7 @@ impl Install {
         (self.phase, self.next) = (Phase::Finishing(contents), None);
     }
 
-    /// Abandons a failed full sync, whose keys are of no use. They are deleted like any that the
-    /// sender lacks, which saves the unreplicated ones.
+    /// Abandons a failed full sync. The remaining old keys are deleted in the usual way, so unreplicated ones are first saved to a file.
     fn fail(&mut self, cx: &Context, reason: &str) {
         tracing::error!(
             "The full sync of scope '{}' has failed: {reason}",
@@ -210,7 +209,7 @@ impl Install {
         self.loaded
     }
 
-    /// Takes the next frame. Returns whether the install goes on.
+    /// Fetches the next frame of the full sync. Returns false once the install is complete.
     pub(super) fn drive(&mut self, cx: &mut Context) -> bool {
         let frame = match (&self.phase, &mut self.input) {
             (Phase::Flushing, _) => return !cx.flushes.is_done(Durability::Forced, self.flush),
@@ -275,7 +274,7 @@ impl Install {
         else {
             return Ok(());
         };
-        // An edit of `scopes` may have divided the keys of a spool among several scopes.
+        // If `scopes` has changed since the file was spooled, it may also hold keys of other scopes.
         if matches!(&self.input, Input::Spool(reader) if reader.shape() != cx.domain(self.scope).shape() || self.selection.region.only().is_none())
         {
             entries = select(&keys, &entries);
@@ -294,7 +293,7 @@ impl Install {
     }
 
     fn complete(&mut self, cx: &mut Context, host: &mut dyn Host) {
-        // The note must follow all changes in the log.
+        // The new replication state must be logged after all changes to the keys.
         if host.log_commits()
             && let Phase::Finishing(contents) = std::mem::replace(&mut self.phase, Phase::Flushing)
         {
@@ -308,7 +307,7 @@ impl Install {
     }
 }
 
-/// The entries, with only their effects on `keys`.
+/// Filters `entries`, keeping only the effects on the scope of `keys`.
 fn select(keys: &Keys<'_>, entries: &[u8]) -> Bytes {
     let mut selected = BytesMut::new();
     for requests in entries_of(entries) {

@@ -1,4 +1,4 @@
-//! Finds the keys whose last writes another copy lacks, by the positions of the two.
+//! Finds the local keys with writes that a full sync would lose, by comparing the local replication history with the sender's.
 
 use crate::LinkId;
 use crate::group::context::Context;
@@ -8,19 +8,20 @@ use kevy_proto::domain::{Contents, History};
 use kevy_scope::{Mutation, ScopeIndex};
 use std::collections::BTreeSet;
 
-/// The keys that a full sync has to save before it replaces them.
+/// The keys with unreplicated writes, which must be saved to a file before a full sync replaces them.
 #[derive(Debug, Default)]
 pub(super) enum LostKeys {
     #[default]
     None,
-    /// The keys of the records between the fork and this offset. The backlog bounds them.
+    /// The keys written between the point where the histories diverged and this offset. The backlog's size bounds their number.
     Listed(BTreeSet<Name>, u64),
-    /// Any key that differs, because the records are unknown or include a flush or a swap.
+    /// Any key whose value differs, because the diverged writes are unknown or include a flush or `SWAPDB`.
     Any,
 }
 
 impl LostKeys {
-    /// Compares the regions `old` with the history that is to replace them.
+    /// Determines which local keys may have writes that `new`, the history of an incoming full sync, lacks. `old` is
+    /// the local replication state of the keys to be replaced.
     pub(super) fn find<'a>(
         cx: &Context,
         scope: ScopeIndex,
@@ -41,7 +42,7 @@ impl LostKeys {
         fork.map_or(Self::Any, |fork| Self::Listed(BTreeSet::new(), fork.offset))
     }
 
-    /// Lists the keys of further records. Returns whether all are listed.
+    /// Collects the keys of more diverged writes from the backlog. Returns whether the list is complete.
     pub(super) fn read(&mut self, cx: &mut Context, scope: ScopeIndex, link: LinkId) -> bool {
         while let Self::Listed(keys, offset) = self
             && *offset < cx.copy(scope).end()

@@ -1,4 +1,4 @@
-//! A scope that this member does not write: it follows the writer, catches up as a winner, or deletes a copy that it does not need.
+//! Handles a scope that this member does not write: replicates it, catches up after winning an election, or deletes unneeded keys.
 
 mod install;
 mod lost;
@@ -19,18 +19,18 @@ use kevy_replicate::Backoff;
 use kevy_scope::ScopeIndex;
 use session::{End, Session};
 
-/// The longest wait between two connections to one member, in heartbeats.
+/// The longest delay before reconnecting to a member, in heartbeat intervals.
 const BACKOFF_HEARTBEATS: u32 = 4;
 
 #[derive(Debug)]
 pub(super) struct Follower {
     scope: ScopeIndex,
     session: Option<Session>,
-    /// The install under way. It outlives its session if its frames are in a spool.
+    /// The full sync that is being applied. If it was spooled to a file, it continues after the connection ends.
     install: Option<Install>,
     /// The upstream that was tried last, and when it may be tried again.
     backoff: Option<(Upstream, Backoff, Instant)>,
-    /// When the copy last had all of the writer's records.
+    /// When this member last had all of the writer's records.
     current_at: Option<Instant>,
     mark: Option<(Position, Instant)>,
     /// Why the last session failed. A reason that repeats is logged once.
@@ -52,7 +52,8 @@ impl Upstream {
     fn of(cx: &Context, scope: ScopeIndex) -> Option<Self> {
         let (domain, term) = (cx.domain(scope), cx.domain(scope).term());
         match domain.duty() {
-            // An unwanted copy is deleted only once the writer is known to have all of its writes.
+            // Connect even if the local keys are no longer wanted: they are deleted only once the writer is known to
+            // have all their writes.
             Duty::Follow(member)
                 if domain.local().preferences.follows || !cx.copy(scope).is_empty() =>
             {
@@ -118,7 +119,7 @@ impl Follower {
         &self.saved
     }
 
-    /// Whether the copy has caught up with a writer in this run.
+    /// Whether this member has caught up with a writer since it started.
     pub(super) fn has_been_current(&self) -> bool {
         self.current_at.is_some()
     }
@@ -158,7 +159,7 @@ impl Follower {
         }
     }
 
-    /// Updates the staleness of the copy from the stream end in the writer's heartbeats.
+    /// Updates `current_at` by comparing the local position with the positions in the writer's heartbeats.
     fn note_staleness(&mut self, cx: &mut Context) {
         let before = (self.is_stale(cx), self.has_been_current());
         let writer = self
@@ -180,6 +181,7 @@ impl Follower {
             if Some(position) <= cx.copy(self.scope).position() {
                 self.current_at = self.current_at.max(Some(at));
             } else {
+                // Keep the oldest unreached position, because under load the newest one is always ahead.
                 self.mark.get_or_insert((position, at));
             }
         }
@@ -259,7 +261,7 @@ impl Follower {
     }
 }
 
-/// Tells a winner's election that its catch-up advances.
+/// If this member has won an election and is catching up, resets the catch-up timeout.
 fn note_progress(cx: &mut Context, scope: ScopeIndex) {
     if cx.domain(scope).leads() {
         let now = cx.now;

@@ -1,7 +1,7 @@
-//! Replaces keys in place: it lists the keys that are here, replaces them as the new ones come, and deletes the rest.
+//! Applies a full sync in place: lists the existing keys, replaces them as new values arrive, and deletes the rest.
 //!
-//! Of the [lost keys](LostKeys), those that differ from the new ones are saved in a file, durably, before they change. A large
-//! value is saved in pieces before it is known to differ, and cut off the file again if the new pieces turn out to be the same.
+//! Keys with [unreplicated writes](LostKeys) are durably saved to a file before they get a different value. A large value is saved in
+//! chunks before it is known to differ, and is truncated from the file again if the new value turns out to be equal.
 
 use super::lost::LostKeys;
 use crate::group::context::{CHUNK_BYTES, Context};
@@ -21,29 +21,29 @@ use std::collections::BTreeSet;
 
 /// How much of a large value is gathered for one write and sync of the file.
 const LARGE_WRITE_BYTES: usize = 1024 * 1024;
-/// A value of up to this many pieces is compared and saved at once. It is more than one, because
-/// the writer may send a value whole that takes more memory here.
+/// A value of up to this many transfer chunks is compared and saved in one step. The limit exceeds one, because a value
+/// that the writer sends whole may take more memory here.
 const SMALL_PIECES: usize = 4;
 
 #[derive(Debug)]
 pub(super) struct Resync {
     scope: ScopeIndex,
-    /// The cursor of the walk that lists the old keys. `None` once the walk is done.
+    /// The cursor of the scan that lists the old keys. `None` once the scan is done.
     listing: Option<Cursor>,
-    /// The keys that were here, and that the writer has not mentioned yet.
+    /// The old local keys that the full sync has not sent yet.
     old: BTreeSet<Name>,
     /// The writer has sent all of its keys.
     is_finished: bool,
     lost: LostKeys,
     saved: Option<SavedKeys>,
-    /// The pending write of the file, and how many keys to delete it covers. Before the deletions,
-    /// it covers the next frame.
+    /// The pending write to the file of unreplicated keys, and how many old keys may be deleted after it. The count is
+    /// 0 if the write saves keys that the next frame overwrites.
     saving: Option<(u64, usize)>,
     large: Option<Box<LargeDump>>,
     comparison: Option<Comparison>,
 }
 
-/// A large value on its way into the file.
+/// A large value that is being saved in chunks to the file of unreplicated keys.
 #[derive(Debug)]
 struct LargeDump {
     transfer: Transfer,
@@ -53,12 +53,11 @@ struct LargeDump {
     /// Where the value begins in the file.
     offset: u64,
     is_complete: bool,
-    /// The writer's pieces of this key come next.
+    /// The writer sends this key's new value next, so the two values can be compared.
     is_compared: bool,
 }
 
-/// Digests of the last value in the file and of the writer's pieces so far, to find out whether
-/// they are equal.
+/// The digests of the last saved large value and of its incoming replacement, to find out whether they are equal.
 #[derive(Debug)]
 struct Comparison {
     offset: u64,
@@ -100,7 +99,7 @@ impl Resync {
             .is_some_and(|(write, _)| !cx.storage.is_done(write))
     }
 
-    /// Reports what was saved, also if the sync was interrupted.
+    /// Logs and returns the file of unreplicated keys, if any were saved, even if the full sync was interrupted.
     pub(super) fn end(mut self, cx: &mut Context) -> Option<SavedKeys> {
         if let Some(large) = self.large.take() {
             self.cut(cx, large.offset);
@@ -116,7 +115,7 @@ impl Resync {
         Some(saved)
     }
 
-    /// Lists some keys, saves a piece of a large one, or deletes some that the writer does not have.
+    /// Does one bounded step: lists old keys, saves a chunk of a large value, or deletes old keys that the writer lacks.
     pub(super) fn step(&mut self, cx: &mut Context, keys: &mut Keys<'_>) {
         if let Some(large) = self.large.take() {
             return self.save_piece(cx, keys, large);
@@ -165,7 +164,7 @@ impl Resync {
         }
     }
 
-    /// Saves what a frame would destroy. False if the frame has to wait for that.
+    /// Saves to a file the unreplicated values that a frame would overwrite. Returns false if the frame must wait for that.
     pub(super) fn prepare(
         &mut self,
         cx: &mut Context,
@@ -216,7 +215,7 @@ impl Resync {
         !self.save(cx, dump, 0, keys.now)
     }
 
-    /// Begins to save `key` in pieces; says whether it can and must be.
+    /// Starts saving `key` to the file in chunks. Returns false if the key is gone or cannot be split.
     fn begin_large(&mut self, keys: &mut Keys<'_>, key: &Name, is_compared: bool) -> bool {
         let mut effects = Effects::on();
         if alive(keys, key).is_some()
@@ -236,7 +235,7 @@ impl Resync {
         self.large.is_some()
     }
 
-    /// Saves the next piece. Once all are durable it deletes the key.
+    /// Saves the next chunk of a large value. Deletes the key once all chunks are durable.
     fn save_piece(&mut self, cx: &mut Context, keys: &mut Keys<'_>, mut large: Box<LargeDump>) {
         self.saving = None;
         let key = &Name::of_transfer(&large.transfer);
@@ -261,7 +260,7 @@ impl Resync {
                 large.transfer.emit_deadline(&mut effects);
                 large.is_complete = true;
             }
-            // The keyspace was reloaded, so the partial value is cut from the file. It is saved again if that is still needed.
+            // The keyspace was reloaded, so truncate the partial value from the file. It is saved again if that is still needed.
             TransferProgress::Lost => return self.cut(cx, large.offset),
         }
         large.add(&effects);
@@ -271,7 +270,7 @@ impl Resync {
         self.large = Some(large);
     }
 
-    /// Takes a frame that may be a piece of the key that was saved last.
+    /// Hashes an incoming chunk of the large key that was saved last. If the whole value is unchanged, removes it from the file again.
     fn compare(&mut self, cx: &mut Context, entries: &[u8], are_keys: bool) {
         let Some(mut comparison) = self.comparison.take_if(|_| !are_keys) else {
             return;
@@ -323,7 +322,7 @@ impl Resync {
                     continue;
                 }
             } else {
-                // The key did not exist when the writer's walk passed it, so these effects must start from a missing key.
+                // The key did not exist when the writer's scan passed it, so these effects must start from a missing key.
                 requests.for_each(|effect| {
                     if let Some(key) = Name::of_effect(effect).filter(|key| self.old.remove(key)) {
                         keys.delete(&key);
@@ -392,7 +391,7 @@ impl Dump {
     }
 }
 
-/// Appends effects in one database as a client would send them. They end in database 0, so that the file can be cut behind them.
+/// Encodes effects as RESP commands. The output ends with database 0 selected, so that the file can be truncated after it.
 fn encode_for_replay(database: u32, effects: &Effects, out: &mut BytesMut) {
     let select = |number: u32, out: &mut BytesMut| {
         if database != 0 {
@@ -422,7 +421,7 @@ fn is_large(keys: &mut Keys<'_>, key: &Name) -> bool {
         && keyspace.has_pieces(&key.key)
 }
 
-/// Whether an entry of a `Keys` frame announces a value in pieces.
+/// Whether an entry of a `Keys` frame is a lone `DEL`, which announces a large value that follows in chunks.
 fn begins_pieces(requests: &Requests<'_>) -> bool {
     let mut is_deletion = false;
     if requests.len() == 1 {
@@ -440,7 +439,7 @@ fn is_rebuilt_by(key: &Name, entry: &Entry, requests: &Requests<'_>) -> bool {
     *requests == Requests::encoded(effects.len() as u64, &encoded)
 }
 
-/// As [`is_rebuilt_by`], in any order of the members of a set or the fields of a hash: each process has its own.
+/// As [`is_rebuilt_by`], but ignores the order of set members and hash fields, which differs between processes.
 fn has_same_value(key: &Name, entry: &Entry, requests: &Requests<'_>, now: Now) -> bool {
     if is_rebuilt_by(key, entry, requests) {
         return true;

@@ -1,4 +1,4 @@
-//! The receiving end of one stream.
+//! The receiving end of one scope's replication stream.
 //!
 //! ```text
 //! waiting --> ((spooling -->) installing -->) streaming
@@ -29,8 +29,7 @@ pub(super) struct Session {
     selection: Selection,
     link: LinkId,
     phase: Phase,
-    /// The offsets to acknowledge, each once its flush is done. The sender's window bounds their
-    /// number.
+    /// Pairs of a flush number and the offset to acknowledge after that flush. Flow control bounds the queue's length.
     unflushed: VecDeque<(u64, u64)>,
     /// A flush, and the position that is durable once it is done.
     unsynced: Option<(u64, Position)>,
@@ -41,9 +40,9 @@ pub(super) struct Session {
 #[derive(Debug)]
 enum Phase {
     Waiting,
-    /// The full sync goes to a file, so that the old copy stays until the new one is whole.
+    /// The full sync is written to a file, so that the old keys stay intact until all new ones have arrived.
     Spooling(SpoolWriter, LostKeys),
-    /// The follower's `Install` replaces the keys. The sender is next told of the progress at this time.
+    /// The follower's `Install` is replacing the keys. Holds the time of the next progress report to the sender.
     Installing(Instant),
     Merging,
     Streaming,
@@ -53,7 +52,7 @@ enum Phase {
 #[derive(Debug)]
 pub(super) enum End {
     Done,
-    /// This member does not need its copy, and the writer has all of its writes.
+    /// This member no longer needs the scope's keys, and can delete them because the writer has all their writes.
     Unwanted,
     Failed(String),
 }
@@ -198,7 +197,7 @@ impl Session {
         }
     }
 
-    /// Takes the frames up to the next one that needs the keys or the spool.
+    /// Handles control frames, and stops at the first frame that must be applied to the keys or spooled.
     fn take_control_frames(
         &mut self,
         cx: &mut Context,
@@ -257,7 +256,7 @@ impl Session {
             cx.set_contents(scope, region, &Contents::Unknown);
             return Ok(Phase::Merging);
         }
-        // A member that has lost its power or its disk since its last heartbeat may no longer have what it said.
+        // Check the sender's position again: after a power or disk loss, it may have less data than its last heartbeat reported.
         let old = cx
             .copy(scope)
             .contents()
@@ -297,7 +296,7 @@ impl Session {
         Ok(Phase::Installing(cx.now))
     }
 
-    /// What is applied so far is acknowledged once it is as durable as `appendfsync` promises.
+    /// Schedules an acknowledgement of the applied records, for when they are as durable as `appendfsync` requires.
     fn await_flush(&mut self, cx: &mut Context) {
         if let Some(position) = cx.copy(self.scope).position() {
             self.unflushed.push_back((
@@ -331,7 +330,7 @@ impl Session {
         }
         let (position, synced) = (cx.copy(self.scope).position(), cx.copy(self.scope).synced);
         if synced != position && self.unsynced.is_none() {
-            // A copy is trusted again only when it is synced, which `appendfsync no` would never do.
+            // A member that lost data counts in elections again only after an fsync. Force one, since `appendfsync no` may never do it.
             self.request_sync(
                 cx,
                 if is_trusted {

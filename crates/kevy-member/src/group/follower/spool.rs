@@ -1,4 +1,4 @@
-//! The file `scope-<shape>.sync`, which holds the frames of a full sync as they came.
+//! The spool file `scope-<shape>.sync`, which buffers the frames of a full sync until all have arrived.
 
 use super::note_progress;
 use crate::LinkId;
@@ -9,9 +9,9 @@ use kevy_proto::domain::{Frame, History, Shape};
 use kevy_scope::ScopeIndex;
 use std::io::ErrorKind;
 
-/// The length of a read, and about that of a write.
+/// The size of one read, and the approximate size of one write.
 const BLOCK_BYTES: usize = 1024 * 1024;
-/// The file is synced after this many bytes. A long sync would hold up the member's ballots.
+/// The file is fsynced after this many bytes, because a long fsync would delay storing the member's votes.
 const SYNC_BYTES: u64 = 8 * 1024 * 1024;
 
 pub(in crate::group) fn file_of(shape: Shape) -> String {
@@ -25,7 +25,7 @@ pub(super) struct SpoolWriter {
     unwritten: BytesMut,
     length: u64,
     job: Option<u64>,
-    /// Set once the last frame has come.
+    /// The replication history of the full sync, set once its last frame has arrived.
     history: Option<History>,
 }
 

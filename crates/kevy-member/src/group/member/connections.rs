@@ -84,7 +84,7 @@ impl Member {
         scope.subscribe(cx, member, link, request)
     }
 
-    /// `count` bytes of a connection's output were sent. Returns whether the member has to be driven because of that.
+    /// Records that `count` bytes of a connection's output were sent. Returns whether the member must be driven as a result.
     pub fn handle_sent(&mut self, link: LinkId, count: usize) -> bool {
         let was_draining = self.cx.links.is_draining(link);
         self.cx.links.handle_sent(link, count);

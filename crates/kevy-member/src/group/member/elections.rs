@@ -1,4 +1,4 @@
-//! Runs the elections, and tells the host and the other members what has come of them.
+//! Runs the elections, and publishes their results to the host and the other members.
 
 use super::Member;
 use crate::Action;
@@ -15,7 +15,7 @@ pub(super) fn shown(term: u64) -> Term {
 }
 
 impl Member {
-    /// Says whether the host's disk is full, failing or hung. A sick member leaves its scopes to their standbys, and takes none.
+    /// Sets whether the disk is full, failing or hung. An unhealthy member lets standbys take its scopes over, and takes over none.
     pub fn set_unhealthy(&mut self, is_unhealthy: bool) {
         self.cx
             .group
@@ -68,7 +68,7 @@ impl Member {
         self.hand_back();
     }
 
-    /// Stores and publishes the results of the elections, at the end of a turn.
+    /// Persists the election state, publishes the new view, and sends heartbeats.
     pub(super) fn announce(&mut self) {
         self.report_copies();
         self.save();
@@ -149,7 +149,7 @@ impl Member {
         self.view = Some(view);
     }
 
-    /// A sick writer falls silent if healthy members can take over. If its disk recovers before its lease ends, nobody notices.
+    /// Stops the heartbeats of an unhealthy writer if healthy members can take over. If it recovers within its lease, it keeps its role.
     fn decide_yielding(&mut self) {
         let (cx, peers) = (&self.cx, self.cx.peers());
         let healthy = || peers.others().filter(|index| peers.is_healthy(*index));
@@ -178,8 +178,7 @@ impl Member {
         self.is_yielding = is_yielding;
     }
 
-    /// Advances a membership change. This member is ready once it has stored what a majority knows,
-    /// and all writers stay.
+    /// Advances a membership change. This member is ready once it has stored a majority's election state, and no writer is being removed.
     fn drive_members(&mut self) {
         let (cx, peers) = (&self.cx, self.cx.peers());
         if !cx.identity.is_due(cx.now) {
@@ -263,7 +262,8 @@ fn take_event(cx: &mut Context, scope: ScopeIndex, event: Event) {
     }
 }
 
-/// A directory that came without its state may be another group's. Its position must not outrank this group's copies.
+/// Discards the scope's replication position if it is not from this group's history. A data directory without
+/// `scopes.meta` may come from another group, and its data must not outrank this group's in an election.
 fn disown_foreign_copy(cx: &mut Context, scope: ScopeIndex) {
     let ballot = cx.domain(scope).ballot();
     let foreign = cx

@@ -9,7 +9,7 @@ use kevy_proto::time::Instant;
 #[derive(Debug)]
 pub(super) struct Files {
     state_file: SmallFile,
-    /// The state that the file holds, or is to hold next.
+    /// The state that `scopes.meta` holds, or that will be written to it next.
     wanted: Option<State>,
     writing: Option<State>,
     under_way: Option<Operation>,
@@ -37,12 +37,12 @@ impl Files {
 }
 
 impl Member {
-    /// Stores the state if it has changed.
+    /// Writes `scopes.meta` if the state has changed.
     pub(super) fn save(&mut self) {
         let cx = &self.cx;
         let ballots = self.scopes.iter().map(|scope| {
             let domain = cx.domain(scope.index);
-            // A new term tells the others that this member's position is final.
+            // Storing a new term tells the others that this member's position is final, so wait until writes of the old term have ended.
             let is_sealed = domain.is_term_durable() || !scope.is_closing(cx);
             let ballot = domain.unsaved().filter(|_| is_sealed).or(domain.durable());
             ballot
@@ -60,10 +60,10 @@ impl Member {
             wanted_back: wanted_back.collect(),
             saved: cx.storage.saved().to_vec(),
         };
-        // A file that arrived with another member's directory stays valid for that member until this one has something to store.
+        // If the directory belongs to another member, keep that member's `scopes.meta` until there is a term or vote to store.
         let may_replace =
             self.directory_of.is_none() || state.ballots.iter().any(|ballot| !ballot.is_lost());
-        // One version is written at a time, so that none can carry an older ballot than the one before it.
+        // Write one version at a time, so that an older term or vote never overwrites a newer one.
         if may_replace && self.files.writing.is_none() && self.files.wanted.as_ref() != Some(&state)
         {
             self.files
@@ -73,7 +73,7 @@ impl Member {
         }
     }
 
-    /// Whether [`Member::poll_disk`] has a use for the journal.
+    /// Whether [`Member::poll_disk`] needs the journal, to read the backlog.
     pub fn wants_journal(&self) -> bool {
         self.files.under_way.is_none() && self.cx.readers.is_due()
     }

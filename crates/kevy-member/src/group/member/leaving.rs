@@ -1,6 +1,6 @@
-//! After the last prefix was removed, the members gather all keys at one primary, and then go back to replicating its whole log.
+//! After the last scope is removed from `scopes`, the members gather all keys at one primary, and return to ordinary replication.
 //!
-//! A member leaves only while one with a better copy stays, so the last one has every write.
+//! A member leaves scope mode only while another that has all its writes remains, so the last member to leave has every write.
 
 use super::Member;
 use kevy_proto::domain::RoleName;
@@ -9,7 +9,7 @@ use kevy_proto::time::Instant;
 use kevy_scope::Exit;
 
 impl Member {
-    /// Once the table has no prefixes: whether the host should now restart the member without scopes.
+    /// Whether, and in which role, the host should now restart the member without scopes. `None` while `scopes` has any prefix.
     pub fn exit(&self, _now: Instant) -> Option<Exit> {
         let ([state], cx, peers) = (&self.scopes[..], &self.cx, self.cx.peers()) else {
             return None;
@@ -18,12 +18,12 @@ impl Member {
         let has_left =
             |index: &usize| peers.stream_port(*index).is_some() && !peers.is_down(*index);
         let has_begun = peers.others().any(|index| has_left(&index));
-        // A scope's first term needs all members. So it has not opened, and cannot while one runs without scopes.
+        // No scope has ever had a writer. None can get one while a member runs without scopes, since the first term needs all members.
         if domain.durable()?.in_sync.values().all(Option::is_none) {
             return (has_begun && domain.unsaved().is_none() && !domain.leads())
                 .then_some(Exit::Unchanged);
         }
-        // The group has elected without this member, which may have been restored from a time with scopes.
+        // The group has a newer primary without scopes. This member may have been restored from a backup that still had them.
         if peers.primary_term() > Some(domain.term()) {
             return Some(Exit::Replica);
         }

@@ -23,8 +23,7 @@ use start::Survey;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// The maximum number of passes over the components in one turn. Remaining events wait for the next
-/// turn.
+/// The maximum number of passes over the components in one call of `drive`. Remaining events wait for the next call.
 const PASSES_PER_TURN: usize = 8;
 
 /// One member of a group with scopes.
@@ -41,16 +40,16 @@ pub struct Member {
     files: Files,
     /// The view that was published last.
     view: Option<View>,
-    /// When the elections are due even without news.
+    /// When the elections must next be driven, even if no event arrives.
     elections_at: Instant,
     /// The stores were told to log flushes and swaps key by key.
     logs_each_key: bool,
     last_move: Option<MoveReport>,
-    /// No scope is handed back by itself before this time.
+    /// No automatic hand-back starts before this time.
     handback_from: Instant,
     /// For each scope, the last term in which a manual hand-back was suggested.
     suggested: Vec<u64>,
-    /// The other member whose directory this one was started on, until it has caught up.
+    /// The member that owns the data directory, if it is not this one. Cleared once this member has caught up.
     directory_of: Option<NodeId>,
     was_unhealthy: bool,
     /// This member sends no heartbeats, so that members with healthy disks take over.
@@ -62,8 +61,7 @@ enum Phase {
     /// `scopes.meta` is being read.
     Reading(Recovered),
     Surveying(Survey),
-    /// The member waits for this flush, which makes the log's notes on its copies durable. An old
-    /// `scopes.meta` must stay until then.
+    /// Waiting for this flush to make the logged scope positions durable. An old `scopes.meta` must not be replaced before that.
     Flushing(u64),
     Running,
 }
@@ -85,7 +83,7 @@ impl Member {
         self.scopes[scope.index()].note_first_write(&self.cx);
     }
 
-    /// Takes a reading of the clock, and what keep-alives have promised until then.
+    /// Updates the current time, and applies the lease extensions that keep-alives have recorded up to it.
     fn set_now(&mut self, now: Instant) {
         self.cx.now = self.cx.now.max(now);
         for (member, contact) in self
@@ -105,7 +103,7 @@ impl Member {
         matches!(self.phase, Phase::Running)
     }
 
-    /// Does everything that is due and needs no keys.
+    /// Does all pending work that needs no access to the keyspace.
     pub fn drive(&mut self, policy: Policy, now: Instant) {
         self.cx.policy = policy;
         self.set_now(now);
@@ -116,7 +114,7 @@ impl Member {
         }
         let cx = &mut self.cx;
         cx.links.drive(cx.timing().down_after, now);
-        // Barriers, flushes and the result of a move must follow the views published in this turn.
+        // Barriers, flushes and the result of a move must be queued after the views published above.
         cx.actions
             .extend(cx.barriers.poll().into_iter().chain(cx.move_result.take()));
         cx.actions.extend(std::iter::from_fn(|| cx.flushes.poll()));
@@ -150,7 +148,7 @@ impl Member {
             .or_else(|| self.cx.links.poll_action())
     }
 
-    /// When [`Member::drive`] is due at the latest, whatever [`Member::has_work`] says.
+    /// The latest time at which to call [`Member::drive`] again, regardless of [`Member::has_work`].
     pub fn deadline(&self) -> Instant {
         if self.cx.links.has_actions() || (self.cx.has_news && self.is_running()) {
             return self.cx.now;
@@ -177,9 +175,9 @@ impl Member {
                     .any(|scope| scope.has_work(&self.cx, may_write)))
     }
 
-    /// Takes one step of everything that needs the keys.
+    /// Does one bounded step of each task that needs access to the keyspace.
     pub fn work(&mut self, host: &mut dyn Host, may_write: bool, now: Now) {
-        // This precedes the first step of a full sync, which skips all earlier records.
+        // A full sync needs flushes and `SWAPDB` logged key by key. Switch before its first step, which skips all earlier records.
         if self.logs_each_key != self.sends_full_sync() {
             self.logs_each_key = !self.logs_each_key;
             for index in 0..host.count() {
@@ -208,7 +206,7 @@ impl Member {
         sources.any(Source::is_syncing)
     }
 
-    /// Starts or stops the expiry and eviction of scopes.
+    /// Enables expiry and eviction for the scopes that this member writes, and disables them for all others.
     fn change_foreign_keys(&mut self, host: &mut dyn Host, now: Now) {
         let cx = &mut self.cx;
         for scope in &mut self.scopes {
@@ -232,7 +230,7 @@ impl Member {
     }
 
     /// Prevents evictions after a take-over. Each former writer's keys fitted into `maxmemory` and were already in
-    /// memory here, so only the largest such share counts, plus later additions.
+    /// memory here, so only the largest writer's keys, plus later growth, count towards the limit.
     fn exempt_taken_keys(&self, host: &mut dyn Host) {
         let mut shares = BTreeMap::new();
         for (scope, term) in self

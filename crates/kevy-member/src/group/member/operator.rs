@@ -17,7 +17,7 @@ impl Member {
     /// `MOVE-SCOPE <prefix> <from> <to>`. [`Action::MoveEnded`](crate::Action::MoveEnded) follows.
     ///
     /// # Errors
-    /// The reply, if the move is not begun.
+    /// The error reply, if the move cannot start.
     pub fn begin_move(
         &mut self,
         prefix: &[u8],
@@ -30,10 +30,10 @@ impl Member {
             .map(|handover| handover.is_requested = true)
     }
 
-    /// `FAILOVER`: as [`Member::begin_move`] for the keys under no scope, but given up after `timeout`.
+    /// `FAILOVER`: as [`Member::begin_move`] for the keys outside any scope, but aborted after `timeout`.
     ///
     /// # Errors
-    /// The reply, if the move is not begun.
+    /// The error reply, if the failover cannot start.
     pub fn begin_failover(
         &mut self,
         to: &NodeId,
@@ -46,7 +46,7 @@ impl Member {
         Ok(())
     }
 
-    /// Asks the primary to hand over. False if there is none, or it is being asked already.
+    /// Asks the primary to hand over. Returns false if there is no primary, or a request is already pending.
     pub fn request_failover(&mut self, now: Instant) -> bool {
         self.serving_primary(now)
             .is_some_and(|(_, term)| self.discovery.request_failover(Epoch(term.0), now))
@@ -184,7 +184,7 @@ impl Member {
         self.last_move = report.or(self.last_move.take());
     }
 
-    /// Moves a scope to its configured writer, or suggests that.
+    /// Moves scopes back to their configured writers, or logs a hint if that needs an operator.
     pub(super) fn hand_back(&mut self) {
         for index in 0..self.scopes.len() {
             let (cx, scope) = (&self.cx, self.scopes[index].index);
@@ -193,7 +193,7 @@ impl Member {
                 .in_sync()
                 .filter(|_| cx.domain(scope).role() == RoleName::Writer && !cx.is_leaving);
             match set.and_then(|set| returned_writer(cx, scope, set)) {
-                // A move that cannot begin is tried again in the next turn.
+                // A move that cannot start now is retried on the next call.
                 Some((to, true)) if self.handback_from <= cx.now => {
                     _ = self.start_move(cx.row(scope).prefix.clone().as_bytes(), &cx.own(), &to);
                 }
@@ -252,7 +252,7 @@ impl Member {
         (0..self.scopes.len()).for_each(|index| _ = self.abort_handover(index, false));
     }
 
-    /// The scope of this prefix, or the one around it if the prefix was removed.
+    /// Finds the scope with this prefix, or the enclosing scope if the prefix was removed from `scopes`.
     fn find_region(&self, prefix: &[u8]) -> Result<(ScopeIndex, Stem), String> {
         let stem = std::str::from_utf8(prefix)
             .ok()
@@ -265,7 +265,7 @@ impl Member {
             .ok_or_else(|| MoveRefusal::UnknownScope(prefix.to_vec()).to_string())
     }
 
-    /// Whether the keys that `SCOPE TAKEOVER <prefix>` would declare complete may be no state that the scope ever had.
+    /// Whether the local keys that `SCOPE TAKEOVER <prefix>` would declare complete are partially synced or of unknown origin.
     pub fn has_mixed_copy(&self, prefix: &[u8]) -> bool {
         self.find_region(prefix).is_ok_and(|(scope, stem)| {
             matches!(
@@ -278,7 +278,7 @@ impl Member {
     /// `SCOPE TAKEOVER <prefix>`.
     ///
     /// # Errors
-    /// The reply, if it is refused.
+    /// The error reply, if the takeover is refused.
     pub fn force_takeover(&mut self, prefix: &[u8], now: Instant) -> Result<(), String> {
         self.set_now(now);
         let (scope, stem) = self.find_region(prefix)?;
@@ -312,7 +312,7 @@ impl Member {
 
     fn check_takeover(&self, scope: ScopeIndex, stem: &Stem) -> Result<(), String> {
         let (cx, domain, peers) = (&self.cx, self.cx.domain(scope), self.cx.peers());
-        // A member without scopes that has no copy has left them, or lost its disk.
+        // Ignore a member that runs without scopes in term 0. It has no data, because it has left scope mode or lost its disk.
         let differs = |index: &usize| {
             domain
                 .differing_status_of(peers, *index)

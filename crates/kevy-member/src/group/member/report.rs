@@ -1,4 +1,4 @@
-//! What the host and its clients are told about scopes: `SCOPE LIST`, `MOVE-SCOPE STATUS`, `INFO`, readiness.
+//! Reports the state of scopes for `SCOPE LIST`, `MOVE-SCOPE STATUS`, `INFO` and the readiness check.
 
 use super::Member;
 use super::elections::shown;
@@ -14,7 +14,7 @@ use kevy_scope::moving::{MovePhase, Outcome, TargetRefusal};
 use kevy_scope::{MoveRefusal, ScopeIndex, ScopeRole};
 use std::collections::BTreeSet;
 
-/// Names and values.
+/// The name and value pairs of a reply.
 type Lines = Vec<(String, String)>;
 
 impl Member {
@@ -39,7 +39,7 @@ impl Member {
         self.cx.identity.needs_restart()
     }
 
-    /// The id of its group, once it is known.
+    /// The id of this member's group, once it is known.
     pub fn group_id(&self) -> Option<GroupId> {
         self.cx.identity.group()
     }
@@ -75,12 +75,12 @@ impl Member {
         Some((cx.peers().id(index), Term(cx.domain(scope).term())))
     }
 
-    /// How far this member is with moving the keys under no scope away.
+    /// The phase of this member's running `FAILOVER`, which moves the keys outside any scope.
     pub fn failover_phase(&self) -> Option<MovePhase> {
         Some(self.unscoped().handover.as_ref()?.status(self.cx.now).phase)
     }
 
-    /// Whether another member is a server and not an embedded store; none unless it is heard.
+    /// Whether member `id` is a server rather than an embedded store. `None` without a recent heartbeat from it.
     pub fn is_server(&self, id: &NodeId) -> Option<bool> {
         self.cx.status_by_id(self.unscoped().index, id)?;
         // Only servers have keep-alives.
@@ -111,7 +111,7 @@ impl Member {
             || !self.cx.feeds.is_consumed(&self.cx.feeds.ends(|_| true))
     }
 
-    /// Whether another member may be stopped now: this one has caught up with every writer, and could take its scopes over.
+    /// Whether a rolling restart may stop the next member: this one has caught up with every writer, and is ready to take over.
     pub fn is_ready(&self) -> bool {
         let cx = &self.cx;
         self.is_running()
@@ -125,7 +125,7 @@ impl Member {
                     }
                     Some(_) => false,
                 };
-                // Without a writer there is nothing to catch up with, and a restart of another member may be what is needed.
+                // A scope without a writer must not block readiness, because restarting another member may be the way to fix it.
                 let is_settled = if writer(cx, scope.index).is_some() {
                     has_caught_up
                 } else {
@@ -148,7 +148,7 @@ impl Member {
             && domain.obstacle(peers).is_none()
     }
 
-    /// `SCOPE LIST`: for each configured scope its prefix, and what there is to know of it.
+    /// `SCOPE LIST`: the prefix and a status line for each configured scope.
     pub fn list(&self, _now: Instant) -> Lines {
         self.named()
             .map(|scope| (self.cx.prefix(scope.index).to_owned(), self.describe(scope)))
@@ -221,7 +221,7 @@ impl Member {
     /// `MOVE-SCOPE <prefix> STATUS`.
     ///
     /// # Errors
-    /// The reply, if there is no such scope.
+    /// The error reply, if there is no such scope.
     pub fn move_status(&self, prefix: &[u8]) -> Result<Lines, String> {
         let scope = self
             .cx
@@ -270,8 +270,8 @@ impl Member {
             .collect())
     }
 
-    /// The reply to `MOVE-SCOPE-INGEST <prefix> <frame>`. Only a member of release 0.1.0 sends it, and its keys may be those of a
-    /// fallback that took over empty, so they must not replace any.
+    /// The error reply to `MOVE-SCOPE-INGEST <prefix> <frame>`, which only release 0.1.0 sends. The sender may be a
+    /// fallback that took over without data, so its keys must not replace the local ones.
     pub fn refuse_ingest(&self, prefix: &[u8], frame: &[u8]) -> String {
         match (self.cx.router.table().find(prefix), decode_ingest(frame)) {
             (None, _) => TargetRefusal::UnknownScope(prefix.to_vec()).to_string(),
@@ -365,7 +365,7 @@ impl Member {
         followers.collect::<Vec<_>>().join(",")
     }
 
-    /// What keeps scopes closed after an edit of the table, or in a new group.
+    /// The `INFO` fields that explain why scopes have no writer after a change of `scopes`, or in a new group.
     fn info_of_edits(&self, now: Instant) -> [(&'static str, String); 3] {
         let (cx, mut missing, mut awaited) = (&self.cx, Vec::new(), Vec::new());
         for scope in self

@@ -1,4 +1,4 @@
-//! A member's start: it reads its state, and finds out what its keys are.
+//! A member's startup: it reads `scopes.meta`, and determines the replication state of each scope.
 
 use super::files::Files;
 use super::{Member, Phase};
@@ -25,10 +25,10 @@ use kevy_scope::{Mutation, ScopeIndex};
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-/// How many accepted connections may be unidentified, for each member, beside one for each scope.
+/// Each member may have one unidentified connection per scope, plus this many.
 const SPARE_LINKS_PER_MEMBER: usize = 4;
 
-/// A walk that finds out which scopes of unknown contents have no keys at all.
+/// A keyspace scan that finds out which of the scopes without a known replication state are empty.
 #[derive(Debug)]
 pub(super) struct Survey {
     cursor: Cursor,
@@ -149,7 +149,7 @@ impl Member {
         self
     }
 
-    /// Lets keep-alives renew its promises and leases. The host has started them, and announces their token.
+    /// Lets keep-alive pings renew this member's leases, and those it grants. The host must have started them and announce their token.
     #[must_use]
     pub fn with_keep_alives(mut self, shared: Arc<KeepAlives>) -> Self {
         self.keep_alives = Some((shared, 0));
@@ -165,7 +165,7 @@ impl Member {
         let old = ScopeState::decode(file)
             .ok()
             .map(|old| upgrade::convert(&old, cx.router.table(), cx.rng.next_u64() | 1));
-        // Release 0.1.0-2 left its file behind when a group went back to elections.
+        // Ignore an old file if the log was last written without scopes: release 0.1.0-2 did not delete it when `scopes` was removed.
         let (converted, old_contents) = old.filter(|_| recovered.elected.is_none()).unzip();
         let logged = recovered
             .copies
@@ -213,7 +213,7 @@ impl Member {
     /// Adopts the stored state. Returns the ballots that are valid for this member.
     fn take_state(&mut self, mut state: State) -> Vec<Ballot> {
         let (cx, owner) = (&mut self.cx, state.node);
-        // A file without a recorded size was being written at a crash. Giving it one marks it as complete.
+        // A file of unreplicated keys with size 0 was being written during a crash. A nonzero size marks it as complete.
         state
             .saved
             .iter_mut()
@@ -295,7 +295,7 @@ impl Member {
                 return self.begin_running();
             }
             Phase::Reading(_) => {}
-            // Reads are answered even if the disk is full.
+            // Publish a view before the flush completes, so that reads are served even if the disk is full.
             Phase::Surveying(_) | Phase::Flushing(_) => {
                 self.report_copies();
                 self.publish_view();
@@ -310,7 +310,7 @@ impl Member {
         cx.copies
             .iter_mut()
             .for_each(|copy| copy.synced = copy.position());
-        // The file tells a later run without scopes that this one had some.
+        // `writers.meta` lets a later start without `scopes` detect that this run had scopes.
         let named = cx
             .router
             .table()

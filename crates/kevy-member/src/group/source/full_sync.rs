@@ -1,12 +1,12 @@
-//! A full sync walks over the keys while writes go on. Before each step it sends the records so far, without the effects on keys
-//! that the walk has not passed: those are read later, with the effects in them. So the copy is exact when the walk ends.
+//! A full sync scans the keys while writes continue. Before each step it sends the writes so far, except those to keys that the scan has
+//! not reached, which are read later with these writes applied. So the follower's data is exact when the scan ends.
 //!
-//! A large value is sent in pieces, as it was at one offset. The records behind that offset wait until it has ended.
+//! A large value is sent in chunks, as it was at one offset. Later records wait until it has been sent.
 //!
-//! The staging key of a `RENAME` is in the records only, so no walk finds it. A full sync cancels the stagings that are under way,
-//! and sends all effects of later ones.
+//! A large `RENAME` is logged in chunks under a temporary *staging* key, which no scan finds. A full sync cancels the
+//! stagings in progress, and sends all effects of later ones.
 //!
-//! A swap moves keys across the walk, so the member has flushes and swaps logged key by key while it sends a full sync.
+//! `SWAPDB` would move keys past the scan's cursor, so flushes and swaps are logged key by key during a full sync.
 
 use crate::LinkId;
 use crate::group::backlog::Gone;
@@ -19,8 +19,7 @@ use kevy_proto::domain::Frame;
 use kevy_proto::log::{Requests, push_effects, push_selected_effects};
 use kevy_scope::{Mutation, ScopeIndex};
 
-/// How often the transfer of one key in pieces may start. A value that is replaced again and again
-/// is then sent whole.
+/// The maximum number of attempts to send one key in chunks. A value that keeps being replaced is then sent whole.
 const ATTEMPTS: u32 = 3;
 
 #[derive(Debug)]
@@ -28,7 +27,7 @@ pub(super) struct FullSync {
     link: LinkId,
     scope: ScopeIndex,
     cursor: Cursor,
-    /// The receiver takes large values in pieces.
+    /// Whether the receiver accepts large values in chunks.
     has_pieces: bool,
     has_cancelled_stagings: bool,
     large: LargeKeys,
@@ -36,10 +35,10 @@ pub(super) struct FullSync {
     bytes: u64,
 }
 
-/// The large values that the walk has passed and that are not sent.
+/// The large values that the scan has found but not sent yet.
 #[derive(Debug, Default)]
 struct LargeKeys {
-    /// The keys to send. There are several only if they share a position in the walk.
+    /// The keys to send. There are several only if they share a cursor position.
     keys: Vec<Name>,
     /// The transfer of the last of `keys`.
     transfer: Option<Transfer>,
@@ -65,8 +64,8 @@ impl FullSync {
         (self.keys, self.bytes)
     }
 
-    /// Takes a step while no key can change. `sent` is the last record that the receiver needs nothing more of. Returns whether
-    /// the receiver's keys are now the state at the last record.
+    /// Sends the next part of the full sync. The stores must be locked. `sent` is the offset of the last record that
+    /// was sent or skipped. Returns whether the sync is complete.
     pub(super) fn step(
         &mut self,
         cx: &mut Context,
@@ -99,7 +98,7 @@ impl FullSync {
             && *sent == cx.copy(self.scope).end())
     }
 
-    /// Sends the records so far, with the effects on keys that were sent. Returns whether the next keys may be read.
+    /// Sends the new writes to keys that the follower already has. Returns whether the scan may continue.
     fn send_records(
         &mut self,
         cx: &mut Context,
@@ -122,7 +121,7 @@ impl FullSync {
         Ok(*sent == cx.copy(self.scope).end() && cx.has_window(self.link))
     }
 
-    /// Appends the effects of one write on keys that were sent, and on staging keys.
+    /// Appends to `entries` the effects on keys that were already sent, and on the temporary keys of a large `RENAME`.
     fn select_effects(&self, keys: &mut Keys<'_>, requests: &Requests<'_>, entries: &mut BytesMut) {
         let mut was_sent =
             |key: &Name| self.cursor.has_passed(keys.stores, key) && !self.large.keys.contains(key);
@@ -131,7 +130,7 @@ impl FullSync {
             let name =
                 Name::of_effect(effect).expect("scoped effects are suspended during a full sync");
             match key_of_staged_rename(effect) {
-                // The walk will find the value under its new name.
+                // The scan will find the value under its new name, so only delete the temporary key.
                 Some(to) if !was_sent(&Name::new(name.database, to)) => {
                     unused.in_database(name.database, |effects| effects.emit(&[b"DEL", &name.key]));
                     false
@@ -151,7 +150,7 @@ impl FullSync {
         }
     }
 
-    /// Sends the first piece of a key that was large when the walk passed it, or else all of it.
+    /// Starts sending a key that was large when the scan found it: in chunks if possible, and otherwise whole.
     fn begin_large(&mut self, cx: &mut Context, keys: &mut Keys<'_>, name: &Name) {
         let (keyspace, key) = (keys.keyspace_of(name), &*name.key);
         let (mut effects, mut entries) = (name.effects(), BytesMut::new());
@@ -174,7 +173,7 @@ impl FullSync {
         self.large.pop();
     }
 
-    /// Sends the next piece, behind `effects`.
+    /// Sends `effects`, followed by the next chunk of a large value.
     fn send_piece(
         &mut self,
         cx: &mut Context,
@@ -195,7 +194,7 @@ impl FullSync {
                 self.keys += 1;
                 self.large.pop();
             }
-            // The records that wait might not fit the part that was sent. They are left out, and the key is read again.
+            // The transfer was invalidated, so pending writes may not apply to the chunks sent. Skip them, and send the key again.
             TransferProgress::Lost => effects.in_database(transfer.database(), |effects| {
                 effects.emit(&[b"DEL", transfer.key()]);
             }),

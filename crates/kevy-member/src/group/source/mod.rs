@@ -1,4 +1,4 @@
-//! A scope that this member writes: who follows it, how far each is, and who is in its in-sync set.
+//! The writer's side of a scope's replication: its followers, their offsets, and the in-sync set.
 
 mod full_sync;
 mod subscriber;
@@ -17,15 +17,15 @@ use kevy_scope::{Mutation, ScopeIndex};
 use std::time::Duration;
 use subscriber::End;
 
-/// How many heartbeats a new writer gives its followers to connect.
+/// How many heartbeat intervals a new writer allows for its followers to connect.
 const CONNECT_HEARTBEATS: u32 = 3;
 
 #[derive(Debug)]
 pub(super) struct Source {
     scope: ScopeIndex,
-    /// The first record of the term.
+    /// The position of the term's first record.
     start: Position,
-    /// Until when followers are expected to connect, once they can.
+    /// The end of the grace period in which followers are expected to connect.
     connects_until: Option<Instant>,
     /// The state of each follower, by member index.
     followers: Vec<Follower>,
@@ -42,7 +42,7 @@ struct Follower {
     /// Writes wait for the follower while this is set. It joins the in-sync set once it has this
     /// offset on its disk.
     joins_at: Option<u64>,
-    /// Why its last subscription failed in a way that trying again does not help.
+    /// The reason, if the follower's last replication attempt failed in a way that a retry would not fix.
     refusal: Option<String>,
 }
 
@@ -111,7 +111,7 @@ impl Source {
         acks.max().map(|(_, index)| index.0)
     }
 
-    /// How many records the slowest connected follower lacks. One in a full sync lacks at least one.
+    /// How many records the slowest connected follower lacks. A follower in a full sync counts as lacking at least one.
     pub(super) fn lag(&self, cx: &Context) -> u64 {
         let lag = |subscriber: &Subscriber| {
             cx.copy(self.scope)
@@ -148,12 +148,12 @@ impl Source {
         self.pacing = Pacing::default();
     }
 
-    /// When [`Source::drive`] is due even without news.
+    /// When [`Source::drive`] must next be called, even if no event arrives.
     pub(super) fn deadline(&self) -> Option<Instant> {
         self.pacing.deadline()
     }
 
-    /// Takes acknowledgements, sends records, and keeps the in-sync set.
+    /// Processes acknowledgements, sends records, and updates the in-sync set.
     pub(super) fn drive(&mut self, cx: &mut Context) {
         let scope = self.scope;
         self.connects_until
@@ -220,7 +220,7 @@ impl Source {
         self.followers[member].joins_at.is_some() || self.is_in_set(cx, member)
     }
 
-    /// Whether no reply waits for a follower that may still answer.
+    /// Whether no client reply is still waiting for an acknowledgement from a connected follower.
     pub(super) fn is_acknowledged(&self, cx: &Context) -> bool {
         let end = Some(cx.copy(self.scope).end());
         let has_all = |index: &usize| self.followers[*index].acked >= end;
@@ -236,8 +236,7 @@ impl Source {
                 .all(|index| has_all(&index))
     }
 
-    /// Publishes the followers' acknowledgements. Returns the last record that may have been
-    /// acknowledged by what was published before.
+    /// Publishes the followers' acknowledgements. Returns the highest offset that may have been acknowledged to a client before this call.
     fn publish_acks(&self, cx: &mut Context) -> u64 {
         let awaited = cx
             .peers()
@@ -262,7 +261,7 @@ impl Source {
         end
     }
 
-    /// Adds one follower that has caught up, or removes one that holds writes up.
+    /// Proposes one change to the in-sync set: adds a follower that has caught up, or removes one that delays writes.
     fn revise_in_sync_set(&mut self, cx: &mut Context, end: u64) {
         for index in cx.peers().others() {
             if !self.is_in_set(cx, index)
@@ -293,7 +292,7 @@ impl Source {
         cx.domain(self.scope).awaits(&cx.peers().id(member))
     }
 
-    /// Proposes the present set with a member that has `joined_at` an offset, or else without that member.
+    /// Proposes adding `member` to the in-sync set at offset `joined_at`, or removing it if that is `None`.
     fn propose(&self, cx: &mut Context, member: usize, joined_at: Option<u64>, end: u64) {
         let (id, old) = (cx.peers().id(member), cx.domain(self.scope).in_sync());
         let mut followers = old.map(|set| set.followers.clone()).unwrap_or_default();
@@ -302,8 +301,8 @@ impl Source {
         cx.domain_mut(self.scope).propose(followers, self.at(end));
     }
 
-    /// Whether a late follower stays a moment longer, until another has joined. Under `min_replicas_to_write` the set should not
-    /// be empty in between, because nobody could take over then.
+    /// Whether a lagging follower stays in the in-sync set until its replacement has joined. Under
+    /// `min_replicas_to_write` the set should not be empty in between, because no member could then take over.
     fn awaits_replacement(&self, cx: &Context, index: usize) -> bool {
         let current_at = self.followers[index].freshness.at().unwrap_or_default();
         cx.policy.min_replicas > 0
@@ -318,7 +317,7 @@ impl Source {
             return None;
         }
         if self.followers[index].joins_at.is_none() {
-            // The end is read after writes have begun to wait, so whatever was acknowledged without this follower lies before it.
+            // First make writes wait for this follower, then read the end offset. It covers every write acknowledged without the follower.
             self.followers[index].joins_at = Some(u64::MAX);
             self.followers[index].joins_at = Some(self.publish_acks(cx));
         }
@@ -334,7 +333,8 @@ impl Source {
         })
     }
 
-    /// Under `min_replicas_to_write` each member of the set delays writes, so readers are in it only while no candidate is.
+    /// Whether a follower belongs in the in-sync set. Under `min_replicas_to_write` each member of the set delays
+    /// writes, so read-only followers are included only while no standby is.
     fn is_wanted(&self, cx: &Context, index: usize) -> bool {
         let is_standby = |other| {
             cx.is_candidate(self.scope, other)
@@ -354,10 +354,10 @@ impl Source {
                     .any(|other| other != index && is_standby(other)))
     }
 
-    /// Whether a follower lacks writes for too long. Under `min_replicas_to_write` it stays in the set unless others can replace it.
+    /// Whether a follower lags enough to leave the in-sync set. Under `min_replicas_to_write` it stays unless others can replace it.
     fn is_late(&self, cx: &Context, index: usize) -> bool {
         let (follower, end) = (&self.followers[index], cx.copy(self.scope).end());
-        // The first record of a term changes no key.
+        // The term's first record is empty, so a follower that lacks only that record is not late.
         if follower.acked.unwrap_or(0).max(self.start.offset) >= end {
             return false;
         }
@@ -402,7 +402,7 @@ fn patience(cx: &Context) -> Duration {
 }
 
 impl Follower {
-    /// The follower's applied and durable offsets, if it is connected and has a whole copy.
+    /// The follower's applied and durable offsets, if it is connected and fully synced.
     fn ack(&self) -> Option<(u64, u64)> {
         self.subscriber.as_ref()?.ack()
     }

@@ -1,4 +1,4 @@
-//! The sending end of one stream: from a writer to a follower, or from any member to a winner that catches up.
+//! The sending end of a replication stream: from a writer to a follower, or from any member to an election winner that catches up.
 
 use super::full_sync::FullSync;
 use crate::LinkId;
@@ -22,20 +22,20 @@ pub(in crate::group) struct Subscriber {
     /// The offset at which the last full sync began.
     synced_at: u64,
     ack: Option<(u64, u64)>,
-    /// The last offset behind which a sync was requested.
+    /// The offset at which the follower was last asked to fsync its log.
     sync_requested: Option<u64>,
-    /// The keys and bytes of the full sync, and its steps.
+    /// The number of keys and bytes that the full sync has sent.
     copied: (u64, u64),
     steps: u64,
-    /// The last send has left no record behind.
+    /// The last send reached the end of the stream.
     is_caught_up: bool,
-    /// From the start of a full sync until the follower has caught up, its records may exceed the backlog.
+    /// The records kept for this follower may exceed the backlog size, from the start of its full sync until it has caught up.
     has_reserve: bool,
 }
 
 #[derive(Debug)]
 enum Phase {
-    /// It is not known yet whether the subscriber can resume.
+    /// It is not known yet whether a partial resync is possible.
     Starting,
     Syncing(Box<(FullSync, Selection)>),
     Streaming,
@@ -83,7 +83,7 @@ impl Subscriber {
         &self.request
     }
 
-    /// The applied and the durable offset, once the copy is whole.
+    /// The follower's applied and durable offsets, once it is fully synced.
     pub(in crate::group) fn ack(&self) -> Option<(u64, u64)> {
         self.ack
     }
@@ -111,7 +111,7 @@ impl Subscriber {
         } else {
             0
         };
-        // Records that a pause or the window holds back for a moment should not have to be read from the disk.
+        // Keep some records in memory anyway, so that a short delay from batching or flow control causes no disk reads.
         (self.sent, reserve.max(backlog_bytes / 8))
     }
 
@@ -143,7 +143,7 @@ impl Subscriber {
                 {
                     self.ack = Some((applied, durable));
                 }
-                // The follower installs a spool, which may take longer than a move waits without news.
+                // The follower is still applying its spooled full sync. Count that as progress, so that a scope move does not time out.
                 (Frame::Sync, Phase::Streaming) => self.steps += 1,
                 (Frame::Refused(reason), _) => return Err(End::Refused(reason)),
                 _ => return Err(End::Lost("it sent an unexpected frame".into())),
@@ -160,7 +160,7 @@ impl Subscriber {
                 match self.send_records(cx) {
                     Ok(true) => {}
                     Ok(false) => break,
-                    // Another full sync would not catch up either.
+                    // The backlog overflowed right after a full sync, so another full sync would not catch up either.
                     Err(gone) if self.has_reserve => return Err(gone.into()),
                     Err(Gone) => {
                         self.begin_full_sync(cx);
@@ -173,7 +173,7 @@ impl Subscriber {
         Ok(())
     }
 
-    /// Resumes the subscriber if the record behind its position can be found, and begins a full sync otherwise.
+    /// Starts a partial resync if the backlog has the record after the follower's position, and otherwise a full sync.
     fn start(&mut self, cx: &mut Context) {
         let copy = cx.copy(self.scope);
         if copy
@@ -253,7 +253,7 @@ impl Subscriber {
         host: &mut dyn Host,
         now: Now,
     ) -> Result<(), End> {
-        // Keys are read only while every change to them is a record.
+        // Log all pending commits first, so that the keys match the end of the replication stream.
         let may_read = self.has_work(cx) && host.log_commits();
         let (Phase::Syncing(syncing), true) = (&mut self.phase, may_read) else {
             return Ok(());

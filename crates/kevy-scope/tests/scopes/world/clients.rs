@@ -5,7 +5,7 @@ use super::{World, id};
 use kevy_member::Written;
 use kevy_scope::{Answer, ScopeIndex, ScopeRole};
 
-/// A write whose reply has not left yet.
+/// A write that has not been acknowledged yet.
 pub(super) struct Write {
     pub(super) scope: ScopeIndex,
     key: Key,

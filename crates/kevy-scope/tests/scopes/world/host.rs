@@ -1,4 +1,4 @@
-//! What a server does for its member: it passes events in, and carries out actions.
+//! The simulated server around a `Member`: it passes events in, and performs the resulting actions.
 
 use super::{Event, MILLISECOND, World};
 use bytes::Bytes;

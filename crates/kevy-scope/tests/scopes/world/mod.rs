@@ -28,7 +28,7 @@ const MAX_DRIFT_PPM: i64 = 99_000;
 pub(crate) struct Options {
     pub(crate) members: usize,
     pub(crate) scopes: &'static str,
-    /// The first so many members are embedded stores, which cannot be the primary.
+    /// How many of the first members are embedded stores, which cannot be the primary.
     pub(crate) embedded: usize,
     /// `min_replicas_to_write`. Above 0, every member follows every scope.
     pub(crate) min_replicas: usize,
@@ -53,7 +53,7 @@ impl Default for Options {
     }
 }
 
-/// What happens to a member. Its crash cancels everything but turns and heartbeats.
+/// A scheduled event for one member. A crash cancels all of its events except `Turn` and `Heartbeat`.
 #[derive(Debug)]
 enum Event {
     Turn,
@@ -77,11 +77,11 @@ enum Event {
 pub(crate) struct World {
     pub(crate) sites: Vec<Site>,
     pub(crate) options: Options,
-    /// What members start with.
+    /// The scope table that a member gets at its next start.
     pub(crate) table: ScopeTable,
     /// The prefixes of all tables so far.
     prefixes: BTreeSet<Prefix>,
-    /// `scopes` was edited, so the table does not tell which directories may be replaced.
+    /// `scopes` has changed, so `copy_back` can no longer tell whether overwriting a writer's directory is safe.
     was_edited: bool,
     /// True time, in nanoseconds.
     pub(crate) now: u64,
@@ -98,9 +98,9 @@ pub(crate) struct World {
     pub(crate) loss: u64,
     /// The longest delay of a message, in milliseconds.
     pub(crate) latency: u64,
-    /// Moves meet duplicated frames, and targets that are out of memory or disk space.
+    /// Injects faults into scope moves: duplicated frames, and targets that run out of memory or disk space.
     pub(crate) has_move_faults: bool,
-    /// How often clients write, in thousandths of turns.
+    /// The probability of a client write in each `Event::Turn`, in thousandths.
     pub(crate) writes: u64,
     pub(crate) observer: observer::Observer,
 }

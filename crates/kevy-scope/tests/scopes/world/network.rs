@@ -21,7 +21,7 @@ pub(super) struct Stream {
 impl World {
     pub(super) fn connect(&mut self, from: usize, link: LinkId, address: &str) {
         let to = usize::from(address.as_bytes()[0] - b'a');
-        // Only a stream has a frame queued before it is connected.
+        // Unlike a heartbeat connection, a replication stream has a frame queued before it is connected.
         let is_stream = self.process(from).member.output(link).len() > LINK_PREAMBLE.len();
         if is_stream {
             let is_cut = self.cut.contains(&(from, to)) || self.cut.contains(&(to, from));

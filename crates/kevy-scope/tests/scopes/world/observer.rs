@@ -1,4 +1,4 @@
-//! The invariants, and counts of what has happened.
+//! Checks the invariants and counts events.
 
 use super::site::Key;
 use super::{World, id};
@@ -17,7 +17,7 @@ pub(crate) struct Observer {
     /// All accepted keys, including those that a standby may lack.
     pub(crate) accepted: BTreeSet<Key>,
     moves: BTreeMap<MoveId, Move>,
-    /// A fallback's directory was copied while it ran, so its later writes may be lost with it.
+    /// A running fallback's directory was copied to the writer, so the fallback's later writes are allowed to be lost.
     pub(super) copy_is_old: bool,
     pub(crate) counts: BTreeMap<&'static str, u64>,
 }
@@ -36,7 +36,7 @@ enum Target {
     Receiving,
     Sealed,
     Applied,
-    /// It dropped the move although nobody had taken the scope over.
+    /// The target discarded the received keys, although no other member had taken the scope over.
     Dropped,
 }
 
@@ -49,7 +49,7 @@ impl Observer {
         self.violation.get_or_insert(text);
     }
 
-    /// `commit_needs_target`: a move is committed only after its seal is durable, and then its target does not drop it.
+    /// Updates a move and checks `commit_needs_target`: the target has stored all keys before the commit, and never drops them after it.
     fn update_move(&mut self, id: MoveId, update: impl FnOnce(&mut Move)) {
         let moved = self.moves.get_mut(&id).expect("a move that was quiesced");
         update(moved);
@@ -149,7 +149,7 @@ impl World {
                 "stage applied"
             }
             Effect::DropStage { id, scope } => {
-                // A member may learn of a later writer's generation before it hears from that writer.
+                // A member may learn a newer term from the scope's data version (generation) before it hears from that term's writer.
                 let ownership = self.ownership(member);
                 let term = (ownership.record(*scope).term).max(ownership.copy(*scope).newest.term);
                 self.observer.update_move(*id, |moved| {
@@ -179,7 +179,7 @@ impl World {
         self.observer.count(what);
     }
 
-    /// A member has replaced its `scopes.meta`.
+    /// Updates the state of moves after a member has written its `scopes.meta`.
     pub(super) fn observe_file(&mut self, member: usize) {
         for record in self.sites[member].records() {
             if let Some(staged) = record.staged {
@@ -214,7 +214,7 @@ impl World {
             .update_move(id, |moved| moved.target = Target::Applied);
     }
 
-    /// `progress` and `no_lost_ack`, some time after the last fault.
+    /// Checks, well after the last fault, that each scope has a writer (`progress`) with every acknowledged write (`no_lost_ack`).
     pub(crate) fn check_healed(&mut self) {
         for scope in self.scopes().collect::<Vec<_>>() {
             let [writer] = self.writers(scope)[..] else {

@@ -1,4 +1,4 @@
-//! What operators do.
+//! Simulated operator actions: shutdowns, scope moves and copying data directories.
 
 use super::{World, id, index_of};
 use kevy_scope::ScopeIndex;
@@ -65,7 +65,7 @@ impl World {
         let wrote = held.is_some_and(|held| {
             held.holder == id(fallback) && held.data.is_some() && held.given.is_none()
         });
-        // Nothing else of the writer's directory may matter.
+        // Overwriting the writer's directory must not destroy the state of any other scope.
         let alone = self.table.iter().all(|(other, row)| {
             let record = self.sites[writer].recorded(row.prefix.as_str());
             let unfinished = record.is_some_and(|record| {

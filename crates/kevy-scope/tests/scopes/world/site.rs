@@ -16,17 +16,17 @@ pub(super) type Key = Vec<u8>;
 
 #[derive(Default)]
 pub(crate) struct Site {
-    /// None while it is down.
+    /// `None` while the member is down.
     pub(super) process: Option<Process>,
     /// `scopes.meta`.
     pub(crate) file: Option<ScopeState>,
     /// The other small files.
     pub(super) files: BTreeMap<String, bytes::Bytes>,
-    /// What is in its files of unreplicated keys.
+    /// The contents of the files to which the member has dumped unreplicated keys.
     pub(crate) saved: Vec<u8>,
-    /// What the keys are, if a group without scopes wrote them.
+    /// The epoch and offset of the member's data, if a group without scopes wrote it.
     pub(crate) elected_copy: Option<Rank>,
-    /// Its next start finds a log that was closed.
+    /// The member's next start will find that its log was closed cleanly.
     pub(super) is_log_intact: bool,
     /// The keys on disk, without the log of the running process.
     pub(crate) snapshot: BTreeSet<Key>,
@@ -34,7 +34,7 @@ pub(crate) struct Site {
 
 pub(crate) struct Process {
     pub(crate) member: Member,
-    /// The table that it has started with.
+    /// The scope table that this process started with.
     pub(crate) table: ScopeTable,
     pub(super) store: Store,
     /// The last published view.
