@@ -74,6 +74,7 @@ impl FrameBuffer {
         if let Some((header, entries)) =
             self.bytes[self.closed..].split_at_mut_checked(FRAME_HEADER_BYTES)
         {
+            debug_assert!(!entries.is_empty(), "an open frame has entries");
             header.copy_from_slice(&encode_frame(
                 position + self.closed as u64,
                 synced,

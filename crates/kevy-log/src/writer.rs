@@ -333,6 +333,7 @@ impl LogWriter {
             first = first.checked_sub(1)?;
             start -= self.frames[first].len() as u64;
         }
+        debug_assert_eq!(start, self.written, "writes end at buffer boundaries");
         let limit = self.roll_at.unwrap_or(u64::MAX).min(start + JOINED_BYTES);
         let fitting = self.frames.range(first..).take_while(|frame| {
             start += frame.len() as u64;
@@ -436,6 +437,7 @@ impl LogWriter {
         {
             self.synced += frame.len() as u64;
         }
+        debug_assert_eq!(self.synced, position, "syncs end at buffer boundaries");
     }
 
     /// The latest time at which to call [`LogWriter::poll_operation`] again, if work is pending.

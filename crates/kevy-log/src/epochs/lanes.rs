@@ -237,6 +237,7 @@ impl Closed {
             self.stores.push(Records::default());
         }
         std::mem::swap(&mut self.stores[self.used], records);
+        debug_assert!(records.is_empty(), "spare buffers are empty");
         self.used += 1;
     }
 }

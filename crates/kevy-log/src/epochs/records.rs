@@ -127,6 +127,7 @@ impl Records {
     #[cold]
     fn copy_long(&mut self) {
         if let Some(long) = self.long.take() {
+            debug_assert!(self.bytes.is_empty(), "no effect precedes a long buffer");
             self.bytes.extend_from_slice(long.requests().bytes());
         }
     }
