@@ -5,7 +5,7 @@ use kevy_proto::ids::ShardId;
 use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 use std::sync::Arc;
 
-/// Each shard reads through a reference of its own, which a writer takes back first. A shard holds one guard at a time.
+/// Each shard reads through its own `Arc`, and a writer drops all of those first. A shard may hold only one guard at a time.
 #[derive(Debug)]
 pub(super) struct ReadMostly<T> {
     original: CachePadded<Mutex<Original<T>>>,
@@ -38,6 +38,10 @@ impl<T: Default> ReadMostly<T> {
             Err(empty) => drop(empty),
         }
         let mut original = self.original.lock();
+        debug_assert!(
+            !original.readers.contains(&shard),
+            "a shard without a reference is not listed as a reader"
+        );
         original.readers.push(shard);
         MutexGuard::map(own.lock(), |own| own.insert(Arc::clone(&original.value)))
     }

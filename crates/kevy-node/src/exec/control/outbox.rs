@@ -1,4 +1,4 @@
-//! Messages that wait for the mesh. No operation looks at shards for which there is none.
+//! Outgoing messages that wait to enter the channels between shards. No operation iterates over shards without pending messages.
 
 use super::message::Message;
 use super::query::Answer;
@@ -40,12 +40,16 @@ impl Outbox {
     fn queue(&mut self, to: ShardId) -> &mut VecDeque<Message> {
         let queue = &mut self.queues[to.index()];
         if queue.is_empty() && to != self.own {
+            debug_assert!(
+                !self.receivers.contains(&to),
+                "a shard with an empty queue is not listed"
+            );
             self.receivers.push(to);
         }
         queue
     }
 
-    /// Makes another shard take a turn. Any message does that.
+    /// Wakes another shard, unless a pending message will do that anyway.
     fn push_wake(&mut self, shard: ShardId) {
         if self.queues[shard.index()].is_empty() {
             self.push(shard, Message::Wake);
@@ -100,7 +104,7 @@ impl Shard {
             .for_each(|to| self.send(to, message()));
     }
 
-    /// Answers a client's question.
+    /// Sends the answer to a query back to the shard that asked.
     pub(crate) fn reply(&mut self, (to, id): Caller, answer: impl Into<Answer>) {
         self.send(to, Message::Answer(id, Box::new(answer.into())));
     }
