@@ -358,6 +358,12 @@ mod tests {
     }
 
     #[test]
+    fn a_value_may_be_named_like_a_subcommand() {
+        let expected = flags(&["--dir=backup", "--save=60 1"]);
+        assert_eq!(flags(&["--dir", "backup", "--save", "60", "1"]), expected);
+    }
+
+    #[test]
     fn redis_server_style_flags_are_accepted() {
         let line = "redis.conf --save 9 9 --save  --save 60 1 --save 5 100 --bind 127.0.0.1 -::1 --appendonly yes \
                     --replicaof h 1 --tls-cert-file x check-config";

@@ -199,8 +199,13 @@ fn partial_name(path: &Path) -> PathBuf {
 fn publish(partial: &Path, path: &Path) -> Result<(), TransferError> {
     let fault = TransferError::writing(path);
     // A hard link fails if the name exists, whereas a rename would replace a file that was created meanwhile.
-    fs::hard_link(partial, path).map_err(&fault)?;
-    fs::remove_file(partial).map_err(&fault)?;
+    match fs::hard_link(partial, path) {
+        Ok(()) => fs::remove_file(partial),
+        // FAT, many network shares and mounted buckets have no hard links.
+        Err(_) if path.symlink_metadata().is_err() => fs::rename(partial, path),
+        Err(error) => Err(error),
+    }
+    .map_err(&fault)?;
     let parent = match path.parent() {
         Some(parent) if !parent.as_os_str().is_empty() => parent,
         Some(_) | None => Path::new("."),

@@ -203,10 +203,16 @@ pub(super) fn join_values(
         };
         let is_switch =
             rows().any(|row| row.flag == Some(text) && row.implied_value() == Some("true"));
+        // The value of such a flag may be named like a subcommand, as in `--dir backup`.
+        let takes_one_word = name == "config"
+            || rows().any(|row| {
+                row.implied_value().is_none() && (row.flag == Some(text) || row.name == name)
+            });
         let mut values = Vec::new();
         while let Some(value) = words.next_if(|next| match next.to_str() {
             Some(next) if is_switch => values.is_empty() && matches!(next, "yes" | "no"),
-            Some(next) => redis::takes_several_words(name) && is_value(next),
+            Some(next) if redis::takes_several_words(name) => is_value(next),
+            Some(next) => takes_one_word && values.is_empty() && is_subcommand(next),
             None => false,
         }) {
             values.push(value.to_string_lossy().into_owned());

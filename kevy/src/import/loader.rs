@@ -204,6 +204,9 @@ impl Loader {
             Item::Key(key) if key.deadline.is_some_and(|at| at <= self.now.unix) => {
                 self.report.expired += 1;
             }
+            Item::Key(key) if self.keyspace.held(&key.key).is_some() => {
+                return Err(TransferError::KeyTwice);
+            }
             Item::Key(key) => self.put(key),
             Item::EmptyKey(_) => self.report.empty += 1,
             Item::Unsupported(found) => {

@@ -151,6 +151,7 @@ fn rdb_keys_are_streamed_to_disk_and_duplicates_are_detected() {
     records.push(KEY);
     let twice = streamed(&rdb(&records)).unwrap_err().to_string();
     assert!(twice.contains("duplicate key"), "{twice}");
+    assert!(one(&rdb(&records), None).is_err_and(|error| error.to_string() == twice));
 }
 
 #[test]
