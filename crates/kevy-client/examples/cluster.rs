@@ -25,11 +25,11 @@ fn main() -> Result<(), KevyError> {
     cc.zadd(b"scores", &[(1.5, b"alice"), (2.5, b"bob")])?;
     println!("scores = {:?}", cc.zrange_with_scores(b"scores", 0, -1)?);
 
-    // Keys of several shards: counted at each, written all at once by any.
+    // These keys belong to several shards. One shard runs the `MSET` atomically, while `DEL` goes to each key's shard.
     cc.mset(&[(b"a", b"1"), (b"b", b"2"), (b"c", b"3")])?;
     println!("removed {}", cc.del(&[b"a", b"b", b"c"])?);
 
-    // Many commands without waiting between them; their replies come in order.
+    // A pipeline sends many commands without waiting for each reply. The replies are returned in order.
     let replies = cc.pipeline(|p| {
         for n in 0..100 {
             p.cmd(&["SET", &format!("key:{n}"), "v"]);
@@ -37,7 +37,7 @@ fn main() -> Result<(), KevyError> {
     })?;
     println!("{} replies, {} keys", replies.len(), cc.dbsize()?);
 
-    // A subscriber at any port hears what is published at any other.
+    // A subscriber on any port receives the messages published on all ports.
     let mut subscriber = cc.subscriber()?;
     subscriber.subscribe(&[b"news"])?;
     cc.publish(b"news", b"hello")?;
@@ -45,7 +45,7 @@ fn main() -> Result<(), KevyError> {
         println!("{:?} on {:?}", text(Some(payload)), text(Some(channel)));
     }
 
-    // Any other command, by its words.
+    // A command without a typed method is sent as a list of arguments.
     let length = cc.request_keyed(b"user:42", &["STRLEN", "user:42"])?;
     println!("STRLEN = {length:?}");
     Ok(())

@@ -1,11 +1,11 @@
-//! What the hop between shards costs: GETs through the main port, and straight to the shards that own the keys.
+//! Measures the cost of forwarding between shards. Compares GETs sent to the main port with GETs sent directly to each key's shard.
 //!
 //! ```sh
 //! cargo run -p kevy-client --release --example cluster_bench -- --server-threads 2
 //! ```
 //!
-//! Without `--port` it starts a kevy of the same build itself, and stops it at the end. Client and server share the
-//! machine: on few cores most of what is measured is the scheduler, and the difference drowns in it.
+//! Without `--port`, the benchmark starts a kevy server of the same build and stops it at the end. Client and
+//! server then share the machine, so with few cores, scheduler noise hides the difference.
 
 use std::error::Error;
 use std::fs;
@@ -95,7 +95,7 @@ struct Bench {
 type Get = Box<dyn FnMut(&[u8]) -> KevyResult<Option<Vec<u8>>> + Send>;
 
 impl Bench {
-    /// Writes every key; gives the number of shards.
+    /// Writes every key, and returns the number of shards.
     fn fill(&self) -> Outcome<usize> {
         let mut client = ClusterClient::connect(&self.arguments.host, self.port)?;
         let value = "v".repeat(self.arguments.value_bytes);
@@ -117,7 +117,7 @@ impl Bench {
         Ok(Box::new(move |key| client.get(key)))
     }
 
-    /// One turn of a row: every client in a thread of its own, all at once.
+    /// Runs one measurement round with all clients at once, each on its own thread. Returns each client's duration and latencies.
     fn round(
         &self,
         connect: impl Fn() -> KevyResult<Get>,
@@ -216,7 +216,7 @@ impl Row {
     }
 }
 
-/// A kevy that lives as long as this value.
+/// A kevy process that is killed when this value is dropped.
 struct Server {
     process: Child,
     port: u16,
@@ -224,7 +224,7 @@ struct Server {
 }
 
 impl Server {
-    /// Starts one, on other ports if somebody was quicker to take the first ones.
+    /// Starts a server. Retries on other ports if another process binds the chosen ones first.
     fn start(threads: u16) -> Outcome<Self> {
         let binary = binary()?;
         for _ in 0..5 {
@@ -260,7 +260,7 @@ impl Server {
         Err("kevy does not start".into())
     }
 
-    /// Waits until it answers or ends.
+    /// Waits until the server answers `PING` (`true`) or exits (`false`).
     fn answers(&mut self) -> Outcome<bool> {
         while self.process.try_wait()?.is_none() {
             let connected = ClusterClient::connect("127.0.0.1", self.port);
@@ -275,13 +275,13 @@ impl Server {
 
 impl Drop for Server {
     fn drop(&mut self) {
-        // It may have ended already.
+        // The process may have exited already.
         let _: std::io::Result<()> = self.process.kill();
         let _: std::io::Result<_> = self.process.wait();
     }
 }
 
-/// The `kevy` beside this example; cargo builds it if it is not there.
+/// Returns the path of the `kevy` binary in this example's target directory, and builds it if it is missing.
 fn binary() -> Outcome<PathBuf> {
     let own = std::env::current_exe()?;
     let profile = own
@@ -313,7 +313,7 @@ fn build(profile: &Path) -> Outcome<()> {
     }
 }
 
-/// The first of `count` ports in a row that were free a moment ago.
+/// Returns the first of `count` consecutive ports that were free a moment ago.
 fn free_ports(count: u16) -> Outcome<u16> {
     for _ in 0..100 {
         let first = TcpListener::bind("127.0.0.1:0")?.local_addr()?.port();

@@ -1,7 +1,8 @@
-//! Whether a connection is in `MULTI` or watches keys, and what ends that when a caller gives up halfway. No I/O.
+//! Tracks a connection's `MULTI` and `WATCH` state, and chooses the commands that clean it up after an interrupted call. No I/O.
 //!
-//! A caller who times out or is cancelled does not know how far the server got. Whatever its commands would have opened, or were
-//! to close, is closed before the next command. What an earlier call opened and these commands leave alone stays open.
+//! After a timeout or a cancellation, it is unknown how many of the call's commands the server ran. Any `MULTI` or
+//! `WATCH` that those commands would have started or ended is therefore ended before the next command. A `MULTI` or
+//! `WATCH` from an earlier call stays in force if the interrupted commands do not affect it.
 
 use std::collections::VecDeque;
 
@@ -9,7 +10,7 @@ use kevy_proto::resp::Reply;
 
 use crate::Call;
 
-/// What a command does to a transaction.
+/// Classifies a command by its effect on the transaction state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Verb {
     Multi,
@@ -45,7 +46,7 @@ pub(crate) struct Open {
 }
 
 impl Open {
-    /// What is open once the server has accepted `call`.
+    /// Returns the state after the server has accepted `call`.
     pub(crate) fn after(self, call: &Call) -> Self {
         self.apply(Verb::of(call))
     }
@@ -62,26 +63,26 @@ impl Open {
     }
 }
 
-/// The transaction of one connection.
+/// Tracks the `MULTI` and `WATCH` state of one connection from its commands and replies.
 #[derive(Debug, Default)]
 pub(crate) struct Bracket {
     /// The transaction state according to the replies so far.
     open: Open,
-    /// What was open before the commands that are under way.
+    /// The transaction state before the current call's commands.
     before: Open,
-    /// The commands under way that have no reply yet, whether or not they were sent.
+    /// The current call's commands that have no reply yet, whether or not they were sent.
     unanswered: VecDeque<Verb>,
     is_abandoned: bool,
 }
 
 impl Bracket {
-    /// A caller is about to send these commands, after those of [`settle`](Self::settle).
+    /// Records the commands that a caller is about to send. Call [`settle`](Self::settle) first.
     pub(crate) fn begin<'a>(&mut self, calls: impl Iterator<Item = &'a Call>) {
         self.before = self.open;
         self.unanswered.extend(calls.map(Verb::of));
     }
 
-    /// Takes the reply to the oldest unanswered command.
+    /// Updates the state with the reply to the oldest unanswered command.
     pub(crate) fn handle_reply(&mut self, reply: &Reply) {
         let Some(verb) = self.unanswered.pop_front() else {
             return;
@@ -116,7 +117,7 @@ impl Bracket {
         Open { multi, watch }
     }
 
-    /// What may be open if no further reply is read.
+    /// Returns the worst case: the state if every unanswered `MULTI` and `WATCH` took effect, and nothing ended them.
     fn at_most(&self) -> Open {
         Open {
             multi: self.open.multi || self.unanswered.contains(&Verb::Multi),
@@ -124,8 +125,8 @@ impl Bracket {
         }
     }
 
-    /// Abandons the unanswered commands, and returns those that end any transaction or watch that they opened. Their
-    /// replies can be ignored.
+    /// Abandons the unanswered commands. Returns the `DISCARD` and `UNWATCH` commands that the caller must
+    /// send to end a transaction or watch that was left open. Their replies can be ignored.
     pub(crate) fn settle(&mut self) -> impl Iterator<Item = &'static str> + use<> {
         let (at_most, kept) = (self.at_most(), self.open());
         (self.open, self.is_abandoned) = (kept, false);
@@ -141,7 +142,8 @@ impl Bracket {
 mod tests {
     use super::*;
 
-    /// Each turn is a caller's commands and the replies that it read. Gives what is sent before the next command.
+    /// Simulates a series of calls, each given as its command names and the replies read before it returned or gave up.
+    /// Returns the cleanup commands (`DISCARD`, `UNWATCH`) that the client would send before its next command.
     fn closing(turns: &[(&str, &[&'static str])]) -> String {
         let mut bracket = Bracket::default();
         for (names, replies) in turns {

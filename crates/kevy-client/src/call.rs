@@ -1,4 +1,4 @@
-//! A command as a value: its arguments, and what a client must know to send it the right way.
+//! A command's arguments, together with the information needed to route it, time it out and retry it.
 
 use std::time::Duration;
 
@@ -21,11 +21,11 @@ use crate::{KevyError, KevyResult};
 pub enum Access {
     /// A read. A replica may serve it, and it may be retried after a connection failure.
     Read,
-    /// A write. Only the writer serves it, and it is never sent twice.
+    /// A write. Only the primary, or the writer of the key's prefix, serves it. It is never resent if it may have run.
     Write,
 }
 
-/// What decides which shard a command goes to.
+/// The key or channel that selects a command's shard.
 #[derive(Clone, Debug)]
 enum Key {
     Nothing,
@@ -44,13 +44,13 @@ pub(crate) enum Wait {
     Usual,
     /// The timeout from the options, plus this time.
     Longer(Duration),
-    /// As long as it takes.
+    /// No timeout.
     Forever,
-    /// As the options say, and no longer than this.
+    /// The timeout from the options, capped at this time.
     AtMost(Duration),
 }
 
-/// A command with its arguments, for clients that know where its key is and whether it writes.
+/// A command and its arguments. It also records which argument is the key and whether the command writes, so that clients can route it.
 ///
 /// ```
 /// use kevy_client::Call;
@@ -69,13 +69,13 @@ pub struct Call {
 }
 
 impl Call {
-    /// A command that changes nothing.
+    /// Starts a read-only command.
     #[doc = run_example!("assert_eq!(Call::read(\"GET\").key(b\"name\").access(), Access::Read);")]
     pub fn read(name: &str) -> Self {
         Self::new(name.as_bytes(), Access::Read)
     }
 
-    /// A command that may change something.
+    /// Starts a command that may write.
     #[doc = run_example!("assert_eq!(Call::write(\"DEL\").key(b\"name\").access(), Access::Write);")]
     pub fn write(name: &str) -> Self {
         Self::new(name.as_bytes(), Access::Write)
@@ -91,12 +91,11 @@ impl Call {
         }
     }
 
-    /// A command given as its words, the name first. Nothing is known of it, so it counts as a write, and its first
-    /// argument as its key.
+    /// Builds a command from its name and arguments. The command is assumed to be a write, with its key as the first argument.
     ///
     /// # Errors
     ///
-    /// [`KevyError::InvalidInput`] without words.
+    /// [`KevyError::InvalidInput`] if `args` is empty.
     #[doc = run_example!("let call = Call::from_args(&[\"LPUSH\", \"queue\", \"first\"])?;
 assert_eq!(call.key_bytes(), Some(&b\"queue\"[..]));")]
     pub fn from_args<A: AsRef<[u8]>>(args: &[A]) -> KevyResult<Self> {
@@ -141,7 +140,7 @@ assert_eq!((call.words().len(), call.key_bytes()), (3, Some(&b\"a\"[..])));")]
         keys.iter().fold(self, |call, key| call.key(key))
     }
 
-    /// Adds an argument that is no key.
+    /// Adds an argument that is not a key.
     #[doc = run_example!("let call = Call::write(\"SET\").key(b\"name\").arg(\"Alice\");
 assert_eq!(call.words().at(2), b\"Alice\");")]
     #[must_use]
@@ -150,7 +149,7 @@ assert_eq!(call.words().at(2), b\"Alice\");")]
         self
     }
 
-    /// Adds arguments that are no keys.
+    /// Adds arguments that are not keys.
     #[doc = run_example!("let call = Call::write(\"SADD\").key(b\"tags\").args(&[b\"red\", b\"blue\"]);
 assert_eq!(call.words().at(3), b\"blue\");")]
     #[must_use]
@@ -182,7 +181,7 @@ assert_eq!(call.words().at(2), b\"2.5\");")]
         self.arg(number.to_string())
     }
 
-    /// Adds a time in milliseconds, at least one: what is shorter would mean "never" or "now".
+    /// Adds a duration in milliseconds. The minimum is 1, because commands interpret 0 as "never" or "now".
     #[doc = run_example!("let call = Call::write(\"PEXPIRE\").key(b\"session\").milliseconds(Duration::from_secs(1));
 assert_eq!(call.words().at(2), b\"1000\");")]
     #[must_use]
@@ -190,8 +189,8 @@ assert_eq!(call.words().at(2), b\"1000\");")]
         self.arg(time.as_millis().max(1).to_string())
     }
 
-    /// Adds the time limit of a blocking command in seconds, and lets the answer take that much longer.
-    /// `None` waits for ever; a limit of nothing is refused, for the server would take it for "for ever".
+    /// Adds the timeout argument of a blocking command, in seconds, and extends the reply timeout by the same amount. `None`
+    /// waits forever. A zero duration makes the call invalid, because the server would interpret it as "forever".
     #[must_use]
     pub(crate) fn blocking_for(mut self, limit: Option<Duration>) -> Self {
         self.wait = limit.map_or(Wait::Forever, Wait::Longer);
@@ -206,7 +205,7 @@ assert_eq!(call.words().at(2), b\"1000\");")]
         ))
     }
 
-    /// Goes where `key` is, whatever its arguments are.
+    /// Routes the command by `key`, regardless of its arguments.
     ///
     /// ```
     /// use kevy_client::Call;
@@ -221,7 +220,7 @@ assert_eq!(call.words().at(2), b\"1000\");")]
         self
     }
 
-    /// Goes to any shard, whatever its arguments are.
+    /// Lets the command go to any shard, regardless of its arguments.
     #[doc = run_example!("assert_eq!(Call::from_args(&[\"SCRIPT\", \"EXISTS\"])?.unrouted().key_bytes(), None);")]
     #[must_use]
     pub fn unrouted(mut self) -> Self {
@@ -239,7 +238,7 @@ assert_eq!(call.words().at(2), b\"1000\");")]
         }
     }
 
-    /// What decides which shard it goes to: the first key, or the channel.
+    /// Returns the bytes that are hashed to select the shard: the first key, or the channel.
     pub(crate) fn slot_bytes(&self) -> Option<&[u8]> {
         match &self.key {
             Key::Channel(position) => self.request.args().get(*position),
@@ -247,32 +246,32 @@ assert_eq!(call.words().at(2), b\"1000\");")]
         }
     }
 
-    /// The words of the command.
+    /// The command's name, followed by its arguments.
     #[doc = run_example!("let call = Call::read(\"GET\").key(b\"name\");
 assert_eq!(call.words().at(0), b\"GET\");")]
     pub fn words(&self) -> Args<'_> {
         self.request.args()
     }
 
-    /// Whether it changes anything.
+    /// Whether the command reads or writes.
     #[doc = run_example!("assert_eq!(Call::read(\"GET\").access(), Access::Read);")]
     pub fn access(&self) -> Access {
         self.access
     }
 
-    /// Whether this is its name, in any case.
+    /// Whether the command is called `name`, ignoring case.
     pub(crate) fn is(&self, name: &str) -> bool {
         self.words().at(0).eq_ignore_ascii_case(name.as_bytes())
     }
 
-    /// Shortens the wait for its answer to `limit`, if there is one.
+    /// Caps the reply timeout at `limit`, if one is given.
     #[must_use]
     pub(crate) fn within(mut self, limit: Option<Duration>) -> Self {
         self.wait = limit.map_or(self.wait, Wait::AtMost);
         self
     }
 
-    /// Whether it may be sent at all.
+    /// Returns an error if the call is invalid and must not be sent.
     pub(crate) fn check(&self) -> KevyResult<()> {
         match self.refusal {
             Some(reason) => Err(KevyError::InvalidInput(reason.to_owned())),

@@ -11,8 +11,8 @@ use crate::{Pipeline, Transaction};
 
 /// A blocking client with one connection, to any port of any server.
 ///
-/// After a timeout it can be used on: the late reply is dropped. After an error of the connection every call gives
-/// [`crate::KevyError::Closed`]: connect anew.
+/// The client remains usable after a timeout, and discards the late reply. After a connection error, every
+/// call returns [`crate::KevyError::Closed`], and you must create a new client.
 ///
 /// ```no_run
 /// use kevy_client::Client;
@@ -54,11 +54,11 @@ impl Client {
         wait!(Link::open(stream, Conversation::new(), options)).map(Self::new)
     }
 
-    /// Sends commands without waiting between them, and gives their replies in order; error replies are [`Reply::Error`].
+    /// Sends commands as a pipeline, and returns their replies in order. Error replies are returned as [`Reply::Error`].
     ///
     /// # Errors
     ///
-    /// When the connection fails or nothing comes in time; what was carried out is unknown then.
+    /// When the connection fails or times out. It is then unknown which commands ran.
     #[doc = example!(client: "Client", "let replies = client.pipeline(|p| {
     p.cmd(&[\"INCR\", \"n\"]).cmd(&[\"GET\", \"n\"]);
 })?;")]
@@ -66,7 +66,7 @@ impl Client {
         wait!(self.link.run(&Pipeline::filled(fill)?))
     }
 
-    /// Begins a transaction. However it ends, also by an error here, no key is watched afterwards.
+    /// Begins a transaction. All keys are unwatched when it ends for any reason, even if this call fails.
     ///
     /// # Errors
     ///
@@ -82,7 +82,7 @@ let replies = transaction.exec()?;")]
         Ok(Transaction::new(self))
     }
 
-    /// Speaks RESP3 from here on.
+    /// Switches the connection to RESP3.
     ///
     /// # Errors
     ///
@@ -92,8 +92,8 @@ let replies = transaction.exec()?;")]
         wait!(self.link.hello3())
     }
 
-    /// The oldest out-of-band message of RESP3 that arrived with replies, its kind first. At most
-    /// [`crate::MAX_KEPT_PUSHES`] are kept.
+    /// Returns the oldest RESP3 push message that was received while reading replies. Its first element names
+    /// the kind of push. At most [`crate::MAX_KEPT_PUSHES`] are kept.
     ///
     /// ```no_run
     /// # let mut client = kevy_client::Client::connect("127.0.0.1", 6004)?;

@@ -1,8 +1,8 @@
-//! A client of a whole cluster: one connection to each shard, and each command to the shard that owns its key.
+//! The cluster client. It keeps one connection to each shard, and sends each command to the shard that owns its key.
 //!
-//! Five machines decide, and do no I/O: [`topology`] (who owns a slot), [`topology_sources`] (whom to ask for it), [`writers`] (who writes a
-//! prefix), [`redirect`] (what an error reply tells a router) and [`router`] (where a command goes next). [`driver`] sends commands
-//! where they say.
+//! Five modules make the decisions, without I/O: [`topology`] maps slots to nodes, [`topology_sources`] picks
+//! the node to fetch that map from, [`writers`] maps key prefixes to servers, [`redirect`] parses error
+//! replies, and [`router`] picks a command's next target. [`driver`] does the I/O.
 
 pub(crate) mod backoff;
 mod client;

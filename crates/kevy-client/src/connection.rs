@@ -4,14 +4,14 @@ use crate::stream::prelude::*;
 use crate::url::{Place, Target};
 use crate::{Client, Pipeline, Transaction, url};
 
-/// A store that a URL names: so far always a server.
+/// A connection to the store that a URL names. Only servers are supported so far.
 ///
 /// | URL | opens |
 /// | --- | --- |
 /// | `kevy://host[:port][/db]`, `redis://..` | TCP, port 6379 unless given; `/db` is selected |
-/// | `tcp://host[:port]` | TCP, and nothing is said on it |
+/// | `tcp://host[:port]` | TCP, without sending `SELECT` |
 /// | `unix:///path` | a Unix socket |
-/// | `mem://`, `file://` | refused: a store inside this process is another crate's work |
+/// | `mem://`, `file://` | refused: open an in-process store with `kevy-embedded` |
 /// | `rediss://`, `user:password@` | refused: kevy has no TLS and no users |
 ///
 /// ```
@@ -36,18 +36,18 @@ pub enum Connection {
 }
 
 impl Connection {
-    /// Opens what `url` names, with the usual [`Options`].
+    /// Connects to `url` with the default [`Options`].
     ///
     /// # Errors
     ///
-    /// [`crate::KevyError::InvalidInput`] for what is no URL, [`crate::KevyError::Unsupported`] for one that this client
-    /// does not open, and as [`Client::connect`].
+    /// [`crate::KevyError::InvalidInput`] for a malformed URL, and [`crate::KevyError::Unsupported`] for an
+    /// unsupported one. Otherwise as [`Client::connect`].
     #[doc = example!(connection: "Connection", "connection = kevy_client::Connection::connect(\"kevy://127.0.0.1:6004\")?;")]
     pub fn connect(url: &str) -> KevyResult<Self> {
         Self::connect_with(url, &Options::default())
     }
 
-    /// Opens what `url` names.
+    /// Connects to `url` with the given options.
     ///
     /// # Errors
     ///
@@ -72,7 +72,7 @@ connection = kevy_client::Connection::connect_with(\"unix:///run/kevy.sock\", &o
         }
     }
 
-    /// Carries out a command and converts its reply.
+    /// Runs a command and converts its reply to `T`.
     ///
     /// # Errors
     ///
@@ -82,7 +82,7 @@ connection = kevy_client::Connection::connect_with(\"unix:///run/kevy.sock\", &o
         self.client().call(call)
     }
 
-    /// Carries out a command given as its words; an error reply is [`Reply::Error`].
+    /// Runs a command given as its name and arguments. An error reply is returned as [`Reply::Error`].
     ///
     /// # Errors
     ///
@@ -92,7 +92,7 @@ connection = kevy_client::Connection::connect_with(\"unix:///run/kevy.sock\", &o
         self.client().request(words)
     }
 
-    /// Sends commands without waiting between them, and gives their replies in order.
+    /// Sends commands as a pipeline, and returns their replies in order.
     ///
     /// # Errors
     ///
@@ -104,7 +104,7 @@ connection = kevy_client::Connection::connect_with(\"unix:///run/kevy.sock\", &o
         self.client().pipeline(fill)
     }
 
-    /// Watches keys: the next transaction is carried out only if none of them changes before.
+    /// Watches keys (`WATCH`). The next transaction runs only if none of them has changed.
     ///
     /// # Errors
     ///
@@ -114,7 +114,7 @@ connection = kevy_client::Connection::connect_with(\"unix:///run/kevy.sock\", &o
         self.client().watch(keys)
     }
 
-    /// Watches no key any more.
+    /// Stops watching all keys (`UNWATCH`).
     ///
     /// # Errors
     ///

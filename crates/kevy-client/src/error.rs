@@ -1,11 +1,11 @@
-//! What can go wrong for a client, and whose fault it is.
+//! The error types of the clients.
 
 use std::io;
 
 use kevy_proto::resp::ProtocolError;
 use kevy_proto::resp::values::{Refusal, ValueFault};
 
-/// The result of everything this crate does.
+/// The result type of this crate.
 ///
 /// ```
 /// use kevy_client::{Client, KevyResult};
@@ -16,7 +16,7 @@ use kevy_proto::resp::values::{Refusal, ValueFault};
 /// ```
 pub type KevyResult<T> = Result<T, KevyError>;
 
-/// Why a request was not carried out.
+/// The reason why a request failed.
 ///
 /// ```
 /// use kevy_client::{KevyError, StoreError};
@@ -29,14 +29,14 @@ pub type KevyResult<T> = Result<T, KevyError>;
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum KevyError {
-    /// What the key holds, or what memory is left, does not allow it.
+    /// The server refused the command because of the key's type or value, or for lack of memory.
     #[error(transparent)]
     Store(#[from] StoreError),
-    /// The connection failed. Whether the server carried out what was sent is unknown.
+    /// The connection failed. It is unknown whether the server ran the command.
     #[error("{0}")]
     Io(io::Error),
-    /// Bytes that are no reply, a reply of another type than the command's, or an error reply that has no variant of its
-    /// own: the server's words.
+    /// The reply was malformed or had an unexpected type, or it was an error without a variant of its own. In
+    /// the last case the string is the server's error text.
     #[error("{0}")]
     Protocol(String),
     /// The server is a read-only replica.
@@ -45,13 +45,13 @@ pub enum KevyError {
     /// An argument that no server would accept; nothing was sent.
     #[error("invalid input: {0}")]
     InvalidInput(String),
-    /// There is no such thing.
+    /// The requested item does not exist.
     #[error("not found")]
     NotFound,
-    /// This client, or this kind of connection, does not do that; nothing was sent.
+    /// This client or this kind of connection does not support the operation. Nothing was sent.
     #[error("unsupported: {0}")]
     Unsupported(String),
-    /// No answer within the time that [`crate::Options`] allow. Whether the server carried out what was sent is unknown.
+    /// No reply arrived within the timeout in [`crate::Options`]. It is unknown whether the server ran the command.
     #[error("timed out")]
     TimedOut,
     /// The connection is closed.
@@ -59,7 +59,7 @@ pub enum KevyError {
     Closed,
 }
 
-/// What the store refused, as [`KevyError::Store`]. The texts are the server's.
+/// The reason for a [`KevyError::Store`]. Each variant displays as the server's error text.
 ///
 /// ```
 /// use kevy_client::{Client, KevyError, KevyResult, StoreError};
@@ -77,22 +77,22 @@ pub enum KevyError {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum StoreError {
-    /// The key holds another type than the command works on.
+    /// The key holds the wrong type of value for the command.
     #[error("WRONGTYPE Operation against a key holding the wrong kind of value")]
     WrongType,
-    /// The value, or the argument, is no 64-bit integer.
+    /// The value or the argument is not a 64-bit integer.
     #[error("ERR value is not an integer or out of range")]
     NotInteger,
-    /// The sum is no 64-bit integer.
+    /// The result would overflow a 64-bit integer.
     #[error("ERR increment or decrement would overflow")]
     Overflow,
-    /// An index or an argument is beyond what is there.
+    /// An index or an argument is out of range.
     #[error("ERR index out of range")]
     OutOfRange,
     /// The command needs the key to exist.
     #[error("ERR no such key")]
     NoSuchKey,
-    /// The value, or the argument, is no floating point number.
+    /// The value or the argument is not a floating point number.
     #[error("ERR value is not a valid float")]
     NotFloat,
     /// The server is at its `maxmemory`.
@@ -101,7 +101,7 @@ pub enum StoreError {
 }
 
 impl KevyError {
-    /// The error that an error reply with this text stands for.
+    /// Converts the text of an error reply to the matching variant.
     ///
     /// ```
     /// use kevy_client::KevyError;
@@ -125,7 +125,7 @@ impl KevyError {
         Self::Store(refused)
     }
 
-    /// Whether the connection that it happened on cannot be used any more.
+    /// Whether this error makes the connection unusable.
     pub(crate) fn ends_connection(&self) -> bool {
         matches!(self, Self::Io(_) | Self::Closed | Self::Protocol(_))
     }
@@ -141,7 +141,7 @@ impl From<ValueFault> for KevyError {
 }
 
 impl From<io::Error> for KevyError {
-    /// A socket's time limit shows as `WouldBlock` on Linux.
+    /// Linux reports a socket timeout as `WouldBlock`, so that kind also becomes `TimedOut`.
     fn from(error: io::Error) -> Self {
         use io::ErrorKind::{TimedOut, UnexpectedEof, WouldBlock};
         let kind = error.kind();

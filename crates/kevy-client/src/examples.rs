@@ -1,4 +1,4 @@
-//! Examples of the documentation that need a server, a line each where they stand. They are compiled with the doc tests.
+//! Macros that expand one line of code into a complete doc example, which is compiled with the doc tests.
 
 /// Builds a doc example that uses a value of one of this crate's types. The hidden function is `async`, so that the
 /// code may `.await`.

@@ -10,14 +10,13 @@
 //! | [`ClusterClient`] | every shard of a cluster, over a connection each |
 //! | [`ReadWriteClient`] | a primary that it writes to, and replicas that it reads from |
 //!
-//! All but the subscriber have the same typed verbs (`get`, `hset`, `zrange`, ...), and take any command as words (`request`) or
-//! as a [`Call`]; the first two and the cluster's client send many at once (`pipeline`). With the feature `tokio` there are twins to
-//! `.await`: `AsyncClient`, `AsyncSubscriber`, `AsyncClusterClient`, `AsyncReadWriteClient`, `AsyncPipeline`.
+//! All clients except the subscriber have the same typed command methods (`get`, `hset`, `zrange`, ...). They also accept any command as a
+//! list of arguments (`request`) or as a [`Call`]. `Client`, `Connection` and `ClusterClient` support pipelining (`pipeline`). The `tokio`
+//! feature adds async counterparts: `AsyncClient`, `AsyncSubscriber`, `AsyncClusterClient`, `AsyncReadWriteClient` and `AsyncPipeline`.
 //!
-//! What decides does no I/O: the conversation on a connection ([`protocol`]), what a subscriber is told
-//! ([`Subscription`]), where a command goes (`cluster/router.rs`, `read_write/router.rs`). One async driver for each kind of
-//! client runs these machines. The blocking and the tokio clients share the drivers and differ only in their sockets; the blocking
-//! ones need no runtime.
+//! The logic consists of state machines without I/O: [`protocol`] matches replies to requests, [`Subscription`] handles pub/sub,
+//! and `cluster/router.rs` and `read_write/router.rs` route commands. Each kind of client has one async driver that runs them.
+//! The blocking and tokio clients share the drivers and differ only in their sockets. The blocking clients need no runtime.
 //!
 //! ```no_run
 //! use kevy_client::ClusterClient;

@@ -1,4 +1,4 @@
-//! A socket with its conversation, for any host.
+//! A connection: a socket with its protocol state. The blocking and tokio clients share this code.
 
 use std::collections::VecDeque;
 use std::fmt::Debug;
@@ -20,18 +20,19 @@ use kevy_proto::resp::values::no_error;
 /// Bytes read from a socket at once.
 const READ_BYTES: usize = 64 * 1024;
 
-/// Pushes that are kept until somebody asks for them; the oldest are dropped beyond it.
+/// The maximum number of unread RESP3 push messages that a client keeps. Beyond it, the oldest are dropped.
 #[doc = run_example!("assert_eq!(MAX_KEPT_PUSHES, 1024);")]
 pub const MAX_KEPT_PUSHES: usize = 1024;
 
-/// All that differs between the blocking host and tokio. The blocking host's futures block, and are ready when first polled.
+/// The I/O operations, which are all that differs between the blocking and tokio clients. In the blocking
+/// implementation, each future blocks the thread and is ready when first polled.
 ///
 /// `read` and `write` must be cancel safe, and report a timeout as [`io::ErrorKind::TimedOut`] or `WouldBlock`.
 pub(crate) trait Socket: Debug + Sized {
-    /// Whether the host's client lets its user take RESP3 pushes. If not, they are dropped.
+    /// Whether the client that uses this socket exposes RESP3 push messages. If not, they are dropped.
     const KEEPS_PUSHES: bool;
 
-    /// Connects, with the timeout of `options` for writes.
+    /// Connects, and sets `options.timeout` as the write timeout.
     async fn tcp(host: &str, port: u16, options: &Options) -> KevyResult<Self>;
     fn unix(path: &Path, options: &Options) -> KevyResult<Self>;
     fn set_read_timeout(&mut self, timeout: Option<Duration>) -> io::Result<()>;
@@ -42,7 +43,7 @@ pub(crate) trait Socket: Debug + Sized {
     async fn sleep(pause: Duration);
 }
 
-/// A public client around one link. A cluster client keeps these, because it lends them to its user.
+/// A public client type that wraps one [`Link`]. The cluster client stores these instead of bare links, because `shard_of` returns them.
 pub(crate) trait LinkOwner {
     type Socket: Socket;
 
@@ -66,7 +67,7 @@ impl Failure {
         Self { error, sent: false }
     }
 
-    /// Whether the same command may be sent again: the fault is the connection's, and a write cannot have arrived.
+    /// Whether the failure is transient and a retry is safe: the command was never sent, or it is a read whose connection broke.
     pub(crate) fn is_passing(&self, access: Access) -> bool {
         match self.error {
             KevyError::Io(_) | KevyError::Closed => !self.sent || access == Access::Read,
@@ -88,11 +89,11 @@ pub(crate) struct Link<S> {
     conversation: Conversation,
     chunk: Box<[u8]>,
     timeout: Option<Duration>,
-    /// What the socket's read timeout is now.
+    /// The read timeout that is currently set on the socket.
     read_timeout: Option<Duration>,
     closed: bool,
     bracket: Bracket,
-    /// A command has failed or was redirected since [`take_doubt`](Self::take_doubt).
+    /// Whether a command has failed or been redirected since the last call of [`take_doubt`](Self::take_doubt).
     is_doubted: bool,
     pushes: VecDeque<Vec<Reply>>,
 }
@@ -103,7 +104,7 @@ impl<S: Socket> Link<S> {
         Self::open(stream, Conversation::new(), options).await
     }
 
-    /// As [`tcp`](Self::tcp), and waits no longer than `limit` for each step.
+    /// Like [`tcp`](Self::tcp), but waits at most `limit` for the connection, and at most `limit` for the reply to `HELLO`.
     pub(crate) async fn tcp_within(
         host: &str,
         port: u16,
@@ -119,7 +120,7 @@ impl<S: Socket> Link<S> {
         Ok(link)
     }
 
-    /// Takes over a fresh socket, and says `HELLO 3` on it if the options want RESP3.
+    /// Wraps a newly connected socket, and sends `HELLO 3` if the options ask for RESP3.
     pub(crate) async fn open(
         mut stream: S,
         conversation: Conversation,
@@ -157,7 +158,8 @@ impl<S: Socket> Link<S> {
         outcome.map_err(|failure| self.reported(failure.error))
     }
 
-    /// Whether `reply` may be acted on as a redirect. It may not if it is the error of a script that ran.
+    /// Whether `reply` can be trusted if it is a redirect. A script can write and then fail with the same
+    /// text, so for scripts the server must give the same error to a probe.
     pub(crate) async fn vouches_for(&mut self, call: &Call, reply: &Reply) -> bool {
         let Some(probe) = script::probe(call, reply) else {
             return true;
@@ -175,7 +177,7 @@ impl<S: Socket> Link<S> {
         self.receive().await.map_err(Failure::sent)
     }
 
-    /// Runs a pipeline, window by window.
+    /// Runs a pipeline in batches of limited size, and reads each batch's replies before sending the next.
     pub(crate) async fn run(&mut self, calls: &[Call]) -> KevyResult<Vec<Reply>> {
         let replies = self.run_windows(calls).await;
         replies.map_err(|error| self.reported(error))
@@ -208,13 +210,13 @@ impl<S: Socket> Link<S> {
         Ok(())
     }
 
-    /// Adds a request. [`reset`](Self::reset) comes before the first.
+    /// Appends a request to the output buffer. Call [`reset`](Self::reset) before the first request of a call.
     pub(crate) fn queue(&mut self, call: &Call) {
         self.conversation.request(call.words().iter());
     }
 
-    /// Abandons earlier requests, whose callers timed out or were dropped, with the transaction that they left open, and sets the
-    /// read timeout for the next ones.
+    /// Prepares the connection for a new call. Abandons the requests of calls that timed out or were
+    /// cancelled, ends any transaction that they left open, and sets the read timeout.
     pub(crate) fn reset(&mut self, wait: Wait) -> KevyResult<()> {
         if self.closed {
             return Err(KevyError::Closed);
@@ -240,7 +242,7 @@ impl<S: Socket> Link<S> {
         Ok(())
     }
 
-    /// Transmits what waits for it.
+    /// Writes all buffered requests to the socket.
     pub(crate) async fn flush(&mut self) -> KevyResult<()> {
         while !self.conversation.transmit().is_empty() {
             let written = self.stream.write(self.conversation.transmit()).await;
@@ -268,7 +270,7 @@ impl<S: Socket> Link<S> {
         }
     }
 
-    /// Waits for whatever comes next.
+    /// Waits for the next reply or push message.
     pub(crate) async fn event(&mut self) -> KevyResult<Event> {
         loop {
             let polled = self.conversation.poll_event();
@@ -302,7 +304,8 @@ impl<S: Socket> Link<S> {
         error
     }
 
-    /// Records that an error reaches the user, who then knows that a closed connection's transaction is gone.
+    /// Passes on an error that is returned to the user. If the connection is closed, clears the transaction
+    /// state, since the error tells the user that any `MULTI` or `WATCH` is lost.
     fn reported(&mut self, error: KevyError) -> KevyError {
         if self.closed {
             self.bracket = Bracket::default();
@@ -310,22 +313,23 @@ impl<S: Socket> Link<S> {
         error
     }
 
-    /// What the next command will find open; on a closed connection, what the user takes to be open.
+    /// Returns the `MULTI` and `WATCH` state that the next command will find. On a closed connection, it is
+    /// the state that the user expects.
     pub(crate) fn transaction(&self) -> Open {
         self.bracket.open()
     }
 
-    /// Whether `MULTI` and `WATCH` are to be ended before the next command.
+    /// Sets whether `MULTI` and `WATCH` must be ended before the next command.
     pub(crate) fn set_transaction_abandoned(&mut self, is_abandoned: bool) {
         self.bracket.set_abandoned(is_abandoned);
     }
 
-    /// Whether a command has failed or was redirected since the last time.
+    /// Returns whether a command has failed or been redirected since the last call, and clears the flag.
     pub(crate) fn take_doubt(&mut self) -> bool {
         std::mem::take(&mut self.is_doubted)
     }
 
-    /// Whether it is closed, as far as can be seen without sending.
+    /// Whether the connection is closed, as far as can be detected without sending.
     pub(crate) fn has_ended(&self) -> bool {
         self.closed || self.stream.has_ended()
     }
@@ -339,7 +343,8 @@ fn hello3_call() -> Call {
     Call::read("HELLO").arg("3")
 }
 
-/// `ETIMEDOUT` is not the timeout of the options: the system has given the connection up, as after unanswered keepalive probes.
+/// Converts a socket error. `ETIMEDOUT` is a connection failure and not a reply timeout: it means that the
+/// kernel has dropped the connection, for example after unanswered keepalive probes.
 fn socket_error(error: io::Error) -> KevyError {
     if error.raw_os_error() == Some(libc::ETIMEDOUT) {
         return KevyError::Io(error);

@@ -1,18 +1,18 @@
 //! The public methods that a blocking client and its tokio counterpart share, written once.
 //!
-//! Each method hands its work to a driver, which is async and generic over the [`Socket`](crate::link::Socket). The macros take the
-//! client's type, and `async` on tokio. They use three macros that the expanding module imports from its host: `wait!` completes a
-//! driver's future, `await_text!` is what an example writes for that, and `verbs!` expands a table of verbs.
+//! Each method delegates to a driver, which is async and generic over the [`Socket`](crate::link::Socket). The macros take the client's
+//! type, followed by `async` for tokio. They rely on three macros from the blocking or the tokio prelude: `wait!` completes a driver's
+//! future, `await_text!` is the `.await` (or nothing) in doc examples, and `verbs!` expands a table of commands into methods.
 
-/// For a client with a field `link`.
+/// Defines the methods of a single-connection client. The type must have a field `link`.
 macro_rules! client_methods {
     ($Type:ident $(, $async:ident)?) => {
         impl $Type {
-            /// Connects over TCP with the usual [`Options`].
+            /// Connects over TCP with the default [`Options`].
             ///
             /// # Errors
             ///
-            /// When nobody answers at any address of `host`.
+            /// When no address of `host` accepts the connection.
             #[doc = example!(client: stringify!($Type), "client = kevy_client::", stringify!($Type), "::connect(\"127.0.0.1\", 6004)", await_text!(), "?;")]
             pub $($async)? fn connect(host: &str, port: u16) -> KevyResult<Self> {
                 wait!(Link::tcp(host, port, &Options::default())).map(Self::new)
@@ -22,34 +22,34 @@ macro_rules! client_methods {
             ///
             /// # Errors
             ///
-            /// When nobody answers at any address of `host`, or the server does not know `HELLO 3` that the options want.
+            /// When no address of `host` accepts the connection, or the options ask for RESP3 and the server rejects `HELLO 3`.
             #[doc = example!(client: stringify!($Type), "let options = kevy_client::Options::default().with_resp3();
 client = kevy_client::", stringify!($Type), "::connect_with(\"127.0.0.1\", 6004, &options)", await_text!(), "?;")]
             pub $($async)? fn connect_with(host: &str, port: u16, options: &Options) -> KevyResult<Self> {
                 wait!(Link::tcp(host, port, options)).map(Self::new)
             }
 
-            /// Carries out a command and converts its reply.
+            /// Runs a command and converts its reply to `T`.
             ///
             /// # Errors
             ///
-            /// When the connection fails or nothing comes in time, when the server refuses, when the reply has another type.
+            /// When the connection fails or times out, the server replies with an error, or the reply cannot be converted to `T`.
             #[doc = example!(client: stringify!($Type), "let length: usize = client.call(&kevy_client::Call::read(\"STRLEN\").key(b\"name\"))", await_text!(), "?;")]
             pub $($async)? fn call<T: FromReply>(&mut self, call: &Call) -> KevyResult<T> {
                 wait!(self.link.call(call))
             }
 
-            /// Carries out a command given as its words; an error reply is [`Reply::Error`].
+            /// Runs a command given as its name and arguments. An error reply is returned as [`Reply::Error`].
             ///
             /// # Errors
             ///
-            /// When the connection fails or nothing comes in time.
+            /// When the connection fails or times out.
             #[doc = example!(client: stringify!($Type), "let reply = client.request(&[\"XLEN\", \"log\"])", await_text!(), "?;")]
             pub $($async)? fn request<A: AsRef<[u8]>>(&mut self, words: &[A]) -> KevyResult<Reply> {
                 wait!(self.link.send(&Call::from_args(words)?))
             }
 
-            /// Watches keys: the next transaction is carried out only if none of them changes before.
+            /// Watches keys (`WATCH`). The next transaction runs only if none of them has changed.
             ///
             /// # Errors
             ///
@@ -59,7 +59,7 @@ client = kevy_client::", stringify!($Type), "::connect_with(\"127.0.0.1\", 6004,
                 wait!(self.link.call(&Call::write("WATCH").keys(keys)))
             }
 
-            /// Watches no key any more.
+            /// Stops watching all keys (`UNWATCH`).
             ///
             /// # Errors
             ///
@@ -82,22 +82,22 @@ client = kevy_client::", stringify!($Type), "::connect_with(\"127.0.0.1\", 6004,
     };
 }
 
-/// For a cluster client with a field `driver`.
+/// Defines the methods of a cluster client. The type must have a field `driver`.
 macro_rules! cluster_methods {
     ($Type:ident, $Shard:ident, $Subscriber:ident $(, $async:ident)?) => {
         impl $Type {
-            /// Connects to any port of the cluster, learns who owns which slots, and connects to every shard.
+            /// Connects to any port of the cluster, fetches the slot map, and connects to every shard.
             ///
             /// # Errors
             ///
-            /// When the node cannot be reached, or a shard that has no replica, or the server is not in cluster mode.
+            /// When the given node is unreachable or not in cluster mode, or a shard is unreachable and the cluster has no replicas.
             #[doc = example!(cc: stringify!($Type), "cc = kevy_client::", stringify!($Type), "::connect(\"127.0.0.1\", 6005)", await_text!(), "?;")]
             pub $($async)? fn connect(host: &str, port: u16) -> KevyResult<Self> {
                 let driver = wait!(Driver::connect(host, port, ClusterOptions::default()))?;
                 Ok(Self { driver })
             }
 
-            /// Connects with other options.
+            /// Connects with the given options.
             ///
             /// # Errors
             ///
@@ -115,7 +115,7 @@ cc = kevy_client::", stringify!($Type), "::connect_with(\"127.0.0.1\", 6005, opt
                 self.nodes().len()
             }
 
-            /// Where the shards listen.
+            /// The addresses of the shards.
             #[doc = example!(cc: stringify!($Type), "for node in cc.nodes() {
     println!(\"{node}\");
 }")]
@@ -123,20 +123,21 @@ cc = kevy_client::", stringify!($Type), "::connect_with(\"127.0.0.1\", 6005, opt
                 self.driver.nodes()
             }
 
-            /// The connection to the shard that owns `key`: for transactions, whose keys share a hash tag on a Redis Cluster (on
-            /// kevy they need not). Nothing is followed on it, so take it anew for each transaction: this call follows a failover.
+            /// Returns the connection to the shard that owns `key`, for use in transactions. On a Redis Cluster, a
+            /// transaction's keys must share a hash tag; on kevy they need not. The returned client follows no
+            /// redirects or failovers, but this method does, so call it again for each transaction.
             ///
             /// # Errors
             ///
-            /// When the shard cannot be reached. [`crate::KevyError::Closed`], once, when a connection that watched keys has been
-            /// lost unnoticed: watch them again.
+            /// When the shard is unreachable. If a connection with an active `WATCH` was lost and no error has reported
+            /// it, the call returns [`crate::KevyError::Closed`] once. Watch the keys again in that case.
             #[doc = example!(cc: stringify!($Type), "let shard = cc.shard_of(b\"{order:1}\")", await_text!(), "?;
 shard.watch(&[b\"{order:1}:state\"])", await_text!(), "?;")]
             pub $($async)? fn shard_of(&mut self, key: &[u8]) -> KevyResult<&mut $Shard> {
                 wait!(self.driver.shard_of(key))
             }
 
-            /// A new connection that subscribes: whichever shard it is at, it is told everything.
+            /// Opens a pub/sub connection to one shard. It receives the messages published on any shard.
             ///
             /// # Errors
             ///
@@ -148,47 +149,48 @@ subscriber.subscribe(&[b\"news\"])", await_text!(), "?;")]
                 Ok($Subscriber { driver })
             }
 
-            /// Carries out a command and converts its reply.
+            /// Runs a command and converts its reply to `T`.
             ///
             /// # Errors
             ///
-            /// When every way to carry it out failed, when the server refuses, when the reply has another type.
+            /// When the command fails and cannot be retried, the server replies with an error, or the reply cannot be converted to `T`.
             #[doc = example!(cc: stringify!($Type), "let length: usize = cc.call(&kevy_client::Call::read(\"STRLEN\").key(b\"name\"))", await_text!(), "?;")]
             pub $($async)? fn call<T: FromReply>(&mut self, call: &Call) -> KevyResult<T> {
                 Ok(T::from_reply(wait!(self.driver.send(call))?)?)
             }
 
-            /// Carries out a command, given as its words, at the shard that owns `key`; an error reply is [`Reply::Error`].
+            /// Runs a command, given as its name and arguments, on the shard that owns `key`. An error reply
+            /// is returned as [`Reply::Error`].
             ///
             /// # Errors
             ///
-            /// When every way to carry it out failed.
+            /// When the connection fails or times out, and the command cannot be retried any further.
             #[doc = example!(cc: stringify!($Type), "let reply = cc.request_keyed(b\"log\", &[\"XLEN\", \"log\"])", await_text!(), "?;")]
             pub $($async)? fn request_keyed<A: AsRef<[u8]>>(&mut self, key: &[u8], words: &[A]) -> KevyResult<Reply> {
                 wait!(self.driver.send(&Call::from_args(words)?.routed_by(key)))
             }
 
-            /// Carries out a command, given as its words, at any shard; an error reply is [`Reply::Error`].
+            /// Runs a command, given as its name and arguments, on any shard. An error reply is returned as [`Reply::Error`].
             ///
             /// # Errors
             ///
-            /// When every way to carry it out failed.
+            /// When the connection fails or times out, and the command cannot be retried any further.
             #[doc = example!(cc: stringify!($Type), "let reply = cc.request_unkeyed(&[\"LASTSAVE\"])", await_text!(), "?;")]
             pub $($async)? fn request_unkeyed<A: AsRef<[u8]>>(&mut self, words: &[A]) -> KevyResult<Reply> {
                 wait!(self.driver.send(&Call::from_args(words)?.unrouted()))
             }
 
-            /// Removes keys, each at its shard; gives how many there were.
+            /// Deletes each key on its own shard, and returns how many of the keys existed.
             ///
             /// # Errors
             ///
-            /// As [`call`](Self::call); some keys may be gone then.
+            /// As [`call`](Self::call). Some of the keys may already have been deleted.
             #[doc = example!(cc: stringify!($Type), "let removed = cc.del(&[b\"a\", b\"b\"])", await_text!(), "?;")]
             pub $($async)? fn del(&mut self, keys: &[&[u8]]) -> KevyResult<usize> {
                 wait!(self.driver.sum(keys, || Call::write("DEL")))
             }
 
-            /// How many of the keys exist, each asked for at its shard; one that is named twice counts twice.
+            /// Checks each key on its own shard, and returns how many exist. A key that is given twice counts twice.
             ///
             /// # Errors
             ///
@@ -198,8 +200,8 @@ subscriber.subscribe(&[b\"news\"])", await_text!(), "?;")]
                 wait!(self.driver.sum(keys, || Call::read("EXISTS")))
             }
 
-            /// The strings at keys, in their order; `None` for what is no string. All at once on kevy; a server that refuses keys
-            /// of several slots is asked for each.
+            /// Returns the values of the keys in order, with `None` for a key that is missing or not a string. The read
+            /// is atomic on kevy. If the server replies `CROSSSLOT`, each key is read separately.
             ///
             /// # Errors
             ///
@@ -209,7 +211,7 @@ subscriber.subscribe(&[b\"news\"])", await_text!(), "?;")]
                 wait!(self.driver.mget(keys))
             }
 
-            /// Sets strings, all at once on kevy; on a server that refuses keys of several slots one after the other.
+            /// Sets several keys, atomically on kevy. If the server replies `CROSSSLOT`, each key is set separately.
             ///
             /// # Errors
             ///
@@ -224,12 +226,11 @@ subscriber.subscribe(&[b\"news\"])", await_text!(), "?;")]
     };
 }
 
-/// For a read/write client with a field `driver`.
+/// Defines the methods of a read/write client. The type must have a field `driver`.
 macro_rules! read_write_methods {
     ($Type:ident $(, $async:ident)?) => {
         impl $Type {
-            /// Connects to the primary at `(host, port)`, and learns from it which commands only read. Replicas are connected to
-            /// when first asked.
+            /// Connects to the primary at `(host, port)`, and asks it which commands are read-only. Replicas are connected on first use.
             ///
             /// # Errors
             ///
@@ -241,7 +242,7 @@ client = kevy_client::", stringify!($Type), "::connect((\"127.0.0.1\", 6004), &r
                 Ok(Self { driver })
             }
 
-            /// Connects with other [`Options`].
+            /// Connects with the given options.
             ///
             /// # Errors
             ///
@@ -253,7 +254,7 @@ client = kevy_client::", stringify!($Type), "::connect_with((\"127.0.0.1\", 6004
                 Ok(Self { driver })
             }
 
-            /// Carries out a command and converts its reply: at the primary if it writes, else at a replica.
+            /// Runs a command and converts its reply to `T`. Writes go to the primary, and reads to a replica.
             ///
             /// # Errors
             ///
@@ -263,8 +264,8 @@ client = kevy_client::", stringify!($Type), "::connect_with((\"127.0.0.1\", 6004
                 Ok(T::from_reply(wait!(self.driver.send(call, call.access()))?)?)
             }
 
-            /// Carries out a command given as its words where it belongs: what the primary's `COMMAND` marks as read-only at a
-            /// replica, anything else at the primary.
+            /// Runs a command given as its name and arguments. It goes to a replica if the primary's
+            /// `COMMAND` reply marks it as read-only, and otherwise to the primary.
             ///
             /// # Errors
             ///
@@ -274,7 +275,7 @@ client = kevy_client::", stringify!($Type), "::connect_with((\"127.0.0.1\", 6004
                 wait!(self.driver.request(&Call::from_args(words)?))
             }
 
-            /// Carries out a command at the primary.
+            /// Runs a command on the primary.
             ///
             /// # Errors
             ///
@@ -284,8 +285,8 @@ client = kevy_client::", stringify!($Type), "::connect_with((\"127.0.0.1\", 6004
                 wait!(self.driver.send(&Call::from_args(words)?, Access::Write))
             }
 
-            /// Carries out a command that only reads: at the primary if the answer must be `consistent` with every write that was
-            /// acknowledged, else at a replica.
+            /// Runs a read-only command on a replica. With `consistent`, it runs on the primary instead, so
+            /// that it sees every acknowledged write.
             ///
             /// # Errors
             ///
@@ -301,7 +302,7 @@ client = kevy_client::", stringify!($Type), "::connect_with((\"127.0.0.1\", 6004
     };
 }
 
-/// For a subscriber with a field `driver`.
+/// Defines the methods of a subscriber. The type must have a field `driver`.
 macro_rules! subscriber_methods {
     ($Type:ident $(, $async:ident)?) => {
         impl $Type {
@@ -316,7 +317,7 @@ macro_rules! subscriber_methods {
                 Ok(Self { driver })
             }
 
-            /// Connects with other [`Options`]. Their timeout holds for acknowledgements, not for messages.
+            /// Connects with the given [`Options`]. Their timeout applies to subscription acknowledgements, but not to messages.
             ///
             /// # Errors
             ///
@@ -363,7 +364,7 @@ subscriber = kevy_client::", stringify!($Type), "::connect_with(\"kevy://127.0.0
                 wait!(self.driver.acknowledged(&call))
             }
 
-            /// Ends subscriptions to channels, to all of them if none is named; returns when each is acknowledged.
+            /// Unsubscribes from the channels, or from all channels if the list is empty. Waits for every acknowledgement.
             ///
             /// # Errors
             ///
@@ -374,7 +375,7 @@ subscriber = kevy_client::", stringify!($Type), "::connect_with(\"kevy://127.0.0
                 wait!(self.driver.acknowledged(&call))
             }
 
-            /// Ends subscriptions to patterns, to all of them if none is named; returns when each is acknowledged.
+            /// Unsubscribes from the patterns, or from all patterns if the list is empty. Waits for every acknowledgement.
             ///
             /// # Errors
             ///
@@ -385,7 +386,7 @@ subscriber = kevy_client::", stringify!($Type), "::connect_with(\"kevy://127.0.0
                 wait!(self.driver.acknowledged(&call))
             }
 
-            /// Waits for the next event, acknowledgements too.
+            /// Waits for the next message or subscription acknowledgement.
             ///
             /// # Errors
             ///
@@ -395,7 +396,7 @@ subscriber = kevy_client::", stringify!($Type), "::connect_with(\"kevy://127.0.0
                 wait!(self.driver.recv())
             }
 
-            /// Waits for the next message, and passes over acknowledgements.
+            /// Waits for the next message, skipping subscription acknowledgements.
             ///
             /// # Errors
             ///
@@ -408,7 +409,7 @@ subscriber = kevy_client::", stringify!($Type), "::connect_with(\"kevy://127.0.0
     };
 }
 
-/// Expands tables of verbs into methods; their examples call the client `$name`.
+/// Expands the command tables in `verbs.rs` into methods. `$name` is the name of the client variable in their doc examples.
 macro_rules! verb_methods {
     ($name:ident: $Type:ident, $($table:ident),+) => {
         macro_rules! verb_example {
@@ -417,7 +418,7 @@ macro_rules! verb_methods {
             };
         }
 
-        /// The verbs.
+        /// Typed methods for individual commands.
         impl $Type {
             $($table!(verbs);)+
         }

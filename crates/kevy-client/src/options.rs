@@ -3,7 +3,7 @@
 use crate::examples::run_example;
 use std::time::Duration;
 
-/// What a connection is opened with.
+/// The options of a connection.
 ///
 /// ```
 /// use kevy_client::Options;
@@ -15,15 +15,14 @@ use std::time::Duration;
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Options {
-    /// How long connecting may take, for each address that the host's name has. 5 s.
+    /// The timeout for connecting, applied to each address that the host name resolves to. Default: 5 s.
     pub connect_timeout: Duration,
-    /// How long to wait for the server, each time that nothing comes from it or nothing goes to it; `None` for ever.
-    /// 30 s. A blocking pop may take its own time limit longer.
+    /// The timeout for each socket read or write, or `None` to wait forever. A blocking pop adds its own timeout to it. Default: 30 s.
     pub timeout: Option<Duration>,
     /// Whether to speak RESP3 (`HELLO 3` after connecting).
     pub resp3: bool,
-    /// How long a TCP connection is idle before the system sends keepalive probes, in whole seconds from 1 to 32767; `None` for
-    /// never. A server that answers none is given up after about twice this time. 15 s.
+    /// How long a TCP connection may be idle before the kernel sends keepalive probes, in whole seconds from 1 to 32767. `None`
+    /// disables them. If the server answers no probe, the connection fails after about twice this time. Default: 15 s.
     pub keepalive: Option<Duration>,
 }
 
@@ -39,7 +38,7 @@ impl Default for Options {
 }
 
 impl Options {
-    /// Changes how long to wait for the server; `None` for ever.
+    /// Sets the read and write timeout. `None` waits forever.
     #[doc = run_example!("assert_eq!(Options::default().with_timeout(None).timeout, None);")]
     #[must_use]
     pub fn with_timeout(mut self, timeout: Option<Duration>) -> Self {
@@ -56,7 +55,7 @@ assert_eq!(options.connect_timeout, Duration::from_secs(1));")]
         self
     }
 
-    /// Changes after how long an idle connection is probed; `None` for never.
+    /// Sets the idle time before TCP keepalive probes. `None` disables them.
     #[doc = run_example!("assert_eq!(Options::default().with_keepalive(None).keepalive, None);")]
     #[must_use]
     pub fn with_keepalive(mut self, idle: Option<Duration>) -> Self {
@@ -64,7 +63,7 @@ assert_eq!(options.connect_timeout, Duration::from_secs(1));")]
         self
     }
 
-    /// Speaks RESP3.
+    /// Enables RESP3.
     #[doc = run_example!("assert!(Options::default().with_resp3().resp3);")]
     #[must_use]
     pub fn with_resp3(mut self) -> Self {

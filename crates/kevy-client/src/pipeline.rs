@@ -1,12 +1,12 @@
 //! Commands that are sent without waiting for each other's replies.
 //!
-//! They go in windows: as many as fit [`WINDOW_BYTES`], then their replies are read, then the next window. So neither side
-//! ever waits with full buffers for the other one to read, however long the pipeline is.
+//! Commands are sent in batches, called windows, of up to [`WINDOW_BYTES`]. Each window's replies are read before the
+//! next window is sent. So client and server never deadlock on full socket buffers, however long the pipeline is.
 
 use crate::examples::run_example;
 use crate::{Call, KevyResult};
 
-/// Bytes of requests that are in flight at once in a pipeline (or one request, if it is larger).
+/// The maximum size of the requests that a pipeline has in flight. A larger request is sent alone.
 #[doc = run_example!("assert_eq!(WINDOW_BYTES, 65_536);")]
 pub const WINDOW_BYTES: usize = 64 * 1024;
 
@@ -33,7 +33,7 @@ impl Pipeline {
         Self::default()
     }
 
-    /// Adds a command, its name first. A cluster's client takes the first argument for its key.
+    /// Adds a command, given as its name and arguments. A cluster client treats the first argument as the key.
     #[doc = run_example!("let mut pipeline = Pipeline::new();
 pipeline.cmd(&[\"SET\", \"a\", \"1\"]).cmd(&[\"INCR\", \"a\"]);
 assert_eq!(pipeline.len(), 2);")]
@@ -45,7 +45,7 @@ assert_eq!(pipeline.len(), 2);")]
         self
     }
 
-    /// Adds a command that says which of its arguments is the key.
+    /// Adds a [`Call`], which specifies its own routing key.
     #[doc = run_example!("let mut pipeline = Pipeline::new();
 pipeline.call(Call::write(\"INCR\").key(b\"a\"));
 assert_eq!(pipeline.len(), 1);")]
@@ -54,13 +54,13 @@ assert_eq!(pipeline.len(), 1);")]
         self
     }
 
-    /// How many commands it holds.
+    /// The number of commands in the pipeline.
     #[doc = run_example!("assert_eq!(Pipeline::new().len(), 0);")]
     pub fn len(&self) -> usize {
         self.calls.len()
     }
 
-    /// Whether it holds none.
+    /// Whether the pipeline has no commands.
     #[doc = run_example!("assert!(Pipeline::new().is_empty());")]
     pub fn is_empty(&self) -> bool {
         self.calls.is_empty()
@@ -73,7 +73,7 @@ assert_eq!(pipeline.len(), 1);")]
         pipeline.into_calls()
     }
 
-    /// The commands, unless one of them may not be sent.
+    /// Returns the commands, or an error if any of them is invalid.
     pub(crate) fn into_calls(self) -> KevyResult<Vec<Call>> {
         match self.mistake {
             Some(error) => Err(error),
@@ -86,7 +86,7 @@ assert_eq!(pipeline.len(), 1);")]
     }
 }
 
-/// How many of `calls` make the next window: at least one, if there is one.
+/// Returns how many of the leading `calls` fit in [`WINDOW_BYTES`]. The result is at least 1 unless `calls` is empty.
 pub(crate) fn window<C: std::borrow::Borrow<Call>>(calls: &[C]) -> usize {
     let mut bytes = 0;
     let fitting = calls.iter().take_while(|call| {

@@ -1,9 +1,8 @@
-//! One connection's conversation as a machine: requests in, bytes out; bytes in, replies out. No I/O.
+//! The protocol state machine of one connection. It encodes requests and decodes replies, without I/O.
 //!
-//! The blocking and the tokio hosts drive the same machine, and a test drives it byte by byte. Three things are decided
-//! here: which reply belongs to which request (the oldest unanswered one), what an out-of-band push is, and what happens
-//! to the replies of requests whose sender gave up: they are dropped when they come, so that a timeout or a cancelled
-//! future does not spoil the connection.
+//! The blocking and tokio clients share it, and tests can feed it byte by byte. It matches each reply to the
+//! oldest unanswered request, and separates out-of-band pushes from replies. It also discards the replies to
+//! abandoned requests, so that the connection stays usable after a timeout or a cancelled future.
 
 use bytes::{Buf, BytesMut};
 use kevy_proto::resp::values::ValueFault;
@@ -12,7 +11,7 @@ use kevy_proto::resp::{Reply, ReplyDecoder, encode_request};
 use crate::examples::run_example;
 use crate::{KevyError, KevyResult};
 
-/// The machine of one connection.
+/// The protocol state machine of one connection.
 ///
 /// ```
 /// use kevy_client::Reply;
@@ -34,18 +33,18 @@ use crate::{KevyError, KevyResult};
 pub struct Conversation {
     /// Requests not yet transmitted.
     outgoing: BytesMut,
-    /// Bytes received that are not yet a reply.
+    /// Received bytes that have not been decoded into a reply yet.
     incoming: BytesMut,
     decoder: ReplyDecoder,
-    /// The oldest unanswered requests, whose replies nobody wants any more.
+    /// The number of unanswered requests whose replies will be discarded. They precede the awaited requests.
     abandoned: usize,
-    /// Unanswered requests after those.
+    /// The number of unanswered requests whose replies will be returned.
     awaited: usize,
     /// Whether replies may come without a request, as RESP2's published messages do.
     listening: bool,
 }
 
-/// What came from the server.
+/// A reply or a push message from the server.
 ///
 /// ```
 /// use kevy_client::Reply;
@@ -60,20 +59,20 @@ pub struct Conversation {
 /// ```
 #[derive(Clone, Debug, PartialEq)]
 pub enum Event {
-    /// The answer to the oldest unanswered request, or, while listening, anything that is no push.
+    /// The reply to the oldest unanswered request. On a pub/sub connection, any value that is not a RESP3 push.
     Reply(Reply),
-    /// An out-of-band message of RESP3, its kind first.
+    /// An out-of-band RESP3 message. The first element names its kind.
     Push(Vec<Reply>),
 }
 
 impl Conversation {
-    /// The machine of a connection on which nothing was said yet.
+    /// Creates the state for a new connection.
     #[doc = run_example!("assert!(Conversation::new().transmit().is_empty());")]
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// The machine of a connection that subscribes: every array may come without a request.
+    /// Creates the state for a pub/sub connection, on which replies may arrive without a request.
     #[doc = run_example!("let mut conversation = Conversation::listening();
 conversation.handle_bytes(b\"*0\\r\\n\");
 assert_eq!(conversation.poll_event()?, Some(Event::Reply(Reply::Array(vec![]))));")]
@@ -101,7 +100,7 @@ assert_eq!(conversation.transmit(), b\"*1\\r\\n$4\\r\\nPING\\r\\n\");")]
         &self.outgoing
     }
 
-    /// The first `count` bytes of [`transmit`](Self::transmit) are on their way.
+    /// Records that the first `count` bytes of [`transmit`](Self::transmit) have been sent.
     #[doc = run_example!("let mut conversation = Conversation::new();
 conversation.request([&b\"PING\"[..]].into_iter());
 conversation.transmitted(4);
@@ -110,8 +109,8 @@ assert_eq!(conversation.transmit(), b\"$4\\r\\nPING\\r\\n\");")]
         self.outgoing.advance(count.min(self.outgoing.len()));
     }
 
-    /// Takes bytes that were received. Call [`poll_event`](Self::poll_event) until `None` after it: then no more is kept
-    /// than the beginning of one reply.
+    /// Buffers received bytes. Afterwards, call [`poll_event`](Self::poll_event) until it returns `None`, so
+    /// that at most one partial reply stays in the buffer.
     #[doc = run_example!("let mut conversation = Conversation::new();
 conversation.request([&b\"PING\"[..]].into_iter());
 conversation.handle_bytes(b\"+PONG\\r\\n\");
@@ -124,7 +123,7 @@ assert!(conversation.poll_event()?.is_some());")]
     ///
     /// # Errors
     ///
-    /// [`KevyError::Protocol`] when the bytes are no reply, or nobody asked for it; the connection is to be closed then.
+    /// [`KevyError::Protocol`] for a malformed or unsolicited reply. The caller must then close the connection.
     #[doc = run_example!("let mut conversation = Conversation::new();
 conversation.request([&b\"PING\"[..]].into_iter());
 assert_eq!(conversation.poll_event()?, None);")]
@@ -163,7 +162,7 @@ assert_eq!(conversation.awaited(), 0);")]
         self.awaited
     }
 
-    /// Gives up all unanswered requests. They are still transmitted to their end, and their replies are dropped.
+    /// Abandons all unanswered requests. They are still transmitted in full, but their replies are discarded.
     #[doc = run_example!("let mut conversation = Conversation::new();
 conversation.request([&b\"PING\"[..]].into_iter());
 conversation.abandon();
@@ -210,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn the_events_are_the_same_wherever_the_bytes_are_cut() {
+    fn the_events_are_the_same_wherever_the_input_is_split() {
         for cut in 0..=STREAM.len() {
             let mut conversation = asked(3);
             let mut found = Vec::new();
@@ -269,7 +268,7 @@ mod tests {
     }
 
     #[test]
-    fn bytes_that_are_no_reply_are_an_error() {
+    fn input_that_is_not_resp_is_a_protocol_error() {
         let mut conversation = asked(1);
         conversation.handle_bytes(b"HTTP/1.1 400\r\n");
         assert!(matches!(

@@ -1,4 +1,4 @@
-//! A primary and its replicas: writes go to the one, reads to the others.
+//! A client that sends writes to a primary and reads to its replicas.
 
 use crate::methods::read_write_methods;
 use crate::stream::Stream;
@@ -8,20 +8,20 @@ use driver::Driver;
 pub(crate) mod driver;
 mod router;
 
-/// A blocking client of a primary and its replicas, or of several servers that share out writing by prefix.
+/// A blocking client for a primary and its replicas, or for several servers that each write their own key prefixes.
 ///
-/// Verbs that write go to the primary; those that read go to the replicas in turn, so they may miss what was written a
-/// moment ago: [`request_read`](Self::request_read) with `consistent` asks the primary. A replica that fails is passed
-/// over, and connected to anew when its turn comes again; without any replica the primary answers.
+/// Writes go to the primary. Reads go to the replicas round-robin, so they may miss recent writes. To read
+/// from the primary, use [`request_read`](Self::request_read) with `consistent`. A replica that fails is
+/// skipped, and reconnected on its next turn. If no replica is available, the primary serves the read.
 ///
-/// When the primary says that it is none any more (`READONLY`, `NOREPLICAS primary lost quorum`), or cannot be reached, the client
-/// looks for the one that is, among the replicas, and goes on there; while the right to write is on its way (`QUIESCED`) it waits.
-/// It tries 7 times, with waits of 5 to 80 ms; an election takes longer, and its errors come through: the next command looks again.
-/// A command that may have been carried out is never sent twice.
+/// If the primary is unreachable or no longer accepts writes (`READONLY`, `NOREPLICAS primary lost quorum`),
+/// the client looks for the new primary among the replicas and continues there. During a hand-over
+/// (`QUIESCED`) it waits. It makes 7 attempts, 5 to 80 ms apart. An election takes longer, so the caller gets
+/// errors meanwhile, and each new command searches again. A write that may have run is never resent.
 ///
-/// Where servers share out writing by prefix (`[cluster] scopes`), name one as the primary and the others as its replicas. Each
-/// command then goes to the server that writes its key, reads too, since no other one has it. The client learns who that is from
-/// the primary, and from what it is told later (`MISDIRECTED`).
+/// If key prefixes are assigned to different servers (`[cluster] scopes`), pass one server as the primary and the
+/// others as replicas. Each command then goes to the server that writes its key. Reads go there too, since other
+/// servers may lack the key. The client learns the writers from the primary, and from `MISDIRECTED` replies.
 ///
 /// ```no_run
 /// use kevy_client::ReadWriteClient;

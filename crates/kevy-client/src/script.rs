@@ -1,17 +1,18 @@
-//! Tells the server's refusal of a script from the script's own error. No I/O.
+//! Distinguishes the server's refusal to run a script from an error that the script raised itself. No I/O.
 //!
-//! A script can write and then fail in any words, the server's included. So its error counts as a refusal only if the server says
-//! the same to a probe: a script with the same keys that tries a write which cannot succeed.
+//! A script can write and then fail with any error text, even `MOVED` or `LOADING`. Its error therefore counts as a refusal only
+//! if the server gives the same error to a probe: a script with the same keys, whose only write is invalid.
 
 use kevy_proto::resp::Reply;
 
 use crate::cluster::redirect::{is_redirect, lacks_replicas, refusal};
 use crate::{Access, Call};
 
-/// A script whose write has an invalid time. The server checks whether it may write the key first, so nothing is ever written.
+/// A script that tests whether the server accepts writes to a key. The server checks that first, and then
+/// rejects the invalid `PEXPIRE` time, so nothing is ever written.
 const PROBE: &str = "return redis.pcall('PEXPIRE', KEYS[1] or '', 'probe')";
 
-/// Whether it is a script that may write. The `_RO` commands cannot.
+/// Whether `call` runs a script that may write. `EVAL_RO`, `EVALSHA_RO` and `FCALL_RO` cannot.
 pub(crate) fn may_write(call: &Call) -> bool {
     let is_script = ["EVAL", "EVALSHA", "FCALL"]
         .iter()
@@ -19,7 +20,8 @@ pub(crate) fn may_write(call: &Call) -> bool {
     is_script && call.access() == Access::Write
 }
 
-/// What to ask the same server before `reply` is taken for a refusal of `call`; `None` if there is no doubt.
+/// Builds the probe that checks whether `reply` came from the server or from the script in `call`. Returns
+/// `None` unless `reply` is a retryable error and `call` is a script that may write.
 pub(crate) fn probe(call: &Call, reply: &Reply) -> Option<Call> {
     if !(is_redirect(reply) || lacks_replicas(reply)) || !may_write(call) {
         return None;
@@ -31,7 +33,7 @@ pub(crate) fn probe(call: &Call, reply: &Reply) -> Option<Call> {
     Some(Call::write("EVAL").arg(PROBE).count(keys.len()).keys(&keys))
 }
 
-/// Whether the server refused the probe as it seems to have refused the script.
+/// Whether the probe failed with the same error as the original script.
 pub(crate) fn is_same_refusal(reply: &Reply, probed: &Reply) -> bool {
     refusal(probed).is_some_and(|text| refusal(reply) == Some(text))
 }

@@ -1,4 +1,4 @@
-//! The blocking host: its sockets, and how it completes a driver's futures without a runtime.
+//! The I/O of the blocking clients: their sockets, and a `block_on` that runs the shared async drivers without a runtime.
 
 use std::io::{self, Read, Write};
 use std::net::{TcpStream, ToSocketAddrs};
@@ -94,7 +94,7 @@ pub(crate) fn block_on<T>(future: impl Future<Output = T>) -> T {
     }
 }
 
-/// What [`crate::methods`] needs from this host.
+/// The blocking versions of the macros that [`crate::methods`] uses.
 pub(crate) mod prelude {
     macro_rules! wait {
         ($future:expr) => {

@@ -1,4 +1,4 @@
-//! A blocking connection that subscribes.
+//! The blocking pub/sub client.
 
 use crate::PubsubEvent;
 use crate::methods::subscriber_methods;
@@ -8,11 +8,11 @@ use driver::Driver;
 
 pub(crate) mod driver;
 
-/// A connection that is told what others publish. In a cluster any port tells everything.
+/// A connection that receives published messages. In a cluster, every port delivers the messages of all shards.
 ///
-/// [`subscribe`](Self::subscribe) and its like return when the server has acknowledged every name; what comes meanwhile is
-/// queued, acknowledgements too. [`recv`](Self::recv) waits for ever unless
-/// [`set_read_timeout`](Self::set_read_timeout) says otherwise.
+/// [`subscribe`](Self::subscribe) and the related methods return once the server has acknowledged every
+/// channel or pattern. Messages and acknowledgements that arrive meanwhile are queued. [`recv`](Self::recv)
+/// waits forever, unless you call [`set_read_timeout`](Self::set_read_timeout).
 ///
 /// ```no_run
 /// use kevy_client::{PubsubEvent, Subscriber};
@@ -33,7 +33,7 @@ pub struct Subscriber {
 subscriber_methods!(Subscriber);
 
 impl Subscriber {
-    /// Speaks RESP3 from here on.
+    /// Switches the connection to RESP3.
     ///
     /// # Errors
     ///
@@ -43,7 +43,7 @@ impl Subscriber {
         wait!(self.driver.hello3())
     }
 
-    /// Changes how long [`recv`](Self::recv) waits; `None` for ever.
+    /// Sets the timeout of [`recv`](Self::recv). `None` waits forever.
     ///
     /// ```no_run
     /// use kevy_client::{KevyError, Subscriber};
@@ -62,7 +62,7 @@ impl Subscriber {
         self.driver.read_timeout = timeout;
     }
 
-    /// All events from here on; never ends, but errors come again and again when the connection has failed.
+    /// Returns an endless iterator over incoming events. Once the connection has failed, every item is an error.
     #[doc = example!(subscriber: "Subscriber", "for event in subscriber.events() {
     println!(\"{:?}\", event?);
 }")]
@@ -70,7 +70,7 @@ impl Subscriber {
         std::iter::from_fn(|| Some(self.recv()))
     }
 
-    /// All messages from here on; as [`events`](Self::events).
+    /// Like [`events`](Self::events), but yields only messages.
     #[doc = example!(subscriber: "Subscriber", "for message in subscriber.messages() {
     println!(\"{:?}\", message?);
 }")]

@@ -1,7 +1,7 @@
-//! What a subscribing connection is told, as a machine: replies in, events out. No I/O.
+//! The state machine of a pub/sub connection. It turns replies into events, without I/O.
 //!
-//! An acknowledgement looks like a message and comes between messages. The machine counts how many are due, so that a host
-//! can wait for them, and queues everything in the order it came in, acknowledgements too.
+//! Acknowledgements of `SUBSCRIBE` and related commands arrive interleaved with messages. The state machine counts the
+//! outstanding ones, so that the client can wait for them. It queues both messages and acknowledgements in arrival order.
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -13,11 +13,11 @@ use crate::protocol::Event;
 use crate::{Call, KevyError, KevyResult};
 use kevy_proto::resp::values::exactly;
 
-/// Events that are kept while acknowledgements are awaited; more are an error, for nobody takes them meanwhile.
+/// The maximum number of events that can queue up, unread, while the client waits for acknowledgements. Exceeding it is an error.
 #[doc = run_example!("assert_eq!(MAX_QUEUED_EVENTS, 65_536);")]
 pub const MAX_QUEUED_EVENTS: usize = 65_536;
 
-/// Something that a subscriber is told.
+/// A published message, or the acknowledgement of a subscription change.
 ///
 /// ```
 /// use kevy_client::PubsubEvent;
@@ -28,42 +28,42 @@ pub const MAX_QUEUED_EVENTS: usize = 65_536;
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum PubsubEvent {
-    /// A channel is subscribed to.
+    /// Acknowledges `SUBSCRIBE` for one channel.
     Subscribe {
         /// The channel.
         channel: Vec<u8>,
-        /// Channels and patterns of this connection now.
+        /// The number of channels and patterns that the connection is now subscribed to.
         count: usize,
     },
-    /// A pattern is subscribed to.
+    /// Acknowledges `PSUBSCRIBE` for one pattern.
     Psubscribe {
         /// The pattern.
         pattern: Vec<u8>,
-        /// Channels and patterns of this connection now.
+        /// The number of channels and patterns that the connection is now subscribed to.
         count: usize,
     },
-    /// A channel is not subscribed to any more.
+    /// Acknowledges `UNSUBSCRIBE` for one channel.
     Unsubscribe {
-        /// The channel; `None` if all were meant and there was none.
+        /// The channel, or `None` if `UNSUBSCRIBE` had no arguments and no channel was subscribed.
         channel: Option<Vec<u8>>,
-        /// Channels and patterns of this connection now.
+        /// The number of channels and patterns that the connection is now subscribed to.
         count: usize,
     },
-    /// A pattern is not subscribed to any more.
+    /// Acknowledges `PUNSUBSCRIBE` for one pattern.
     Punsubscribe {
-        /// The pattern; `None` if all were meant and there was none.
+        /// The pattern, or `None` if `PUNSUBSCRIBE` had no arguments and no pattern was subscribed.
         pattern: Option<Vec<u8>>,
-        /// Channels and patterns of this connection now.
+        /// The number of channels and patterns that the connection is now subscribed to.
         count: usize,
     },
-    /// A message, because its channel is subscribed to.
+    /// A message on a subscribed channel.
     Message {
         /// The channel.
         channel: Vec<u8>,
         /// What was published.
         payload: Vec<u8>,
     },
-    /// A message, because its channel matches a pattern.
+    /// A message on a channel that matches a subscribed pattern.
     Pmessage {
         /// The pattern.
         pattern: Vec<u8>,
@@ -75,14 +75,14 @@ pub enum PubsubEvent {
 }
 
 impl PubsubEvent {
-    /// Whether it is a message and no acknowledgement.
+    /// Whether the event is a published message rather than an acknowledgement.
     #[doc = run_example!("let end = PubsubEvent::Unsubscribe { channel: None, count: 0 };
 assert!(!end.is_message());")]
     pub fn is_message(&self) -> bool {
         matches!(self, Self::Message { .. } | Self::Pmessage { .. })
     }
 
-    /// Reads `items`, if they are one of these; `None` if they are something else.
+    /// Parses the elements of an array or a push. Returns `None` if they are not a pub/sub event.
     fn read(items: &[Reply]) -> KevyResult<Option<Self>> {
         let kind = items.first().and_then(Reply::as_bytes);
         let rest = || Reply::Array(items[1..].to_vec());
@@ -131,7 +131,7 @@ fn acknowledged(rest: Reply) -> KevyResult<(Option<Vec<u8>>, usize)> {
     Ok((Option::from_reply(name)?, usize::from_reply(count)?))
 }
 
-/// The machine of a subscribing connection.
+/// The state machine of a pub/sub connection.
 ///
 /// ```
 /// use kevy_client::protocol::Event;
@@ -155,20 +155,20 @@ pub struct Subscription {
     channels: BTreeSet<Vec<u8>>,
     patterns: BTreeSet<Vec<u8>>,
     events: VecDeque<PubsubEvent>,
-    /// Acknowledgements that have not come yet.
+    /// The number of outstanding acknowledgements.
     due: usize,
     /// The latest reply that is neither message nor acknowledgement.
     reply: Option<Reply>,
 }
 
 impl Subscription {
-    /// A machine without subscriptions.
+    /// Creates the state for a connection without subscriptions.
     #[doc = run_example!("assert!(Subscription::new().is_acknowledged());")]
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// The command that subscribes to channels.
+    /// Builds a `SUBSCRIBE` command, and expects an acknowledgement for each channel.
     #[doc = run_example!("let mut subscription = Subscription::new();
 let call = subscription.subscribe(&[b\"news\"]);
 assert_eq!(call.words().at(1), b\"news\");")]
@@ -177,7 +177,7 @@ assert_eq!(call.words().at(1), b\"news\");")]
         Call::write("SUBSCRIBE").args(channels)
     }
 
-    /// The command that subscribes to patterns.
+    /// Builds a `PSUBSCRIBE` command, and expects an acknowledgement for each pattern.
     #[doc = run_example!("let mut subscription = Subscription::new();
 let call = subscription.psubscribe(&[b\"news:*\"]);
 assert_eq!(call.words().at(0), b\"PSUBSCRIBE\");")]
@@ -186,7 +186,7 @@ assert_eq!(call.words().at(0), b\"PSUBSCRIBE\");")]
         Call::write("PSUBSCRIBE").args(patterns)
     }
 
-    /// The command that ends subscriptions to channels; to all of them if none is named.
+    /// Builds an `UNSUBSCRIBE` command, and expects its acknowledgements. An empty list means all channels.
     #[doc = run_example!("let mut subscription = Subscription::new();
 let call = subscription.unsubscribe(&[]);
 assert_eq!(call.words().len(), 1);")]
@@ -195,7 +195,7 @@ assert_eq!(call.words().len(), 1);")]
         Call::write("UNSUBSCRIBE").args(channels)
     }
 
-    /// The command that ends subscriptions to patterns; to all of them if none is named.
+    /// Builds a `PUNSUBSCRIBE` command, and expects its acknowledgements. An empty list means all patterns.
     #[doc = run_example!("let mut subscription = Subscription::new();
 let call = subscription.punsubscribe(&[]);
 assert_eq!(call.words().at(0), b\"PUNSUBSCRIBE\");")]
@@ -204,11 +204,11 @@ assert_eq!(call.words().at(0), b\"PUNSUBSCRIBE\");")]
         Call::write("PUNSUBSCRIBE").args(patterns)
     }
 
-    /// Takes what came from the server.
+    /// Handles a reply or a push from the server.
     ///
     /// # Errors
     ///
-    /// When the server refuses, or sends what no subscriber can be told, or more than [`MAX_QUEUED_EVENTS`].
+    /// When the server sends an error or a malformed pub/sub event, or [`MAX_QUEUED_EVENTS`] events are already queued.
     #[doc = run_example!("let mut subscription = Subscription::new();
 let word = |word: &'static str| Reply::Bulk(word.into());
 let message = vec![word(\"message\"), word(\"news\"), word(\"hello\")];
@@ -279,7 +279,7 @@ assert!(!subscription.is_acknowledged());")]
         self.due == 0
     }
 
-    /// The oldest event that nobody took.
+    /// Removes and returns the oldest queued event.
     #[doc = run_example!("assert_eq!(Subscription::new().poll_event(), None);")]
     pub fn poll_event(&mut self) -> Option<PubsubEvent> {
         self.events.pop_front()
@@ -318,7 +318,7 @@ mod tests {
     }
 
     #[test]
-    fn messages_before_the_last_acknowledgement_are_queued_in_both_versions() {
+    fn messages_before_the_last_acknowledgement_are_queued_in_resp2_and_resp3() {
         for version in [Event::Push as fn(_) -> _, |items| {
             Event::Reply(Reply::Array(items))
         }] {

@@ -1,4 +1,4 @@
-//! What both hosts do to a socket that neither the standard library nor tokio has a method for.
+//! Socket operations that both the blocking and the tokio clients need, and that the standard library and tokio lack.
 
 use std::io;
 use std::mem::MaybeUninit;
@@ -11,7 +11,7 @@ use crate::Options;
 
 /// Unanswered keepalive probes that end a connection.
 const KEEPALIVE_PROBES: u32 = 3;
-/// The most that Linux accepts.
+/// The longest keepalive idle time that Linux accepts.
 const MAX_KEEPALIVE_SECONDS: u64 = 32_767;
 
 /// Sets the options of a TCP connection.
@@ -30,7 +30,7 @@ pub(crate) fn configure(socket: &impl AsFd, options: &Options) -> io::Result<()>
     socket.set_tcp_keepalive(&keepalive)
 }
 
-/// Whether the connection has ended with nothing left to read. Takes no byte, and does not wait.
+/// Whether the connection is closed and has no unread data. Consumes no input, and does not block.
 pub(crate) fn has_ended(socket: &impl AsFd) -> bool {
     let flags = libc::MSG_PEEK | libc::MSG_DONTWAIT;
     match SockRef::from(socket).recv_with_flags(&mut [MaybeUninit::uninit()], flags) {

@@ -1,8 +1,7 @@
-//! The clients on tokio: the same drivers, with sockets to `.await`. TCP only.
+//! The async clients for tokio. They use the same drivers as the blocking clients, and support only TCP.
 //!
-//! They need a runtime with I/O and time enabled. Dropping a future before it is ready is safe: what was begun is
-//! transmitted to its end later, and its reply is dropped when it comes. (So a blocking pop that is dropped may still take an
-//! element.)
+//! They need a runtime with I/O and time enabled. Their futures are cancel safe: a partly sent request is completed
+//! later, and its reply is discarded. A cancelled blocking pop may therefore still remove an element.
 
 mod client;
 mod cluster;
@@ -17,7 +16,7 @@ pub use pipeline::AsyncPipeline;
 pub use read_write::AsyncReadWriteClient;
 pub use subscriber::AsyncSubscriber;
 
-/// What [`crate::methods`] needs from this host.
+/// The tokio versions of the macros that [`crate::methods`] uses.
 mod prelude {
     macro_rules! wait {
         ($future:expr) => {

@@ -1,4 +1,4 @@
-//! `MULTI` and `EXEC` with types.
+//! A typed interface to `MULTI` and `EXEC`.
 
 use std::collections::VecDeque;
 
@@ -11,7 +11,7 @@ use crate::verbs::with_keys;
 use crate::{Call, Client, FromReply, KevyError, KevyResult};
 use kevy_proto::resp::values::{elements, is_null, no_error};
 
-/// A transaction that is being written. Commands wait here until `exec`, which sends them all at once.
+/// A transaction under construction. Commands are buffered in the client until `exec` sends them all.
 ///
 /// Dropping it sends `DISCARD`.
 ///
@@ -51,70 +51,70 @@ impl<'a> Transaction<'a> {
         self
     }
 
-    /// Queues a command given as its words.
+    /// Queues a command given as its name and arguments.
     ///
     /// # Errors
     ///
-    /// [`KevyError::InvalidInput`] without words.
+    /// [`KevyError::InvalidInput`] if `words` is empty.
     #[doc = example!(transaction: "Transaction<'_>", "transaction.cmd(&[\"LPUSH\", \"queue\", \"first\"])?;")]
     pub fn cmd<A: AsRef<[u8]>>(&mut self, words: &[A]) -> KevyResult<&mut Self> {
         Ok(self.queue(Call::from_args(words)?))
     }
 
-    /// Queues `SET`; replies with [`TransactionReplies::next_ok`].
+    /// Queues `SET`. Read its reply with [`TransactionReplies::next_ok`].
     #[doc = example!(transaction: "Transaction<'_>", "transaction.set(b\"name\", b\"Alice\");")]
     pub fn set(&mut self, key: &[u8], value: &[u8]) -> &mut Self {
         self.queue(Call::write("SET").key(key).arg(value))
     }
 
-    /// Queues `GET`; replies with [`TransactionReplies::next_bulk`].
+    /// Queues `GET`. Read its reply with [`TransactionReplies::next_bulk`].
     #[doc = example!(transaction: "Transaction<'_>", "transaction.get(b\"name\");")]
     pub fn get(&mut self, key: &[u8]) -> &mut Self {
         self.queue(Call::read("GET").key(key))
     }
 
-    /// Queues `DEL`; replies with [`TransactionReplies::next_int`].
+    /// Queues `DEL`. Read its reply with [`TransactionReplies::next_int`].
     #[doc = example!(transaction: "Transaction<'_>", "transaction.del(&[b\"a\", b\"b\"]);")]
     pub fn del(&mut self, keys: &[&[u8]]) -> &mut Self {
         self.queue(Call::write("DEL").keys(keys))
     }
 
-    /// Queues `EXISTS`; replies with [`TransactionReplies::next_int`].
+    /// Queues `EXISTS`. Read its reply with [`TransactionReplies::next_int`].
     #[doc = example!(transaction: "Transaction<'_>", "transaction.exists(&[b\"a\", b\"b\"]);")]
     pub fn exists(&mut self, keys: &[&[u8]]) -> &mut Self {
         self.queue(Call::read("EXISTS").keys(keys))
     }
 
-    /// Queues `INCR`; replies with [`TransactionReplies::next_int`].
+    /// Queues `INCR`. Read its reply with [`TransactionReplies::next_int`].
     #[doc = example!(transaction: "Transaction<'_>", "transaction.incr(b\"n\");")]
     pub fn incr(&mut self, key: &[u8]) -> &mut Self {
         self.queue(Call::write("INCR").key(key))
     }
 
-    /// Queues `INCRBY`; replies with [`TransactionReplies::next_int`].
+    /// Queues `INCRBY`. Read its reply with [`TransactionReplies::next_int`].
     #[doc = example!(transaction: "Transaction<'_>", "transaction.incr_by(b\"n\", -1);")]
     pub fn incr_by(&mut self, key: &[u8], by: i64) -> &mut Self {
         self.queue(Call::write("INCRBY").key(key).number(by))
     }
 
-    /// Queues `MGET`; replies with [`TransactionReplies::next_array_of_bulks`].
+    /// Queues `MGET`. Read its reply with [`TransactionReplies::next_array_of_bulks`].
     #[doc = example!(transaction: "Transaction<'_>", "transaction.mget(&[b\"a\", b\"b\"]);")]
     pub fn mget(&mut self, keys: &[&[u8]]) -> &mut Self {
         self.queue(Call::read("MGET").keys(keys))
     }
 
-    /// Queues `MSET`; replies with [`TransactionReplies::next_ok`].
+    /// Queues `MSET`. Read its reply with [`TransactionReplies::next_ok`].
     #[doc = example!(transaction: "Transaction<'_>", "transaction.mset(&[(b\"a\", b\"1\"), (b\"b\", b\"2\")]);")]
     pub fn mset(&mut self, pairs: &[(&[u8], &[u8])]) -> &mut Self {
         self.queue(with_keys(Call::write("MSET"), pairs))
     }
 
-    /// Carries out the commands, all or none, and gives their replies.
+    /// Runs the queued commands atomically, and returns their replies.
     ///
     /// # Errors
     ///
-    /// The server's refusal of a command that cannot be queued (none is carried out then);
-    /// [`KevyError::Protocol`] when a watched key has changed; when the connection fails.
+    /// When the server refuses to queue a command (then none of them runs), or the connection fails.
+    /// [`KevyError::Protocol`] when a watched key has changed.
     #[doc = example!(transaction: "Transaction<'_>", "transaction.incr(b\"n\");
 let replies = transaction.exec()?;")]
     pub fn exec(self) -> KevyResult<Vec<Reply>> {
@@ -122,7 +122,7 @@ let replies = transaction.exec()?;")]
             .ok_or_else(|| KevyError::Protocol("a watched key has changed".to_owned()))
     }
 
-    /// As [`exec`](Self::exec), for replies with types.
+    /// Like [`exec`](Self::exec), but returns the replies with typed accessors.
     ///
     /// # Errors
     ///
@@ -133,7 +133,7 @@ let sum = transaction.exec_typed()?.next_int()?;")]
         self.exec().map(TransactionReplies::new)
     }
 
-    /// Carries out the commands, all or none, unless a watched key has changed: `None` then.
+    /// Runs the queued commands atomically. If a watched key has changed, runs none of them and returns `None`.
     ///
     /// # Errors
     ///
@@ -149,7 +149,7 @@ if transaction.exec_watched()?.is_none() {
         outcome(block_on(self.client.link().run(&self.calls))?)
     }
 
-    /// As [`exec_watched`](Self::exec_watched), for replies with types.
+    /// Like [`exec_watched`](Self::exec_watched), but returns the replies with typed accessors.
     ///
     /// # Errors
     ///
@@ -162,7 +162,7 @@ if let Some(mut replies) = transaction.exec_watched_typed()? {
         Ok(self.exec_watched()?.map(TransactionReplies::new))
     }
 
-    /// Drops the commands, and watches no key any more.
+    /// Discards the queued commands, and unwatches all keys.
     ///
     /// # Errors
     ///
@@ -174,15 +174,15 @@ transaction.discard()?;")]
         self.client.call(&Call::write("DISCARD"))
     }
 
-    /// What is sent next ends the transaction, and belongs to it.
+    /// Disables the automatic `DISCARD`, because the caller is about to end the transaction with its own `EXEC` or `DISCARD`.
     fn end(&mut self) {
         self.ended = true;
         self.client.link().set_transaction_abandoned(false);
     }
 }
 
-/// The replies of a transaction's commands, from those that its commands and then `EXEC` were answered with; `None` if a
-/// watched key has changed.
+/// Extracts a transaction's results from `replies`, which holds the replies to the queued commands followed
+/// by the reply to `EXEC`. Returns `None` if a watched key has changed.
 pub(crate) fn outcome(mut replies: Vec<Reply>) -> KevyResult<Option<Vec<Reply>>> {
     let executed = replies.pop().ok_or(KevyError::Closed)?;
     // A queued command's own error is more useful than `EXECABORT`.
@@ -225,7 +225,7 @@ pub struct TransactionReplies {
 }
 
 impl TransactionReplies {
-    /// Takes the replies of [`Transaction::exec`].
+    /// Wraps the replies that [`Transaction::exec`] returned.
     #[doc = run_example!("let mut replies = TransactionReplies::new(vec![Reply::OK]);
 assert_eq!(replies.remaining(), 1);")]
     pub fn new(replies: Vec<Reply>) -> Self {
@@ -246,7 +246,7 @@ assert_eq!(replies.remaining(), 0);")]
     ///
     /// # Errors
     ///
-    /// [`KevyError::NotFound`] when none is left; else as [`FromReply::from_reply`]. So for all that follow.
+    /// [`KevyError::NotFound`] when no reply is left. Otherwise as [`FromReply::from_reply`].
     #[doc = run_example!("let mut replies = TransactionReplies::new(vec![Reply::Integer(2)]);
 assert_eq!(replies.next_as::<usize>()?, 2);")]
     pub fn next_as<T: FromReply>(&mut self) -> KevyResult<T> {
@@ -264,7 +264,7 @@ replies.next_ok()?;")]
         self.next_as()
     }
 
-    /// The next reply: whether it is `OK` and not nil (`SET .. NX`).
+    /// Returns `true` if the next reply is `OK`, and `false` if it is nil, as for `SET .. NX`.
     ///
     /// # Errors
     ///
@@ -320,7 +320,7 @@ assert_eq!(replies.next_simple()?, \"string\");")]
         self.next_as()
     }
 
-    /// The next reply as it is, errors too.
+    /// Returns the next reply without converting it, even if it is an error reply.
     ///
     /// # Errors
     ///

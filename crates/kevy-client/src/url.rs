@@ -1,11 +1,11 @@
-//! Where a URL points to.
+//! Parses connection URLs.
 
 use std::path::PathBuf;
 
 use crate::examples::run_example;
 use crate::{KevyError, KevyResult};
 
-/// The port of a URL that names none (as Redis's URLs have it; a kevy listens on 6004 unless told otherwise).
+/// The default port in a URL, as in Redis URLs. A kevy server itself listens on 6004 by default.
 #[doc = run_example!("assert_eq!(DEFAULT_PORT, 6379);")]
 pub const DEFAULT_PORT: u16 = 6379;
 
@@ -81,7 +81,7 @@ fn tcp(url: &str, authority: &str) -> KevyResult<Place> {
     })
 }
 
-/// A host, in brackets if it is an IPv6 address, and its port.
+/// Splits `host[:port]`. An IPv6 host is written in brackets, which are removed.
 fn split(authority: &str) -> Option<(&str, u16)> {
     if let Some(rest) = authority.strip_prefix('[') {
         let (host, rest) = rest.split_once(']')?;
@@ -103,7 +103,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn addresses_are_read() {
+    fn urls_are_parsed_into_host_port_and_database() {
         for (url, host, port, database) in [
             ("kevy://localhost", "localhost", 6379, None),
             ("redis://127.0.0.1:6004/0", "127.0.0.1", 6004, Some(0)),
@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn unsupported_url_features_are_named_in_the_error() {
+    fn unsupported_and_malformed_urls_give_different_errors() {
         for url in [
             "mem://",
             "mem://a",

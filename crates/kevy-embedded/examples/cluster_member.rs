@@ -1,7 +1,8 @@
 //! An embedded writer, a server as its fallback, and a server as a reader:
 //! `cargo build -p kevy && cargo run -p kevy-embedded --example cluster_member -- target/debug/kevy`.
 //!
-//! The program starts the two servers on loopback, writes, closes its store, lets the fallback write, and gets the scope back.
+//! The program starts the two servers on loopback, writes, and closes its store. The fallback then takes over
+//! the program's key prefix (its scope), and hands it back when the program reopens the store.
 
 use kevy_embedded::{Config, KevyError, KevyResult, Store};
 use std::io::{BufRead, BufReader, Write};
@@ -10,11 +11,11 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-/// The same for all members.
+/// `billing` writes the keys under `app:billing:`, and `fallback` takes over while it is down. All members use this setting.
 const SCOPES: &str = "app:billing:=billing|fallback";
 const PATIENCE: Duration = Duration::from_secs(30);
 
-/// A server, which ends with this program.
+/// A server process and its client port. The process is killed on drop.
 struct Server(Child, u16);
 
 impl Server {
@@ -74,7 +75,7 @@ impl Drop for Server {
     }
 }
 
-/// Opens the store, and waits until it writes its scope.
+/// Opens the store, and waits until it accepts writes under `app:billing:`.
 fn open(peers: &str, directory: &Path) -> KevyResult<Store> {
     let config = Config::default()
         .with_persist(directory.join("billing"))
@@ -95,7 +96,7 @@ fn open(peers: &str, directory: &Path) -> KevyResult<Store> {
 fn main() -> KevyResult<()> {
     let kevy = std::env::args().nth(1).unwrap_or_else(|| "kevy".into());
     let directory = tempfile::tempdir()?;
-    // For each member a free port for the other members, for clients, and for replicas.
+    // Each of the three members gets three free ports: for elections, for clients and for replication.
     let listeners: Vec<_> = (0..9)
         .map(|_| TcpListener::bind("127.0.0.1:0"))
         .collect::<Result<_, _>>()?;

@@ -1,4 +1,4 @@
-//! A store with files: `cargo run -p kevy-embedded --example embedded -- [directory]`. A server can open the directory, too.
+//! A persistent store: `cargo run -p kevy-embedded --example embedded -- [directory]`. A server can open the same directory.
 
 use kevy_embedded::{Config, KevyError, KevyResult, Store};
 

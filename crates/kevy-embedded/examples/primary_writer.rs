@@ -1,8 +1,8 @@
-//! A store that others follow: `cargo run -p kevy-embedded --example primary_writer -- [address]`, 127.0.0.1:6105 if not said.
+//! A store that acts as a primary: `cargo run -p kevy-embedded --example primary_writer -- [address]`. The
+//! default address is 127.0.0.1:6105.
 //!
-//! It writes for a while, and a reader in the same process pulls what is written. Others can follow meanwhile: the example
-//! `replica` with this address, or a server with `[replication] role = "replica"`, `upstream = "127.0.0.1:6105"` and
-//! `single_source = true`.
+//! It writes for a few seconds, while another thread reads the replication stream. Other replicas can connect meanwhile: the `replica`
+//! example with this address, or a server with `[replication] role = "replica"`, `upstream = "127.0.0.1:6105"` and `single_source = true`.
 
 use kevy_embedded::{Config, KevyError, KevyResult, Store};
 use kevy_proto::log::Entry;
@@ -12,7 +12,7 @@ use std::time::Duration;
 
 const INVOICES: u32 = 100;
 
-/// Prints what comes until the writer ends.
+/// Prints the entries of the replication stream until the primary closes it.
 fn pull(address: &str) -> Result<(), ReplicaError> {
     let mut client = ReplicaClient::connect(address, "example-reader", 0)?;
     while let Some(event) = client.next_event() {
@@ -39,7 +39,7 @@ fn pull(address: &str) -> Result<(), ReplicaError> {
 fn write(writer: &Store) -> KevyResult<()> {
     for number in 0..INVOICES {
         let key = format!("app:billing:invoice:{number}");
-        // One entry, however many shards the keys are on.
+        // A transaction is replicated as one entry, even if its keys are on several shards.
         writer.atomic(|tx| {
             tx.set(key.as_bytes(), b"...")?;
             tx.incr(b"app:billing:invoices")

@@ -1,5 +1,5 @@
-//! A copy of a server's keys: `cargo run -p kevy-embedded --example replica -- 127.0.0.1:16004 [key]`, where a server with
-//! `[replication] role = "primary"` has its `listen_port_base`.
+//! An in-process replica of a server: `cargo run -p kevy-embedded --example replica -- 127.0.0.1:16004 [key]`. The port
+//! is the `listen_port_base` of a server with `[replication] role = "primary"`.
 
 use kevy_embedded::{KevyResult, Store};
 use std::time::Duration;

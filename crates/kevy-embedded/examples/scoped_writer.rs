@@ -1,12 +1,12 @@
-//! Two programs that share out writing by prefix of keys: `cargo run -p kevy-embedded --example scoped_writer`.
+//! Two programs that each write their own key prefix: `cargo run -p kevy-embedded --example scoped_writer`.
 //!
-//! Here they are two stores of one process. Each writes its own prefix, is told who writes the other one, and reads that one's keys
-//! from a copy that follows it.
+//! Two stores in one process stand in for the programs. A write to the other store's prefix fails with that
+//! store's address. To read the other store's keys, a program opens a replica of it.
 
 use kevy_embedded::{Config, KevyError, KevyResult, Store};
 use std::time::Duration;
 
-/// The same in each program. The addresses are where these programs would take requests to write.
+/// Both programs use the same settings. Each address is where that program would accept write requests.
 const PEERS: &str = "billing@127.0.0.1:7001, auth@127.0.0.1:7002";
 const SCOPES: &str = "app:billing:=billing, app:auth:=auth";
 

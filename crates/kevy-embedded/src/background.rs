@@ -1,11 +1,11 @@
-//! The store's threads: begun when it is opened, and ended with its last handle.
+//! The thread that removes expired keys. It runs from when the store is opened until its last handle is dropped.
 
 use crate::core::{Core, lock};
 use std::sync::{Arc, Condvar, Mutex, PoisonError};
 use std::thread::{Builder, JoinHandle};
 use std::time::Duration;
 
-/// Tells threads to end.
+/// A signal that tells background threads to stop.
 #[derive(Debug, Default)]
 pub(crate) struct Stop {
     is_told: Mutex<bool>,
@@ -18,7 +18,7 @@ impl Stop {
         self.told.notify_all();
     }
 
-    /// Waits for a while; true if it is time to end.
+    /// Waits up to `time` for the stop signal, and returns whether it was given.
     pub(crate) fn wait(&self, time: Duration) -> bool {
         let is_told = lock(&self.is_told);
         let waited = self
@@ -31,7 +31,7 @@ impl Stop {
 /// Starts the thread that removes keys that have expired.
 ///
 /// # Errors
-/// If the system has no thread to give.
+/// If the thread cannot be spawned.
 pub(crate) fn reaper(
     core: Arc<Core>,
     stop: Arc<Stop>,

@@ -1,10 +1,10 @@
-//! A command as a value: its words.
+//! A builder for commands.
 
 use crate::{KevyError, KevyResult};
 use kevy_proto::resp::{Args, RequestBuffer};
 use std::time::Duration;
 
-/// A command with its arguments: what a verb without a method of its own is built with.
+/// A command with its arguments. Use it for commands that have no typed method.
 ///
 /// ```
 /// use kevy_embedded::{Call, Config, Store};
@@ -40,7 +40,7 @@ impl Call {
         }
     }
 
-    /// A command given as its words, the name first.
+    /// Builds a command from its name and arguments.
     ///
     /// ```
     /// use kevy_embedded::{Call};
@@ -51,7 +51,7 @@ impl Call {
     /// ```
     ///
     /// # Errors
-    /// [`KevyError::InvalidInput`] without words.
+    /// [`KevyError::InvalidInput`] if `args` is empty.
     pub fn from_args<A: AsRef<[u8]>>(args: &[A]) -> KevyResult<Self> {
         if args.is_empty() {
             return Err(KevyError::InvalidInput("the command is empty".to_owned()));
@@ -130,7 +130,7 @@ impl Call {
         self.arg(number.to_string())
     }
 
-    /// Adds a time in milliseconds, at least one: what is shorter would mean "never" or "now".
+    /// Adds a duration in milliseconds. The minimum is 1, because commands interpret 0 as "never" or "now".
     ///
     /// ```
     /// use kevy_embedded::{Call};
@@ -158,14 +158,14 @@ impl Call {
         ))
     }
 
-    /// As [`Call::blocking_for`], for commands that say it in milliseconds after `BLOCK`.
+    /// Adds `BLOCK` and a timeout of at least one millisecond, for `XREAD` and `XREADGROUP`. `None` becomes 0, which waits forever.
     #[must_use]
     pub(crate) fn block(self, limit: Option<Duration>) -> Self {
         let milliseconds = limit.map_or(0, |limit| limit.as_millis().max(1));
         self.arg("BLOCK").arg(milliseconds.to_string())
     }
 
-    /// The words of the command.
+    /// The command's name, followed by its arguments.
     ///
     /// ```
     /// use kevy_embedded::{Call};
@@ -179,7 +179,7 @@ impl Call {
         self.request.args()
     }
 
-    /// Whether it may be run at all.
+    /// Returns an error if the call is invalid and must not run.
     pub(crate) fn check(&self) -> KevyResult<()> {
         match self.refusal {
             Some(reason) => Err(KevyError::InvalidInput(reason.to_owned())),

@@ -1,4 +1,4 @@
-//! The two clocks, as the engine wants them.
+//! Reads the monotonic clock and the wall clock, in the types that the engine uses.
 
 use kevy_proto::time::{Instant, Now, UnixMillis};
 use rustix::time::{ClockId, clock_gettime};
@@ -15,7 +15,7 @@ fn since_boot() -> Duration {
     Duration::new(time.tv_sec.unsigned_abs(), time.tv_nsec as u32)
 }
 
-/// Reads the clocks; monotonic time counts from its making.
+/// Reads the clocks. Monotonic time is measured from the creation of this value.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Clock {
     start: Duration,

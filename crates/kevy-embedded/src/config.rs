@@ -13,16 +13,16 @@ use std::num::NonZero;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// How many shards a store in memory has for each core: two threads then rarely want the same one.
+/// The default number of shards per core for an in-memory store. With this many, threads rarely contend for a shard.
 const SHARDS_PER_CORE: usize = 8;
-/// Most shards that a store has unless it is told otherwise.
+/// The upper limit on the default shard count.
 const MOST_SHARDS: usize = 64;
-/// How often keys whose time has come are looked for.
+/// The default interval between scans for expired keys.
 const REAPER_INTERVAL: Duration = Duration::from_millis(100);
-/// How many keys are removed at a time by the reaper, of one shard.
+/// The maximum number of expired keys that are removed each time a shard is locked.
 const REAPER_SAMPLES: usize = 200;
 
-/// When what was written is made durable.
+/// The policy for syncing the log to disk, like Redis's `appendfsync`.
 ///
 /// ```
 /// use kevy_embedded::{AppendFsync, Config, Store};
@@ -34,13 +34,13 @@ const REAPER_SAMPLES: usize = 200;
 /// ```
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum AppendFsync {
-    /// Before the call that wrote it returns, and before anybody else reads it in a call that returns. While the disk fails,
-    /// reads go on, and can return a write that was refused as not durable.
+    /// A write is synced before its call returns, and before any read that sees it returns. While the disk
+    /// fails, only the reads that could see an unsynced write fail.
     Always,
-    /// Within a second.
+    /// A write is synced within a second.
     #[default]
     EverySecond,
-    /// When the operating system likes.
+    /// The operating system decides when to sync.
     Never,
 }
 
@@ -115,8 +115,8 @@ impl Default for Config {
 }
 
 impl Config {
-    /// Over how many locks the keys are placed, 1 to 4096. If not said: eight for each core for a store in memory, and
-    /// one for each core for a store with files. The files do not depend on it.
+    /// Sets the number of shards, from 1 to 4096. Each shard has its own lock. The default is eight per core for an
+    /// in-memory store, and one per core for a persistent store. The files on disk do not depend on the shard count.
     ///
     /// ```
     /// use kevy_embedded::{Config, Store};
@@ -132,7 +132,7 @@ impl Config {
         self
     }
 
-    /// How many bytes keys and values may take, by estimate; 0: no limit.
+    /// Limits the estimated memory of keys and values, in bytes. 0 means no limit.
     ///
     /// ```
     /// use kevy_embedded::{Config, KevyError, Store};
@@ -149,8 +149,8 @@ impl Config {
         self
     }
 
-    /// Which keys go when [`Config::with_max_memory`] is reached; by default none, and what would need more memory is refused
-    /// with [`KevyError::OutOfMemory`].
+    /// Sets which keys are evicted when the [`Config::with_max_memory`] limit is reached. By default none
+    /// are, and commands that need more memory fail with [`KevyError::OutOfMemory`].
     ///
     /// ```
     /// use kevy_embedded::{Config, EvictionPolicy, Store};
@@ -169,8 +169,8 @@ impl Config {
         self
     }
 
-    /// How often a thread of the store removes keys whose time has come (100 ms). A key is gone for its readers at once,
-    /// whether or not it was removed.
+    /// Sets how often a background thread removes expired keys (100 ms by default). An expired key is
+    /// invisible to reads even before it is removed.
     ///
     /// ```
     /// use kevy_embedded::{Config, Store};
@@ -192,7 +192,7 @@ impl Config {
         self
     }
 
-    /// Lets no thread remove keys whose time has come: [`Store::tick`](crate::Store::tick) does.
+    /// Disables the thread that removes expired keys. Call [`Store::tick`](crate::Store::tick) to remove them.
     ///
     /// ```
     /// use kevy_embedded::{Config, Store};
@@ -213,8 +213,8 @@ impl Config {
         self
     }
 
-    /// Keeps everything in files of `directory`, which is made if it is not there. They are the server's: either can open what
-    /// the other wrote, one at a time.
+    /// Persists the data in `directory`, which is created if it is missing. The file format is the same as
+    /// the server's, so a store and a server can open each other's directories, but not at the same time.
     ///
     /// ```
     /// use kevy_embedded::{Config, Store};
@@ -231,7 +231,7 @@ impl Config {
         self
     }
 
-    /// When what was written is made durable, if [`Config::with_persist`] is used.
+    /// Sets when writes are synced to disk. It applies only with [`Config::with_persist`].
     ///
     /// ```
     /// use kevy_embedded::{AppendFsync, Config, Store};
@@ -249,8 +249,8 @@ impl Config {
         self
     }
 
-    /// A snapshot takes the place of the log when that has at least `min_bytes` and has grown by `percentage` of the last
-    /// snapshot's size (64 MiB, 100 %).
+    /// Sets when the log is automatically replaced by a snapshot: once it has at least `min_bytes`, and has
+    /// grown by `percentage` of the last snapshot's size. The defaults are 64 MiB and 100 %.
     ///
     /// ```
     /// use kevy_embedded::{Config, Store};
@@ -285,8 +285,8 @@ impl Config {
         self
     }
 
-    /// Lets the store follow the server whose replicas connect at `upstream` (`host:port`, the server's `listen_port_base`): it
-    /// holds what the server holds, and refuses writes with [`KevyError::ReadOnly`]. Its keys are in memory alone.
+    /// Makes the store a replica of the server at `upstream`, given as `host:port` with the server's
+    /// `listen_port_base`. A replica keeps its keys only in memory, and refuses writes with [`KevyError::ReadOnly`].
     ///
     /// ```
     /// use kevy_embedded::{Config, KevyError, Store};
@@ -320,8 +320,8 @@ impl Config {
         self
     }
 
-    /// How the store is called on its primary: 1 to 64 visible ASCII characters, different for each replica. If not said: a
-    /// name with a random number.
+    /// Sets the name that identifies this replica to its primary: 1 to 64 visible ASCII characters, unique
+    /// among the replicas. The default name includes a random number.
     ///
     /// ```
     /// use kevy_embedded::{Config, Store};
@@ -337,7 +337,7 @@ impl Config {
         self
     }
 
-    /// How long a replica waits before it connects again: at first, doubling, and at most (100 ms, 5 s).
+    /// Sets a replica's delay before reconnecting, which starts at `min` and doubles up to `max`. The defaults are 100 ms and 5 s.
     ///
     /// ```
     /// use kevy_embedded::{Config, Store};
@@ -357,13 +357,13 @@ impl Config {
         self
     }
 
-    /// Lets others follow the store: it listens at `address` (`host:port`; port 0 for any, which
-    /// [`Store::embed_writer_addr`](crate::Store::embed_writer_addr) tells) and streams whatever is written here, all shards in one stream, to
-    /// `kevy_replicate::ReplicaClient`, to other stores ([`Config::with_replica_upstream`]) and to servers with
+    /// Makes the store a primary that listens for replicas at `address` (`host:port`). Port 0 selects a free port, which
+    /// [`Store::embed_writer_addr`](crate::Store::embed_writer_addr) returns. The writes of all shards are sent as one stream. A
+    /// replica can be a `kevy_replicate::ReplicaClient`, another store ([`Config::with_replica_upstream`]), or a server with
     /// `[replication] role = "replica"` and `upstream = "host:port"`.
     ///
-    /// Whoever connects can read everything: there are neither passwords nor encryption. A loopback address keeps it within
-    /// the machine.
+    /// Anyone who connects can read all data, since there is no authentication or encryption. Use a loopback
+    /// address to allow only local connections.
     ///
     /// ```
     /// use kevy_embedded::{Config, Store};
@@ -422,7 +422,7 @@ impl Config {
         Ok(())
     }
 
-    /// How many shards the store has.
+    /// Returns the configured shard count after validating it, or a default based on the number of cores.
     pub(crate) fn shard_count(&self) -> KevyResult<u16> {
         if let Some(shards) = self.shards {
             let in_range = (1..=usize::from(Partition::MOST)).contains(&shards);

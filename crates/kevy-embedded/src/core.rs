@@ -1,4 +1,4 @@
-//! What all handles of a store share: the shards behind their locks, and how a command gets to them.
+//! The state that all handles of a store share, and the path of a command: lock its shards, run it, and log its changes.
 
 use crate::clock::Clock;
 use crate::config::Config;
@@ -38,7 +38,7 @@ thread_local! {
         const { RefCell::new(ManuallyDrop::new(Vec::new())) };
 }
 
-/// What all handles of a store share.
+/// The state that all handles of a store share.
 #[derive(Debug)]
 pub(crate) struct Core {
     pub(crate) config: Config,
@@ -51,7 +51,7 @@ pub(crate) struct Core {
     pub(crate) replica: Option<Arc<Replica>>,
     pub(crate) writer: Option<Arc<Writer>>,
     pub(crate) member: Option<Arc<Member>>,
-    /// Set if the table of scopes alone decides.
+    /// The static table of prefix writers. It is set if the store has scopes but is not a full cluster member.
     scopes: Option<Scopes>,
     is_closed: AtomicBool,
 }
@@ -61,7 +61,7 @@ pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Any 64 bits.
+/// Returns 64 random bits.
 pub(crate) fn random() -> u64 {
     RandomState::new().build_hasher().finish()
 }
@@ -70,7 +70,7 @@ impl Core {
     /// Opens a store as `config` says, without starting its threads.
     ///
     /// # Errors
-    /// If that is not possible.
+    /// If the configuration is invalid, the data directory cannot be opened, or a port cannot be bound.
     pub(crate) fn open(config: Config) -> KevyResult<Self> {
         config.check()?;
         let mut scopes = Scopes::of(&config)?;
@@ -124,7 +124,7 @@ impl Core {
         })
     }
 
-    /// Locks a shard unless somebody has it.
+    /// Locks a shard, or returns `None` if another thread holds it.
     pub(crate) fn try_lock_shard(&self, index: usize) -> Option<MutexGuard<'_, Shard>> {
         match self.shards[index].try_lock() {
             Ok(guard) => Some(guard),
@@ -137,19 +137,21 @@ impl Core {
         lock(&self.shards[index])
     }
 
-    /// Whether a reader of the effects may lack the keys from which a command computes its result.
+    /// Whether a command such as `SUNIONSTORE` must be logged as its result instead of as a computation to repeat. That
+    /// is the case if a replica or another member may lack the source keys, or cannot repeat the computation.
     #[inline]
     pub(crate) fn needs_values(&self) -> bool {
         self.member.is_some() || self.scopes.is_some() || self.replica_needs_values()
     }
 
-    /// Whether some replica cannot apply derived effects. It cannot apply scoped effects either.
+    /// Whether some replica cannot apply derived effects, which compute a key from other keys. Such a replica
+    /// also needs a flush or swap of one key prefix to be sent key by key.
     #[inline]
     pub(crate) fn replica_needs_values(&self) -> bool {
         self.writer.as_deref().is_some_and(Writer::needs_values)
     }
 
-    /// A shard's share of the memory; 0 if there is no limit.
+    /// Returns the memory limit of each shard, or 0 if there is no limit.
     pub(crate) fn memory_limit_bytes(&self) -> u64 {
         let shards = self.shards.len() as u64;
         self.config.max_memory_bytes.div_ceil(shards)
@@ -157,10 +159,10 @@ impl Core {
 
     // ---- commands ------------------------------------------------------------------------------------------------
 
-    /// Runs a command, and waits if it is one that waits for something to come.
+    /// Runs a command. A blocking command, such as `BLPOP`, blocks the calling thread.
     ///
     /// # Errors
-    /// What the command refuses.
+    /// If the command fails or is refused.
     pub(crate) fn execute(&self, args: Args<'_>) -> KevyResult<Reply> {
         let command = COMMANDS.find(args)?;
         if may_block(command, args) {
@@ -191,10 +193,10 @@ impl Core {
         decoded(&ran)
     }
 
-    /// Runs a command that does not wait.
+    /// Runs a command once. A blocking command that finds no data does not block, but sets `Ran::wait`.
     ///
     /// # Errors
-    /// What the command refuses.
+    /// If the command fails or is refused.
     pub(crate) fn run(&self, command: &'static Command, args: Args<'_>) -> KevyResult<Ran> {
         self.check_use(command.is_write())?;
         let reach = Reach::of(command, args, self.map);
@@ -219,17 +221,17 @@ impl Core {
         Ok(ran)
     }
 
-    /// As [`Log::admit`], under `Always`.
+    /// Returns the log position that must be synced before this read may return. Reads wait only under `AppendFsync::Always`.
     #[inline]
     pub(crate) fn admit(&self, held: &mut Held<'_>, access: Access<'_>) -> Gate {
         let log = self.log.as_ref().filter(|log| log.is_always);
         log.map_or_else(Gate::default, |log| log.admit(held, access))
     }
 
-    /// Locks what `reach` needs.
+    /// Locks the shards in `reach`.
     ///
     /// # Errors
-    /// [`KevyError::Broken`] if it is in doubt.
+    /// [`KevyError::Broken`] if a panic may have corrupted one of the shards.
     pub(crate) fn hold(&self, reach: &Reach) -> KevyResult<Held<'_>> {
         match reach {
             Reach::One(index) => Held::lock(self, *index, std::iter::empty()),
@@ -244,7 +246,7 @@ impl Core {
     /// Commits the changes made under the locks, and releases them.
     ///
     /// # Errors
-    /// If it could not be made durable although it is to be.
+    /// If the log cannot be written, or cannot be synced when the fsync policy requires it.
     pub(crate) fn settle(&self, mut held: Held<'_>) -> KevyResult<()> {
         let has_changed = held.has_changed();
         let gate = self.settle_within(&mut held);
@@ -255,7 +257,7 @@ impl Core {
         self.wait(&gate)
     }
 
-    /// Commits the changes made so far, and keeps the locks. Returns what a reply has to wait for.
+    /// Logs and replicates the changes made so far, and keeps the locks. Returns the log sync that the reply must wait for.
     pub(crate) fn settle_within(&self, held: &mut Held<'_>) -> Gate {
         let mut gate = Gate::default();
         let (writer, member) = (self.writer.as_deref(), self.member.as_deref());
@@ -289,12 +291,12 @@ impl Core {
                 .any(|(_, shard)| shard.keyspace.own_usage().bytes as u64 > limit_bytes)
     }
 
-    // ---- who may use it ------------------------------------------------------------------------------------------
+    // ---- access checks -------------------------------------------------------------------------------------------
 
-    /// Whether the store may be used by this thread now, and for writing.
+    /// Checks that this thread may use the store now. With `for_writing`, also checks that the store accepts writes.
     ///
     /// # Errors
-    /// Why it may not.
+    /// If the store is closed or not writable, or this thread is inside one of its transactions.
     pub(crate) fn check_use(&self, for_writing: bool) -> KevyResult<()> {
         self.check_open()?;
         if self.is_in_transaction() {
@@ -309,10 +311,10 @@ impl Core {
         Ok(())
     }
 
-    /// Whether anything may be changed.
+    /// Checks that the store accepts writes.
     ///
     /// # Errors
-    /// Why not.
+    /// If the store is a replica, or its log is failing.
     pub(crate) fn check_writable(&self) -> KevyResult<()> {
         if self.replica.is_some() {
             return Err(KevyError::ReadOnly);
@@ -320,10 +322,11 @@ impl Core {
         self.log.as_ref().map_or(Ok(()), |log| log.check())
     }
 
-    /// Whether a command may run here, by the scopes of its keys, which are locked. A member notes in `writes` what it writes.
+    /// Checks that this store may serve the prefixes (scopes) of the command's keys. The caller holds the
+    /// keys' locks. A full cluster member also adds the scopes that the command writes to `writes`.
     ///
     /// # Errors
-    /// Who writes them.
+    /// If another member writes the keys, or their scope is unavailable.
     pub(crate) fn check_scopes(
         &self,
         command: &Command,
@@ -337,7 +340,7 @@ impl Core {
         scopes.map_or(Ok(()), |scopes| scopes.check(command, args))
     }
 
-    /// Whether a member may tell its caller that `writes` are done.
+    /// In a cluster member, waits until enough followers have `writes`, and checks that the store still holds the leases for them.
     ///
     /// # Errors
     /// [`KevyError::Unconfirmed`].
@@ -369,16 +372,16 @@ impl Core {
         IN_TRANSACTION.with_borrow(|stores| stores.contains(&self.address()))
     }
 
-    /// This thread is in a transaction of this store as long as the mark lives.
+    /// Marks this thread as being in a transaction of this store, until the returned guard is dropped.
     pub(crate) fn mark_transaction(&self) -> TransactionMark {
         let address = self.address();
         IN_TRANSACTION.with_borrow_mut(|stores| stores.push(address));
         TransactionMark(address)
     }
 
-    // ---- time ----------------------------------------------------------------------------------------------------
+    // ---- expiry --------------------------------------------------------------------------------------------------
 
-    /// Removes keys that have expired, on each shard at most `samples`. Says whether more are due.
+    /// Removes up to `samples` expired keys from each shard. Returns whether more expired keys remain.
     pub(crate) fn expire(&self, samples: usize) -> bool {
         if self.check_writable().is_err() {
             return false;
@@ -417,7 +420,7 @@ impl Drop for TransactionMark {
     }
 }
 
-/// The reply as a value.
+/// Decodes the RESP bytes of a command's reply.
 pub(crate) fn decoded(ran: &Ran) -> KevyResult<Reply> {
     match ReplyDecoder::new().decode(&ran.reply) {
         Ok(Some((reply, _))) => Ok(reply),

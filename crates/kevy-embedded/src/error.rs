@@ -1,10 +1,10 @@
-//! What can go wrong for a user of a store, and whose fault it is.
+//! The error type of the embedded store.
 
 use kevy_proto::resp::ErrorReply;
 use kevy_proto::resp::values::{Refusal, ValueFault};
 use std::io;
 
-/// The result of everything this crate does.
+/// The result type of this crate.
 ///
 /// ```
 /// use kevy_embedded::{KevyResult, Store};
@@ -17,8 +17,8 @@ use std::io;
 /// ```
 pub type KevyResult<T> = Result<T, KevyError>;
 
-/// Why something was not done. Nothing was changed then, unless a variant says otherwise. The texts of what a command refuses
-/// are the server's.
+/// The reason why an operation failed. Nothing was changed, unless the variant says otherwise. Command errors
+/// have the same text as on the server.
 ///
 /// ```
 /// use kevy_embedded::{Config, KevyError, Store};
@@ -31,44 +31,45 @@ pub type KevyResult<T> = Result<T, KevyError>;
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum KevyError {
-    /// The key holds another type than the command works on.
+    /// The key holds the wrong type of value for the command.
     #[error("WRONGTYPE Operation against a key holding the wrong kind of value")]
     WrongType,
-    /// The value, or the argument, is no 64-bit integer.
+    /// The value or the argument is not a 64-bit integer.
     #[error("ERR value is not an integer or out of range")]
     NotInteger,
-    /// The value, or the argument, is no floating point number.
+    /// The value or the argument is not a floating point number.
     #[error("ERR value is not a valid float")]
     NotFloat,
-    /// The sum is no 64-bit integer.
+    /// The result would overflow a 64-bit integer.
     #[error("ERR increment or decrement would overflow")]
     Overflow,
-    /// An index or an argument is beyond what is there.
+    /// An index or an argument is out of range.
     #[error("ERR index out of range")]
     OutOfRange,
     /// The command needs the key to exist.
     #[error("ERR no such key")]
     NoSuchKey,
-    /// The store is at its `maxmemory` and may not evict enough.
+    /// The store has reached its `maxmemory`, and cannot evict enough keys.
     #[error("OOM command not allowed when used memory > 'maxmemory'.")]
     OutOfMemory,
-    /// The store is a replica: its primary decides what it holds.
+    /// The store is a replica, and accepts changes only from its primary.
     #[error("READONLY You can't write against a read only replica.")]
     ReadOnly,
     /// Another member writes these keys: see [`Config::with_scopes`](crate::Config::with_scopes).
     #[error("MISDIRECTED writer is {writer}")]
     Misdirected {
-        /// Where that member takes writes, `host:port`, as the table of members says.
+        /// The `host:port` at which that member accepts writes, from the peer list.
         writer: String,
     },
-    /// The scope of these keys is being moved, or has no writer with a lease and enough followers just now. Try again later.
+    /// The keys' prefix (scope) is being moved to another member, or currently has no writer with a lease and
+    /// enough followers. Try again later.
     #[error("{0}")]
     Unavailable(String),
-    /// The write was done here, but the store lost its lease or its followers before it could be confirmed. It may or may not
-    /// survive a take-over.
+    /// The write was applied locally, but the store lost its lease or its followers before confirming it. The
+    /// write may be lost if another member takes over.
     #[error("the write is not confirmed: {0}")]
     Unconfirmed(&'static str),
-    /// Any other refusal of a command, in the server's words.
+    /// Any other command error, with the text that a server would send.
     #[error("{0}")]
     Command(String),
     /// A command's reply had an unexpected type. This is a bug in kevy, not in the caller.
@@ -83,12 +84,12 @@ pub enum KevyError {
     /// The caller's own reason to abort a transaction. [`Store::atomic`](crate::Store::atomic) does not interpret it.
     #[error("aborted: {0}")]
     Aborted(String),
-    /// The log cannot be written: writes are refused until it can. If it happens while a write waits to be durable, that
-    /// write is in the store, and in the log as soon as the disk works again. Under `Always`, reads that could see
-    /// it fail too until then.
+    /// The log cannot be written, and writes are refused until the disk recovers. A write that gets this
+    /// error while waiting to become durable has been applied, and is logged once the disk works again. Until
+    /// then, under `AppendFsync::Always`, reads that could see that write fail too.
     #[error("MISCONF the log cannot be written: {0}")]
     NotDurable(String),
-    /// The data directory cannot be opened: what is wrong with it, and what helps.
+    /// The data directory cannot be opened. The text describes the problem and the remedy.
     #[error("{0}")]
     Data(String),
     /// The data directory is used by another store or server.
@@ -99,19 +100,19 @@ pub enum KevyError {
         /// The id of the process that holds the lock.
         pid: String,
     },
-    /// The operating system refused.
+    /// A system call failed.
     #[error("{0}")]
     Io(#[from] io::Error),
     /// The store was shut down.
     #[error("the store is closed")]
     Closed,
-    /// A bug of kevy has left some keys in doubt. Those are not served any more; a store with a directory can be opened again.
+    /// A bug in kevy may have corrupted some keys, and they are no longer served. A persistent store can be reopened to recover them.
     #[error("an internal error may have corrupted these keys; reopen the store and report the bug")]
     Broken,
 }
 
 impl KevyError {
-    /// The error that an error reply with this text stands for.
+    /// Converts the text of an error reply to the matching variant.
     pub(crate) fn from_error_reply(text: &[u8]) -> Self {
         let text = String::from_utf8_lossy(text);
         match Refusal::of(&text) {

@@ -1,5 +1,4 @@
-//! Every order in which threads can meet at [`waiters`](crate::waiters), gone through by loom: a lost wake-up would be a deadlock, which it
-//! reports.
+//! Model checks of [`waiters`](crate::waiters) with loom, which explores thread interleavings and reports a lost wake-up as a deadlock.
 
 /// loom's versions of the synchronization primitives that `waiters` uses.
 mod primitives {
@@ -14,7 +13,7 @@ mod waiters;
 use loom::sync::{Arc, Mutex};
 use waiters::Waiters;
 
-/// A store of one shard: a list, and who waits for it.
+/// A model of a store with one list: the list's length, and the threads that are blocked on it.
 #[derive(Default)]
 struct Shelf {
     elements: Mutex<usize>,
@@ -27,7 +26,7 @@ impl Shelf {
         self.waiters.wake();
     }
 
-    /// As `BLPOP`: looks, waits for a write, looks again.
+    /// Models `BLPOP`: checks for an element, and checks again after each write.
     fn pop(&self) {
         let mut waiter = self.waiters.enter();
         loop {

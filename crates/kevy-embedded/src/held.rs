@@ -1,7 +1,7 @@
-//! The locks that a command or a transaction holds, and what it does under them.
+//! The shard locks that a command or a transaction holds, and the operations that need them.
 //!
-//! Locks are taken in the order of the shards, all at once, so that nobody waits in a circle. The clocks are read after the
-//! last one: what comes later on a shard has a later time.
+//! All locks are taken up front, in ascending shard order, to prevent deadlocks. The clocks are read after
+//! the last lock, so the commands on a shard get their timestamps in the order in which they run.
 
 use crate::core::Core;
 use crate::reach::Reach;
@@ -19,7 +19,7 @@ use std::sync::MutexGuard;
 
 type Guard<'a> = (usize, MutexGuard<'a, Shard>);
 
-/// The first effects of a shard.
+/// The length of a leading part of one shard's effects (the changes that it has recorded for the log).
 #[derive(Clone, Copy, Debug, Default)]
 struct Prefix {
     /// The shard's position among those that are held.
@@ -28,27 +28,27 @@ struct Prefix {
     bytes: usize,
 }
 
-/// Locked shards, in order.
+/// A set of locked shards, in ascending order.
 #[derive(Debug)]
 pub(crate) struct Held<'a> {
     core: &'a Core,
     first: Guard<'a>,
     others: Vec<Guard<'a>>,
-    /// These effects are logged first, in this order, because some of them read keys of other shards.
+    /// The parts of the shards' effects that must be logged first, in this order, because replaying some of them reads other shards' keys.
     ordered: Vec<Prefix>,
     /// The total change count of the held shards when they were locked.
     changes_before: u64,
-    /// The locks were taken for a read. Set only under `Always`.
+    /// Whether the locks were taken for a read. It is set only under `AppendFsync::Always`.
     pub(crate) is_read: bool,
     /// The time at which the commands under these locks run.
     pub(crate) now: Now,
 }
 
 impl<'a> Held<'a> {
-    /// Locks `first` and, behind it, `others`.
+    /// Locks shard `first`, and then `others`. The indices must be ascending.
     ///
     /// # Errors
-    /// [`KevyError::Broken`] if one of them is in doubt, [`KevyError::Closed`] after the end.
+    /// [`KevyError::Broken`] if a panic may have corrupted one of the shards, and [`KevyError::Closed`] if the store is closed.
     pub(crate) fn lock(
         core: &'a Core,
         first: usize,
@@ -60,7 +60,7 @@ impl<'a> Held<'a> {
         Ok(held)
     }
 
-    /// Locks the shards even if the store is closed, because a member hands its scopes over after that.
+    /// Locks the shards even if the store is closed. A cluster member needs this to hand its key prefixes over during shutdown.
     pub(crate) fn lock_even_if_closed(
         core: &'a Core,
         first: usize,
@@ -96,7 +96,7 @@ impl<'a> Held<'a> {
             } else {
                 RenameByName::WithinSlot
             });
-            // A store's own commands are in database 0. Following a server may have left another selected.
+            // The embedded API uses database 0, but a replicated write may have left another database selected.
             shard.keyspace.select(0);
             shard.effects.set_database(0);
         }
@@ -113,7 +113,7 @@ impl<'a> Held<'a> {
         self.effects().map(Effects::changes).sum()
     }
 
-    /// The length of the effects that are not settled.
+    /// Returns the encoded size of the changes that have not been committed yet.
     pub(crate) fn effect_bytes(&self) -> usize {
         self.effects()
             .map(|effects| effects.encoded().bytes().len())
@@ -127,7 +127,7 @@ impl<'a> Held<'a> {
         HEAD_BYTES + self.effect_bytes()
     }
 
-    /// Hands out the effects of all shards, in an order in which a single thread could have made them.
+    /// Passes the recorded changes (effects) of all held shards to `take`, in an order that is valid for sequential replay.
     fn for_each_effect(&self, mut take: impl FnMut(Requests<'_>)) {
         if self.others.is_empty() {
             return take(self.first.1.effects.encoded());
@@ -135,7 +135,8 @@ impl<'a> Held<'a> {
         if !self.ordered.is_empty() {
             return self.for_each_ordered(take);
         }
-        // Each shard has a copy of each flush or swap. A round hands out what precedes the next one, and then one copy.
+        // Every shard records each keyless effect (a flush or a database swap), but it must be logged only once. Each
+        // round emits all shards' effects up to the next keyless effect, and then one copy of that effect.
         for round in 0..usize::MAX {
             let mut keyless = None;
             for effects in self.effects() {
@@ -166,7 +167,7 @@ impl<'a> Held<'a> {
         }
     }
 
-    /// The effects that each shard has so far.
+    /// Returns the current count and size of each held shard's effects.
     fn prefixes(&self) -> impl Iterator<Item = Prefix> {
         self.effects()
             .enumerate()
@@ -177,20 +178,20 @@ impl<'a> Held<'a> {
             })
     }
 
-    /// Orders the effects that shard `index` has so far before all effects that are not ordered yet.
+    /// Fixes the log order: the effects that shard `index` has recorded so far will precede all effects that are not in `ordered` yet.
     pub(crate) fn order_effects(&mut self, index: usize) {
         let position = self.shards().position(|(held, _)| held == index);
         let prefix = position.and_then(|position| self.prefixes().nth(position));
         self.ordered.push(prefix.expect("the shard is held"));
     }
 
-    /// Forgets the effects, which are settled or undone.
+    /// Clears the recorded effects, after they have been committed or rolled back.
     pub(crate) fn clear_effects(&mut self) {
         self.ordered.clear();
         self.shards().for_each(|(_, shard)| shard.effects.clear());
     }
 
-    /// Gathers the effects in the buffer of the first shard. Returns its number and that buffer.
+    /// Copies the effects of all held shards into the first shard's `staged` buffer. Returns that shard's index and the buffer.
     pub(crate) fn stage(&mut self) -> (usize, &mut Records) {
         let mut staged = std::mem::take(&mut self.first.1.staged);
         self.for_each_effect(|effects| staged.extend(effects));
@@ -198,7 +199,7 @@ impl<'a> Held<'a> {
         (self.first.0, &mut self.first.1.staged)
     }
 
-    /// Appends the effects as one entry.
+    /// Encodes the effects of all held shards into `out`, as one log entry.
     pub(crate) fn push_entry(&self, out: &mut BytesMut) {
         let mut count = 0;
         self.for_each_effect(|effects| count += effects.len());
@@ -206,7 +207,7 @@ impl<'a> Held<'a> {
         self.for_each_effect(|effects| out.extend_from_slice(effects.bytes()));
     }
 
-    /// The effects as one entry.
+    /// Returns the effects of all held shards, encoded as one log entry.
     pub(crate) fn entry(&self) -> Bytes {
         let mut entry = BytesMut::with_capacity(self.entry_bytes());
         self.push_entry(&mut entry);
@@ -221,7 +222,7 @@ impl<'a> Held<'a> {
     /// The shard `index`.
     ///
     /// # Errors
-    /// If it is not held.
+    /// If the shard is not among the locked ones.
     pub(crate) fn shard(&mut self, index: usize) -> KevyResult<&mut Shard> {
         if self.first.0 == index {
             return Ok(&mut self.first.1);
@@ -246,10 +247,10 @@ impl<'a> Held<'a> {
         1 + self.others.len()
     }
 
-    /// Makes room on each shard that `command` may let grow.
+    /// If `command` may use more memory, evicts keys from each held shard that is over its memory limit.
     ///
     /// # Errors
-    /// [`KevyError::OutOfMemory`] if there is none.
+    /// [`KevyError::OutOfMemory`] if a shard is over its limit and has no key to evict.
     pub(crate) fn make_room(&mut self, command: &Command) -> KevyResult<()> {
         let limit_bytes = self.core.memory_limit_bytes();
         if limit_bytes == 0 || !command.flags.contains(Flags::DENYOOM) {
@@ -267,7 +268,7 @@ impl<'a> Held<'a> {
     /// Runs a command whose shards are held.
     ///
     /// # Errors
-    /// What it refuses; [`KevyError::Broken`] after a bug.
+    /// If the command fails. [`KevyError::Broken`] if the engine panics.
     pub(crate) fn run(
         &mut self,
         command: &'static Command,

@@ -1,11 +1,11 @@
-//! What a store tells about itself.
+//! The statistics of a store.
 
 use crate::core::Core;
 use crate::log::LogInfo;
 use crate::replica::ReplicaInfo;
 use crate::writer::WriterInfo;
 
-/// What a store tells about itself: sums over its shards, each looked at by itself.
+/// The statistics of a store, summed over its shards. The shards are read one at a time, so the sums are not an atomic snapshot.
 ///
 /// ```
 /// use kevy_embedded::{Config, Info, Store};
@@ -29,11 +29,11 @@ pub struct Info {
     pub used_memory_bytes: usize,
     /// Reads that found their key.
     pub hits: u64,
-    /// Reads that did not.
+    /// Reads that did not find their key.
     pub misses: u64,
-    /// Keys removed because their time had come.
+    /// Keys removed because they expired.
     pub expired_keys: u64,
-    /// Keys removed because memory was short.
+    /// Keys evicted to stay within the memory limit.
     pub evicted_keys: u64,
     /// Changes since the store was opened.
     pub changes: u64,

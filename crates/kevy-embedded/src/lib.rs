@@ -17,21 +17,21 @@
 //!
 //! | you want | look at |
 //! | --- | --- |
-//! | a typed verb of a command | the methods of [`Store`] |
+//! | a typed method for a command | the methods of [`Store`] |
 //! | any other command | [`Store::command`], [`Call`] |
-//! | several commands as one | [`Store::atomic`] |
+//! | a transaction | [`Store::atomic`] |
 //! | to keep it on disk | [`Config::with_persist`], [`Store::fsync_aof`], [`Store::save_snapshot`] |
 //! | a cache | [`Config::with_max_memory`], [`Config::with_eviction`] |
 //! | a copy of a server's keys | [`Store::open_replica`], [`Config::with_replica_upstream`] |
-//! | others to follow it | [`Config::with_embed_writer`] |
+//! | to serve replicas | [`Config::with_embed_writer`] |
 //! | several programs to write, each its own keys | [`Config::with_scopes`] |
 //! | a server to take over while the program is down | [`Config::with_elect_port_base`], [`Store::wait_for_scope`] |
 //! | messages between threads | [`Store::subscribe`], [`Store::publish`] |
 //!
 //! # How it is built
-//! The keys are placed over shards as in a server: by slot. Each shard is behind a lock of its own, and a command runs on the
-//! thread that calls it, under the locks of the shards that own its keys. Commands are `kevy-engine`'s; this crate finds the
-//! row, takes the locks, runs it, and converts the reply.
+//! Keys are assigned to shards by hash slot, as in a server. Each shard has its own lock. A command runs on
+//! the calling thread, under the locks of the shards that own its keys. `kevy-engine` implements the
+//! commands. This crate looks a command up, takes the locks, runs it, and converts the reply.
 
 #![forbid(unsafe_code)]
 

@@ -10,7 +10,7 @@ use std::net::{Shutdown, SocketAddr, ToSocketAddrs};
 #[derive(Debug)]
 pub(crate) struct Listener {
     socket: TcpListener,
-    /// The process that bound it.
+    /// The id of the process that bound the socket.
     pid: u32,
 }
 
@@ -48,8 +48,8 @@ impl Listener {
 }
 
 impl Drop for Listener {
-    /// Closing the socket is not enough: a child process shares it from `fork` until `exec`. For the same reason a child must
-    /// not shut it down.
+    /// Shuts the socket down to free the port. Closing is not enough, because a child process shares the socket between
+    /// `fork` and `exec`. A forked child skips the shutdown, which would also stop its parent's listener.
     fn drop(&mut self) {
         if self.pid == std::process::id() {
             let _ = SockRef::from(&self.socket).shutdown(Shutdown::Both);

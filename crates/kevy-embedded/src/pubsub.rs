@@ -6,7 +6,7 @@ use std::collections::VecDeque;
 use std::sync::{Arc, Condvar, Mutex, PoisonError, Weak};
 use std::time::{Duration, Instant};
 
-/// How many messages wait for a subscriber at most; further ones it misses ([`Subscription::missed`]).
+/// The maximum number of messages queued for one subscriber. Further messages are dropped, and counted in [`Subscription::missed`].
 ///
 /// ```
 /// use kevy_embedded::{Config, MAX_QUEUED_MESSAGES, Store};
@@ -21,7 +21,7 @@ use std::time::{Duration, Instant};
 /// ```
 pub const MAX_QUEUED_MESSAGES: usize = 65_536;
 
-/// Something that was published.
+/// A published message.
 ///
 /// ```
 /// use kevy_embedded::{Config, Message, Store};
@@ -39,11 +39,11 @@ pub struct Message {
     pub channel: Vec<u8>,
     /// What was published.
     pub payload: Vec<u8>,
-    /// The pattern by which it came, if the subscriber subscribed to patterns.
+    /// The pattern that matched the channel, for a pattern subscription.
     pub pattern: Option<Vec<u8>>,
 }
 
-/// Who listens to what.
+/// The subscriptions of a store.
 #[derive(Debug, Default)]
 pub(crate) struct PubSub {
     listeners: Mutex<Vec<Listener>>,
@@ -69,7 +69,7 @@ struct State {
     is_closed: bool,
 }
 
-/// A subscriber's end. Dropping it ends the subscription.
+/// The receiver of a subscription's messages. Dropping it unsubscribes.
 ///
 /// ```
 /// use kevy_embedded::{Config, Store};
@@ -149,7 +149,7 @@ impl Queue {
 }
 
 impl Subscription {
-    /// The next message, waiting for it; `None` once the store is closed and everything was given out.
+    /// Waits for the next message. Returns `None` once the store is closed and all queued messages have been received.
     ///
     /// ```
     /// use kevy_embedded::{Config, Store};
@@ -180,7 +180,7 @@ impl Subscription {
         self.next_before(Instant::now().checked_add(timeout))
     }
 
-    /// The next message, if one is there.
+    /// Returns the next queued message, if any, without waiting.
     ///
     /// ```
     /// use kevy_embedded::{Config, Store};
@@ -196,7 +196,7 @@ impl Subscription {
         lock(&self.queue.state).messages.pop_front()
     }
 
-    /// How many messages did not come because [`MAX_QUEUED_MESSAGES`] were waiting.
+    /// Returns how many messages were dropped because [`MAX_QUEUED_MESSAGES`] were already queued.
     ///
     /// ```
     /// use kevy_embedded::{Config, Store};

@@ -20,7 +20,7 @@ pub(crate) enum Reach {
 
 impl Reach {
     pub(crate) fn of(command: &Command, args: Args<'_>, map: SlotMap) -> Self {
-        // The usual cases need no plan, which allocates.
+        // Handle the common cases without building a `Plan`, which allocates.
         if map.shards() == 1 {
             return Self::One(0);
         }

@@ -1,6 +1,7 @@
-//! Which keys a store writes, if several members share out writing by prefix.
+//! Restricts a store's writes to its own key prefixes (scopes).
 //!
-//! Here the table alone decides: the store talks to nobody. A full member starts from the same table (`member`).
+//! This module only enforces the configured table, and contacts no other member. A full cluster member (see
+//! `member`) starts from the same table.
 
 use crate::config::Config;
 use crate::{KevyError, KevyResult};
@@ -10,7 +11,7 @@ use kevy_proto::election::NodeId;
 use kevy_proto::resp::{Args, ErrorReply};
 use kevy_scope::ScopeTable;
 
-/// Who writes what, as one member sees it.
+/// The configured members, and the writer of each key prefix.
 #[derive(Debug)]
 pub(crate) struct Scopes {
     pub(crate) members: Membership,
@@ -21,7 +22,7 @@ impl Scopes {
     /// Parses the scopes in `config`, if it has any.
     ///
     /// # Errors
-    /// What is wrong with it.
+    /// If the scope settings are incomplete or malformed, or the store is a replica.
     pub(crate) fn of(config: &Config) -> KevyResult<Option<Self>> {
         let invalid = |text: String| Err(KevyError::InvalidInput(text));
         let (node_id, peers, scopes) = match (&config.node_id, &config.peers, &config.scopes) {
@@ -48,7 +49,8 @@ impl Scopes {
         Ok(Self { members, table })
     }
 
-    /// Whether the store has to be a full member. A fallback that missed its heartbeats would write beside it.
+    /// Whether the store must be a full cluster member. It must if one of its scopes has a fallback, because
+    /// without heartbeats the fallback would take over and become a second writer.
     pub(crate) fn needs_member(&self, config: &Config) -> bool {
         let own = self.members.own().id;
         let mut rows = self.table.iter().map(|(_, row)| row);
@@ -59,7 +61,7 @@ impl Scopes {
     /// Checks that this member is the writer of a command's keys. A command without keys affects only local data.
     ///
     /// # Errors
-    /// Who writes them.
+    /// If another member writes one of the keys, or a key matches no scope.
     pub(crate) fn check(&self, command: &Command, args: Args<'_>) -> KevyResult<()> {
         let mut positions = Vec::new();
         command.keys.positions(args, &mut positions);

@@ -12,34 +12,34 @@ use kevy_proto::resp::{Args, Encoder, ErrorReply, RespVersion};
 use kevy_proto::time::Now;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-/// How many keys one command may evict to make room for itself; what is missing then is left to the next ones.
+/// The maximum number of keys that one command evicts. Later commands free any memory that is still over the limit.
 const EVICTIONS_PER_COMMAND: usize = 1000;
 
 /// One shard of the store's keys.
 #[derive(Debug)]
 pub(crate) struct Shard {
     pub(crate) keyspace: Keyspace,
-    /// The effects that are not committed yet.
+    /// The changes that commands have recorded for the log and for replicas, and that are not committed yet.
     pub(crate) effects: Effects,
-    /// The buffer in which a call's effects go to this shard's lane.
+    /// A reusable buffer that collects a call's changes before they are queued for the log.
     pub(crate) staged: Records,
-    /// What was logged under `Always` and may not be durable.
+    /// Under `AppendFsync::Always`, the logged changes that may not be synced yet.
     pub(crate) pending: Vec<Pending>,
-    /// A panic has left the keys in doubt.
+    /// Whether a panic may have corrupted the keys.
     pub(crate) is_broken: bool,
-    /// Who takes a snapshot of the keys.
+    /// The kind of snapshot that is scanning the keys, if any.
     pub(crate) walk: Walk,
 }
 
-/// Who takes a snapshot of a shard's keys: one at a time.
+/// The kind of snapshot that is scanning a shard. Only one can run at a time.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Walk {
-    /// Nobody.
+    /// No snapshot is running.
     #[default]
     None,
-    /// The log's thread.
+    /// The log thread is writing a snapshot file.
     File,
-    /// The thread that serves replicas.
+    /// The replication thread is sending a snapshot for a full sync.
     Replicas,
 }
 
@@ -48,7 +48,7 @@ pub(crate) enum Walk {
 pub(crate) struct Ran {
     /// Its reply, in RESP3.
     pub(crate) reply: BytesMut,
-    /// What it would wait for, if it found nothing and may wait.
+    /// The condition to wait for, if a blocking command found no data.
     pub(crate) wait: Option<Box<Wait>>,
 }
 
@@ -69,7 +69,7 @@ impl Shard {
         (0..count).map(shard).collect()
     }
 
-    /// Creates an empty shard. With `wants_effects`, effects are kept until they are committed.
+    /// Creates an empty shard. With `wants_effects`, it records each change for the log or for replicas.
     fn new(seed: u64, partition: Partition, mode: ExpiryMode, wants_effects: bool) -> Self {
         let mut keyspace = Keyspace::with_partition(seed, partition);
         keyspace.set_expiry_mode(mode);
@@ -87,7 +87,7 @@ impl Shard {
         }
     }
 
-    /// An empty keyspace into which the keys that will replace this shard's are loaded.
+    /// Returns an empty keyspace with expiry disabled, for loading the data that will replace this shard's keys.
     pub(crate) fn replacement(&self) -> Keyspace {
         let mut keyspace = self.keyspace.empty_twin();
         keyspace.set_expiry_mode(ExpiryMode::Ignore);
@@ -97,7 +97,7 @@ impl Shard {
     /// Runs a command on the shard's own keys.
     ///
     /// # Errors
-    /// What the command refuses.
+    /// If the command fails or is refused.
     pub(crate) fn run(
         &mut self,
         command: &'static Command,
@@ -124,7 +124,8 @@ impl Shard {
         Ok(context.wait)
     }
 
-    /// Evicts keys until `limit_bytes` is kept; says whether it is.
+    /// Evicts keys until the shard is within `limit_bytes`, or `EVICTIONS_PER_COMMAND` is reached. Returns
+    /// `false` if it is over the limit and has no key to evict.
     pub(crate) fn make_room(&mut self, limit_bytes: u64, policy: Policy, now: Now) -> bool {
         let mut evicted = 0;
         while evicted < EVICTIONS_PER_COMMAND {
@@ -145,7 +146,7 @@ impl Shard {
     }
 }
 
-/// Calls the engine. A bug there must not end the embedding program.
+/// Calls the engine, and converts a panic to [`KevyError::Broken`], so that a bug in kevy does not crash the embedding program.
 #[inline]
 pub(crate) fn guarded<T>(call: impl FnOnce() -> Result<T, ErrorReply>) -> KevyResult<T> {
     Ok(catch_unwind(AssertUnwindSafe(call)).map_err(|_| KevyError::Broken)??)

@@ -17,7 +17,7 @@ use kevy_proto::slot::SlotMap;
 struct Locked<'a, 'b> {
     held: &'a mut Held<'b>,
     request: Request<'a>,
-    /// The effects of a command with borrowed keys, until they are passed to the shards that own those keys.
+    /// The changes of a command that ran on one shard with keys moved in from others. `record_by_key` passes them to the keys' own shards.
     effects: Effects,
 }
 
@@ -52,7 +52,7 @@ pub(crate) fn run(
     Ok(Ran { reply, wait: ran? })
 }
 
-/// Checks that a transaction holds all shards that the command needs, before any key is borrowed.
+/// Checks that a transaction has locked all shards that the command needs, before any key is moved between shards for it.
 fn check_locks(held: &mut Held<'_>, plan: &Plan, request: Request<'_>) -> KevyResult<()> {
     let Request {
         command,
@@ -115,7 +115,8 @@ impl Shards for Locked<'_, '_> {
             let owner =
                 key_of_effect(effect).map_or(host, |key| self.request.map.owner_of_key(key));
             shard(self.held, owner).effects.emit_again(effect);
-            // The effect must follow the earlier changes of its inputs, and precede the later ones.
+            // If replaying this effect reads keys of other shards, it must be logged after the earlier
+            // changes to those keys, and before the later ones.
             let lenders = lenders(self.request.map, effect);
             if !lenders.is_empty() {
                 for id in lenders.into_iter().chain([owner]) {

@@ -1,4 +1,4 @@
-//! What the handles of a store share: its threads begin with the first of them, and end with the last.
+//! Starts a store's background threads when it is opened, and stops them when its last handle is dropped.
 
 use crate::KevyResult;
 use crate::background::{Stop, reaper};
@@ -34,10 +34,10 @@ impl Shared {
         }
     }
 
-    /// Begins the store's threads.
+    /// Starts the store's threads.
     ///
     /// # Errors
-    /// If the system has none to give.
+    /// If a thread cannot be spawned.
     pub(crate) fn start(&self) -> KevyResult<()> {
         self.start_worker()?;
         self.start_writer()?;
@@ -78,7 +78,7 @@ impl Shared {
     /// Shuts the store down once. A concurrent caller waits for the first.
     ///
     /// # Errors
-    /// If something could not be made durable.
+    /// If some writes could not be synced to disk.
     pub(crate) fn end(&self) -> KevyResult<()> {
         self.core.close();
         self.stop.tell();

@@ -11,7 +11,7 @@ use std::time::Duration;
 pub(crate) const EVENTS: usize = 128;
 /// How long a peer may take to close its side after this side has closed.
 pub(crate) const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
-/// How many bytes go over a connection before the others have their turn.
+/// How many bytes are sent on one connection before the other connections are served.
 const TURN_BYTES: usize = 1 << 20;
 
 #[derive(Debug)]
@@ -19,7 +19,7 @@ pub(crate) struct Socket {
     pub(crate) stream: TcpStream,
     pub(crate) is_readable: bool,
     pub(crate) is_writable: bool,
-    /// The rest of what is being sent.
+    /// The unsent part of the current chunk of output.
     pub(crate) output: Bytes,
 }
 
@@ -55,7 +55,7 @@ impl Socket {
         Ok(&[])
     }
 
-    /// Sends what `next` yields, as far as the socket takes it. Returns whether nothing is left.
+    /// Sends the chunks that `next` yields, until the socket would block or `TURN_BYTES` are sent. Returns whether all output was sent.
     pub(crate) fn send(&mut self, mut next: impl FnMut() -> Option<Bytes>) -> io::Result<bool> {
         let mut room = TURN_BYTES;
         while room > 0 && self.is_writable {

@@ -1,4 +1,4 @@
-//! The handle that a program has.
+//! [`Store`], the public handle of an embedded store.
 
 use crate::FromReply;
 use crate::call::Call;
@@ -20,8 +20,8 @@ use std::time::Duration;
 
 /// A store inside of this process. Clones are handles of the same store; any thread may use them.
 ///
-/// Its verbs are the server's commands with Rust types; [`Store::command`] takes any command as words. The last handle that is
-/// dropped ends the store's threads and, with files, makes everything durable.
+/// Its methods are typed versions of the server's commands, and [`Store::command`] accepts any command as a list of
+/// arguments. Dropping the last handle stops the store's threads, and syncs a persistent store to disk.
 ///
 /// ```
 /// use kevy_embedded::{Config, Store};
@@ -49,7 +49,7 @@ impl Store {
     /// ```
     ///
     /// # Errors
-    /// If that is not possible.
+    /// If the configuration is invalid, the data directory cannot be opened, or a port cannot be bound.
     pub fn open(config: Config) -> KevyResult<Self> {
         let core = Arc::new(Core::open(config)?);
         // From here on, a failure drops `shared`, which stops the threads that were started.
@@ -60,8 +60,8 @@ impl Store {
         })
     }
 
-    /// Opens a store in memory that follows a server, with the defaults: see [`Config::with_replica_upstream`]. It connects in
-    /// the background; [`Store::wait_for_sync`] waits for it.
+    /// Opens an in-memory replica of a server with the default settings; see [`Config::with_replica_upstream`]. It
+    /// connects in the background. Use [`Store::wait_for_sync`] to wait for the data.
     ///
     /// ```no_run
     /// use kevy_embedded::{KevyError, Store};
@@ -75,7 +75,7 @@ impl Store {
     /// ```
     ///
     /// # Errors
-    /// [`KevyError::InvalidInput`] if `upstream` is no `host:port`.
+    /// [`KevyError::InvalidInput`] if `upstream` is not in the form `host:port`.
     pub fn open_replica(upstream: &str) -> KevyResult<Self> {
         Self::open(Config::default().with_replica_upstream(upstream))
     }
@@ -86,8 +86,8 @@ impl Store {
 
     // ---- commands ------------------------------------------------------------------------------------------------
 
-    /// Runs a command given as its words; the reply is RESP3's. What belongs to a connection or to a server (`MULTI`, `CONFIG`,
-    /// `EVAL`) is unknown here.
+    /// Runs a command given as its name and arguments, and returns its RESP3 reply. Connection and server
+    /// commands, such as `MULTI`, `CONFIG` and `EVAL`, are not available.
     ///
     /// ```
     /// use kevy_embedded::{Config, Reply, Store};
@@ -100,12 +100,12 @@ impl Store {
     /// ```
     ///
     /// # Errors
-    /// What the command refuses.
+    /// If the command fails or is refused.
     pub fn command<A: AsRef<[u8]>>(&self, args: &[A]) -> KevyResult<Reply> {
         self.core().execute(Call::from_args(args)?.words())
     }
 
-    /// Runs a command and gives its reply as a value; see [`Call`].
+    /// Runs a [`Call`], and converts its reply to `T`.
     ///
     /// ```
     /// use kevy_embedded::{Call, Config, Store};
@@ -118,7 +118,7 @@ impl Store {
     /// ```
     ///
     /// # Errors
-    /// What the command refuses.
+    /// If the command fails or is refused.
     pub fn call<T: FromReply>(&self, call: &Call) -> KevyResult<T> {
         call.check()?;
         Ok(T::from_reply(self.core().execute(call.words())?)?)
@@ -137,7 +137,7 @@ impl Store {
     /// ```
     ///
     /// # Errors
-    /// [`KevyError::WrongType`](KevyError::WrongType) if it is something else.
+    /// [`KevyError::WrongType`](KevyError::WrongType) if the key holds another type.
     pub fn get(&self, key: &[u8]) -> KevyResult<Option<Vec<u8>>> {
         let core = self.core();
         if core.member.is_some() {
@@ -157,10 +157,10 @@ impl Store {
         Ok(value?)
     }
 
-    /// Runs `work` as one: nobody sees a part of it, and if it gives an error, or panics, nothing of it is left. All keys of
-    /// the store wait meanwhile; [`Store::atomic_keys`] lets others go on.
+    /// Runs `work` as a transaction. Other threads never see a partial result, and all changes are rolled back if `work` returns
+    /// an error or panics. The whole store is locked meanwhile; [`Store::atomic_keys`] locks only some shards.
     ///
-    /// The store itself must not be used within `work`: it says so instead of waiting for itself.
+    /// Inside `work`, use the transaction and not the store. A command on the store returns an error, since it would deadlock.
     ///
     /// ```
     /// use kevy_embedded::{Config, KevyError, Store};
@@ -181,7 +181,7 @@ impl Store {
     /// ```
     ///
     /// # Errors
-    /// What `work` gives; if the log cannot be written, that.
+    /// The error that `work` returns, or an error from writing the log.
     pub fn atomic<T>(
         &self,
         work: impl FnOnce(&mut Transaction<'_>) -> KevyResult<T>,
@@ -189,7 +189,7 @@ impl Store {
         self.atomic_over(&Reach::Each, work)
     }
 
-    /// As [`Store::atomic`], for work that touches none but `keys`: those of other shards go on meanwhile.
+    /// Like [`Store::atomic`], for work that uses only `keys`. It locks only their shards, so commands on other shards keep running.
     ///
     /// ```
     /// use kevy_embedded::{Config, Store};
@@ -204,7 +204,7 @@ impl Store {
     /// ```
     ///
     /// # Errors
-    /// As [`Store::atomic`]; [`KevyError::InvalidInput`](KevyError::InvalidInput) within `work` for keys that were not named.
+    /// As [`Store::atomic`]. Inside `work`, a key outside the locked shards gives [`KevyError::InvalidInput`](KevyError::InvalidInput).
     pub fn atomic_keys<T>(
         &self,
         keys: &[&[u8]],
@@ -228,7 +228,7 @@ impl Store {
 
     // ---- messages ------------------------------------------------------------------------------------------------
 
-    /// Hands `payload` to whoever has subscribed to `channel` in this process; gives how often.
+    /// Delivers `payload` to this store's subscribers of `channel`. Returns the number of matching subscriptions.
     ///
     /// ```
     /// use kevy_embedded::{Config, Store};
@@ -241,7 +241,7 @@ impl Store {
         self.core().pubsub.publish(channel, payload)
     }
 
-    /// Subscribes to channels: everything that is published to them from now on.
+    /// Subscribes to channels. The subscription receives the messages that are published from now on.
     ///
     /// ```
     /// use kevy_embedded::{Config, Store};
@@ -256,7 +256,7 @@ impl Store {
         self.core().pubsub.subscribe(channels, false)
     }
 
-    /// Subscribes to all channels whose names fit glob patterns.
+    /// Subscribes to all channels that match the glob patterns.
     ///
     /// ```
     /// use kevy_embedded::{Config, Store};
@@ -272,7 +272,7 @@ impl Store {
         self.core().pubsub.subscribe(patterns, true)
     }
 
-    // ---- following -----------------------------------------------------------------------------------------------
+    // ---- replication ---------------------------------------------------------------------------------------------
 
     /// Whether the store follows a server.
     ///
@@ -287,9 +287,9 @@ impl Store {
         self.core().replica.is_some()
     }
 
-    /// Waits until a replica has everything that its primary is known to have: what was written there before this was called
-    /// and not within the last second, the time between two heartbeats. False if that takes longer than `timeout`; true at
-    /// once for a store that follows nobody.
+    /// Waits until a replica has caught up with its primary on the current connection. The primary reports
+    /// its position in a heartbeat once a second, so more recent writes may still be missing. Returns `false`
+    /// if catching up takes longer than `timeout`, and `true` immediately if the store is not a replica.
     ///
     /// ```
     /// use kevy_embedded::{Config, Store};
@@ -309,7 +309,8 @@ impl Store {
         replica.is_none_or(|replica| replica.wait(timeout))
     }
 
-    /// Where replicas connect to a store with [`Config::with_embed_writer`]: the port that the system chose for port 0.
+    /// Returns the address on which the store listens for replicas, if [`Config::with_embed_writer`] is set.
+    /// For port 0, it contains the port that the system chose.
     ///
     /// ```
     /// use kevy_embedded::{Config, Store};
@@ -330,8 +331,7 @@ impl Store {
 
     // ---- files ---------------------------------------------------------------------------------------------------
 
-    /// Makes everything durable that was written before, whatever [`Config::with_appendfsync`] says. Nothing to do without a
-    /// directory.
+    /// Syncs all earlier writes to disk, regardless of [`Config::with_appendfsync`]. Does nothing for an in-memory store.
     ///
     /// ```
     /// use kevy_embedded::{Config, Store};
@@ -353,7 +353,7 @@ impl Store {
         self.core().log.as_ref().map_or(Ok(()), |log| log.sync())
     }
 
-    /// Writes a snapshot, which takes the place of the log, and waits for it. Others read and write meanwhile.
+    /// Writes a snapshot that replaces the log, and waits for it to finish. Other threads can read and write meanwhile.
     ///
     /// ```
     /// use kevy_embedded::{Config, Store};
@@ -378,7 +378,7 @@ impl Store {
         }
     }
 
-    /// As [`Store::save_snapshot`]: a snapshot is what makes the log short.
+    /// Compacts the log. This is an alias of [`Store::save_snapshot`].
     ///
     /// ```
     /// use kevy_embedded::{Config, Store};
@@ -396,14 +396,14 @@ impl Store {
     /// ```
     ///
     /// # Errors
-    /// As there.
+    /// As [`Store::save_snapshot`].
     pub fn rewrite_aof(&self) -> KevyResult<()> {
         self.save_snapshot()
     }
 
-    // ---- about it ------------------------------------------------------------------------------------------------
+    // ---- status --------------------------------------------------------------------------------------------------
 
-    /// What the store tells about itself.
+    /// Returns the store's statistics.
     ///
     /// ```
     /// use kevy_embedded::{Config, Store};
@@ -420,7 +420,7 @@ impl Store {
         Info::of(self.core())
     }
 
-    /// What was found when the directory was opened; nothing without one.
+    /// Returns the results of loading the data directory. The report is empty for an in-memory store.
     ///
     /// ```
     /// use kevy_embedded::{Config, Store};
@@ -437,8 +437,7 @@ impl Store {
         log.map_or_else(OpenReport::default, |log| log.report.clone())
     }
 
-    /// Removes keys that have expired, as the reaper would; says whether more are due. For
-    /// [`Config::with_ttl_reaper_manual`].
+    /// Removes a batch of expired keys, and returns whether more remain. Use it with [`Config::with_ttl_reaper_manual`].
     ///
     /// ```
     /// use kevy_embedded::{Config, Store};
@@ -452,8 +451,8 @@ impl Store {
         core.check_use(false).is_ok() && core.expire(core.config.reaper_samples)
     }
 
-    /// Ends the store for all of its handles: from now on they get [`KevyError::Closed`](KevyError::Closed). The same happens when the last one is
-    /// dropped.
+    /// Shuts the store down. Calls on any of its handles then return
+    /// [`KevyError::Closed`](KevyError::Closed). Dropping the last handle also shuts it down.
     ///
     /// ```
     /// use kevy_embedded::{Config, KevyError, Store};
@@ -466,7 +465,7 @@ impl Store {
     /// ```
     ///
     /// # Errors
-    /// If something could not be made durable.
+    /// If some writes could not be synced to disk.
     pub fn shutdown(&self) -> KevyResult<()> {
         self.core().check_use(false)?;
         self.shared.end()

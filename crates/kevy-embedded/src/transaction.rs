@@ -14,12 +14,13 @@ use kevy_engine::keyspace::Detached;
 use kevy_log::COMMANDS;
 use kevy_proto::resp::{Args, Reply};
 
-/// How many keys are removed at a time that had expired before the transaction began.
+/// The batch size for removing expired keys at the start of a transaction.
 const EXPIRED_AT_ONCE: usize = 1000;
 
-/// What [`Store::atomic`](crate::Store::atomic) works with: the verbs of a store, all at one moment.
+/// The handle that [`Store::atomic`](crate::Store::atomic) passes to its closure. It has the store's command
+/// methods, and runs all commands at the same timestamp.
 ///
-/// Keys do not expire in the midst of it. Commands that wait for something do not wait, and there is no `FLUSHALL`.
+/// Keys do not expire during a transaction. Blocking commands return immediately, and `FLUSHALL` is refused.
 ///
 /// ```
 /// use kevy_embedded::{Config, KevyError, Store};
@@ -43,7 +44,7 @@ pub struct Transaction<'s> {
     /// The previous values of the changed keys, for a rollback.
     before: HashMap<Vec<u8>, Option<Detached>, RandomState>,
     writes: Writes,
-    /// Under `Always`, the earlier writes that it can see.
+    /// Under `AppendFsync::Always`, the log position that covers the earlier writes that this transaction can read.
     seen: Option<Gate>,
     _mark: TransactionMark,
 }
@@ -70,7 +71,7 @@ impl<'s> Transaction<'s> {
         })
     }
 
-    /// Runs a command given as its words.
+    /// Runs a command given as its name and arguments.
     ///
     /// ```
     /// use kevy_embedded::{Config, Reply, Store};
@@ -82,12 +83,12 @@ impl<'s> Transaction<'s> {
     /// ```
     ///
     /// # Errors
-    /// What it refuses.
+    /// If the command fails or is refused.
     pub fn command<A: AsRef<[u8]>>(&mut self, args: &[A]) -> KevyResult<Reply> {
         self.call(&Call::from_args(args)?)
     }
 
-    /// Runs a command and gives its reply as a value.
+    /// Runs a command and converts its reply to `T`.
     ///
     /// ```
     /// use kevy_embedded::{Call, Config, Store};
@@ -99,7 +100,7 @@ impl<'s> Transaction<'s> {
     /// ```
     ///
     /// # Errors
-    /// What it refuses.
+    /// If the command fails or is refused.
     pub fn call<T: FromReply>(&mut self, call: &Call) -> KevyResult<T> {
         call.check()?;
         Ok(T::from_reply(self.run(call.words())?)?)
@@ -120,7 +121,7 @@ impl<'s> Transaction<'s> {
     /// ```
     ///
     /// # Errors
-    /// [`KevyError::WrongType`] if it is something else.
+    /// [`KevyError::WrongType`] if the key holds another type.
     pub fn get(&mut self, key: &[u8]) -> KevyResult<Option<Vec<u8>>> {
         self.call(&Call::new("GET").arg(key))
     }

@@ -1,8 +1,7 @@
 //! Threads blocked in a command. While any thread waits, each write advances one generation counter for the whole
 //! store, and the waiters check again.
 //!
-//! This file is compiled a second time, in tests, with a model checker's locks in place of std's ([`super::primitives`]): it then goes
-//! through every order in which threads can meet here.
+//! Tests compile this file a second time with loom's locks in place of std's (see [`super::primitives`]), to explore thread interleavings.
 
 use super::primitives::{AtomicUsize, Condvar, Mutex, MutexGuard};
 use std::sync::PoisonError;
@@ -50,7 +49,7 @@ impl Waiters {
 }
 
 impl Waiter<'_> {
-    /// Waits for a write after the last look, until `deadline` if there is one; false if none came.
+    /// Waits until a write has happened since `enter` or the previous `wait`. Returns `false` if `deadline` passes first.
     pub(crate) fn wait(&mut self, deadline: Option<Instant>) -> bool {
         let mut generation = self.waiters.lock();
         while *generation == self.seen {

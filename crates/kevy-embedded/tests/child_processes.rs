@@ -1,5 +1,5 @@
-//! A program that starts other programs. From `fork` to `exec` a child has a copy of each descriptor, which must not keep a closed
-//! store's directory or ports taken.
+//! Tests with child processes. Between `fork` and `exec`, a child has a copy of every descriptor. Those
+//! copies must not keep a closed store's directory locked or its ports bound.
 
 use kevy_embedded::{Config, Store};
 use std::process::Command;
@@ -27,7 +27,7 @@ fn a_directory_is_free_once_its_store_is_closed() {
     reopen_beside_children(&Config::default().with_persist(&directory).with_shards(1));
 }
 
-/// A free address. Nothing else in these tests binds or connects from its host.
+/// Returns a free address on `host`. It stays free, because no other test binds to that host or connects from it.
 fn free_address(host: &str) -> std::net::SocketAddr {
     let store = Store::open(Config::default().with_embed_writer(&format!("{host}:0")));
     let address = store.expect("loopback works").embed_writer_addr();

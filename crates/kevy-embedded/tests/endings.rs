@@ -1,4 +1,5 @@
-//! However user code ends, a store ends cleanly. One test alone, because it looks at the threads of its whole process.
+//! Tests that a store shuts down cleanly when user code panics. This file has only one test, because it
+//! inspects all threads of the process.
 
 use kevy_embedded::{AppendFsync, Config, Store};
 use kevy_replicate::ReplicaClient;
@@ -9,10 +10,10 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 const THREADS: usize = 4;
-/// In which round each thread panics, in the midst of a transaction.
+/// The round in which each thread panics inside a transaction.
 const LAST_ROUND: usize = 50;
 
-/// The threads of stores in this process, by their names.
+/// Returns the names of kevy's background threads in this process.
 fn threads_of_stores() -> Vec<String> {
     let tasks = fs::read_dir("/proc/self/task").expect("Linux");
     let names = tasks.filter_map(|task| {
@@ -38,7 +39,7 @@ fn config(directory: &Path, appendfsync: AppendFsync) -> Config {
         .with_appendfsync(appendfsync)
 }
 
-/// Writes until it panics with the shards locked, and holds a handle meanwhile.
+/// Writes for `LAST_ROUND` rounds, and then panics inside a transaction, with all shards locked.
 fn write_and_panic(store: &Store, number: usize) {
     let own = format!("count:{number}");
     for round in 1..=LAST_ROUND {
@@ -54,7 +55,8 @@ fn write_and_panic(store: &Store, number: usize) {
     }
 }
 
-/// Every thread ends by a panic; the last handle goes while one of them unwinds. Gives where replicas could connect.
+/// Runs writer threads that all panic, so that the store's last handle is dropped during unwinding. Returns
+/// the store's replication address.
 fn run(store: Store) -> SocketAddr {
     let address = store.embed_writer_addr().expect("a writer");
     // These are the threads of the log, the writer and the reaper. Each sets its own name, so they appear with a delay.
@@ -73,7 +75,7 @@ fn run(store: Store) -> SocketAddr {
 }
 
 #[test]
-fn panics_in_every_thread_lose_nothing_and_leave_nothing_behind() {
+fn panicking_threads_lose_no_committed_write_and_leak_no_thread_or_port() {
     for appendfsync in [
         AppendFsync::Always,
         AppendFsync::EverySecond,
@@ -87,7 +89,7 @@ fn panics_in_every_thread_lose_nothing_and_leave_nothing_behind() {
         let reading = thread::spawn(move || client.map_while(Result::ok).count());
         assert_eq!(run(store), address);
 
-        // Each increment and each transaction but the last of each thread is an entry.
+        // The replica gets one entry for each `INCR` and each transaction, except each thread's last transaction, which is rolled back.
         assert_eq!(reading.join().unwrap(), THREADS * (2 * LAST_ROUND - 1));
         assert!(TcpStream::connect(address).is_err(), "nobody listens");
         // A joined thread may still be listed for a moment.

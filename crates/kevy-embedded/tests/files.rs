@@ -39,7 +39,7 @@ fn files(directory: &Path, suffix: &str) -> Vec<String> {
     names
 }
 
-/// Something of every type, over many keys.
+/// Writes values of every type to many keys.
 fn fill(s: &Store) -> KevyResult<()> {
     for n in 0..200_u32 {
         s.set(format!("s{n}").as_bytes(), &n.to_be_bytes())?;
@@ -99,7 +99,7 @@ fn all_data_survives_a_reopen() {
 }
 
 #[test]
-fn a_snapshot_takes_the_place_of_the_log() {
+fn a_snapshot_replaces_the_log() {
     let directory = directory();
     let s = open(directory.path(), 3);
     fill(&s).unwrap();
@@ -120,7 +120,7 @@ fn a_snapshot_takes_the_place_of_the_log() {
 }
 
 #[test]
-fn a_snapshot_is_of_one_moment_while_others_write() {
+fn a_snapshot_is_consistent_despite_concurrent_writes() {
     let directory = directory();
     let s = open(directory.path(), 4);
     for n in 0..2000 {
@@ -173,7 +173,7 @@ fn the_shard_count_changes_without_a_rewrite() {
     let directory = directory();
     let s = open(directory.path(), 2);
     fill(&s).unwrap();
-    // These are enough for several loading threads, and the last is too long to be handed to one.
+    // This is enough data for several loader threads. The last value is so large that the opening thread applies it directly.
     for (n, bytes) in [1000; 2000].into_iter().chain([300_000]).enumerate() {
         s.rpush(format!("l{}", n % 50).as_bytes(), &[&vec![n as u8; bytes]])
             .unwrap();
@@ -237,7 +237,7 @@ fn snapshots_complete_under_constant_writes() {
                 scope.spawn(|| {
                     for round in (0..u64::MAX).take_while(|_| !is_over.load(Ordering::Relaxed)) {
                         s.incr(key).unwrap();
-                        // A flush makes a snapshot begin again, so the flushes have to end.
+                        // `FLUSHALL` restarts a running snapshot, so stop flushing eventually to let the snapshots finish.
                         if round < 500 && round % 50 == 0 {
                             s.flushall().unwrap();
                         }
@@ -284,7 +284,7 @@ fn a_directory_has_one_owner_at_a_time() {
 const CRASH_DIRECTORY: &str = "KEVY_EMBEDDED_CRASH_DIRECTORY";
 const CRASH_KEYS: usize = 8;
 
-/// The process that is killed: sets all keys to the next number, over and over, and says which it has set.
+/// The child process of the crash test. It repeatedly sets all keys to the next number, and prints each number after the write returns.
 #[test]
 #[ignore = "is run, and killed, by the test below"]
 fn writes_until_it_is_killed() {
@@ -357,7 +357,7 @@ fn opening_a_damaged_directory_fails_with_an_error() {
         .filter(|path| path.extension().is_some_and(|e| e == "log"))
         .collect();
     logs.sort();
-    // The last one is the empty segment of a clean end.
+    // Damage the second-to-last segment, since the last is the empty one that a clean shutdown leaves.
     let log = &logs[logs.len() - 2];
     let mut bytes = fs::read(log).unwrap();
     let middle = bytes.len() / 2;
@@ -387,8 +387,8 @@ fn a_panic_does_not_prevent_a_clean_shutdown() {
 }
 
 #[test]
-fn a_power_loss_keeps_no_write_without_the_earlier_ones() -> Result<(), Box<dyn std::error::Error>>
-{
+fn a_truncated_log_recovers_all_writes_before_the_incomplete_one()
+-> Result<(), Box<dyn std::error::Error>> {
     let running = directory();
     let config = Config::default().with_persist(&running).with_shards(2);
     let store = Store::open(config.with_appendfsync(AppendFsync::Never))?;

@@ -7,7 +7,7 @@ use std::process::{Command, Stdio};
 const DIRECTORY: &str = "KEVY_TEST_VICTIM_DIRECTORY";
 const NEVER_SYNCS: &str = "KEVY_TEST_VICTIM_NEVER_SYNCS";
 
-/// Prints the keys of each write once it has returned. Ends with a panic if nobody reads that any more.
+/// Writes in a loop, and prints each write's keys after it returns. Panics once the parent process closes the pipe.
 fn write_for_ever(store: &Store, writer: usize) {
     for n in 0..u64::MAX {
         let keys: Vec<String> = (0..=writer)

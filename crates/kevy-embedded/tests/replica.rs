@@ -1,4 +1,4 @@
-//! A replica of a scripted primary: no read sees part of a transaction.
+//! Tests of a replica against a fake primary. No read may see part of a transaction.
 
 use bytes::BytesMut;
 use kevy_embedded::{Config, Store};
@@ -17,7 +17,7 @@ const LIMIT: Duration = Duration::from_mins(1);
 struct Primary {
     listener: TcpListener,
     log: Vec<BytesMut>,
-    /// So many bytes at the end of each answer are not sent.
+    /// How many bytes to omit from the end of each response, to simulate a broken connection.
     lost_bytes: usize,
     shards: u16,
     history: HistoryId,
@@ -47,7 +47,7 @@ impl Primary {
         (primary, Store::open(config).expect("an address"))
     }
 
-    /// As `start`, once the replica has `a` and `b` at 1. It is not connected.
+    /// Like `start`, but also replicates `a = 1` and `b = 1`, and then closes the connection.
     fn synced() -> (Self, Store) {
         let (mut primary, store) = Self::start();
         primary.commit(&["SET b 1", "SET a 1"]);
@@ -86,7 +86,7 @@ impl Primary {
         }
     }
 
-    /// Accepts a connection and sends what the replica lacks.
+    /// Accepts a connection, and sends the entries after the replica's offset.
     fn stream(&self) -> TcpStream {
         let (mut socket, Handshake { from, .. }) = self.accept();
         let mut out = BytesMut::new();
@@ -103,7 +103,7 @@ impl Primary {
         socket
     }
 
-    /// Accepts a connection and sends a snapshot, whose keys `lines` set.
+    /// Accepts a connection, and sends a snapshot that consists of the commands in `lines`.
     fn snapshot(&self, lines: &[&str]) -> TcpStream {
         let offset = self.log.len() as u64;
         let mut frames = SnapshotFrames::default();
@@ -134,14 +134,14 @@ impl Primary {
     }
 }
 
-/// Returns once the replica has closed its side too: it has then processed all that was sent.
+/// Closes the connection, and waits for the replica to close its side. By then it has processed everything that was sent.
 fn close(mut socket: TcpStream) {
     // The replica may have closed first.
     let _ = socket.shutdown(Shutdown::Write);
     let _ = socket.read_to_end(&mut Vec::new());
 }
 
-/// The values of `a`, `b`, `c` and `d`, read at once.
+/// Reads `a`, `b`, `c` and `d` atomically. A missing key is shown as `-`.
 fn values(store: &Store) -> String {
     let values = store.mget(&[b"a", b"b", b"c", b"d"]).expect("a read");
     let text = |value: Option<Vec<u8>>| String::from_utf8(value.unwrap_or(b"-".to_vec()));
@@ -158,7 +158,7 @@ fn await_values(store: &Store, expected: &str) {
 }
 
 #[test]
-fn an_entry_that_is_cut_short_is_applied_whole_after_a_reconnect() {
+fn a_truncated_entry_is_applied_only_after_it_is_resent_in_full() {
     let (mut primary, store) = Primary::synced();
     primary.commit(&["APPEND b 2", "APPEND a 2"]);
     primary.lost_bytes = 5;
@@ -176,7 +176,7 @@ fn a_snapshot_replaces_all_shards_at_once_when_it_is_complete() {
     close(primary.snapshot(&["SET c 2", "SET d 2"]));
     assert_eq!(values(&store), "1 1 - -");
     primary.lost_bytes = 0;
-    // The first snapshot has fewer keys than it announces.
+    // The first snapshot has fewer keys than it declares, and the second has an unknown command.
     for unusable in [["SET c 2", "SET c 3"], ["SET c 2", "NEWER d 2"]] {
         close(primary.snapshot(&unusable));
         assert_eq!(values(&store), "1 1 - -");
@@ -188,7 +188,7 @@ fn a_snapshot_replaces_all_shards_at_once_when_it_is_complete() {
 }
 
 #[test]
-fn effects_on_several_shards_are_applied_in_their_order() {
+fn the_commands_of_a_multi_shard_entry_are_applied_in_order() {
     let cases: [(&[&str], &str); 4] = [
         (&["APPEND a 2", "RENAME a c", "APPEND c 3"], "- 1 123 -"),
         (&["DERIVE d COPY b d"], "1 1 - 1"),
@@ -207,7 +207,7 @@ fn replication_stops_at_a_transaction_with_an_unknown_command() {
     let (mut primary, store) = Primary::synced();
     primary.commit(&["SET b 2", "NEWER a 2"]);
     primary.commit(&["SET c 3"]);
-    // The replica gives up this connection.
+    // Wait for the replica to close the connection because of the unknown command.
     let _ = primary.stream().read_to_end(&mut Vec::new());
     assert_eq!(values(&store), "1 1 - -");
     let info = store.info().replica.unwrap();

@@ -1,4 +1,4 @@
-//! Stores that share out writing by prefix of keys: what each may write, by whichever way, and what it is told of the rest.
+//! Tests of stores that each write their own key prefixes: which writes they accept, and the errors for the others.
 
 use kevy_embedded::{Config, KevyError, KevyResult, Reply, Store};
 use std::time::Duration;
@@ -72,7 +72,7 @@ fn every_write_method_refuses_keys_of_another_writer() {
 }
 
 #[test]
-fn a_write_to_a_foreign_key_aborts_a_transaction_unless_the_error_is_handled() {
+fn a_write_to_a_key_of_another_member_aborts_a_transaction_unless_the_error_is_handled() {
     let s = store("a");
     let given_up = s.atomic(|tx| {
         tx.incr(b"own:n")?;
@@ -112,7 +112,7 @@ fn local_keys_of_another_writer_can_be_read_and_flushed() {
 }
 
 #[test]
-fn each_member_writes_what_the_others_refuse() {
+fn exactly_one_member_accepts_writes_to_each_prefix() {
     let stores = ["a", "b", "c"].map(store);
     for (key, writer) in [
         ("app:x", 0),
@@ -126,7 +126,7 @@ fn each_member_writes_what_the_others_refuse() {
         let expected = [0, 1, 2].map(|member| member == writer);
         assert_eq!(takes, expected, "{key}");
     }
-    // A store that is another member's fallback also refuses these keys, since it cannot detect failures.
+    // `a` is the fallback for `x:`, but still refuses the write. It is not a full member, so it cannot detect that `b` is down.
     let fallback = Store::open(config("a").with_scopes("x:=b|a")).unwrap();
     assert_eq!(told(fallback.set(b"x:1", b"v")), BY_B);
 }

@@ -1,4 +1,4 @@
-//! A store in memory: every type, several keys, transactions, expiry, memory, messages, threads.
+//! Tests of an in-memory store: data types, multi-key commands, transactions, expiry, memory limits, pub/sub and threads.
 
 use kevy_embedded::{Config, EvictionPolicy, KevyError, KevyResult, Reply, Store};
 use std::cell::RefCell;
@@ -123,7 +123,7 @@ fn multi_key_commands_work_across_shards() {
 }
 
 #[test]
-fn scans_meet_every_key_once_with_one_cursor() {
+fn scan_returns_every_key_of_all_shards_with_one_cursor() {
     let s = store();
     for n in 0..500 {
         s.set(format!("key{n}").as_bytes(), b"").unwrap();
@@ -143,7 +143,7 @@ fn scans_meet_every_key_once_with_one_cursor() {
 }
 
 #[test]
-fn errors_are_values_and_change_nothing() {
+fn failed_commands_return_typed_errors_and_change_nothing() {
     let s = store();
     s.set(b"s", b"text").unwrap();
     assert!(matches!(s.lpush(b"s", &[b"x"]), Err(KevyError::WrongType)));
@@ -197,7 +197,7 @@ fn a_transaction_is_atomic() {
 }
 
 #[test]
-fn a_panic_in_a_transaction_undoes_it_and_the_store_goes_on() {
+fn a_panic_rolls_a_transaction_back_and_the_store_stays_usable() {
     let s = store();
     s.set(b"n", b"1").unwrap();
     let panicked = catch_unwind(AssertUnwindSafe(|| {
@@ -363,7 +363,7 @@ fn a_blocking_call_returns_data_that_is_written_later() {
 }
 
 #[test]
-fn messages_reach_whoever_subscribed() {
+fn published_messages_reach_channel_and_pattern_subscribers() {
     let s = store();
     let news = s.subscribe(&[b"news"]);
     let all = s.psubscribe(&[b"n*", b"*s"]);
@@ -434,7 +434,7 @@ fn a_store_can_be_used_in_a_thread_local_destructor() {
 }
 
 #[test]
-fn a_refused_read_of_an_unlocked_shard_loses_no_key() {
+fn a_transaction_that_reads_an_undeclared_key_fails_without_losing_its_own_key() {
     let s = store();
     s.sadd(b"a", &[b"1"]).unwrap();
     for words in [

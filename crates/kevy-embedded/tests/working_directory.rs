@@ -1,4 +1,4 @@
-//! Alone in its process, because it changes the working directory.
+//! This test has its own process, because it changes the working directory.
 
 use kevy_embedded::{Config, KevyResult, Store};
 

@@ -1,4 +1,4 @@
-//! Stores that others follow: what a `ReplicaClient` pulls from them, other stores that hold the same, and how it all ends.
+//! Tests of a store as a primary: the stream that a `ReplicaClient` receives, replica stores, and shutdown.
 
 #[path = "writer/derived_effects.rs"]
 mod derived_effects;
@@ -16,7 +16,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// How long something is waited for that must come.
+/// The timeout for events that are expected to happen.
 const LIMIT: Duration = Duration::from_mins(1);
 
 fn writer(config: Config) -> (Store, SocketAddr) {
@@ -51,7 +51,7 @@ fn await_same(one: &Store, other: &Store) {
     await_that("equal keys", || digest(one) == digest(other));
 }
 
-/// How the only replica is doing; nothing before it has come.
+/// Returns the state of the store's only replica, or an empty string if none has connected yet.
 fn state(store: &Store) -> String {
     let info = store.info().writer.expect("a writer");
     assert!(info.replicas.len() < 2, "{info:?}");
@@ -59,7 +59,7 @@ fn state(store: &Store) -> String {
     only.map_or(String::new(), |replica| replica.state.clone())
 }
 
-/// The requests of an entry, as text.
+/// Returns the commands of a replication entry as sorted lines of text.
 fn requests(frame: &DecodedFrame) -> Vec<String> {
     let Ok(Entry::Effects(requests)) = frame.entry() else {
         panic!("{frame:?}");
@@ -73,7 +73,7 @@ fn requests(frame: &DecodedFrame) -> Vec<String> {
     all
 }
 
-/// The next entry, which must come.
+/// Waits for the next replication entry, and returns its commands.
 fn next(client: &mut ReplicaClient) -> Vec<String> {
     requests(&client.next().expect("a stream").expect("an entry"))
 }
@@ -152,7 +152,7 @@ fn a_client_gets_existing_keys_as_a_snapshot_and_resumes_from_its_position() {
     let resume = |position: &Position| ConnectOptions::resume("all", position.clone());
     let mut client = ReplicaClient::connect_with(address, &resume(&position)).unwrap();
     assert_eq!(next(&mut client), ["SET later 1"]);
-    // What another store has written is of another history, whatever its offsets.
+    // Another store has a different replication history, so it answers this position with a snapshot.
     let (_other, address) = writer(Config::default());
     let other = ReplicaClient::connect_with(address, &resume(&position));
     let event = other.unwrap().next_event().unwrap().unwrap();
@@ -160,7 +160,7 @@ fn a_client_gets_existing_keys_as_a_snapshot_and_resumes_from_its_position() {
 }
 
 #[test]
-fn a_store_follows_a_store_under_load_and_through_lost_connections() {
+fn replica_stores_converge_under_load_while_one_is_replaced() {
     for backlog in [256 << 20, 64 << 10] {
         let config = Config::default().with_shards(5);
         let (store, address) = writer(config.with_embed_writer_backlog(backlog));
@@ -238,7 +238,7 @@ fn expired_keys_are_removed_on_the_replica_too() {
 }
 
 #[test]
-fn files_and_replicas_take_snapshots_side_by_side() {
+fn saving_snapshots_and_full_syncs_work_concurrently() {
     let directory = tempfile::tempdir().unwrap();
     let config = Config::default().with_persist(&directory).with_shards(3);
     let (store, address) = writer(config.clone().with_embed_writer_backlog(1 << 10));
@@ -264,7 +264,7 @@ fn files_and_replicas_take_snapshots_side_by_side() {
     let (store, address) = writer(config);
     assert_eq!(digest(&store), before);
     assert_eq!(store.info().log.unwrap().fault, None);
-    // This run begins a new history, so the existing keys arrive as a snapshot.
+    // The reopened store has a new replication history, so the replica gets the existing keys as a snapshot.
     let follower = replica(address);
     store.set(b"new", b"v").unwrap();
     await_same(&store, &follower);
@@ -279,10 +279,9 @@ fn raw(address: SocketAddr) -> TcpStream {
     socket
 }
 
-/// The last handle goes while a panic of user code unwinds: replicas have everything, and see the end of the stream, not a broken
-/// connection.
+/// Even if the last handle is dropped during a panic, replicas receive every committed write, followed by EOF and not a reset.
 #[test]
-fn the_last_handle_ends_connections_cleanly_also_when_user_code_panics() {
+fn dropping_the_last_handle_closes_replica_connections_cleanly_even_during_a_panic() {
     for panics in [false, true] {
         let (store, address) = writer(Config::default());
         let mut socket = raw(address);
@@ -337,7 +336,7 @@ fn a_replica_that_does_not_read_blocks_nobody_and_uses_bounded_memory() {
 }
 
 #[test]
-fn strangers_are_refused() {
+fn a_malformed_handshake_and_a_wrong_shard_count_are_refused() {
     let (store, address) = writer(Config::default());
     let mut socket = TcpStream::connect(address).unwrap();
     socket.write_all(b"GET / HTTP/1.1\r\n\r\n").unwrap();

@@ -1,6 +1,6 @@
-//! The places at which Lua's sources use what `kevy.c` defines (decision record 0012 gives the reasons).
+//! The patches that make Lua's sources call the code in `kevy.c`. Decision record 0012 gives the reasons.
 
-/// A file, a text in it, and what takes its place; there `$0` is the text itself.
+/// Each edit is `(file, old text, replacement)`. In the replacement, `$0` stands for the old text.
 #[rustfmt::skip]
 const EDITS: &[(&str, &str, &str)] = &[
     // Read-only tables.
@@ -13,18 +13,18 @@ const EDITS: &[(&str, &str, &str)] = &[
     // The hash of a string covers all of its bytes.
     ("lstring.c", "(l>>5)+1", "1"),
     ("lstring.c", "l1=l;", "l1=kevy_hashwords(&h, str, l);"),
-    // Chunks are text, and their names outlive the parser.
+    // Refuse bytecode, and protect a chunk's name from the garbage collector during parsing.
     ("ldo.c", "? luaU_undump : luaY_parser", "? kevy_parse : kevy_parse"),
-    // Instructions are counted at backward jumps, calls and returns, in place of a hook at each one.
+    // Count instructions at backward jumps, calls and returns, instead of checking for a hook at every instruction.
     ("lstate.h", "lu_mem gcdept;", "$0 int countdown; lua_CFunction watch;"),
     ("lvm.c", "(L->hookmask & (LUA_MASKLINE | LUA_MASKCOUNT))", "0"),
     ("lvm.c", "(pc) += (i);", "kevy_jump(L, pc, i);"),
     ("lvm.c", "k = cl->p->k;", "$0 kevy_count(L, KEVY_CALL_INSTRUCTIONS, pc + 1);"),
-    // Each instruction jumps to the next one's code, through the table of `thread_dispatch`.
+    // Threaded dispatch: each opcode jumps directly to the next one's handler, through the table that `thread_dispatch` generates.
     ("lvm.c", "const Instruction i =", "Instruction i ="),
     ("lvm.c", "continue;", "kevy_dispatch();"),
     ("lvm.c", "(ttisnumber(rb) && ttisnumber(rc))", "(__builtin_expect($0, 1))"),
-    // Pattern matching is counted too, and its recursion has a limit.
+    // Pattern matching counts towards the instruction limit, and its recursion depth is limited.
     ("lstrlib.c", "} MatchState;", "int depth; $0"),
     ("lstrlib.c", "ms.L = L;", "$0 ms.depth = 0;"),
     ("lstrlib.c", "*match (MatchState *ms, const char *s, const char *p) {",
@@ -33,7 +33,7 @@ const EDITS: &[(&str, &str, &str)] = &[
     ("lbaselib.c", "LUA_MULTRET, 0);", "$0 if (status != 0) kevy_unwraperror(L);"),
 ];
 
-/// The text of `file` with its edits.
+/// Applies the edits for `file` to its source `text`. Fails if the text to replace is missing.
 pub(crate) fn apply(file: &str, mut text: String) -> Result<String, String> {
     for (_, old, new) in EDITS.iter().filter(|edit| edit.0 == file) {
         if !text.contains(old) {

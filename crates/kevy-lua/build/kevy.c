@@ -1,4 +1,4 @@
-/* Lua as one translation unit, without its io, os, package and debug libraries, and with what edits.rs makes it call. */
+/* Lua as one translation unit, without its io, os, package and debug libraries, plus the code that the patches in edits.rs call. */
 
 #define luaall_c
 #define LUA_CORE
@@ -15,14 +15,14 @@
 #include "lparser.h"
 #include "lstring.h"
 
-/* What a call or a return counts as. */
+/* How many instructions a call or a return counts towards a script's limit. */
 #define KEVY_CALL_INSTRUCTIONS 4
 /* How deep a pattern may recurse. */
 #define KEVY_MATCH_DEPTH 2000
-/* Up to this length a string has the hash that it has in Redis, so that tables have the same order. */
+/* Up to this length a string has the hash that it has in Redis, so that tables iterate in the same order. */
 #define KEVY_BYTEWISE_HASH_BYTES 256
 
-/* Each of 200 nested calls of gsub has such a buffer on the thread's stack. */
+/* Keep this buffer small: up to 200 nested calls of gsub each have one on the thread's stack. */
 #undef LUAL_BUFFERSIZE
 #define LUAL_BUFFERSIZE 2048
 
@@ -46,14 +46,14 @@ void kevy_throw(lua_State *L) {
   luaD_throw(L, LUA_ERRMEM);
 }
 
-/* The watcher leaves the stack alone. It returns the instructions until its next call, or 0 to end the script. Then it
-   is asked again at each count, so that no pcall gets far. */
+/* Runs the limit check, which does not touch the Lua stack. It returns the number of instructions until the next check, or 0 to
+   abort the script. After 0 it runs at every counting point, so a script that catches the error with pcall is aborted again. */
 static void __attribute__((noinline, cold)) kevy_watch(lua_State *L) {
   G(L)->countdown = G(L)->watch(L);
   if (G(L)->countdown == 0) kevy_throw(L);
 }
 
-/* Hashes the end of a long string by words; returns how many bytes are left at its start. */
+/* Hashes a long string 8 bytes at a time, from its end. Returns how many leading bytes are left for Lua's bytewise hash. */
 static size_t kevy_hashwords(unsigned int *hash, const char *text, size_t length) {
   uint64_t state = *hash, word;
   if (length <= KEVY_BYTEWISE_HASH_BYTES) return length;
@@ -134,13 +134,13 @@ static const char *match(MatchState *state, const char *subject, const char *pat
 
 /* ---- for src/ffi ---- */
 
-/* To be called before code runs. */
+/* Installs the limit check and its first countdown. It must be called before any Lua code runs. */
 void kevy_setwatch(lua_State *L, lua_CFunction watch, int instructions) {
   G(L)->watch = watch;
   G(L)->countdown = instructions;
 }
 
-/* Does nothing to a value that is no table. */
+/* Sets a table's read-only flag. Does nothing if the value is not a table. */
 void kevy_setreadonly(lua_State *L, int index, int readonly) {
   const TValue *value = index2adr(L, index);
   if (ttistable(value)) hvalue(value)->readonly = readonly != 0;

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::{env, fs};
 
-/// The argument with which this program only has the compiler list Lua's sources.
+/// With this argument, the build script only makes the C compiler list Lua's source files. See `find_sources`.
 const LIST_SOURCES: &str = "list-sources";
 
 fn main() -> Result<(), Box<dyn Error>> {
@@ -35,15 +35,15 @@ fn main() -> Result<(), Box<dyn Error>> {
         // Lua detects some overflows of `int` after they have happened, as in `unpack` (CVE-2025-46817).
         .flag("-fwrapv")
         .flag("-fno-semantic-interposition")
-        // GCC would merge the interpreter's jumps into one again.
+        // Without these flags, GCC merges the per-opcode jumps of threaded dispatch back into one.
         .flag_if_supported("-fno-crossjumping")
         .flag_if_supported("-fno-gcse")
         .try_compile("kevy_lua")?;
     Ok(())
 }
 
-/// The directory of Lua's sources. `lua-src` does not tell it, and only builds them as they are. With `-M` its compiler
-/// writes the paths of the inputs in place of each object file.
+/// Finds the directory of Lua's sources. `lua-src` does not expose it, and can only build the sources unmodified. So
+/// this runs that build with `CFLAGS=-M`, which makes the compiler write the input paths into each object file.
 fn find_sources(lists: &Path) -> Result<PathBuf, Box<dyn Error>> {
     let mut child = Command::new(env::current_exe()?);
     let listed = child.arg(LIST_SOURCES).env("CFLAGS", "-M").output()?;

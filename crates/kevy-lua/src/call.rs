@@ -1,4 +1,4 @@
-//! What a running script asks of the server: `redis.call` and its variants.
+//! `redis.call` and its variants, through which a script runs commands on the server.
 
 use super::conversion::push_reply;
 use super::fault::place;
@@ -15,16 +15,17 @@ use std::time::Duration;
 
 /// The server, as a running script sees it.
 pub trait Host {
-    /// Carries out a command, and appends its reply, which may be an error.
+    /// Runs a command, and appends its reply, which may be an error, to `out`.
     fn call(&mut self, args: Args<'_>, version: RespVersion, out: &mut BytesMut);
 
-    /// Whether `args` name a command, whatever their number.
+    /// Whether `args` start with the name of a known command. The arity is not checked.
     fn has_command(&mut self, args: Args<'_>) -> bool;
 
-    /// The script is slow, and has run for `elapsed`. Returns whether it is to be killed.
+    /// Called periodically once a script is slow, so that the server can answer other clients. `elapsed` is
+    /// the script's running time. Returns whether to kill the script.
     fn attend(&mut self, elapsed: Duration) -> bool;
 
-    /// Whether the run must leave no trace: `redis.log` writes nothing then.
+    /// Whether the run must have no side effects. If so, `redis.log` writes nothing.
     fn is_dry_run(&self) -> bool {
         false
     }
@@ -32,7 +33,7 @@ pub trait Host {
 
 /// The state available to the Rust functions that scripts call.
 pub(crate) struct Context<'a> {
-    /// None while a library is loaded.
+    /// The server that runs commands, or `None` during `FUNCTION LOAD`.
     pub(crate) host: Option<&'a mut dyn Host>,
     pub(crate) lasting: &'a mut Lasting,
     pub(crate) run: &'a mut Run,
@@ -41,12 +42,12 @@ pub(crate) struct Context<'a> {
 /// The state of one script run.
 pub(crate) struct Run {
     pub(crate) limit: Limit,
-    /// What replies the script gets, as it asked with `redis.setresp`.
+    /// The RESP version of the replies that the script receives, as set by `redis.setresp`.
     pub(crate) version: RespVersion,
     pub(crate) json: JsonOptions,
-    /// Where the script failed or was stopped.
+    /// The source location at which the script failed or was stopped.
     pub(crate) place: Option<Frame>,
-    /// What the code of a library has registered so far.
+    /// The functions that a library has registered so far during `FUNCTION LOAD`.
     pub(crate) registered: Vec<Registered>,
     /// The total size of the registered functions' names and descriptions.
     pub(crate) registered_bytes: usize,
@@ -82,9 +83,9 @@ impl Context<'_> {
         INSTRUCTIONS_PER_LOOK.into()
     }
 
-    /// Runs the command on the stack on the host, and returns its reply.
+    /// Sends the Lua call's arguments to the server as a command, and returns the encoded reply.
     fn carry_out(&mut self, stack: &Stack<'_>) -> Result<&[u8], Raised> {
-        // A stopped script can catch the error and run on until its next loop or Lua call, so its commands are refused here.
+        // A killed script can catch the error and continue until its next loop iteration or Lua call, so refuse its commands here.
         if let Some(end) = self.run.limit.ended() {
             return Err(Raised::reply(end.text()));
         }
@@ -134,7 +135,7 @@ pub(crate) fn check(stack: &mut Stack<'_>, context: &mut Context<'_>) -> Result<
     stack.result(Value::Boolean(true))
 }
 
-/// Makes a request of a script's arguments.
+/// Builds a command in `request` from the arguments of the Lua call.
 fn read_request(stack: &Stack<'_>, request: &mut RequestBuffer) -> Result<(), Raised> {
     if stack.arguments() == 0 {
         return Err(Raised::reply(

@@ -1,15 +1,14 @@
-//! From replies to values of Lua and back
-//! (<https://redis.io/docs/latest/develop/programmability/lua-api/#data-type-conversion>).
+//! Converts between RESP replies and Lua values (<https://redis.io/docs/latest/develop/programmability/lua-api/#data-type-conversion>).
 
 use super::ffi::{Slot, Stack};
 use super::raised::{Raised, check_size, push_error};
 use super::value::{Value, truncated};
 use kevy_proto::resp::{Encoder, ErrorReply, RespVersion};
 
-/// How deep tables are nested in a reply at most.
+/// The maximum nesting depth of tables in a script's result.
 pub(crate) const RESULT_DEPTH: usize = 1024;
 
-/// Pushes the value of an encoded reply of our own, whole and well-formed.
+/// Converts an encoded reply to a Lua value, and pushes it. The reply comes from this server, so it is assumed to be complete and valid.
 pub(crate) fn push_reply(stack: &mut Stack<'_>, reply: &[u8]) -> Result<Slot, Raised> {
     Reader { rest: reply }.value(stack)
 }
@@ -104,7 +103,7 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// Pushes a table whose only field is what `push` pushes.
+/// Pushes the table `{ [name] = value }`, where `push` supplies the value.
 pub(crate) fn wrapped<'a>(
     stack: &mut Stack<'a>,
     name: &str,
@@ -142,10 +141,10 @@ fn double(text: &[u8]) -> f64 {
     }
 }
 
-/// Writes what a script returned.
+/// Encodes a script's return value as a RESP reply.
 pub(crate) struct Writer<'a, 'b> {
     reply: &'a mut Encoder<'b>,
-    /// Where the result begins.
+    /// The offset in the output buffer at which this result begins.
     mark: usize,
     /// The version that the script set with `redis.setresp`. In RESP2, `true` becomes 1 and `false` becomes null.
     script_version: RespVersion,
@@ -155,7 +154,7 @@ impl<'a, 'b> Writer<'a, 'b> {
     /// Writes the value at `slot`.
     ///
     /// # Errors
-    /// There is no memory for it. Nothing is written then.
+    /// If the reply exceeds the memory limit. Nothing is written in that case.
     pub(crate) fn write(
         stack: &mut Stack<'_>,
         slot: Slot,
@@ -201,7 +200,7 @@ impl<'a, 'b> Writer<'a, 'b> {
         check_size(self.reply.mark() - self.mark)
     }
 
-    /// Writes a table that names its type by a field; whether it is one.
+    /// Writes a table whose field selects a reply type, such as `{err = ...}` or `{map = ...}`. Returns `false` for any other table.
     fn tagged(&mut self, stack: &mut Stack<'_>, table: Slot, depth: usize) -> Result<bool, Raised> {
         for name in [
             "err",
@@ -318,7 +317,7 @@ mod tests {
     use bytes::BytesMut;
     use kevy_proto::rng::Rng;
 
-    /// Writes a reply of a random shape, as a command may give it.
+    /// Writes a random, possibly nested, RESP2 reply.
     fn put_random(reply: &mut Encoder<'_>, rng: &mut Rng, depth: u64) {
         match rng.below(if depth > 4 { 6 } else { 9 }) {
             0 => reply.integer(rng.below(1 << 40) as i64 - (1 << 39)),
@@ -343,7 +342,7 @@ mod tests {
     }
 
     #[test]
-    fn replies_come_back_from_lua_as_they_went_in() {
+    fn replies_round_trip_through_lua_values() {
         let mut state = State::new();
         let stack = &mut state.stack();
         let mut rng = Rng::from_seed(7);

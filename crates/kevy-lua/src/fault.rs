@@ -9,7 +9,7 @@ use std::borrow::Cow;
 
 /// Why a script failed.
 pub(super) struct Fault {
-    /// Code and text.
+    /// The error code followed by the message, such as `ERR syntax error`.
     pub(super) text: Vec<u8>,
     /// Whether the error statistics have already counted this error.
     pub(super) is_counted: bool,
@@ -41,7 +41,7 @@ impl Fault {
         }
     }
 
-    /// The error reply for the client that ran the script `name`.
+    /// Builds the error reply for the client. If the location is known, appends it along with the script's `name`.
     pub(super) fn reply(mut self, name: &str, place: Option<Frame>) -> ErrorReply {
         if let Some(Frame { source, line, .. }) = place {
             let line = format!(":{line}.");
@@ -64,13 +64,13 @@ impl From<Raised> for Fault {
     }
 }
 
-/// The function at `level`, or its caller if it is not written in Lua.
+/// Returns the stack frame at `level` as an error's location, or its caller's frame if that function is not written in Lua.
 pub(super) fn place(stack: &Stack<'_>, level: i32) -> Option<Frame> {
     let frame = stack.frame(level).filter(|frame| !frame.is_native);
     frame.or_else(|| stack.frame(level + 1))
 }
 
-/// The error handler of a run: notes where the error was raised, and returns it as it is.
+/// The Lua error handler for scripts. It records where the error was raised, and returns the error unchanged.
 pub(super) fn note_place(stack: &mut Stack<'_>, context: &mut Context<'_>) -> Result<i32, Raised> {
     if context.run.limit.ended().is_none() {
         context.run.place = place(stack, 1);

@@ -7,7 +7,7 @@ use kevy_proto::resp::ErrorReply;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ScriptFlags(u8);
 
-/// Names of flags, as they are written.
+/// Each flag with its name in a `#!lua flags=...` line.
 const NAMES: [(ScriptFlags, &str); 5] = [
     (ScriptFlags::NO_WRITES, "no-writes"),
     (ScriptFlags::ALLOW_OOM, "allow-oom"),
@@ -19,19 +19,19 @@ const NAMES: [(ScriptFlags, &str); 5] = [
 impl ScriptFlags {
     /// The script does not write.
     pub const NO_WRITES: Self = Self(1);
-    /// It may run when `maxmemory` is reached.
+    /// The script may run when `maxmemory` is reached.
     pub const ALLOW_OOM: Self = Self(2);
-    /// It may run on a replica with stale data.
+    /// The script may run on a replica with stale data.
     pub const ALLOW_STALE: Self = Self(4);
-    /// It does not run in a cluster.
+    /// The script must not run in cluster mode.
     pub const NO_CLUSTER: Self = Self(8);
     /// The script's keys may be in several slots. kevy always allows that.
     pub const CROSS_SLOT: Self = Self(16);
 
-    /// The flags in the first line of a script; `None` if that is no `#!` line.
+    /// Parses the flags in a script's `#!` line. Returns `None` if the script has no such line.
     ///
     /// # Errors
-    /// The line makes no sense.
+    /// If the `#!` line is malformed, or has an unknown engine, option or flag.
     pub fn of_script(source: &[u8]) -> Result<Option<Self>, ErrorReply> {
         of_script(source).map(|(flags, _)| flags)
     }
@@ -53,17 +53,17 @@ impl ScriptFlags {
         Self(self.0 | other.0)
     }
 
-    /// The names of those that are set.
+    /// Returns the names of the flags that are set.
     pub fn names(self) -> impl Iterator<Item = &'static str> {
         let is_set = move |(flag, _): &&(Self, &str)| self.contains(*flag);
         NAMES.iter().filter(is_set).map(|(_, name)| *name)
     }
 }
 
-/// What a script begins with: its flags, if it has such a line, and the code, in which that line is empty.
+/// Splits a script into the flags of its `#!` line, if any, and its code. The code keeps that line's newline, to preserve line numbers.
 ///
 /// # Errors
-/// The line makes no sense.
+/// If the `#!` line is malformed, or has an unknown engine, option or flag.
 pub(crate) fn of_script(source: &[u8]) -> Result<(Option<ScriptFlags>, &[u8]), ErrorReply> {
     if !source.starts_with(b"#!") {
         return Ok((None, source));
@@ -101,10 +101,10 @@ pub(crate) fn of_script(source: &[u8]) -> Result<(Option<ScriptFlags>, &[u8]), E
     Ok((Some(flags), &source[end..]))
 }
 
-/// What a library begins with: its name and its code, in which the first line is empty.
+/// Splits a library into the name in its `#!` line and its code. The code keeps that line's newline, to preserve line numbers.
 ///
 /// # Errors
-/// The line makes no sense.
+/// If the `#!` line is missing or malformed, or the name is invalid.
 pub(crate) fn of_library(source: &[u8]) -> Result<(String, &[u8]), ErrorReply> {
     if !source.starts_with(b"#!") {
         return Err(ErrorReply::text("ERR Missing library metadata"));
@@ -175,7 +175,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_first_line_of_a_script_is_read() {
+    fn the_shebang_of_a_script_is_parsed_into_flags() {
         assert_eq!(of_script(b"return 1"), Ok((None, &b"return 1"[..])));
         let (flags, code) = of_script(b"#!lua flags=no-writes,allow-oom\nreturn 1").unwrap();
         let names: Vec<&str> = flags.unwrap().names().collect();
@@ -192,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_line_of_a_library_names_it() {
+    fn the_shebang_of_a_library_must_have_a_valid_name() {
         let (name, code) = of_library(b"#!LUA name=lib_1\ncode").unwrap();
         assert_eq!((name.as_str(), code), ("lib_1", &b"\ncode"[..]));
         for wrong in [

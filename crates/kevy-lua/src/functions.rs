@@ -1,6 +1,7 @@
-//! Libraries of functions (<https://redis.io/docs/latest/develop/programmability/functions-intro/>): code that stays, by names.
+//! The libraries of named functions that `FUNCTION LOAD` creates
+//! (<https://redis.io/docs/latest/develop/programmability/functions-intro/>).
 //!
-//! Every shard holds all of them and logs each change to them, as part of one transaction over all shards.
+//! Every shard holds all libraries. Each change to them is logged as part of one transaction over all shards.
 
 use super::call::{Context, Run};
 use super::fault::Fault;
@@ -18,10 +19,10 @@ use std::collections::BTreeMap;
 
 /// How many functions a library has at most.
 const FUNCTIONS_PER_LIBRARY: usize = 65_536;
-/// What a function costs beside its names, in bytes, by estimate.
+/// The estimated memory of a function, excluding its name.
 const FUNCTION_OVERHEAD_BYTES: usize = 96;
 
-/// A function.
+/// A function that a library registered with `redis.register_function`.
 #[derive(Clone, Debug)]
 pub struct Registered {
     /// Its name.
@@ -33,12 +34,12 @@ pub struct Registered {
     pub(crate) code: Code,
 }
 
-/// A library.
+/// A loaded function library.
 #[derive(Clone, Debug)]
 pub struct Library {
-    /// All of its text.
+    /// The full source, including the `#!` line.
     pub code: Bytes,
-    /// In the order in which they were registered.
+    /// The library's functions, in registration order.
     pub functions: Vec<Registered>,
 }
 
@@ -46,7 +47,7 @@ pub struct Library {
 #[derive(Clone, Debug, Default)]
 pub struct Libraries {
     by_name: BTreeMap<String, Library>,
-    /// Which library has which function, by its name in lower case.
+    /// Maps each function's lowercase name to the name of its library.
     owners: BTreeMap<String, String>,
     bytes: usize,
 }
@@ -58,7 +59,7 @@ impl Library {
         name.len() + self.code.len() + functions.sum::<usize>()
     }
 
-    /// Its function of this name, in any case.
+    /// Finds one of the library's functions by name, ignoring case.
     pub fn function(&self, name: &[u8]) -> Option<&Registered> {
         self.functions
             .iter()
@@ -72,7 +73,7 @@ impl Libraries {
         self.by_name.get(name)
     }
 
-    /// The library that has the function of this name, in any case, and its name.
+    /// Finds the library that defines `function`, ignoring case. Returns the library's name and the library.
     pub fn library_of(&self, function: &[u8]) -> Option<(&str, &Library)> {
         let name = self
             .owners
@@ -80,12 +81,12 @@ impl Libraries {
         Some((name, self.get(name)?))
     }
 
-    /// The function of this name, in any case.
+    /// Finds a function in any library by name, ignoring case.
     pub fn function(&self, name: &[u8]) -> Option<&Registered> {
         self.library_of(name)?.1.function(name)
     }
 
-    /// All libraries, by their names.
+    /// Returns all libraries with their names, sorted by name.
     pub fn iter(&self) -> impl Iterator<Item = (&str, &Library)> {
         self.by_name
             .iter()
@@ -112,10 +113,10 @@ impl Libraries {
         self.bytes
     }
 
-    /// Adds a library; an old one of its name goes.
+    /// Adds a library. With `replace`, it replaces any library of the same name.
     ///
     /// # Errors
-    /// There is one of its name and it is not to be replaced, or another library has one of its functions.
+    /// If the name is in use and `replace` is false, or another library defines a function with the same name as one in `library`.
     pub fn add(&mut self, name: &str, library: Library, replace: bool) -> Result<(), ErrorReply> {
         if self.by_name.contains_key(name) && !replace {
             return Err(ErrorReply::quoting(
@@ -144,7 +145,7 @@ impl Libraries {
         Ok(())
     }
 
-    /// Removes a library; whether there was one.
+    /// Removes a library, and returns whether it existed.
     pub fn remove(&mut self, name: &str) -> bool {
         let Some(library) = self.by_name.remove(name) else {
             return false;
@@ -156,17 +157,17 @@ impl Libraries {
         true
     }
 
-    /// Removes all.
+    /// Removes all libraries.
     pub fn clear(&mut self) {
         *self = Self::default();
     }
 }
 
 impl Vm {
-    /// Runs the code of a library; its name and what it has registered.
+    /// Compiles a library and runs its top-level code. Returns its name, and the library with the functions that it registered.
     ///
     /// # Errors
-    /// The code is wrong, or registers nothing.
+    /// If the code does not compile, fails, or registers no function.
     pub fn load_library(&mut self, source: &[u8]) -> Result<(String, Library), ErrorReply> {
         let (name, code) = flags::of_library(source)?;
         let before = "ERR Error compiling function: ";
@@ -185,7 +186,7 @@ impl Vm {
         Ok((name, Library { code, functions }))
     }
 
-    /// Runs the chunk on top of the stack; what it has registered.
+    /// Runs the compiled library on top of the stack, and returns the functions that it registered.
     fn run_library(&mut self) -> Result<Vec<Registered>, Fault> {
         let mut run = Run::new(Limit::begin(self.clock, None));
         self.show_to_functions(LOADING_GLOBALS)?;
@@ -202,7 +203,8 @@ impl Vm {
         }
     }
 
-    /// Chooses the globals of functions: those of scripts while they run, few while their library is loaded.
+    /// Makes the table at `globals` the globals of library code: the full script environment during `FCALL`,
+    /// or a restricted one during `FUNCTION LOAD`.
     pub(crate) fn show_to_functions(&mut self, globals: Slot) -> Result<(), Raised> {
         let stack = &mut self.state.stack();
         stack.set_field_with(FUNCTION_METATABLE, "__index", |stack| {
@@ -215,7 +217,7 @@ fn fault(text: &str) -> Raised {
     Raised::reply(format!("ERR {text}"))
 }
 
-/// What a call of `redis.register_function` says.
+/// The arguments of a `redis.register_function` call, except the callback.
 #[derive(Default)]
 struct Registration {
     name: Option<Vec<u8>>,
@@ -261,7 +263,7 @@ pub(super) fn register(stack: &mut Stack<'_>, context: &mut Context<'_>) -> Resu
     if functions.len() >= FUNCTIONS_PER_LIBRARY {
         return Err(fault("too many functions in one library"));
     }
-    // The copies are counted, since one large Lua string could be the description of every function.
+    // Limit the memory of these Rust copies, since one large Lua string could be the description of every function.
     context.run.registered_bytes += name.len() + description.as_ref().map_or(0, String::len);
     check_size(context.run.registered_bytes)?;
     let code = Code::of_function(name.clone(), context.lasting.anchors.keep(stack)?, flags);

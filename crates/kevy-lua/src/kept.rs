@@ -1,15 +1,15 @@
-//! Values of Lua that Rust refers to beyond one call: compiled scripts and functions.
+//! Handles to Lua values that Rust keeps between calls: compiled scripts and functions.
 
 use super::ffi::{Slot, Stack};
 use super::raised::Raised;
 use parking_lot::Mutex;
 use std::sync::Arc;
 
-/// Keeps values of one state alive. Holds the numbers of those that nobody refers to any more.
+/// Keeps values alive in one Lua state's registry. The vector lists the references whose handles were dropped, until they are released.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Anchors(Arc<Mutex<Vec<i32>>>);
 
-/// A value that is kept until this is dropped, on whatever thread.
+/// A handle that keeps a Lua value alive. It may be dropped on any thread.
 #[derive(Debug)]
 pub(crate) struct Kept {
     anchors: Anchors,
@@ -17,7 +17,7 @@ pub(crate) struct Kept {
 }
 
 impl Anchors {
-    /// Pops a value and keeps it.
+    /// Pops a value into the registry, and returns a handle to it.
     pub(crate) fn keep(&self, stack: &mut Stack<'_>) -> Result<Kept, Raised> {
         self.release_dropped(stack);
         Ok(Kept {

@@ -1,10 +1,10 @@
 //! Redis's Lua environment (<https://redis.io/docs/latest/develop/programmability/lua-api/>), without a server.
 //!
-//! **Offered to users:** only what earlier releases made public, which keeps working. To run scripts, send them to a server.
-//! Items that this documentation hides are for kevy's own crates, and may change in any release.
+//! **Offered to users:** only the items that earlier releases made public, which keep working. To run scripts, send
+//! them to a server. Items hidden from this documentation are for kevy's own crates, and may change in any release.
 //!
-//! A [`Vm`] compiles and runs scripts and functions. What they ask of the server goes to a [`Host`], as requests and replies in
-//! RESP. No type of the Lua binding is part of this interface.
+//! A [`Vm`] compiles and runs scripts and functions. It passes their commands to a [`Host`], which returns
+//! RESP replies. This interface exposes no type of the Lua binding.
 
 #![deny(unsafe_code)]
 #![allow(

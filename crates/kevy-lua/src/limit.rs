@@ -1,29 +1,29 @@
-//! For how long a script runs: a bound in instructions that none can pass, and a moment after which the server is busy.
+//! The limits on a running script: hard limits on instructions and time, and the threshold after which the server replies `BUSY`.
 
 use kevy_proto::time::Instant;
 use std::time::Duration;
 
-/// How many instructions of Lua a script has; then it is ended, whatever it has done. Many seconds of plain loops.
+/// The number of Lua instructions after which a script is aborted, even if it has written. A plain loop needs many seconds to reach it.
 pub(crate) const SCRIPT_INSTRUCTIONS: u64 = 20_000_000_000;
-/// How long a script may run, where there is a clock; then it is ended, whatever it has done.
+/// The time after which a script is aborted, even if it has written. It applies only if the VM has a clock.
 pub(crate) const SCRIPT_TIME: Duration = Duration::from_mins(10);
-/// How many instructions the code of a library has while it is loaded.
+/// The instruction limit for a library's top-level code during `FUNCTION LOAD`.
 const LOAD_INSTRUCTIONS: u64 = 1_000_000_000;
-/// How long the code of a library may run while it is loaded, where there is a clock.
+/// The time limit for a library's top-level code during `FUNCTION LOAD`. It applies only if the VM has a clock.
 const LOAD_TIME: Duration = Duration::from_millis(500);
-/// How long other clients wait at least between two looks at what they sent, once a script is slow.
+/// The minimum interval at which a slow script is interrupted to check other clients' requests, such as `SCRIPT KILL`.
 const BUSY_INTERVAL: Duration = Duration::from_millis(2);
 /// How many instructions run between two checks of a script's time limit.
 pub(crate) const INSTRUCTIONS_PER_LOOK: u16 = 1000;
 
-/// Why a script is ended.
+/// The reason why a script was aborted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum End {
-    /// A client asked for it.
+    /// A client sent `SCRIPT KILL` or `FUNCTION KILL`.
     Killed,
-    /// It has run for too long.
+    /// The script exceeded its instruction or time limit.
     Overdue,
-    /// The code of a library has run for too long while it was loaded.
+    /// A library exceeded its instruction or time limit during `FUNCTION LOAD`.
     LoadOverdue,
 }
 
@@ -38,7 +38,7 @@ impl End {
     }
 }
 
-/// Counts what the running script uses.
+/// Tracks the instructions and the time that a running script has used.
 #[derive(Debug)]
 pub(crate) struct Limit {
     clock: Option<fn() -> Instant>,
@@ -50,7 +50,7 @@ pub(crate) struct Limit {
 }
 
 impl Limit {
-    /// Starts the limits for a script that counts as slow after `patience`, or without that for loading a library.
+    /// Starts tracking a run. A script counts as slow after `patience`. `None` selects the lower limits for loading a library.
     pub(crate) fn begin(clock: Option<fn() -> Instant>, patience: Option<Duration>) -> Self {
         let began = clock.map_or_else(Instant::default, |read| read());
         Self {
@@ -62,7 +62,7 @@ impl Limit {
         }
     }
 
-    /// The reading of the clock; zero where there is none.
+    /// Returns the current monotonic time, or zero if the VM has no clock.
     pub(crate) fn clock(&self) -> Duration {
         let now = self.clock.map_or(self.began, |read| read());
         now.saturating_since(Instant::default())

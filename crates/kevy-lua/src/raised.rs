@@ -1,4 +1,4 @@
-//! Errors that functions of the host raise in scripts.
+//! Errors that Rust callbacks raise in scripts.
 
 use super::ffi::{MEMORY_BYTES, Slot, Stack};
 use super::value::Value;
@@ -6,18 +6,18 @@ use super::value::Value;
 /// The field that marks an error table as already counted in the statistics.
 const IS_COUNTED: &str = "ignore_error_stats_update";
 
-/// An error of a function of the host.
+/// An error that a Rust callback raises in the calling script.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Raised {
     /// A message prefixed with the caller's location, as Lua's own libraries raise it.
     Text(Vec<u8>),
     /// A message without a location.
     Bare(&'static str),
-    /// The argument of this number is not what the function takes.
+    /// An invalid argument: its 1-based position, and the reason.
     Argument(Slot, String),
     /// A server error reply with its code, which scripts see as a table.
     Reply {
-        /// Code and text.
+        /// The error code followed by the message, such as `ERR syntax error`.
         text: Vec<u8>,
         /// Whether the error statistics have already counted this error.
         is_counted: bool,
@@ -26,7 +26,7 @@ pub(crate) enum Raised {
 }
 
 impl Raised {
-    /// An error of a reply that nobody has counted yet.
+    /// Creates an error reply that the error statistics have not counted yet.
     #[cold]
     pub(crate) fn reply(text: impl Into<Vec<u8>>) -> Self {
         Self::Reply {
@@ -61,7 +61,7 @@ impl Raised {
         stack.push(Value::String(&[place.unwrap_or_default(), text].concat()))
     }
 
-    /// Code and text of the reply, where no script is left to see it.
+    /// Converts the error to the text of an error reply, for errors that go directly to the client instead of into a script.
     pub(crate) fn into_reply_text(self) -> Vec<u8> {
         let text = match &self {
             Self::Text(text) => text,
@@ -74,7 +74,8 @@ impl Raised {
     }
 }
 
-/// Limits what is built of a script's values outside of Lua: they can name one large value any number of times.
+/// Applies Lua's memory limit to a buffer that Rust builds from a script's values. A small table can refer to
+/// one large string many times, so the buffer could otherwise be far larger than the Lua heap.
 #[inline]
 pub(crate) fn check_size(bytes: usize) -> Result<(), Raised> {
     if bytes > MEMORY_BYTES {
@@ -83,7 +84,7 @@ pub(crate) fn check_size(bytes: usize) -> Result<(), Raised> {
     Ok(())
 }
 
-/// Pushes an error as scripts have it.
+/// Pushes an error reply as the table `{err = text}`.
 pub(crate) fn push_error(
     stack: &mut Stack<'_>,
     text: &[u8],

@@ -1,4 +1,4 @@
-//! Compiles scripts, and runs a script or a function in one go.
+//! Compiles scripts, and runs a script or a function to completion.
 
 use super::call::{Context, Host, Run};
 use super::conversion::Writer;
@@ -27,25 +27,25 @@ struct Compiled {
     is_function: bool,
 }
 
-/// How a run has ended.
+/// The result of running a script or a function.
 #[derive(Debug)]
 pub struct Ending {
-    /// What became of its reply.
+    /// Whether the script returned or failed, and whether a reply was written.
     pub outcome: Outcome,
-    /// [`Host::attend`] has stopped it.
+    /// Whether [`Host::attend`] killed the script.
     pub was_killed: bool,
 }
 
-/// What became of a run's reply. An error *is counted* if it is a reply of [`Host::call`].
+/// Whether a run wrote a reply. An error that came from [`Host::call`] is already counted in the server's error statistics.
 #[derive(Debug)]
 pub enum Outcome {
-    /// The result is written.
+    /// The script's result was written as the reply.
     Replied,
-    /// The result is an error, and is written. Holds that error unless it is counted.
+    /// The script returned an error, which was written as the reply. The value is that error, unless the statistics already count it.
     RepliedError(Option<ErrorReply>),
-    /// The script has raised an error. Nothing is written.
+    /// The script raised an error, and no reply was written.
     Failed {
-        /// What to reply.
+        /// The error reply that the caller must send.
         error: ErrorReply,
         /// Whether the error statistics have already counted this error.
         is_counted: bool,
@@ -62,7 +62,7 @@ impl Code {
         }))
     }
 
-    /// Its name in messages: a digest, or a function's name.
+    /// The name used in error messages: a script's SHA-1 digest, or a function's name.
     pub fn name(&self) -> &str {
         &self.0.name
     }
@@ -79,15 +79,15 @@ impl Code {
 }
 
 impl Vm {
-    /// The compiled script of this digest, if it is kept.
+    /// Returns the compiled script with this SHA-1 digest, if it is cached.
     pub fn kept_script(&self, digest: &[u8; 40]) -> Option<Code> {
         self.scripts.get(digest).cloned()
     }
 
-    /// The script `source`, which is compiled once and then kept under `digest`.
+    /// Compiles `source` and caches it under `digest`, or returns the cached script.
     ///
     /// # Errors
-    /// It does not compile, or there is no memory to keep it.
+    /// If the script does not compile, or there is no memory to cache it.
     pub fn script(&mut self, digest: &[u8; 40], source: &[u8]) -> Result<Code, ErrorReply> {
         if let Some(code) = self.kept_script(digest) {
             return Ok(code);
@@ -111,13 +111,14 @@ impl Vm {
         Ok(code)
     }
 
-    /// A function of a library; `None` if another `Vm` has loaded it.
+    /// Returns the runnable code of a library function, or `None` if a different `Vm` loaded the library.
     pub fn function(&self, function: &Registered) -> Option<Code> {
         let is_ours = self.lasting.anchors.has(&function.code.0.function);
         is_ours.then(|| function.code.clone())
     }
 
-    /// Runs `code` with these keys and other arguments. After `patience`, [`Host::attend`] is called every few milliseconds.
+    /// Runs `code` with `arguments`, which are its keys and its other arguments. Once it has run for
+    /// `patience`, [`Host::attend`] is called every few milliseconds.
     pub fn execute(
         &mut self,
         code: &Code,
@@ -146,7 +147,7 @@ impl Vm {
         }
     }
 
-    /// Leaves the result of the code on the stack.
+    /// Calls the script or function, and leaves its result on the stack.
     fn enter(
         &mut self,
         code: &Compiled,
@@ -179,7 +180,7 @@ impl Vm {
     }
 }
 
-/// Sets `KEYS` and `ARGV`, which functions do not have.
+/// Sets the globals `KEYS` and `ARGV`. `None` clears them, for library functions, which get both as parameters instead.
 fn set_arguments(
     stack: &mut Stack<'_>,
     keys: Option<Args<'_>>,
@@ -208,7 +209,7 @@ fn push_strings(stack: &mut Stack<'_>, strings: Args<'_>) -> Result<Slot, Raised
     Ok(table)
 }
 
-/// Writes the value on top of the stack.
+/// Encodes the script's return value, which is on top of the stack, as the reply.
 fn write_result(
     stack: &mut Stack<'_>,
     run: &Run,

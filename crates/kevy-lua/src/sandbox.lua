@@ -1,5 +1,5 @@
--- What scripts see of Lua (https://redis.io/docs/latest/develop/programmability/lua-api/). Runs once per state, with what the
--- host provides in a table, and returns what the host needs back. All that scripts can reach is read-only, so they share nothing.
+-- Builds the environment of scripts (https://redis.io/docs/latest/develop/programmability/lua-api/), once per state. Rust passes
+-- in its functions, and gets back the tables that it needs. Every shared table is read-only, so scripts share no state.
 
 local host = ...
 local protect, collect = host.protect, collectgarbage
@@ -44,7 +44,8 @@ end
 local function_metatable = {}
 local while_loading = protect(setmetatable(host.redis_while_loading, strict))
 return {
-    -- Lua makes these strings outside of any protected call, where a lack of memory ends the process, unless they exist.
+    -- Keep these strings interned. Lua would otherwise allocate them outside a protected call, where running
+    -- out of memory ends the process.
     messages = { 'C stack overflow', 'error in error handling', 'cannot resume non-suspended coroutine' },
     function_metatable = function_metatable,
     function_globals = protect(setmetatable({}, function_metatable)),

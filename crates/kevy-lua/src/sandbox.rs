@@ -1,7 +1,7 @@
-//! A shard's Lua: what scripts may use of it, and when its garbage is collected.
+//! A shard's Lua VM: its sandbox setup and its garbage collection policy.
 //!
-//! `sandbox.lua` says what scripts see. One state serves all scripts and functions of a shard, one after the other; they
-//! share nothing but what functions of one library share.
+//! `sandbox.lua` defines the environment of scripts. One Lua state runs all scripts and functions of a shard,
+//! one at a time. They share no data, except among the functions of one library.
 
 use super::call::{Context, Run};
 use super::fault::{Fault, note_place};
@@ -20,15 +20,16 @@ use kevy_proto::time::Instant;
 use std::ffi::CStr;
 use std::fmt;
 
-/// A full collection follows a run once memory exceeds the live size at the last one by this many bytes.
+/// How many bytes of garbage may accumulate, on a small heap, before a full collection runs after a script.
 const KEPT_GARBAGE_BYTES: usize = 16 * 1024 * 1024;
-/// When so many bytes are alive after a run, compiled scripts are forgotten.
+/// If more than this many bytes are live after a full collection, the cache of compiled scripts is cleared.
 const COMPILED_BYTES: usize = MEMORY_BYTES / 4;
 /// The largest buffer that is kept between runs, in bytes.
 const KEPT_BUFFER_BYTES: usize = 64 * 1024;
-/// When garbage is collected again: when there is so much memory in use, in percent of what was left last time.
+/// The collector's pause: a new cycle starts when memory reaches this percentage of its size after the previous cycle.
 const GARBAGE_PERCENT: i32 = 120;
-/// The same while less than [`SMALL_HEAP_BYTES`] are in use: collecting a small heap often costs more than the scripts.
+/// The collector's pause for a heap below [`SMALL_HEAP_BYTES`]. It is longer, because frequent collections
+/// would cost more than the scripts.
 const SMALL_HEAP_GARBAGE_PERCENT: i32 = 250;
 const SMALL_HEAP_BYTES: usize = 4 * 1024 * 1024;
 
@@ -37,33 +38,33 @@ pub(crate) const GLOBALS: Slot = 1;
 pub(crate) const ERROR_HANDLER: Slot = 2;
 pub(crate) const KEYS_NAME: Slot = 3;
 pub(crate) const ARGV_NAME: Slot = 4;
-/// What `sandbox.lua` has returned.
+/// The table that `sandbox.lua` returned.
 const PARTS: Slot = 5;
 pub(crate) const FUNCTION_GLOBALS: Slot = 6;
 pub(crate) const FUNCTION_METATABLE: Slot = 7;
 pub(crate) const LOADING_GLOBALS: Slot = 8;
 const BOTTOM: Slot = LOADING_GLOBALS;
 
-/// Lua with the sandbox in it.
+/// A sandboxed Lua interpreter.
 pub struct Vm {
     pub(crate) state: State,
     pub(crate) clock: Option<fn() -> Instant>,
     pub(crate) lasting: Lasting,
     /// Compiled scripts, by digest.
     pub(crate) scripts: HashMap<[u8; 40], Code, FixedState>,
-    /// With more than this in use after a run, all garbage is collected.
+    /// The memory use above which a full collection follows a run.
     collect_above_bytes: usize,
 }
 
-/// What the functions of the host keep from run to run.
+/// The state and buffers that Rust callbacks keep between script runs.
 #[derive(Default)]
 pub(crate) struct Lasting {
     pub(crate) random: Random,
     pub(crate) anchors: Anchors,
-    /// The last command of a script, and its reply.
+    /// Reusable buffers for the command of a `redis.call`, and its reply.
     pub(crate) request: RequestBuffer,
     pub(crate) reply: BytesMut,
-    /// Where a library builds a string.
+    /// A reusable output buffer for `cjson.encode` and `cmsgpack.pack`.
     pub(crate) text: Vec<u8>,
 }
 
@@ -76,10 +77,10 @@ impl fmt::Debug for Vm {
 }
 
 impl Vm {
-    /// A fresh state. `clock` reads the time at the very moment, if the host can; random numbers begin at `seed`.
+    /// Creates a VM. `clock`, if given, must return the current time and not a cached one. `seed` seeds `math.random`.
     ///
     /// # Errors
-    /// What Lua says if it cannot even begin: there is no memory.
+    /// Lua's error message, if there is not enough memory to set up the sandbox.
     pub fn new(clock: Option<fn() -> Instant>, seed: u64) -> Result<Self, String> {
         let mut vm = Self {
             state: State::new(),
@@ -143,7 +144,7 @@ impl Vm {
     /// Pushes the compiled `source`.
     ///
     /// # Errors
-    /// What Lua's compiler says, behind `before`.
+    /// The Lua compiler's error message, prefixed with `before`.
     pub(crate) fn compile(
         &mut self,
         source: &[u8],
@@ -159,7 +160,7 @@ impl Vm {
         Err(ErrorReply::quoting(before, &text, ""))
     }
 
-    /// Forgets all compiled scripts, and frees them.
+    /// Clears the cache of compiled scripts, and frees their memory.
     pub fn forget_scripts(&mut self) {
         self.scripts = HashMap::default();
         self.lasting
@@ -193,7 +194,8 @@ impl Vm {
         }
     }
 
-    /// Lua 5.1 does not collect when an allocation fails, so the garbage of one script must not fill the memory of the next.
+    /// Runs a full collection. Lua 5.1 does not collect when an allocation fails, so one script's garbage
+    /// could otherwise make the next run out of memory.
     #[cold]
     fn collect_garbage(&mut self) {
         let stack = &mut self.state.stack();
@@ -224,7 +226,7 @@ fn protect(stack: &mut Stack<'_>, _: &mut Context<'_>) -> Result<i32, Raised> {
     Ok(1)
 }
 
-/// The `__index` of globals.
+/// The `__index` metamethod of the globals. It raises an error when a script reads an undefined global.
 fn missing(stack: &mut Stack<'_>, _: &mut Context<'_>) -> Result<i32, Raised> {
     let name = stack.argument(2);
     let name = name.text().unwrap_or(name.type_name().as_bytes().into());

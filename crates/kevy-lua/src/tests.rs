@@ -1,4 +1,4 @@
-//! Scripts against a host that counts its commands.
+//! Tests that run scripts against a fake server, which counts their commands.
 
 use super::*;
 use bytes::BytesMut;
@@ -8,7 +8,7 @@ use std::time::Duration;
 
 const MIB: usize = 1024 * 1024;
 
-/// Replies with the number of arguments, and kills a script at the first look.
+/// A fake server that replies with each command's argument count, and kills a script as soon as it is reported as slow.
 #[derive(Default)]
 struct Counter {
     calls: usize,
@@ -29,7 +29,7 @@ impl Host for Counter {
     }
 }
 
-/// A Lua that kills no script, because it has no clock.
+/// Creates a VM without a clock, so that no script is reported as slow and killed.
 fn vm() -> Vm {
     Vm::new(None, 0).unwrap()
 }
@@ -61,7 +61,7 @@ fn error(text: &str) -> String {
 }
 
 #[test]
-fn a_command_takes_as_many_strings_as_lua_can_pass() {
+fn redis_call_accepts_as_many_arguments_as_lua_can_pass() {
     let strings = "local t = {} for i = 1, 20000 do t[i] = 'j' .. i end";
     let vm = &mut vm();
     assert_eq!(
@@ -81,7 +81,7 @@ fn a_command_takes_as_many_strings_as_lua_can_pass() {
 }
 
 #[test]
-fn a_range_of_unpack_that_overflows_is_refused() {
+fn unpack_refuses_a_range_whose_length_overflows() {
     for range in [
         "0, 2147483647",
         "-2, 2147483647",
@@ -100,8 +100,8 @@ fn a_range_of_unpack_that_overflows_is_refused() {
 
 #[test]
 fn the_name_of_a_chunk_survives_a_collection_while_it_is_parsed() {
-    // The chunk name is cut at the zero byte, so only the parser refers to that string. An empty piece makes it read
-    // again before any function holds the name, and a collection then could free it.
+    // The chunk name is truncated at the NUL byte, so only the parser refers to the truncated string. The empty first piece makes
+    // the parser call the reader again before any function holds the name, and a collection at that point could free it.
     let script = "
         local pieces, others = {'', 'error(\"x\")'}, {}
         local chunk = load(function()
@@ -114,7 +114,7 @@ fn the_name_of_a_chunk_survives_a_collection_while_it_is_parsed() {
 }
 
 #[test]
-fn the_lexer_is_within_the_memory_limit() {
+fn lexing_an_endless_token_stops_at_the_memory_limit() {
     let script = "
         local block, ballast = ('='):rep(1024), {}
         for i = 1, 10 do block = block .. block end
@@ -125,7 +125,7 @@ fn the_lexer_is_within_the_memory_limit() {
 }
 
 #[test]
-fn coroutines_nested_too_deeply_in_a_full_memory_fail_with_an_error() {
+fn too_deeply_nested_coroutines_fail_cleanly_when_memory_is_full() {
     let script = "
         local chain, fault, block, ballast = {}, false, ('x'):rep(1024), {}
         for i = 1, 250 do
@@ -152,7 +152,7 @@ fn coroutines_nested_too_deeply_in_a_full_memory_fail_with_an_error() {
 }
 
 #[test]
-fn a_weak_table_is_written_with_the_length_that_it_announces() {
+fn the_reply_for_a_weak_table_has_as_many_elements_as_its_header_declares() {
     let script = "
         local weak = setmetatable({}, {__mode = 'v'})
         for i = 1, ARGUMENT do weak[-i] = {x = i} end
@@ -173,7 +173,7 @@ fn bytecode_is_not_loaded() {
 }
 
 #[test]
-fn scripts_reach_no_table_that_they_can_change() {
+fn all_tables_reachable_from_the_globals_are_read_only() {
     let script = "
         local seen, count = {}, 0
         local function visit(value)
@@ -190,7 +190,7 @@ fn scripts_reach_no_table_that_they_can_change() {
 }
 
 #[test]
-fn a_killed_script_ends_whatever_it_does_and_calls_nothing_more() {
+fn script_kill_stops_every_kind_of_endless_script_and_prevents_further_commands() {
     let vm = &mut Vm::new(Some(Instant::default), 0).unwrap();
     for endless in [
         "while true do end",
@@ -220,7 +220,7 @@ fn a_killed_script_ends_whatever_it_does_and_calls_nothing_more() {
 }
 
 #[test]
-fn the_deepest_recursion_fits_the_stack_of_a_shard() {
+fn the_deepest_allowed_recursion_fits_a_2_mib_thread_stack() {
     let script = "
         cjson.encode_max_depth(1e6) cjson.decode_max_depth(1e6)
         local nested, deepest = {}, 0
@@ -251,7 +251,7 @@ fn a_pattern_that_recurses_too_deeply_is_refused() {
 }
 
 #[test]
-fn one_large_string_named_many_times_is_within_the_memory_limit() {
+fn serializing_many_references_to_one_large_string_stops_at_the_memory_limit() {
     let many = "local s, t = ('x'):rep(1024), {} for i = 1, 12 do s = s .. s end for i = 1, 7000 do t[i] = s end";
     let vm = &mut vm();
     for result in [
@@ -281,7 +281,7 @@ fn many_compiled_scripts_do_not_make_each_run_collect_all_garbage() {
 }
 
 #[test]
-fn compiled_scripts_are_forgotten_before_they_fill_the_memory() {
+fn the_script_cache_is_cleared_before_it_fills_the_memory() {
     let vm = &mut vm();
     let first = compile(vm, "return 1");
     let large = "x".repeat(4 * MIB);
@@ -295,7 +295,7 @@ fn compiled_scripts_are_forgotten_before_they_fill_the_memory() {
 }
 
 #[test]
-fn a_function_runs_only_in_the_lua_that_loaded_it() {
+fn a_function_runs_only_in_the_vm_that_loaded_it() {
     let (mut ours, mut other) = (vm(), vm());
     let library = b"#!lua name=l\nredis.register_function('f', function() return math.abs(-7) end)";
     let function = &ours.load_library(library).unwrap().1.functions[0];

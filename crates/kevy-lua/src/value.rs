@@ -1,10 +1,10 @@
-//! Values of Lua as Rust sees them, and numbers as text.
+//! The Rust representation of Lua values, and number formatting.
 
 use super::ffi::{Callback, Slot, Stack};
 use super::raised::Raised;
 use std::borrow::Cow;
 
-/// How many digits of a number Lua shows.
+/// The number of significant digits with which Lua converts a number to a string.
 const LUA_DIGITS: usize = 14;
 
 /// A value on a [`Stack`].
@@ -21,17 +21,17 @@ pub(crate) enum Value<'a> {
     Null,
 }
 
-/// A function that is running.
+/// A frame of the Lua call stack.
 pub(crate) struct Frame {
     pub(crate) is_native: bool,
-    /// It was called as `object:name()`.
+    /// Whether the function was called as `object:name()`.
     pub(crate) is_method: bool,
-    /// What its caller calls it.
+    /// The name by which the function was called, if known.
     pub(crate) name: Option<Vec<u8>>,
     pub(crate) source: Vec<u8>,
-    /// The source as messages name it.
+    /// The shortened chunk name that error messages use.
     pub(crate) short_source: Vec<u8>,
-    /// Negative if it has none.
+    /// The current line number, or a negative value if it is unknown.
     pub(crate) line: i32,
 }
 
@@ -49,7 +49,7 @@ impl<'a> Value<'a> {
         }
     }
 
-    /// A string, or a number as Lua shows it.
+    /// Returns the bytes of a string, or a number formatted as by `tostring`. Returns `None` for other types.
     pub(crate) fn text(self) -> Option<Cow<'a, [u8]>> {
         match self {
             Self::String(text) => Some(text.into()),
@@ -114,7 +114,7 @@ impl Stack<'_> {
         Ok(table)
     }
 
-    /// What `read` makes of a field.
+    /// Passes the field `name` of a table to `read`, and returns the result. The stack is left unchanged.
     pub(crate) fn read_field<T>(
         &mut self,
         table: Slot,
@@ -143,14 +143,14 @@ pub(crate) fn whole(number: f64) -> Option<i64> {
     ((integer as f64).to_bits() == number.to_bits()).then_some(integer)
 }
 
-/// Gives `take` a number as `printf` shows it with `%.{digits}g`, for 1 to 17 digits.
+/// Formats a number like `printf` with `%.{digits}g`, and passes the text to `take`. `digits` must be from 1 to 17.
 pub(crate) fn with_general<T>(number: f64, digits: usize, take: impl FnOnce(&[u8]) -> T) -> T {
     if let Some(integer) = whole(number) {
         if integer.unsigned_abs() < 10u64.pow(digits as u32) {
             return take(itoa::Buffer::new().format(integer).as_bytes());
         }
     } else if digits <= f64::DIGITS as usize && (1e-4..1e15).contains(&number.abs()) {
-        // Up to this precision, rounding gives the shortest text that reads back, if that fits.
+        // Fast path: for up to 15 digits, `%g` gives the shortest round-trip representation whenever that fits in `digits`.
         let mut buffer = ryu::Buffer::new();
         let text = buffer.format_finite(number);
         if text.len() <= digits + 1 {
@@ -160,9 +160,10 @@ pub(crate) fn with_general<T>(number: f64, digits: usize, take: impl FnOnce(&[u8
     take(general(number, digits).as_bytes())
 }
 
-/// Gives `take` a number as Redis 8 passes it to a command: an integer in full, anything else with the fewest digits that read back.
+/// Formats a number as Redis 8 does for a `redis.call` argument, and passes the text to `take`. An integer is
+/// written in full, and any other number with the fewest digits that round-trip.
 pub(crate) fn with_argument<T>(number: f64, take: impl FnOnce(&[u8]) -> T) -> T {
-    /// Larger integers may get an exponent.
+    /// Integers above this magnitude may be written with an exponent.
     const PLAIN_INTEGERS: u64 = 1 << 62;
     // Adding 0 turns -0 into 0.
     match whole(number + 0.0).filter(|integer| integer.unsigned_abs() <= PLAIN_INTEGERS) {
@@ -172,7 +173,7 @@ pub(crate) fn with_argument<T>(number: f64, take: impl FnOnce(&[u8]) -> T) -> T 
     }
 }
 
-/// A finite number, with an exponent where Redis 8 writes one.
+/// Formats a finite number with the fewest digits that round-trip. Uses an exponent in the same cases as Redis 8.
 fn shortest(number: f64) -> String {
     let scientific = format!("{number:e}");
     let (mantissa, exponent) = scientific.split_once('e').unwrap_or((&scientific, "0"));
@@ -187,7 +188,7 @@ fn shortest(number: f64) -> String {
     }
 }
 
-/// What [`with_general`] does, for any number.
+/// The slow path of [`with_general`], which formats any number like `%.{digits}g`.
 fn general(number: f64, digits: usize) -> String {
     if number.is_nan() {
         return if number.is_sign_negative() {
@@ -227,7 +228,7 @@ mod tests {
     use kevy_proto::rng::Rng;
 
     #[test]
-    fn numbers_look_as_printf_shows_them() {
+    fn numbers_are_formatted_like_printf_g() {
         for (number, digits, expected) in [
             (0.1, 17, "0.10000000000000001"),
             (3.0, 17, "3"),
@@ -274,7 +275,7 @@ mod tests {
     }
 
     #[test]
-    fn arguments_of_commands_are_written_as_by_redis_8() {
+    fn numeric_command_arguments_are_formatted_as_in_redis_8() {
         for (number, expected) in [
             ("0.1", "0.1"),
             ("1e17", "100000000000000000"),

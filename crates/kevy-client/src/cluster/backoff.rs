@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-/// Doublings beyond this change nothing any more.
+/// The delay stops doubling after this many doublings.
 const MAX_DOUBLINGS: u32 = 20;
 
-/// The wait after the `failures`-th failure in a row (1 is the first): it doubles from `min` up to `max`, and chance takes up
-/// to half of it away, so that clients that failed together do not come back together.
+/// Returns the delay after `failures` consecutive failures, counted from 1. The delay doubles from `min` up to `max`.
+/// Random jitter removes up to half of it, so that clients that failed together do not retry together.
 pub(crate) fn backoff(
     failures: u32,
     min: Duration,
@@ -17,7 +17,7 @@ pub(crate) fn backoff(
     jittered(min.saturating_mul(1 << doublings).min(max), rng)
 }
 
-/// Between a half and the whole of `wait`.
+/// Returns a random duration between `wait / 2` and `wait`.
 pub(crate) fn jittered(wait: Duration, rng: &mut fastrand::Rng) -> Duration {
     wait.mul_f64(0.5 + rng.f64() / 2.0)
 }
@@ -27,7 +27,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn waits_double_up_to_their_bound() {
+    fn the_backoff_doubles_up_to_its_maximum() {
         let mut rng = fastrand::Rng::with_seed(1);
         let (min, max) = (Duration::from_millis(10), Duration::from_secs(1));
         for (failures, whole) in [(1, 10), (2, 20), (5, 160), (8, 1000), (u32::MAX, 1000)] {

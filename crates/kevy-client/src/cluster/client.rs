@@ -5,13 +5,16 @@ use crate::methods::cluster_methods;
 use crate::stream::prelude::*;
 use crate::{Client, Pipeline, Subscriber};
 
-/// A blocking client with one connection to each shard, opened when first needed after the start.
+/// A blocking client with one connection to each shard. After the initial connect, new connections are opened on demand.
 ///
-/// Each command goes to the shard that owns its first key, so that no shard has to forward it; where servers share out writing by
-/// prefix, to the one that writes the key. The client follows `MOVED`, `ASK` and `MISDIRECTED` (and remembers who writes a prefix),
-/// waits when it is told `QUIESCED`, `TRYAGAIN`, `LOADING` or `CLUSTERDOWN`, and connects anew when a connection fails. A write that
-/// may have been carried out is not sent again: its error is the caller's. It remembers every primary and replica that it has been
-/// told of, so a call waits for a failover and goes on at the new primary, also when the seed is gone. All of that is bounded by [`ClusterOptions`].
+/// Each command goes to the shard that owns its first key, so that no shard has to forward it. If key
+/// prefixes are assigned to different servers (scopes), it goes to the server that writes the key. The client
+/// follows `MOVED`, `ASK` and `MISDIRECTED`, and remembers the writer of each prefix. It waits and retries
+/// after `QUIESCED`, `TRYAGAIN`, `LOADING` or `CLUSTERDOWN`, and reconnects when a connection fails.
+///
+/// A write that may have run is not resent: the caller gets the error. The client remembers the primaries and
+/// replicas that it has seen, so a call can wait for a failover and continue on the new primary, even if the
+/// seed node is gone. [`ClusterOptions`] limits all retries.
 ///
 /// ```no_run
 /// use kevy_client::ClusterClient;
@@ -33,8 +36,7 @@ pub struct ClusterClient {
 cluster_methods!(ClusterClient, Client, Subscriber);
 
 impl ClusterClient {
-    /// Sends commands to their shards without waiting between them, and gives their replies in order. What is redirected
-    /// is sent again by itself, after the others.
+    /// Pipelines commands to their shards, and returns the replies in order. Redirected commands are resent one by one, after the others.
     ///
     /// ```no_run
     /// # let mut cc = kevy_client::ClusterClient::connect("127.0.0.1", 6005)?;
@@ -49,7 +51,7 @@ impl ClusterClient {
     ///
     /// # Errors
     ///
-    /// When a command failed in every way it can be carried out; what the others did is unknown then.
+    /// When a command fails and cannot be retried any further. The outcome of the other commands is then unknown.
     pub fn pipeline(&mut self, fill: impl FnOnce(&mut Pipeline)) -> KevyResult<Vec<Reply>> {
         wait!(self.driver.run(&Pipeline::filled(fill)?))
     }

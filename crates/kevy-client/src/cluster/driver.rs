@@ -1,4 +1,4 @@
-//! Sends commands to the nodes that the router chooses, on any host.
+//! Sends commands to the nodes that the router chooses. The blocking and tokio clients share this code.
 
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
@@ -14,8 +14,7 @@ use crate::{Address, Call, ClusterOptions, FromReply, KevyError, KevyResult, Opt
 
 mod pipeline;
 
-/// The most nodes that one topology refresh asks without success, and the most that may time out. The next refresh
-/// continues with others.
+/// One topology refresh tries at most `MAX_ASKED` nodes, and gives up after `MAX_SILENT` timeouts. The next refresh tries other nodes.
 const MAX_ASKED: usize = 16;
 const MAX_SILENT: usize = 3;
 
@@ -23,7 +22,7 @@ const MAX_SILENT: usize = 3;
 pub(crate) struct Driver<C> {
     router: Router,
     clients: HashMap<Address, C>,
-    /// A connection on which the user watched keys is gone, and the user does not know.
+    /// Whether a connection with an active `WATCH` was lost, and no error has reported that to the user yet.
     has_lost_watch: bool,
     refreshed_at: Instant,
 }
@@ -49,7 +48,7 @@ impl<C: LinkOwner> Driver<C> {
                 if !driver.router.has_replicas() {
                     return Err(error);
                 }
-                // A failover may be under way: the first command waits for it.
+                // A failover may be in progress. Connect anyway, and let the first command wait for the new primary.
                 driver.router.suspect(&node);
                 break;
             }
@@ -78,7 +77,7 @@ impl<C: LinkOwner> Driver<C> {
             }
             self.prepare(&mut routed).await;
         }
-        // A transaction on a new connection would run unguarded.
+        // Report a lost `WATCH`. Otherwise the user's transaction would run on the new connection without its protection.
         if std::mem::take(&mut self.has_lost_watch) {
             return Err(KevyError::Closed);
         }
@@ -201,7 +200,7 @@ impl<C: LinkOwner> Driver<C> {
         Ok(reply)
     }
 
-    /// The connection to a node that is to be given a command.
+    /// Returns the connection for sending a command to `node`. A node that is suspected to be down must answer a `PING` first.
     async fn reach(&mut self, node: &Address) -> KevyResult<&mut Link<C::Socket>> {
         if self.router.is_doubtful(node) && !self.transaction(node).multi {
             let limit = Some(self.router.options().probe_timeout);
@@ -213,7 +212,7 @@ impl<C: LinkOwner> Driver<C> {
         Ok(self.client(node, None).await?.link())
     }
 
-    /// The connection to a node; a new one, made within `limit`, if need be.
+    /// Returns the client for `node`. If it has no open connection, connects with `limit` as the timeout.
     async fn client(&mut self, node: &Address, limit: Option<Duration>) -> KevyResult<&mut C> {
         let client = self.clients.get_mut(node);
         if client.is_none_or(|client| client.link().is_closed()) {
@@ -224,14 +223,14 @@ impl<C: LinkOwner> Driver<C> {
         self.clients.get_mut(node).ok_or(KevyError::Closed)
     }
 
-    /// What the user has opened on the connection to `node`.
+    /// Returns the `MULTI` and `WATCH` state of the connection to `node`.
     fn transaction(&mut self, node: &Address) -> Open {
         let client = self.clients.get_mut(node);
         client.map_or_else(Open::default, |client| client.link().transaction())
     }
 
-    /// Notices that the server has closed a connection before a write is sent on it, whose outcome would then be unknown. A
-    /// connection in `MULTI` is left to fail: the rest of the transaction must not run on another.
+    /// Drops the connection if the server has closed it. Checking before sending avoids a write with an unknown outcome. A connection in
+    /// `MULTI` is kept so that the command fails, because the rest of the transaction must not run on a new connection.
     fn drop_if_ended(&mut self, node: &Address) {
         let link = self.clients.get_mut(node).map(C::link);
         let has_ended = |link: &mut Link<_>| {
@@ -248,7 +247,7 @@ impl<C: LinkOwner> Driver<C> {
         self.clients.remove(node);
     }
 
-    /// Closes connections that no command will take any more.
+    /// Closes the connections to nodes that neither own slots nor write a known prefix.
     fn drop_strangers(&mut self) {
         let strangers = self.clients.keys().filter(|node| !self.router.knows(node));
         for node in strangers.cloned().collect::<Vec<_>>() {
@@ -256,8 +255,8 @@ impl<C: LinkOwner> Driver<C> {
         }
     }
 
-    /// Asks one node after the other who owns which slots, until one knows. If none does, all stays as it was. Gives those who
-    /// answered.
+    /// Asks nodes in turn for the topology, until one returns a valid one. If none does, the old topology
+    /// stays. Returns the nodes that replied, even with an error.
     async fn refresh(&mut self) -> Vec<Address> {
         let (mut answered, mut silent) = (Vec::new(), 0);
         for node in self.router.topology_sources().into_iter().take(MAX_ASKED) {
@@ -302,7 +301,7 @@ async fn open<S: Socket>(
     }
 }
 
-/// The replies that [`Router::learn`] reads.
+/// Fetches the replies to `CLUSTER SLOTS` and `SCOPE LIST`, for [`Router::learn`].
 async fn ask_topology<S: Socket>(
     link: &mut Link<S>,
     limit: Option<Duration>,

@@ -5,7 +5,7 @@ use std::time::Duration;
 use crate::Options;
 use crate::examples::run_example;
 
-/// What a [`crate::ClusterClient`] is opened with. Every way of trying again has its bound.
+/// The options of a [`crate::ClusterClient`]. Every kind of retry has a limit.
 ///
 /// ```
 /// use kevy_client::{ClusterOptions, Options};
@@ -20,28 +20,27 @@ use crate::examples::run_example;
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct ClusterOptions {
-    /// What its connections are opened with.
+    /// The options for each connection.
     pub connection: Options,
-    /// How many times one command is sent elsewhere (`MOVED`, `ASK`, `MISDIRECTED`) before the client gives the error
-    /// reply. 16.
+    /// How many redirects (`MOVED`, `ASK`, `MISDIRECTED`) one command follows before the client returns the error reply. Default: 16.
     pub max_redirects: u32,
-    /// How many times one command waits (`QUIESCED`, `TRYAGAIN`, `CLUSTERDOWN`, `LOADING`) before the client gives the
-    /// error reply; also for another primary, while other members answer. 100, which outlasts an election.
+    /// How many times one command waits and retries (after `QUIESCED`, `TRYAGAIN`, `CLUSTERDOWN` or `LOADING`) before the client returns
+    /// the error reply. It also limits the wait for a new primary while other members answer. Default: 100, which outlasts an election.
     pub max_pauses: u32,
-    /// How long each of these waits is, about: between a half and the whole of it, by chance. 200 ms.
+    /// The length of each pause. Random jitter shortens it by up to half. Default: 200 ms.
     pub pause: Duration,
-    /// How many times one command tries a connection that fails before the client gives the error, or, if other members answer,
-    /// waits for one of them to take over. 8.
+    /// How many times one command is retried after connection failures. The client then returns the error or,
+    /// if other members answer, waits for one of them to take over. Default: 8.
     pub max_failures: u32,
-    /// How long to wait after the first failure, about; twice as long after each further one. 10 ms.
+    /// The approximate delay after the first connection failure. It doubles with each further failure. Default: 10 ms.
     pub min_backoff: Duration,
-    /// The longest such wait. 1 s.
+    /// The maximum delay after a connection failure. Default: 1 s.
     pub max_backoff: Duration,
-    /// How long a node may take to accept a connection, and to answer, when it is asked for the topology or whether it is alive;
-    /// shorter timeouts of the connection hold. 1 s.
+    /// The connect and reply timeout for topology requests and liveness checks. Shorter timeouts in
+    /// `connection` still apply. Default: 1 s.
     pub probe_timeout: Duration,
-    /// How old the topology may be before a command asks for it first; `None` for any age. This is how the client learns of replicas
-    /// that were down when it last asked. 30 s.
+    /// The age at which the topology is refreshed before the next command, or `None` for no limit. This is
+    /// how the client discovers replicas that were down at the last refresh. Default: 30 s.
     pub refresh_interval: Option<Duration>,
 }
 
@@ -62,7 +61,7 @@ impl Default for ClusterOptions {
 }
 
 impl ClusterOptions {
-    /// Changes what connections are opened with.
+    /// Sets the options for each connection.
     #[doc = run_example!("let options = ClusterOptions::default().with_connection(Options::default().with_resp3());
 assert!(options.connection.resp3);")]
     #[must_use]
@@ -71,7 +70,7 @@ assert!(options.connection.resp3);")]
         self
     }
 
-    /// Changes how long one wait for a busy cluster is, and how many there may be.
+    /// Sets the length and the maximum number of the pauses that a command makes while the cluster is unavailable.
     #[doc = run_example!("assert_eq!(ClusterOptions::default().with_pauses(Duration::from_millis(50), 10).max_pauses, 10);")]
     #[must_use]
     pub fn with_pauses(mut self, pause: Duration, max_pauses: u32) -> Self {
@@ -80,7 +79,7 @@ assert!(options.connection.resp3);")]
         self
     }
 
-    /// Changes how long a node that is asked for the topology may be silent before another one is asked.
+    /// Sets how long to wait for a node's reply to a topology request before asking another node.
     #[doc = run_example!("let options = ClusterOptions::default().with_probe_timeout(Duration::from_secs(3));
 assert_eq!(options.probe_timeout, Duration::from_secs(3));")]
     #[must_use]
@@ -89,7 +88,7 @@ assert_eq!(options.probe_timeout, Duration::from_secs(3));")]
         self
     }
 
-    /// Changes how old the topology may be; `None` asks for it only after a failure or a redirect.
+    /// Sets the maximum age of the cached topology. With `None`, it is refreshed only after a failure or a redirect.
     #[doc = run_example!("assert_eq!(ClusterOptions::default().with_refresh_interval(None).refresh_interval, None);")]
     #[must_use]
     pub fn with_refresh_interval(mut self, interval: Option<Duration>) -> Self {
@@ -97,7 +96,7 @@ assert_eq!(options.probe_timeout, Duration::from_secs(3));")]
         self
     }
 
-    /// Changes how long to wait after failures of a connection, and how many there may be.
+    /// Sets the range of the delay after a connection failure, and the maximum number of retries.
     #[doc = run_example!("let options = ClusterOptions::default().with_backoff(Duration::from_millis(5), Duration::from_secs(1), 4);
 assert_eq!(options.max_failures, 4);")]
     #[must_use]

@@ -1,23 +1,23 @@
-//! What an error reply tells a router.
+//! Parses the error replies that ask a client to retry on another node, or later.
 
 use kevy_proto::resp::Reply;
 
 use super::Address;
 
-/// An error reply that says where, or when, the command would be carried out.
+/// An error reply that says where or when to retry the command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Redirect {
-    /// `MOVED <slot> <host:port>`: the slot belongs there, from now on.
+    /// `MOVED <slot> <host:port>`: that node now owns the slot.
     Moved { slot: u16, to: Address },
-    /// `ASK <slot> <host:port>`: this once, after `ASKING`.
+    /// `ASK <slot> <host:port>`: send only this command to that node, preceded by `ASKING`.
     Ask { to: Address },
-    /// `MISDIRECTED writer is <host:port>`: writes of this key's scope go there.
+    /// `MISDIRECTED writer is <host:port>`: that node accepts the writes for this key's prefix (scope).
     Misdirected { to: Address },
-    /// `TRYAGAIN`, `LOADING`: the same again, later.
+    /// `TRYAGAIN` or `LOADING`: retry later on the same node.
     Later,
-    /// `QUIESCED`: retry later, once the scope has its new writer.
+    /// `QUIESCED`: writes are paused during a hand-over to another node. Retry later.
     Quiesced,
-    /// `CLUSTERDOWN`: later, and perhaps elsewhere.
+    /// `CLUSTERDOWN`: retry later, possibly on another node.
     Down,
     /// `READONLY` or `NOREPLICAS primary lost quorum`: this node no longer accepts writes, and another may.
     Deposed,
@@ -55,7 +55,7 @@ pub(crate) fn is_redirect(reply: &Reply) -> bool {
     matches!(reply, Reply::Error(_)) && redirect(reply, &Address::new("", 0)).is_some()
 }
 
-/// The text of an error reply, without the place in a script that the server adds to the refusal of a `redis.call`.
+/// Returns the text of an error reply, without the ` script: ...` location that the server appends when a `redis.call` fails.
 pub(crate) fn refusal(reply: &Reply) -> Option<&str> {
     let Reply::Error(text) = reply else {
         return None;
@@ -63,7 +63,7 @@ pub(crate) fn refusal(reply: &Reply) -> Option<&str> {
     str::from_utf8(text).ok()?.split(" script: ").next()
 }
 
-/// Whether a writer says that it hears no majority.
+/// Whether the server refused a write because it has lost contact with the majority of its cluster.
 pub(crate) fn is_fenced(reply: &Reply) -> bool {
     refusal(reply).is_some_and(|text| text.starts_with("NOREPLICAS primary lost quorum"))
 }
@@ -73,7 +73,7 @@ pub(crate) fn lacks_replicas(reply: &Reply) -> bool {
     refusal(reply).is_some_and(|text| text.starts_with("NOREPLICAS Not enough good replicas"))
 }
 
-/// Reads `host:port`; a host that is left out is `from`'s.
+/// Parses `host:port`. An empty host defaults to that of `from`.
 pub(crate) fn address(text: &str, from: &Address) -> Option<Address> {
     let address = Address::parse(text.trim_end())?;
     if address.host().is_empty() {

@@ -1,8 +1,8 @@
-//! Where a command goes, and where it goes next: the decisions of a cluster's client, without I/O.
+//! The routing and retry logic of the cluster client, without I/O.
 //!
-//! A host takes a [`RoutedCall`] for a command, waits and refreshes as it says, carries the command to its target, and hands
-//! the outcome to [`Router::arrive`], until that gives the end of it. Redirects, pauses and failures are counted on the
-//! journey, and each has its bound.
+//! The driver creates a [`RoutedCall`] for each command. It performs any pause or topology refresh that the call asks
+//! for, sends the command to the call's target, and passes the outcome to [`Router::arrive`]. This repeats until
+//! `arrive` returns a result. Redirects, pauses and failures are counted for each command, and each count has a limit.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -18,23 +18,24 @@ use super::{Address, ClusterOptions, Topology};
 use crate::link::Failure;
 use crate::{Access, Call, KevyError, KevyResult, script};
 
-/// Redirects of one command that are followed without a wait. More mean that nodes disagree, as in the middle of a failover.
+/// How many redirects a command follows without a delay. More redirects mean that the nodes disagree, as they do during a failover.
 const PROMPT_REDIRECTS: u32 = 3;
 
-/// What a cluster's client knows.
+/// The client's view of the cluster, which it uses to route commands.
 #[derive(Debug)]
 pub(crate) struct Router {
     seed: Address,
     topology: Topology,
     topology_sources: TopologySources,
     writers: Writers,
-    /// A command has ended in a way that suggests another writer, and nobody has told the topology since.
+    /// Whether a failure or a refusal since the last refresh suggests that the topology has changed.
     is_stale: bool,
     /// Whether any topology has named a replica.
     has_replicas: bool,
-    /// The primary has changed and has not taken a write yet: its replicas may still be on their way to it.
+    /// Whether the primary has changed and has not accepted a write from this client yet. Its replicas may still be connecting.
     is_primary_new: bool,
-    /// Nodes that have not answered since one of them timed out or lost a command. They may all be the same failing member.
+    /// Nodes that must answer a `PING` before they get another command. When one slot owner times out or disconnects
+    /// during a command, all owners are added, since they may be shards of the same failing server.
     doubtful: BTreeSet<Address>,
     options: ClusterOptions,
     rng: fastrand::Rng,
@@ -42,7 +43,7 @@ pub(crate) struct Router {
 
 /// The routing and retry state of one command.
 ///
-/// In a pipeline many journeys begin at once, and end one after the other.
+/// A pipeline creates these for all its commands at once, and completes them in order.
 #[derive(Debug)]
 #[allow(clippy::struct_excessive_bools, reason = "they are independent")]
 pub(crate) struct RoutedCall<'a> {
@@ -67,22 +68,21 @@ pub(crate) struct RoutedCall<'a> {
 }
 
 impl<'a> RoutedCall<'a> {
-    /// The command.
     pub(crate) fn call(&self) -> &'a Call {
         self.call
     }
 
-    /// Where to send it.
+    /// The node that the next attempt goes to.
     pub(crate) fn target(&self) -> &Address {
         &self.target
     }
 
-    /// Whether `ASKING` goes before it.
+    /// Whether the command must be preceded by `ASKING`.
     pub(crate) fn is_asking(&self) -> bool {
         self.asking
     }
 
-    /// How long to wait before anything else.
+    /// Returns and clears the delay that must precede the next attempt.
     pub(crate) fn take_pause(&mut self) -> Option<Duration> {
         self.pause.take()
     }
@@ -92,12 +92,12 @@ impl<'a> RoutedCall<'a> {
         std::mem::take(&mut self.refresh)
     }
 
-    /// The command must not be sent again: it is part of a transaction, or a script that may have run.
+    /// Disables retries, for a command that is part of a transaction or a script that may have run.
     pub(crate) fn make_last(&mut self) {
         self.is_last = true;
     }
 
-    /// An earlier command of its pipeline has waited and refreshed since its first attempt, so it need not.
+    /// Skips the next pause and topology refresh, because an earlier command of the same pipeline has already done both.
     pub(crate) fn make_late(&mut self) {
         self.is_late = true;
     }
@@ -106,24 +106,24 @@ impl<'a> RoutedCall<'a> {
         self.is_last
     }
 
-    /// These nodes have answered a refresh, with a topology or without.
+    /// Records whether any node other than the target replied to a topology refresh, even with an error.
     pub(crate) fn note_witnesses(&mut self, nodes: &[Address]) {
         self.has_witness |= nodes.iter().any(|node| *node != self.target);
     }
 
-    /// After its end: whether to ask for the topology and try [`Router::resume`].
+    /// Whether a command that has failed deserves one more topology refresh, followed by [`Router::resume`].
     pub(crate) fn may_move(&self) -> bool {
         self.may_move && !self.has_moved && !self.is_last
     }
 }
 
-/// The command whose reply [`Router::learn`] reads first.
+/// Builds the request whose reply is the `slots` argument of [`Router::learn`].
 pub(crate) fn topology_call() -> Call {
     Call::read("CLUSTER").arg("SLOTS")
 }
 
 impl Router {
-    /// Knows nothing but the node to ask.
+    /// Creates a router that sends everything to `seed` until it learns the topology.
     pub(crate) fn new(seed: Address, options: ClusterOptions) -> Self {
         Self {
             topology: Topology::of_one(seed.clone()),
@@ -148,24 +148,25 @@ impl Router {
         self.topology.nodes()
     }
 
-    /// Whether a connection to `address` may be of use again.
+    /// Whether `address` owns slots or writes a known prefix, so that its connection is worth keeping.
     pub(crate) fn knows(&self, address: &Address) -> bool {
         self.topology.nodes().contains(address) || self.writers.contains(address)
     }
 
-    /// Whom to ask for the topology, in order.
+    /// Returns the nodes to ask for the topology, in order of preference.
     pub(crate) fn topology_sources(&self) -> Vec<Address> {
         self.topology_sources.in_order()
     }
 
-    /// Where to subscribe, in order: what is published reaches the owners for certain.
+    /// Returns the nodes to subscribe on, in order of preference. Slot owners come first, since they are sure
+    /// to receive published messages.
     pub(crate) fn publishers(&self) -> Vec<Address> {
         let mut others = self.topology_sources();
         others.retain(|node| !self.nodes().contains(node));
         [self.nodes(), &others].concat()
     }
 
-    /// `node` was asked for the topology.
+    /// Records that `node` was asked for the topology, so that the next refresh starts with another node.
     pub(crate) fn note_asked(&mut self, node: &Address, was_silent: bool) {
         self.topology_sources.note_asked(node, was_silent);
     }
@@ -174,17 +175,17 @@ impl Router {
         self.has_replicas
     }
 
-    /// Whether `node` has to answer a `PING` before it is given a command. A write to a silent node could not be sent again.
+    /// Whether `node` must answer a `PING` before it gets a command. A `PING` that times out can be retried, but a write cannot.
     pub(crate) fn is_doubtful(&self, node: &Address) -> bool {
         self.doubtful.contains(node)
     }
 
-    /// `node` has answered a `PING`.
+    /// Records that `node` has answered a `PING`.
     pub(crate) fn trust(&mut self, node: &Address) {
         self.doubtful.remove(node);
     }
 
-    /// The connection to `node` has ended, or its user was refused on it: another member may be the primary.
+    /// Marks the topology as stale, because the connection to `node` closed or a command on it was refused. The primary may have changed.
     pub(crate) fn suspect(&mut self, node: &Address) {
         self.is_stale = true;
         self.topology_sources.note_asked(node, false);
@@ -195,7 +196,7 @@ impl Router {
         self.is_stale
     }
 
-    /// Whether to ask for the topology before the next command departs, `age` after the last time.
+    /// Whether to refresh the topology before the next command. `age` is the time since the last refresh.
     pub(crate) fn wants_refresh(&mut self, age: Duration) -> bool {
         let interval = self.options.refresh_interval;
         let is_routine = !self.is_stale() && interval.is_some_and(|interval| age >= interval);
@@ -206,11 +207,11 @@ impl Router {
         is_routine || self.is_stale()
     }
 
-    /// Takes the replies to [`topology_call`] and [`scopes_call`](super::writers::scopes_call) that `from` gave.
+    /// Updates the topology from the replies of the node `from` to [`topology_call`] and [`scopes_call`](super::writers::scopes_call).
     ///
     /// # Errors
     ///
-    /// When the first is no topology; all stays as it was.
+    /// When `slots` is not a valid `CLUSTER SLOTS` reply. The router is then unchanged.
     pub(crate) fn learn(&mut self, slots: Reply, scopes: Reply, from: &Address) -> KevyResult<()> {
         let topology = Topology::read(slots, from)?;
         self.is_primary_new |= self.has_replicas && topology.nodes() != self.nodes();
@@ -242,23 +243,24 @@ impl Router {
         }
     }
 
-    /// Looks the target up again if the last one failed. After a refresh.
+    /// Looks the command's target up again if the last attempt requires it. Call this after any topology refresh.
     pub(crate) fn reroute(&self, routed: &mut RoutedCall<'_>) {
         if std::mem::take(&mut routed.reroute) {
             routed.target = self.target(routed.call, routed.failures);
         }
     }
 
-    /// Takes up a journey that [may move](Journey::may_move), after a refresh; whether its target has been replaced.
+    /// Returns whether to retry a failed command, which is the case if a refresh has just removed its target
+    /// from the topology. See [`RoutedCall::may_move`].
     pub(crate) fn resume(&self, routed: &mut RoutedCall<'_>) -> bool {
         routed.has_moved = true;
         routed.reroute = !self.knows(&routed.target) && !self.is_stale;
         routed.reroute
     }
 
-    /// Commands without key go to the first node; if nodes fail, to the next.
+    /// Chooses the node for a command. A command without a key goes to the first node, and to the next node after each failure.
     fn target(&self, call: &Call, failures: u32) -> Address {
-        // Reads go to the scope's writer too, since other nodes may lack its keys.
+        // If the key's prefix has its own writer, reads go there too, since other nodes may lack the key.
         let writer = self.writers.of(call);
         let owner = || self.topology.owner(slot_of(call.slot_bytes()?));
         let target = writer.or_else(owner).cloned();
@@ -331,21 +333,21 @@ impl Router {
                 self.send_on(routed, to)
             }
             Redirect::Quiesced if self.nodes().contains(&routed.target) => self.look_again(routed),
-            // The writer of a scope says `MISDIRECTED` once it has moved.
+            // Retry on the same node. If it is handing a scope over, it will reply `MISDIRECTED` with the new writer afterwards.
             Redirect::Later | Redirect::Quiesced => self.pause(routed),
             Redirect::Down => self.look_again(routed),
             Redirect::Deposed => {
                 if self.writers.forget(&routed.target) || self.has_replicas {
                     return self.look_again(routed);
                 }
-                // Nobody is known who could be elected, so there is nothing to wait for.
+                // No replica is known, so there is no election to wait for.
                 routed.may_move = true;
                 false
             }
         }
     }
 
-    /// Waits, and asks another node who owns the key then.
+    /// Schedules a pause, followed by a topology refresh from another node. Returns whether the command may still be retried.
     fn look_again(&mut self, routed: &mut RoutedCall<'_>) -> bool {
         self.topology_sources.note_asked(&routed.target, false);
         (routed.refresh, routed.reroute) = (true, true);
@@ -393,7 +395,7 @@ impl Router {
         None
     }
 
-    /// A connection to `node` has failed or timed out.
+    /// Records that a connection to `node` failed or timed out.
     fn note_lost(&mut self, node: &Address, sent: bool, is_silent: bool) {
         self.topology_sources.note_asked(node, is_silent);
         if !sent || is_silent {
@@ -426,8 +428,8 @@ impl Router {
 /// connection failed.
 pub(crate) type Outcomes = Vec<Option<Result<Reply, Failure>>>;
 
-/// Notes that a connection failed while the commands at `positions` were on it: the first of them has the error, and each
-/// write that may have arrived has one, too.
+/// Records a connection failure for the pipelined commands at `positions`. The first command gets `failure`, and each
+/// later write that may have reached the server gets `Closed`. The others get no outcome, and are retried.
 pub(crate) fn note_failure(
     routed_calls: &[RoutedCall<'_>],
     positions: &[usize],

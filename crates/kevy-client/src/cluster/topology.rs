@@ -1,4 +1,4 @@
-//! Who owns a slot, as `CLUSTER SLOTS` says. The client never deals out slots itself.
+//! The map from slots to nodes, as reported by `CLUSTER SLOTS`. The client never computes the assignment itself.
 
 use std::fmt;
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use crate::examples::run_example;
 use crate::{KevyError, KevyResult};
 use kevy_proto::resp::values::elements;
 
-/// Where a server listens. Cloning shares the host's name.
+/// A server's host and port. Clones share the host string.
 ///
 /// ```
 /// use kevy_client::Address;
@@ -67,10 +67,10 @@ impl fmt::Display for Address {
     }
 }
 
-/// No shard owns the slot, as far as is known.
+/// Marks a slot without a known owner.
 const NOBODY: u16 = u16::MAX;
 
-/// Most nodes that one topology may name: each owns a slot at least.
+/// The maximum number of owners in a topology, since each owns at least one slot.
 const MAX_NODES: usize = SLOTS as usize;
 
 /// The owner of each slot.
@@ -79,13 +79,14 @@ pub(crate) struct Topology {
     nodes: Vec<Address>,
     /// Index into `nodes` for each slot, or [`NOBODY`].
     owners: Vec<u16>,
-    /// Owners and replicas, range by range, so that neighbours are of different members. May name one twice.
+    /// The owner and the replicas of each slot range, in reply order, so adjacent entries belong to different
+    /// servers. May contain duplicates.
     listed: Vec<Address>,
     has_replicas: bool,
 }
 
 impl Topology {
-    /// Knows one node, to which everything goes.
+    /// Creates a topology in which `node` owns every slot.
     pub(crate) fn of_one(node: Address) -> Self {
         Self {
             listed: vec![node.clone()],
@@ -95,11 +96,11 @@ impl Topology {
         }
     }
 
-    /// Reads the reply of `CLUSTER SLOTS` that `from` gave: a node without a host is on `from`'s.
+    /// Parses the `CLUSTER SLOTS` reply of the node `from`. A missing host defaults to that of `from`.
     ///
     /// # Errors
     ///
-    /// When it is no such reply, or names no node.
+    /// When the reply is malformed or lists no node.
     pub(crate) fn read(reply: Reply, from: &Address) -> KevyResult<Self> {
         let mut topology = Self {
             listed: Vec::new(),
@@ -132,12 +133,12 @@ impl Topology {
         Ok(topology)
     }
 
-    /// The nodes that own slots, in the order they were named in.
+    /// The nodes that own slots, in order of first appearance.
     pub(crate) fn nodes(&self) -> &[Address] {
         &self.nodes
     }
 
-    /// Every node that was named, owner or replica.
+    /// All owners and replicas in the `CLUSTER SLOTS` reply.
     pub(crate) fn listed(&self) -> &[Address] {
         &self.listed
     }
@@ -153,7 +154,7 @@ impl Topology {
         self.nodes.get(usize::from(*index))
     }
 
-    /// The slot has moved.
+    /// Records the new owner of a slot.
     pub(crate) fn assign(&mut self, slot: u16, owner: Address) {
         if let (Ok(index), Some(place)) =
             (self.index(owner), self.owners.get_mut(usize::from(slot)))
@@ -183,7 +184,7 @@ fn slot(reply: Reply) -> KevyResult<usize> {
     Ok(slot)
 }
 
-/// `[host, port, ..]`.
+/// Parses a node entry of `CLUSTER SLOTS`: `[host, port, ..]`.
 fn node(reply: Reply, from: &Address) -> KevyResult<Address> {
     let mut parts = elements(reply)?.into_iter();
     let (Some(host), Some(port)) = (parts.next(), parts.next()) else {

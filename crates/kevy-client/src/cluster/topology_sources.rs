@@ -1,6 +1,6 @@
-//! Every address that a cluster's client has learned, and whom of them to ask for the topology next.
+//! The node addresses that a cluster client has seen, and the order in which it asks them for the topology.
 //!
-//! They take turns, because the one that answered last may be cut off from the others and repeat an old view for ever.
+//! Nodes are asked round-robin, because a node that is partitioned from the others could return a stale topology forever.
 
 use std::collections::BTreeMap;
 
@@ -9,8 +9,8 @@ use super::Address;
 /// How many addresses are remembered besides the seed. Those that were learned least recently are dropped first.
 const MAX_INFORMANTS: usize = 4096;
 
-/// For this many counted events per known address, a node that timed out is asked only if the others fail. A refresh is
-/// about four events.
+/// The penalty for a node that timed out: its `turn` is delayed by this many ticks of `count` per known
+/// address. Until then it is asked only if the others fail. One topology refresh takes about four ticks.
 const SILENT_EVENTS: u64 = 16;
 
 #[derive(Clone, Copy, Debug)]
@@ -25,7 +25,7 @@ struct Entry {
 pub(crate) struct TopologySources {
     seed: Address,
     all: BTreeMap<Address, Entry>,
-    /// Counts events, to order them.
+    /// A logical clock, which advances when addresses are learned or a node is asked.
     count: u64,
 }
 
@@ -39,7 +39,7 @@ impl TopologySources {
         }
     }
 
-    /// Remembers addresses; new ones get their turns in this order.
+    /// Remembers addresses. New ones join the end of the round-robin order.
     pub(crate) fn learn(&mut self, addresses: &[Address]) {
         let named = self.count + 1;
         for address in addresses {
@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn the_seed_and_the_latest_addresses_are_kept_at_the_bound() {
+    fn the_seed_and_the_newest_addresses_are_kept_when_the_list_is_full() {
         let mut topology_sources = TopologySources::new(node(0));
         topology_sources.learn(&[node(1)]);
         let latest: Vec<_> = (2..).take(MAX_INFORMANTS).map(node).collect();

@@ -1,7 +1,8 @@
 //! The client's cache of which server writes each key prefix.
 //!
-//! A kevy tells its scopes (`SCOPE LIST`): the prefixes, and where else each is written. What `MISDIRECTED` says later is kept by
-//! scope. From a server that tells no scopes it is kept by a guess: keys that are the same up to their last colon have one writer.
+//! `SCOPE LIST` reports a server's scopes (key prefixes with one writer each), with the writer's address if
+//! it is another server. A later `MISDIRECTED` reply updates the writer of the whole scope. If the server
+//! lists no scopes, the client assumes that keys which are equal up to their last colon have the same writer.
 
 use std::collections::BTreeMap;
 
@@ -12,10 +13,10 @@ use super::Address;
 use super::redirect::{address, is_fenced};
 use crate::{Call, FromReply, script};
 
-/// Prefixes whose writer is remembered; beyond it all are forgotten, and learned again as they are met.
+/// The maximum number of cached prefixes. When it is exceeded, the cache is cleared, and later redirects refill it.
 const MAX_WRITERS: usize = 4096;
 
-/// The longest prefix that is remembered: a key may be of any length.
+/// The maximum length of a cached prefix. It bounds memory use, since keys can be of any length.
 const MAX_PREFIX_BYTES: usize = 1024;
 
 /// The command whose reply [`Writers::learn`] reads.
@@ -23,16 +24,17 @@ pub(crate) fn scopes_call() -> Call {
     Call::read("SCOPE").arg("LIST")
 }
 
-/// Who writes keys that the client's own server, or cluster, does not.
+/// Maps key prefixes to their writers, for prefixes that are written outside the server or cluster that the client connected to.
 #[derive(Debug, Default)]
 pub(crate) struct Writers {
-    /// The prefixes that the server has told, the longest first.
+    /// The prefixes from `SCOPE LIST`, longest first.
     scopes: Vec<Vec<u8>>,
     by_prefix: BTreeMap<Vec<u8>, Address>,
 }
 
 impl Writers {
-    /// Takes the reply to [`scopes_call`] that `from` gave. A server without scopes says an error, which changes nothing.
+    /// Replaces the cache with the reply of the node `from` to [`scopes_call`]. A server without scopes
+    /// replies with an error, which is ignored.
     pub(crate) fn learn(&mut self, reply: Reply, from: &Address) {
         let Ok(mut scopes) = Vec::<(Vec<u8>, String)>::from_reply(reply) else {
             return;
@@ -47,7 +49,7 @@ impl Writers {
         self.scopes = scopes.into_iter().map(|(prefix, _)| prefix).collect();
     }
 
-    /// Who writes the key of a command, if it is somebody else.
+    /// Returns the cached writer for the prefix of the command's key, if there is one.
     pub(crate) fn of(&self, call: &Call) -> Option<&Address> {
         self.by_prefix.get(self.prefix(call.key_bytes()?))
     }
@@ -76,17 +78,19 @@ impl Writers {
         self.by_prefix.values().any(|known| known == writer)
     }
 
-    /// Whether there is one writer, as far as is known.
+    /// Whether no prefixes are known, so that one primary presumably writes all keys.
     pub(crate) fn is_empty(&self) -> bool {
         self.scopes.is_empty() && self.by_prefix.is_empty()
     }
 
-    /// Whether a script that met a fenced scope may have written in another one before. The server says so of its other refusals.
+    /// Whether `call` is a script that lost-quorum fencing may have stopped halfway: it may have written under one prefix before
+    /// another prefix refused it. For other refusals, the server's error says whether the script has written.
     pub(crate) fn may_have_written(&self, call: &Call, reply: &Reply) -> bool {
         !self.is_empty() && is_fenced(reply) && script::may_write(call)
     }
 
-    /// What keys with the same writer as this one begin with.
+    /// Returns the prefix under which the writer of `key` is cached: its longest scope, or else the key up to
+    /// its last colon, or the whole key.
     fn prefix<'k>(&self, key: &'k [u8]) -> &'k [u8] {
         let scope = self.scopes.iter().find(|scope| key.starts_with(scope));
         let colon = || key.iter().rposition(|byte| *byte == b':');

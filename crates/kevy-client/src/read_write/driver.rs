@@ -1,4 +1,4 @@
-//! Sends commands to the servers that the router chooses, on any host.
+//! Sends commands to the servers that the router chooses. The blocking and tokio clients share this code.
 
 use std::collections::HashMap;
 
@@ -32,13 +32,13 @@ impl<S: Socket> Driver<S> {
         Ok(driver)
     }
 
-    /// Sends a command with the access that the primary's `COMMAND` gives it.
+    /// Sends a command as a read if the primary's `COMMAND` reply marks it as read-only, and otherwise as a write.
     pub(crate) async fn request(&mut self, call: &Call) -> KevyResult<Reply> {
         let access = self.router.access(call.words().at(0));
         self.send(call, access).await
     }
 
-    /// Carries a command until it arrives: to any replica with [`Access::Read`], else to the one who writes its key.
+    /// Sends a command, with retries. With [`Access::Read`] it may go to a replica. Otherwise it goes to the server that writes its key.
     pub(crate) async fn send(&mut self, call: &Call, access: Access) -> KevyResult<Reply> {
         let mut routed = self.router.begin_call(call, access);
         loop {

@@ -1,8 +1,8 @@
-//! Where a command goes among a primary, its replicas, and others that write: the decisions of [`super::ReadWriteClient`] and its
-//! twin, without I/O.
+//! The routing and retry logic of [`super::ReadWriteClient`] and its async counterpart, without I/O.
 //!
-//! A host takes a [`RoutedCall`] for a command, waits as it says, carries [`RoutedCall::call`] to its target, and hands the outcome to
-//! [`Router::arrive`], until that gives the end of it. On the way the client may have questions of its own.
+//! The driver creates a [`RoutedCall`] for each command. It performs any pause that the call asks for, sends
+//! [`RoutedCall::call`] to the call's target, and passes the outcome to [`Router::arrive`]. This repeats until `arrive`
+//! returns a result. Between attempts, the router may send `ROLE` or `SCOPE LIST` to find the current writer.
 
 use std::borrow::Cow;
 use std::collections::HashSet;
@@ -18,24 +18,24 @@ use crate::cluster::writers::{Writers, scopes_call};
 use crate::link::Failure;
 use crate::{Access, Call, FromReply, KevyError, KevyResult};
 
-/// How often a command is tried at those who write.
+/// The maximum number of attempts for one command, not counting reads from replicas.
 const MAX_ATTEMPTS: u32 = 7;
-/// The first wait between attempts, about; twice as long after each further one.
+/// The approximate delay before the first retry. It doubles with each further attempt.
 const MIN_WAIT: Duration = Duration::from_millis(5);
 /// The longest wait between attempts.
 const MAX_WAIT: Duration = Duration::from_millis(80);
 
-/// What the client knows.
+/// The client's view of the servers, which it uses to route commands.
 #[derive(Debug)]
 pub(crate) struct Router {
     primary: Address,
     replicas: Vec<Address>,
-    /// The replica that was asked last.
+    /// The index of the replica that got the last read.
     turn: usize,
     writers: Writers,
     /// The writer that last timed out, and may have been replaced since.
     silent: Option<Address>,
-    /// Commands that change nothing, in lower case, as the primary's `COMMAND` says.
+    /// The lowercase names of the read-only commands, from the primary's `COMMAND` reply.
     reads: HashSet<Vec<u8>>,
     rng: fastrand::Rng,
 }
@@ -60,12 +60,12 @@ enum Stage {
     Writing,
     /// The replica at this index is asked whether it has become the primary.
     Searching { replica: usize },
-    /// The primary is asked for the writers of scopes.
+    /// The primary is asked which server writes each key prefix (`SCOPE LIST`).
     Learning,
 }
 
 impl RoutedCall<'_> {
-    /// What to send: the command, or a question.
+    /// Returns the request to send next: the user's command, or a query that locates the writer.
     pub(crate) fn call(&self) -> Cow<'_, Call> {
         match self.stage {
             Stage::Reading { .. } | Stage::Writing => Cow::Borrowed(self.call),
@@ -74,22 +74,22 @@ impl RoutedCall<'_> {
         }
     }
 
-    /// Where to send it.
+    /// The server that the next request goes to.
     pub(crate) fn target(&self) -> &Address {
         &self.target
     }
 
-    /// How long to wait before sending it.
+    /// Returns and clears the delay that must precede the next attempt.
     pub(crate) fn take_pause(&mut self) -> Option<Duration> {
         self.pause.take()
     }
 
-    /// Whether the command itself is on its way to one who may write.
+    /// Whether the request is the user's command, addressed to the primary or to the writer of its key's prefix.
     pub(crate) fn is_writing(&self) -> bool {
         matches!(self.stage, Stage::Writing)
     }
 
-    /// The command must not be sent again: it is part of a transaction, or a script that may have run.
+    /// Disables retries, for a command that is part of a transaction or a script that may have run.
     pub(crate) fn make_last(&mut self) {
         self.is_last = true;
     }
@@ -116,22 +116,22 @@ impl Router {
         }
     }
 
-    /// Takes the primary's reply to `COMMAND`.
+    /// Learns which commands are read-only from the primary's reply to `COMMAND`.
     ///
     /// # Errors
     ///
-    /// When it is none.
+    /// When the reply is an error or is malformed.
     pub(crate) fn learn_commands(&mut self, commands: Reply) -> KevyResult<()> {
         self.reads = reads(commands)?;
         Ok(())
     }
 
-    /// Takes the primary's reply to [`scopes_call`].
+    /// Learns the writer of each key prefix from the primary's reply to [`scopes_call`].
     pub(crate) fn learn_scopes(&mut self, scopes: Reply) {
         self.writers.learn(scopes, &self.primary);
     }
 
-    /// Whether a command, given by its name, changes anything.
+    /// Returns whether the named command reads or writes. Unknown commands count as writes.
     pub(crate) fn access(&self, name: &[u8]) -> Access {
         if self.reads.contains(&name.to_ascii_lowercase()) {
             Access::Read
@@ -140,16 +140,16 @@ impl Router {
         }
     }
 
-    /// Whether a connection to `address` may be of use again.
+    /// Whether `address` is the primary, a replica or a known writer, so that its connection is worth keeping.
     pub(crate) fn knows(&self, address: &Address) -> bool {
         self.primary == *address
             || self.replicas.contains(address)
             || self.writers.contains(address)
     }
 
-    /// Begins a command's journey: to any replica with [`Access::Read`], else to the one who writes its key.
+    /// Begins to route a command. With [`Access::Read`] it goes to a replica, and otherwise to the server that writes its key.
     ///
-    /// Replicas have what their primary writes, and no more: where others write, too, a read goes to the writer as well.
+    /// A replica has only its own primary's keys. So if key prefixes have different writers, reads go to the key's writer too.
     pub(crate) fn begin_call<'a>(&mut self, call: &'a Call, access: Access) -> RoutedCall<'a> {
         let mut routed = RoutedCall {
             call,
@@ -198,7 +198,7 @@ impl Router {
         None
     }
 
-    /// Goes to the replica whose turn it is, if there are any `left` to ask, or to the primary.
+    /// Routes a read to the next replica in round-robin order. `left` counts the untried replicas; at 0, the read goes to the primary.
     fn read(&mut self, routed: &mut RoutedCall<'_>, left: usize) {
         if let Some(left) = left.checked_sub(1) {
             self.turn = (self.turn + 1) % self.replicas.len();
@@ -273,7 +273,7 @@ impl Router {
         }
     }
 
-    /// Asks the replica of this index, or, after the last one, waits and tries the primary again.
+    /// Schedules a `ROLE` query to the replica at this index. After the last replica, schedules a pause and a retry on the old primary.
     fn search(&mut self, routed: &mut RoutedCall<'_>, replica: usize) {
         if let Some(address) = self.replicas.get(replica) {
             routed.go_to(address, Stage::Searching { replica });

@@ -1,4 +1,4 @@
-//! Feeds a [`Subscription`] from a connection, on any host.
+//! Feeds a [`Subscription`] from a connection. The blocking and tokio subscribers share this code.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use crate::{Call, KevyResult, Options, PubsubEvent, Subscription};
 pub(crate) struct Driver<S> {
     link: Link<S>,
     pub(crate) subscription: Subscription,
-    /// For messages; acknowledgements have the timeout of the link.
+    /// The timeout for receiving a message. Waiting for an acknowledgement uses the link's own timeout.
     pub(super) read_timeout: Option<Duration>,
 }
 
@@ -36,7 +36,7 @@ impl<S: Socket> Driver<S> {
         })
     }
 
-    /// Sends a command of the subscription, and waits for all its acknowledgements.
+    /// Sends a subscribe or unsubscribe command, and waits for all its acknowledgements.
     pub(crate) async fn acknowledged(&mut self, call: &Call) -> KevyResult<()> {
         self.transmit(call).await?;
         while !self.subscription.is_acknowledged() {

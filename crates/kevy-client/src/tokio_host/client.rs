@@ -8,7 +8,7 @@ use crate::methods::client_methods;
 use crate::transaction::outcome;
 use crate::{Pipeline, TransactionReplies};
 
-/// The twin of [`crate::Client`] on tokio.
+/// The async counterpart of [`crate::Client`], for tokio.
 ///
 /// ```no_run
 /// # async fn example() -> kevy_client::KevyResult<()> {
@@ -29,18 +29,18 @@ pub struct AsyncClient {
 client_methods!(AsyncClient, async);
 
 impl AsyncClient {
-    /// Commands to send without waiting between them.
+    /// Starts building a pipeline.
     #[doc = example!(client: "AsyncClient", "let replies = client.pipeline().cmd(&[\"INCR\", \"n\"]).cmd(&[\"GET\", \"n\"]).execute().await?;")]
     pub fn pipeline(&mut self) -> AsyncPipeline<'_> {
         AsyncPipeline::of_client(self)
     }
 
-    /// Carries out commands between `MULTI` and `EXEC`, all or none; `None` if a watched key has changed. However it ends, also
-    /// by an error or by being cancelled, no key is watched afterwards.
+    /// Runs commands atomically between `MULTI` and `EXEC`. Returns `None` if a watched key has changed. All
+    /// keys are unwatched afterwards, even if the call fails or is cancelled.
     ///
     /// # Errors
     ///
-    /// The server's refusal of a command that cannot be queued; when the connection fails or nothing comes in time.
+    /// When the server refuses to queue a command, or the connection fails or times out.
     #[doc = example!(client: "AsyncClient", "let replies = client.transaction(|t| {
     t.cmd(&[\"INCR\", \"n\"]).cmd(&[\"GET\", \"n\"]);
 }).await?;")]
@@ -53,7 +53,7 @@ impl AsyncClient {
         calls.extend(filled.inspect_err(|_| self.link.set_transaction_abandoned(true))?);
         calls.push(Call::write("EXEC"));
         let replies = self.link.run(&calls).await?;
-        // Something is still open only if `MULTI` was refused.
+        // If the server refused `MULTI`, keys may still be watched. Unwatch them before the next command.
         self.link.set_transaction_abandoned(true);
         let replies = outcome(replies)?;
         Ok(replies.map(TransactionReplies::new))

@@ -5,7 +5,7 @@ use super::{AsyncClient, AsyncPipeline, AsyncSubscriber};
 use crate::cluster::driver::Driver;
 use crate::methods::cluster_methods;
 
-/// The twin of [`crate::ClusterClient`] on tokio.
+/// The async counterpart of [`crate::ClusterClient`], for tokio.
 ///
 /// ```no_run
 /// # async fn example() -> kevy_client::KevyResult<()> {
@@ -25,8 +25,7 @@ pub struct AsyncClusterClient {
 cluster_methods!(AsyncClusterClient, AsyncClient, AsyncSubscriber, async);
 
 impl AsyncClusterClient {
-    /// Commands to send to their shards without waiting between them. What is redirected is sent again by itself, after
-    /// the others.
+    /// Starts building a pipeline whose commands go to their keys' shards. Redirected commands are resent one by one, after the others.
     #[doc = example!(cc: "AsyncClusterClient", "let replies = cc.pipeline().cmd(&[\"INCR\", \"a\"]).cmd(&[\"INCR\", \"b\"]).execute().await?;")]
     pub fn pipeline(&mut self) -> AsyncPipeline<'_> {
         AsyncPipeline::of_cluster(self)

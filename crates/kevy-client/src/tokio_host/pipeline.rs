@@ -1,4 +1,4 @@
-//! A pipeline to `.await`.
+//! The pipeline builder of the async clients.
 
 use kevy_proto::resp::Reply;
 
@@ -7,7 +7,7 @@ use crate::examples::example;
 use crate::link::LinkOwner;
 use crate::{Call, KevyResult, Pipeline};
 
-/// Commands that are sent without waiting for each other's replies: the twin of [`Pipeline`] on tokio.
+/// Commands that are sent without waiting for each other's replies. This is the async counterpart of [`Pipeline`].
 ///
 /// ```no_run
 /// # async fn example(mut client: kevy_client::AsyncClusterClient) -> kevy_client::KevyResult<()> {
@@ -45,25 +45,25 @@ impl<'a> AsyncPipeline<'a> {
         }
     }
 
-    /// Adds a command, its name first. A cluster's client takes the first argument for its key.
+    /// Adds a command, given as its name and arguments. A cluster client treats the first argument as the key.
     #[doc = example!(pipeline: "AsyncPipeline<'_>", "let replies = pipeline.cmd(&[\"INCR\", \"n\"]).execute().await?;")]
     pub fn cmd<A: AsRef<[u8]>>(mut self, words: &[A]) -> Self {
         self.pipeline.cmd(words);
         self
     }
 
-    /// Adds a command that says which of its arguments is the key.
+    /// Adds a [`Call`], which specifies its own routing key.
     #[doc = example!(pipeline: "AsyncPipeline<'_>", "let replies = pipeline.call(kevy_client::Call::write(\"INCR\").key(b\"n\")).execute().await?;")]
     pub fn call(mut self, call: Call) -> Self {
         self.pipeline.call(call);
         self
     }
 
-    /// Sends the commands, and gives their replies in order; error replies are [`Reply::Error`].
+    /// Sends the commands, and returns their replies in order. Error replies are returned as [`Reply::Error`].
     ///
     /// # Errors
     ///
-    /// When the connection fails or nothing comes in time; what was carried out is unknown then.
+    /// When the connection fails or times out. It is then unknown which commands ran.
     #[doc = example!(pipeline: "AsyncPipeline<'_>", "let replies = pipeline.cmd(&[\"INCR\", \"n\"]).execute().await?;")]
     pub async fn execute(self) -> KevyResult<Vec<Reply>> {
         let calls = self.pipeline.into_calls()?;

@@ -1,11 +1,11 @@
-//! A primary and its replicas, on tokio.
+//! The async client for a primary and its replicas.
 
 use super::prelude::*;
 use super::stream::Stream;
 use crate::methods::read_write_methods;
 use crate::read_write::driver::Driver;
 
-/// The twin of [`crate::ReadWriteClient`] on tokio.
+/// The async counterpart of [`crate::ReadWriteClient`], for tokio.
 ///
 /// ```no_run
 /// # async fn example() -> kevy_client::KevyResult<()> {

@@ -1,4 +1,4 @@
-//! The tokio host's sockets.
+//! The socket implementation of the tokio clients.
 
 use std::io;
 use std::net::SocketAddr;
@@ -61,7 +61,7 @@ impl Socket for Stream {
     }
 }
 
-/// Tries each address, for `limit` each, until one answers.
+/// Tries the addresses in order until one accepts the connection. `limit` is the timeout for each address.
 async fn connect(addresses: Vec<SocketAddr>, limit: Duration) -> io::Result<TcpStream> {
     let mut last = io::Error::from(io::ErrorKind::NotFound);
     for address in addresses {
@@ -95,7 +95,7 @@ mod tests {
     }
 
     #[test]
-    fn a_silent_address_leaves_time_for_the_next() {
+    fn connect_tries_the_next_address_after_one_times_out() {
         // A listener with a full backlog leaves new connections unanswered.
         let full = socket2::Socket::new(Domain::IPV4, Type::STREAM, None).unwrap();
         let any: SocketAddr = "127.0.0.1:0".parse().unwrap();

@@ -1,4 +1,4 @@
-//! A connection that subscribes, on tokio.
+//! The async pub/sub client.
 
 use super::prelude::*;
 use super::stream::Stream;
@@ -6,8 +6,8 @@ use crate::PubsubEvent;
 use crate::methods::subscriber_methods;
 use crate::subscriber::driver::Driver;
 
-/// The twin of [`crate::Subscriber`] on tokio. [`recv`](Self::recv) waits for ever; put a timeout around it if need be: it
-/// loses nothing when it is dropped.
+/// The async counterpart of [`crate::Subscriber`], for tokio. [`recv`](Self::recv) waits forever. It is
+/// cancel safe, so you can wrap it in a timeout without losing messages.
 ///
 /// ```no_run
 /// # async fn example() -> kevy_client::KevyResult<()> {

@@ -1,4 +1,4 @@
-//! A cluster's client: what it does about redirects, waits and failures.
+//! Tests of how the cluster client handles redirects, retries and connection failures.
 
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
@@ -7,7 +7,7 @@ use kevy_client::{Address, ClusterClient, ClusterOptions, KevyError, Options, Re
 
 use crate::fake::{Fake, Step, line, slots};
 
-/// Waits so short that a test does not feel them.
+/// Returns options with negligible retry delays and three retries.
 pub(crate) fn quick() -> ClusterOptions {
     let wait = Duration::from_micros(10);
     ClusterOptions::default()
@@ -19,7 +19,7 @@ fn connect(server: &Fake) -> ClusterClient {
     ClusterClient::connect_with("127.0.0.1", server.port(), quick()).unwrap()
 }
 
-/// A node that owns every slot; its script may ask for its own address.
+/// Starts a fake node that owns every slot. `script` answers each other request, and is also passed the node's address.
 pub(crate) fn alone(mut script: impl FnMut(&str, &Address) -> Step + Send + 'static) -> Fake {
     let own = Arc::new(OnceLock::new());
     let known = Arc::clone(&own);
@@ -34,7 +34,7 @@ pub(crate) fn alone(mut script: impl FnMut(&str, &Address) -> Step + Send + 'sta
     server
 }
 
-/// A node that answers everything with its name.
+/// Starts a fake node that answers `GET` with its name, and other commands with `OK`.
 fn named(name: &'static str) -> Fake {
     alone(move |request, _| match request.split(' ').next() {
         Some("GET") => line(format!("+{name}")),
@@ -43,7 +43,7 @@ fn named(name: &'static str) -> Fake {
 }
 
 #[test]
-fn moved_is_followed_and_the_new_topology_asked_for_once() {
+fn moved_is_followed_and_refreshes_the_topology_once() {
     let new = named("new");
     let address = new.address();
     let old = Fake::start({
@@ -204,7 +204,7 @@ fn retries_and_redirects_are_bounded() {
 }
 
 #[test]
-fn a_read_whose_connection_was_cut_is_asked_again_and_a_write_is_not() {
+fn a_read_is_retried_after_a_disconnect_and_a_write_is_not() {
     let mut cut = false;
     let server = alone(move |_, _| {
         cut = !cut;
@@ -213,13 +213,13 @@ fn a_read_whose_connection_was_cut_is_asked_again_and_a_write_is_not() {
     let mut client = connect(&server);
     assert_eq!(client.get(b"k").unwrap(), Some(b"1".to_vec()));
     assert!(client.set(b"k", b"v").is_err());
-    // The next command connects anew.
+    // The next command reconnects.
     assert_eq!(client.get(b"k").unwrap(), Some(b"1".to_vec()));
     assert_eq!(server.seen(), ["GET k", "GET k", "SET k v", "GET k"]);
 }
 
 #[test]
-fn a_server_that_never_comes_back_is_given_up() {
+fn retries_stop_if_the_server_keeps_closing_the_connection() {
     let server = alone(|_, _| Step::Cut);
     let error = connect(&server).get(b"k").unwrap_err();
     assert!(
@@ -268,7 +268,7 @@ fn an_interrupted_pipeline_fails_its_writes_and_retries_its_reads() {
 }
 
 #[test]
-fn a_pipeline_s_redirected_commands_arrive_in_order() {
+fn redirected_commands_of_a_pipeline_are_resent_in_order() {
     let new = named("new");
     let address = new.address();
     let old = alone(move |request, _| {
@@ -292,7 +292,7 @@ fn a_pipeline_s_redirected_commands_arrive_in_order() {
 }
 
 #[test]
-fn keys_of_many_slots_are_split_where_the_server_refuses_them() {
+fn multi_key_commands_are_split_by_key_after_crossslot() {
     let server = alone(|request, _| match request {
         "MGET a b" | "MSET a 1 b 2" => {
             line("-CROSSSLOT Keys in request don't hash to the same slot")

@@ -1,4 +1,4 @@
-//! A cluster's client follows a failover among three members of two shards. It starts from the first primary, member 0.
+//! Tests of the cluster client during a failover among three fake servers with two shards each. Member 0 is the first primary.
 
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
@@ -13,18 +13,18 @@ const KEYS: [&[u8]; 2] = [b"bar", b"foo"];
 #[derive(Default)]
 struct World {
     addresses: Vec<Vec<Address>>,
-    /// Whom each member takes for the primary.
+    /// For each member, the index of the member that it believes to be the primary.
     views: [usize; 3],
-    /// After so many more `CLUSTER SLOTS` to members 1 and 2, they take member 1 for the primary.
+    /// A countdown of the `CLUSTER SLOTS` requests to members 1 and 2. When it runs out, they report member 1 as the primary.
     election: Option<usize>,
-    /// What a member answers to commands, and how many more times, instead of carrying them out.
+    /// For each member, an error to reply with instead of running commands, and how many more times to do so.
     refusals: [Option<(&'static str, usize)>; 3],
     silent: Option<usize>,
-    /// The followers are down, so the topology does not name them.
+    /// Whether the replicas are down, so that `CLUSTER SLOTS` omits them.
     is_alone: bool,
     /// The member that closes the connection after it has run a write.
     cutting: Option<usize>,
-    /// The writes that were carried out, each after its member's number.
+    /// The writes that ran, each prefixed with the index of the member that ran it.
     writes: Vec<String>,
 }
 
@@ -76,7 +76,7 @@ struct Cluster {
     members: Vec<[Fake; 2]>,
 }
 
-/// The default counts, with waits that a test does not feel.
+/// Returns the default retry limits, with negligible delays.
 fn options() -> ClusterOptions {
     let mut options = ClusterOptions::default();
     options.pause = Duration::from_millis(1);
@@ -109,7 +109,7 @@ impl Cluster {
         ClusterClient::connect_with("127.0.0.1", self.seed(), options()).unwrap()
     }
 
-    /// A client that takes half a second of silence for a timeout.
+    /// Connects a client whose reply timeout is 500 ms.
     fn connect_impatient(&self) -> ClusterClient {
         let connection = Options::default().with_timeout(Some(Duration::from_millis(500)));
         let options = options().with_connection(connection);
@@ -139,7 +139,7 @@ fn a_write_waits_for_the_election_after_the_death_of_the_seed() {
 }
 
 #[test]
-fn replicas_that_were_down_at_the_start_are_learned_in_time_and_never_forgotten() {
+fn a_periodic_refresh_discovers_replicas_and_remembers_them_while_they_are_down() {
     let cluster = Cluster::start();
     cluster.world().is_alone = true;
     let options = options().with_refresh_interval(Some(Duration::ZERO));
@@ -156,7 +156,7 @@ fn replicas_that_were_down_at_the_start_are_learned_in_time_and_never_forgotten(
 }
 
 #[test]
-fn the_wait_ends_without_an_election_and_soon_without_any_member() {
+fn a_write_fails_after_bounded_retries_if_no_primary_is_elected() {
     let cluster = Cluster::start();
     let mut client = cluster.connect();
     cluster.kill(0);
@@ -189,7 +189,7 @@ fn a_write_whose_outcome_is_unknown_fails_and_the_next_one_works() {
 }
 
 #[test]
-fn every_refusal_of_an_old_primary_leads_to_the_new_one_though_it_still_names_itself() {
+fn a_refused_write_reaches_the_new_primary_even_if_the_old_one_reports_a_stale_topology() {
     for refusal in [
         "READONLY You can't write against a read only replica.",
         "NOREPLICAS primary lost quorum; writes fenced",
@@ -216,7 +216,7 @@ fn one_moved_redirect_reassigns_all_slots_to_the_new_primary() {
 }
 
 #[test]
-fn reads_leave_a_deposed_primary_that_has_closed_its_connections() {
+fn reads_move_to_the_new_primary_when_the_old_one_closes_its_connections() {
     let cluster = Cluster::start();
     let mut client = cluster.connect();
     KEYS.iter().for_each(|key| _ = client.get(key).unwrap());
@@ -238,7 +238,7 @@ fn only_one_write_is_sent_to_a_silent_primary() {
 }
 
 #[test]
-fn a_read_that_timed_out_is_asked_of_the_new_primary() {
+fn a_read_that_timed_out_is_retried_on_the_new_primary() {
     let cluster = Cluster::start();
     let mut client = cluster.connect_impatient();
     cluster.world().silent = Some(0);
@@ -247,7 +247,7 @@ fn a_read_that_timed_out_is_asked_of_the_new_primary() {
 }
 
 #[test]
-fn a_silent_follower_is_passed_over_even_by_a_client_without_timeout() {
+fn an_unresponsive_replica_is_skipped_even_by_a_client_without_timeout() {
     let cluster = Cluster::start();
     let connection = Options::default().with_timeout(None).with_resp3();
     let options = options().with_connection(connection);
@@ -274,7 +274,7 @@ fn noreplicas_is_retried_only_on_a_new_primary() {
 }
 
 #[test]
-fn a_refused_pipeline_waits_once_and_arrives_in_order() {
+fn a_refused_pipeline_refreshes_the_topology_once_and_is_resent_in_order() {
     let cluster = Cluster::start();
     let mut client = cluster.connect();
     cluster.world().refusals[0] = Some(("CLUSTERDOWN The cluster is down", 3));

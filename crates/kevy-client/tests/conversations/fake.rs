@@ -1,4 +1,4 @@
-//! A server that answers as a test's script says.
+//! A fake server whose replies come from a closure in the test.
 
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
@@ -10,13 +10,13 @@ use kevy_client::protocol::{Conversation, Event};
 use kevy_client::{Address, Reply};
 use socket2::SockRef;
 
-/// What the server does about a request.
+/// The fake server's response to a request.
 pub(crate) enum Step {
     /// Sends these bytes.
     Send(String),
     /// Closes the connection without an answer.
     Cut,
-    /// Says nothing.
+    /// Sends no reply, and keeps the connection open.
     Silence,
 }
 
@@ -25,7 +25,7 @@ pub(crate) fn line(text: impl AsRef<str>) -> Step {
     Step::Send(format!("{}\r\n", text.as_ref()))
 }
 
-/// A running server, and what it was asked. Its threads end with the test's process.
+/// A running fake server, with a log of its requests. Its threads end with the test process.
 pub(crate) struct Fake {
     port: u16,
     seen: Arc<Mutex<Vec<String>>>,
@@ -35,7 +35,7 @@ pub(crate) struct Fake {
 }
 
 impl Fake {
-    /// Starts one; `script` gets every request but `SCOPE LIST` as one line of words, from all connections.
+    /// Starts a server. `script` answers the requests of all connections, except `SCOPE LIST`. It gets each as a space-separated line.
     pub(crate) fn start(script: impl FnMut(&str) -> Step + Send + 'static) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let port = listener.local_addr().unwrap().port();
@@ -63,7 +63,7 @@ impl Fake {
         }
     }
 
-    /// Closes the connections that it has.
+    /// Closes all open connections, but keeps accepting new ones.
     pub(crate) fn hang_up(&self) {
         for stream in self
             .streams
@@ -85,7 +85,7 @@ impl Fake {
         self.hang_up();
     }
 
-    /// From now on it tells these scopes, and where else each is written.
+    /// Sets the reply to `SCOPE LIST`. Each entry is a key prefix and the server that writes it, or `None` for this server.
     pub(crate) fn tell_scopes(&self, scopes: &[(&str, Option<&Fake>)]) {
         let words = scopes.iter().flat_map(|(prefix, writer)| {
             let state = writer.map_or("owner=a state=open".to_owned(), |writer| {
@@ -105,14 +105,14 @@ impl Fake {
         Address::new("127.0.0.1", self.port)
     }
 
-    /// The requests so far, but for those about the topology.
+    /// Returns the requests received so far, except `CLUSTER SLOTS` and `SCOPE LIST`.
     pub(crate) fn seen(&self) -> Vec<String> {
         let seen = self.seen.lock().unwrap();
         let of_interest = seen.iter().filter(|request| *request != "CLUSTER SLOTS");
         of_interest.cloned().collect()
     }
 
-    /// How often it was asked for the topology.
+    /// Returns the number of `CLUSTER SLOTS` requests received so far.
     pub(crate) fn topologies(&self) -> usize {
         let seen = self.seen.lock().unwrap();
         seen.iter()
@@ -127,7 +127,7 @@ fn serve(
     log: &Mutex<Vec<String>>,
     scopes: &Mutex<String>,
 ) {
-    // A request has the form of a reply: an array of strings.
+    // The client's reply decoder can parse requests, since a request is an array of strings.
     let mut requests = Conversation::listening();
     let mut chunk = [0; 4096];
     loop {
@@ -160,7 +160,7 @@ fn words(event: Event) -> String {
     words.join(" ")
 }
 
-/// The reply of `CLUSTER SLOTS`: each `(first, last, node)`.
+/// Builds a `CLUSTER SLOTS` reply from `(first slot, last slot, owner)` ranges.
 pub(crate) fn slots(ranges: &[(i64, i64, &Address)]) -> Step {
     let range = |(first, last, node): &(i64, i64, &Address)| {
         let host = Reply::Bulk(node.host().to_owned().into());

@@ -1,4 +1,4 @@
-//! Clients against scripted servers: what they do when a server redirects, waits, cuts the connection or talks nonsense.
+//! Tests of the clients against fake servers that redirect, stall, disconnect or send malformed replies.
 #![forbid(unsafe_code)]
 #![allow(clippy::unwrap_used, reason = "a test reports by panicking")]
 

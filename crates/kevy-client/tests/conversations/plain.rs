@@ -1,4 +1,4 @@
-//! One connection.
+//! Tests of the single-connection client and the subscriber.
 
 use std::time::Duration;
 
@@ -26,7 +26,7 @@ fn a_late_reply_is_not_taken_for_the_reply_to_the_next_command() {
 }
 
 #[test]
-fn a_cut_connection_is_closed_for_good() {
+fn the_client_does_not_reconnect_after_the_server_disconnects() {
     let server = Fake::start(|_| Step::Cut);
     let mut client = Client::connect("127.0.0.1", server.port()).unwrap();
     assert!(client.ping().is_err());
@@ -61,7 +61,7 @@ fn error_replies_are_errors_from_typed_methods_and_values_from_raw_requests() {
 }
 
 #[test]
-fn pushes_between_replies_are_kept_up_to_their_bound() {
+fn the_oldest_push_is_dropped_beyond_max_kept_pushes() {
     let push = |n: usize| format!(">2\r\n+n\r\n:{n}\r\n");
     let server = Fake::start(move |_| {
         let pushes: String = (0..=MAX_KEPT_PUSHES).map(push).collect();
@@ -76,7 +76,7 @@ fn pushes_between_replies_are_kept_up_to_their_bound() {
 }
 
 #[test]
-fn hello_3_is_said_first_and_its_refusal_is_an_error() {
+fn connecting_with_resp3_fails_if_the_server_rejects_hello_3() {
     let server = Fake::start(|request| match request {
         "HELLO 3" => line("-NOPROTO unsupported protocol version"),
         other => panic!("{other}"),
@@ -87,7 +87,7 @@ fn hello_3_is_said_first_and_its_refusal_is_an_error() {
 }
 
 #[test]
-fn a_limit_of_0_is_refused_before_anything_is_sent() {
+fn a_zero_blocking_timeout_is_rejected_before_anything_is_sent() {
     let server = Fake::start(|_| line("*-1"));
     let mut client = Client::connect("127.0.0.1", server.port()).unwrap();
     let refused = client.blpop(&[b"l"], Some(Duration::ZERO));
@@ -130,7 +130,7 @@ fn a_command_that_cannot_be_queued_fails_the_transaction_with_its_own_error() {
 }
 
 #[test]
-fn a_subscriber_waits_for_acknowledgements_and_keeps_what_comes_before() {
+fn subscribe_waits_for_all_acknowledgements_and_queues_earlier_messages() {
     let server = Fake::start(|request| match request {
         "SUBSCRIBE a b" => Step::Send(
             "*3\r\n$9\r\nsubscribe\r\n$1\r\na\r\n:1\r\n\

@@ -1,4 +1,4 @@
-//! A primary and its replicas, and several that write. Every conversation is held with the blocking client and with its twin.
+//! Tests of the read/write client, with replicas and with per-prefix writers. Each test runs both the blocking and the async client.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -8,7 +8,7 @@ use kevy_client::{KevyError, KevyResult, Options, ReadWriteClient, Reply};
 
 use crate::fake::{Fake, Step, line};
 
-/// A client of either kind. Requests are lines of words.
+/// A common interface to the blocking and async clients. A request is a space-separated line.
 trait Talk {
     fn request(&mut self, line: &str) -> KevyResult<Reply>;
     fn read(&mut self, line: &str, consistent: bool) -> KevyResult<Reply>;
@@ -83,7 +83,7 @@ const COMMANDS: &str = "*2\r\n\
     *3\r\n$3\r\nget\r\n:2\r\n*2\r\n+readonly\r\n+fast\r\n\
     *3\r\n$3\r\nset\r\n:-3\r\n*2\r\n+write\r\n+denyoom\r\n";
 
-/// A node that tells its commands, and answers everything else as the script says.
+/// Starts a fake node that answers `COMMAND` with a fixed table, and passes other requests to `script`.
 fn scripted(mut script: impl FnMut(&str) -> Step + Send + 'static) -> Fake {
     Fake::start(move |request| match request {
         "COMMAND" => Step::Send(COMMANDS.to_owned()),
@@ -95,7 +95,7 @@ fn node(name: &'static str) -> Fake {
     scripted(move |_| line(format!("+{name}")))
 }
 
-/// What a node was asked, but for `COMMAND`.
+/// Returns the requests that a node received, except `COMMAND`.
 fn seen(fake: &Fake) -> Vec<String> {
     let seen = fake.seen().into_iter();
     seen.filter(|request| request != "COMMAND").collect()
@@ -123,7 +123,7 @@ fn writes_go_to_the_primary_and_reads_rotate_over_the_replicas() {
 }
 
 #[test]
-fn a_replica_that_fails_or_is_not_ready_is_passed_over() {
+fn a_replica_that_fails_or_is_not_ready_is_skipped() {
     for connect in KINDS {
         let primary = node("primary");
         let cut = Fake::start(|_| Step::Cut);
@@ -138,7 +138,7 @@ fn a_replica_that_fails_or_is_not_ready_is_passed_over() {
     }
 }
 
-/// A node that is primary or not, as the test says.
+/// Starts a fake node that acts as the primary while `leads` is set. Otherwise it answers commands with `refusal`.
 fn member(name: &'static str, leads: &Arc<AtomicBool>, refusal: &'static str) -> Fake {
     let leads = Arc::clone(leads);
     scripted(
@@ -154,7 +154,7 @@ fn member(name: &'static str, leads: &Arc<AtomicBool>, refusal: &'static str) ->
 }
 
 #[test]
-fn writes_follow_the_primary_to_where_it_is() {
+fn writes_move_to_the_replica_that_becomes_primary() {
     for refusal in [
         "-READONLY You can't write against a read only replica.",
         "-NOREPLICAS primary lost quorum; writes fenced",
@@ -176,7 +176,7 @@ fn writes_follow_the_primary_to_where_it_is() {
 }
 
 #[test]
-fn a_primary_that_is_silent_is_looked_for_elsewhere_by_the_next_command() {
+fn after_a_timeout_the_next_command_looks_for_a_new_primary() {
     for connect in KINDS {
         let leads = Arc::new(AtomicBool::new(true));
         let (silent, next) = (scripted(|_| Step::Silence), member("next", &leads, ""));
@@ -190,7 +190,7 @@ fn a_primary_that_is_silent_is_looked_for_elsewhere_by_the_next_command() {
 }
 
 #[test]
-fn what_may_have_been_carried_out_is_not_sent_twice() {
+fn a_write_that_may_have_run_is_not_resent() {
     for connect in KINDS {
         let leads = Arc::new(AtomicBool::new(true));
         let other = member("other", &leads, "-READONLY no");
@@ -202,7 +202,7 @@ fn what_may_have_been_carried_out_is_not_sent_twice() {
     }
 }
 
-/// A node that writes everything but what others write: keys that begin with a prefix.
+/// Starts a fake node that answers `SET` on a prefix in `others` with `MISDIRECTED`, and other commands with its name.
 fn sharer(name: &'static str, others: &[(&'static str, &Fake)]) -> Fake {
     let others = others.iter();
     let others: Vec<_> = others
@@ -243,9 +243,9 @@ fn the_writer_of_each_prefix_is_remembered() {
     }
 }
 
-/// Members with scopes lack each other's keys, so reads must not rotate among them.
+/// Servers that write different prefixes lack each other's keys, so reads must not rotate among them.
 #[test]
-fn scopes_are_known_from_the_start() {
+fn the_writers_of_prefixes_are_learned_at_connect() {
     for connect in KINDS {
         let (a, b) = (node("a"), node("b"));
         a.tell_scopes(&[("all", Some(&b)), ("all:own", None)]);
@@ -288,7 +288,7 @@ fn a_migrating_scope_is_awaited_and_followed_to_its_new_writer() {
     }
 }
 
-/// Nobody listens there.
+/// An address on which nothing listens.
 const DOWN: &str = "127.0.0.1:1";
 
 #[test]
@@ -342,7 +342,7 @@ fn retries_are_bounded() {
         let told = connect(&astray, &[]).request("SET k v").unwrap();
         let expected = format!("MISDIRECTED writer is {DOWN}");
         assert_eq!(told, Reply::Error(expected.into()));
-        // The other three attempts were at the writer.
+        // The other three of the seven attempts went to the unreachable writer.
         assert_eq!(seen(&astray), ["SET k v"; 4]);
     }
 }

@@ -1,4 +1,4 @@
-//! A script may fail in any words after it has written: it is sent again only if the server itself refuses it.
+//! Tests of script retries. A script can write and then fail with any error text, so it is resent only if the server itself refused it.
 
 use kevy_client::{ClusterClient, ReadWriteClient, Reply};
 
@@ -11,7 +11,7 @@ const SCRIPTS: [[&str; 4]; 3] = [
     ["FCALL", "mine", "1", "k"],
 ];
 
-/// Sends a command to a node with a client of its own.
+/// A function that connects a new client to a node, and sends one command.
 type Request = fn(&Fake, &[&str]) -> Reply;
 
 const KINDS: [Request; 3] = [
@@ -30,7 +30,8 @@ fn cluster(node: &Fake) -> ClusterClient {
     ClusterClient::connect_with("127.0.0.1", node.port(), quick()).unwrap()
 }
 
-/// A node that answers the test's scripts with `mine`, and the client's own script with `probe`. `{own}` is its address.
+/// Starts a fake node that replies `mine` to the test's scripts and `probe` to the client's probe script.
+/// `{own}` in a reply is replaced with the node's address.
 fn node(mine: &'static str, probe: &'static str) -> Fake {
     alone(move |request, own| -> Step {
         let reply = match request {
@@ -107,9 +108,9 @@ fn a_read_only_script_is_retried_without_a_probe() {
     assert_eq!(node.seen(), ["EVAL_RO mine 1 k"; 4]);
 }
 
-/// The script may have written to another scope before it reached the fenced one.
+/// The script may have written under another prefix before it reached the prefix whose writer has lost its quorum.
 #[test]
-fn a_script_that_meets_a_fenced_scope_is_not_sent_again() {
+fn with_scopes_a_script_is_not_resent_after_a_lost_quorum_error() {
     let fenced = "-NOREPLICAS primary lost quorum; writes fenced";
     for request in KINDS {
         let (node, elsewhere) = (node(fenced, fenced), node(":7", NOT_REFUSED));

@@ -16,7 +16,7 @@ pub(crate) fn run<T>(future: impl Future<Output = T>) -> T {
 }
 
 #[test]
-fn a_dropped_future_does_not_spoil_the_connection() {
+fn the_connection_stays_usable_after_a_future_is_dropped() {
     let server = Fake::start(|request| match request {
         "GET slow" => Step::Silence,
         "GET quick" => Step::Send("$4\r\nlate\r\n$3\r\nnow\r\n".to_owned()),
@@ -34,7 +34,7 @@ fn a_dropped_future_does_not_spoil_the_connection() {
 }
 
 #[test]
-fn a_cluster_s_redirects_waits_and_failures_are_dealt_with() {
+fn the_async_cluster_client_follows_redirects_and_retries() {
     let mut cut = true;
     let writer = alone(move |request, _| match request {
         "GET cut" if std::mem::take(&mut cut) => Step::Cut,

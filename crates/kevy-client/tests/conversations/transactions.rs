@@ -1,4 +1,4 @@
-//! A transaction that is not brought to its end leaves no `MULTI` and no `WATCH` on its connection.
+//! Tests that an unfinished transaction leaves no `MULTI` or `WATCH` active on its connection.
 
 use std::time::Duration;
 
@@ -9,7 +9,8 @@ use kevy_client::{
 use crate::cluster::{alone, quick};
 use crate::fake::{Fake, Step, line};
 
-/// Queues commands after `MULTI` as a server does. Its reply to the first `slow` request comes late, with the next reply.
+/// Starts a fake server that queues commands after `MULTI`. It delays its reply to the first request that
+/// starts with `slow` until the next request arrives.
 fn server(slow: &'static str) -> Fake {
     let (mut is_in_multi, mut slow, mut late) = (false, Some(slow), String::new());
     Fake::start(move |request| {
@@ -45,7 +46,7 @@ fn names(server: &Fake) -> String {
     names.join(" ")
 }
 
-/// A command that fills a window, so that what follows is not sent before its reply.
+/// Adds a command that fills a pipeline batch (`WINDOW_BYTES`), so that the client waits for its reply before sending more.
 fn append_much(pipeline: &mut Pipeline) {
     pipeline.cmd(&["APPEND", "k", &"v".repeat(WINDOW_BYTES)]);
 }
@@ -95,7 +96,7 @@ fn a_leaked_transaction_is_discarded() {
 }
 
 #[test]
-fn a_watch_that_timed_out_is_ended() {
+fn a_watch_that_timed_out_is_followed_by_unwatch() {
     let server = server("WATCH");
     let mut client = connect(&server);
     assert!(matches!(client.watch(&[b"k"]), Err(KevyError::TimedOut)));
@@ -117,7 +118,7 @@ fn a_refused_multi_ends_the_watch() {
 }
 
 #[test]
-fn a_transaction_of_the_caller_survives_the_timeout_of_another_command() {
+fn an_open_watch_or_multi_survives_the_timeout_of_a_later_command() {
     for opening in [&["WATCH", "k"][..], &["MULTI"]] {
         let server = server("GET");
         let mut client = connect(&server);
@@ -177,7 +178,7 @@ mod on_tokio {
     }
 
     #[test]
-    fn a_cancelled_watch_and_a_transaction_with_a_mistake_leave_no_watch() {
+    fn a_cancelled_watch_and_a_transaction_with_an_invalid_command_leave_no_watch() {
         let server = server("WATCH");
         run(async {
             let connecting = AsyncClient::connect("127.0.0.1", server.port());

@@ -1,16 +1,16 @@
-//! The settings of a store that shares out writing with others, by prefixes of keys.
+//! The settings for a cluster in which each key prefix (a scope) is written by one member.
 
 use super::Config;
 use crate::{KevyError, KevyResult};
 
 impl Config {
-    /// Lets the store write only its own prefixes of keys, and others theirs: `prefix=writer[|fallback], ...`, the same text in
-    /// each of them. The longest prefix that a key begins with counts. A write to a key of another member is refused with
-    /// [`KevyError::Misdirected`], which says where that one takes writes.
+    /// Assigns key prefixes (scopes) to the members that may write them: `prefix=writer[|fallback], ...`. All
+    /// members must use the same text. A key belongs to its longest matching prefix. A write to another
+    /// member's key fails with [`KevyError::Misdirected`], which contains that member's address.
     ///
-    /// The store is a full member of the cluster if one of its prefixes has a fallback, or with [`Config::with_elect_port_base`].
-    /// Otherwise it talks to nobody and the table alone decides: a key with no prefix is written by nobody, and reads are
-    /// answered from what is here.
+    /// The store becomes a full member, which takes part in elections and replication, if one of its prefixes has a
+    /// fallback or [`Config::with_elect_port_base`] is set. Otherwise it contacts no other member and only enforces
+    /// this table: it refuses writes to keys that match no prefix, and serves reads from its own data.
     ///
     /// ```
     /// use kevy_embedded::{Config, KevyError, Store};
@@ -49,8 +49,9 @@ impl Config {
         self
     }
 
-    /// All members that write, this store included: `name@host:port` for each, with commas between, or `name@host:elect_port:client_port`
-    /// as servers have it. The (last) port is where the member takes writes; for a program that is whatever it offers.
+    /// Lists all writing members, including this store, separated by commas. Each is `name@host:port`, or
+    /// `name@host:elect_port:client_port` as in a server's configuration. The last port is where the member
+    /// accepts writes. For an embedded store, that is the port of the program's own interface.
     ///
     /// ```
     /// use kevy_embedded::{Config, KevyError, Store};
@@ -69,46 +70,47 @@ impl Config {
         self
     }
 
-    /// Makes the store a full member: it sends heartbeats, votes, writes under a lease, and its scopes are replicated. `port` is
-    /// `[cluster] elect_port_base` of the servers: where this store listens for other members, and the election port of every
-    /// entry `name@host:port`. With 0 those are at that port + 200, and an entry with two ports says its own.
+    /// Makes the store a full cluster member: it sends heartbeats, votes, writes under a lease, and replicates its
+    /// scopes. `port` matches the servers' `[cluster] elect_port_base`. The store listens there for other members, and
+    /// uses it as the election port of every peer given as `name@host:port`. With 0, such a peer's election port is its
+    /// own port + 200. A peer with two ports names its election port explicitly.
     #[must_use]
     pub fn with_elect_port_base(mut self, port: u16) -> Self {
         self.elect_port_base = Some(port);
         self
     }
 
-    /// The address at which a full member listens for the others, such as `0.0.0.0`. If not said: its host in the table of members.
+    /// Sets the address on which a full member listens for other members, such as `0.0.0.0`. The default is its own host in the peer list.
     #[must_use]
     pub fn with_elect_bind(mut self, host: &str) -> Self {
         self.elect_bind = Some(host.to_owned());
         self
     }
 
-    /// The scopes that a full member follows so that it can read them: prefixes with commas between, `*` for all keys, or `none`.
-    /// If not said: all keys, unless the store is the writer of a scope.
+    /// Sets which key prefixes a full member replicates from other members, so that it can read them: a comma-separated
+    /// list, `*` for all keys, or `none`. The default is all keys, unless the store is the writer of a scope.
     #[must_use]
     pub fn with_follow(mut self, scopes: &str) -> Self {
         self.follow = Some(scopes.to_owned());
         self
     }
 
-    /// A write of a full member returns only once so many followers of its scope have it, and is refused while there are fewer.
-    /// With 1, a take-over by the fallback loses no write that has returned.
+    /// Makes each write of a full member wait until this many followers (members that replicate the key's prefix) have it. Writes
+    /// are refused while fewer are available. With 1, a take-over by the fallback loses no acknowledged write.
     #[must_use]
     pub fn with_min_replicas_to_write(mut self, followers: usize) -> Self {
         self.min_replicas_to_write = followers;
         self
     }
 
-    /// For a full member that is a fallback: it moves a scope back by itself when the writer has returned (`handback = "auto"`).
+    /// Makes a fallback member hand a scope back automatically when the scope's configured writer returns (`handback = "auto"`).
     #[must_use]
     pub fn with_auto_handback(mut self) -> Self {
         self.auto_handback = true;
         self
     }
 
-    /// Refuses the settings that only a full member heeds.
+    /// Returns an error if a setting is used that applies only to a full cluster member.
     pub(crate) fn check_without_member(&self) -> KevyResult<()> {
         let given = [
             (self.elect_port_base.is_some(), "with_elect_port_base"),

@@ -1,8 +1,9 @@
-//! From the shards that a call holds into the log, and on to the kernel.
+//! Appends a call's changes (effects) to the log, and writes them to the file.
 //!
-//! While one caller writes, the others leave their effects in the lanes, and the next one writes all of these with one system call.
-//! A call keeps its shards until its effects are in the log. So the commits in the lanes never share a shard, and may be logged in
-//! any order: a whole call fits into the lane of its first shard, without pins or barriers.
+//! Writes are batched. While one caller writes, the others leave their effects in per-shard buffers (lanes),
+//! and the next writer flushes all lanes with one system call. A call keeps its shards locked until its
+//! effects are in the log, so buffered commits never share a shard and may be logged in any order. A
+//! multi-shard call can therefore use its first shard's lane alone, with no coordination between lanes.
 
 use super::{Gate, HELD_BYTES, Log, State, time_of_frame};
 use crate::held::Held;
@@ -15,14 +16,15 @@ use kevy_proto::domain::Note;
 use kevy_proto::time::Now;
 use std::sync::MutexGuard;
 
-/// From this length on the effects of a call are not copied through a lane.
+/// A call's effects of at least this size go directly into the log, which avoids copying them through the shard's buffer (lane).
 const LONG_BYTES: usize = 64 * 1024;
 
-/// The member, if the store is one, and the scopes that an entry changes.
+/// In a cluster member, the member's state and the key prefixes (scopes) that a log entry changes. Otherwise `None`.
 type Scopes<'a> = Option<(&'a Member, Changed)>;
 
 impl Log {
-    /// Logs what was done under the locks in one entry, which `writer` and `member` get too. Returns what the call has to wait for.
+    /// Logs the changes in `held` within one entry, and passes that entry to `writer` and `member` for
+    /// replication. Returns the log sync that the call must wait for.
     pub(crate) fn append(
         &self,
         held: &mut Held<'_>,
@@ -35,7 +37,7 @@ impl Log {
         }
         let scopes = member.map(|member| (member, member.changed(held)));
         let mut state = if let Some(writer) = writer {
-            // Readers of the stream are promised an entry for each call, which the lanes would merge.
+            // Replicas are guaranteed one entry per call, so bypass the lanes, which batch several calls into one entry.
             let (entry, mut state) = (held.entry(), self.lock());
             append_entry(&mut state.journal, now, scopes, entry.len(), |out| {
                 out.extend_from_slice(&entry);
@@ -64,14 +66,15 @@ impl Log {
         gate
     }
 
-    /// Appends a note of the member, which calls [`Log::write_appended`] at the end of its step.
+    /// Appends a cluster member's replication metadata (a note). The member calls [`Log::write_appended`] at the end of its step.
     pub(crate) fn append_note(&self, now: Now, note: &Note) {
         self.lock()
             .journal
             .append_note(now.monotonic, time_of_frame(now), note);
     }
 
-    /// Appends a scope's record in place of the effects in `held`. The member calls [`Log::write_appended`] afterwards.
+    /// Appends an entry replicated from a scope's writer, with its metadata in `note`. It replaces the
+    /// effects that applying it left in `held`. The member calls [`Log::write_appended`] afterwards.
     pub(crate) fn append_record(
         &self,
         held: &mut Held<'_>,
@@ -109,6 +112,7 @@ impl Log {
         let State {
             journal, closed, ..
         } = &mut *state;
+        // Skip this if another caller has already collected this commit along with its own.
         if closed.epoch() < epoch {
             let is_collected = self.lanes.collect(closed, |noted, _| {
                 if let Some((_, changed)) = &mut scopes {
@@ -127,7 +131,8 @@ impl Log {
         state
     }
 
-    /// Writes what was appended. Under `Always` the worker does, for all callers that share a sync.
+    /// Writes the appended entries to the file. Under `AppendFsync::Always` the log thread writes them
+    /// instead, so that concurrent callers share one write and sync.
     fn hand_to_kernel(&self, mut state: MutexGuard<'_, State>) -> Gate {
         let (end, mut gate) = (state.journal.end(), Gate::default());
         while !self.is_always && state.journal.written() < end && gate.fault.is_none() {
@@ -141,7 +146,7 @@ impl Log {
             } else if state.journal.is_closed() {
                 gate.fault = Some("the store was shut down".into());
             } else {
-                // The worker is writing, or begins a new segment.
+                // The log thread is writing or starting a new segment file. Wait for it.
                 self.poke(&mut state);
                 state = self.await_progress(state);
             }
@@ -149,7 +154,7 @@ impl Log {
         if self.is_always {
             gate.awaited = end;
         } else if state.journal.held_bytes() > HELD_BYTES {
-            // Unsynced bytes stay in memory, so their limit holds under any policy.
+            // Unsynced bytes stay in memory, so force a sync at the limit, whatever the fsync policy is.
             state.journal.request_sync();
             self.poke(&mut state);
             gate.awaited = end;
@@ -159,7 +164,7 @@ impl Log {
     }
 }
 
-/// Appends the entry that `push` encodes in at most so many `bytes`.
+/// Appends the entry that `push` encodes. `bytes` is an upper bound on its size.
 fn append_entry(
     journal: &mut Journal,
     now: Now,

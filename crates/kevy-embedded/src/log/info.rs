@@ -1,4 +1,4 @@
-//! Figures of the log.
+//! The statistics of the log.
 
 use super::Log;
 
@@ -19,7 +19,7 @@ use super::Log;
 pub struct LogInfo {
     /// Bytes of the log since the last snapshot.
     pub log_bytes: u64,
-    /// Bytes of that snapshot.
+    /// The size of the last snapshot in bytes.
     pub snapshot_bytes: u64,
     /// Bytes of the log that are not known to be durable.
     pub held_bytes: u64,

@@ -1,4 +1,5 @@
-//! Reads the snapshot and the log into the shards. The opening thread sorts the effects by their keys, and all cores apply them.
+//! Loads the snapshot and the log into the shards. The opening thread distributes the logged changes
+//! (effects) by key, and all cores apply them in parallel.
 
 use crate::core::lock;
 use crate::shard::Shard;
@@ -21,7 +22,7 @@ use std::time::{Duration, Instant};
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 /// How many bytes of effects are worth starting another thread for.
 const BYTES_PER_THREAD: usize = 32 * 1024;
-/// From this length on an effect is applied where it lies, and is not copied.
+/// An effect of at least this size is applied directly from the read buffer, instead of being copied to its shard's queue.
 const LONG_EFFECT_BYTES: usize = 256 * 1024;
 
 struct Loading {
@@ -29,14 +30,15 @@ struct Loading {
     now: Now,
     threads: usize,
     keyspaces: Vec<Keyspace>,
-    /// By shard: effects that are not applied yet. They are all from one piece of a file.
+    /// For each shard, the effects from the current chunk of the file that have not been applied yet.
     shares: Vec<Records>,
     libraries: Vec<RequestBuffer>,
     /// The first request that could not be applied.
     failure: OnceLock<String>,
 }
 
-/// Runs the loader's second pass. Returns the requests that load function libraries.
+/// Replays the snapshot and the log into `shards`, after the loader's first pass has scanned them. Returns
+/// the requests that load function libraries.
 pub(super) fn load(
     disk: &mut FileDisk,
     loader: &mut Loader,
@@ -111,7 +113,7 @@ impl Loading {
         };
         thread::scope(|scope| {
             for _ in 1..self.threads.min(bytes / BYTES_PER_THREAD) {
-                // If a thread cannot be started, the others take its shares.
+                // If a thread cannot be spawned, the other threads do its work.
                 _ = Builder::new().spawn_scoped(scope, work);
             }
             work();

@@ -1,8 +1,8 @@
-//! The files of a store: the server's one log and its snapshots (`kevy_log`).
+//! Persistence: one log for all shards, and its snapshots, in the server's format (`kevy_log`).
 //!
-//! A call logs its effects before it releases its shards, and also writes them unless it waits for a sync anyway. One thread
-//! ([`worker`]) does all other work on the files. Locks are taken in this order: shards, the log, the writer's stream. The worker
-//! never blocks on a shard, because its holder may be waiting for the worker.
+//! A call appends its changes to the log before it unlocks its shards. It also writes them to the file, unless it must
+//! wait for a sync anyway. One thread ([`worker`]) does all other file I/O. The lock order is: shards, the log, the
+//! replication stream. The worker never blocks on a shard's lock, because the holder may be waiting for the worker.
 
 mod appending;
 mod info;
@@ -46,16 +46,16 @@ pub(crate) struct Log {
     clock: Clock,
     lanes: Lanes<Changed>,
     state: Mutex<State>,
-    /// A disk operation of the worker has ended.
+    /// Signalled when the log thread finishes a disk operation.
     progress: Condvar,
-    /// The worker has something to do.
+    /// Signalled to wake the log thread.
     work: Condvar,
     published: Published,
     pub(crate) turnstile: Turnstile,
-    /// Requests that load the function libraries that a server has logged. Snapshots carry them along.
+    /// The requests that load the Lua function libraries that a server left in this directory. Each snapshot preserves them.
     libraries: Vec<RequestBuffer>,
     divergence: Option<opening::Divergence>,
-    /// Calls wait until what they have written or read is durable.
+    /// Whether the policy is `AppendFsync::Always`, so that a call waits until the data that it wrote or read is synced.
     pub(crate) is_always: bool,
 
     is_stopping: AtomicBool,
@@ -74,23 +74,23 @@ struct Published {
 #[derive(Debug)]
 struct State {
     journal: Journal,
-    /// The last epoch that was taken from the lanes, with its emptied buffers.
+    /// The last batch of commits (epoch) that was collected from the per-shard buffers. Its emptied buffers are kept for reuse.
     closed: Closed,
-    /// For writes on the callers' threads.
+    /// The file access that calling threads use to write the log. The log thread has its own.
     disk: FileDisk,
-    /// Until when the worker sleeps if nobody wakes it; `None`: it does not sleep.
+    /// When the sleeping log thread will wake by itself, or `None` if it is awake.
     sleeps_until: Option<Instant>,
-    /// The worker is to look again before it sleeps.
+    /// Whether the log thread must check for work again before it sleeps.
     is_poked: bool,
     snapshots: Snapshots,
 }
 
-/// What a call waits for before it returns.
+/// The durability condition that a call must wait for before it returns.
 #[derive(Debug, Default)]
 pub(crate) struct Gate {
     /// The log must be durable up to this position.
     awaited: u64,
-    /// Why the entry would not survive a kill of the process.
+    /// The error, if the call's entry could not be written to the file.
     fault: Option<String>,
 }
 
@@ -104,7 +104,7 @@ impl Gate {
 }
 
 impl Log {
-    /// Waits until what `gate` says is durable.
+    /// Waits until the log is synced up to the position in `gate`.
     ///
     /// # Errors
     /// [`KevyError::NotDurable`] if the disk fails meanwhile.
@@ -125,12 +125,12 @@ impl Log {
         Ok(())
     }
 
-    /// Up to where the log survives a power loss.
+    /// Returns the position up to which the log is synced to disk.
     pub(crate) fn synced(&self) -> u64 {
         self.published.synced.load(Ordering::Acquire)
     }
 
-    /// Up to where the log survives what `appendfsync` promises to survive.
+    /// Returns the position up to which the log satisfies the fsync policy: synced under `AppendFsync::Always`, and otherwise written.
     pub(crate) fn safe(&self) -> u64 {
         if self.is_always {
             self.synced()
@@ -150,10 +150,10 @@ impl Log {
         is_faulty.store(journal.fault().is_some(), Ordering::Relaxed);
     }
 
-    /// Whether the log can be written.
+    /// Checks that the log can be written.
     ///
     /// # Errors
-    /// [`KevyError::NotDurable`] if not.
+    /// [`KevyError::NotDurable`] if the disk is failing.
     pub(crate) fn check(&self) -> KevyResult<()> {
         if self.published.is_faulty.load(Ordering::Relaxed)
             && let Some(fault) = self.lock().journal.fault()
@@ -163,7 +163,7 @@ impl Log {
         Ok(())
     }
 
-    /// Makes everything durable that was written before.
+    /// Syncs all earlier writes to disk.
     ///
     /// # Errors
     /// [`KevyError::NotDurable`] if the disk fails.
@@ -171,29 +171,29 @@ impl Log {
         self.wait(&Gate::until(self.request_sync()))
     }
 
-    /// What the notes of a member say about the keys.
+    /// Returns the replication state of a cluster member's key prefixes, as recorded in the log.
     pub(crate) fn copies(&self) -> Option<Copies> {
         self.lock().journal.copies().cloned()
     }
 
-    /// Where the log ends now.
+    /// Returns the position of the end of the log.
     pub(crate) fn end(&self) -> u64 {
         self.lock().journal.end()
     }
 
-    /// Whether the kernel has everything that was appended.
+    /// Whether all appended entries have been written to the file, though not necessarily synced.
     pub(crate) fn is_written(&self) -> bool {
         let journal = &self.lock().journal;
         journal.written() >= journal.end()
     }
 
-    /// Whether the log can be written, and does not hold too much back.
+    /// Whether the log accepts more entries: the disk works, and the unsynced data is within `HELD_BYTES`.
     pub(crate) fn takes_more(&self) -> bool {
         let journal = &self.lock().journal;
         journal.fault().is_none() && journal.held_bytes() <= HELD_BYTES
     }
 
-    /// Returns the position that the sync will reach.
+    /// Asks the log thread for a sync, and returns the position that the sync will cover.
     pub(crate) fn request_sync(&self) -> u64 {
         let mut state = self.lock();
         state.journal.request_sync();
@@ -201,12 +201,13 @@ impl Log {
         state.journal.end()
     }
 
-    /// The function libraries that a server has left in the directory, as requests. They never change here.
+    /// Returns the requests that load the Lua function libraries that a server left in the directory. An
+    /// embedded store never changes them.
     pub(crate) fn libraries(&self) -> &[RequestBuffer] {
         &self.libraries
     }
 
-    /// Lets the worker make everything durable and end.
+    /// Tells the log thread to sync everything and exit.
     pub(crate) fn stop(&self) {
         let mut state = self.lock();
 
@@ -215,16 +216,16 @@ impl Log {
         self.progress.notify_all();
     }
 
-    /// Whether the disk is full, failing or hung. A log that is in use does not hold the caller up.
+    /// Whether the disk is full, failing or hung. Never blocks: if another thread holds the log's lock, it returns `false`.
     pub(crate) fn poll_unhealthy(&self) -> bool {
         let (now, state) = (self.clock.monotonic(), self.state.try_lock());
         state.is_ok_and(|mut state| state.journal.poll_unhealthy(now))
     }
 
-    /// What did not become durable before the end, if anything.
+    /// Checks, after shutdown, that the whole log was synced.
     ///
     /// # Errors
-    /// [`KevyError::NotDurable`] then.
+    /// [`KevyError::NotDurable`] if part of the log is unsynced.
     pub(crate) fn check_end(&self) -> KevyResult<()> {
         let journal = &self.lock().journal;
         if journal.synced() < journal.end() {
@@ -243,13 +244,13 @@ impl Log {
         waited.unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Lets the worker look for what is to be done.
+    /// Wakes the log thread, so that it checks for work.
     fn poke(&self, state: &mut State) {
         state.is_poked = true;
         self.work.notify_one();
     }
 
-    /// Wakes the worker if it would sleep past what is due.
+    /// Wakes the log thread if it would otherwise sleep past the journal's next deadline.
     fn wake_if_due(&self, state: &mut State) {
         if let (Some(until), Some(due)) = (state.sleeps_until, state.journal.deadline())
             && due < until

@@ -1,8 +1,8 @@
-//! From the files of a directory to a store that serves: the same steps as the server's, one after the other.
+//! Opens a data directory, with the same recovery steps as the server.
 //!
-//! 1. A directory with a log for each shard is converted.
-//! 2. The log is surveyed and loaded. A torn tail is set aside and cut, and what is left is made durable.
-//! 3. The first segment of this run begins.
+//! 1. A directory with one log per shard is converted to a single log.
+//! 2. The log is scanned and loaded. An incomplete (torn) tail is saved to a separate file and truncated, and the rest is synced.
+//! 3. A new log segment is started.
 
 use super::loading::load;
 use super::saving::{Snapshots, Turnstile};
@@ -25,7 +25,7 @@ use std::sync::atomic::AtomicBool;
 use std::sync::{Condvar, Mutex};
 use std::time::Duration;
 
-/// What was found when a directory was opened.
+/// The results of loading a data directory.
 ///
 /// ```
 /// use kevy_embedded::{Config, OpenReport, Store};
@@ -43,18 +43,18 @@ pub struct OpenReport {
     pub keys: usize,
     /// Bytes that were read.
     pub read_bytes: u64,
-    /// Files whose end a crash has torn, and how many bytes were set aside of each.
+    /// The files whose tail a crash left incomplete, each with the number of bytes that were moved out of it into a separate file.
     pub torn: Vec<(String, usize)>,
-    /// Always 0: a transaction lies in one frame, so one that a crash has torn is part of `torn`.
+    /// Always 0. A transaction is stored in one checksummed frame, so an incomplete one is counted in `torn`.
     pub dropped_transactions: usize,
-    /// Always false: nothing follows a torn tail.
+    /// Always `false`, since the log has no data after an incomplete tail.
     pub dropped_later: bool,
 }
 
 /// Opens a directory and loads it into these empty shards.
 ///
 /// # Errors
-/// Why that is not possible.
+/// If the files are damaged, or cannot be read or written.
 pub(crate) fn open(
     config: &Config,
     directory: &Path,
@@ -65,7 +65,7 @@ pub(crate) fn open(
     let mut disk = FileDisk::new(directory);
     let now = clock.now();
     let opener = Opener {
-        // The files have the layout of one shard, whatever the store has.
+        // The directory always has a single log, whatever the store's shard count is.
         shards: 1,
         run: random(),
         seed: random(),
@@ -123,16 +123,17 @@ fn unusable(fault: DirectoryFault) -> KevyError {
     })
 }
 
-/// The point at which this store forked from the history of a server's group.
+/// The point at which this store's data diverged from the replication history of the server that used the directory before.
 #[derive(Debug)]
 pub(super) struct Divergence {
     position: Position,
-    /// The end of the log at that time.
+    /// The end of the log at the time of the divergence.
     log_end: u64,
 }
 
 impl Divergence {
-    /// The position for a snapshot that begins now. Nobody follows this branch, so it only says whether anything was written.
+    /// Returns the replication position to record in a new snapshot. No replica follows the diverged history,
+    /// so the offset need not be exact: it advances by 1 if anything was written.
     pub(super) fn position(&self, journal: &Journal) -> Position {
         let mut position = self.position.clone();
         let has_written = journal.end() > self.log_end;
@@ -141,7 +142,8 @@ impl Divergence {
     }
 }
 
-/// Forks the history if the directory belonged to a group member, so that this store's writes do not pass for the primary's.
+/// Starts a new branch of the replication history if a server in a replication group used this directory.
+/// Otherwise this store's writes could later be mistaken for those of the group's primary.
 fn leave_group(journal: &mut Journal, loader: &Loader, now: Now) -> Option<Divergence> {
     let mut position = loader.replicated()?.clone();
     position.forget_idle_runs();
@@ -155,7 +157,7 @@ fn leave_group(journal: &mut Journal, loader: &Loader, now: Now) -> Option<Diver
     Some(Divergence { position, log_end })
 }
 
-/// Cuts a torn tail, and syncs the rest: the process may have died before what was read was durable.
+/// Truncates an incomplete tail of the log, and syncs the rest, since the previous process may have died before syncing it.
 fn secure_tail(disk: &mut FileDisk, loader: &mut Loader, now: Now) -> KevyResult<()> {
     if let Some(torn) = loader.torn_tail() {
         tracing::warn!("{torn}");
@@ -186,7 +188,7 @@ fn perform(disk: &mut FileDisk, file: &str, action: DiskAction) -> KevyResult<By
     done.map_err(|fault| KevyError::Data(format!("{file}: {fault}")))
 }
 
-/// Does all that a journal wants done now; a fault is final here.
+/// Performs the journal's disk operations until it is idle. A disk error is returned, not retried.
 fn drain(disk: &mut FileDisk, journal: &mut Journal, clock: Clock) -> KevyResult<()> {
     loop {
         while let Some(operation) = journal.poll_operation(clock.monotonic()) {

@@ -1,4 +1,4 @@
-//! Changes under `Always` that are in the keyspace but not yet durable, and the calls that depend on them.
+//! Tracks the changes that are applied but not yet synced under `AppendFsync::Always`, so that calls that see them wait for the sync.
 
 use super::{Gate, Log};
 use crate::held::{Held, keys_of};
@@ -11,12 +11,13 @@ use kevy_proto::log::derived_request;
 use kevy_proto::resp::{Args, RequestBuffer};
 use std::collections::HashSet;
 
-/// One call's changes of a shard. It is kept until the first call after it is durable, so `HELD_BYTES` bounds these too.
+/// One call's unsynced changes to a shard. The first call after the sync removes the record, so the limit on
+/// unsynced log data (`HELD_BYTES`) also bounds these records.
 #[derive(Debug)]
 pub(crate) struct Pending {
-    /// Where the log ends behind them.
+    /// The log position just after these changes.
     end: u64,
-    /// The keys it changes; `None` if any key may have changed.
+    /// The changed keys, or `None` if any key may have changed.
     keys: Option<HashSet<Vec<u8>>>,
 }
 
@@ -42,7 +43,7 @@ impl Pending {
     }
 }
 
-/// The keys that a command touches; `None` if its arguments do not tell.
+/// Returns the keys that a command accesses, or `None` if they cannot be determined from its arguments.
 fn named_keys(command: &Command, args: Args<'_>) -> Option<RequestBuffer> {
     let keys = keys_of(command, args);
     let has_keys = keys.args().iter().next().is_some();
@@ -64,7 +65,7 @@ fn changed_keys(shard: &Shard) -> Option<HashSet<Vec<u8>>> {
 }
 
 impl Log {
-    /// Notes that the effects of a call are durable once the log is synced up to `end`.
+    /// Records which keys a call changed. The changes are durable once the log is synced up to `end`.
     pub(super) fn note_pending(&self, held: &mut Held<'_>, end: u64) {
         // A read changes nothing but expired keys, whose removal need not be durable.
         if !self.is_always || held.is_read {
@@ -81,13 +82,14 @@ impl Log {
         shard.pending.retain(|entry| entry.end > self.synced());
     }
 
-    /// What a read must wait for.
+    /// Returns the log position that must be synced before a read returns: that of the last unsynced change that the read could see.
     pub(crate) fn admit(&self, held: &mut Held<'_>, access: Access<'_>) -> Gate {
         held.is_read = true;
         self.gate_for(held, |entry| entry.affects(access))
     }
 
-    /// What a write or transaction without effects waits for. Its reply may still reveal any key of its shards.
+    /// Returns the log position that a write or a transaction must wait for if it changed nothing. Its reply
+    /// may still reveal any unsynced change in its shards.
     pub(super) fn gate_without_effects(&self, held: &mut Held<'_>) -> Gate {
         if !self.is_always || held.is_read {
             return Gate::default();

@@ -1,5 +1,5 @@
-//! Snapshots for the directory. One begins with all shards locked, so it is the state at a frame boundary. The worker then walks
-//! over the shards, a few keys at a time.
+//! Writes snapshots to the data directory. A snapshot begins with all shards locked, so it matches an exact
+//! position in the log. The log thread then scans the shards, a few keys at a time.
 
 use super::Log;
 use crate::core::{Core, lock};
@@ -15,21 +15,22 @@ use std::time::Duration;
 
 /// How many keys are written at a time, under the lock of their shard.
 const ENTRIES_PER_STEP: usize = 128;
-/// How long the worker leaves the shards to others between two steps, or two attempts to lock one.
+/// How long the log thread pauses between snapshot steps, or between attempts to lock a shard, so that callers can use the shards.
 pub(super) const WALK_PAUSE: Duration = Duration::from_micros(50);
-/// How long a turn waits for shards. Each further attempt to lock all of them may take twice as long, up to the limit.
+/// How long the log thread tries to lock shards in one iteration. The time doubles after each failed attempt
+/// to lock all shards, up to `LOCKING_TIME_MAX`.
 const LOCKING_TIME: Duration = Duration::from_millis(2);
 const LOCKING_TIME_MAX: Duration = Duration::from_millis(256);
-/// After a failed attempt to lock all shards, the worker rests for this multiple of the attempt's time.
+/// After failing to lock all shards, the log thread waits this many times the attempt's duration before trying again.
 const REST_FACTOR: u32 = 10;
 
-/// What callers and the worker know of snapshots.
+/// The snapshot requests and progress, shared between callers and the log thread.
 #[derive(Debug, Default)]
 pub(super) struct Snapshots {
     is_wanted: bool,
     begun: u64,
     pub(super) ended: u64,
-    /// Why the last one failed, if it did.
+    /// The error of the last snapshot, if it failed.
     failure: Option<String>,
 }
 
@@ -39,16 +40,16 @@ impl Snapshots {
     }
 }
 
-/// Gives the worker precedence at one shard. The worker only tries locks, and under load would never find that shard free.
+/// Gives the log thread priority for one shard's lock. That thread uses only `try_lock`, so under load it would otherwise starve.
 #[derive(Debug, Default)]
 pub(crate) struct Turnstile {
-    /// A hint: one more than the number of the shard for which the worker holds `passage`, or 0.
+    /// The index plus 1 of the shard that the log thread is trying to lock while it holds `passage`, or 0. It is only a hint.
     closed: AtomicUsize,
     passage: Mutex<()>,
 }
 
 impl Turnstile {
-    /// Called before a caller locks this shard. Waits while the worker has precedence there.
+    /// Waits while the log thread is trying to lock shard `index`. Other threads call this before they lock the shard.
     #[inline]
     pub(crate) fn pass(&self, index: usize) {
         if self.closed.load(Ordering::Relaxed) == index + 1 {
@@ -56,7 +57,7 @@ impl Turnstile {
         }
     }
 
-    /// Locks a shard, unless the calls that have passed hold it beyond `deadline`.
+    /// Locks a shard for the log thread, holding new callers back. Returns `None` if earlier callers still hold the shard at `deadline`.
     fn lock<'a>(
         &self,
         core: &'a Core,
@@ -76,7 +77,7 @@ impl Turnstile {
 }
 
 impl Log {
-    /// Takes a snapshot of the store as it is now or a moment later, and waits until it has replaced the log.
+    /// Requests a snapshot that includes all earlier writes, and waits until it has replaced the log.
     ///
     /// # Errors
     /// [`KevyError::NotDurable`] if the disk fails.
@@ -84,6 +85,7 @@ impl Log {
         let mut state = self.lock();
         state.snapshots.is_wanted = true;
         self.poke(&mut state);
+        // A snapshot that is already running may lack recent writes, so wait for the next one.
         let wanted = state.snapshots.begun + 1;
         while state.snapshots.ended < wanted {
             if self.is_stopping.load(Ordering::Relaxed) {
@@ -96,27 +98,27 @@ impl Log {
     }
 }
 
-/// The worker's part in snapshots.
+/// The log thread's state for writing snapshots.
 #[derive(Debug, Default)]
 pub(super) struct Saver {
-    /// The shards whose walk has not ended, and the number of keys in the others.
+    /// `left` lists the shards that are not fully scanned yet, and `keys` counts the keys of the finished shards.
     left: Vec<usize>,
     keys: u64,
     /// After a failed attempt to lock all shards: when the next one is due, and how long it may take.
     retry: Option<(Instant, Duration)>,
 }
 
-/// How a snapshot stands after a turn of the worker.
+/// The state of the snapshot after one iteration of the log thread.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Saving {
     None,
-    /// It waits for a shard or for the disk.
+    /// The snapshot is waiting for a shard's lock or for the disk.
     Waiting,
     Walking,
 }
 
 impl Saver {
-    /// Begins a snapshot if one is due, or goes on with it.
+    /// Continues the current snapshot, or begins one if it is due.
     pub(super) fn drive(&mut self, core: &Core, log: &Log) -> Saving {
         let (config, now) = (&core.config, log.clock.monotonic());
         let mut state = log.lock();
@@ -182,7 +184,7 @@ impl Saver {
         Saving::Walking
     }
 
-    /// Takes a step in each shard, as far as the file has room.
+    /// Adds a batch of keys from each unfinished shard to the snapshot, while the journal accepts more entries.
     fn walk(&mut self, core: &Core, log: &Log) -> Saving {
         let (mut effects, mut saving) = (Effects::on(), Saving::Waiting);
         let deadline = log.clock.monotonic() + LOCKING_TIME;
@@ -206,7 +208,7 @@ impl Saver {
                     self.left.remove(0);
                     self.keys += keys;
                 }
-                // All keys were removed, so nobody needs this state. Whoever asked for it gets the next snapshot.
+                // A flush removed all keys, so this snapshot is obsolete. Start a new one for any caller that is waiting.
                 SnapshotProgress::Gone => {
                     let mut state = log.lock();
                     state.journal.abandon_snapshot();

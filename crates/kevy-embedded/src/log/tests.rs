@@ -8,7 +8,7 @@ use kevy_proto::resp::RequestBuffer;
 use std::sync::Arc;
 use std::thread::JoinHandle;
 
-/// Key `b` is on shard 0, and key `a` on shard 1.
+/// A store with a failing log. Key `b` is on shard 0, and key `a` on shard 1.
 struct Failing {
     core: Arc<Core>,
     worker: Option<JoinHandle<()>>,
@@ -16,7 +16,7 @@ struct Failing {
 }
 
 impl Failing {
-    /// Leaves `is_faulty` unset, to model calls that began just before the fault.
+    /// Injects a disk error, but leaves `is_faulty` unset, so that calls behave as if they had begun just before the error.
     fn new() -> Self {
         let directory = tempfile::tempdir().unwrap();
         let config = Config::default().with_persist(&directory).with_shards(2);
@@ -70,7 +70,7 @@ impl Drop for Failing {
 }
 
 #[test]
-fn no_call_that_builds_on_an_undurable_transaction_succeeds() {
+fn calls_that_depend_on_an_unsynced_multi_shard_write_fail() {
     let mut store = Failing::new();
     store.assert_not_durable(&["MSET a 1 b 1", "APPEND b 2", "SETNX b 3", "GET b"]);
     let transaction = Transaction::begin(&store.core, &Reach::One(0)).unwrap();

@@ -1,4 +1,4 @@
-//! The log's thread: does what the journal says, walks over the keys for a snapshot, and ends the log cleanly.
+//! The log thread. It performs the journal's disk operations, writes snapshots, and closes the log at shutdown.
 
 use super::saving::{Saver, Saving, WALK_PAUSE};
 use super::{Log, time_of_frame};
@@ -10,19 +10,19 @@ use std::sync::{Arc, PoisonError};
 use std::thread::{Builder, JoinHandle};
 use std::time::Duration;
 
-/// How many disk operations precede the next step of a snapshot. Under `Always` they may never run out.
+/// The maximum number of disk operations between snapshot steps. Without a limit, `AppendFsync::Always` could starve the snapshot.
 const OPERATIONS_PER_TURN: usize = 4;
 /// How long the worker sleeps if nothing is due.
 const IDLE: Duration = Duration::from_secs(1);
-/// How long it sleeps if a snapshot waits for something.
+/// How long the worker sleeps while a snapshot waits for a shard or for the disk.
 const SNAPSHOT_PAUSE: Duration = Duration::from_millis(2);
-/// How often the journal retries a failing disk while the store closes.
+/// How many disk operations may fail during shutdown before the worker gives up.
 const LAST_TRIES: u32 = 3;
 
 /// Starts the thread.
 ///
 /// # Errors
-/// If the system has no thread to give.
+/// If the thread cannot be spawned.
 pub(crate) fn start(core: Arc<Core>, log: Arc<Log>) -> std::io::Result<JoinHandle<()>> {
     Builder::new().name("kevy-log".to_owned()).spawn(move || {
         let mut worker = Worker {
@@ -41,12 +41,13 @@ struct Worker<'a> {
     log: &'a Log,
     core: &'a Core,
     saver: Saver,
-    /// Failed operations since the store was told to end.
+    /// The number of disk operations that have failed since shutdown began.
     failures: u32,
 }
 
 impl Worker<'_> {
-    /// Does what is to be done, then sleeps; false when the end has come.
+    /// Performs pending disk operations and a snapshot step, and sleeps if nothing else is due. Returns
+    /// `false` when the thread should exit.
     fn turn(&mut self) -> bool {
         let has_more = (0..OPERATIONS_PER_TURN).all(|_| self.do_next());
         let saving = self.saver.drive(self.core, self.log);
@@ -64,7 +65,7 @@ impl Worker<'_> {
         true
     }
 
-    /// Does one thing on the disk; false if there is none now.
+    /// Performs the journal's next disk operation. Returns `false` if there is none.
     fn do_next(&mut self) -> bool {
         let now = self.log.clock.monotonic();
         let mut state = self.log.lock();
@@ -117,7 +118,7 @@ impl Worker<'_> {
         drop(waited.unwrap_or_else(PoisonError::into_inner));
     }
 
-    /// Whether everything is durable, or the disk does not work.
+    /// Tries to close the log. Returns `true` once everything is synced, or the disk has failed `LAST_TRIES` times.
     fn has_ended(&mut self) -> bool {
         let mut state = self.log.lock();
         let now = self.log.clock.now();

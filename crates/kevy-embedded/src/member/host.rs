@@ -1,4 +1,4 @@
-//! The member's thread: it carries the machine's connections and files, and lends it the shards.
+//! The thread of a cluster member. It does the network and file I/O for the `kevy-member` state machine, and locks the shards for it.
 
 use super::Member;
 use super::stores::Lent;
@@ -22,11 +22,11 @@ use std::time::Duration;
 /// The poller token of the waker. Connections use their link numbers as tokens.
 pub(super) const WAKER: Token = Token(usize::MAX - 1);
 const LISTENER: Token = Token(usize::MAX - 2);
-/// How much of each connection a turn reads.
+/// The maximum number of bytes read from each connection in one iteration of the event loop.
 const READ_BYTES: usize = 256 * 1024;
-/// How long the end waits for followers to take what was written, and then for successors.
+/// How long shutdown waits for followers to catch up, and then again for other members to take over this store's scopes.
 const END_TIMEOUT: Duration = Duration::from_secs(1);
-/// How often the log is looked at while a follower waits for a sync.
+/// The interval at which the log is polled while a follower waits for a sync.
 const SYNC_POLL: Duration = Duration::from_millis(1);
 
 #[derive(Debug)]
@@ -35,7 +35,7 @@ pub(super) struct Host {
     listener: Listener,
     disk: Option<FileDisk>,
     links: BTreeMap<LinkId, Link>,
-    /// The flushes that wait for the log: one of each kind at most.
+    /// The flush requests that wait for a log sync, as `(kind, request number, log position)`. There is at most one of each kind.
     flushes: Vec<(Durability, u64, u64)>,
     buffer: Vec<u8>,
 }
@@ -63,7 +63,7 @@ impl Host {
         })
     }
 
-    /// Takes part in the cluster until the store ends.
+    /// Runs the member's event loop until the store shuts down.
     pub(super) fn run(mut self, member: &Member, core: &Core) {
         let mut events = Events::with_capacity(EVENTS);
         let (mut ending_since, mut resigns_since) = (None, None);
@@ -100,7 +100,7 @@ impl Host {
         member.notify();
     }
 
-    /// Returns how long there is nothing to do.
+    /// Runs one iteration of the event loop. Returns how long the thread may sleep.
     fn turn(&mut self, machine: &mut Machine, member: &Member, core: &Core) -> Duration {
         let now = || core.clock.monotonic();
         self.accept(machine, now());
@@ -187,7 +187,7 @@ impl Host {
         }
     }
 
-    /// Closes the connections for which `step` fails. Returns whether there were any.
+    /// Runs `step` on each connection, and closes those for which it fails. Returns whether any was closed.
     fn for_each_link(
         &mut self,
         machine: &mut Machine,
@@ -203,7 +203,7 @@ impl Host {
         self.links.len() < before
     }
 
-    /// Returns whether the machine has been told something that it should act on.
+    /// Performs an action of the state machine. Returns whether it completed at once, so that the state machine must run again.
     fn carry_out(
         &mut self,
         machine: &mut Machine,
@@ -220,7 +220,8 @@ impl Host {
                 core.waiters.wake();
             }
             Action::Barrier(number) => {
-                // Locking each shard once is a barrier, since a command holds its locks from its check until it has run.
+                // Wait for the commands that were admitted before the barrier. Locking each shard once is
+                // enough, since a command holds its locks from its admission check until it has run.
                 (0..core.shards.len()).for_each(|index| drop(core.lock_shard(index)));
                 machine.handle_barrier(number);
                 return true;
@@ -240,14 +241,14 @@ impl Host {
                 lock(&member.requests).move_result = Some(result);
                 member.notify();
             }
-            // `Send` needs no action, since every turn sends all pending output.
+            // `Send` needs no action, since every iteration of the event loop sends all pending output.
             Action::Send(_) | Action::Notice(_) => {}
         }
         false
     }
 }
 
-/// Lets the machine take one step. False if the shards cannot be used.
+/// Locks all shards, and runs one step of the state machine's work on their keys. Returns `false` if a shard is broken.
 fn work(machine: &mut Machine, core: &Core, may_write: bool) -> bool {
     let Ok(held) = Held::lock_even_if_closed(core, 0, 1..core.shards.len()) else {
         return false;
@@ -265,7 +266,7 @@ fn work(machine: &mut Machine, core: &Core, may_write: bool) -> bool {
     true
 }
 
-/// Each attempt draws one of the addresses of the name, in case one of them never answers.
+/// Starts connecting to `host:port`. Each attempt picks one of the host's addresses at random, in case one of them never answers.
 fn connect(address: &str) -> io::Result<TcpStream> {
     let parts = address
         .rsplit_once(':')
@@ -277,7 +278,7 @@ fn connect(address: &str) -> io::Result<TcpStream> {
 }
 
 impl Link {
-    /// Returns whether the connection is made.
+    /// Checks a non-blocking connect, and returns whether the connection is established.
     fn finish_connecting(&mut self, machine: &mut Machine, id: LinkId) -> io::Result<bool> {
         if let Some(error) = self.socket.stream.take_error()? {
             return Err(error);
@@ -296,7 +297,7 @@ impl Link {
         {
             match self.socket.stream.write(machine.links().output(id)) {
                 Ok(0) => return Err(ErrorKind::WriteZero.into()),
-                // The request to drive the member is ignored, since the next heartbeat does that soon enough.
+                // The result asks for the state machine to be run again. It is ignored, since the next heartbeat runs it soon enough.
                 Ok(count) => _ = machine.handle_sent(id, count),
                 Err(error) if error.kind() == ErrorKind::WouldBlock => {
                     self.socket.is_writable = false;

@@ -1,7 +1,8 @@
-//! A store as a full member of a cluster with scopes. It hosts the servers' machine, `kevy-member`, on a thread of its own.
+//! Makes a store a full member of a cluster in which each key prefix (scope) has one writer. A dedicated
+//! thread runs `kevy-member`, the same state machine as in the servers.
 //!
-//! Callers check each command against the last view under their locks, record what they write for followers, and look at the
-//! lease again before they return. Locks go in one order: the machine, the shards, then everything else.
+//! A calling thread locks its shards, checks its command against the latest view of scope ownership, and queues its writes for followers.
+//! It checks the lease again before it returns. The lock order is: the state machine, the shards, then everything else.
 
 mod host;
 mod operations;
@@ -30,7 +31,8 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, RwLock};
 use std::thread::{Builder, JoinHandle};
 use std::time::Duration;
 
-/// How long a write waits for its followers, and how far one may lag and still count: the servers' `min_replicas_max_lag_ms`.
+/// How long a write waits for its followers, and the most that a follower may lag and still count towards
+/// `min_replicas_to_write`. It corresponds to a server's `min_replicas_max_lag_ms`.
 const MAX_LAG: Duration = Duration::from_secs(10);
 
 #[derive(Debug)]
@@ -41,10 +43,10 @@ pub(crate) struct Member {
     machine: Mutex<Machine>,
     view_state: RwLock<ViewState>,
     requests: Mutex<Requests>,
-    /// Signalled under `requests` when the view changes, followers acknowledge, or a move ends.
+    /// Signalled when scope ownership changes, followers acknowledge writes, or a scope move ends. Waiters use the `requests` mutex.
     changed: Condvar,
     waker: Waker,
-    /// The host, kept here until its thread starts.
+    /// The event loop's state, kept here until its thread starts.
     host: Mutex<Option<Host>>,
     is_stopping: AtomicBool,
 }
@@ -52,25 +54,26 @@ pub(crate) struct Member {
 #[derive(Debug)]
 struct ViewState {
     view: Option<View>,
-    /// How often each scope's lease was lost. A write during which this changes is not confirmed.
+    /// For each scope, a counter that grows whenever this store is found not to hold its lease. If it changes
+    /// during a write, the write is not confirmed.
     losses: Vec<u64>,
 }
 
-/// What passes between callers and the thread.
+/// The requests and results that calling threads exchange with the member's thread.
 #[derive(Debug, Default)]
 struct Requests {
-    /// The scopes that await their first write after a take-over, each at most once.
+    /// The scopes that this store has taken over and in which a caller now wants to make the first write. It has no duplicates.
     first_writes: Vec<ScopeIndex>,
-    /// Whether a caller waits for a move, and its outcome.
+    /// Whether a caller is waiting in `move_scope`. It receives the outcome through `move_result`.
     is_moving: bool,
     move_result: Option<Result<(), String>>,
 }
 
-/// The scopes that some commands have written, each with its count of lost leases at that time.
+/// The scopes that a command or a transaction has written, each with its lease-loss counter (`ViewState::losses`) at that time.
 #[derive(Debug, Default)]
 pub(crate) struct Writes(Vec<(ScopeIndex, u64)>);
 
-/// The addresses with which the store last ran.
+/// Reads the peer list that the store's previous run saved in the data directory.
 fn former_peers(directory: &std::path::Path) -> String {
     kevy_log::at_once(kevy_member::read_former_peers(&mut FileDisk::new(
         directory,
@@ -156,7 +159,7 @@ impl Member {
         Ok(thread.spawn(move || host.run(&member, &core))?)
     }
 
-    /// Lets followers have what was written, hands the scopes over, and ends the thread. Nothing is written any more.
+    /// Tells the thread to let followers catch up, hand this store's scopes over, and exit. Writes must already have stopped.
     pub(crate) fn stop(&self) {
         self.is_stopping.store(true, Ordering::SeqCst);
         self.wake();
@@ -170,6 +173,7 @@ impl Member {
 
     /// Wakes all callers that wait.
     fn notify(&self) {
+        // Taking the lock ensures that no waiter is between checking its condition and going to sleep.
         drop(lock(&self.requests));
         self.changed.notify_all();
     }
@@ -194,7 +198,7 @@ impl Member {
         )
     }
 
-    /// Checks a command, under the locks of its keys, and adds the scopes that it writes to `writes`.
+    /// Checks that this member may run a command, and adds the scopes that it writes to `writes`. The caller holds the locks of its keys.
     pub(crate) fn admit(
         &self,
         command: &Command,
@@ -250,7 +254,7 @@ impl Member {
         }
     }
 
-    /// The scopes of what was done under the locks.
+    /// Returns the key prefixes (scopes) that the uncommitted changes in `held` affect.
     pub(crate) fn changed(&self, held: &mut Held<'_>) -> Changed {
         let mut changed = Changed::default();
         for (_, shard) in held.shards() {
@@ -262,7 +266,8 @@ impl Member {
         changed
     }
 
-    /// Passes the entry that `append` logs behind its note on to the followers.
+    /// Queues an entry for the followers of the `changed` scopes. `append` gets the entry's replication
+    /// metadata to log, and returns the entry.
     pub(crate) fn feed(&self, changed: Changed, append: impl FnOnce(&Note) -> Bytes) {
         let (_, wakes) = self.feeds.log(changed, |note| (append(note), None));
         if wakes {
@@ -270,7 +275,8 @@ impl Member {
         }
     }
 
-    /// Waits until enough followers have `writes`, and looks whether this member still holds their leases.
+    /// Waits until enough followers have acknowledged `writes`, and checks that this member has held the
+    /// leases of their scopes throughout.
     pub(crate) fn confirm(&self, core: &Core, writes: &Writes) -> KevyResult<()> {
         let is_leased = || {
             self.look(|ViewState { view, losses }| {
@@ -301,7 +307,7 @@ impl Member {
             .ok_or(KevyError::Unconfirmed("the store has lost its lease"))
     }
 
-    /// Waits until `is_done`, the time is over, or the store is closed.
+    /// Waits until `is_done` returns `true`, the timeout expires, or the store is closed.
     fn wait_until(
         &self,
         core: &Core,

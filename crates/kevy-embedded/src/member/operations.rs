@@ -1,4 +1,4 @@
-//! What a program asks of its store as a member: the methods of [`Store`] that match `SCOPE` and `MOVE-SCOPE`.
+//! The cluster administration methods of [`Store`], which correspond to the server's `SCOPE` and `MOVE-SCOPE` commands.
 
 use super::Member;
 use crate::core::lock;
@@ -17,8 +17,8 @@ impl Store {
             .ok_or_else(|| KevyError::Unsupported(text.to_owned()))
     }
 
-    /// Waits until this store accepts writes to the scope of `key`, and returns whether it does. A new cluster needs 5 s for that,
-    /// and a scope that a fallback has written has to be handed back first.
+    /// Waits until this store accepts writes to the scope (key prefix) of `key`, and returns whether it does. That
+    /// takes 5 s in a new cluster. If a fallback member has written to the scope, it must hand the scope back first.
     ///
     /// # Errors
     /// [`KevyError::Unsupported`] unless the store is a full member.
@@ -59,7 +59,8 @@ impl Store {
         Ok(lock(&self.member()?.machine).list(self.core().clock.monotonic()))
     }
 
-    /// The fields about scopes that a server has in `INFO replication`: followers, moves, and files of unreplicated keys.
+    /// Returns the scope-related fields of a server's `INFO replication`: followers, moves, and the files in
+    /// which unreplicated keys were saved.
     ///
     /// # Errors
     /// [`KevyError::Unsupported`] unless the store is a full member.
@@ -67,10 +68,10 @@ impl Store {
         Ok(lock(&self.member()?.machine).info(self.core().clock.monotonic()))
     }
 
-    /// Moves a scope of this store to the member `to`, as `MOVE-SCOPE` does, and returns when that one writes it.
+    /// Moves one of this store's scopes to the member `to`, like `MOVE-SCOPE`. Returns once `to` has become the scope's writer.
     ///
     /// # Errors
-    /// Why the scope was not moved.
+    /// If the move is refused or fails, or another move is in progress.
     pub fn move_scope(&self, prefix: &str, to: &str) -> KevyResult<()> {
         let (member, core) = (self.member()?, self.core());
         let to =
@@ -96,11 +97,11 @@ impl Store {
             .map_err(KevyError::Command)
     }
 
-    /// Makes this store the writer of a scope that has none, with the keys that it has, as `SCOPE TAKEOVER` does. Writes may be
-    /// lost.
+    /// Forces this store to become the writer of a scope that has no writer, like `SCOPE TAKEOVER`. The store
+    /// continues from its own copy of the scope's keys, so writes may be lost.
     ///
     /// # Errors
-    /// If a member with all keys of the scope is up.
+    /// If a member with a complete copy of the scope is up.
     pub fn take_over_scope(&self, prefix: &str) -> KevyResult<()> {
         let (member, now) = (self.member()?, self.core().clock.monotonic());
         let forced = lock(&member.machine).force_takeover(prefix.as_bytes(), now);

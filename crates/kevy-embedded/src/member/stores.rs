@@ -1,4 +1,4 @@
-//! The shards, lent to the machine for one step at a time.
+//! Gives the `kevy-member` state machine access to the shards, for one step at a time.
 
 use crate::core::Core;
 use crate::held::Held;
@@ -44,7 +44,7 @@ impl kevy_member::Stores for Lent<'_> {
     }
 
     fn commit(&mut self) {
-        // The next flush reports any failure.
+        // A log error is ignored here, since the member's next flush reports it.
         self.core.settle_within(&mut self.held);
     }
 

@@ -1,4 +1,4 @@
-//! Applies the primary's entries and snapshots to the store's shards, each at once.
+//! Applies the primary's log entries and snapshots to the store's shards, each atomically.
 
 use crate::core::Core;
 use crate::held::Held;
@@ -14,7 +14,7 @@ use kevy_proto::log::{Entry, Requests, split_effect};
 use kevy_proto::resp::Args;
 use kevy_proto::time::Now;
 
-/// Whether what the primary sent was applied, and otherwise why not.
+/// The result of applying data from the primary, with the reason for a failure.
 pub(super) type Applied = Result<(), String>;
 
 impl Keyspaces for Held<'_> {
@@ -40,7 +40,7 @@ pub(super) fn apply_entry(
         Err(failure) => return Ok(Err(failure)),
     };
     let (now, mut applied) = (held.now, Ok(()));
-    // Expiry is off during the replay, so that each effect finds the keys that it found on the primary.
+    // Expiry is off during the replay, so that each change sees the same keys as it did on the primary.
     set_mode(&mut held, ExpiryMode::Ignore);
     entry.for_each(|args| {
         let result = apply_routed(&mut held, core.map, args, |held, id| {
@@ -61,7 +61,8 @@ pub(super) fn apply_entry(
     Ok(applied)
 }
 
-/// The shards that an entry needs. A newer primary's command fails here, and not halfway through its transaction.
+/// Returns the shards to lock for an entry. It also parses every command, so that an unknown one from a newer
+/// primary fails before any part of the entry is applied.
 fn reach_of(core: &Core, entry: &Requests<'_>) -> Result<Reach, String> {
     let (mut owners, mut needs_all, mut unknown) = (Vec::new(), false, None);
     entry.for_each(|effect| {
@@ -95,11 +96,11 @@ fn set_mode(held: &mut Held<'_>, mode: ExpiryMode) {
         .for_each(|(_, shard)| shard.keyspace.set_expiry_mode(mode));
 }
 
-/// The primary's snapshot while it arrives. Readers see the old keys until it is complete.
+/// A snapshot that is being received from the primary. Readers see the old keys until it is complete.
 pub(super) struct Snapshot {
     reader: SnapshotReader,
     keyspaces: Vec<Keyspace>,
-    /// The key count in its last entry.
+    /// The key count that the snapshot's last entry declares.
     keys: Option<u64>,
     loaded: Applied,
 }
@@ -115,7 +116,7 @@ impl Snapshot {
         }
     }
 
-    /// Loads the next chunk. [`Snapshot::install`] reports a fault.
+    /// Loads the next chunk. An error is kept, and reported by [`Snapshot::install`].
     pub(super) fn take(&mut self, chunk: &[u8], now: Now) {
         if self.loaded.is_err() {
             return;

@@ -1,4 +1,4 @@
-//! Drives the [`Sink`] of the primary's stream.
+//! Drives the [`Sink`], the replica's protocol state machine, and applies the data that it receives.
 
 use super::Replica;
 use super::apply::{Snapshot, apply_entry};
@@ -14,14 +14,14 @@ pub(super) struct Follower<'a> {
     replica: &'a Replica,
     core: &'a Core,
     pub(super) sink: Sink,
-    /// The connection that the sink wants to have.
+    /// The id of the connection that the sink has asked to open, if any.
     pub(super) link: Option<LinkId>,
     replayer: Replayer,
     snapshot: Option<Snapshot>,
     /// When the current connection, or its full sync, began.
     since: Instant,
     has_caught_up: bool,
-    /// The last entry that readers see. It stays when the sink forgets its position.
+    /// The offset of the last applied entry. It is kept even when the sink discards its position to force a full sync.
     applied_offset: u64,
     refusals: RateLimit,
 }
@@ -57,7 +57,7 @@ impl<'a> Follower<'a> {
         }
     }
 
-    /// Does all that the bytes and the time handed to the sink call for.
+    /// Performs the sink's pending actions, delivers replicated pub/sub messages, and updates the replica's status.
     ///
     /// # Errors
     /// If the store is closed or broken.
@@ -72,7 +72,7 @@ impl<'a> Follower<'a> {
         Ok(())
     }
 
-    /// Connects anew, to another primary.
+    /// Drops the current connection, and reconnects to a new primary.
     ///
     /// # Errors
     /// As [`Follower::advance`].
@@ -82,7 +82,8 @@ impl<'a> Follower<'a> {
         self.advance(now)
     }
 
-    /// Hands the store's subscribers what was published after writes that readers see now. A store has no shard channels.
+    /// Delivers the primary's pub/sub messages to local subscribers, once the writes that preceded them are
+    /// applied. `SPUBLISH` messages are skipped, since an embedded store has no shard channels.
     fn deliver_publications(&mut self) {
         let shown = self.sink.applied_in_branch();
         let is_shown = |branch, after: &[u64]| {
@@ -103,7 +104,7 @@ impl<'a> Follower<'a> {
         }
     }
 
-    /// Whether the keys have a position in the stream, and are not about to be replaced.
+    /// Whether the data matches a known position in the replication stream, and no snapshot is being received.
     fn is_following(&self) -> bool {
         self.sink.position().is_some() && self.snapshot.is_none()
     }
@@ -124,7 +125,7 @@ impl<'a> Follower<'a> {
             SinkEffect::Report(report) => self.replica.note_error(report.to_string()),
             SinkEffect::Attached { .. } => lock(&self.replica.state).info.streams = 1,
             SinkEffect::Apply(entry) => self.apply(&entry, now.monotonic)?,
-            // The stream of a whole node has no transaction whose other parts are elsewhere.
+            // A partial transaction is invalid here, since the primary sends all shards in one stream. Force a full sync.
             SinkEffect::Part(_) => self.sink.doubt(now.monotonic),
             SinkEffect::PartVoid(_) | SinkEffect::PartsForgotten | SinkEffect::Full => {}
             SinkEffect::SnapshotBegin { .. } => self.snapshot = Some(Snapshot::new(self.core)),
@@ -140,7 +141,7 @@ impl<'a> Follower<'a> {
     }
 
     fn apply(&mut self, entry: &Incoming, now: Instant) -> KevyResult<()> {
-        // The sink still hands out what it had received behind a refused entry or snapshot.
+        // After an entry or a snapshot is rejected, the sink still yields the later entries that it had buffered. Skip them.
         if self.sink.position().is_none() {
             return Ok(());
         }
@@ -169,7 +170,7 @@ impl<'a> Follower<'a> {
         Ok(())
     }
 
-    /// Updates what `info` and `wait_for_sync` tell.
+    /// Updates the status that `Store::info` and `Store::wait_for_sync` report.
     fn report(&mut self, now: Instant) {
         let status = self.sink.status(now);
         let is_fresh = |age| age <= now.saturating_since(self.since);

@@ -1,4 +1,4 @@
-//! The replica's thread: it keeps the connection that the sink wants, and carries its bytes.
+//! The replica's thread. It connects to the primary, and does the I/O for the protocol state machine (the sink).
 
 use super::Replica;
 use super::follower::Follower;
@@ -17,7 +17,7 @@ use std::time::Duration;
 
 const STREAM: Token = Token(0);
 pub(super) const WAKER: Token = Token(usize::MAX - 1);
-/// How much of the stream a turn reads.
+/// The maximum number of bytes read from the primary in one iteration of the event loop.
 const READ_BYTES: usize = 16 * 1024;
 
 struct Host<'a> {
@@ -34,11 +34,11 @@ struct Host<'a> {
 struct Link {
     id: LinkId,
     socket: Socket,
-    /// While it connects: the primary's other addresses.
+    /// The primary's addresses to try if this attempt fails, or `None` once connected.
     untried: Option<Vec<SocketAddr>>,
 }
 
-/// Follows the primary until the store ends.
+/// Replicates from the primary until the store shuts down.
 pub(super) fn run(replica: &Replica, core: &Core, poll: Poll) {
     let mut host = Host {
         replica,
@@ -91,7 +91,7 @@ impl Host<'_> {
         Ok(())
     }
 
-    /// Moves to another member of the upstream's cluster, if that is the primary now.
+    /// Asks the cluster's members for the current primary when needed, and switches to it after a failover.
     fn find_primary(&mut self, follower: &mut Follower<'_>, now: Now) -> KevyResult<()> {
         let finder = &mut self.finder;
         self.probes.exchange(finder, &self.poll, now.monotonic);
@@ -116,7 +116,7 @@ impl Host<'_> {
             .is_some_and(|link| link.socket.is_readable)
     }
 
-    /// Returns whether the connection was closed.
+    /// Closes the connection to the primary if `result` is an error. Returns whether it did.
     fn close_if_failed(&mut self, follower: &mut Follower<'_>, result: io::Result<()>) -> bool {
         let (Err(error), Some(id)) = (result, follower.link) else {
             return false;
@@ -158,7 +158,7 @@ impl Host<'_> {
             (None, Some(id)) => {
                 let upstream = self.finder.upstream();
                 let mut addresses = kevy_replicate::names::resolve(&upstream.host, upstream.port)?;
-                // Each attempt starts at another address, in case one of them never answers.
+                // Each attempt starts with a different address, in case one of them never answers.
                 let first = (id.0 as usize - 1).checked_rem(addresses.len());
                 addresses.rotate_left(first.unwrap_or(0));
                 self.connect(id, addresses, ErrorKind::AddrNotAvailable.into())
@@ -166,7 +166,7 @@ impl Host<'_> {
         }
     }
 
-    /// Starts to connect to the first address that allows it; `error` is the result if there is none.
+    /// Starts a non-blocking connect to the first address that does not fail immediately. Returns `error` if `addresses` is empty.
     fn connect(
         &mut self,
 

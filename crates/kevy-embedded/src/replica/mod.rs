@@ -1,5 +1,5 @@
-//! A store that follows a primary. One thread ([`host`]) carries the bytes of its stream to the server's machine
-//! ([`follower`]), and [`apply`] changes the keys entry by entry.
+//! The replica side of replication. One thread ([`host`]) does the I/O, [`follower`] drives the same protocol
+//! state machine as a server, and [`apply`] applies the entries to the shards.
 
 mod apply;
 mod follower;
@@ -17,13 +17,13 @@ use std::sync::{Arc, Condvar, Mutex, PoisonError};
 use std::thread::{Builder, JoinHandle};
 use std::time::Duration;
 
-/// The first and the longest wait before connecting again, if nothing else is said.
+/// The default initial and maximum delays before reconnecting.
 pub(crate) const RECONNECT: (Duration, Duration) =
     (Duration::from_millis(100), Duration::from_secs(5));
 /// The default prefix of a store's replica name, to which a number is appended.
 const ID: &str = "kevy-embedded-replica";
 
-/// What a store knows of its primary.
+/// A replica's configuration and status, shared between its thread and the store's handles.
 #[derive(Debug)]
 pub(crate) struct Replica {
     /// Where the primary listens for replicas.
@@ -33,22 +33,22 @@ pub(crate) struct Replica {
     members: Vec<Address>,
     sink_config: SinkConfig,
     state: Mutex<State>,
-    /// The replica has caught up, or is stopping.
+    /// Signalled when `has_caught_up` changes, or the replica is told to stop.
     changed: Condvar,
 }
 
 #[derive(Debug, Default)]
 struct State {
     info: ReplicaInfo,
-    /// Readers see everything that the primary is known to have.
+    /// Whether the replica is connected, and has caught up with the primary since it connected.
     has_caught_up: bool,
-    /// The primary, if it was found through the upstream's cluster.
+    /// The primary's address, if it was discovered by asking the members of the configured upstream's cluster.
     found: Option<Address>,
     is_stopping: bool,
     waker: Option<Waker>,
 }
 
-/// How a store that follows a server is doing.
+/// The replication status of a store that is a replica.
 ///
 /// ```
 /// use kevy_embedded::{ReplicaInfo, Store};
@@ -61,23 +61,24 @@ struct State {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ReplicaInfo {
-    /// The primary's address, as it was given.
+    /// The configured address of the primary.
     pub upstream: String,
-    /// The address that is followed now: `upstream`, or that of the primary which its cluster has elected.
+    /// The address of the current primary. It differs from `upstream` if the cluster has elected another primary.
     pub primary: String,
-    /// The id of the group that is followed, once a member has named it. The store follows no other server from then on.
+    /// The id of the primary's replication group, once a member has reported it. From then on, the store
+    /// follows only servers of that group.
     pub group_id: Option<String>,
-    /// How many streams the primary has: 1, or 0 before it was reached.
+    /// The number of replication streams: 1, or 0 before the first connection to the primary.
     pub streams: usize,
-    /// How many of them are connected.
+    /// The number of connected replication streams: 0 or 1.
     pub connected: usize,
-    /// Whether the store holds a state that the primary had.
+    /// Whether the store holds a consistent, though possibly outdated, copy of the primary's data.
     pub is_synced: bool,
     /// The offset of the last entry that was applied.
     pub applied_offset: u64,
-    /// Entries that the primary is known to have and that are not here.
+    /// The number of entries that the primary is known to have and this replica has not applied.
     pub lag_frames: u64,
-    /// What went wrong last with a connection.
+    /// The last replication error.
     pub last_error: Option<String>,
 }
 
@@ -85,7 +86,7 @@ impl Replica {
     /// Creates the replica state, if the store is configured to follow a primary.
     ///
     /// # Errors
-    /// [`KevyError::InvalidInput`] if whom is no `host:port`.
+    /// [`KevyError::InvalidInput`] if the upstream or a member is not in the form `host:port`.
     pub(crate) fn of(config: &Config) -> KevyResult<Option<Self>> {
         let upstream = config.replica_upstream.as_deref();
         let replica = upstream.map(|upstream| {
@@ -120,10 +121,10 @@ impl Replica {
         })
     }
 
-    /// Starts to follow.
+    /// Starts the replication thread.
     ///
     /// # Errors
-    /// If the system has no thread or descriptor to give.
+    /// If the thread or its poller cannot be created.
     pub(crate) fn start(self: &Arc<Self>, core: Arc<Core>) -> std::io::Result<JoinHandle<()>> {
         let (replica, poll) = (Arc::clone(self), Poll::new()?);
         lock(&self.state).waker = Some(Waker::new(poll.registry(), host::WAKER)?);
@@ -140,7 +141,7 @@ impl Replica {
         self.changed.notify_all();
     }
 
-    /// Waits until everything is here that the primary is known to have; false if that takes longer than `timeout`.
+    /// Waits until the replica has caught up with its primary. Returns `false` if that takes longer than `timeout`.
     pub(crate) fn wait(&self, timeout: Duration) -> bool {
         let state = lock(&self.state);
         let is_behind = |state: &mut State| !state.is_stopping && !state.has_caught_up;

@@ -11,9 +11,9 @@ use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
 
-/// Tokens of probes begin here, above that of the stream.
+/// The first poller token for probe connections. It is above the token of the replication connection.
 const FIRST_TOKEN: usize = 1 << 20;
-/// How much of an answer a turn reads.
+/// The maximum number of bytes read from a probe connection in one iteration of the event loop.
 const READ_BYTES: usize = 1024;
 
 /// The open probe connections. The finder bounds their number.
@@ -22,7 +22,7 @@ pub(super) struct Probes(BTreeMap<LinkId, Probe>);
 
 struct Probe {
     socket: Socket,
-    /// While it connects: the member's other addresses, the next one last.
+    /// The member's addresses to try if this attempt fails, in reverse order, or `None` once connected.
     untried: Option<Vec<SocketAddr>>,
 }
 
@@ -34,13 +34,13 @@ impl Probes {
         }
     }
 
-    /// Whether more of an answer may have come than was read.
+    /// Whether any probe connection may have unread data.
     pub(super) fn is_readable(&self) -> bool {
         let is_open = |probe: &Probe| probe.untried.is_none() && probe.socket.is_readable;
         self.0.values().any(is_open)
     }
 
-    /// Carries the bytes of all probes.
+    /// Sends and receives on all probe connections, and drops those that fail.
     pub(super) fn exchange(&mut self, finder: &mut Finder, poll: &Poll, now: Instant) {
         self.0.retain(|link, probe| {
             let outcome = probe.exchange(*link, finder, poll, now);
@@ -48,7 +48,7 @@ impl Probes {
         });
     }
 
-    /// Does what the finder wants done. Returns whether it has found another primary.
+    /// Opens and closes the connections that the finder asks for. Returns whether it has found a new primary.
     pub(super) fn take_effects(&mut self, finder: &mut Finder, poll: &Poll) -> bool {
         let mut has_found = false;
         while let Some(effect) = finder.poll_effect() {

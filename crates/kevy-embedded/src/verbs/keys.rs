@@ -1,4 +1,4 @@
-//! Verbs for keys of any type. A table: [`super`] makes methods of it.
+//! Commands for keys of any type. [`super`] expands this table into methods.
 
 macro_rules! keys {
     ($emit:ident) => {
@@ -11,11 +11,11 @@ macro_rules! keys {
             fn flushall() -> () {
                 Call::new("FLUSHALL")
             }
-            /// The keys that match a glob pattern. Nobody writes meanwhile: prefer `scan`.
+            /// Returns the keys that match a glob pattern. This locks all shards, so prefer `scan`.
             fn keys(pattern: &[u8]) -> Vec<Vec<u8>> {
                 Call::new("KEYS").arg(pattern)
             }
-            /// Any key, or `None` if there is none.
+            /// Returns a random key, or `None` if there are no keys.
             fn randomkey() -> Option<Vec<u8>> {
                 Call::new("RANDOMKEY")
             }
@@ -27,27 +27,27 @@ macro_rules! keys {
             fn type_of(key: &[u8]) -> String {
                 Call::new("TYPE").arg(key)
             }
-            /// Removes keys; gives how many there were.
+            /// Removes keys. Returns the number removed.
             fn del(keys: &[&[u8]]) -> usize {
                 Call::new("DEL").args(keys)
             }
-            /// How many of the keys exist; one that is named twice counts twice.
+            /// Returns how many of the keys exist. A key that is given twice counts twice.
             fn exists(keys: &[&[u8]]) -> usize {
                 Call::new("EXISTS").args(keys)
             }
-            /// Copies what is at `from` to `to`, unless something is there; gives whether it did.
+            /// Copies the value at `from` to `to`, unless `to` exists. Returns whether it was copied.
             fn copy(from: &[u8], to: &[u8]) -> bool {
                 Call::new("COPY").arg(from).arg(to)
             }
-            /// As `copy`, in the place of what is at `to`.
+            /// Like `copy`, but overwrites any value at `to`.
             fn copy_replace(from: &[u8], to: &[u8]) -> bool {
                 Call::new("COPY").arg(from).arg(to).arg("REPLACE")
             }
-            /// Gives what is at `from` the name `to`, in the place of what is there.
+            /// Renames the key `from` to `to`, overwriting any value at `to`.
             fn rename(from: &[u8], to: &[u8]) -> () {
                 Call::new("RENAME").arg(from).arg(to)
             }
-            /// As `rename`, unless something is at `to`; gives whether it did.
+            /// Like `rename`, unless `to` exists. Returns whether the key was renamed.
             fn renamenx(from: &[u8], to: &[u8]) -> bool {
                 Call::new("RENAMENX").arg(from).arg(to)
             }
@@ -55,7 +55,7 @@ macro_rules! keys {
             fn unlink(keys: &[&[u8]]) -> usize {
                 Call::new("UNLINK").args(keys)
             }
-            /// Notes that the keys were used; gives how many there are.
+            /// Marks the keys as recently used. Returns how many of them exist.
             fn touch(keys: &[&[u8]]) -> usize {
                 Call::new("TOUCH").args(keys)
             }

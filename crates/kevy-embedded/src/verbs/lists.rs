@@ -1,21 +1,21 @@
-//! Verbs for lists. A table: [`super`] makes methods of it.
+//! Commands for lists. [`super`] expands this table into methods.
 
 macro_rules! lists {
     ($emit:ident) => {
         $emit! {
-            /// Puts elements before a list, one after the other; gives its new length.
+            /// Pushes the elements onto the head of a list, one by one. Returns the new length.
             fn lpush(key: &[u8], elements: &[&[u8]]) -> usize {
                 Call::new("LPUSH").arg(key).args(elements)
             }
-            /// Puts elements after a list; gives its new length.
+            /// Appends the elements to a list. Returns the new length.
             fn rpush(key: &[u8], elements: &[&[u8]]) -> usize {
                 Call::new("RPUSH").arg(key).args(elements)
             }
-            /// Takes the first element.
+            /// Removes and returns the first element.
             fn lpop(key: &[u8]) -> Option<Vec<u8>> {
                 Call::new("LPOP").arg(key)
             }
-            /// Takes the last element.
+            /// Removes and returns the last element.
             fn rpop(key: &[u8]) -> Option<Vec<u8>> {
                 Call::new("RPOP").arg(key)
             }
@@ -23,11 +23,11 @@ macro_rules! lists {
             fn llen(key: &[u8]) -> usize {
                 Call::new("LLEN").arg(key)
             }
-            /// The element at `index`; negative ones count from the end.
+            /// The element at `index`; negative indices count from the end.
             fn lindex(key: &[u8], index: i64) -> Option<Vec<u8>> {
                 Call::new("LINDEX").arg(key).number(index)
             }
-            /// The elements from `start` to `stop`, both included; negative ones count from the end.
+            /// The elements from `start` to `stop`, both included; negative indices count from the end.
             fn lrange(key: &[u8], start: i64, stop: i64) -> Vec<Vec<u8>> {
                 Call::new("LRANGE").arg(key).number(start).number(stop)
             }
@@ -35,15 +35,17 @@ macro_rules! lists {
             fn ltrim(key: &[u8], start: i64, stop: i64) -> () {
                 Call::new("LTRIM").arg(key).number(start).number(stop)
             }
-            /// Puts `element` before the first `pivot`; gives the new length, -1 without a pivot, 0 without a list.
+            /// Inserts `element` before the first `pivot`. Returns the new length, -1 if `pivot` is not
+            /// found, or 0 if the key does not exist.
             fn linsert_before(key: &[u8], pivot: &[u8], element: &[u8]) -> i64 {
                 Call::new("LINSERT").arg(key).arg("BEFORE").arg(pivot).arg(element)
             }
-            /// Puts `element` after the first `pivot`; gives as `linsert_before`.
+            /// Like `linsert_before`, but inserts `element` after the first `pivot`.
             fn linsert_after(key: &[u8], pivot: &[u8], element: &[u8]) -> i64 {
                 Call::new("LINSERT").arg(key).arg("AFTER").arg(pivot).arg(element)
             }
-            /// Removes the first `count` elements that equal `element`, the last ones if it is negative, all if it is 0; gives how many there were.
+            /// Removes up to `count` occurrences of `element`, starting from the tail if `count` is negative,
+            /// or all if it is 0. Returns the number removed.
             fn lrem(key: &[u8], count: i64, element: &[u8]) -> usize {
                 Call::new("LREM").arg(key).number(count).arg(element)
             }
@@ -51,7 +53,7 @@ macro_rules! lists {
             fn lset(key: &[u8], index: i64, element: &[u8]) -> () {
                 Call::new("LSET").arg(key).number(index).arg(element)
             }
-            /// Takes the last element of `from` and puts it before `to`; gives it.
+            /// Moves the last element of `from` to the head of `to`, and returns it.
             fn rpoplpush(from: &[u8], to: &[u8]) -> Option<Vec<u8>> {
                 Call::new("RPOPLPUSH").arg(from).arg(to)
             }

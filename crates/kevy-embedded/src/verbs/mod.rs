@@ -1,7 +1,7 @@
-//! The verbs: typed methods, each written once, for stores and for transactions.
+//! The typed command methods ("verbs") that stores and transactions share.
 //!
-//! The tables hold a verb's arguments, its command, and the type of its value; they are expanded into methods that hand the
-//! command to `call`.
+//! Each row of the tables in the submodules defines a method's arguments, its command and its return type.
+//! Macros expand the rows into methods that pass the command to `call`.
 
 mod blocking;
 mod expiry;
@@ -37,14 +37,14 @@ fn with_streams(call: Call, streams: &[(&[u8], &str)]) -> Call {
     streams.iter().fold(call, |call, (_, id)| call.arg(id))
 }
 
-/// Expands a table into methods of a store.
+/// Expands a command table into methods of `Store`.
 macro_rules! store_verbs {
     ($($(#[$attribute:meta])* fn $name:ident($($arg:ident: $type:ty),*) -> $value:ty { $call:expr })*) => {
         $(
             $(#[$attribute])*
             ///
             /// # Errors
-            /// What the command refuses; see [`KevyError`](crate::KevyError).
+            /// If the command fails or is refused; see [`KevyError`](crate::KevyError).
             pub fn $name(&self, $($arg: $type),*) -> $crate::KevyResult<$value> {
                 self.call(&$call)
             }
@@ -52,14 +52,14 @@ macro_rules! store_verbs {
     };
 }
 
-/// Expands a table into methods of a transaction.
+/// Expands a command table into methods of `Transaction`.
 macro_rules! transaction_verbs {
     ($($(#[$attribute:meta])* fn $name:ident($($arg:ident: $type:ty),*) -> $value:ty { $call:expr })*) => {
         $(
             $(#[$attribute])*
             ///
             /// # Errors
-            /// What the command refuses; see [`KevyError`](crate::KevyError).
+            /// If the command fails or is refused; see [`KevyError`](crate::KevyError).
             pub fn $name(&mut self, $($arg: $type),*) -> $crate::KevyResult<$value> {
                 self.call(&$call)
             }
@@ -67,7 +67,7 @@ macro_rules! transaction_verbs {
     };
 }
 
-/// Verbs for keys of any type.
+/// Commands for keys of any type.
 ///
 /// ```
 /// use kevy_embedded::{Config, Store};
@@ -83,12 +83,12 @@ impl Store {
     keys::keys!(store_verbs);
 }
 
-/// Verbs for keys of any type.
+/// Commands for keys of any type.
 impl Transaction<'_> {
     keys::keys!(transaction_verbs);
 }
 
-/// Verbs for the time that keys live.
+/// Commands for key expiry.
 ///
 /// ```
 /// use kevy_embedded::{Config, Store};
@@ -105,12 +105,12 @@ impl Store {
     expiry::expiry!(store_verbs);
 }
 
-/// Verbs for the time that keys live.
+/// Commands for key expiry.
 impl Transaction<'_> {
     expiry::expiry!(transaction_verbs);
 }
 
-/// Verbs for strings, their bits, and `HyperLogLog`s.
+/// Commands for strings, their bits, and `HyperLogLog`s.
 ///
 /// ```
 /// use kevy_embedded::{Config, Store};
@@ -127,12 +127,12 @@ impl Store {
     strings::strings!(store_verbs);
 }
 
-/// Verbs for strings, their bits, and `HyperLogLog`s.
+/// Commands for strings, their bits, and `HyperLogLog`s.
 impl Transaction<'_> {
     strings::strings!(transaction_verbs);
 }
 
-/// Verbs for hashes and their fields.
+/// Commands for hashes and their fields.
 ///
 /// ```
 /// use kevy_embedded::{Config, Store};
@@ -147,12 +147,12 @@ impl Store {
     hashes::hashes!(store_verbs);
 }
 
-/// Verbs for hashes and their fields.
+/// Commands for hashes and their fields.
 impl Transaction<'_> {
     hashes::hashes!(transaction_verbs);
 }
 
-/// Verbs for lists.
+/// Commands for lists.
 ///
 /// ```
 /// use kevy_embedded::{Config, Store};
@@ -167,12 +167,12 @@ impl Store {
     lists::lists!(store_verbs);
 }
 
-/// Verbs for lists.
+/// Commands for lists.
 impl Transaction<'_> {
     lists::lists!(transaction_verbs);
 }
 
-/// Verbs for sets.
+/// Commands for sets.
 ///
 /// ```
 /// use kevy_embedded::{Config, Store};
@@ -187,12 +187,12 @@ impl Store {
     sets::sets!(store_verbs);
 }
 
-/// Verbs for sets.
+/// Commands for sets.
 impl Transaction<'_> {
     sets::sets!(transaction_verbs);
 }
 
-/// Verbs for sorted sets.
+/// Commands for sorted sets.
 ///
 /// ```
 /// use kevy_embedded::{Config, Store};
@@ -207,12 +207,12 @@ impl Store {
     sorted_sets::sorted_sets!(store_verbs);
 }
 
-/// Verbs for sorted sets.
+/// Commands for sorted sets.
 impl Transaction<'_> {
     sorted_sets::sorted_sets!(transaction_verbs);
 }
 
-/// Verbs for streams and their groups.
+/// Commands for streams and their groups.
 ///
 /// ```
 /// use kevy_embedded::{Config, Store};
@@ -229,7 +229,7 @@ impl Store {
     streams::streams!(store_verbs);
 }
 
-/// Verbs for streams and their groups.
+/// Commands for streams and their groups.
 impl Transaction<'_> {
     streams::streams!(transaction_verbs);
 }

@@ -1,17 +1,17 @@
-//! Verbs for sets. A table: [`super`] makes methods of it.
+//! Commands for sets. [`super`] expands this table into methods.
 
 macro_rules! sets {
     ($emit:ident) => {
         $emit! {
-            /// Adds members to a set; gives how many are new.
+            /// Adds members to a set. Returns how many are new.
             fn sadd(key: &[u8], members: &[&[u8]]) -> usize {
                 Call::new("SADD").arg(key).args(members)
             }
-            /// Removes members; gives how many there were.
+            /// Removes members. Returns the number removed.
             fn srem(key: &[u8], members: &[&[u8]]) -> usize {
                 Call::new("SREM").arg(key).args(members)
             }
-            /// All members, in no order.
+            /// All members, in arbitrary order.
             fn smembers(key: &[u8]) -> Vec<Vec<u8>> {
                 Call::new("SMEMBERS").arg(key)
             }
@@ -19,23 +19,23 @@ macro_rules! sets {
             fn scard(key: &[u8]) -> usize {
                 Call::new("SCARD").arg(key)
             }
-            /// Whether it is a member.
+            /// Whether the set contains `member`.
             fn sismember(key: &[u8], member: &[u8]) -> bool {
                 Call::new("SISMEMBER").arg(key).arg(member)
             }
-            /// Takes a random member.
+            /// Removes and returns a random member.
             fn spop(key: &[u8]) -> Option<Vec<u8>> {
                 Call::new("SPOP").arg(key)
             }
-            /// What all the sets hold.
+            /// Returns the intersection of the sets.
             fn sinter(keys: &[&[u8]]) -> Vec<Vec<u8>> {
                 Call::new("SINTER").args(keys)
             }
-            /// What any of the sets holds.
+            /// Returns the union of the sets.
             fn sunion(keys: &[&[u8]]) -> Vec<Vec<u8>> {
                 Call::new("SUNION").args(keys)
             }
-            /// What the first set holds and no other does.
+            /// Returns the members of the first set that are in none of the others.
             fn sdiff(keys: &[&[u8]]) -> Vec<Vec<u8>> {
                 Call::new("SDIFF").args(keys)
             }
@@ -47,19 +47,19 @@ macro_rules! sets {
             fn srandmember(key: &[u8]) -> Option<Vec<u8>> {
                 Call::new("SRANDMEMBER").arg(key)
             }
-            /// Moves a member to another set; gives whether it was there.
+            /// Moves a member to another set. Returns whether it was there.
             fn smove(from: &[u8], to: &[u8], member: &[u8]) -> bool {
                 Call::new("SMOVE").arg(from).arg(to).arg(member)
             }
-            /// Stores what all the sets hold; gives how many members that is.
+            /// Stores the intersection of the sets, and returns its size.
             fn sinterstore(destination: &[u8], keys: &[&[u8]]) -> usize {
                 Call::new("SINTERSTORE").arg(destination).args(keys)
             }
-            /// Stores what any of the sets holds; gives how many members that is.
+            /// Stores the union of the sets, and returns its size.
             fn sunionstore(destination: &[u8], keys: &[&[u8]]) -> usize {
                 Call::new("SUNIONSTORE").arg(destination).args(keys)
             }
-            /// Stores what the first set holds and no other does; gives how many members that is.
+            /// Stores the members of the first set that are in none of the others, and returns their number.
             fn sdiffstore(destination: &[u8], keys: &[&[u8]]) -> usize {
                 Call::new("SDIFFSTORE").arg(destination).args(keys)
             }

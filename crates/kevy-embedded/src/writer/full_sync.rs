@@ -1,8 +1,9 @@
-//! Snapshots for replicas: the keys of all shards at one moment, while others read and write.
+//! Full syncs: sends replicas a point-in-time snapshot of all shards, while other threads keep reading and writing.
 //!
-//! It begins under the locks of all shards, so that it is of one entry of the stream. Then each shard is walked over, a little at a
-//! time, under its lock; what is changed meanwhile is handed out as it was. A walk for a file and one for replicas do not
-//! go over a shard at the same time. Nothing of it is sent before that entry may be: the keys hold what it wrote.
+//! A snapshot begins with all shards locked, so it matches an exact offset in the replication stream. Each shard is
+//! then scanned in small steps under its lock. A key that changes meanwhile is sent with its old value. A shard is
+//! never scanned for a snapshot file and for a full sync at the same time. The snapshot contains the writes up to its
+//! offset, so none of it is sent until those writes are durable enough to be replicated.
 
 use super::Stream;
 use crate::core::{Core, lock};
@@ -18,7 +19,7 @@ use std::time::Duration;
 
 /// How many keys are written at a time.
 const KEYS_PER_STEP: usize = 64;
-/// How many steps are taken before sockets have their turn.
+/// The maximum number of snapshot steps before the thread serves its sockets again.
 const STEPS_PER_TURN: usize = 16;
 /// The delay before the snapshot retries a locked shard, or tries to begin again.
 const PAUSE: Duration = Duration::from_millis(1);
@@ -35,7 +36,7 @@ pub(super) struct FullSync {
 struct Progress {
     transfer: SnapshotTransfer,
     frames: SnapshotFrames,
-    /// The shard that is walked over.
+    /// The index of the shard that is being scanned.
     shard: usize,
     /// The number of keys in the shards that are finished.
     keys: u64,
@@ -44,7 +45,7 @@ struct Progress {
 /// The outcome of a snapshot step.
 enum Step {
     GoOn,
-    /// The replicas have no room, or the snapshot holds writes that are not durable yet.
+    /// The replicas' output buffers are full, or the snapshot contains writes that are not durable yet.
     Blocked,
     /// Another thread holds the shard.
     Busy,

@@ -1,7 +1,7 @@
-//! The thread of a store that others follow: sockets on one side, the stream's machine on the other.
+//! The replication thread of a store that acts as a primary. It does the socket I/O for the protocol state machine (`Source`).
 //!
-//! It waits for sockets, for what is written, or for the time. Nothing it does holds up who writes: it has the stream's lock for
-//! as long as it takes to fetch some bytes, and writes them to a socket without it.
+//! It sleeps until a socket is ready, a write is committed, or a timer expires. Slow sockets never delay
+//! writers: the thread holds the stream's lock only to fetch bytes, and releases it before sending them.
 
 use super::full_sync::FullSync;
 use super::{Stream, Writer};
@@ -21,9 +21,9 @@ const LISTENER: Token = Token(0);
 pub(super) const WAKER: Token = Token(1);
 /// The first poller token for connections. Tokens are never reused.
 const FIRST_LINK: usize = 2;
-/// How much is asked of the machine, or read, at a time.
+/// The number of bytes that are fetched for sending, or read from a socket, at a time.
 const ROOM_BYTES: usize = 64 * 1024;
-/// How long the end waits for replicas to take what was written, and then for them to close.
+/// How long shutdown waits for replicas to receive the remaining entries and close their connections.
 const END_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long accepting pauses after a failure, such as a lack of descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
@@ -32,9 +32,9 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 #[derive(Debug)]
 pub(super) struct Host {
     poll: Poll,
-    /// None once the store ends.
+    /// The listening socket, or `None` once shutdown has begun.
     listener: Option<Listener>,
-    /// When connections that wait are accepted after a failure.
+    /// When to accept pending connections. After a failed `accept`, it is `ACCEPT_PAUSE` in the future.
     accepts_at: Option<Instant>,
     links: BTreeMap<LinkId, Link>,
     next_link: usize,
@@ -72,7 +72,7 @@ impl Host {
         })
     }
 
-    /// Serves until the store ends.
+    /// Serves replicas until the store shuts down.
     pub(super) fn run(mut self, writer: &Writer, core: &Core) {
         let mut events = Events::with_capacity(EVENTS);
         loop {
@@ -149,7 +149,8 @@ impl Host {
         self.for_each_link(writer, now, |link, id| {
             link.read(id, writer, &mut buffer, now)
         });
-        // Derived effects are turned off before a replica that cannot apply them gets its answer or snapshot.
+        // If a new replica cannot apply derived effects (which compute a key from other keys), writers must
+        // stop producing them before that replica gets its handshake reply or snapshot.
         writer.publish_needs_values();
         if self.ends_at.is_some() {
             self.full_sync.end(core);
@@ -185,7 +186,7 @@ impl Host {
         }
     }
 
-    /// Drops the connections for which `step` fails.
+    /// Runs `step` on each connection, and drops those for which it fails.
     fn for_each_link(
         &mut self,
         writer: &Writer,

@@ -1,4 +1,4 @@
-//! A store that others follow: whatever is written here goes into one stream over all shards, which replicas read.
+//! The primary side of replication. The writes of all shards go into one stream, which replicas read.
 //!
 //! ```text
 //! commands, under their shards' locks --> Stream (one lock): Source, its backlog
@@ -7,11 +7,12 @@
 //!                   one thread (host): sockets of replicas, heartbeats, snapshots (full_sync)
 //! ```
 //!
-//! What one command or transaction did is one entry, whatever its shards, so that a replica shows it at once. The lock of the
-//! stream is taken last, after those of shards, and held only while an entry is put behind the others or the next bytes of a
-//! connection are fetched: a replica that takes nothing holds up nobody, it falls out of the backlog.
+//! Each command or transaction becomes one entry, even if it spans shards, so that replicas apply it atomically. The
+//! stream's lock is taken after the shard locks, and held only to append an entry or to fetch a connection's next
+//! bytes. A stalled replica therefore blocks no writer; it just falls behind the start of the backlog.
 //!
-//! With files, the entries are those of the log. Each waits like its call: for the kernel, or under `AppendFsync::Always` for a sync.
+//! In a persistent store, the stream has the same entries as the log. An entry is sent only after it is
+//! written to the file, or, under `AppendFsync::Always`, after it is synced.
 
 mod full_sync;
 mod host;
@@ -34,7 +35,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::thread::{Builder, JoinHandle};
 use undurable::Undurable;
 
-/// How many bytes of entries are kept for replicas that lag, if nothing else is said.
+/// The default size of the replication backlog in bytes.
 pub(crate) const BACKLOG_BYTES: usize = 256 << 20;
 
 /// The primary's side of replication in an embedded store.
@@ -43,12 +44,12 @@ pub(crate) struct Writer {
     /// Where replicas connect.
     pub(crate) address: SocketAddr,
     stream: Mutex<Stream>,
-    /// The store's log. An entry is sent only once it is safe there.
+    /// The store's log. An entry is sent to replicas only after the log has written it, or synced it under `AppendFsync::Always`.
     log: Option<Arc<Log>>,
-    /// As [`Source::needs_values`], for calls that do not hold the stream's lock yet.
+    /// A copy of [`Source::needs_values`] that can be read without the stream's lock.
     needs_values: AtomicBool,
     waker: Waker,
-    /// The host, kept here until its thread starts.
+    /// The event loop's state, kept here until its thread starts.
     host: Mutex<Option<Host>>,
 }
 
@@ -56,14 +57,14 @@ pub(crate) struct Writer {
 struct Stream {
     source: Source,
     undurable: Undurable,
-    /// The last entry that may be sent.
+    /// The offset of the last entry that may be sent to replicas.
     released: u64,
-    /// The thread waits and does not know of what was written since.
+    /// Whether the replication thread is sleeping, and must be woken to send new entries.
     is_asleep: bool,
     is_stopping: bool,
 }
 
-/// How a store that others follow is doing.
+/// The replication status of a store that acts as a primary.
 ///
 /// ```
 /// use kevy_embedded::{Config, Store, WriterInfo};
@@ -81,11 +82,11 @@ pub struct WriterInfo {
     pub address: SocketAddr,
     /// How many entries were written since the store was opened.
     pub last_offset: u64,
-    /// The first entry that is kept.
+    /// The offset of the oldest entry in the backlog.
     pub first_kept_offset: u64,
-    /// How many bytes of entries are kept.
+    /// The current size of the backlog in bytes.
     pub backlog_bytes: usize,
-    /// Replicas that are connected, or were so within the last minute.
+    /// The replicas that are connected, or were connected within the last minute.
     pub replicas: Vec<WriterReplica>,
 }
 
@@ -111,13 +112,13 @@ pub struct WriterInfo {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct WriterReplica {
-    /// Its name.
+    /// The replica's id.
     pub id: String,
-    /// `online`, `wait_bgsave` before it gets a snapshot, `send_bulk` while it gets one, `offline` if it is gone.
+    /// `online`, `wait_bgsave` (waiting for a snapshot), `send_bulk` (receiving a snapshot) or `offline` (disconnected).
     pub state: String,
-    /// The last entry that it is known to have.
+    /// The offset of the last entry that the replica is known to have.
     pub offset: u64,
-    /// How many entries it lacks.
+    /// The number of entries by which the replica lags.
     pub lag_frames: u64,
 }
 
@@ -126,7 +127,7 @@ impl Writer {
     /// has no keys.
     ///
     /// # Errors
-    /// If the address cannot be had.
+    /// If the listening address is invalid or cannot be bound.
     pub(crate) fn of(
         config: &Config,
         log: Option<&Arc<Log>>,
@@ -152,8 +153,8 @@ impl Writer {
             backlog_bytes: config.embed_writer_backlog,
             ..SourceConfig::new(ShardId(0), 1)
         };
-        // Offset 0 means an empty store, so loaded keys start at 1. Each run begins a new history, since a crash may
-        // have lost entries that replicas have.
+        // Offset 0 means an empty store, so a store with loaded keys starts at 1. Each open gets a new
+        // replication id, since a crash may have lost entries that replicas already have.
         let offset = u64::from(!is_empty);
         let mut source = Source::new(source_config, History::unknown(), offset);
         source.set_sync_reserve(config.embed_writer_backlog);
@@ -175,10 +176,10 @@ impl Writer {
         })
     }
 
-    /// Starts to serve.
+    /// Starts the thread that serves replicas.
     ///
     /// # Errors
-    /// If the system has no thread to give.
+    /// If the thread cannot be spawned.
     pub(crate) fn start(self: &Arc<Self>, core: Arc<Core>) -> KevyResult<JoinHandle<()>> {
         let writer = Arc::clone(self);
         let host = lock(&self.host).take().ok_or(KevyError::Closed)?;
@@ -186,7 +187,7 @@ impl Writer {
         Ok(thread.spawn(move || host.run(&writer, &core))?)
     }
 
-    /// Lets replicas have what was written, and ends their connections. Nothing is written any more.
+    /// Tells the thread to send the remaining entries, close its connections and exit. Writes must already have stopped.
     pub(crate) fn stop(&self) {
         lock(&self.stream).is_stopping = true;
         self.wake();
@@ -198,7 +199,7 @@ impl Writer {
         }
     }
 
-    /// Whether a replica cannot apply effects that compute a key from others.
+    /// Whether some replica needs the result of a command such as `SUNIONSTORE`, because it cannot recompute it from the source keys.
     #[inline]
     pub(crate) fn needs_values(&self) -> bool {
         self.needs_values.load(Ordering::SeqCst)
@@ -209,14 +210,15 @@ impl Writer {
         self.needs_values.store(needs_values, Ordering::SeqCst);
     }
 
-    /// Appends and sends an entry of a store without files.
+    /// Appends an entry of an in-memory store to the stream. It may be sent immediately.
     pub(crate) fn append(&self, entry: Bytes) {
         let mut stream = lock(&self.stream);
         stream.source.append(entry);
         self.release(stream);
     }
 
-    /// Appends the log's last entry, which ends at `end`. The caller holds the log's lock, so both have one order.
+    /// Appends an entry that was just logged and ends at the log position `end`. The caller holds the log's
+    /// lock, so the stream and the log have the same order.
     pub(crate) fn append_logged(&self, entry: Bytes, end: u64) {
         let mut stream = lock(&self.stream);
         let offset = stream.source.append(entry);
@@ -224,12 +226,12 @@ impl Writer {
         self.release(stream);
     }
 
-    /// More of the log may be written or synced.
+    /// Releases any entries that were waiting for the log. Called after the log has been written or synced.
     pub(crate) fn handle_log_progress(&self) {
         self.release(lock(&self.stream));
     }
 
-    /// Lets entries out that may be sent, and wakes the thread if there are any.
+    /// Marks the entries that now satisfy the fsync policy as sendable, and wakes the replication thread if there are new ones.
     fn release(&self, mut stream: MutexGuard<'_, Stream>) {
         let safe = self.log.as_deref().map_or(u64::MAX, Log::safe);
         let sendable = stream.undurable.sendable(safe);
@@ -284,7 +286,7 @@ mod tests {
             .with_embed_writer("127.0.0.1:0")
     }
 
-    /// A store whose log has no thread yet, so that nothing becomes durable, and a write that waits for it.
+    /// Opens a store without starting its log thread, and spawns a write that blocks because it cannot be synced.
     fn write_without_disk(directory: &Path) -> (Shared, JoinHandle<bool>) {
         let shared = Shared::new(Arc::new(Core::open(config(directory)).unwrap()));
         shared.start_writer().unwrap();
@@ -339,7 +341,7 @@ mod tests {
     }
 
     #[test]
-    fn a_snapshot_is_sent_once_what_it_holds_is_durable() {
+    fn a_snapshot_is_sent_only_after_its_writes_are_durable() {
         let directory = tempfile::tempdir().unwrap();
         let before = Store::open(config(directory.path())).unwrap();
         before.set(b"k", b"old").unwrap();

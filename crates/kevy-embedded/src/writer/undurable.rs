@@ -1,9 +1,9 @@
-//! Entries of the stream that the log does not keep yet as `appendfsync` promises. Replicas must not see them.
+//! Tracks the replication entries that are not yet as durable as `appendfsync` requires. Replicas must not receive them.
 
 use std::collections::VecDeque;
 
-/// The offsets of these entries, in order, each with the log's end behind it. There are about as many as threads that write,
-/// because each waits for its own.
+/// The entries that wait for the log, in order, as `(stream offset, log position after the entry)`. There is
+/// about one per writing thread, because each thread waits for its own entry.
 #[derive(Debug, Default)]
 pub(super) struct Undurable {
     entries: VecDeque<(u64, u64)>,
@@ -14,7 +14,8 @@ impl Undurable {
         self.entries.push_back((offset, end));
     }
 
-    /// The last entry that may be sent if the log is `safe` up to there. `u64::MAX` if nothing waits.
+    /// Returns the offset of the last entry that may be sent, given that the log is durable up to `safe`.
+    /// Returns `u64::MAX` if no entry waits.
     pub(super) fn sendable(&mut self, safe: u64) -> u64 {
         while self.entries.pop_front_if(|(_, end)| *end <= safe).is_some() {}
         let first = self.entries.front();
@@ -31,7 +32,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn entries_are_let_out_in_order_once_the_log_has_them() {
+    fn entries_become_sendable_in_order_as_the_log_becomes_durable() {
         let mut undurable = Undurable::default();
         undurable.note(4, 10);
         undurable.note(5, 20);

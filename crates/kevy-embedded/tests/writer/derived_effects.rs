@@ -1,8 +1,8 @@
-//! Commands that compute a large value from other keys are logged and streamed as requests.
+//! Tests of derived effects: a command that computes a large value from other keys is logged and replicated instead of its result.
 
 use super::*;
 
-/// The inputs lie in different shards, and change before and after each use.
+/// Commands whose source keys are on different shards, and are modified before and after each use.
 const COMMANDS: [&str; 12] = [
     "SADD a before",
     "COPY a b REPLACE",
@@ -22,7 +22,7 @@ fn words(line: &str) -> Vec<&str> {
     line.split(' ').collect()
 }
 
-/// Gives the set `a` 100 KB of members.
+/// Adds 100 KB of members to the set `a`.
 fn fill(store: &Store) {
     let mut request = vec!["SADD".to_owned(), "a".to_owned()];
     request.extend((0..1000).map(|number| format!("{number:x>100}")));
@@ -40,7 +40,7 @@ fn derive(store: &Store, is_atomic: bool) {
 }
 
 #[test]
-fn the_log_is_small_and_opens_with_any_shard_count() {
+fn computed_values_are_logged_as_commands_that_replay_with_any_shard_count() {
     for (shards, is_atomic) in [(1, false), (4, false), (4, true), (7, true)] {
         let directory = tempfile::tempdir().unwrap();
         let config = Config::default().with_persist(directory.path());
@@ -61,7 +61,7 @@ fn the_log_is_small_and_opens_with_any_shard_count() {
 }
 
 #[test]
-fn a_replica_computes_the_results_itself() {
+fn a_replica_store_recomputes_large_results_from_the_commands() {
     for is_atomic in [false, true] {
         let (store, address) = writer(Config::default().with_shards(4));
         let follower = replica(address);
@@ -76,7 +76,7 @@ fn a_replica_computes_the_results_itself() {
 }
 
 #[test]
-fn a_client_that_may_lack_the_inputs_gets_the_results() {
+fn a_replica_client_gets_copy_and_rename_as_full_values() {
     let (store, address) = writer(Config::default().with_shards(4));
     let mut client = ReplicaClient::connect(address, "c", 0).unwrap();
     let value = "v".repeat(100_000);
@@ -89,7 +89,7 @@ fn a_client_that_may_lack_the_inputs_gets_the_results() {
 }
 
 #[test]
-fn a_client_that_may_lack_the_inputs_gets_a_snapshot_instead_of_derived_effects() {
+fn a_replica_client_gets_a_snapshot_if_the_backlog_has_commands_to_recompute() {
     let (store, address) = writer(Config::default().with_shards(4));
     fill(&store);
     derive(&store, true);

@@ -1,8 +1,8 @@
 //! A safe interface to Lua's C API: the only unsafe code of this crate.
 //!
-//! Lua raises errors with `longjmp`, which must not cross a frame that has destructors. So no call of a [`Stack`] raises:
-//! it checks its operands first, touches no metatable, and the allocator refuses nothing while Rust is at work (the stack
-//! checks the memory limit itself). Scripts cannot make userdata, so the collector runs no finalizer.
+//! Lua raises errors with `longjmp`, which must not cross a frame that has destructors. So no [`Stack`] method raises a Lua
+//! error: each checks its operands first and triggers no metamethod, and the allocator never refuses while Rust code runs (the
+//! stack checks the memory limit itself). Scripts cannot create userdata, so the collector runs no finalizers.
 
 #![allow(unsafe_code, reason = "the leaf that calls C")]
 
@@ -18,7 +18,7 @@ use std::cell::Cell;
 use std::ffi::{CStr, c_int, c_void};
 use std::ptr;
 
-/// How much memory a state may have, in bytes. Below 1 GiB, the lexer's count of `=` cannot overflow (CVE-2025-46819).
+/// The memory limit of a Lua state. It must be below 1 GiB, so that the lexer's count of `=` signs cannot overflow (CVE-2025-46819).
 pub(crate) const MEMORY_BYTES: usize = 256 * 1024 * 1024;
 const _: () = assert!(MEMORY_BYTES < 1 << 30);
 
@@ -27,16 +27,16 @@ unsafe extern "C-unwind" {
     fn kevy_setwatch(raw: *mut lua_State, watch: ffi::lua_CFunction, instructions: c_int);
 }
 
-/// What the allocator and the callbacks of a state share.
+/// The data that a Lua state's allocator and callbacks share.
 struct Shared {
     used_bytes: Cell<usize>,
-    /// Set while Lua code runs, which can handle a failed allocation.
+    /// Whether the allocator may refuse a request. It is set only while Lua runs in protected mode, where a failure can be handled.
     may_refuse: Cell<bool>,
-    /// The [`Context`] of the [`State::call`] in progress. Code runs only within that.
+    /// The [`Context`] of the [`State::call`] in progress. Lua code runs only during such a call.
     context: Cell<*mut c_void>,
 }
 
-/// A Lua with its base, string, table and math libraries.
+/// A Lua interpreter state with the base, string, table and math libraries.
 pub(crate) struct State {
     raw: *mut lua_State,
     shared: *mut Shared,
@@ -46,7 +46,7 @@ pub(crate) struct State {
 unsafe impl Send for State {}
 
 impl State {
-    /// A state whose stack holds the table of globals.
+    /// Creates a state, with the table of globals in the first slot of its stack.
     pub(crate) fn new() -> Self {
         let shared = Box::into_raw(Box::new(Shared {
             used_bytes: Cell::new(0),
@@ -81,8 +81,8 @@ impl State {
         Stack::new(self.raw, self.shared(), top, 0)
     }
 
-    /// Replaces a function and its `count` arguments by its result or its error; whether it has returned.
-    /// `handler` is the slot of the error handler, or 0.
+    /// Calls the function below the top `count` arguments, and replaces them all with its result or its
+    /// error. Returns `true` on success. `handler` is the stack slot of the error handler, or 0 for none.
     pub(crate) fn call(&mut self, count: c_int, handler: Slot, context: &mut Context<'_>) -> bool {
         let function = self.stack().top() - count;
         assert!(count >= 0 && (0..function).contains(&handler));
@@ -97,7 +97,8 @@ impl State {
         status == 0
     }
 
-    /// Pushes the compiled `source`, whose globals are the table at `globals`, or the error; whether it has compiled.
+    /// Compiles `source`, and pushes either the function or the error message. Returns `true` on success. The
+    /// function uses the table at `globals` as its environment.
     pub(crate) fn compile(&mut self, source: &[u8], name: &CStr, globals: Slot) -> bool {
         let (raw, text) = (self.raw, source.as_ptr().cast());
         let mut stack = self.stack();

@@ -1,4 +1,4 @@
-//! The values that Rust and Lua exchange, and the entry from Lua into Rust.
+//! The Lua stack, through which Rust and Lua exchange values, and the entry points through which Lua calls Rust.
 
 use super::{MEMORY_BYTES, Shared};
 use crate::call::Context;
@@ -17,12 +17,12 @@ unsafe extern "C-unwind" {
     fn kevy_hasnodes(raw: *mut lua_State, slot: Slot) -> c_int;
 }
 
-/// A position on a [`Stack`], from 1.
+/// A 1-based index into a [`Stack`].
 pub(crate) type Slot = c_int;
 /// A function that scripts can call. Returns how many values on top of the stack are its results.
 pub(crate) type Callback = fn(&mut Stack<'_>, &mut Context<'_>) -> Result<c_int, Raised>;
 
-/// What a function that Lua calls has to work with.
+/// Returns the shared data and the script context of a Lua state, for a Rust function that Lua has called.
 // SAFETY: the caller is called by Lua, hence within `State::call`, and drops both references before it returns.
 unsafe fn surroundings<'a>(raw: *mut lua_State) -> (&'a Shared, &'a mut Context<'a>) {
     let mut shared = ptr::null_mut();
@@ -65,16 +65,17 @@ unsafe extern "C-unwind" fn enter_callback(raw: *mut lua_State) -> c_int {
     }
 }
 
-/// The values that the host or one call of a [`Callback`] works on.
+/// A view of the Lua stack: either the top-level stack, or the frame of one [`Callback`] call.
 pub(crate) struct Stack<'a> {
     raw: *mut lua_State,
     shared: &'a Shared,
     top: Slot,
     /// The last slot that Lua has reserved.
     room: Slot,
-    /// The slots up to this one never change.
+    /// The number of arguments. Their slots are never changed or popped.
     arguments: Slot,
-    /// The slots up to this one cannot be popped. It is above `arguments` during a traversal.
+    /// The slots up to this one cannot be popped. During `for_each_pair` it is above `arguments`, to protect
+    /// the table and the current key.
     floor: Slot,
     is_callback: bool,
 }
@@ -104,13 +105,13 @@ impl<'a> Stack<'a> {
         self.shared.used_bytes.get()
     }
 
-    /// The next cycle of the collector begins when memory has grown to so many percent.
+    /// Makes each garbage collection cycle start when memory reaches `percent` percent of its size after the previous cycle.
     pub(crate) fn set_collector_pause(&self, percent: c_int) {
         // SAFETY: this only stores the number.
         unsafe { ffi::lua_gc(self.raw, ffi::LUA_GCSETPAUSE, percent) };
     }
 
-    /// The function that runs `level` calls above the current one.
+    /// Returns the call frame at `level`, where 0 is the running function and 1 its caller.
     pub(crate) fn frame(&self, level: c_int) -> Option<Frame> {
         // SAFETY: zeros are valid for every field; these options push nothing, and yield strings that end with 0 or null.
         unsafe {
@@ -138,7 +139,7 @@ impl<'a> Stack<'a> {
         unsafe { self.read(slot, self.top) }
     }
 
-    /// The argument of this number; nil if there is none.
+    /// Returns the argument at this 1-based position, or nil if there is none.
     #[inline]
     pub(crate) fn argument(&self, slot: Slot) -> Value<'a> {
         // SAFETY: arguments are never popped.
@@ -170,7 +171,7 @@ impl<'a> Stack<'a> {
         }
     }
 
-    /// The number that the value at `slot` is or, as text, shows.
+    /// Returns the value at `slot` as a number, if it is a number or a numeric string.
     pub(crate) fn number(&self, slot: Slot) -> Option<f64> {
         // SAFETY: the slot exists, and is not changed.
         let is_number = self.has(slot) && unsafe { ffi::lua_isnumber(self.raw, slot) } != 0;
@@ -186,7 +187,7 @@ impl<'a> Stack<'a> {
         self.has(slot) && unsafe { ffi::lua_type(self.raw, slot) } == ffi::LUA_TTABLE
     }
 
-    /// False only if the table has no key but the indices of an array.
+    /// Whether the value is a table with a hash part. If not, it has no named fields, and lookups can be skipped.
     pub(crate) fn may_have_fields(&self, table: Slot) -> bool {
         // SAFETY: the slot exists.
         self.has(table) && unsafe { kevy_hasnodes(self.raw, table) } != 0
@@ -213,7 +214,7 @@ impl<'a> Stack<'a> {
         Ok(())
     }
 
-    /// Has `push` push one value, for which it allocates about `bytes`.
+    /// Checks the memory limit, reserves a slot, and calls `push`, which must push one value that allocates about `bytes`.
     #[inline]
     fn grow(&mut self, bytes: usize, push: impl FnOnce(*mut lua_State)) -> Result<Slot, Raised> {
         if bytes > 0 && self.used_bytes().saturating_add(bytes) > MEMORY_BYTES {
@@ -225,7 +226,7 @@ impl<'a> Stack<'a> {
         Ok(self.top)
     }
 
-    /// Pushes a value; a table is new and empty, a function or a thread becomes nil.
+    /// Pushes a value. `Value::Table` creates an empty table, and `Value::Function` and `Value::Thread` push nil.
     #[inline]
     pub(crate) fn push(&mut self, value: Value<'_>) -> Result<Slot, Raised> {
         let bytes = match value {
@@ -246,7 +247,7 @@ impl<'a> Stack<'a> {
         })
     }
 
-    /// Pushes a table with room for so many elements and fields.
+    /// Pushes an empty table with capacity for `length` array elements and `fields` other keys.
     #[inline]
     pub(crate) fn push_table(&mut self, length: usize, fields: u8) -> Result<Slot, Raised> {
         // SAFETY: `grow` has made room, and has refused a length that Lua would.
@@ -261,7 +262,7 @@ impl<'a> Stack<'a> {
         self.grow(0, |raw| unsafe { ffi::lua_pushvalue(raw, slot) })
     }
 
-    /// Replaces the top value by a function that is bound to it.
+    /// Replaces the top value with a Lua function that runs `callback`. The value becomes an upvalue, which `push_bound` retrieves.
     pub(crate) fn bind_callback(&mut self, callback: Callback) -> Result<(), Raised> {
         assert!(self.top > self.floor);
         // SAFETY: `grow` has made room. The closure takes the place of both upvalues.
@@ -274,7 +275,7 @@ impl<'a> Stack<'a> {
         Ok(())
     }
 
-    /// Pushes the value that the running callback is bound to.
+    /// Pushes the upvalue that `bind_callback` attached to the running callback.
     pub(crate) fn push_bound(&mut self) -> Result<Slot, Raised> {
         assert!(self.is_callback);
         // SAFETY: `grow` has made room, and the closure has this upvalue.
@@ -283,7 +284,7 @@ impl<'a> Stack<'a> {
         })
     }
 
-    /// Pops a value and keeps it under a number until that is released.
+    /// Pops a value into the Lua registry, and returns its reference number. The value stays alive until `release`.
     pub(crate) fn keep(&mut self) -> Result<c_int, Raised> {
         assert!(self.top > self.floor);
         self.reserve(1)?;
@@ -321,7 +322,7 @@ impl<'a> Stack<'a> {
         Ok(slot)
     }
 
-    /// Accounts for the `operands` that a store into `table` pops.
+    /// Checks that `table` may be written, and lowers `top` by the number of `operands` that the write will pop.
     #[inline]
     fn begin_store(&mut self, table: Slot, operands: c_int) -> Result<(), Raised> {
         // No table may be written during a traversal, which could invalidate its current key.
@@ -335,7 +336,7 @@ impl<'a> Stack<'a> {
         Ok(())
     }
 
-    /// Pops a value into a writable table.
+    /// Pops a value, and stores it at `index` in a writable table.
     #[inline]
     pub(crate) fn set_element(&mut self, table: Slot, index: c_int) -> Result<(), Raised> {
         self.begin_store(table, 1)?;
@@ -344,7 +345,7 @@ impl<'a> Stack<'a> {
         Ok(())
     }
 
-    /// Pops a key and, above it, a value into a writable table.
+    /// Pops a value and the key below it, and stores the pair in a writable table.
     #[inline]
     pub(crate) fn set_pair(&mut self, table: Slot) -> Result<(), Raised> {
         match self.get(self.top - 1) {
@@ -377,7 +378,7 @@ impl<'a> Stack<'a> {
         Ok(has_one.then_some(self.top))
     }
 
-    /// What `#` says of a table.
+    /// Returns the length of a table, like Lua's `#` operator.
     pub(crate) fn length(&self, table: Slot) -> usize {
         assert!(self.is_table(table));
         // SAFETY: the slot has a table.
@@ -390,7 +391,8 @@ impl<'a> Stack<'a> {
         unsafe { kevy_setreadonly(self.raw, table, is_read_only.into()) };
     }
 
-    /// Calls `visit` with the slot of each key, above which is its value, while it returns true. It must change no table.
+    /// Calls `visit` for each pair of a table, until it returns `false`. It gets the key's slot, and the
+    /// value is in the next slot. `visit` must not modify any table.
     #[inline]
     pub(crate) fn for_each_pair(
         &mut self,

@@ -27,7 +27,7 @@ pub(super) fn push(stack: &mut Stack<'_>) -> Result<Slot, Raised> {
     stack.push_library(FUNCTIONS, &[])
 }
 
-/// A number modulo 2^32, rounded to the nearest integer, halves to even, as the library does it by adding 2^52 + 2^51.
+/// Rounds a number to the nearest integer (ties to even), modulo 2^32. Like Lua `BitOp`, it does so by adding 2^52 + 2^51.
 fn bits_of(number: f64) -> u32 {
     (number + 6_755_399_441_055_744.0).to_bits() as u32
 }

@@ -6,9 +6,9 @@ use crate::ffi::{Callback, Slot, Stack};
 use crate::raised::{Raised, check_size};
 use crate::value::Value;
 
-/// How deep tables are packed; what is deeper becomes nil.
+/// The maximum nesting depth when packing. Deeper tables are packed as nil.
 const MAX_PACKED_DEPTH: usize = 16;
-/// How deep what is unpacked may be nested.
+/// The maximum nesting depth when unpacking.
 const MAX_UNPACKED_DEPTH: usize = 200;
 
 const FUNCTIONS: &[(&str, Callback)] = &[
@@ -154,7 +154,8 @@ fn put_table(
     Ok(())
 }
 
-/// Unpacks all values, or at most `limit` of them from `offset` on; then the offset behind them comes first, -1 at the end.
+/// Unpacks the values from `offset` on. With a `limit`, it unpacks at most that many, and the first Lua
+/// result is the offset of the next value, or -1 at the end of the input.
 fn unpack(
     stack: &mut Stack<'_>,
     data: &[u8],
@@ -191,7 +192,7 @@ fn unpack(
     } else {
         -1.0
     };
-    // The next offset comes first but is known last, so the values are pushed again behind it.
+    // The next offset must be the first result but is known last, so push it and then push copies of the values.
     let first = stack.push(Value::Number(next))? - count;
     for slot in first..first + count {
         stack.push_copy(slot)?;

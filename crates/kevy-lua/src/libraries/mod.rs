@@ -1,4 +1,4 @@
-//! The libraries that scripts have beside Lua's own.
+//! The libraries that scripts can use in addition to Lua's standard ones.
 
 mod bit;
 mod cjson;
@@ -19,7 +19,7 @@ use crate::raised::Raised;
 use crate::value::Value;
 use std::borrow::Cow;
 
-/// Pushes a table of all libraries, by their names.
+/// Pushes a table that maps each library's name to the library.
 pub(crate) fn push_all(stack: &mut Stack<'_>) -> Result<Slot, Raised> {
     let table = stack.push(Value::Table)?;
     stack.set_field_with(table, "bit", bit::push)?;
@@ -33,15 +33,15 @@ pub(crate) fn push_all(stack: &mut Stack<'_>) -> Result<Slot, Raised> {
     Ok(table)
 }
 
-/// `os.clock`: seconds since some moment, for differences.
+/// `os.clock`: the seconds since an arbitrary starting point, for measuring intervals.
 fn clock(stack: &mut Stack<'_>, context: &mut Context<'_>) -> Result<i32, Raised> {
     stack.result(Value::Number(context.run.limit.clock().as_secs_f64()))
 }
 
-/// Reads the arguments of a function of a library as Lua's own libraries do.
+/// Reads a library function's arguments, with the same conversions and error messages as Lua's standard libraries.
 struct Arguments<'a, 'b> {
     stack: &'b Stack<'a>,
-    /// The last one that was read.
+    /// The position of the last argument that was read.
     position: Slot,
     /// How error messages describe a missing argument.
     missing: &'static str,
@@ -96,7 +96,7 @@ impl<'a, 'b> Arguments<'a, 'b> {
     }
 }
 
-/// The index that a key is, if it is whole and positive.
+/// Returns a table key as an array index, if it is a positive integer.
 fn index_of(key: Value<'_>) -> Option<usize> {
     match key {
         Value::Number(number) if number >= 1.0 && number.fract() == 0.0 => Some(number as usize),

@@ -10,7 +10,7 @@ use crate::value::Value;
 const MULTIPLIER: u64 = 0x5_deec_e66d;
 const INCREMENT: u64 = 0xb;
 const MASK: u64 = (1 << 48) - 1;
-/// `lrand48` gives 31 bits.
+/// The largest value of `lrand48`, which returns 31 bits.
 const LARGEST: i32 = i32::MAX;
 
 /// The generator that all scripts of a shard draw from.
@@ -18,12 +18,12 @@ const LARGEST: i32 = i32::MAX;
 pub(crate) struct Random(u64);
 
 impl Random {
-    /// Begins anew, as `srand48` does.
+    /// Reseeds the generator, like `srand48`.
     pub(crate) fn seed(&mut self, seed: i32) {
         self.0 = u64::from(seed.cast_unsigned()) << 16 | 0x330e;
     }
 
-    /// A number below 2^31, as `lrand48` gives it.
+    /// Returns the next number below 2^31, like `lrand48`.
     fn draw(&mut self) -> i32 {
         self.0 = self.0.wrapping_mul(MULTIPLIER).wrapping_add(INCREMENT) & MASK;
         (self.0 >> 17) as i32

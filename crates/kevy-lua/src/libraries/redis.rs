@@ -38,7 +38,7 @@ const REPLICATION_FLAGS: [(&str, f64); 5] = [
 
 const WRONG_ARGUMENTS: &[u8] = b"ERR wrong number or type of arguments";
 
-/// Pushes the table that scripts and functions see.
+/// Pushes the `redis` table that running scripts and functions see.
 pub(super) fn push(stack: &mut Stack<'_>) -> Result<Slot, Raised> {
     let table = push_with_constants(stack, FUNCTIONS)?;
     for (name, flags) in REPLICATION_FLAGS {
@@ -47,7 +47,7 @@ pub(super) fn push(stack: &mut Stack<'_>) -> Result<Slot, Raised> {
     Ok(table)
 }
 
-/// Pushes the table that the code of a library sees while it is loaded.
+/// Pushes the restricted `redis` table that a library sees during `FUNCTION LOAD`.
 pub(crate) fn push_while_loading(stack: &mut Stack<'_>) -> Result<Slot, Raised> {
     push_with_constants(stack, &[("log", log), ("register_function", register)])
 }
@@ -107,7 +107,7 @@ fn status_reply(stack: &mut Stack<'_>, _: &mut Context<'_>) -> Result<i32, Raise
     wrapped(stack, "ok", |stack| stack.push_copy(1)).map(|_| 1)
 }
 
-/// What a script changes is always logged: the argument is only checked.
+/// `redis.set_repl`. It only validates its argument, since kevy always logs and replicates a script's writes.
 fn set_repl(stack: &mut Stack<'_>, _: &mut Context<'_>) -> Result<i32, Raised> {
     if stack.arguments() != 1 {
         return Err(Raised::reply(
@@ -122,7 +122,7 @@ fn set_repl(stack: &mut Stack<'_>, _: &mut Context<'_>) -> Result<i32, Raised> {
     Ok(0)
 }
 
-/// Escapes control characters, with which a script could forge lines of the log or steer a terminal.
+/// Escapes control characters, with which a script could forge log lines or send terminal escape sequences.
 fn printable(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     for character in text.chars() {

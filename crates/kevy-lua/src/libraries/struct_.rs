@@ -16,16 +16,16 @@ pub(super) fn push(stack: &mut Stack<'_>) -> Result<Slot, Raised> {
     stack.push_library(&[("pack", pack), ("unpack", unpack), ("size", size)], &[])
 }
 
-/// A piece of a format.
+/// One field of a format string.
 struct Item {
     option: u8,
     size: usize,
-    /// Padding before it.
+    /// The number of alignment bytes before the field.
     padding: usize,
     is_little: bool,
 }
 
-/// Goes through a format.
+/// A parser for `struct` format strings.
 struct Format<'a> {
     text: &'a [u8],
     at: usize,
@@ -67,7 +67,7 @@ impl<'a> Format<'a> {
         Ok(size)
     }
 
-    /// The next piece with content; `position` is how many bytes come before it.
+    /// Returns the next field, after applying any byte order and alignment options. `position` is the current offset in the packed data.
     fn next(&mut self, position: usize) -> Result<Option<Item>, Raised> {
         while let Some(&option) = self.text.get(self.at) {
             self.at += 1;
@@ -135,7 +135,7 @@ fn put_integer(out: &mut Vec<u8>, value: u64, item: &Item) {
 
 fn pack(stack: &mut Stack<'_>, _: &mut Context<'_>) -> Result<i32, Raised> {
     let mut arguments = Arguments::new(stack);
-    // What is missing counts as nil.
+    // The errors of `struct.pack` report a missing argument as "nil" instead of "no value".
     arguments.missing = "nil";
     let text = arguments.bytes()?;
     let mut format = Format::new(&text);
@@ -182,7 +182,7 @@ fn pack(stack: &mut Stack<'_>, _: &mut Context<'_>) -> Result<i32, Raised> {
     stack.result(Value::String(&out))
 }
 
-/// A number as C converts it to 64 bits, signed or not.
+/// Converts a number to 64 bits like a C cast: signed if it is negative, and otherwise unsigned.
 fn integer_of(number: f64) -> u64 {
     if number < 0.0 {
         truncated(number).cast_unsigned()

@@ -1,6 +1,7 @@
-//! The tokens of Lua 5.1.5. In source that compiles, each ends exactly where it does for Lua, or code could hide in a comment.
+//! A lexer for Lua 5.1.5. In valid source, each token must end exactly where Lua's own lexer ends it.
+//! Otherwise the analysis could mistake real code for a comment.
 
-/// A symbol comes before its prefixes.
+/// Longer symbols precede their prefixes, such as `..` before `.`, so that the first match is the longest.
 const SYMBOLS: &[&str] = &[
     "(", ")", ",", "[", "]", "...", "..", ".", "==", "=", "~=", "<=", "<", ">=", ">", "+", "-",
     "*", "/", "%", "^", "#", "{", "}", ";", ":",
@@ -17,10 +18,10 @@ pub(super) enum Token<'a> {
     /// A keyword or a symbol.
     Reserved(&'static str),
     Number,
-    /// A string literal, with its value if that equals its source text.
+    /// A string literal. Its value is included only if it needs no decoding of escapes or line ends.
     String(Option<&'a [u8]>),
     End,
-    /// No rule of the grammar accepts it.
+    /// Malformed input. No grammar rule accepts this token.
     Invalid,
 }
 
@@ -61,7 +62,7 @@ impl<'a> Lexer<'a> {
                 let keyword = KEYWORDS.iter().copied().find(|keyword| *keyword == name);
                 Some(keyword.map_or(Token::Name(name), Token::Reserved))
             }
-            // A zero byte is invalid here, although Lua takes one as part of a number or of dots.
+            // A NUL byte is treated as invalid, although Lua's lexer accepts one within a number or a run of dots.
             _ => SYMBOLS.iter().find_map(|symbol| {
                 self.rest = self.rest.strip_prefix(symbol.as_bytes())?;
                 Some(Token::Reserved(symbol))
@@ -83,7 +84,7 @@ impl<'a> Lexer<'a> {
         }
     }
 
-    /// The level of the long bracket that comes next: the number of `=` between two of `bracket`.
+    /// If a long bracket such as `[==[` or `]==]` comes next, returns its level, which is the number of `=` signs.
     fn long_bracket(&self, bracket: u8) -> Option<usize> {
         let inside = self.rest.strip_prefix(&[bracket])?;
         let level = inside.iter().position(|byte| *byte != b'=')?;
@@ -101,7 +102,7 @@ impl<'a> Lexer<'a> {
         text.get(..length)
     }
 
-    /// Skips unescaped line ends too: Lua does not compile those.
+    /// Reads a quoted string. It accepts unescaped line ends, which is harmless because Lua refuses to compile them.
     fn quoted_string(&mut self, quote: u8) -> Option<Token<'a>> {
         self.rest = self.rest.get(1..)?;
         let mut is_verbatim = true;

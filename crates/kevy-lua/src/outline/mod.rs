@@ -1,4 +1,5 @@
-//! Static analysis of a script: every command that it can call, and which arguments are declared keys.
+//! Static analysis of a script. Its result, an outline, lists every command that the script can call, and
+//! which arguments come from `KEYS`.
 //!
 //! It is sound because `KEYS` is a new table in each run, everything else that scripts share is read-only (`sandbox.lua`), and
 //! the parser gives up on any use of a global that it does not know to be harmless.
@@ -10,7 +11,7 @@ mod tests;
 
 use crate::flags;
 
-/// Outlines the source of an `EVAL` script in linear time; `None` if the analysis cannot tell what it calls.
+/// Analyzes the source of an `EVAL` script in linear time. Returns `None` if it cannot determine which commands the script calls.
 ///
 /// An outline does not imply that the script compiles.
 pub fn outline(source: &[u8]) -> Option<Outline> {
@@ -18,7 +19,8 @@ pub fn outline(source: &[u8]) -> Option<Outline> {
     parser::parse(code)
 }
 
-/// Outlines all functions of a library together; `None` if the analysis cannot tell what they call, or if they may keep state.
+/// Analyzes all functions of a library together. Returns `None` if it cannot determine which commands they
+/// call, or if they may keep state between calls.
 #[doc(hidden)]
 #[must_use]
 pub fn outline_library(source: &[u8]) -> Option<Outline> {
@@ -26,7 +28,7 @@ pub fn outline_library(source: &[u8]) -> Option<Outline> {
     parser::parse_library(code)
 }
 
-/// What a script can do in any run.
+/// The result of static analysis: the commands that a script may call in any run, and whether it may loop.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Outline {
     calls: Vec<CallSite>,
@@ -38,12 +40,12 @@ pub struct Outline {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CallSite {
     command: Box<[u8]>,
-    /// For each fixed argument, whether it is a declared key.
+    /// For each fixed argument, whether it is known to be an element of `KEYS`.
     is_declared: Box<[bool]>,
     tail: Tail,
 }
 
-/// What follows the fixed values of an expression list.
+/// The variable-length end of an expression list: nothing, `unpack(KEYS)`, or unknown values from a call or `...`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Tail {
     Nothing,
@@ -52,17 +54,17 @@ enum Tail {
 }
 
 impl Outline {
-    /// Every command that the script calls matches one of these.
+    /// Returns the script's call sites. Every command that it runs comes from one of them.
     pub fn calls(&self) -> &[CallSite] {
         &self.calls
     }
 
-    /// Whether it has a loop or defines a function. If not, each call site runs at most once.
+    /// Whether the script has a loop or defines a function. If not, each call site runs at most once.
     pub fn may_loop(&self) -> bool {
         self.may_loop
     }
 
-    /// Whether it names `string.rep`, by which a short script can make a long value.
+    /// Whether the script mentions `string.rep`, with which a short script can build a large value.
     #[doc(hidden)]
     #[must_use]
     pub fn repeats_strings(&self) -> bool {
@@ -76,7 +78,7 @@ impl CallSite {
         &self.command
     }
 
-    /// The number of fixed arguments, including the name. A last argument that may expand does not count.
+    /// The number of fixed arguments, including the command name. It excludes a final call or `...`, which may expand to several values.
     #[allow(clippy::len_without_is_empty, reason = "there is always a name")]
     pub fn len(&self) -> usize {
         self.is_declared.len()

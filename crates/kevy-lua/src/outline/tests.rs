@@ -5,7 +5,7 @@ use kevy_proto::resp::{Args, Encoder, RequestBuffer, RespVersion};
 use kevy_proto::rng::Rng;
 use std::time::Duration;
 
-/// `k` is a declared key, `_` any other argument, and `*` marks an open tail.
+/// Formats a call site. `k` stands for a declared key, `_` for any other argument, and a final `*` for a variable number of arguments.
 fn shape(site: &CallSite) -> String {
     let mut text = site.command().escape_ascii().to_string();
     for position in 1..site.len() + usize::from(site.is_open()) {
@@ -86,7 +86,7 @@ fn only_a_trailing_call_or_vararg_gives_an_unknown_argument_count() {
 }
 
 #[test]
-fn a_computed_key_is_not_declared() {
+fn an_argument_computed_from_a_key_does_not_count_as_a_declared_key() {
     for key in [
         "KEYS[1] .. 'x'",
         "KEYS[9] or 'x'",
@@ -100,7 +100,7 @@ fn a_computed_key_is_not_declared() {
 }
 
 #[test]
-fn a_local_that_is_assigned_or_shadowed_is_not_declared() {
+fn a_reassigned_or_shadowed_local_does_not_count_as_a_declared_key() {
     for code in [
         "for i = 1, 2 do USE k = 'x' end",
         "for i = 1, 2 do local j = k do local k = j USE end i, k = 1, 'x' end",
@@ -137,7 +137,7 @@ fn implicit_parameters_shadow_locals() {
 }
 
 #[test]
-fn a_script_that_could_modify_the_keys_table_has_no_outline() {
+fn the_analysis_gives_up_if_a_script_could_modify_the_keys_table() {
     cannot_tell(&[
         "KEYS[1] = 'x'",
         "local a a, KEYS[1] = 1, 'x'",
@@ -160,7 +160,7 @@ fn a_script_that_could_modify_the_keys_table_has_no_outline() {
 }
 
 #[test]
-fn indirect_calls_have_no_outline() {
+fn the_analysis_gives_up_on_indirect_calls() {
     cannot_tell(&[
         "_G.redis.call('A')",
         "getfenv()",
@@ -186,7 +186,7 @@ fn indirect_calls_have_no_outline() {
 }
 
 #[test]
-fn a_command_name_that_is_not_a_plain_literal_has_no_outline() {
+fn the_analysis_gives_up_if_a_command_name_is_not_a_plain_literal() {
     cannot_tell(&[
         "redis.call()",
         "redis.call(ARGV[1])",
@@ -198,7 +198,7 @@ fn a_command_name_that_is_not_a_plain_literal_has_no_outline() {
 }
 
 #[test]
-fn redefining_a_recognised_global_has_no_outline() {
+fn the_analysis_gives_up_if_a_global_such_as_keys_or_redis_is_redefined() {
     for name in ["KEYS", "redis", "server", "ipairs", "pairs", "unpack"] {
         for code in [
             "local $",
@@ -271,7 +271,7 @@ fn nesting_is_limited_but_length_is_not() {
     }
 }
 
-/// A writable shared table could pass `redis.call` from one script to the next.
+/// The analysis relies on this: one script could store `redis.call` in a writable shared table, and another could call it from there.
 #[test]
 fn every_table_that_scripts_share_is_read_only() {
     let source = b"
@@ -295,7 +295,7 @@ fn every_table_that_scripts_share_is_read_only() {
     assert_eq!(out, ":1\r\n");
 }
 
-/// `$s` is a statement, `$e` an expression, `$n` a name, `$c` a unique command and `$x` lexical noise.
+/// Templates for random scripts. `$s` is a statement, `$e` an expression, `$n` a name, `$c` a unique command and `$x` lexical noise.
 const STATEMENTS: &[&str] = &[
     "redis.pcall($c, $n)",
     "redis.pcall($c, $e, $e)",
@@ -346,7 +346,7 @@ const NAMES: &[&str] = &["a", "self", "arg"];
 const NOISE: &[&str] = &[
     "[[", "]]", "[=[", "]=]", "\"", "\\", "\r", "\n", "-", "1", " ",
 ];
-/// The first choices of each list, which do not recurse for long.
+/// Deep expansions use only this many leading entries of `STATEMENTS` and `EXPRESSIONS`, which end the recursion quickly.
 const LEAVES: usize = 4;
 
 fn expand(template: &str, depth: u32, rng: &mut Rng) -> String {
@@ -371,7 +371,7 @@ fn expand(template: &str, depth: u32, rng: &mut Rng) -> String {
 }
 
 #[test]
-fn every_call_of_a_generated_script_matches_its_outline() {
+fn the_analysis_predicts_every_call_of_randomly_generated_scripts() {
     let template = "local a, self, arg, call = KEYS[1], KEYS[2], KEYS[1], redis.pcall $s $s call($c, $n, KEYS[1])";
     let vm = &mut vm();
     let scripts = (0..10_000).map(|seed| expand(template, 0, &mut Rng::from_seed(seed)));
@@ -403,8 +403,8 @@ fn vm() -> Vm {
     Vm::new(None, 0).unwrap()
 }
 
-/// Checks the calls of a script whose sites have different commands, and counts them. `None` without an outline, or if
-/// it does not compile.
+/// Runs a script, checks each command that it calls against the static analysis, and returns the number of calls. Each
+/// call site must use a different command. Returns `None` if the analysis gives up or the script does not compile.
 fn run_against_outline(vm: &mut Vm, script: &str) -> Option<usize> {
     let source = script.as_bytes();
     let outline = outline(source)?;

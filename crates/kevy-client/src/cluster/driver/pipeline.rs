@@ -12,7 +12,8 @@ use crate::{Address, Call, KevyError, KevyResult, Reply};
 type Group = (Address, Vec<usize>);
 
 impl<C: LinkOwner> Driver<C> {
-    /// Carries out a pipeline: window by window at all shards, then what has to be sent again one by one, in order.
+    /// Runs a pipeline. Commands go to all shards in batches of limited size (windows). Those that need a
+    /// retry are then resent one by one, in order.
     pub(crate) async fn run(&mut self, calls: &[Call]) -> KevyResult<Vec<Reply>> {
         let (mut routed_calls, mut groups) = self.deal(calls);
         if self.router.wants_refresh(self.refreshed_at.elapsed()) {
@@ -97,7 +98,7 @@ impl<C: LinkOwner> Driver<C> {
         link.begin(all.iter().map(|at| &calls[*at]), Wait::Usual)
     }
 
-    /// Sends a window of a pipeline to one shard.
+    /// Sends one batch of a pipeline's commands to a shard.
     async fn transmit(&mut self, target: &Address, calls: &[&Call]) -> Result<(), Failure> {
         if calls.is_empty() {
             return Ok(());
@@ -108,7 +109,7 @@ impl<C: LinkOwner> Driver<C> {
         link.flush().await.map_err(Failure::sent)
     }
 
-    /// Reads the replies of a window from one shard; gives the failure and how many were read before it.
+    /// Reads a shard's replies to one batch into `outcomes`. An error includes the number of replies read before the failure.
     async fn collect(
         &mut self,
         target: &Address,
@@ -129,13 +130,14 @@ impl<C: LinkOwner> Driver<C> {
         Ok(())
     }
 
-    /// Probes whether script errors are really refusals by the server. This precedes any wait, during which a refusal could end.
+    /// Disables retries for scripts whose error only looks like a redirect, which a probe script detects. The probes
+    /// must be sent before any retry delay, because a real refusal such as `LOADING` could end during the delay.
     async fn vet(&mut self, routed_calls: &mut [RoutedCall<'_>], outcomes: &Outcomes) {
         for (routed, outcome) in routed_calls.iter_mut().zip(outcomes) {
             let Some(Ok(reply @ Reply::Error(_))) = outcome else {
                 continue;
             };
-            // On a connection that is left in `MULTI` the question would be queued.
+            // A connection in `MULTI` would queue the probe instead of running it.
             let is_queued = routed.is_last() || self.transaction(routed.target()).multi;
             let is_vouched = match self.clients.get_mut(routed.target()) {
                 Some(client) if !is_queued => client.link().vouches_for(routed.call(), reply).await,
@@ -156,7 +158,7 @@ impl<C: LinkOwner> Driver<C> {
             Some(outcome) => outcome,
             None if routed.is_last() => return Err(KevyError::Closed),
             None => {
-                // An earlier command may have found the new owner.
+                // Route the command again, since retrying an earlier command may have revealed a new slot owner.
                 routed = self.begin_call(routed.call()).await;
                 self.attempt(&mut routed).await
             }

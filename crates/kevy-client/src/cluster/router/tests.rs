@@ -18,7 +18,7 @@ fn no_scopes() -> Reply {
     Reply::Error("ERR this server has no [cluster] scopes".into())
 }
 
-/// Slots below 8192 at port 1, the others at port 2.
+/// Returns a router in which port 1 owns the slots below 8192, and port 2 owns the rest.
 fn router() -> Router {
     let mut router = Router::new(address(9), ClusterOptions::default());
     let reply = slots(&[(0, 8191, 1), (8192, 16383, 2)]);
@@ -104,7 +104,7 @@ fn the_writer_of_a_prefix_is_remembered() {
     let sister = Call::write("DEL").key(b"app:billing:2");
     assert_eq!(router.begin_call(&sister).target(), &far);
     assert!(router.knows(&far));
-    // That node's `MOVED` applies to its own cluster, not to this one.
+    // `far` belongs to another cluster, so its `MOVED` must not change this cluster's slot map.
     assert!(
         router
             .arrive(&mut in_flight, error("MOVED 12182 far:8"))
@@ -149,7 +149,7 @@ fn an_unreachable_writer_is_forgotten_and_looked_up_again() {
         if !again {
             assert_eq!(router.is_stale(), forgotten, "{case}");
         }
-        // The list says who writes now.
+        // A topology refresh returns a `SCOPE LIST` that names the new writer.
         let scopes = [&b"p:"[..], b"owner=c state=elsewhere at=next:8 term=1"];
         let scopes = scopes.map(|word| Reply::Bulk(word.into()));
         let all = slots(&[(0, 16383, 1)]);
@@ -162,7 +162,7 @@ fn an_unreachable_writer_is_forgotten_and_looked_up_again() {
         assert_eq!(in_flight.target() == &next, again, "{case}");
         assert_eq!(router.begin_call(call).target(), &next);
     }
-    // The same refusal from a node of the cluster itself is returned to the caller.
+    // `READONLY` from a slot owner without replicas is returned to the caller.
     let mut router = router();
     let mut in_flight = router.begin_call(&write);
     let end = router.arrive(&mut in_flight, error("READONLY no"));
@@ -170,7 +170,7 @@ fn an_unreachable_writer_is_forgotten_and_looked_up_again() {
 }
 
 #[test]
-fn a_quiesced_prefix_is_tried_again_after_a_pause_and_a_bounded_number_of_times() {
+fn quiesced_is_retried_after_a_pause_up_to_max_pauses() {
     let mut router = router();
     let call = set();
     let mut in_flight = router.begin_call(&call);

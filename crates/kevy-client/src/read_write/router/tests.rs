@@ -8,7 +8,7 @@ fn address(host: &str) -> Address {
     Address::new(host, 1)
 }
 
-/// Routes the command from [`set`] to its end, and returns the result with the waits.
+/// Retries a `SET` until the router gives a result, with `answer` as the outcome of every attempt. Also returns the retry delays.
 fn travel(answer: impl Fn() -> Result<Reply, Failure>) -> (KevyResult<Reply>, Vec<Duration>) {
     let mut router = Router::new(("primary", 1), &[]);
     let call = set();
@@ -24,7 +24,7 @@ fn travel(answer: impl Fn() -> Result<Reply, Failure>) -> (KevyResult<Reply>, Ve
 }
 
 #[test]
-fn a_migrating_scope_is_retried_seven_times_after_5_to_80_ms() {
+fn quiesced_gets_seven_attempts_5_to_80_ms_apart() {
     let (end, pauses) = travel(|| Ok(Reply::Error("QUIESCED migrating to h:1".into())));
     assert!(matches!(end, Ok(Reply::Error(_))));
     let expected = [5, 10, 20, 40, 80, 80].map(Duration::from_millis);
@@ -38,7 +38,7 @@ fn a_migrating_scope_is_retried_seven_times_after_5_to_80_ms() {
 }
 
 #[test]
-fn what_no_server_would_accept_is_an_error_at_once() {
+fn invalid_input_fails_without_a_retry() {
     let refused = || Err(Failure::unsent(KevyError::InvalidInput("no".to_owned())));
     let (end, pauses) = travel(refused);
     assert!(matches!(end, Err(KevyError::InvalidInput(_))));

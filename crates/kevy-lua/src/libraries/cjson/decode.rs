@@ -1,14 +1,14 @@
-//! From JSON to values of Lua.
+//! Decodes JSON into Lua values.
 
 use super::Options;
 use crate::ffi::{Slot, Stack};
 use crate::raised::Raised;
 use crate::value::Value;
 
-/// The most values of Lua that are nested while they are read, whatever is configured.
+/// The hard limit on nesting depth when decoding, regardless of `cjson.decode_max_depth`.
 const MAX_DEPTH: usize = 2000;
 
-/// Pushes the value that `json` shows.
+/// Parses `json`, and pushes the resulting Lua value.
 pub(super) fn decode(stack: &mut Stack<'_>, options: &Options, json: &[u8]) -> Result<(), Raised> {
     if json.len() >= 2 && (json[0] == 0 || json[1] == 0) {
         let text = "JSON parser does not support UTF-16 or UTF-32";
@@ -28,7 +28,6 @@ pub(super) fn decode(stack: &mut Stack<'_>, options: &Options, json: &[u8]) -> R
     }
 }
 
-/// A piece of JSON.
 #[derive(Clone, Copy)]
 enum Token<'a> {
     ObjectBegin,
@@ -36,7 +35,7 @@ enum Token<'a> {
     ArrayBegin,
     ArrayEnd,
     String(&'a [u8]),
-    /// A string with escapes: the decoder has its bytes, until the next token.
+    /// A string that contained escapes. Its decoded bytes are in `Decoder::unescaped` until the next token is read.
     Unescaped,
     Number(f64),
     Boolean(bool),
@@ -66,7 +65,7 @@ impl Token<'_> {
     }
 }
 
-/// A token, and the place where it begins.
+/// A token and its byte offset in the input.
 type Placed<'a> = (Token<'a>, usize);
 
 #[cold]
@@ -116,7 +115,7 @@ impl<'a> Decoder<'a> {
         (single, start)
     }
 
-    /// A number or a name.
+    /// Reads a number, `true`, `false` or `null`.
     fn word(&mut self) -> Placed<'a> {
         let start = self.at;
         let rest = &self.json[start..];
@@ -217,7 +216,7 @@ impl<'a> Decoder<'a> {
         })
     }
 
-    /// Pushes the value that begins with `first`, with everything in it.
+    /// Parses and pushes the value that begins with the token `first`, including any nested values.
     fn value(
         &mut self,
         stack: &mut Stack<'_>,
@@ -300,7 +299,7 @@ impl<'a> Decoder<'a> {
     }
 }
 
-/// The number at the start of `text`, as `strtod` reads it, and how many bytes it has.
+/// Parses the number at the start of `text` like `strtod`. Returns it with the number of bytes consumed.
 fn decimal(text: &[u8], allow_invalid: bool) -> Option<(f64, usize)> {
     let sign = usize::from(text.first() == Some(&b'-'));
     let body = &text[sign..];

@@ -1,4 +1,4 @@
-//! From values of Lua to JSON.
+//! Encodes Lua values as JSON.
 
 use super::{InvalidNumbers, Options};
 use crate::ffi::{Slot, Stack};
@@ -6,7 +6,7 @@ use crate::libraries::index_of;
 use crate::raised::{Raised, check_size};
 use crate::value::{Value, with_general};
 
-/// The most values of Lua that are nested while they are written, whatever is configured.
+/// The hard limit on nesting depth when encoding, regardless of `cjson.encode_max_depth`.
 const MAX_DEPTH: usize = 2000;
 
 /// Appends the JSON of the value at `slot`.
@@ -111,7 +111,8 @@ impl Encoder<'_> {
         }
     }
 
-    /// The length of an array, whose keys are all whole and positive with not too many holes; 0 for an object.
+    /// Returns the table's length as a JSON array, or 0 if it must be an object. An array has only positive
+    /// integer keys, and is not too sparse.
     #[inline(never)]
     fn array_length(&self, stack: &mut Stack<'_>, table: Slot) -> Result<usize, Raised> {
         let options = self.options;
@@ -130,7 +131,7 @@ impl Encoder<'_> {
             }
             return Err(refused(Value::Table, "excessively sparse array"));
         }
-        // Each element takes a byte at least.
+        // Each element encodes to at least one byte, so an array longer than the memory limit can be refused now.
         check_size(largest).map(|()| largest)
     }
 

@@ -1,6 +1,6 @@
 //! `cjson`: JSON, as Lua CJSON documents it (<https://kyne.au/~mark/software/lua-cjson-manual.html>).
 //!
-//! What a script configures counts until it ends.
+//! Options that a script changes apply only until that script ends.
 
 mod decode;
 mod encode;
@@ -11,10 +11,10 @@ use crate::ffi::{Callback, Slot, Stack};
 use crate::raised::Raised;
 use crate::value::Value;
 
-/// Most digits of a number.
+/// The maximum number of significant digits in an encoded number.
 const MAX_PRECISION: i32 = 14;
 
-/// What may be configured.
+/// The `cjson` settings that a script can change.
 #[derive(Clone, Copy, Debug)]
 #[expect(clippy::struct_excessive_bools, reason = "independent switches")]
 pub(crate) struct Options {
@@ -32,10 +32,10 @@ pub(crate) struct Options {
     marks_arrays: bool,
 }
 
-/// A table whose metatable has this field is written as an array, also if it is empty.
+/// A table whose metatable has this field is encoded as an array, even if it is empty.
 const ARRAY_MARK: &str = "__is_cjson_array";
 
-/// What becomes of numbers that JSON does not have.
+/// How NaN and infinity are encoded, which JSON cannot represent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum InvalidNumbers {
     Refused,
@@ -96,7 +96,7 @@ impl Options {
         }
     }
 
-    /// Loads the options of the running function. For a `cjson.new` instance it also returns the slot of their table.
+    /// Loads the options of the `cjson` instance that was called. For a `cjson.new` instance, also returns the slot of its options table.
     fn load(stack: &mut Stack<'_>, context: &Context<'_>) -> Result<(Self, Option<Slot>), Raised> {
         let table = stack.push_bound()?;
         if stack.get(table) != Value::Table {
@@ -178,7 +178,7 @@ pub(super) fn push(stack: &mut Stack<'_>) -> Result<Slot, Raised> {
     stack.push_library(FUNCTIONS, CONSTANTS)
 }
 
-/// `cjson.new`: the same functions, bound to options of their own.
+/// `cjson.new`: creates a copy of the library with its own options.
 fn new(stack: &mut Stack<'_>, _: &mut Context<'_>) -> Result<i32, Raised> {
     let options = stack.push(Value::Table)?;
     Options::default().store(stack, options)?;
@@ -217,7 +217,7 @@ fn decode(stack: &mut Stack<'_>, context: &mut Context<'_>) -> Result<i32, Raise
 
 type Settings = Result<Vec<Value<'static>>, Raised>;
 
-/// Changes options, if there are arguments, and returns them.
+/// Implements a `cjson` setting function. `change` updates the options from any arguments, and the script gets the resulting values.
 fn configure(
     stack: &mut Stack<'_>,
     context: &mut Context<'_>,
@@ -259,7 +259,7 @@ fn invalid_numbers(options: &mut Options, arguments: &mut Arguments<'_, '_>) -> 
     Ok(vec![result])
 }
 
-/// Sets `option` to the next argument, if there is one: a whole number in a range.
+/// Sets `option` to the next argument, if there is one. The argument must be an integer from `least` to `most`.
 fn whole(
     arguments: &mut Arguments<'_, '_>,
     option: &mut usize,
@@ -275,7 +275,7 @@ fn whole(
     Ok(number(*option))
 }
 
-/// Sets `option` to the next argument, if there is one: a switch.
+/// Sets `option` to the next argument, if there is one. The argument must be a boolean, `"on"` or `"off"`.
 fn switch(arguments: &mut Arguments<'_, '_>, option: &mut bool) -> Result<Value<'static>, Raised> {
     *option = match arguments.next() {
         Value::Nil => *option,

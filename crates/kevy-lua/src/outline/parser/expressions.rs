@@ -43,7 +43,7 @@ impl<'a> Parser<'a> {
         self.expression()?.escape()
     }
 
-    /// Precedence does not matter, since the result of every operator is unknown.
+    /// Parses an expression. Operator precedence is ignored, since the analysis treats the result of every operator as unknown.
     pub(super) fn expression(&mut self) -> Option<Value<'a>> {
         self.nested(|parser| {
             let mut value = parser.operand()?;
@@ -66,7 +66,7 @@ impl<'a> Parser<'a> {
             self.advance();
         }
         match (innermost, self.simple()?) {
-            // `^` binds tighter than `#`.
+            // `#KEYS` is harmless. `#KEYS ^ x` is not, because `^` binds tighter and gets the table itself.
             (Some("#"), Value::KeyTable) if self.token != Reserved("^") => Some(Value::Unknown),
             (_, Value::KeyTable) => None,
             (Some(_), value) => value.escape().and(Some(Value::Unknown)),

@@ -1,6 +1,6 @@
-//! The top level of a library that keeps no state: it only names constants and functions, and registers functions.
+//! Parses the top level of a stateless library, which may only define constants and functions, and register functions.
 //!
-//! Nothing that outlives a call can change then, since such a library has no table and assigns to none of these names.
+//! Such a library cannot keep state between calls, since it has no top-level table and never reassigns a top-level local.
 
 use super::expressions::BINARY_OPERATORS;
 use super::{Parser, RECOGNISED_GLOBALS, Value, require};
@@ -9,7 +9,8 @@ use crate::outline::lexer::Token::{self, Name, Reserved};
 use std::collections::BTreeSet;
 
 pub(in crate::outline) fn parse_library(code: &[u8]) -> Option<Outline> {
-    // The first pass finds the functions that other code uses. Only the server calls the rest, so their first argument has the keys.
+    // The first pass finds the functions that Lua code refers to. The others can be called only by `FCALL`,
+    // so their first parameter is certain to be the table of declared keys.
     let mut first = Parser::new(code, "");
     first.top_level(&|_| false)?;
     let used = first.scope.iter().filter(|(_, index)| first.lasting[index]);
@@ -20,7 +21,7 @@ pub(in crate::outline) fn parse_library(code: &[u8]) -> Option<Outline> {
 }
 
 impl<'a> Parser<'a> {
-    /// `is_callback` says whether only the server calls the function of a name.
+    /// Parses the top-level statements. `is_callback` tells whether the named function is called only by `FCALL`, and never from Lua.
     fn top_level(&mut self, is_callback: &dyn Fn(&str) -> bool) -> Option<()> {
         while self.token != Token::End {
             match self.advance() {
@@ -79,7 +80,8 @@ impl<'a> Parser<'a> {
         }
     }
 
-    /// Parses arguments or fields up to `end`. They call nothing, and only the server gets them.
+    /// Parses the arguments or table fields of `register_function` up to the token `end`. They may contain no
+    /// calls, so only the server receives their values.
     fn arguments(&mut self, end: &'static str) -> Option<()> {
         while !self.accept(end) {
             if let Name(field) = self.token {
@@ -110,7 +112,7 @@ impl<'a> Parser<'a> {
                 self.advance();
                 self.accept(",");
             }
-            // Here the name stands for a table like any other.
+            // Lua code may call this function with any argument, so a parameter named `KEYS` is an ordinary local here.
             Name("KEYS") => {
                 return self.scoped(|parser| {
                     parser.scope.push(("KEYS", parser.locals.len()));
@@ -132,14 +134,14 @@ impl<'a> Parser<'a> {
 mod tests {
     use super::*;
 
-    /// Whether the library keeps no state, and the first argument of each call is a declared key.
+    /// Whether the analysis proves that the library keeps no state, and that each command's first argument is a declared key.
     fn is_confined(code: &str) -> bool {
         parse_library(code.as_bytes())
             .is_some_and(|outline| outline.calls().iter().all(|call| call.is_declared_key(1)))
     }
 
     #[test]
-    fn callbacks_that_use_only_their_keys_are_confined() {
+    fn the_analysis_accepts_functions_that_use_only_their_declared_keys() {
         for code in [
             "redis.register_function('f', function(keys) return redis.call('get', keys[1]) end)",
             "local function f(KEYS, ARGV) return redis.call('del', unpack(KEYS)) end redis.register_function('f', f)",
@@ -151,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn libraries_with_state_are_not_confined() {
+    fn the_analysis_rejects_libraries_that_could_keep_state() {
         for code in [
             "local n = 0 local function f() n = n + 1 end",
             "local t = {} local function f() t[1] = 1 end",
@@ -166,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn a_function_that_could_replace_its_keys_argument_is_not_confined() {
+    fn the_analysis_rejects_a_function_whose_keys_argument_could_be_replaced() {
         for code in [
             "local function f(k) redis.call('get', k[1]) end local function g() f({'x'}) end",
             "local function f(KEYS) redis.call('get', KEYS[1]) f({'x'}) end",

@@ -1,4 +1,5 @@
-//! One recursive descent over Lua 5.1's grammar, which resolves names and collects call sites. Every `None` gives up.
+//! A single-pass recursive descent parser for Lua 5.1 that resolves names and collects `redis.call` sites. A
+//! rule returns `None` to abandon the analysis.
 
 mod expressions;
 mod library;
@@ -15,7 +16,7 @@ const DEPTH_MAX: usize = 64;
 /// How many locals may be in scope. It bounds the cost of resolving a name.
 const SCOPE_MAX: usize = 256;
 
-/// Globals that lead neither to the table of globals, nor to the compiler, nor to a metatable.
+/// Globals through which a script cannot reach the table of globals, the compiler (`load`) or a metatable.
 const HARMLESS_GLOBALS: &[&str] = &[
     "ARGV", "_VERSION", "assert", "bit", "cjson", "cmsgpack", "error", "ipairs", "math", "next",
     "os", "pairs", "pcall", "rawequal", "select", "string", "struct", "table", "tonumber",
@@ -37,14 +38,16 @@ struct Parser<'a> {
     depth: usize,
     /// The visible locals, innermost last, each with its index in `locals`.
     scope: Vec<(&'a str, usize)>,
-    /// The initial value of every local so far; unknown once it is assigned to.
+    /// The initial value of every local declared so far. It becomes `Value::Unknown` if the local is reassigned.
     locals: Vec<Value<'a>>,
     calls: Vec<(&'a [u8], List<'a>)>,
     may_loop: bool,
     repeats_strings: bool,
-    /// The name of the table of declared keys. It is empty where there is none.
+    /// The name of the variable that holds the declared keys: `KEYS`, or a library function's first
+    /// parameter. It is empty if there is none.
     keys: &'a str,
-    /// The locals at the top of a library, which outlive a call and so must not be assigned to. Each with whether a function uses it.
+    /// Maps the index of each top-level local of a library to whether a function refers to it. These locals
+    /// outlive a call, so they must not be reassigned.
     lasting: BTreeMap<usize, bool>,
 }
 
@@ -67,7 +70,8 @@ impl<'a> Parser<'a> {
 
     fn finish(self) -> Option<Outline> {
         require(self.token == Token::End)?;
-        // Only now are all assignments known: one further down can run first, in a loop or a function.
+        // Decide which locals hold keys only after the whole script is parsed. In a loop or a function, an
+        // assignment later in the source can run before a use.
         let mut holds_key = Vec::new();
         for value in self.locals {
             holds_key.push(value.is_key(&holds_key));
@@ -89,12 +93,12 @@ impl<'a> Parser<'a> {
     }
 }
 
-/// What is known of an expression.
+/// What the analysis knows about an expression's value.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Value<'a> {
-    /// `KEYS` itself, which may only be indexed and measured.
+    /// The `KEYS` table itself. The analysis allows only `KEYS[i]` and `#KEYS`.
     KeyTable,
-    /// `redis.call` or `redis.pcall`, which may only be called and initialise a local.
+    /// `redis.call` or `redis.pcall`. The analysis allows it only to be called, or to initialise a local.
     Dispatcher,
     /// An element of `KEYS`, or nil.
     Key,
@@ -122,7 +126,8 @@ impl Value<'_> {
         }
     }
 
-    /// Handles a value that escapes to where the analysis cannot follow it.
+    /// Checks a value that is used where the analysis cannot track it. Returns `None` for `KEYS` and
+    /// `redis.call`, which must stay tracked.
     fn escape(self) -> Option<Self> {
         (!matches!(self, Self::KeyTable | Self::Dispatcher)).then_some(self)
     }
@@ -264,7 +269,8 @@ impl<'a> Parser<'a> {
 
     fn for_loop(&mut self) -> Option<()> {
         let names = self.names()?;
-        // These functions return their table, so `KEYS` may be passed to them only here.
+        // `ipairs` and `pairs` return their table, which would give the script an alias of `KEYS`. So they
+        // may take it only in a loop header.
         let is_over_keys = ["ipairs", "pairs"].into_iter().any(|iterator| {
             self.accept_all(&[
                 Reserved("in"),
@@ -288,7 +294,7 @@ impl<'a> Parser<'a> {
 
     fn function_statement(&mut self) -> Option<()> {
         let name = self.name()?;
-        // The local counts as assigned even if only a field of it is, since a table is not a key anyway.
+        // Treat `function t.f()` as an assignment to `t`. That loses no precision, since a table cannot be a declared key.
         let target = self.resolve(name)?;
         self.assign(target)?;
         while self.accept(".") {
@@ -314,7 +320,7 @@ impl<'a> Parser<'a> {
 
     fn parameters_and_body(&mut self) -> Option<()> {
         while !self.accept(")") {
-            // Lua 5.1 gives a vararg function an implicit local.
+            // Lua 5.1 gives a vararg function an implicit local named `arg`.
             let name = if self.accept("...") {
                 "arg"
             } else {
