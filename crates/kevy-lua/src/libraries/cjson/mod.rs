@@ -245,7 +245,8 @@ fn sparse_array(options: &mut Options, arguments: &mut Arguments<'_, '_>) -> Set
 
 fn invalid_numbers(options: &mut Options, arguments: &mut Arguments<'_, '_>) -> Settings {
     const NULL: Value<'_> = Value::String(b"null");
-    if arguments.stack.argument(1) == NULL {
+    let given = arguments.stack.argument(1);
+    if given == NULL || (given == Value::Nil && options.encode_invalid == InvalidNumbers::Null) {
         options.encode_invalid = InvalidNumbers::Null;
         return Ok(vec![NULL]);
     }
