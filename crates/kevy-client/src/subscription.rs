@@ -240,11 +240,6 @@ assert!(subscription.poll_event().is_some_and(|event| event.is_message()));")]
     }
 
     fn queue(&mut self, event: PubsubEvent) -> KevyResult<()> {
-        if self.events.len() == MAX_QUEUED_EVENTS {
-            return Err(KevyError::Protocol(format!(
-                "more than {MAX_QUEUED_EVENTS} events are queued; call recv before changing subscriptions"
-            )));
-        }
         match &event {
             PubsubEvent::Subscribe { channel, .. } => {
                 self.channels.insert(channel.clone());
@@ -266,6 +261,11 @@ assert!(subscription.poll_event().is_some_and(|event| event.is_message()));")]
         }
         if !event.is_message() {
             self.due = self.due.saturating_sub(1);
+        }
+        if self.events.len() == MAX_QUEUED_EVENTS {
+            return Err(KevyError::Protocol(format!(
+                "more than {MAX_QUEUED_EVENTS} events are queued; call recv before changing subscriptions"
+            )));
         }
         self.events.push_back(event);
         Ok(())
@@ -336,6 +336,21 @@ mod tests {
             assert_eq!(events.len(), 3);
             assert!(events[1].is_message());
         }
+    }
+
+    #[test]
+    fn an_acknowledgement_counts_even_if_the_queue_is_full() {
+        let mut subscription = Subscription::new();
+        subscription.subscribe(&[b"b"]);
+        for _ in 0..MAX_QUEUED_EVENTS {
+            subscription.handle(Event::Push(message("m"))).unwrap();
+        }
+        assert!(
+            subscription
+                .handle(Event::Push(acknowledgement("subscribe", "b", 2)))
+                .is_err()
+        );
+        assert!(subscription.is_acknowledged());
     }
 
     #[test]

@@ -85,8 +85,12 @@ fn tcp(url: &str, authority: &str) -> KevyResult<Place> {
 fn split(authority: &str) -> Option<(&str, u16)> {
     if let Some(rest) = authority.strip_prefix('[') {
         let (host, rest) = rest.split_once(']')?;
-        let port = rest.strip_prefix(':').map_or(Ok(DEFAULT_PORT), str::parse);
-        return Some((host, port.ok()?));
+        let port = if rest.is_empty() {
+            DEFAULT_PORT
+        } else {
+            rest.strip_prefix(':')?.parse().ok()?
+        };
+        return Some((host, port));
     }
     match authority.split_once(':') {
         Some((host, port)) => Some((host, port.parse().ok()?)),
@@ -141,6 +145,7 @@ mod tests {
             "redis://h/x",
             "unix://",
             "tcp://[::1",
+            "tcp://[::1]6004",
         ] {
             assert!(
                 matches!(parse(url), Err(KevyError::InvalidInput(_))),
