@@ -368,7 +368,7 @@ impl Core {
         std::ptr::from_ref(self).addr()
     }
 
-    fn is_in_transaction(&self) -> bool {
+    pub(crate) fn is_in_transaction(&self) -> bool {
         IN_TRANSACTION.with_borrow(|stores| stores.contains(&self.address()))
     }
 

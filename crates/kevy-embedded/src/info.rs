@@ -58,7 +58,13 @@ impl Info {
             ..Self::default()
         };
         for index in 0..core.shards.len() {
-            let shard = core.lock_shard(index);
+            // A transaction holds some of the locks, and must not wait for others out of order.
+            let shard = if core.is_in_transaction() {
+                core.try_lock_shard(index)
+            } else {
+                Some(core.lock_shard(index))
+            };
+            let Some(shard) = shard else { continue };
             let hidden = shard.keyspace.hidden_len();
             info.keys += shard.keyspace.len() - hidden;
             info.expiring_keys += shard.keyspace.expires_len() - hidden;

@@ -3,6 +3,7 @@
 use crate::core::lock;
 use kevy_engine::glob::matches;
 use std::collections::VecDeque;
+use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::sync::{Arc, Condvar, Mutex, PoisonError, Weak};
 use std::time::{Duration, Instant};
 
@@ -47,6 +48,7 @@ pub struct Message {
 #[derive(Debug, Default)]
 pub(crate) struct PubSub {
     listeners: Mutex<Vec<Listener>>,
+    is_closed: AtomicBool,
 }
 
 #[derive(Debug)]
@@ -90,7 +92,13 @@ pub struct Subscription {
 impl PubSub {
     pub(crate) fn subscribe(&self, wanted: &[&[u8]], by_pattern: bool) -> Subscription {
         let queue = Arc::new(Queue::default());
-        lock(&self.listeners).push(Listener {
+        let mut listeners = lock(&self.listeners);
+        lock(&queue.state).is_closed = self.is_closed.load(SeqCst);
+        // Dropped subscriptions are removed before the list grows, even if nothing is ever published.
+        if listeners.len() == listeners.capacity() {
+            listeners.retain(|listener| listener.queue.strong_count() > 0);
+        }
+        listeners.push(Listener {
             wanted: wanted.iter().map(|name| name.to_vec()).collect(),
             by_pattern,
             queue: Arc::downgrade(&queue),
@@ -127,6 +135,7 @@ impl PubSub {
 
     /// Ends all subscriptions.
     pub(crate) fn close(&self) {
+        self.is_closed.store(true, SeqCst);
         for listener in lock(&self.listeners).drain(..) {
             if let Some(queue) = listener.queue.upgrade() {
                 lock(&queue.state).is_closed = true;

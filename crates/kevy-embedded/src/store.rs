@@ -403,7 +403,7 @@ impl Store {
 
     // ---- status --------------------------------------------------------------------------------------------------
 
-    /// Returns the store's statistics.
+    /// Returns the store's statistics. Inside a transaction they leave out the shards that are locked.
     ///
     /// ```
     /// use kevy_embedded::{Config, Store};

@@ -10,7 +10,7 @@ use crate::reach::Reach;
 use crate::{KevyError, KevyResult};
 use foldhash::fast::RandomState;
 use hashbrown::HashMap;
-use kevy_engine::keyspace::Detached;
+use kevy_engine::keyspace::{Detached, Policy};
 use kevy_log::COMMANDS;
 use kevy_proto::resp::{Args, Reply};
 
@@ -44,6 +44,8 @@ pub struct Transaction<'s> {
     /// The previous values of the changed keys, for a rollback.
     before: HashMap<Vec<u8>, Option<Detached>, RandomState>,
     writes: Writes,
+    /// The store evicts, and was within its memory limit at the start. As in Redis, the transaction may then exceed it.
+    has_room: bool,
     /// Under `AppendFsync::Always`, the log position that covers the earlier writes that this transaction can read.
     seen: Option<Gate>,
     _mark: TransactionMark,
@@ -59,6 +61,13 @@ impl<'s> Transaction<'s> {
             let (keyspace, effects) = (&mut shard.keyspace, &mut shard.effects);
             while keyspace.expire_due(now, EXPIRED_AT_ONCE, effects) {}
         }
+        let (limit_bytes, policy) = (core.memory_limit_bytes(), core.config.eviction);
+        let has_room = limit_bytes > 0
+            && policy != Policy::NoEviction
+            && core.check_writable().is_ok()
+            && held
+                .shards()
+                .all(|(_, shard)| shard.make_room(limit_bytes, policy, now));
         let gate = core.settle_within(&mut held);
         let is_always = core.log.as_ref().is_some_and(|log| log.is_always);
         Ok(Self {
@@ -66,6 +75,7 @@ impl<'s> Transaction<'s> {
             held: Some(held),
             before: HashMap::default(),
             writes: Writes::default(),
+            has_room,
             seen: is_always.then_some(gate),
             _mark: core.mark_transaction(),
         })
@@ -151,7 +161,7 @@ impl<'s> Transaction<'s> {
                 }
             }
         }
-        if self.core.is_full(held, command) {
+        if !self.has_room && self.core.is_full(held, command) {
             return Err(KevyError::OutOfMemory);
         }
         decoded(&held.run(command, args, &reach)?)

@@ -450,3 +450,24 @@ fn a_transaction_that_reads_an_undeclared_key_fails_without_losing_its_own_key()
         assert_eq!(s.scard(b"a").unwrap(), 1, "{words:?}");
     }
 }
+
+#[test]
+fn a_cache_that_only_transactions_write_evicts() {
+    let config = Config::default().with_max_memory(1 << 20).with_shards(4);
+    let cache = Store::open(config.with_eviction(EvictionPolicy::AllKeysLru)).unwrap();
+    for n in 0..1000 {
+        let mut keys = (0..5).map(|part| format!("{n}:{part}"));
+        cache
+            .atomic(|tx| keys.try_for_each(|key| tx.set(key.as_bytes(), &[0; 1000])))
+            .unwrap();
+    }
+    assert!(cache.info().used_memory_bytes < (1 << 20) + 10_000);
+}
+
+#[test]
+fn info_in_a_transaction_and_a_subscription_after_shutdown_do_not_block() {
+    let store = store();
+    assert_eq!(store.atomic(|_| Ok(store.info().shards)).unwrap(), 8);
+    store.shutdown().unwrap();
+    assert_eq!(store.subscribe(&[b"news"]).recv(), None);
+}

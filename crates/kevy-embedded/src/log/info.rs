@@ -38,7 +38,7 @@ impl Log {
             log_bytes,
             snapshot_bytes,
             held_bytes: state.journal.held_bytes(),
-            snapshots: state.snapshots.ended,
+            snapshots: state.snapshots.completed,
             fault: state.journal.fault().map(ToString::to_string),
         }
     }

@@ -29,13 +29,15 @@ const REST_FACTOR: u32 = 10;
 pub(super) struct Snapshots {
     is_wanted: bool,
     begun: u64,
-    pub(super) ended: u64,
+    ended: u64,
+    pub(super) completed: u64,
     /// The error of the last snapshot, if it failed.
     failure: Option<String>,
 }
 
 impl Snapshots {
     pub(super) fn end(&mut self, failure: Option<String>) {
+        self.completed += u64::from(failure.is_none());
         (self.ended, self.failure) = (self.begun, failure);
     }
 }
