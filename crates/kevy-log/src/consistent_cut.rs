@@ -1,5 +1,6 @@
 //! Finds the latest mutually consistent truncation points (the *cut*) of per-shard logs when some are damaged. A frame is kept only if
-//! all earlier frames, the writes that it depends on, and all parts of its transactions, settled or not, are kept too.
+//! these are kept too: the earlier frames of its log, the writes that it depends on, and the other shards' parts of its
+//! transactions, even of those that the log records as durable on all their shards.
 
 use super::decisions::{Decided, Decision};
 use super::directory::DirectoryFault;

@@ -184,7 +184,7 @@ fn a_pinned_epoch_is_collected_by_the_thread_that_unpins_it() {
 
 #[test]
 #[should_panic(expected = "a unit is split")]
-fn the_model_detects_a_split_transaction_if_its_epoch_is_not_pinned() {
+fn the_model_detects_a_transaction_logged_in_two_epochs_if_each_store_picks_its_own() {
     explore(Fault::NoPin, transaction, two_turns);
 }
 

@@ -46,7 +46,7 @@ pub struct Announcement {
     pub is_sick: bool,
     /// The token that a keep-alive connection to the sender must present. It changes at each restart.
     pub keep_alive: Option<u64>,
-    /// The sender's group. Releases before 0.1.1 send none.
+    /// The sender's group id and nonces. Releases before 0.1.1 send none.
     pub hello: Option<Hello>,
     /// The group's member list, once the group has an id.
     pub list: Option<ListStatus>,

@@ -503,7 +503,7 @@ mod tests {
     use kevy_proto::slot::SLOTS;
 
     #[test]
-    fn a_staging_key_has_the_slot_of_the_new_key() {
+    fn the_temporary_key_of_a_rename_has_the_hash_slot_of_the_destination() {
         for to in ["plain", "{tag}ged", "", "a}b", "a{}b", "{", "{}{x}"] {
             let name = staging_name(to.as_bytes(), 7);
             assert_eq!(slot_of(&name), slot_of(to.as_bytes()), "{to}");

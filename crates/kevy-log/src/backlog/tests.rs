@@ -309,7 +309,7 @@ fn a_kill_at_any_step_of_a_snapshot_keeps_the_backlog() {
 }
 
 #[test]
-fn a_rollback_removes_the_entries_of_the_unfinished_sync_from_the_backlog() {
+fn a_rollback_removes_the_entries_of_an_unfinished_full_sync_from_the_backlog() {
     let mut node = Node::with_superseded_segment();
     let checkpoint = Checkpoint(vec![node.journal.pin()]);
     node.journal.write_checkpoint(&checkpoint);

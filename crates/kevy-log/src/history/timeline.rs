@@ -66,7 +66,8 @@ struct Scan {
 }
 
 impl Timeline {
-    /// Looks for `moment`, and hands every entry of the segments to `visit`.
+    /// Scans the log for the time ranges that can be restored, and for the restore points at `moment`, a time or a log
+    /// position. Passes each entry's effects to `visit`, and stops if that returns false.
     pub async fn scan(
         disk: &mut impl Disk,
         listing: &Listing,

@@ -13,7 +13,8 @@ use std::sync::atomic::{AtomicBool, AtomicU16};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-/// A refused Redis asks again every second, so after this time it has given up.
+/// How long `refused_redis_replica` reports a Redis server whose attempt to replicate was refused. Redis retries every
+/// second, so one that is silent for this long has stopped trying.
 const REFUSAL_SHOWN_FOR: Duration = Duration::from_secs(5);
 
 /// The stored group identity, which every shard needs before it connects to a peer. The default describes an empty directory.

@@ -178,7 +178,7 @@ impl Shard {
         }
     }
 
-    /// Adds the unbatched requests that have run since the last lookahead to the routing statistics.
+    /// Updates the routing statistics of `INFO` with the session's requests that ran outside a batch and are not counted yet.
     #[inline]
     fn count_direct(&mut self, session: &mut Session) {
         let before = std::mem::replace(&mut session.routed_requests, session.client.requests);

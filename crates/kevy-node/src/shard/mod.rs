@@ -101,7 +101,7 @@ struct Lifecycle {
     early_peers: Vec<(host::Slot, host::Peer)>,
     /// On shard 0: clients that wait for the log or for replicas.
     waits: crate::replication::Waits,
-    /// The keep-alive connections. Set on shard 0 of a member.
+    /// On shard 0 of a group member: sets up the connections to other members whose pings renew leases during a slow command.
     keep_alive_links: Option<Box<KeepAliveLinks>>,
     next_cron: Instant,
     /// On shard 0: when it tries again to latch all stores for a snapshot.

@@ -11,7 +11,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 /// How far commits are durable and replicated. Written under the log's lock, and read by every shard that holds replies back.
 #[derive(Debug)]
 pub(crate) struct Watermark {
-    /// Epochs up to this one are as durable and as replicated as the settings demand, or were abandoned.
+    /// Commits are logged in numbered groups, called epochs. Those up to this one are as durable and as replicated as the
+    /// settings demand, or will never be acknowledged (see `given_up`).
     settled: CachePadded<AtomicU64>,
     /// Epochs up to this one must not be acknowledged any more.
     given_up: AtomicU64,

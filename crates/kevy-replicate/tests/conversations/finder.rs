@@ -236,7 +236,7 @@ fn stored_members_are_probed_once_the_upstream_times_out() {
 }
 
 #[test]
-fn stored_members_are_forgotten_when_the_upstream_is_in_no_cluster() {
+fn stored_members_are_forgotten_when_the_upstream_is_in_no_group() {
     let mut replica = restarted();
     assert_eq!(replica.advance(NOW), None);
     let stored = replica.finder.take_changed_members().expect("a change");

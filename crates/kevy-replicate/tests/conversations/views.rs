@@ -139,7 +139,7 @@ fn a_per_shard_reader_counts_as_a_replica_once_it_has_acknowledged_on_all_shards
 }
 
 #[test]
-fn readers_of_single_shards_and_of_all_keys_get_snapshots_round_robin() {
+fn full_syncs_take_turns_between_replicas_of_each_shard_and_of_the_whole_node() {
     let mut source = node();
     connect(
         &mut source,

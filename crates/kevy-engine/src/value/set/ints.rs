@@ -21,7 +21,7 @@ pub(super) struct Ints<'a> {
 }
 
 impl<'a> Ints<'a> {
-    /// Whether `bytes` hold integers.
+    /// Whether `bytes` encode an intset. Empty bytes count as an empty one.
     #[inline]
     pub(super) fn are_in(bytes: &[u8]) -> bool {
         bytes.first().is_none_or(|width| matches!(width, 2 | 4 | 8))

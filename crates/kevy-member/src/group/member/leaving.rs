@@ -9,7 +9,8 @@ use kevy_proto::time::Instant;
 use kevy_scope::Exit;
 
 impl Member {
-    /// Whether, and in which role, the host should now restart the member without scopes. `None` while `scopes` has any prefix.
+    /// The role in which the host should now restart this member to return it to ordinary replication, or `None` if it must
+    /// stay in scope mode. It can leave only when the `scopes` setting is empty, so that just the catch-all scope remains.
     pub fn exit(&self, _now: Instant) -> Option<Exit> {
         let ([state], cx, peers) = (&self.scopes[..], &self.cx, self.cx.peers()) else {
             return None;

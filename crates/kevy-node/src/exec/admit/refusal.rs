@@ -70,8 +70,8 @@ impl Shard {
         None
     }
 
-    /// Returns the refusal due to the node's role, lease or replicas. It takes precedence, and is also checked before
-    /// `MULTI` queues a command.
+    /// The error, such as `READONLY` or `NOREPLICAS`, if the node's replication state or lease forbids the read or write.
+    /// [`Shard::own_refusal`] checks this before its other reasons. It is also checked before `MULTI` queues a command.
     #[inline]
     pub(super) fn role_refusal(&self, writes: bool) -> Option<ErrorReply> {
         let election = self.election.as_deref();

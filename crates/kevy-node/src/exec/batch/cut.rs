@@ -1,5 +1,6 @@
-//! Moves all stores' commits to the stream for Redis replicas at one consistent point, a *cut*. A batch without
-//! requests marks that point in every store's queue (decision 0027).
+//! Merges the writes that each store has buffered into the single stream that Redis replicas read. A marker is queued
+//! for all stores at once, and each hands over its buffer on reaching it. So a transaction on several stores falls
+//! wholly before or after that point, the *cut* (decision 0027).
 
 use super::part::{InternalWork, Part};
 use super::submit::QUEUED_PARTS;

@@ -80,12 +80,12 @@ impl<T> Queues<T> {
         }
     }
 
-    /// Takes the oldest part. The store is latched.
+    /// Dequeues the store's oldest batch part. The caller must hold the store's latch.
     pub(super) fn pop(&self, store: ShardId) -> Option<T> {
         self.take(store, |_| Some(0))
     }
 
-    /// Takes the part at the position that `choose` returns. The store is latched.
+    /// Dequeues the batch part at the position that `choose` returns. The caller must hold the store's latch.
     pub(super) fn take(
         &self,
         store: ShardId,

@@ -3,7 +3,7 @@
 use crate::base::Env;
 use crate::exec::parse::command_table::Named;
 
-/// The tips of a command that hold for this server.
+/// The tips of a command that apply to this server.
 pub(super) fn of(named: &Named, env: &Env) -> Vec<&'static str> {
     let (_, tips) = named.usage();
     let is_routed = !env.settings().cluster.enabled || may_go_to_all_ports(named.full_name, env);
