@@ -62,13 +62,13 @@ impl Process {
         });
     }
 
-    /// Runs a read command on the stores `ids`. Returns its timestamp and what it saw in each store, or `None` if it
-    /// must wait for the permit.
+    /// Runs a read command on the stores `ids`. Returns its timestamp and what it saw in each store, or
+    /// `None` if it must wait for the global lock.
     fn read(&self, ids: &[ShardId]) -> Option<(usize, Vec<History>)> {
         let latch = |id: &ShardId| self.stores[id.index()].lock().expect("no panic");
         let mut stores: Vec<_> = ids.iter().map(latch).collect();
         if ids.len() > 1 && self.fault != Fault::NoPermitForUnits {
-            // A command on several stores first drains their queues, so that it usually needs no permit.
+            // A command on several stores first drains their queues, so that it usually needs no global lock.
             for (id, store) in ids.iter().zip(&mut stores) {
                 store.extend((0..self.queues.len(*id)).map_while(|_| self.queues.pop(*id)));
             }
@@ -159,7 +159,8 @@ fn clock_ticks(process: &Arc<Process>) {
     );
 }
 
-/// Here the clock models the open log epoch, because a batch picks its epoch at the point where it reads the time.
+/// Checks that a batch never joins an earlier group commit (epoch) than a command that ran before it. The
+/// clock stands in for the current epoch, because a batch reads both at the same point.
 fn epoch_closes_during_a_unit(process: &Arc<Process>) {
     let latch = process.stores[0].lock();
     let sender = sender(process, 'a');
@@ -174,7 +175,7 @@ fn epoch_closes_during_a_unit(process: &Arc<Process>) {
 }
 
 #[test]
-fn a_batch_that_runs_after_a_command_never_has_an_earlier_log_epoch() {
+fn a_batch_that_runs_after_a_command_never_joins_an_earlier_group_commit() {
     explore(Fault::None, epoch_closes_during_a_unit);
 }
 
@@ -206,13 +207,13 @@ fn a_batch_that_runs_after_a_command_never_sees_an_earlier_time() {
 
 #[test]
 #[should_panic(expected = "half a batch")]
-fn the_model_detects_a_half_visible_batch_if_parts_are_queued_separately() {
+fn the_model_detects_a_half_visible_batch_if_it_is_queued_store_by_store() {
     explore(Fault::QueuedOneByOne, reads_store_by_store);
 }
 
 #[test]
 #[should_panic(expected = "opposite orders")]
-fn the_model_detects_opposite_orders_if_parts_are_queued_separately() {
+fn the_model_detects_opposite_orders_if_batches_are_queued_store_by_store() {
     explore(Fault::QueuedOneByOne, two_senders);
 }
 

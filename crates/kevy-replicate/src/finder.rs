@@ -36,7 +36,7 @@ const ANSWER_LIMITS: StreamLimits = StreamLimits {
     chunk_bytes: 0,
 };
 
-/// An action that the finder asks its owner to perform.
+/// An action that the finder asks its caller to perform.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum FinderEffect {
     /// Connect; then [`Finder::handle_connected`] or [`Finder::handle_closed`].
@@ -208,7 +208,7 @@ impl Finder {
         }
     }
 
-    /// When [`Finder::advance`] is due at the latest.
+    /// When [`Finder::advance`] must next run, to probe the members, time a probe out or choose an upstream.
     pub fn deadline(&self) -> Option<Instant> {
         let probes = self.probes.values().map(|probe| probe.until);
         let decision = self.best.as_ref().map(|(_, at)| *at);

@@ -41,7 +41,7 @@ pub struct Tuning {
     /// The minimum estimated cost at which requests are sent to a compute-only shard. Such a shard accepts no
     /// connections, and so has nothing else to do.
     pub compute_only_cost: usize,
-    /// Whether a pipeline of any length becomes a batch if its first key belongs to a compute-only shard.
+    /// Whether a pipeline of any length becomes a batch if its first key belongs to a shard that accepts no connections.
     pub always_batches_for_compute_only: bool,
     /// How many bytes of writes the backlog reserves for a replica that is in a full sync.
     pub sync_reserve_bytes: usize,
@@ -73,8 +73,7 @@ impl Default for Tuning {
 pub struct ReplicationConfig {
     /// This node's unique name among replicas: 1 to 64 visible ASCII characters.
     pub replica_id: String,
-    /// The id under which this run adds to the replication history if it starts as a primary. It is random, and the
-    /// same for all shards.
+    /// The replication ID for this run's writes, if the node starts as a primary. It is random, and the same for all shards.
     pub branch: u128,
     /// Overrides how many bytes of received entries may wait for other shards. Simulations lower the default.
     pub held_bytes: Option<usize>,
@@ -83,7 +82,7 @@ pub struct ReplicationConfig {
 /// The startup configuration of a member of a group that elects its primary.
 #[derive(Clone, Copy, Debug)]
 pub struct MemberConfig {
-    /// The stored ballot ([`read_ballot`](crate::election::read_ballot)).
+    /// The stored election epoch and vote ([`read_ballot`](crate::election::read_ballot)).
     pub memory: kevy_elect::Memory,
     /// The timeouts and intervals. Only simulations change the defaults.
     pub timing: kevy_elect::Timing,

@@ -68,8 +68,7 @@ pub(crate) struct Sockets {
     /// The connection that has sent `SHUTDOWN`.
     stopper: Option<Slot>,
     to_close: VecDeque<Slot>,
-    /// The connections of closed sessions that stay open as links of replicas, each with its new
-    /// shard.
+    /// Client connections that become replication links instead of closing, each with the shard that takes it over.
     passed: Vec<(Slot, ShardId, Peer)>,
     readable: VecDeque<Slot>,
     /// The slots in `readable`, as a set, so that none is queued twice.

@@ -8,9 +8,9 @@ use kevy_scope::ScopeIndex;
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
 pub enum NodeEvent<'a> {
-    /// An effect of the election, before it is carried out.
+    /// An action that the election's state machine has requested, before it is carried out.
     Election(&'a kevy_elect::Effect),
-    /// An effect of scope ownership, before it is carried out.
+    /// An action that the state machine for scope ownership has requested, before it is carried out.
     Scope(&'a kevy_scope::Effect),
     /// An event on the primary's side of a replication stream.
     Source(&'a SourceEvent),
@@ -34,7 +34,7 @@ pub enum NodeEvent<'a> {
     Shown,
     /// A full sync has kept the replica's old data files instead of deleting them.
     SetAside,
-    /// The scrub has found a damaged file.
+    /// The background check of the data files has found a damaged file.
     DamageFound,
     /// A range of a log segment was read for a replica that needs entries which are no longer in memory.
     BacklogRead {

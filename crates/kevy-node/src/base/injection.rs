@@ -19,8 +19,8 @@ pub struct Injection {
 }
 
 impl Injection {
-    /// `is_contended` decides whether an attempt to latch the given stores fails. Called with no stores, it decides
-    /// whether to force a batch.
+    /// Injects the bug `mutation`, if any. `is_contended` decides whether an attempt to latch the given
+    /// stores fails. Called with no stores, it decides whether requests are batched even if they are few.
     pub fn new(
         mutation: Option<Mutation>,
         is_contended: impl FnMut(&[ShardId]) -> bool + 'static,
@@ -41,8 +41,7 @@ impl Injection {
         self
     }
 
-    /// Makes a replica ask its primary for the resulting values instead of commands to recompute, as the reader of a
-    /// single shard's stream does.
+    /// Makes a replica ask its primary for the results of commands such as `COPY`, instead of the commands themselves.
     #[must_use]
     pub fn needing_values(mut self, needs_values: bool) -> Self {
         self.needs_values = needs_values;

@@ -22,7 +22,7 @@ pub enum Mutation {
     ReplyBeforeSync,
     /// Under `everysec` and `no` a reply does not wait until the kernel has its entry.
     ReplyBeforeWrite,
-    /// A command commits in a log epoch that its shard read before it latched the stores.
+    /// A command chooses its group commit (epoch) before it latches the stores, so it may be logged before earlier writes.
     EarlyEpoch,
     /// A replica skips `SWAPDB`.
     SkippedSwap,
@@ -66,7 +66,7 @@ pub enum Mutation {
     ShardAhead,
     /// The writes of one atomic operation on several stores are split across two log frames.
     SplitUnit,
-    /// A batch does not keep one log epoch open, so its writes to different stores may commit in different epochs.
+    /// A batch's writes to different stores may be logged in different group commits, so a crash can keep only some of them.
     UngroupedPipeline,
     /// A failing disk is reported as a syntax error.
     WrongRefusal,

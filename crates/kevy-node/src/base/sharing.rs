@@ -4,11 +4,12 @@
 /// A kind of access to memory that several shards write.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Sharing {
-    /// A shard took the process-wide permit lock exclusively.
+    /// A shard took the global lock (the permit) exclusively.
     PermitLocks,
     LogLocks,
     TicketLocks,
-    /// A process-wide variable was written: the pin count of a log epoch, the list of stores with unlogged commits, or the used memory.
+    /// A process-wide variable was written: the counter that holds a group commit open, the list of stores
+    /// with unlogged commits, or the used memory.
     CounterWrites,
     /// A shard has latched another shard's store.
     ForeignLatches,

@@ -53,7 +53,7 @@ impl Env {
         shard.0 < self.spread.active_shards
     }
 
-    /// As [`Load::fixed_by`].
+    /// Why connections must be spread evenly over all shards whatever the load, if they must.
     #[inline]
     pub(crate) fn spread_fixed_by(&self) -> Option<&'static str> {
         if !self.is_adaptive {

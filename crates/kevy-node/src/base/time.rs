@@ -56,7 +56,7 @@ impl Lease {
 pub(super) struct Time {
     clock: Option<Rc<RefCell<dyn Clock>>>,
     last_unix: UnixMillis,
-    /// When the last stall ended, and how long it was.
+    /// When the last unusually long gap between two clock readings ended, and how long it was.
     stall: (Instant, Duration),
     /// The offset that aligns the millisecond boundaries of the monotonic clock with those of the wall clock.
     phase_nanos: u64,
@@ -81,7 +81,8 @@ impl Env {
         self.align_clocks();
     }
 
-    /// Measures where the milliseconds of the wall clock begin. That changes only when the wall clock is set.
+    /// Measures the offset between the millisecond ticks of the wall clock and the monotonic clock. It
+    /// changes only when the wall clock is set.
     pub(crate) fn align_clocks(&mut self) {
         let wall_nanos = self.read_unix_micros().rem_euclid(1000) as u64 * 1000;
         let own_nanos = self.clock().nanos % NANOS_PER_MILLI;

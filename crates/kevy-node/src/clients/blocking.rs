@@ -27,7 +27,7 @@ pub(super) struct Blocking {
     deadlines: BTreeSet<(Instant, Slot)>,
     /// Each blocked session holds a clone, so they are counted however their waits end.
     counter: Arc<()>,
-    /// Changed keys that have waiters, in the order of the changes. Each has the offset of its change in a batch.
+    /// Changed keys that have blocked clients, in the order of the changes. Each has the offset of its change in a batch.
     ready: VecDeque<(ShardId, DatabaseKey, u32)>,
 }
 
@@ -115,7 +115,7 @@ impl Clients {
         self.blocking.ready.shrink_to_fit();
     }
 
-    /// The next changed key that has waiters.
+    /// The next changed key that has blocked clients.
     pub(crate) fn poll_ready_key(&mut self) -> Option<(ShardId, DatabaseKey)> {
         let (id, key, offset) = self.blocking.ready.pop_front()?;
         self.post.position.ready_at = self.post.position.ready_at.max(Some(offset));

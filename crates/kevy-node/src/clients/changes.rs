@@ -23,8 +23,8 @@ impl Clients {
         self.shrink_tracking_table(env, stores, id, VICTIMS_PER_STEP);
     }
 
-    /// Announces the collected effects of store `id` to the clients that watch, track or block on their keys, and
-    /// clears them. `cause` is the connection that made them.
+    /// Announces the recorded changes (effects) of store `id` to the clients that watch, track or block on
+    /// their keys, and clears them. `cause` is the connection that made them.
     #[inline]
     pub(crate) fn announce_effects(
         &mut self,
@@ -206,7 +206,8 @@ impl Clients {
         }
     }
 
-    /// Does a bounded amount of work to shrink the tracking table of this shard's latched store. Returns whether more work remains.
+    /// Does a bounded amount of work to shrink this shard's `CLIENT TRACKING` table. Returns whether more
+    /// work remains. The caller must have latched the shard's store.
     pub(crate) fn tend_tracking_table(&mut self, env: &Env, stores: &mut Stores) -> bool {
         let has_victims = self.shrink_tracking_table(env, stores, env.id(), VICTIMS_PER_STEP);
         stores.own().tracking.shrink() || has_victims

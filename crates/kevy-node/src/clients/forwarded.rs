@@ -28,11 +28,11 @@ pub(crate) struct Forwarded {
     pub(crate) is_link: bool,
     /// Some request of the session was forwarded.
     pub(crate) has_sent: bool,
-    /// The link with requests under way, and how many.
+    /// The connection on which forwarded requests await their replies, and the number of those requests.
     pub(crate) pending: Option<(Hop, usize)>,
     /// Whether the single request in flight is a blocking command.
     pub(crate) is_blocking: bool,
-    /// The link over which the session watches keys.
+    /// The connection over which the session's `WATCH` was forwarded.
     pub(crate) watch: Option<Hop>,
     /// The first watched key. It shows whether the scope has moved to another member.
     pub(crate) watched_key: Vec<u8>,

@@ -38,7 +38,7 @@ pub(crate) enum Mail {
         to: ConnectionId,
         keys: Arc<Broadcast>,
     },
-    /// Releases the replies that a session holds at the fence with this number. All mail that must precede them has arrived.
+    /// Releases the replies that a session holds back under this fence number. All messages that must precede them have arrived.
     Fence(ConnectionId, u64),
     MonitorLine(Bytes),
     /// The reply of a blocked client, and how long its command took if that has run.
@@ -53,7 +53,7 @@ pub(crate) enum Address {
     Shard(ShardId),
     /// The shard that has this connection when the mail is posted.
     Connection(ConnectionId),
-    /// The shards of the readers that an [`Invalidation::Key`] names.
+    /// The shards of the clients that have cached the key of an [`Invalidation::Key`].
     Readers,
     /// The shards that had subscribers when a [`Mail::Publication`] was made.
     Subscribers(SmallVec<[ShardId; 8]>),
@@ -75,7 +75,7 @@ impl Mail {
     }
 }
 
-/// Mail that is in no mailbox yet.
+/// A message for other sessions that has not been posted to a shard's mailbox yet.
 #[derive(Debug)]
 pub(super) struct Letter {
     pub(super) to: Address,
@@ -110,7 +110,7 @@ pub(super) struct Post {
 }
 
 impl Clients {
-    /// Shrinks the buffers that a burst of mail has grown.
+    /// Shrinks the buffers that a burst of messages for other sessions has grown.
     pub(super) fn release_mail_buffers(&mut self, env: &Env) {
         self.post.outgoing.shrink_to_fit();
         self.post.overflowing.shrink_to_fit();
@@ -119,7 +119,7 @@ impl Clients {
         }
     }
 
-    /// Queues mail, to be posted when the running command, transaction or script ends.
+    /// Queues a message for other sessions, to be posted when the running command, transaction or script ends.
     pub(super) fn mail(&mut self, to: Address, mail: Mail) {
         self.post.outgoing.push(self.letter(to, mail));
     }
@@ -149,7 +149,8 @@ impl Clients {
         self.mail(Address::Shard(env.id()), Mail::Push(session.id, messages));
     }
 
-    /// Posts the outgoing mail after that of all earlier batches. The receivers' output waits for the same writes as the sender's reply.
+    /// Posts the queued messages for other sessions, after those of all earlier batches. The receivers'
+    /// output waits for the same writes as the sender's reply.
     pub(crate) fn post_mail(
         &mut self,
         env: &mut Env,
@@ -183,7 +184,7 @@ impl Clients {
             .insert(place, self.letter(Address::Shard(to), mail));
     }
 
-    /// Drops the outgoing mail and the ready keys of an aborted command or script.
+    /// Drops the messages that an aborted command or script has queued, and forgets the keys for which it would unblock clients.
     pub(crate) fn discard_mail(&mut self) {
         self.post.outgoing.clear();
         self.blocking.forget_ready();
@@ -193,8 +194,8 @@ impl Clients {
         self.post.overflowing.pop()
     }
 
-    /// Adopts the moved sessions in this shard's mailbox. Other mail stays there, because it cannot be delivered in the
-    /// middle of a script.
+    /// Takes the sessions that have moved to this shard out of its mailbox, and registers them. Other mail
+    /// stays there, because it cannot be delivered in the middle of a script.
     #[cold]
     pub(crate) fn adopt_mailed_sessions(&mut self, env: &mut Env) {
         let Some(mut mailbox) = self.shared.mailboxes.lock(env.id()) else {
@@ -223,7 +224,7 @@ impl Clients {
         self.shared.mailboxes.has_mail(env.id())
     }
 
-    /// Hands this shard's mail to its sessions. Takes no latch and closes no session.
+    /// Delivers the messages in this shard's mailbox to its sessions. Takes no latch and closes no session.
     pub(crate) fn deliver_mail(&mut self, env: &mut Env, metrics: &Metrics, stores: &Stores) {
         let mailbox = self.shared.mailboxes.take(env.id());
         self.post.delivered_bytes = mailbox.bytes;
@@ -250,7 +251,7 @@ impl Clients {
         self.post.delivering = Dependencies::default();
     }
 
-    /// Whether senders may be waiting for [`Clients::make_room_for_mail`].
+    /// Whether backpressure is on while delivered messages still count towards it. [`Clients::make_room_for_mail`] discounts them.
     #[inline]
     pub(crate) fn holds_up_senders(&self, stores: &Stores) -> bool {
         self.post.delivered_bytes > 0 && stores.backpressure().is_on()
@@ -293,7 +294,7 @@ impl Clients {
         }
     }
 
-    /// Records that mail was added to the output of a session that is not running.
+    /// Schedules the output of a session that has just received a message, and checks its memory and output limits.
     pub(super) fn note_delivery(&mut self, env: &mut Env, slot: Slot) {
         if let Some(Some(session)) = self.sessions.get_mut(slot.index()) {
             session.dependencies.merge(&self.post.delivering);

@@ -52,7 +52,7 @@ pub(super) struct Mailbox {
     pub(super) bytes: usize,
 }
 
-/// Mail with the shard that gets it.
+/// Messages, each with its destination shard and the writes that must be durable and replicated before a client sees it.
 type Addressed = SmallVec<[(ShardId, Mail, Dependencies); 2]>;
 
 impl Mailboxes {
@@ -84,7 +84,7 @@ impl Mailboxes {
         }
     }
 
-    /// Posts letters atomically. Returns the total number of session moves so far.
+    /// Adds messages to their destination shards' mailboxes atomically. Returns the total number of session moves so far.
     pub(super) fn post(
         &self,
         env: &mut Env,
@@ -179,12 +179,12 @@ impl Routes {
             (Address::Shard(shard), mail) => put(shard, mail),
             (Address::Connection(connection), mail) => put(self.home(env, connection), mail),
             (Address::Subscribers(mut shards), Mail::Publication(publication, except)) => {
-                // A subscriber may have moved to any shard since the directory was read.
+                // A subscriber may have moved to any shard since the publisher looked up the subscribers' shards.
                 if letter.moves_seen != self.moves {
                     shards = env.all_shards().collect();
                 }
-                // `except` is a slot of this shard. Only a transaction that holds all stores sets it. No batch is in
-                // flight then, so the session's own shard posts this mail.
+                // `except` is a subscriber to skip, and its slot is valid only on its own shard. That is this shard: only a transaction
+                // that holds all stores sets it, so no batch is in flight whose shard could post the message instead.
                 for shard in shards {
                     let except = except.filter(|_| shard == env.id());
                     put(shard, Mail::Publication(publication.clone(), except));
@@ -228,7 +228,7 @@ impl Clients {
 
     pub(crate) fn end_sweep(&self) {
         let sweeps = &mut self.shared.mailboxes.routes.write().sweeps;
-        // The subtraction saturates, because a host may deliver a message that no shard has counted.
+        // The subtraction saturates, because a host may deliver a query for which no shard has called `begin_sweep`.
         *sweeps = sweeps.saturating_sub(1);
     }
 

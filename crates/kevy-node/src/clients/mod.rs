@@ -130,7 +130,8 @@ pub(crate) struct Clients {
     relay: Relay,
     /// Sessions that waited and may have more requests.
     resumed: VecDeque<Slot>,
-    /// Store entries of closed sessions. A session may end where no latch can be taken, so they are removed before the next command.
+    /// State that closed sessions have left in the stores, such as watches. A session may end where no latch
+    /// can be taken, so it is removed before the next command.
     leftovers: Vec<(ShardId, Leftover)>,
     events: Vec<ClientEvent>,
 }

@@ -110,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn attached_values_keep_their_offsets_across_partial_sends() {
+    fn shared_large_values_keep_their_place_in_the_output_across_partial_sends() {
         for step in 1..=12 {
             let mut output = Output::default();
             output.append("ab".into());

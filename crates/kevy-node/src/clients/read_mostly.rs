@@ -5,7 +5,8 @@ use kevy_proto::ids::ShardId;
 use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 use std::sync::Arc;
 
-/// Each shard reads through its own `Arc`, and a writer drops all of those first. A shard may hold only one guard at a time.
+/// A shared value that is seldom written. Each shard reads through its own `Arc`, and a writer drops all of
+/// those first. A shard may hold only one guard at a time.
 #[derive(Debug)]
 pub(super) struct ReadMostly<T> {
     original: CachePadded<Mutex<Original<T>>>,

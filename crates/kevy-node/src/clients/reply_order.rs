@@ -20,7 +20,7 @@ pub struct ReplyOrder {
     first: u64,
     /// Bytes in `waiting`.
     waiting_bytes: usize,
-    /// One more than the highest number that was completed.
+    /// One more than the highest request number whose reply is complete.
     completed_end: u64,
     /// Bytes of the output that were sent and forgotten.
     sent: u64,
@@ -30,7 +30,7 @@ pub struct ReplyOrder {
     held: VecDeque<(u64, u64)>,
     /// The log position that the completed replies in `waiting` must also wait for.
     waiting_for: u64,
-    /// How many of `waiting` are fences.
+    /// The number of fences in `waiting`. A fence holds later replies back until earlier push messages have arrived.
     fences: usize,
 }
 
@@ -46,7 +46,7 @@ enum Place {
 }
 
 impl ReplyOrder {
-    /// Takes the next number for a request whose reply comes later, with [`ReplyOrder::complete`].
+    /// Reserves a position in the reply order, and returns its number. [`ReplyOrder::complete`] supplies the reply later.
     pub fn begin(&mut self) -> u64 {
         self.begin_as(Place::Outstanding)
     }

@@ -203,8 +203,8 @@ pub(crate) enum State {
     Blocked,
     /// Waits for the end of a `CLIENT PAUSE`.
     Paused,
-    /// Will retry its next request later: after a reload, in the next time slice, after a publish barrier, or once
-    /// forwarded requests have replies.
+    /// Will retry its next request later: after a reload, in the next time slice, once all shards have read
+    /// any pending `SUBSCRIBE`, or once forwarded requests have replies.
     Parked,
     /// Executes nothing more; closed once its replies are sent (`QUIT`, a protocol error, the end of its stream).
     Draining,

@@ -25,7 +25,7 @@ use std::sync::atomic::{AtomicU64, AtomicUsize};
 /// While more mail than this waits for unfinished batches, no shard reads from clients.
 const HELD_BYTES: usize = 8 * 1024 * 1024;
 
-/// The sort key of a piece of mail within its batch.
+/// The sort key that puts a batch's notifications and other messages in request order.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Position {
     /// The offset in the batch's input of the request or key that caused the mail. For a served blocked client, it is
@@ -35,45 +35,45 @@ pub(super) struct Position {
     pub(super) ready_at: Option<u32>,
 }
 
-/// Collects one batch's mail, and fixes its position in the delivery order.
+/// Collects the messages that one batch produces for other sessions, and fixes their position in the delivery order.
 #[derive(Debug)]
 pub(crate) struct Ticket {
     pub(crate) number: u64,
-    /// How many parts have not ended.
+    /// How many stores have not finished their part of the batch.
     missing: AtomicUsize,
     letters: Mutex<Vec<Letter>>,
 }
 
-/// The tickets of a process.
+/// The process-wide queue that delivers the messages of batches in submission order. Each batch has a numbered ticket in it.
 #[derive(Debug, Default)]
 pub(super) struct Tickets {
     line: CachePadded<Mutex<Line>>,
-    /// The number of the next ticket, and that of the first whose mail is not posted. Both change under the lock.
+    /// The ticket number for the next batch, and that of the oldest batch whose messages are not posted. Both change under the lock.
     next: AtomicU64,
     first: AtomicU64,
 }
 
 #[derive(Debug, Default)]
 struct Line {
-    /// One entry for each ticket whose mail is not posted yet, oldest first.
+    /// One entry for each batch whose messages are not posted yet, oldest first.
     places: VecDeque<Place>,
     bytes: usize,
 }
 
 #[derive(Debug, Default)]
 struct Place {
-    /// The mail of the batch, once all of its parts have ended.
+    /// The messages that the batch has produced, once it has run on all of its stores.
     own: Option<Vec<Letter>>,
-    /// The mail of the unbatched commands that ran between this batch and the next.
+    /// The messages of the unbatched commands that ran between this batch and the next.
     behind: Vec<Letter>,
     bytes: usize,
 }
 
-/// A shard's own unposted mail, saved while it runs a part of a batch and restored afterwards.
+/// A shard's own unsent messages for other sessions, saved while it runs a part of a batch and restored afterwards.
 pub(crate) struct Aside(Vec<Letter>, Broadcasts);
 
 impl Line {
-    /// Counts mail that is about to wait for an earlier batch towards the backpressure limit.
+    /// Counts messages towards the backpressure limit while they wait for an earlier batch. Returns the queue entry at index `at`.
     fn charge(&mut self, stores: &Stores, at: usize, letters: &[Letter]) -> &mut Place {
         let bytes = size_of::<Place>()
             + letters
@@ -131,7 +131,8 @@ impl Clients {
         Aside(take(&mut self.post.outgoing), take(&mut self.broadcasts))
     }
 
-    /// Attributes subsequent mail to the request or key at `offset` in the batch's input. Offsets only rise within a part.
+    /// Attributes subsequent notifications to the request or key at `offset` in the batch's input. Offsets
+    /// only rise within one store's part of a batch.
     #[inline]
     pub(crate) fn advance_position(&mut self, offset: u32) {
         self.post.position = self.post.position.max(Position {
@@ -140,7 +141,8 @@ impl Clients {
         });
     }
 
-    /// Adds the mail of a finished batch part to its ticket, and restores the shard's own mail. The part's store must still be latched.
+    /// Adds the messages from one store's part of a batch to the batch's `ticket`, and restores the shard's
+    /// own messages from `aside`. The store must still be latched.
     pub(crate) fn end_part(
         &mut self,
         (env, stores): (&mut Env, &Stores),
@@ -180,7 +182,7 @@ impl Clients {
             line.bytes -= place.bytes;
             let letters = place.own.into_iter().flatten().chain(place.behind);
             self.shared.mailboxes.post(env, stores, letters);
-            // The counter advances only after posting, because a unit that sees no open ticket posts without taking this lock.
+            // The counter advances only after posting, because a command that sees no unfinished batch posts without taking this lock.
             tickets.first.fetch_add(1, SeqCst);
         }
         stores.backpressure().note(before, line.bytes, HELD_BYTES);
@@ -200,7 +202,7 @@ impl Clients {
     ) {
         self.set_dependencies(dependencies);
         if self.has_open_tickets() && !env.is_mutant(Mutation::OvertakingMail) {
-            // The next ticket number is read before the queues, so a batch that is queued afterwards cannot have a lower one.
+            // Read the next batch's number before the stores' queues, so that a batch that is queued afterwards cannot have a lower one.
             let tickets = &self.shared.tickets;
             let next = tickets.next.load(SeqCst);
             let follower = first_queued().map_or(next, |queued| queued.min(next));

@@ -24,7 +24,7 @@ impl Log {
             .append_note(env.now().monotonic, Self::time_of_frame(env), note);
     }
 
-    /// As [`Journal::forget_copies`].
+    /// Forgets the replication positions of all scopes after the keys were replaced, so that the next snapshot does not record them.
     pub(crate) fn forget_copies(&mut self) {
         self.journal.forget_copies();
     }
@@ -39,7 +39,7 @@ impl Log {
         self.appended.len() as u64
     }
 
-    /// As [`Journal::trim_backlog`].
+    /// Shortens the backlog to `limit_bytes`. With a `reserve`, the entries from that offset on may exceed it by the given bytes.
     pub(crate) fn trim_backlog(&mut self, limit_bytes: u64, reserve: Option<(u64, u64)>) {
         self.journal.trim_backlog(limit_bytes, reserve);
     }
@@ -76,7 +76,7 @@ impl Log {
 }
 
 impl Durability {
-    /// Locks the log if a backlog read may begin. The scrub and `DEBUG RELOAD` share its disk task, so neither may be running.
+    /// Locks the log if a backlog read may begin. It cannot overlap with another one, the background file check or `DEBUG RELOAD`.
     pub(crate) fn log_for_backlog(&self) -> Option<LogGuard<'_>> {
         let is_free = !self.is_reading_backlog && !self.is_scrubbing();
         is_free.then(|| self.own_log().filter(|log| !log.is_reloading()))?

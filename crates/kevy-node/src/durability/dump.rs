@@ -18,7 +18,7 @@ pub(super) const WAITING_BYTES: usize = 1024 * 1024;
 const TIME_PER_TURN: Duration = Duration::from_micros(300);
 const SHARE_OF_TIME: u32 = 4;
 const LONGEST_TIME_PER_TURN: Duration = Duration::from_millis(3);
-/// How many steps a turn takes at most.
+/// The most steps that a dump takes in one event-loop turn. Each step writes a few records.
 const STEPS_PER_TURN: usize = 128;
 /// How long the dump waits before it retries a store that a slow script has latched.
 const REST: Duration = Duration::from_millis(5);

@@ -26,16 +26,16 @@ const AGE_RESOLUTION: Duration = Duration::from_millis(50);
 /// How many sets of buffers are kept for the next epochs.
 const SPARE_EPOCHS: usize = 2;
 
-/// The logged epochs whose replies may not be sent yet.
+/// The group commits (epochs) that are in the log, but not yet durable or replicated enough for their replies to be sent.
 #[derive(Debug, Default)]
 pub(super) struct Unsettled {
-    /// The last epoch that is in the log.
+    /// The last group commit (epoch) that is in the log.
     logged: u64,
     /// The last epoch in which an entry was appended directly to the log. That epoch must be closed even if no store has commits.
     forced: u64,
     /// The changes that were appended directly to the log, bypassing the stores' commit buffers.
     direct: Changes,
-    /// The unsettled epochs, oldest first. Backpressure from the log and from replicas bounds them.
+    /// The group commits whose replies still wait, oldest first. Backpressure from the log and from replicas bounds them.
     epochs: VecDeque<LoggedEpoch>,
     /// Under `everysec`: since when the log up to each position has waited to become durable.
     ages: VecDeque<(Instant, u64)>,
@@ -54,7 +54,7 @@ struct LoggedEpoch {
     changes: Changes,
 }
 
-/// The effects of an epoch. Their keys are extracted only if the log stalls.
+/// The writes of one group commit. Their keys are extracted only if the log stalls, so that reads of other keys need not wait.
 #[derive(Debug, Default)]
 struct Changes {
     closed: Closed,
@@ -110,7 +110,8 @@ impl Log {
         }
     }
 
-    /// Logs all pending commits. Returns false if a running batch has pinned the epoch; the shard that unpins it then calls this again.
+    /// Logs all pending commits. Returns false if a running batch holds their group commit open. The shard
+    /// that finishes the batch then calls this again.
     pub(crate) fn collect(&mut self, env: &Env, stores: &Stores) -> bool {
         let wanted = stores.lanes().open();
         while self.unsettled.logged < wanted
@@ -127,14 +128,14 @@ impl Log {
         true
     }
 
-    /// Whether all commits made so far in the epochs up to `epoch` are in the log.
+    /// Whether all writes committed so far, up to group commit number `epoch`, are in the log.
     pub(crate) fn has_logged(&self, stores: &Stores, epoch: u64) -> bool {
         self.unsettled.logged >= epoch || !stores.lanes().has_commits()
     }
 
     fn log_closed(&mut self, env: &Env, stores: &Stores, mut closed: Closed, scopes: Changed) {
         let epoch = closed.epoch();
-        // Entries that were appended directly are acknowledged together with the epoch that was open at the time.
+        // Entries that bypassed the stores' buffers are acknowledged with the group commit that was open at the time.
         let mut changes = if epoch == self.unsettled.forced {
             std::mem::take(&mut self.unsettled.direct)
         } else {
@@ -166,7 +167,7 @@ impl Log {
             changes,
         });
         if self.fsync == AppendFsync::Everysec {
-            // Commits that are close in time share one age, which keeps this queue short.
+            // Commits that are close in time share one timestamp, which keeps this queue short.
             match unsettled.ages.back_mut() {
                 Some((since, last)) if now < *since + AGE_RESOLUTION => *last = end,
                 Some(_) | None => unsettled.ages.push_back((now, end)),
@@ -174,7 +175,7 @@ impl Log {
         }
     }
 
-    /// Appends the effects of an epoch, and returns their entry.
+    /// Appends the writes of a closed group commit to the log as one entry, and returns that entry.
     fn append_closed(&mut self, env: &Env, closed: &mut Closed, changes: &mut Changes) -> Bytes {
         if let Some(long) = closed.take_long() {
             self.journal.count_entry();
@@ -210,8 +211,8 @@ impl Log {
         }
     }
 
-    /// Logs each entry from the primary as one local entry, so that recovery can find the replication offset by
-    /// counting. Returns the epoch that reads of the changed keys must wait for.
+    /// Logs each entry from the primary as one local entry, so that recovery can find the replication offset
+    /// by counting. Returns the group commit (epoch) that reads of the changed keys must wait for.
     pub(crate) fn log_received<'a>(
         &mut self,
         env: &Env,
@@ -226,7 +227,7 @@ impl Log {
         self.close_with_direct(env, stores)
     }
 
-    /// Logs the no-op entry with which an elected primary begins. Returns the epoch that reads of any key must wait for.
+    /// Logs the no-op entry with which an elected primary begins. Returns the group commit (epoch) that reads of any key must wait for.
     pub(crate) fn log_opening(&mut self, env: &Env, stores: &Stores) -> u64 {
         let mut entry = BytesMut::new();
         push_encoded_effects(&mut entry, &Requests::none());
@@ -236,8 +237,8 @@ impl Log {
         self.close_with_direct(env, stores)
     }
 
-    /// Logs an entry of a scope's replication stream unchanged. Returns the epoch that reads of its keys must wait for,
-    /// and its backlog offset.
+    /// Logs an entry of a scope's replication stream unchanged. Returns the group commit (epoch) that reads
+    /// of its keys must wait for, and its backlog offset.
     pub(crate) fn log_record(
         &mut self,
         env: &Env,
@@ -283,8 +284,7 @@ impl Log {
         }
     }
 
-    /// Advances the epoch up to which replies may be sent, as far as the log and the replicas allow, and wakes the
-    /// waiting shards.
+    /// Publishes the last group commit that is durable and replicated enough for its replies to be sent, and wakes the waiting shards.
     pub(crate) fn settle(&mut self, env: &mut Env, stores: &Stores) {
         if std::mem::take(&mut self.wakes_member) {
             env.wake(ShardId(0));
@@ -296,7 +296,7 @@ impl Log {
             .pop_front_if(|(_, end)| *end <= stable)
             .is_some()
         {}
-        // Each caller expects this answer from shard 0, so other shards must not send it.
+        // Requests that wait for a sync were sent to shard 0, so only shard 0 may answer them.
         if env.id().0 == 0 {
             self.answer_callers(stable);
         }

@@ -60,7 +60,7 @@ impl Durability {
         self.gate.held.remove(&slot);
     }
 
-    /// Everything that a session's output waits for at the gate.
+    /// All commits that must be durable and replicated before a session's held output is sent.
     pub(crate) fn gated_dependencies(&self, slot: Slot) -> Dependencies {
         let mut all = Dependencies::default();
         for hold in self.gate.held.get(&slot).into_iter().flatten() {
@@ -106,7 +106,7 @@ impl Durability {
         }
         let number = self.gate.next_number;
         self.gate.next_number += 1;
-        // The dependencies can be cleared: replies that are added later queue after this hold, so they wait for them too.
+        // The session can forget these commits: later replies queue after the held output, so they wait for them too.
         let dependencies = std::mem::take(&mut session.dependencies);
         session.written_scopes.add(dependencies.scopes());
         let hold = Hold {

@@ -62,7 +62,7 @@ pub(crate) struct Loading {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Step {
     Survey,
-    /// The index of the superseded segments is read.
+    /// The index of the old log segments that serve as the replication backlog is read.
     Backlog,
     Load,
     /// The unsynced end of the log is written again.
@@ -74,7 +74,7 @@ enum Step {
     Cut,
     /// The first segment of this run is created.
     Open,
-    /// The first segment becomes durable, up to this position.
+    /// Startup waits until the new log segment is durable up to this position.
     SyncOpening(u64),
     Done,
 }
@@ -172,7 +172,8 @@ impl Loading {
         }
     }
 
-    /// Begins the second pass, with the index of the superseded segments if there is one.
+    /// Begins to load the keys, after the first pass has scanned the log. `index` lists the old segments kept
+    /// as replication backlog, if any.
     fn begin_load(&mut self, env: &Env, index: &[u8]) {
         let limit_bytes = env.settings().replication.replication_buffer_size;
         self.loader.index_backlog(limit_bytes, index);

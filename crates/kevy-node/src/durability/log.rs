@@ -190,7 +190,7 @@ impl Log {
         self.has_readers = has_readers;
     }
 
-    /// Protects the current snapshot and segments from deletion, for a checkpoint.
+    /// Protects the current snapshot and segments from deletion, so that a full sync can be rolled back to them.
     pub(crate) fn pin(&mut self) -> ShardImage {
         self.journal.pin()
     }

@@ -105,7 +105,7 @@ pub(crate) struct Durability {
     /// The state of loading, on shard 0 during the start.
     loading: Option<Box<Loading>>,
     has_log: bool,
-    /// This is shard 0.
+    /// Whether this is shard 0, which manages the log's files.
     is_owner: bool,
     /// This shard has used the log, and must check whether a disk operation is due.
     has_log_work: bool,

@@ -44,9 +44,10 @@ impl ReceivedSnapshot {
         (self.queue, self.queued_bytes, self.is_given_up) = (VecDeque::new(), 0, true);
     }
 
-    /// Writes as many queued entries as the snapshot file accepts. A checkpoint must already protect the old keys.
+    /// Writes as many queued entries as the snapshot file accepts. The old data files must already be protected by a rollback checkpoint.
     pub(crate) fn write(&mut self, env: &Env, log: &mut Log) {
-        // No file is started if the journal has scope positions: they describe the old keys, and the snapshot would inherit them.
+        // No file is started if the journal has replication positions of scopes: they describe the old keys,
+        // and the snapshot would inherit them.
         if self.file.is_none()
             && self.queued_bytes >= env.large_value_bytes().unwrap_or(LEAST_BYTES)
             && log.may_save_full_sync(env)

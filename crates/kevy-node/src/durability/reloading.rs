@@ -180,7 +180,8 @@ impl Log {
         }
     }
 
-    /// Takes the reader out after a disk read. [`Log::go_on_reading`] or [`Log::end_reload`] must follow.
+    /// Takes the reload's file reader out, so that the caller can apply what was read. [`Log::go_on_reading`]
+    /// or [`Log::end_reload`] must follow.
     pub(crate) fn take_reading(&mut self) -> Option<Box<Reading>> {
         let reload = self.reload_mut()?;
         match std::mem::replace(&mut reload.step, Step::Applying) {
@@ -218,8 +219,7 @@ impl Log {
         }
         if is_done {
             reading.is_loading = true;
-            // Nothing is rolled back: this run's entries were all applied, and earlier rollbacks
-            // are in the log.
+            // No transaction needs a rollback: this run applied all of its entries, and earlier rollbacks are recorded in the log.
             reading.loader.begin_load(&Judgement::default());
         }
         reading.is_busy = false;

@@ -41,7 +41,7 @@ impl Replicated {
         self.abandoned > 0
     }
 
-    /// Makes abandoned writes up to `offset` readable, since no failover can undo them any more.
+    /// Lets clients read the writes up to `offset` that timed out waiting for replicas, since no failover can undo them any more.
     fn show_abandoned(&mut self, offset: u64) {
         if let Some(last) = self.abandoned.checked_sub(1) {
             debug_assert!(
@@ -142,7 +142,8 @@ impl Log {
             .is_some_and(|due| due <= env.now().monotonic)
     }
 
-    /// Releases the writes that need only the lease. Any shard may call this, so they need not wait for shard 0.
+    /// Releases the replies to writes that need a valid primary lease but no replica. Any shard may call
+    /// this, so they need not wait for shard 0.
     pub(crate) fn note_leased(&mut self, env: &Env, lease: Lease) {
         let needs_no_replica = env.settings().replication.min_replicas_to_write == 0;
         if needs_no_replica
@@ -155,7 +156,7 @@ impl Log {
         }
     }
 
-    /// When [`Log::note_replicated`] is due.
+    /// When the oldest write that waits for replicas times out. [`Log::note_replicated`] must be called then.
     pub(crate) fn replicated_deadline(&self, env: &Env) -> Option<Instant> {
         let replicated = self.replicated.as_ref()?;
         Some(replicated.oldest()? + env.max_lag())

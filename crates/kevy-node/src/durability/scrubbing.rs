@@ -9,7 +9,7 @@ use std::time::Duration;
 /// Before each pass the scrub rests for as long as it takes to read this much. Otherwise it would read small files all the time.
 const PAUSE_BYTES: u64 = 64 * 1024 * 1024;
 
-/// Statistics of the scrub since startup.
+/// Statistics of the background file check (scrub) since startup.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ScrubReport {
     pub(crate) read_bytes: u64,
@@ -24,7 +24,7 @@ pub(super) type SharedScrubs = Mutex<ScrubReport>;
 #[derive(Debug)]
 pub(super) struct Scrubbing {
     scrub: Scrub,
-    /// As [`ScrubReport::is_damaged`].
+    /// Whether a damaged file was found that no snapshot has replaced yet.
     is_damaged: bool,
 }
 
@@ -44,7 +44,8 @@ impl Scrubbing {
 }
 
 impl Durability {
-    /// Grants the scrub its read budget for `interval`, and requests a snapshot if it has found a damaged file. Called by the cron.
+    /// Grants the background file check its read budget for `interval`, and requests a snapshot if it has
+    /// found a damaged file. Called by the cron.
     pub(crate) fn pace_scrub(&mut self, env: &Env, interval: Duration) {
         // While the log is being switched on or off there is no layout file to check.
         let counts = !self.saves_dumps() && !self.is_closing();
@@ -74,23 +75,23 @@ impl Durability {
         }
     }
 
-    /// The scrub's next operation.
+    /// The next disk operation of the background file check (scrub), if one is due.
     #[inline]
     pub(crate) fn poll_scrub(&mut self) -> Option<DiskOperation> {
         if !self.scrubbing.scrub.is_due() || self.is_closing() || self.is_reading_backlog {
             return None;
         }
-        // `DEBUG RELOAD` shares the scrub's disk task, so the two cannot run together.
+        // `DEBUG RELOAD` uses the same `DiskTask` as this check, so the two cannot run together.
         let log = self.shared.log.lock().filter(|log| !log.is_reloading())?;
         self.scrubbing.scrub.poll(&log.journal)
     }
 
-    /// Whether a disk operation of the scrub is under way.
+    /// Whether a disk operation of the background file check (scrub) is under way.
     pub(crate) fn is_scrubbing(&self) -> bool {
         self.scrubbing.is_busy()
     }
 
-    /// Handles the result of the scrub's disk operation.
+    /// Handles a completed disk operation of the background file check, and reports any damage that it has found.
     pub(crate) fn handle_scrub(&mut self, env: &Env, result: &DiskResult) {
         let Scrubbing { scrub, is_damaged } = &mut self.scrubbing;
         let mut log = self.shared.log.lock();

@@ -42,7 +42,7 @@ pub(super) struct SharedLog {
     fault: Mutex<Option<DiskFault>>,
     /// The change count of all stores, as of each shard's last cron.
     changes: AtomicU64,
-    /// How many bytes the recently logged commands would read from other keys when replayed.
+    /// How many bytes recently logged commands such as `SUNIONSTORE` would read from their source keys during recovery.
     derived_bytes: AtomicU64,
     changes_saved: AtomicU64,
 }
@@ -231,7 +231,7 @@ impl Durability {
         *self.lock_count.get_mut() += 1;
         let mut log = self.shared.log.lock().filter(|log| !log.is_stopped)?;
         let operation = if self.has_torn_tail() {
-            // Only removals may run, since saving the torn tail may need the disk space of superseded segments.
+            // Only file removals may run: backing up the log's partly written end may need the disk space of old segments.
             Some(log.journal.poll_removal()?)
         } else if self.is_owner {
             log.journal.poll_operation(now)

@@ -165,7 +165,8 @@ impl Log {
         self.note_saving(env, kind, changes);
     }
 
-    /// Marks the snapshot as running, and allows the journal to adopt it once it is durable. `changes` is the change count that it covers.
+    /// Marks the snapshot as running, and allows the journal to use it for recovery once it is durable.
+    /// `changes` is the change count that it covers.
     pub(crate) fn note_saving(&mut self, env: &Env, kind: SaveKind, changes: u64) {
         // The snapshot need not wait for the log: the preceding segment is synced first, and recovery can drop nothing from it.
         if let Some(number) = self.journal.snapshot_number() {
@@ -329,7 +330,7 @@ impl Log {
 
     /// Whether a shutdown may end: everything is durable, or the disk has failed for a while after `until`.
     pub(crate) fn is_log_settled(&mut self, env: &mut Env, until: Instant) -> bool {
-        // During loading no write was acknowledged, and the recovery of earlier runs must not be marked as final.
+        // A shutdown during loading need not wait, since no write was acknowledged. Nor may it mark the unfinished recovery as final.
         if !self.is_serving {
             return true;
         }

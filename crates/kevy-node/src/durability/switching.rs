@@ -47,8 +47,7 @@ impl Durability {
         self.closing.is_some()
     }
 
-    /// On shard 0: advances the closing of the log, and returns whether it is closed. All commits
-    /// are in the log.
+    /// On shard 0: advances the closing of the log, and returns whether it is closed. All commits must already be in the log.
     pub(crate) fn advance_closing(&mut self, env: &mut Env) -> bool {
         let Some((caller, mut log)) = self.closing.zip(self.own_log()) else {
             return false;

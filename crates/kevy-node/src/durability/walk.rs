@@ -26,11 +26,11 @@ const TIME_PER_TURN: Duration = Duration::from_micros(300);
 const REST_FACTOR: u32 = 3;
 /// The largest factor by which long turns extend the snapshot's time budget.
 const STRETCH_MAX: u32 = 128;
-/// How many steps a turn takes at most in [`TIME_PER_TURN`].
+/// The most snapshot steps, of a few keys each, that run within [`TIME_PER_TURN`].
 const STEPS_PER_TURN: usize = 32;
 /// Huge pages are suspended during a snapshot until the keys have grown by this much, which is one huge page.
 const SMALL_PAGES_BYTES: usize = 2 * 1024 * 1024;
-/// How many bytes of effects may wait for shard 0, and how long a shard rests when there are more.
+/// How many bytes of serialized keys may wait for shard 0, and how long a shard pauses its snapshot when there are more.
 const QUEUED_BYTES: usize = 512 * 1024;
 const FULL_REST: Duration = Duration::from_millis(1);
 /// The number of buffers that are kept for reuse, and the largest size of one. A new buffer would be reallocated many times as it grows.
@@ -38,7 +38,7 @@ const SPARE: (usize, usize) = (16, 64 * 1024);
 /// The limit under `maxmemory` on old values that a store keeps for the snapshot, as a divisor of the keys' memory and
 /// a minimum in bytes. At the limit, clients are no longer read.
 const TIGHT_LIMIT: (usize, usize) = (256, 512 * 1024);
-/// As `TIGHT_LIMIT`, without `maxmemory`.
+/// The limit on old values kept for a snapshot when `maxmemory` is not set, in the form of `TIGHT_LIMIT`.
 const LOOSE_LIMIT: (usize, usize) = (8, 16 * 1024 * 1024);
 
 /// The state of the running snapshot that all shards share.
@@ -80,7 +80,7 @@ pub(crate) struct Walk(Arc<SharedWalk>);
 /// The result of polling a running snapshot.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Walked {
-    /// The effects of one step.
+    /// One chunk of serialized keys was passed to the callback.
     Step,
     Nothing,
     /// The snapshot is complete, and has this many keys.
@@ -92,7 +92,7 @@ pub(crate) enum Walked {
 /// One shard's state for snapshotting its own store.
 #[derive(Debug, Default)]
 pub(super) struct Walker {
-    /// The value of `SharedWalk::number` at this shard's last step.
+    /// The value of `SharedWalk::number` at this shard's last step. A change means that a snapshot has begun or ended.
     seen: u64,
     /// When the shard takes its next step, if its store is part of a running snapshot.
     due: Option<Instant>,
@@ -120,7 +120,7 @@ pub(crate) struct WalkBudget {
 }
 
 impl Walk {
-    /// Hands the effects of the next step to `take`.
+    /// Passes the snapshot's next chunk of serialized keys to `take`, if one is queued.
     pub(crate) fn poll(&self, take: impl FnOnce(&Effects)) -> Walked {
         let mut queue = self.0.queue.lock();
         if queue.is_gone {
@@ -153,7 +153,7 @@ impl Walk {
         !self.0.queue.lock().steps.is_empty()
     }
 
-    /// Whether no further step will come.
+    /// Whether the snapshot will queue no more keys, because all stores are done or it is obsolete.
     pub(crate) fn is_over(&self) -> bool {
         let queue = self.0.queue.lock();
         queue.is_gone || queue.left == 0

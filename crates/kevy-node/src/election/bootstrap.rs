@@ -20,7 +20,8 @@ pub(super) struct Bootstrap {
     unrelated: Vec<NodeId>,
     /// Whether any member may have data. False only if this process has seen the group form with all members empty.
     may_have_data: bool,
-    /// Set after a return from scopes to elections, until a primary is known: when a member with scopes was last heard.
+    /// When a member that still uses scopes was last heard from. Set after the group has switched from scopes
+    /// back to elections, until a primary is known.
     taken_back: Option<Instant>,
     has_reported_scopes: bool,
 }
@@ -126,7 +127,7 @@ impl Elector {
             }
         }
         holders.retain(|(_, branches)| !branches.is_empty());
-        // A candidate stops announcing its history, and that announcement may arrive before its new epoch does.
+        // A candidate no longer announces its history ids, so it may seem to have no data until its new epoch is known.
         bootstrap.may_have_data = !are_all_heard || !holders.is_empty() || is_anyone_ahead;
         let are_related = holders.iter().all(|(_, one)| {
             holders

@@ -18,7 +18,7 @@ pub(super) struct Misplaced {
 }
 
 impl Misplaced {
-    /// Marks a ballot that belonged to `owner` as untrusted. Returns `None` if it was not trusted anyway.
+    /// Marks the election state found in the directory of member `owner` as untrusted. Returns `None` if it was not trusted anyway.
     pub(super) fn new(owner: NodeId, ballot: &mut Ballot) -> Option<Self> {
         tracing::warn!(
             "This member's data directory is a copy of {owner}'s, or their volumes are swapped. It does not vote until it has caught up, or has heard all members. Check which volume each member has"

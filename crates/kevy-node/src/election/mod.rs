@@ -83,7 +83,7 @@ pub(crate) struct Elector {
     /// The election has received input since it last advanced.
     has_news: bool,
     advance_at: Instant,
-    /// The election's decisions as of the last planning of steps.
+    /// The election's decisions that have already been queued as `steps`.
     planned: Planned,
     /// This member must not run for election yet.
     is_held: bool,
@@ -91,14 +91,14 @@ pub(crate) struct Elector {
     starts_until: Instant,
     /// The replication position of this member's log.
     position: ShardPosition,
-    /// The steps that wait for the running one.
+    /// The queued actions of the election, such as storing a vote or following a primary. They run one at a time.
     steps: VecDeque<Step>,
     doing: Option<Step>,
     /// The newest epoch for which the node has stopped writing and following.
     sealed: Epoch,
     /// The ballot that is being written, or is scheduled to be written.
     ballot: Writing,
-    /// The highest position that this member has begun to fetch since it was last elected, even if the voter that had it is gone.
+    /// The log position that this member must catch up to after winning an election. It stays even if the voter that had it is gone.
     target: Option<ShardPosition>,
     /// This member has begun to replicate from another in this run.
     has_fetched: bool,
@@ -125,7 +125,7 @@ pub(crate) struct Elector {
 enum Writing {
     #[default]
     Nothing,
-    /// To be handed to the disk, not before this time.
+    /// The ballot must be written, but not before this time.
     Due(Ballot, Instant),
     UnderWay(Ballot),
 }

@@ -28,7 +28,7 @@ const MAX_STEPS: usize = 8;
 pub(super) enum Step {
     /// Stop writing and replicating in lower epochs, and make the ballot durable.
     Persist(Ballot),
-    /// Fetch from a member, up to this position.
+    /// After winning the election, fetch missing log entries from this member, up to this position.
     CatchUp(Epoch, (NodeId, ShardPosition)),
     /// Become primary in this epoch.
     Lead(Epoch),
@@ -36,7 +36,7 @@ pub(super) enum Step {
     Follow(NodeId, Epoch),
 }
 
-/// The election's decisions at the time when steps were last planned.
+/// The election's decisions that have already been queued as steps, so that none is queued twice.
 #[derive(Debug, Default)]
 pub(super) struct Planned {
     ballot: Option<Ballot>,
@@ -49,7 +49,7 @@ pub(super) struct Planned {
 }
 
 impl Elector {
-    /// Queues a step, and drops those that it supersedes.
+    /// Queues an action of the election, and drops the queued actions that it supersedes.
     fn plan(&mut self, step: Step) {
         let is_same_kind =
             |other: &Step| core::mem::discriminant(other) == core::mem::discriminant(&step);
@@ -82,7 +82,7 @@ impl Elector {
         })
     }
 
-    /// Whether the log has all that this member has begun to fetch.
+    /// Whether this election winner has fetched all log entries that it was missing.
     pub(super) fn has_fetched_all(&self) -> bool {
         self.target.is_none_or(|target| self.position >= target)
     }
@@ -204,7 +204,7 @@ impl Elector {
         }
     }
 
-    /// Begins the next step unless one is running. Returns whether it began one.
+    /// Begins the election's next queued action unless one is running. Returns whether it began one.
     pub(super) fn begin_next_step(&mut self, cx: &mut Context<'_>) -> bool {
         let (is_changing, now) = (cx.replication.is_changing(), cx.env.now().monotonic);
         if is_changing || self.doing.is_some() {
@@ -261,8 +261,8 @@ impl Elector {
                 cx.replication.take_next(ShardMessage::Seal(ballot.epoch));
             }
             Some(Step::Lead(epoch) | Step::Follow(_, epoch)) => {
-                // The node has already stopped for this epoch. Another ballot of the same epoch must not stop it again,
-                // since nothing would resume it.
+                // The node already left its old role for this epoch. Storing another vote in the same epoch
+                // must not stop its writes or replication again, since nothing would resume them.
                 self.sealed = self.sealed.max(epoch);
                 // The new primary is announced only now, so that followers and clients do not connect before it is ready.
                 if self.epoch() == epoch && self.domain().duty() == Duty::Open {

@@ -64,14 +64,14 @@ pub(crate) struct Exec {
     renames: run::renames::Renames,
     dry_runs: crate::scripting::DryRunVm,
     upstream: run::upstream::Applier,
-    /// The time spent in this turn on reading and applying the keys of scopes.
+    /// The time spent in this turn on replicating scopes to and from other members.
     member_time: std::time::Duration,
     /// On shard 0: the state last broadcast to the shards: whether the node replicates, and whether expiry is suspended.
     node_state: (bool, bool),
     mutants: run::mutants::Mutants,
 
     prefetcher: run::prefetch::Prefetcher,
-    /// The lookahead window, kept to reuse its allocations.
+    /// The buffer for requests that are decoded in advance, kept to reuse its allocations.
     window: Option<Box<parse::lookahead::Window>>,
     questions: control::questions::Questions,
     /// A control request that a `Finish` callback has scheduled instead of replying.
@@ -87,7 +87,7 @@ pub(crate) struct Exec {
     is_busy: bool,
     /// The shard is serving clients from within a slow script, or while it waits for one.
     is_serving_while_busy: bool,
-    /// The planned command runs here even if it came to the port of another shard.
+    /// The current command runs here even if it came to the port of another shard.
     serves_all_slots: bool,
     busy_handler: scripting::busy::BusyHandler,
 }

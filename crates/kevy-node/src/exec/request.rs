@@ -20,8 +20,7 @@ use std::time::Duration;
 /// For how long one pipeline runs before its replies so far are sent, and other sessions have their turn. A client can then
 /// work on the first replies while the server makes the next.
 pub(super) const TIME_SLICE: Duration = Duration::from_micros(500);
-/// How much longer a pipeline runs while it holds the permit, because no shard works while the
-/// permit passes to a sleeping one.
+/// How much longer a pipeline runs while it holds the global lock, because no shard works while that lock passes to a sleeping one.
 pub(super) const PERMIT_EXTENSION: Duration = Duration::from_micros(1500);
 /// A pipeline's time slice ends after this many bytes of replies, so that output limits are checked in time.
 const SLICE_BYTES: usize = 1024 * 1024;

@@ -39,7 +39,7 @@ pub(crate) enum FailoverState {
 }
 
 impl FailoverState {
-    /// The field of `INFO`.
+    /// The name of the `INFO` field that reports this state.
     pub(crate) const FIELD: &str = "master_failover_state";
 
     pub(crate) fn name(self) -> &'static str {
@@ -130,7 +130,7 @@ impl GroupView {
         &self.members[self.own]
     }
 
-    /// The epoch of [`GroupView::master`].
+    /// The election epoch of [`GroupView::master`].
     pub(crate) fn epoch(&self) -> u64 {
         self.epoch
     }

@@ -19,7 +19,7 @@ pub(crate) enum Route {
     Memory,
     /// The pipeline has a key that is forwarded, redirected, or awaited by a blocked client that needs cross-store locks.
     Key,
-    /// A pause, a refusal, or a slow command.
+    /// Batching was prevented by a client pause, a slow command, or a node state that refuses commands.
     Refused,
 }
 

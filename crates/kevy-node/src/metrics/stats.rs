@@ -120,11 +120,11 @@ pub struct Stats {
     pub output_bytes: u64,
     /// Commands, transactions and scripts that used several stores.
     pub transactions: u64,
-    /// Multi-store requests that took the process-wide permit because a latch was contended.
+    /// Multi-store requests that took the global lock because a latch was contended.
     pub transactions_in_order: u64,
     /// Times that a latch was not free at once.
     pub locks_refused: u64,
-    /// Times that a request waited for a latch, the permit or a closed store.
+    /// Times that a request waited for a store's latch, the global lock or a reload.
     pub lock_waits: u64,
     /// Blocked sessions of other shards that were served here.
     pub offers: u64,
@@ -182,7 +182,7 @@ pub struct Stats {
     sampled: Sampled,
     /// A bit for each block of `commands` that has changed since the counters were published.
     changed_blocks: u128,
-    /// Something other than a counter has changed since the last publication.
+    /// Something other than a counter has changed since the shard last shared its statistics with the other shards.
     is_stale: bool,
 }
 

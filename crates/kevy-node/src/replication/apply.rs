@@ -18,14 +18,14 @@ const BYTES_PER_TURN: usize = 64 * 1024;
 #[derive(Debug, Default)]
 pub(super) struct Budget {
     spent_bytes: usize,
-    /// The sink may have entries that were left for the next turn.
+    /// Received entries may have been left for the next turn.
     pub(super) is_behind: bool,
 }
 
 /// Received replication work that needs access to the stores.
 #[derive(Debug)]
 pub(crate) enum Taken {
-    /// Nothing more for now, besides the entries that are pending.
+    /// Nothing more can be taken from the primary's stream now. Entries that were already taken may still have to be applied.
     Enough,
     /// A full batch of entries, which has to be applied first.
     Batch,
@@ -36,7 +36,7 @@ pub(crate) enum Taken {
 }
 
 impl Replication {
-    /// Carries out the sink's effects, up to the first that needs the stores.
+    /// Carries out the actions that the replica's state machine requests, up to the first that needs the stores.
     pub(crate) fn take_effects(&mut self, cx: &mut Context<'_>) -> Taken {
         while self.pending.len() < BATCH_ENTRIES
             && self.may_take_entries(cx.env)
@@ -98,7 +98,8 @@ impl Replication {
                     cx.env.is_mutant(Mutation::OverdrawnBudget) && !self.may_take_entries(cx.env);
                 self.pending.push_back(entry);
             }
-            // Only primaries of earlier releases, with one stream per shard, send transaction parts. They refuse this replica.
+            // Only primaries of earlier releases, with one stream per shard, cause these effects, and they
+            // refuse this replica's handshake.
             SinkEffect::Part(_)
             | SinkEffect::PartVoid(_)
             | SinkEffect::PartsForgotten

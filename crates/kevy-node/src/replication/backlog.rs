@@ -77,7 +77,8 @@ impl Replication {
         }
     }
 
-    /// Tells the source which entries can be read from disk. Must be called before new entries push older ones out of memory.
+    /// Tells the primary-side state machine which entries can be read from disk. Must be called before new
+    /// entries push older ones out of memory.
     #[inline]
     pub(super) fn note_logged(&mut self, log: &Log) {
         let last = self.source.last_offset() + log.unstreamed_entries();

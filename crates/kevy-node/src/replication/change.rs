@@ -196,7 +196,7 @@ impl Replication {
         }
     }
 
-    /// When [`Replication::end_overdue_change`] is due.
+    /// When the running role change times out, if it has a timeout.
     pub(super) fn change_deadline(&self) -> Option<Instant> {
         self.change()?.until
     }

@@ -26,8 +26,8 @@ impl Preamble {
         self.0.is_empty()
     }
 
-    /// Strips the expected `+OK` from `bytes`, and returns the rest. An error reply is not stripped, and the sink
-    /// treats it as a refusal of its handshake.
+    /// Strips the expected `+OK` from `bytes`, and returns the rest. An error reply is not stripped, and the
+    /// replica's state machine treats it as a refusal of its handshake.
     pub(super) fn strip<'a>(&mut self, bytes: &'a [u8]) -> &'a [u8] {
         let count = self.0.len().min(bytes.len());
         if bytes[..count] != self.0[..count] {

@@ -17,7 +17,7 @@ pub(super) fn new_source(env: &Env, history: History, offset: u64) -> Source {
     source
 }
 
-/// Tells a source which replicas are voters. Only their acknowledged writes are sure to survive an election.
+/// Tells the primary-side state machine which replicas are voters. Only their acknowledged writes are sure to survive an election.
 pub(super) fn apply_voters(env: &Env, source: &mut Source) {
     if env.elects() && !env.is_mutant(Mutation::CountedOutsider) {
         source.set_voters(env.voters().clone());

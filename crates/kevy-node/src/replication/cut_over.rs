@@ -52,7 +52,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_cut_over_branch_id_matches_only_the_two_servers_it_was_derived_from() {
+    fn a_history_id_made_at_promotion_matches_only_the_two_redis_addresses_it_encodes() {
         let servers =
             ["old:6379", "old:6380", "new:6379"].map(|text| Upstream::parse(text).unwrap());
         let branch = branch_after([&servers[0], &servers[1]], 7);

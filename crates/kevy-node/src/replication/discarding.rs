@@ -20,7 +20,7 @@ const REDIS_BRANCH_SHIFT: u32 = 96;
 pub(crate) struct SharedDiscards {
     /// Why the files of the current checkpoint must be preserved, if they must.
     reason: Mutex<Option<AsideReason>>,
-    /// The log still used some of the old files when the node confirmed the last `Settle` step.
+    /// The log still used some of the old files when the node last reported its state as durable.
     is_copy_in_use: AtomicBool,
     /// How many times old data was preserved since the shards started, and the latest directory that it was moved to.
     done: Mutex<(u64, String)>,
@@ -31,7 +31,7 @@ impl SharedDiscards {
         self.done.lock().clone()
     }
 
-    /// Called before the node makes its new state durable.
+    /// Resets `is_copy_in_use`, which is determined again while the node makes its new state durable.
     pub(super) fn begin_settling(&self) {
         self.is_copy_in_use.store(false, SeqCst);
     }
@@ -107,7 +107,8 @@ impl Replication {
         false
     }
 
-    /// Drops the checkpoint, or moves its files away if they must be preserved. The new data must be complete and durable.
+    /// Drops the rollback checkpoint of a full sync, or moves its files away if they must be preserved. The
+    /// new data must be complete and durable.
     pub(super) fn drop_checkpoint(&mut self, cx: &mut Context<'_>) {
         let reason = self.shared.discards.reason.lock().take();
         match reason.filter(|_| !cx.env.is_mutant(Mutation::DiscardedCopy)) {

@@ -96,7 +96,7 @@ impl Replication {
         self.source.set_members(members);
     }
 
-    /// Passes the current voters to the source. A lease message follows each change of them.
+    /// Updates which replicas count as voters. Called for each lease message, since one follows every change of the voters.
     pub(crate) fn apply_voters(&mut self, env: &Env) {
         super::config::apply_voters(env, &mut self.source);
     }
@@ -141,7 +141,7 @@ impl Replication {
 
     /// The next disk operation on `upstream.meta`.
     pub(crate) fn poll_upstream_file(&mut self, env: &Env) -> Option<DiskOperation> {
-        // The ballot's disk task is free, since only members have a ballot and only non-members use this file.
+        // `DiskTask::Ballot` is free to use: only members store votes, and only non-members have this file.
         self.discovery
             .file
             .poll(DiskTask::Ballot, env.now().monotonic)
@@ -223,7 +223,7 @@ impl Replication {
         }
     }
 
-    /// When [`Replication::drive_finder`] is due.
+    /// When the search for the group's primary must next advance. `None` while it is paused or idle.
     pub(super) fn finder_deadline(&self) -> Option<Instant> {
         let finder = self.discovery.finder.as_ref();
         finder

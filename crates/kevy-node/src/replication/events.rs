@@ -64,12 +64,12 @@ impl Replication {
         !self.events.is_empty()
     }
 
-    /// Reports a completed step after all queued events.
+    /// Reports that a step of a role change or full sync is complete, after all queued events.
     pub(crate) fn tell_node(&mut self, message: NodeMessage) {
         self.events.push(Event::ToNode(message));
     }
 
-    /// Schedules a step after all queued events.
+    /// Schedules a step of a role change or full sync, after all queued events.
     pub(crate) fn take_next(&mut self, step: ShardMessage) {
         self.events.push(Event::Step(step));
     }

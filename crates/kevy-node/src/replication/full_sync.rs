@@ -109,7 +109,7 @@ impl Replication {
         Some(needs_values)
     }
 
-    /// Counts and logs what the source reports.
+    /// Counts and logs the events of this node's replicas, such as full syncs, and closes their connections when requested.
     pub(crate) fn take_source_events(&mut self, env: &mut Env, metrics: &mut Metrics) {
         let stats = metrics.stats();
         while let Some(event) = self.source.poll_event() {

@@ -124,8 +124,7 @@ impl Replication {
         true
     }
 
-    /// Drops an incomplete snapshot. The old keys stay, and are served again if they are
-    /// consistent. All stores are latched.
+    /// Drops an incomplete snapshot. The old keys stay, and are served again if they are consistent. All stores must be latched.
     pub(crate) fn abort_install(&mut self, cx: &mut Context<'_>) {
         cx.stores.drop_replacements(cx.env, Replacement::FullSync);
         if let Some(copy) = self.received_snapshot() {
@@ -147,8 +146,7 @@ impl Replication {
         self.node.begin_sync();
     }
 
-    /// Verifies a fully received snapshot. `loaded` is the result of applying it. All stores are
-    /// latched.
+    /// Verifies a fully received snapshot. `loaded` is the result of applying it. All stores must be latched.
     pub(crate) fn end_install(
         &mut self,
         cx: &mut Context<'_>,

@@ -39,7 +39,7 @@ struct Link {
     end: End,
     /// The bytes that are being sent.
     output: Bytes,
-    /// The `REPLCONF STREAM` exchange on a client port. The sink sends nothing until it is over.
+    /// The `REPLCONF STREAM` exchange on a client port. The replication handshake begins only after it.
     preamble: Preamble,
     awaits_writable: bool,
     is_announced: bool,
@@ -68,12 +68,12 @@ pub(crate) enum Side {
 }
 
 impl Links {
-    /// The number of a sink's connection, different from those of sinks before it.
+    /// The host's number for a connection to the primary. It includes the state machine's generation, since each one reuses link ids.
     fn number_of(&self, link: LinkId) -> u64 {
         self.sink << 32 | link.0
     }
 
-    /// The current sink's link for this connection number. `None` if the number belongs to an earlier sink.
+    /// The inverse of `number_of`. Returns `None` if an earlier generation of the replica's state machine opened the connection.
     fn link_of(&self, number: u64) -> Option<LinkId> {
         ((number & !REDIS_LINK) >> 32 == self.sink).then_some(LinkId(number & u64::from(u32::MAX)))
     }

@@ -55,7 +55,7 @@ impl Marks {
             .map_or(self.durable, |last| self.waiting[last].1)
     }
 
-    /// Forgets all marks after the state was replaced.
+    /// Forgets the recorded log positions after the data was replaced. The new data is durable up to stream offset `durable`.
     fn restart(&mut self, durable: u64) {
         self.waiting.clear();
         self.durable = durable;
@@ -96,7 +96,7 @@ impl Replication {
         self.marks.note(end, offset, is_new_turn);
     }
 
-    /// Tells the source and the sink which offsets have become durable.
+    /// Tells the replication state machines which offsets have become durable.
     pub(super) fn note_durable_offsets(&mut self, cx: &mut Context<'_>, has_waits: bool) {
         self.has_marked = false;
         let (log, now) = (&mut *cx.log, cx.env.now().monotonic);
@@ -153,7 +153,7 @@ impl Replication {
         }
     }
 
-    /// Syncs the state and its position, and then reports `Settled`. No snapshot is installed from now on.
+    /// Logs the replication position and syncs the log, and then reports `Settled`. No snapshot may replace the keys from now on.
     pub(super) fn settle_state(&mut self, cx: &mut Context<'_>) {
         self.is_hidden_everywhere = false;
         self.log_position(cx.env, cx.log);
@@ -163,7 +163,7 @@ impl Replication {
         self.tell_settled(cx);
     }
 
-    /// Reports `Settled` once the state and its position are durable.
+    /// Reports `Settled` once the data and its replication position are durable.
     pub(super) fn tell_settled(&mut self, cx: &mut Context<'_>) {
         let synced = cx.log.stable();
         if self.settling_at.is_some_and(|at| at <= synced) && self.leave_old_files(cx.env, cx.log) {

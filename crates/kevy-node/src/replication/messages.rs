@@ -57,7 +57,7 @@ pub enum NodeMessage {
 pub enum ShardMessage {
     /// Stop serving reads, and answer `Hidden`.
     Hide,
-    /// No shard serves reads, and the checkpoint is on disk.
+    /// No shard serves reads, and the rollback checkpoint is on disk, so a snapshot may replace the keys.
     AllHidden,
     /// Make the state durable, now that it is consistent, and answer `Settled`.
     Settle,
@@ -111,9 +111,9 @@ pub enum ShardMessage {
     },
     /// Unused.
     Prepare {
-        /// The id of the transaction release.
+        /// Identifies a set of cross-shard transactions that are applied together.
         id: TransactionId,
-        /// The sink's generation when the entries were received.
+        /// The generation of the replica's receive buffer when the entries were received.
         generation: u64,
         /// The offset of the last transaction part.
         up_to: u64,
@@ -122,9 +122,9 @@ pub enum ShardMessage {
     StartOver,
     /// Unused.
     LetGo {
-        /// The id of the transaction release.
+        /// Identifies a set of cross-shard transactions that are applied together.
         id: TransactionId,
-        /// How it is logged.
+        /// How the transactions are logged.
         commit: Commit,
         /// The offset of the last transaction part.
         up_to: u64,

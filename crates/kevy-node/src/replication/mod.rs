@@ -134,16 +134,16 @@ pub(crate) struct Replication {
     is_diverged: bool,
     /// The node started after its data files were repaired or moved away, and has not caught up since.
     is_incomplete: bool,
-    /// The node serves no reads, and a crash rolls back to the checkpoint.
+    /// Whether a snapshot may replace the keys: the node serves no reads, and a crash would roll back to the old data.
     is_hidden_everywhere: bool,
     node: Node,
-    /// The files that are pinned for a checkpoint.
+    /// The data files that are protected from deletion, so that a full sync can be rolled back to them.
     image: Option<kevy_log::ShardImage>,
     /// When the entries that could not be applied are tried again.
     apply_at: Option<Instant>,
     /// The last position record in the log marks the position as unknown.
     is_position_unknown: bool,
-    /// The node waits until the log is durable up to here.
+    /// The log position that must be durable before the node takes the next step of a full sync.
     settling_at: Option<u64>,
     /// Writes are refused for a while.
     fence: Option<Fence>,
@@ -270,7 +270,7 @@ impl Replication {
         }
     }
 
-    /// The sink, on a replica.
+    /// The state machine that receives the primary's stream. `None` on a primary.
     fn sink(&self) -> Option<&Sink> {
         match &self.role {
             Role::Primary => None,

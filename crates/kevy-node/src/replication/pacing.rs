@@ -48,7 +48,7 @@ mod tests {
     use kevy_proto::pacing::SEND_INTERVAL;
 
     #[test]
-    fn entries_wait_for_the_interval_unless_they_are_awaited_or_large() {
+    fn entries_for_replicas_wait_for_the_send_interval_unless_they_are_awaited_or_large() {
         let (mut pacing, now) = (Pacing::default(), Instant::default());
         let sent = (1..=20).map(|offset| pacing.release((offset, offset), SEND_BYTES, now));
         assert_eq!(sent.max(), Some(8));

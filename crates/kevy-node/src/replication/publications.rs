@@ -30,7 +30,7 @@ impl Replication {
         self.warn_of_dropped(cx.env.now().monotonic);
     }
 
-    /// Sends messages to the replicas. All writes before them are in the stream.
+    /// Sends pub/sub messages to the replicas. All earlier writes must already be in the replication stream.
     pub(crate) fn send_publications(
         &mut self,
         cx: &mut Context<'_>,

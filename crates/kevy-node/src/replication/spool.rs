@@ -86,7 +86,7 @@ impl Spool {
         }
     }
 
-    /// Whether [`Spool::poll_work`] has something.
+    /// Whether [`Spool::poll_work`] can return more of the buffered snapshot now.
     pub(super) fn has_work(&self) -> bool {
         match self.phase {
             Phase::Loading(read_bytes) => !self.read.is_empty() || read_bytes == self.written_bytes,

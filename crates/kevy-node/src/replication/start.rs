@@ -24,8 +24,8 @@ impl Replication {
         let mut recovered = recovered.filter(|position| !position.history.is_unknown());
         recovered.iter_mut().for_each(Position::forget_idle_runs);
         if cx.env.elects() {
-            // Drop the position of data that was last written standalone, on top of epochs that this member never took
-            // part in. It counts as the member's own data, which it may bring to a new group.
+            // Forget the replication position of standalone data that derives from election epochs this
+            // member never saw. It then counts as the member's own data, which it may bring to a new group.
             let known = stored_ballot(cx).map_or(Epoch(0), |ballot| ballot.epoch);
             recovered.take_if(|position| {
                 position
@@ -92,7 +92,7 @@ impl Replication {
         cx.log.append_position(cx.env, &position);
     }
 
-    /// Starts as a primary at the `recovered` position. All stores are latched.
+    /// Starts as a primary at the `recovered` position. All stores must be latched.
     pub(crate) fn start_as_primary(
         cx: &mut Context<'_>,
         shared: Arc<SharedStreams>,

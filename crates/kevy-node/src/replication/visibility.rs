@@ -14,8 +14,7 @@ use crate::base::Mutation;
 use kevy_log::Checkpoint;
 use kevy_proto::replication::HistoryId;
 
-/// The stages from stopping reads to serving them again. `is_done` says that the step has been
-/// reported.
+/// The stages of a full sync, from stopping reads to serving them again. `is_done` means that the stage has reported completion.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Visibility {
     #[default]
@@ -24,11 +23,11 @@ pub(super) enum Visibility {
     Hiding {
         is_done: bool,
     },
-    /// The node makes the old state durable, and pins its files.
+    /// The node makes the old state durable, and protects its files from deletion.
     Pinning {
         is_done: bool,
     },
-    /// The checkpoint is written.
+    /// The checkpoint is written, so that a crash rolls back to the old files.
     Checkpointing,
     Hidden,
     /// The node makes the new state durable. That is interrupted if another snapshot begins to
@@ -37,7 +36,7 @@ pub(super) enum Visibility {
         is_done: bool,
         is_interrupted: bool,
     },
-    /// The checkpoint is dropped.
+    /// The rollback checkpoint is dropped, which makes the new data final.
     Committing,
 }
 

@@ -25,7 +25,7 @@ pub(crate) struct Control {
     deadline: Instant,
     may_have_work: bool,
 
-    /// How many shards have confirmed the barrier.
+    /// How many shards have confirmed that none of their commands still runs under an earlier scope assignment.
     confirmed: u16,
     /// The client that waits for the end of a scope move from this member.
     mover: Option<Caller>,
@@ -186,7 +186,8 @@ impl Control {
         }
     }
 
-    /// Handles a shard's confirmation of a barrier or a flush. A barrier is complete once all shards have confirmed it.
+    /// Handles a shard's confirmation that the log is flushed, or that its commands under an earlier scope
+    /// assignment have ended (a barrier). A barrier is complete once all shards have confirmed it.
     #[expect(clippy::wildcard_enum_match_arm, reason = "the retired results")]
     pub(super) fn count(&mut self, shards: u16, result: &StepResult) {
         match *result {

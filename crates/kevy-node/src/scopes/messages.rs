@@ -18,7 +18,7 @@ pub enum ScopeMessage {
     Started,
     /// To shard 0: a write came to a scope that this member has taken over.
     FirstWrite(ScopeIndex),
-    /// To shard 0: a barrier or a flush is done.
+    /// To shard 0: the sender has completed a `Mark` or a `Flush` request.
     Stepped(StepResult),
     /// The new view of which member serves which scope.
     View(View),
@@ -53,9 +53,9 @@ pub enum ScopeMessage {
 /// A shard's confirmation to shard 0.
 #[derive(Clone, Debug)]
 pub enum StepResult {
-    /// Confirms a [`ScopeMessage::Mark`].
+    /// Confirms a [`ScopeMessage::Mark`]: no command on the sender still runs under an earlier scope assignment.
     Barrier(u64),
-    /// Confirms a [`ScopeMessage::Flush`].
+    /// Confirms a [`ScopeMessage::Flush`]: all earlier commits have this durability.
     Flushed(Durability, u64),
     #[doc(hidden)]
     Read {

@@ -76,13 +76,14 @@ pub(crate) struct Scoping {
     view: Option<View>,
     /// For each scope, whether this member is its last known writer. Writes to such a scope are acknowledged only while its lease lasts.
     held: Vec<bool>,
-    /// The number of `view`. All shards get the same views in the same order.
+    /// The version of the scope assignment in `view`. All shards get the same versions in the same order.
     view_number: u64,
-    /// For each scope, the number of the view in which this member last stopped accepting writes to it.
+    /// For each scope, the version of the assignment in which this member last stopped accepting writes to it.
     closed_in: Vec<u64>,
-    /// Writes that ran under an older view are no longer acknowledged, because another member may own their scope by now.
+    /// Writes that ran under an older version of the assignment are no longer acknowledged, because another
+    /// member may own their scope by now.
     oldest_valid_view: u64,
-    /// The flushes that shard 0 waits for, each with the log position that it must reach. There is at most one of each kind.
+    /// The log flushes that shard 0 waits for, each with the log position that it must reach. There is at most one of each kind.
     flushing: Vec<(u64, Durability, u64)>,
     /// The member's state machine. Set on shard 0, once all shards have started.
     control: Option<Box<Control>>,
@@ -261,7 +262,7 @@ impl Scoping {
         self.control = Some(control);
     }
 
-    /// Confirms finished flushes, and drives the member's state machine. Called once per turn.
+    /// Confirms finished log flushes, and drives the member's state machine. Called once per turn.
     pub(crate) fn drive(&mut self, cx: &mut Context<'_>) {
         self.confirm_flushes(cx);
         if let Some(control) = &mut self.control {
@@ -269,7 +270,7 @@ impl Scoping {
         }
     }
 
-    /// Handles a message between shard 0 and a shard. For a flush, all commits must be in the log.
+    /// Handles a message about scopes from a shard. Before a `Flush` message, the caller must have logged all commits.
     pub(crate) fn take_message(&mut self, cx: &mut Context<'_>, message: ScopeMessage) {
         match (message, &mut self.control) {
             (ScopeMessage::Started, _) => {
@@ -349,10 +350,10 @@ impl Scoping {
             match after {
                 ScopeRole::Open => *held = true,
                 ScopeRole::FirstWrite | ScopeRole::Fenced => {}
-                // Until the outcome of the move is known, the scope stays held, so that its writes still need the lease.
+                // Until the outcome of the move is known, this member counts as the writer, so the scope's writes still need the lease.
                 ScopeRole::Moving(_) if view.is_leased(scope) => {}
                 ScopeRole::Moving(_) | ScopeRole::Elsewhere(_) => {
-                    // A committed move first appears in the view as a move without a lease.
+                    // A completed move of the scope first appears as `Moving` without a lease. It does not count as a takeover.
                     let is_moved = matches!(after, ScopeRole::Moving(to) if to != own);
                     was_superseded |= *held && !(is_moved && before == Some(after));
                     *held = false;

@@ -128,7 +128,7 @@ impl Scripts {
         self.mirrors_libraries = is_whole;
     }
 
-    /// The commands that rebuild all libraries, for a snapshot. The store's latch is held, so they match its log.
+    /// The commands that rebuild all libraries, for a snapshot. The caller must hold the store's latch, so that they match its log.
     pub(crate) fn library_effects(&mut self) -> Vec<RequestBuffer> {
         self.sync_libraries();
         let libraries = self.libraries.iter();

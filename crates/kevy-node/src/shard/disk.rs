@@ -7,8 +7,8 @@ use crate::scopes::Scoping;
 use kevy_log::{DiskOperation, DiskResult, DiskTask, JournalEvent};
 use kevy_proto::ids::ShardId;
 
-/// How many times [`Shard::log_all`] runs the queued batches that keep a log epoch open: for the closing epoch, for the
-/// open one, and for batches that arrived meanwhile.
+/// How many times [`Shard::log_all`] runs the queued batches that keep a group commit out of the log: for the
+/// one being closed, for the current one, and for batches that arrived meanwhile.
 const PIN_ROUNDS: usize = 3;
 
 impl Shard {
@@ -166,7 +166,7 @@ impl Shard {
             if is_logged != Some(false) {
                 break;
             }
-            // Queued batches keep the log epoch open. Latching each store runs them.
+            // Queued batches keep their group commit out of the log. Latching each store runs them.
             for id in self.env.all_shards() {
                 self.latch_alone(id);
             }

@@ -114,8 +114,8 @@ impl Shard {
         }
     }
 
-    /// Submits the open batch before a message that may change which commands are allowed. A scope barrier also
-    /// requires all earlier batches to have run.
+    /// Submits the open batch before a message that may change which commands are allowed. Confirming a new
+    /// scope assignment also requires all earlier batches to have run.
     fn flush_batches_for(&mut self, message: &Message) {
         if matches!(message, Message::Scope(of) if matches!(**of, ScopeMessage::Mark(_))) {
             self.finish_batches();

@@ -397,7 +397,7 @@ fn ends_here(task: DiskTask) -> bool {
     task != DiskTask::LogSync
 }
 
-/// Starts a disk operation. The call is marked for the keep-alives, because a host may write synchronously and block on a hung disk.
+/// Starts a disk operation. The call is reported to the keep-alive connections, because a synchronous write may block on a hung disk.
 #[inline]
 fn start_operation<H: Host>(shard: &Shard, host: &RefCell<H>, operation: DiskOperation) {
     let (keep_alives, id) = (shard.env.keep_alives(), shard.id().index());

@@ -19,7 +19,7 @@ use std::time::Duration;
 const HOLD_MAX: Duration = Duration::from_mins(1);
 
 impl Shard {
-    /// Calls the log under its lock, if it is open.
+    /// Runs `call` under the log's lock, and then handles the resulting events. Returns `None` if the log is not open.
     #[inline]
     pub(super) fn with_log<R>(
         &mut self,
@@ -70,7 +70,7 @@ impl Shard {
         result
     }
 
-    /// Calls replication, on shard 0 of a node that takes part in it.
+    /// Runs `call` with the replication state. Returns `None` except on shard 0 of a primary or replica.
     pub(super) fn with_replication<R>(
         &mut self,
         call: impl FnOnce(&mut Replication, &mut Context<'_>) -> R,

@@ -15,7 +15,7 @@ impl Shard {
         if let Some(request) = self.take_replay_fault(Target::Stream(0)) {
             self.with_replication(|replication, cx| replication.note_rejected(cx, &request));
         }
-        // The chunks of one turn are queued together, because the stores' owners are woken only at its end.
+        // The snapshot chunks of one event-loop turn are queued together, because the shards that apply them are woken only at its end.
         let mut chunks = None;
         while let Some(taken) = self.with_replication(Replication::take_effects) {
             if let Some(mut sorter) = chunks.take_if(|_| !matches!(taken, Taken::SnapshotChunk(_)))

@@ -199,8 +199,8 @@ pub trait Storage {
     /// sync at a time. A log sync's result may be reported to any shard, so that a slow command does not delay it.
     fn start(&mut self, operation: DiskOperation);
 
-    /// As [`Storage::start`], for the scrub. A read should bypass the page cache; its offset and length are multiples of 4 KiB.
-    /// A bad sector is reported as [`io::ErrorKind::InvalidData`].
+    /// As [`Storage::start`], for the background check of the data files. A read should bypass the page cache; its offset
+    /// and length are multiples of 4 KiB. A bad sector is reported as [`io::ErrorKind::InvalidData`].
     fn start_uncached(&mut self, operation: DiskOperation) {
         self.start(operation);
     }

@@ -95,9 +95,9 @@ pub struct Shard {
 struct Lifecycle {
     /// Unhandled messages. They wait here until shard 0's `Join` message has arrived, and during a slow script.
     deferred: VecDeque<(ShardId, Message)>,
-    /// Messages that wait until this shard serves.
+    /// Messages that wait until this shard has finished starting up.
     early: Vec<(ShardId, Message)>,
-    /// Connections of replicas and members that wait until this shard serves.
+    /// Connections of replicas and members that wait until this shard has finished starting up.
     early_peers: Vec<(host::Slot, host::Peer)>,
     /// On shard 0: clients that wait for the log or for replicas.
     waits: crate::replication::Waits,

@@ -165,7 +165,7 @@ impl Shard {
         }
     }
 
-    /// When [`Shard::drive_roles`] is due at the latest.
+    /// The earliest time at which replication, the election or the scopes need [`Shard::drive_roles`] to run.
     pub(super) fn roles_deadline(&self) -> Option<Instant> {
         let replication = self.replication.as_ref()?;
         Instant::earliest(&[

@@ -104,7 +104,7 @@ impl Shard {
         is_ready
     }
 
-    /// Begins to write the keys as they are now. All stores are latched, and all commits are in the log.
+    /// Begins to write a snapshot of the current keys to disk. All stores must be latched, and all commits must be in the log.
     pub(super) fn begin_saving(&mut self, kind: SaveKind, position: Option<&Position>) {
         let (changes, libraries) = (self.changes_of_all_stores(), self.scripts.library_effects());
         let walk =

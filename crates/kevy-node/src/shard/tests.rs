@@ -178,7 +178,7 @@ pub(super) fn key_on(prefix: &str, shard: u16, shards: u16) -> String {
 }
 
 #[test]
-fn a_key_is_kept_in_the_store_of_its_owner() {
+fn a_key_is_stored_on_the_shard_that_owns_it() {
     let mut process = Process::new(4, 1);
     let client = process.connect(0, 0, ConnectionKind::Main);
     for shard in 0..4 {

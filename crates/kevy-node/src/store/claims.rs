@@ -15,7 +15,7 @@ pub(crate) enum Waiting {
     Reload(TransactionId),
 }
 
-/// The claims on one store.
+/// The long-lived locks (claims) on one store.
 #[derive(Debug, Default)]
 pub(super) struct Claims {
     table: LockTable,
@@ -43,7 +43,7 @@ impl Claims {
 }
 
 impl Stores {
-    /// Claims on this shard's store, held and waiting.
+    /// The number of long-lived locks on this shard's store, held or requested.
     pub(crate) fn claims(&self) -> usize {
         self.claims.table.len()
     }
@@ -56,7 +56,7 @@ impl Stores {
             .any(|(_, access)| *access == Access::Exclusive)
     }
 
-    /// Queues a claim. Returns its ticket if it is granted at once.
+    /// Queues a request for a long-lived lock on this shard's store. Returns its ticket if it is granted at once.
     pub(crate) fn enqueue_claim(&mut self, waiting: Waiting) -> Option<Ticket> {
         let access = match waiting {
             Waiting::Holder(_, access) => access,
@@ -67,12 +67,13 @@ impl Stores {
         is_held.then_some(ticket)
     }
 
-    /// Removes and returns the action of a granted claim. The caller must then call `keep_claim` or `end_claim`.
+    /// Removes and returns the action that waited for a store lock that is now granted. The caller must then
+    /// call `keep_claim` or `end_claim`.
     pub(crate) fn take_granted(&mut self, ticket: Ticket) -> Option<Waiting> {
         self.claims.waiting.remove(&ticket)
     }
 
-    /// Keeps a granted claim held across event-loop iterations, under `id`.
+    /// Keeps a granted store lock held across event-loop iterations, under `id`.
     pub(crate) fn keep_claim(&mut self, id: TransactionId, ticket: Ticket, access: Access) {
         self.claims.held.insert(id, (ticket, access));
     }
@@ -82,7 +83,7 @@ impl Stores {
         self.claims.held.remove(&id).map(|(ticket, _)| ticket)
     }
 
-    /// Releases a claim, and appends the waiting claims that become held to `granted`.
+    /// Releases a long-lived store lock, and appends the waiting requests that now get the lock to `granted`.
     pub(crate) fn end_claim(&mut self, ticket: Ticket, granted: &mut Vec<Ticket>) {
         self.claims.table.release(ticket, granted);
     }

@@ -15,15 +15,15 @@ const EARLY_LOG_BYTES: usize = 64 * 1024;
 /// One shard's bookkeeping for committing effects.
 #[derive(Debug, Default)]
 pub(super) struct Committing {
-    /// The number of cross-store ordering points that the running unit has staged, and the process-wide number of the
-    /// first once it commits.
+    /// The number of barriers that the running request has recorded, and the process-wide number of the first once it
+    /// commits. A barrier orders a write that involves several stores against their other writes in the log.
     barriers: u64,
     first_barrier: u64,
-    /// Set while a command such as `FLUSHALL` runs on every store: the ordering point at which its keyless effects are logged only once.
+    /// Set while a command such as `FLUSHALL` runs on every store: the barrier that the stores share, so that it is logged only once.
     flush: Option<u64>,
-    /// This shard has committed or unpinned an epoch since it last moved commits to the log.
+    /// Whether this shard must move commits to the log, because it has made one or has stopped holding a group commit open.
     owes_collection: bool,
-    /// A commit has filled a lane to [`EARLY_LOG_BYTES`].
+    /// A commit has filled a store's commit buffer to [`EARLY_LOG_BYTES`].
     has_large_commits: bool,
 }
 
@@ -34,8 +34,8 @@ impl Stores {
         &self.shared.lanes
     }
 
-    /// Stages the effects of the running command in a latched store. Large effects are moved instead of copied if
-    /// nothing else needs to read them.
+    /// Adds the running command's effects to a latched store's uncommitted writes. Large effects are moved
+    /// instead of copied if nothing else needs to read them.
     #[inline]
     pub(crate) fn stage_effects(&mut self, env: &Env, id: ShardId) {
         if let Some(barrier) = self.committing.flush {
@@ -74,7 +74,7 @@ impl Stores {
         self.committing.flush = is_flushing.then(|| self.next_barrier());
     }
 
-    /// Stages an effect that concerns every store, all of which are latched.
+    /// Adds an effect that concerns every store to their uncommitted writes. All stores must be latched.
     pub(crate) fn stage_everywhere(&mut self, env: &Env, effect: Args<'_>) {
         let barrier = self.next_barrier();
         for id in env.all_shards() {
@@ -82,8 +82,8 @@ impl Stores {
         }
     }
 
-    /// Stages an effect of a multi-store command in the store that owns its key, and returns that store. A keyless
-    /// effect goes to `host`, the store on which the command ran.
+    /// Buffers an effect of a multi-store command in the store that owns its key, and returns that store. A
+    /// keyless effect goes to `host`, the store on which the command ran.
     pub(crate) fn stage_by_key(&mut self, env: &Env, host: ShardId, effect: Args<'_>) -> ShardId {
         let owner = key_of(effect).map_or(host, |key| env.map().owner_of_key(key));
         let lenders = kevy_log::routing::lenders(env.map(), effect);
@@ -105,7 +105,8 @@ impl Stores {
         self.committing.barriers - 1
     }
 
-    /// Reserves process-wide sequence numbers for the staged cross-store barriers. The caller must commit before it releases its latches.
+    /// Reserves process-wide sequence numbers for the uncommitted writes that involve several stores, to
+    /// order them in the log. The caller must commit before it releases its latches.
     #[inline]
     pub(crate) fn number_barriers(&mut self) {
         if self.committing.barriers > 0 {
@@ -114,7 +115,8 @@ impl Stores {
         }
     }
 
-    /// Commits a latched store's staged effects, and returns their epoch. `choose` receives the open epoch and returns the epoch to use.
+    /// Adds a latched store's uncommitted writes to a group commit, and returns its number (epoch). `choose`
+    /// receives the current epoch and returns the one to use.
     #[inline]
     pub(crate) fn commit(&mut self, id: ShardId, choose: impl FnOnce(u64) -> u64) -> u64 {
         if self.get(id).tap.is_some() {
@@ -137,26 +139,26 @@ impl Stores {
         committing.has_large_commits |= before < EARLY_LOG_BYTES && after >= EARLY_LOG_BYTES;
         committing.owes_collection = true;
         if before == 0 {
-            // The commit has added the lane to the shared list of non-empty lanes.
+            // The store's buffer was empty, so the commit has added it to the shared list of non-empty buffers.
             self.count(Sharing::CounterWrites);
         }
         epoch
     }
 
-    /// Keeps the open commit epoch from being written to the log until [`Stores::unpin`]. Returns that epoch.
+    /// Keeps the current group commit from being written to the log until [`Stores::unpin`]. Returns its number (epoch).
     pub(crate) fn pin(&self) -> u64 {
         self.count(Sharing::CounterWrites);
         self.lanes().pin(1)
     }
 
-    /// As [`Lanes::unpin`].
+    /// Undoes one [`Stores::pin`] of group commit `epoch`. This shard must then try to move the commits to the log.
     pub(crate) fn unpin(&mut self, epoch: u64) {
         self.lanes().unpin(epoch);
         self.count(Sharing::CounterWrites);
         self.committing.owes_collection = true;
     }
 
-    /// Whether a lane has become large since the last call.
+    /// Whether a store's commit buffer has grown large enough to be logged at once, since the last call.
     #[inline]
     pub(crate) fn take_large_commits(&mut self) -> bool {
         std::mem::take(&mut self.committing.has_large_commits)
@@ -179,7 +181,8 @@ impl Stores {
         self.committing.owes_collection = false;
     }
 
-    /// As [`Lanes::collect`], under the log's lock. `changed` gets the scopes of the commits.
+    /// Moves the next group commit from the stores' buffers into `closed`, and the scopes that it changes
+    /// into `changed`. Returns false if it is still held open. The caller must hold the log's lock.
     #[inline]
     pub(crate) fn collect(&self, closed: &mut Closed, changed: &mut Changed) -> bool {
         self.lanes().collect(closed, |noted, bytes| {

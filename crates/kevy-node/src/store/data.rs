@@ -31,7 +31,7 @@ pub(crate) struct Store {
     replacements: [Option<Box<Keyspace>>; 2],
     /// The id of the snapshot pass that is iterating over `keyspace`, or 0 if there is none.
     pub(crate) walk: u64,
-    /// The scopes of the effects that are staged in `log`.
+    /// The scopes that the uncommitted writes in `log` change.
     pub(crate) changed: Changed,
     /// Collects this store's commits for Redis replicas, while this server has any.
     pub(super) tap: Option<Box<Tap>>,
@@ -51,8 +51,7 @@ pub(crate) struct Store {
     pub(super) reported_bytes: usize,
     pub(super) credit_bytes: usize,
     pub(super) policy: Policy,
-    /// The number of evictable keys at the last sample; `None` if the published scores are
-    /// outdated.
+    /// The number of evictable keys at the last sample; `None` if the published eviction scores are outdated.
     pub(super) ranked_keys: Option<usize>,
 }
 

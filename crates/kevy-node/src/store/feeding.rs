@@ -31,8 +31,8 @@ impl Stores {
         self.shared.feeds.as_ref()
     }
 
-    /// Records and returns the scopes that the staged effects of the latched stores change. Call it just before
-    /// committing. With `is_awaited`, replies wait for the followers of those scopes.
+    /// Records and returns the scopes that the uncommitted writes of the latched stores change. Call it just
+    /// before committing. With `is_awaited`, replies wait for the followers of those scopes.
     pub(crate) fn note_changed_scopes(&mut self, is_awaited: bool) -> ScopeSet {
         let Some(feeds) = &self.shared.feeds else {
             return ScopeSet::default();
@@ -54,7 +54,7 @@ impl Stores {
         ScopeSet(all.folded())
     }
 
-    /// Clears a latched store's staged effects without committing them, because they came from another member and are logged already.
+    /// Clears a latched store's buffered writes without committing them, because they came from another member and are logged already.
     pub(crate) fn drop_logged(&mut self, id: ShardId) {
         if self.get(id).tap.is_some() {
             self.tap_staged(id);

@@ -25,7 +25,8 @@ pub(super) const SPINS: u32 = 128;
 /// The timeout of one blocking wait for a lock. Between waits, the caller checks whether a slow script is running.
 pub(super) const WAIT: Duration = Duration::from_millis(5);
 
-/// The count at which a store is stalled: two crons have seen the same latch holder, or a wait for the latch has timed out.
+/// The value of `Table::stalled` at which a store counts as held by a slow command: two crons have seen the
+/// same latch holder, or a wait for the latch has timed out.
 const STALLED: u8 = 2;
 
 /// All stores of a process.
@@ -38,13 +39,13 @@ pub(super) struct Table {
     long_work: Box<[CachePadded<AtomicU32>]>,
 }
 
-/// One shard's hold on a store.
+/// One shard's lock state for one store.
 #[derive(Default)]
 pub(super) struct Latch {
     pub(super) guard: Option<ArcMutexGuard<RawMutex, Store>>,
     /// Whether the running command, transaction or script uses the store.
     is_used: bool,
-    /// Whether this hold is counted in `Table::long_work` until the latch is released.
+    /// Whether the store is flagged as busy in `Table::long_work` until this latch is released.
     is_long: bool,
 }
 
@@ -92,7 +93,7 @@ impl Stores {
         self.is_exclusive || self.holds(id)
     }
 
-    /// Whether this shard has exclusive access: it holds the permit and every latch, and no store has queued batch work.
+    /// Whether this shard has exclusive access: it holds the global lock and every latch, and no store has queued batch work.
     #[inline]
     pub(crate) fn is_exclusive(&self) -> bool {
         self.is_exclusive
@@ -141,7 +142,7 @@ impl Stores {
             .expect("it is latched")
     }
 
-    /// This shard's store, which is latched.
+    /// Returns this shard's store, which the caller must have latched.
     #[inline]
     pub(crate) fn own(&mut self) -> &mut Store {
         self.get(self.own)
@@ -286,7 +287,7 @@ impl Stores {
         self.shared.clock.now()
     }
 
-    /// Releases all latches and the permit.
+    /// Releases all latches and the global lock (the permit).
     #[inline]
     pub(crate) fn release(&mut self) {
         self.release_stores();
@@ -296,7 +297,7 @@ impl Stores {
         }
     }
 
-    /// Marks all stores as unused, and releases their latches unless this shard holds the permit.
+    /// Marks all stores as unused, and releases their latches unless this shard holds the global lock (the permit).
     #[inline]
     pub(crate) fn release_stores(&mut self) {
         if !self.held.is_empty() {

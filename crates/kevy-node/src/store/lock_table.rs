@@ -24,7 +24,7 @@ pub enum Access {
     Exclusive,
 }
 
-/// The place of a claim in the order of arrival.
+/// The place of a lock request (claim) in the order of arrival.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Ticket(u64);
 
@@ -32,11 +32,11 @@ pub struct Ticket(u64);
 #[derive(Debug, Default)]
 pub struct LockTable {
     next: u64,
-    /// Every claim, held or waiting, in the order of arrival.
+    /// Every lock request, held or waiting, in the order of arrival.
     claims: BTreeMap<Ticket, Queued>,
-    /// For each key the tickets that name it, in the order of arrival. Invariant: no queue is empty.
+    /// For each key the lock requests that name it, in the order of arrival. Invariant: no queue is empty.
     queues: HashMap<u64, VecDeque<(Ticket, Access)>, foldhash::quality::FixedState>,
-    /// The tickets that claim the whole shard, in the order of arrival.
+    /// The requests to lock the whole shard, in the order of arrival.
     whole: VecDeque<(Ticket, Access)>,
 }
 
@@ -52,22 +52,22 @@ impl LockTable {
         Self::default()
     }
 
-    /// Whether there is no claim at all.
+    /// Whether no lock is held or requested.
     pub fn is_empty(&self) -> bool {
         self.claims.is_empty()
     }
 
-    /// Number of claims, held and waiting.
+    /// Number of lock requests, held and waiting.
     pub fn len(&self) -> usize {
         self.claims.len()
     }
 
-    /// Whether `claim` would be held at once.
+    /// Whether the lock request `claim` would be granted at once.
     pub fn is_free(&self, claim: &Claim) -> bool {
         self.is_empty() || !self.conflicts_before(Ticket(u64::MAX), claim)
     }
 
-    /// Queues `claim`; the flag tells whether it is held at once.
+    /// Queues a lock request. Returns its ticket, and whether it is granted at once.
     pub fn enqueue(&mut self, claim: Claim) -> (Ticket, bool) {
         let ticket = Ticket(self.next);
         self.next += 1;
@@ -87,7 +87,7 @@ impl LockTable {
         (ticket, held)
     }
 
-    /// Removes a claim and appends to `granted` the claims that are held from now on, in the order of arrival.
+    /// Removes a lock request, and appends the requests that now get their locks to `granted`, in the order of arrival.
     pub fn release(&mut self, ticket: Ticket, granted: &mut Vec<Ticket>) {
         self.narrow(ticket, &[], granted);
     }
@@ -250,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn a_claim_on_the_whole_shard_waits_for_earlier_claims_and_blocks_later_ones() {
+    fn a_lock_on_the_whole_shard_waits_for_earlier_locks_and_blocks_later_ones() {
         let mut table = LockTable::new();
         let (one, _) = table.enqueue(keys(&[1], Access::Exclusive));
         let (whole, held) = table.enqueue(Claim::Whole(Access::Shared));
@@ -265,7 +265,7 @@ mod tests {
     }
 
     #[test]
-    fn a_claim_narrowed_to_fewer_keys_keeps_its_queue_position() {
+    fn a_lock_narrowed_to_fewer_keys_keeps_its_queue_position() {
         for whole in [false, true] {
             let mut table = LockTable::new();
             let claim = if whole {
@@ -291,7 +291,7 @@ mod tests {
 
     /// Random claims: conflicting ones are never held together, and releasing what is held frees everything in the end.
     #[test]
-    fn held_claims_never_conflict_and_everything_is_granted_in_the_end() {
+    fn held_locks_never_conflict_and_every_request_is_granted_in_the_end() {
         for seed in 0..200 {
             let mut rng = Rng::from_seed(seed);
             let mut table = LockTable::new();

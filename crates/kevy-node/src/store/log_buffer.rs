@@ -1,4 +1,4 @@
-//! A store's uncommitted effects, and the epoch of its latest client-visible commit.
+//! A store's uncommitted effects, and the group commit (epoch) that has its latest client-visible write.
 
 use kevy_engine::keyspace::is_hidden_piece;
 use kevy_log::epochs::Records;
@@ -8,7 +8,7 @@ use kevy_log::epochs::Records;
 pub(crate) struct LogBuffer {
     /// The uncommitted effects of the running command, transaction or script.
     pub(crate) staged: Records,
-    /// The epoch of the last commit that a client could see. Replies wait for it.
+    /// The group commit (epoch) with the last write that a client could see. Replies wait until it is safely logged.
     shown: u64,
 }
 
@@ -18,7 +18,7 @@ impl LogBuffer {
         !self.staged.is_empty()
     }
 
-    /// Whether the staged effects are only a piece of a large value that clients cannot see yet.
+    /// Whether the uncommitted writes are only a chunk of a large value that clients cannot see yet.
     pub(crate) fn has_staged_piece(&self) -> bool {
         is_hidden_piece(self.staged.requests())
     }
@@ -28,13 +28,14 @@ impl LogBuffer {
         self.shown
     }
 
-    /// Records a client-visible change of the store in `epoch`.
+    /// Records that group commit `epoch` has a client-visible change of the store, so that reads wait until it is safely logged.
     #[inline]
     pub(crate) fn show(&mut self, epoch: u64) {
         self.shown = self.shown.max(epoch);
     }
 
-    /// Resets the last visible epoch to `shown`. Later commits changed nothing that clients can see, so reads need not wait for them.
+    /// Resets the group commit that reads wait for to `shown`. Later commits changed nothing that clients can
+    /// see, so reads need not wait for them.
     pub(crate) fn hide_behind(&mut self, shown: u64) {
         self.shown = shown;
     }

@@ -62,12 +62,12 @@ pub(crate) struct Stores {
     shared: Arc<SharedStores>,
     /// One entry for each shard.
     latches: Vec<Latch>,
-    /// The stores that the running unit uses, and those whose latches are to be released.
+    /// The stores that the running command, transaction or script uses, and those whose latches are to be released.
     held: Vec<ShardId>,
     locked: Vec<ShardId>,
     permit: Option<ArcMutexGuard<RawMutex, CachePadded<()>>>,
     is_exclusive: bool,
-    /// Held while this shard shares the permit.
+    /// Set while this shard holds the global lock (the permit) in shared mode.
     share: Option<ArcMutexGuard<RawMutex, CachePadded<()>>>,
     /// Counts of accesses to state shared between shards, indexed by [`Sharing`].
     counts: [Cell<u64>; Sharing::FIELDS.len()],

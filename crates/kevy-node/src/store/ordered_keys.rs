@@ -1,5 +1,5 @@
-//! A counting Bloom filter of the keys with *ordered* waiters: blocked clients that may be served only under the
-//! process-wide permit. Batches do not write to these keys.
+//! A counting Bloom filter of the keys with *ordered* waiters: blocked clients that may be served only under
+//! the global lock (the permit). Batches do not write to these keys.
 
 use foldhash::quality::FixedState;
 use kevy_proto::ids::{ConnectionId, ShardId};
@@ -11,7 +11,8 @@ use std::sync::atomic::{AtomicBool, AtomicU32, AtomicUsize};
 /// The size of the Bloom filter. Each key maps to two counters.
 const COUNTERS: usize = 4096;
 
-/// Counts the keys of ordered waiters by hash. Counts rise only under the permit, so its holder misses no waiter.
+/// Counts, by hash, the keys whose blocked clients can be served only under the global lock. Counts rise only
+/// under that lock, so its holder misses no such client.
 #[derive(Debug)]
 pub(crate) struct OrderedKeys {
     total: AtomicUsize,
@@ -38,7 +39,7 @@ impl OrderedKeys {
         self.has_wrong_type.load(Relaxed)
     }
 
-    /// Sets `has_wrong_type`, which stays set until no ordered waiter is left.
+    /// Sets `has_wrong_type`, which stays set until no blocked client is left in this filter.
     pub(crate) fn note_wrong_type(&self) {
         self.has_wrong_type.store(true, Relaxed);
     }

@@ -15,11 +15,11 @@ use std::sync::atomic::fence;
 
 type Lock = Arc<Mutex<CachePadded<()>>>;
 
-/// The permit of a process.
+/// The global lock. Only its exclusive holder may wait for a store's latch while holding another.
 #[derive(Debug)]
 pub(super) struct Permit {
     whole: Lock,
-    /// One entry for each shard.
+    /// One mutex for each shard, which it locks to hold the global lock in shared mode.
     shares: Box<[Lock]>,
 }
 
@@ -33,7 +33,7 @@ impl Permit {
 }
 
 impl Stores {
-    /// Takes the permit unless another shard holds it.
+    /// Takes the global lock exclusively, unless another shard holds it.
     #[inline]
     pub(crate) fn try_permit(&mut self) -> bool {
         self.has_permit() || {
@@ -43,7 +43,7 @@ impl Stores {
         }
     }
 
-    /// Takes the permit, or gives up after a few milliseconds.
+    /// Takes the global lock exclusively, or gives up after a few milliseconds.
     pub(crate) fn wait_for_permit(&mut self) -> bool {
         self.assert_may_wait();
         self.has_permit() || {
@@ -53,11 +53,12 @@ impl Stores {
         }
     }
 
-    /// If this shard has locked the permit, waits until no other shard shares it. Returns whether this shard holds the permit.
+    /// If this shard has taken the global lock exclusively, waits for its shared holders to release it.
+    /// Returns whether this shard holds it.
     fn await_sharers(&self) -> bool {
         if self.has_permit() {
             self.count(Sharing::PermitLocks);
-            // This fence pairs with that of a sharer: either the sharer sees the permit taken, or this shard sees the sharer.
+            // Pairs with the fence in `try_share_permit`: either that shard sees the exclusive lock, or this one sees its shared lock.
             fence(SeqCst);
             for share in self
                 .shared
@@ -73,7 +74,7 @@ impl Stores {
         self.has_permit()
     }
 
-    /// Takes the permit in shared mode until the stores are next released. Returns false if another shard holds it exclusively.
+    /// Takes the global lock in shared mode until the stores are next released. Returns false if another shard holds it exclusively.
     pub(crate) fn try_share_permit(&mut self) -> bool {
         assert!(self.held.is_empty() && self.share.is_none());
         let permit = &self.shared.permit;
@@ -87,7 +88,7 @@ impl Stores {
         self.share.is_some()
     }
 
-    /// Downgrades the permit from exclusive to shared. Otherwise each shard that had to wait for it would in turn block the next one.
+    /// Downgrades the global lock from exclusive to shared. Otherwise each shard that had to wait for it would in turn block the next one.
     pub(crate) fn downgrade_permit(&mut self) {
         assert!(self.has_permit());
         let share = self.shared.permit.shares[self.own.index()].lock_arc();

@@ -14,9 +14,9 @@ use std::cmp::{Ordering, Reverse};
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicI64, AtomicU32, AtomicU64, AtomicUsize};
 
-/// The score of a store that has to be sampled.
+/// The eviction score of a store whose keys have to be sampled first.
 const UNKNOWN: i64 = i64::MAX;
-/// The progress of a store that has evicted as many keys as it holds.
+/// The scale of eviction progress: a store advances by this much when it evicts as many keys as it holds.
 const TURNOVER: u64 = 1 << 24;
 /// How far a store's eviction progress may lead another's when their scores are equal. A lagging store has to make up
 /// at most four times this amount.
@@ -50,7 +50,8 @@ struct Published {
 struct Rank {
     /// The number of evictable keys.
     keys: usize,
-    /// `cut` is the score of the last sampled victim. `bar` is the score that another store's victims must reach; see [`Victims`].
+    /// `cut` is the score of the last key chosen for eviction from the sample. `bar` is the score that
+    /// another store's candidates must reach for that store to evict; see [`Victims`].
     cut: i64,
     bar: i64,
     /// The store's evictions so far, relative to its number of keys.
@@ -122,7 +123,7 @@ impl Ranking {
         }
     }
 
-    /// The ranks of the stores that have evictable keys.
+    /// The eviction scores of the stores that have evictable keys.
     fn ranks(&self) -> impl Iterator<Item = (ShardId, Rank)> {
         let all = (0..self.by_store.len() as u16).map(ShardId);
         all.map(|id| (id, self.rank(id)))
@@ -204,7 +205,7 @@ impl Stores {
         best.map(|(id, _)| id)
     }
 
-    /// Samples a latched store, and publishes the scores.
+    /// Samples a latched store for keys to evict, and publishes their scores to the other shards.
     pub(crate) fn sample_victims(
         &mut self,
         id: ShardId,

@@ -94,7 +94,7 @@ impl TrackingTable {
             + self.listener_bytes
     }
 
-    /// As [`SplitMap::shrink`].
+    /// Frees a bounded amount of the table's unused memory. Returns whether there may be more.
     pub(crate) fn shrink(&mut self) -> bool {
         self.readers.shrink()
     }

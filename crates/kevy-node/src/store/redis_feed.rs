@@ -35,7 +35,7 @@ pub(crate) struct RedisFeed {
 #[derive(Debug)]
 pub(crate) struct OpenFeed {
     pub(crate) feed: Feed,
-    /// The latest epoch of a commit in the feed.
+    /// The latest group commit (epoch) with a write in the stream. Replicas get the stream only once it is safely logged.
     pub(crate) epoch: u64,
     /// The shards that have served a replica.
     readers: Vec<ShardId>,
@@ -52,7 +52,7 @@ pub(super) struct Tap {
 }
 
 impl RedisFeed {
-    /// The number that distinguishes this feed from earlier and later ones.
+    /// The number that distinguishes this stream for Redis replicas from earlier and later ones.
     #[inline]
     pub(crate) fn generation(&self) -> u64 {
         self.generation.load(SeqCst)
@@ -63,7 +63,7 @@ impl RedisFeed {
         self.generation() % 2 == 1
     }
 
-    /// Locks the feed. Returns `None` if it has been closed or reopened since `generation`.
+    /// Locks the stream for Redis replicas. Returns `None` if it has been closed or reopened since `generation`.
     pub(crate) fn lock(&self, generation: u64) -> Option<MappedMutexGuard<'_, OpenFeed>> {
         let guard = self.open.lock();
         MutexGuard::try_map(guard, |open| {
@@ -96,7 +96,7 @@ impl RedisFeed {
             .unwrap_or_default()
     }
 
-    /// Runs the feed's timers, and closes the feed once no replica could resume from it.
+    /// Runs the timers of the stream for Redis replicas, and closes the stream once no replica could resume from it.
     pub(crate) fn handle_time(&self, env: &mut Env) {
         self.close_if("no replica could continue it", |open| {
             if open
@@ -205,8 +205,8 @@ impl Stores {
         &self.shared.redis_feed
     }
 
-    /// Brings the feed up to date with all stores, or opens one if there is none. Returns its generation. All stores
-    /// must be latched, with nothing staged or queued.
+    /// Brings the stream for Redis replicas up to date with all stores, or opens one if there is none.
+    /// Returns its generation. All stores must be latched, with no uncommitted writes or queued batches.
     pub(crate) fn open_redis_feed(
         &mut self,
         env: &mut Env,
@@ -244,7 +244,7 @@ impl Stores {
         feed.generation()
     }
 
-    /// Copies a latched store's staged effects for the Redis replicas, just before they are committed.
+    /// Copies a latched store's buffered writes for the Redis replicas, just before they are committed.
     #[inline(never)]
     pub(super) fn tap_staged(&mut self, id: ShardId) {
         let generation = self.redis_feed().generation();
@@ -305,8 +305,8 @@ impl Stores {
         self.redis_cut_at = self.redis_cut_at.map(|_| until);
     }
 
-    /// Starts collecting all stores' buffered commits into the feed. Returns false if the feed is closed. The caller
-    /// must hold the permit, and then call [`Stores::cut_for_redis`] for every store.
+    /// Starts collecting all stores' buffered commits into the stream for Redis replicas. Returns false if the stream is
+    /// closed. The caller must hold the global lock, and then call [`Stores::cut_for_redis`] for every store.
     pub(crate) fn begin_redis_cut(&mut self, env: &Env) -> bool {
         self.redis_cut_at = None;
         let Some(mut open) = self.shared.redis_feed.lock_current() else {
@@ -318,14 +318,13 @@ impl Stores {
         true
     }
 
-    /// Hands a store's commands to the feed. The cut includes every commit of this store, since its
-    /// latch is held.
+    /// Moves a store's buffered writes to the stream for Redis replicas. The caller must hold the store's latch, so no commit is missed.
     pub(crate) fn cut_for_redis(&mut self, env: &mut Env, id: ShardId) {
         let store = self.get(id);
         let (commit, Some(tap)) = (store.log.shown(), &mut store.tap) else {
             return;
         };
-        // Injected bug for the simulator: store 1 sometimes withholds its latest commits from this cut.
+        // Injected bug for the simulator: store 1 sometimes withholds its latest commits from the Redis replicas.
         let is_late = id.0 == 1 && env.is_mutant(Mutation::UnevenCut) && env.rng().below(2) == 0;
         let (generation, segment) = (
             tap.generation,

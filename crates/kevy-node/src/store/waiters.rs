@@ -34,13 +34,13 @@ pub(crate) struct BlockedRequest {
     pub(crate) is_waiting: Mutex<bool>,
 }
 
-/// The locks needed to serve a blocked client. A waiter that needs the process-wide permit or more is called *ordered*.
+/// The locks needed to serve a blocked client. A waiter that needs the global lock (the permit) or more is called *ordered*.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Needs {
     /// Only the one store that has all of the waiter's keys.
     Store,
-    /// The process-wide permit, for a pop whose keys lie in several stores. The other stores need no latch: their keys
-    /// stay empty while the client waits, because writing them takes the permit too.
+    /// The global lock, for a pop whose keys lie in several stores. The other stores need no latch: their
+    /// keys stay empty while the client waits, because writing them takes that lock too.
     Permit,
     AllStores,
 }
@@ -65,7 +65,7 @@ pub(crate) struct Waiters {
 struct Queue {
     /// Invariant: no inner map is empty.
     by_kind: HashMap<WaiterKind, BTreeMap<u64, Arc<BlockedRequest>>, FixedState>,
-    /// How many waiters have each of the [`Needs`].
+    /// How many of the blocked clients need each level of locking ([`Needs`]) to be served.
     by_needs: [u32; 3],
     consumers: usize,
 }
@@ -113,7 +113,7 @@ impl Waiters {
             .unwrap_or(Needs::Store)
     }
 
-    /// Whether a waiter with [`Needs::Permit`] is queued for a key.
+    /// Whether a blocking pop waits for this key, and also for keys of other stores.
     pub(crate) fn has_wide_pops(&self, key: KeyRef<'_>) -> bool {
         self.queues
             .get(&key)

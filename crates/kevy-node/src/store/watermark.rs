@@ -1,4 +1,4 @@
-//! Tracks the commit epoch up to which writes may be revealed to clients, and the epochs that a reply depends on.
+//! Tracks the group commit (epoch) up to which writes may be revealed to clients, and the epochs that a reply depends on.
 
 use super::ScopeSet;
 use crossbeam_utils::CachePadded;
@@ -14,7 +14,7 @@ pub(crate) struct Watermark {
     /// Commits are logged in numbered groups, called epochs. Those up to this one are as durable and as replicated as the
     /// settings demand, or will never be acknowledged (see `given_up`).
     settled: CachePadded<AtomicU64>,
-    /// Epochs up to this one must not be acknowledged any more.
+    /// Writes in the group commits up to this one must not be acknowledged any more, for example after a timeout waiting for replicas.
     given_up: AtomicU64,
     /// A bit for each shard to wake when `settled` or `given_up` advances.
     waiting: Box<[CachePadded<AtomicU64>]>,
@@ -27,7 +27,7 @@ pub(crate) struct Watermark {
 /// While the log is stalled: the keys whose last change a crash or a failover could undo. Reads of others need not wait.
 #[derive(Debug, Default)]
 pub(crate) struct UnstableKeys {
-    /// The last epoch that this set covers. Later epochs may have changed any key.
+    /// The last group commit (epoch) that this set covers. Later epochs may have changed any key.
     pub(crate) epoch: u64,
     pub(crate) keys: BTreeSet<Vec<u8>>,
 }
@@ -59,20 +59,20 @@ impl Watermark {
         epoch <= self.settled.load(SeqCst)
     }
 
-    /// Whether the epoch was abandoned. Call it after [`Watermark::is_settled`], because an epoch
-    /// that is given up becomes settled, too.
+    /// Whether the writes of group commit `epoch` must never be acknowledged. Call it after
+    /// [`Watermark::is_settled`], which becomes true for such writes too.
     #[inline]
     pub(crate) fn is_given_up(&self, epoch: u64) -> bool {
         epoch <= self.given_up.load(SeqCst)
     }
 
-    /// Whether an abandoned commit is not settled yet, and so must stay invisible to clients.
+    /// Whether some write that will never be acknowledged could still be undone, and so must stay invisible to clients.
     #[inline]
     pub(crate) fn hides_abandoned(&self) -> bool {
         !self.is_settled(self.given_up.load(SeqCst))
     }
 
-    /// As [`Watermark::is_settled`]. If the answer is no, `shard` is woken when the watermark moves.
+    /// Whether the wait for group commit `epoch` to be durable and replicated is over. If not, `shard` is woken at the next progress.
     #[inline]
     pub(crate) fn poll(&self, epoch: u64, shard: ShardId) -> bool {
         if self.is_settled(epoch) {
@@ -129,8 +129,8 @@ impl Watermark {
         self.has_unstable_keys.load(Relaxed)
     }
 
-    /// Whether all changes of `keys` are durable and replicated enough to be read. `shown` is the epoch of their
-    /// store's last visible commit.
+    /// Whether all changes of `keys` are durable and replicated enough to be read. `shown` is the group
+    /// commit with their store's last visible write.
     pub(crate) fn are_stable<'a>(
         &self,
         shown: u64,
@@ -144,7 +144,7 @@ impl Watermark {
 /// The commits that some output reveals, and that must become durable and replicated before it is sent.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Dependencies {
-    /// The first and the last of their epochs; 0 if there are none.
+    /// The numbers (epochs) of the first and the last group commit to wait for; 0 if there are none.
     first: u64,
     last: u64,
     /// The version of the scope assignment under which the first commit was seen. Set only on a primary that waits for
@@ -184,7 +184,7 @@ impl Dependencies {
         self.merge_commits(other);
     }
 
-    /// As [`Dependencies::merge`], without the scopes.
+    /// Adds the commits that `other` waits for, but not its written scopes.
     #[inline]
     pub(crate) fn merge_commits(&mut self, other: &Self) {
         if let Some(epochs) = other.epochs() {
@@ -192,7 +192,7 @@ impl Dependencies {
         }
     }
 
-    /// The first and the last epoch.
+    /// The numbers of the first and the last group commit to wait for, if any.
     #[inline]
     pub(crate) fn epochs(&self) -> Option<(u64, u64)> {
         (!self.is_empty()).then_some((self.first, self.last))

@@ -445,7 +445,7 @@ impl Feed {
         is_due
     }
 
-    /// When [`Self::handle_time`] has something to send.
+    /// When [`Self::handle_time`] must next send a `PING` or `GETACK`.
     pub fn deadline(&self) -> Option<Instant> {
         let pause = if self.owes_question {
             QUIET

@@ -239,7 +239,7 @@ impl Psync {
         }
     }
 
-    /// When [`Self::handle_time`] is due.
+    /// When [`Self::handle_time`] must next run, to reconnect or to send a heartbeat.
     pub fn deadline(&self) -> Option<Instant> {
         if let State::Resting(until) = self.state {
             return Some(until);
@@ -257,7 +257,7 @@ impl Psync {
         matches!(self.state, State::Loading(..))
     }
 
-    /// Whether [`Self::poll_work`] may have something.
+    /// Whether [`Self::poll_work`] may return a snapshot chunk or commands to apply.
     pub fn has_work(&self) -> bool {
         !self.is_starved && matches!(self.state, State::Loading(..) | State::Streaming(_))
     }
@@ -360,7 +360,7 @@ impl Psync {
         self.error = Some(reason);
     }
 
-    /// Forgets the stream position, because the owner has discarded the snapshot.
+    /// Forgets the stream position, because the caller has discarded the snapshot.
     pub fn forget_position(&mut self) {
         (self.position, self.former) = (None, None);
     }

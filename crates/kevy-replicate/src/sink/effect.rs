@@ -8,7 +8,7 @@ use kevy_proto::log::EntryFault;
 use kevy_proto::replication::{Epoch, History, StreamFault};
 use std::fmt;
 
-/// An action that the sink asks its owner to perform.
+/// An action that the replica's state machine asks its caller to perform.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SinkEffect {
     /// Connect to the primary's port for this shard; then [`super::Sink::handle_connected`] or [`super::Sink::handle_closed`].
@@ -24,13 +24,14 @@ pub enum SinkEffect {
     },
     /// Log the entry and carry it out; then [`super::Sink::applied`].
     Apply(Incoming),
-    /// A transaction part waits for its parts on other shards: tell [`crate::Together`].
+    /// This shard's part of a cross-shard transaction waits for the other shards' parts. Report it to
+    /// [`crate::Together`], which coordinates the shards.
     Part(PartNotice),
     /// A waiting transaction part was rolled back: tell [`crate::Together`].
     PartVoid(TransactionKey),
     /// The waiting transaction parts were dropped, and may be received again: tell [`crate::Together`].
     PartsForgotten,
-    /// The buffer of held entries is full: tell [`crate::Together`], which will release some.
+    /// The buffer of entries that wait for other shards is full: tell [`crate::Together`], which will release some.
     Full,
     /// A snapshot begins. Load it separately, and keep the old data for now.
     SnapshotBegin {

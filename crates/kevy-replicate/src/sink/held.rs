@@ -115,7 +115,7 @@ pub(super) struct Held {
     pub(super) generation: u64,
     /// This shard has promised to apply the transaction parts up to this offset together with other shards, so they survive a disconnect.
     promised: Option<u64>,
-    /// The owner was told that the buffer is full.
+    /// The caller was told that the buffer is full.
     pub(super) full_reported: bool,
     /// The primary has disconnected. Entries up to its last consistency marker may still be applied until the next connection attempt.
     pub(super) is_draining: bool,
@@ -191,7 +191,7 @@ impl Held {
         Some(entry)
     }
 
-    /// Keeps the transaction parts up to `up_to` across a disconnect, until they are applied or cancelled.
+    /// Keeps this shard's parts of cross-shard transactions up to offset `up_to` across a disconnect, until they are applied or cancelled.
     pub(super) fn promise(&mut self, up_to: u64) {
         self.promised = Some(up_to);
     }
@@ -222,7 +222,8 @@ impl Held {
         Some(key)
     }
 
-    /// Drops the entries that still wait for other shards, except the promised ones. Returns whether the other shards must be told.
+    /// Drops the entries that still wait for other shards, except those that this shard has promised to
+    /// apply. Returns whether the other shards must be told.
     pub(super) fn drop_unreleased(&mut self) -> bool {
         let kept = self.released_to().max(self.promised.unwrap_or(0));
         while let Some(entry) = self.queue.pop_back_if(|entry| entry.offset > kept) {

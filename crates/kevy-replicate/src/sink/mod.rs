@@ -74,7 +74,7 @@ pub struct Sink {
     position: Option<Position>,
     /// The position of the snapshot that the caller is installing.
     installing: Option<Position>,
-    /// The owner has been told to install that snapshot.
+    /// The caller has been told to install that snapshot.
     end_handed: bool,
     /// The offset of the last entry that was returned to the caller to apply.
     handed: u64,
@@ -156,7 +156,7 @@ impl Sink {
         Some(SinkEffect::Apply(entry))
     }
 
-    /// Whether [`Sink::poll_transmit`] has something.
+    /// Whether [`Sink::poll_transmit`] has bytes to send to the primary.
     pub fn has_output(&self) -> bool {
         self.handshaking.is_some() || self.ack_due
     }
@@ -436,7 +436,7 @@ impl Sink {
         self.effects.push_back(SinkEffect::Report(report));
     }
 
-    /// Forces a full sync, because the owner could not apply an entry.
+    /// Forces a full sync, because the caller could not apply an entry.
     pub fn doubt(&mut self, now: Instant) {
         self.distrust(SinkReport::Doubted, now);
     }

@@ -63,7 +63,7 @@ pub enum CloseReason {
     HistoryChanged,
     /// The backlog overflowed during several full syncs in a row.
     SnapshotsOutrun,
-    /// The owner could not make a snapshot.
+    /// The caller could not make a snapshot.
     SnapshotFailed,
     /// There are too many connections.
     TooMany,

@@ -72,7 +72,7 @@ impl Source {
         matches!(link.state, LinkState::Live) && link.next < self.backlog.first_offset()
     }
 
-    /// Whether a connection cannot go on before the owner supplies its next entry.
+    /// Whether a connection waits for the caller to read its next entry from the log on disk.
     pub(super) fn awaits_log(&self, link: &Link) -> bool {
         self.is_behind_memory(link) && link.first_unsupplied() == link.next
     }

@@ -203,14 +203,14 @@ pub struct Source {
     config: SourceConfig,
     history: History,
     backlog: Backlog,
-    /// The older entries that the owner can supply.
+    /// The older entries that the caller can read back from its log on disk.
     logged: Option<Logged>,
     role: Role,
     /// The last offset that may be sent.
     sendable: u64,
     links: BTreeMap<LinkId, Link>,
     slots: BTreeMap<SlotKey, Slot>,
-    /// Bounded by the number of links: the owner drains it after each call.
+    /// The events that have not been polled. The number of links bounds them, since the caller drains them after each call.
     events: VecDeque<SourceEvent>,
     /// The member list for non-member replicas, if this node is a member of a group.
     members: Option<Members>,

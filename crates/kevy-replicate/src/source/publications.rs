@@ -14,13 +14,13 @@ const PUSH_BYTES: usize = 64 * 1024;
 /// The encoded pub/sub messages that wait for one connection. Their buffers are shared between connections.
 #[derive(Debug, Default)]
 pub(super) struct Unsent {
-    /// The queued pushes, each with the offset of the entry that it follows.
+    /// The queued batches of messages, each with the offset of the log entry that it follows.
     pushes: VecDeque<(u64, Bytes)>,
     bytes: usize,
 }
 
 impl Unsent {
-    /// Queues a push. Returns false if there is no room.
+    /// Queues encoded pub/sub messages, to be sent after the log entry at offset `after`. Returns false if there is no room.
     fn add(&mut self, after: u64, push: &Bytes) -> bool {
         debug_assert!(
             !self.pushes.is_empty() || self.bytes == 0,
@@ -34,12 +34,12 @@ impl Unsent {
         has_room
     }
 
-    /// Whether a push precedes the entry `next`.
+    /// Whether some pub/sub messages must be sent before the log entry at offset `next`.
     pub(super) fn is_due(&self, next: u64) -> bool {
         self.pushes.front().is_some_and(|(after, _)| *after < next)
     }
 
-    /// The pushes that precede the entry `next`, as many as fit into `room` and at least one.
+    /// Takes the batches of pub/sub messages that precede log entry `next`: as many as fit into `room` bytes, and at least one.
     pub(super) fn take_due(&mut self, next: u64, room: usize) -> Option<Bytes> {
         let first = self.pop(next, usize::MAX)?;
         let Some(second) = self.pop(next, room.saturating_sub(first.len())) else {

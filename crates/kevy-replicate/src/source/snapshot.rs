@@ -23,7 +23,7 @@ const STALLED_BEATS: u32 = 4;
 pub struct NoSnapshot;
 
 impl Source {
-    /// The connections that were told of a full sync and are ready for its snapshot. The owner answers with
+    /// The connections that were told of a full sync and are ready for its snapshot. The caller answers with
     /// [`Source::snapshot_begin`] when it can.
     pub fn wants_snapshot(&self) -> impl Iterator<Item = LinkId> {
         let waiting = self.links.iter().filter(|(_, link)| {

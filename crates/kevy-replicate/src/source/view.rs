@@ -33,7 +33,7 @@ impl Source {
         let history = self.history_of(view);
         let Handshake { from, epoch, .. } = *handshake;
         let found = history.judge(handshake.history, epoch, from, self.last_offset());
-        // The shard count can change with each branch, and this reader has not said which count it expects.
+        // A reader of one shard cannot resume from an older history branch unless it names its shard count, which may have changed.
         let is_unsure = view.is_some()
             && handshake.shards.is_none()
             && from > 0

@@ -141,14 +141,14 @@ fn another_address_of_the_same_primary_is_used_only_if_the_configured_one_does_n
 }
 
 #[test]
-fn a_recreated_cluster_is_followed_although_its_epoch_is_lower() {
+fn a_recreated_group_is_followed_although_its_election_epoch_is_lower() {
     let mut replica = Replica::orphaned("a");
     assert_eq!(replica.hear("b", &view(1, true, "b")), None);
     assert_eq!(replica.advance(seconds(1)).unwrap(), "b");
 }
 
 #[test]
-fn loopback_addresses_from_a_remote_cluster_are_replaced_by_its_host() {
+fn loopback_addresses_from_a_remote_member_are_replaced_by_its_host() {
     let mut members = view(5, false, "a");
     members.addresses = vec![address("127.0.0.1"), address("::1"), address("localhost")];
     assert_eq!(Replica::following("far", &members).asked(), ["far"]);
@@ -247,7 +247,7 @@ fn stored_members_are_forgotten_when_the_upstream_is_in_no_group() {
 }
 
 #[test]
-fn members_are_stored_once_for_each_change() {
+fn the_member_list_is_persisted_once_for_each_change() {
     let mut members = view(5, true, "a");
     let mut replica = Replica::following("a", &members);
     for _ in 0..2 {

@@ -74,7 +74,7 @@ fn a_write_during_a_promotion_reaches_a_fresh_replica() {
 }
 
 #[test]
-fn an_empty_replica_gets_a_snapshot_of_keys_that_predate_the_history() {
+fn an_empty_replica_gets_a_snapshot_of_keys_written_before_replication_began() {
     // The keys were loaded from files without a history, so offset 0 does not mean an empty keyspace.
     let mut source = Source::new(config(1 << 20), History::unknown(), 1);
     source.lead(A, Epoch(0));
@@ -180,7 +180,7 @@ fn the_offset_in_a_handshake_does_not_count_as_an_acknowledgement() {
 }
 
 #[test]
-fn a_stalled_replica_does_not_count_as_good() {
+fn a_stalled_replica_does_not_count_for_min_replicas_to_write() {
     let mut source = source(1 << 20, 10);
     greet(&mut source, 1, &at(A, 1, 10));
     ack(&mut source, 1, 10, NOW);
@@ -421,7 +421,7 @@ fn the_backlog_grows_for_a_full_sync_up_to_its_reserve_and_shrinks_again() {
 }
 
 #[test]
-fn the_backlog_reserve_is_released_once_the_replica_has_caught_up() {
+fn the_extra_backlog_for_a_full_sync_is_released_once_the_replica_has_caught_up() {
     let mut source = source(5000, 10);
     source.set_sync_reserve(50_000);
     greet(&mut source, 1, &at(B, 1, 10));

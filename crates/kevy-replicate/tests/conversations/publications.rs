@@ -63,7 +63,7 @@ fn publications_are_sent_only_to_replicas_that_ask_for_them() {
 }
 
 #[test]
-fn a_publication_follows_earlier_entries_and_takes_no_offset() {
+fn a_pubsub_message_follows_earlier_entries_and_takes_no_replication_offset() {
     let mut source = source(1 << 20, 0);
     attach(&mut source, true);
     source.set_sendable(0);

@@ -255,7 +255,7 @@ fn a_cross_shard_transaction_blocks_later_entries_until_all_shards_may_apply_it(
     let applied: Vec<_> = seen.iter().filter_map(applied_offset).collect();
     assert_eq!(seen.len(), applied.len());
     assert_eq!(applied, [7, 8, 9]);
-    // A disconnect drops the second transaction part, so it can no longer be promised.
+    // A disconnect drops the second transaction part, so this shard can no longer agree to apply it.
     sink.handle_closed(LinkId(1), NOW);
     let seen = effects_of(&mut sink);
     assert_eq!(

@@ -37,7 +37,7 @@ fn connect(source: &mut Source, link: u64, listener: Share, pairs: &str) -> Stri
 }
 
 #[test]
-fn a_shard_view_gets_only_its_keys_and_keyless_effects_with_unchanged_offsets() {
+fn a_per_shard_stream_has_only_that_shards_keys_and_keyless_writes_with_unchanged_offsets() {
     let mut source = node();
     append(&mut source, &["SET a first", "SET b second", "FLUSHALL"]);
     append(&mut source, &["SET b third"]);

@@ -11,7 +11,7 @@ use kevy_proto::resp::{Encoder, RespVersion};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// The changes that are not mailed yet, by prefix. As in Redis, a prefix gets one message for many requests.
+/// The changed keys whose invalidations are not sent yet, by prefix. As in Redis, a prefix gets one message for many requests.
 pub(in crate::clients) type Broadcasts = BTreeMap<Bytes, Changes>;
 
 /// The changed keys of one prefix.

@@ -112,7 +112,8 @@ impl Shard {
         self.shared.streams.good_replicas()
     }
 
-    /// Publishes this shard's restrictions if they have changed. On return, no command admitted earlier can still write to its store.
+    /// Publishes which commands this shard refuses, if that has changed. On return, no command admitted
+    /// earlier can still write to its store.
     pub(crate) fn publish_admission(&mut self) {
         if self.env.id() == ShardId(0) {
             self.publish_node_state();
@@ -121,7 +122,8 @@ impl Shard {
         if admission == *self.stores.published_admission() {
             return;
         }
-        // Batches are admitted under the permit, and other commands under their latches. Taking both locks waits for those in progress.
+        // Batches are admitted under the global lock, and other commands under their latches. Taking both
+        // locks waits for those in progress.
         self.take_permit();
         if admission.writes != self.stores.published_admission().writes {
             self.metrics.stats().mark_stale();
@@ -208,8 +210,8 @@ impl Shard {
         }
     }
 
-    /// Whether commands must wait for a closed store. False while this shard is loading, since the commands allowed
-    /// then do not depend on the data.
+    /// Whether commands must wait for a store that is being loaded or reloaded. False while this shard is
+    /// loading, since the commands allowed then do not depend on the data.
     #[inline]
     pub(in crate::exec) fn is_closed(&self) -> bool {
         (self.stores.published_admission().is_closed || self.stores.admission_elsewhere().is_closed)

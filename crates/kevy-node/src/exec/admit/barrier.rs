@@ -14,8 +14,8 @@ use kevy_proto::command::Kind;
 use kevy_proto::ids::{ConnectionId, ShardId};
 use kevy_proto::resp::Args;
 
-/// The state of a shard's barriers. A session is in a list at most once, and a shard has one
-/// barrier under way at most.
+/// A barrier delays a `PUBLISH` without subscribers until every shard has read its connections, which may
+/// hold a `SUBSCRIBE`. A session is in a list at most once, and a shard has one barrier under way at most.
 #[derive(Debug, Default)]
 pub(in crate::exec) struct Barrier {
     /// False with a single shard, and until the event loop first reports that it has polled the connections.
@@ -23,14 +23,14 @@ pub(in crate::exec) struct Barrier {
     /// Sessions that wait for the next barrier, and for the one under way.
     next: Vec<(ConnectionId, Slot)>,
     current: Vec<(ConnectionId, Slot)>,
-    /// How many shards have not confirmed the current barrier.
+    /// How many shards have not yet confirmed that they have read their connections.
     awaited: u16,
     /// The count of session moves between shards when the current barrier began.
     moves: u64,
     /// The current barrier repeats one during which a session moved, so none may move until it
     /// ends.
     is_repeated: bool,
-    /// The shards that have requested a barrier: before this shard last polled its connections, and since then.
+    /// The shards that wait for this one to read its connections: those that asked before its last poll, and those that asked since.
     due: Vec<ShardId>,
     asked: Vec<ShardId>,
 }
@@ -78,7 +78,8 @@ impl Shard {
         must_wait
     }
 
-    /// Records that the host has polled the connections. Barriers requested so far can be confirmed once the connections are read.
+    /// Records that the host has polled the connections. Once they are read, this shard can tell the shards
+    /// that have asked so far that it has no unread `SUBSCRIBE`.
     pub(crate) fn note_polled(&mut self) {
         let is_shared = self.shards() > 1;
         let barrier = &mut self.exec.barrier;
@@ -86,8 +87,8 @@ impl Shard {
         barrier.due.append(&mut barrier.asked);
     }
 
-    /// Advances the barriers after the host has read all readable connections. `retain_busy`
-    /// removes the shards that have no unread input.
+    /// Tells the waiting shards that this one has read its connections, and asks all shards to do the same if
+    /// a `PUBLISH` waits here. `retain_busy` removes the shards that have no unread input.
     pub(crate) fn note_read(&mut self, retain_busy: impl FnOnce(&mut Vec<ShardId>)) {
         while let Some(shard) = self.exec.barrier.due.pop() {
             self.send_control(shard, ControlMessage::BarrierPassed);
@@ -123,7 +124,7 @@ impl Shard {
         if std::mem::take(&mut barrier.is_repeated) {
             self.clients.end_sweep();
         } else if barrier.moves != self.clients.moves() {
-            // A connection may have left a shard that had not read it yet for one that had already confirmed.
+            // Repeat the barrier: a connection with unread input may have moved to a shard that had already confirmed.
             self.clients.begin_sweep();
             barrier.is_repeated = true;
             return barrier.next.append(&mut barrier.current);

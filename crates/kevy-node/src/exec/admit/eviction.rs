@@ -8,8 +8,8 @@ use crate::store::{Dependencies, Store};
 use kevy_engine::keyspace::Policy;
 use kevy_proto::ids::ShardId;
 
-/// Batches are admitted until the keys exceed the limit by this fraction of it. That happens if the
-/// best victims lie in other stores.
+/// Batches are admitted until the keys exceed `maxmemory` by `maxmemory` divided by this number. The excess
+/// arises when the best keys to evict are in other stores.
 const OVERSHOOT_PART: u64 = 256;
 
 impl Shard {
@@ -45,7 +45,7 @@ impl Shard {
         self.excess_bytes(dataset_bytes + Policy::headroom_bytes(limit_bytes))
     }
 
-    /// Whether a batch may be admitted over the limit, leaving each store to evict keys while it runs its share.
+    /// Whether a batch may be admitted above `maxmemory`, leaving each store to evict keys while it runs its share.
     pub(in crate::exec) fn may_evict_in_parts(&self) -> bool {
         let fewest = self.env.tuning().fewest_evictable_keys;
         self.stores.evictable_keys() >= fewest * u64::from(self.shards())

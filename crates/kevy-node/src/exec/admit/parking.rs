@@ -24,13 +24,13 @@ const SCOPE_RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// How often sessions look for the new primary.
 const SUCCESSOR_RETRY_INTERVAL: Duration = Duration::from_millis(5);
 
-/// The sessions of one shard that wait for any store to open.
+/// The sessions of one shard that wait to retry a request, for example because a reload has locked a store.
 #[derive(Debug, Default)]
 pub(in crate::exec) struct Parking {
     parked: Vec<Slot>,
-    /// The id of the shared claims that are being acquired for the parked sessions.
+    /// The id of the shared store locks that are being acquired for the waiting sessions.
     opening: Option<TransactionId>,
-    /// The sessions that wait for a stalled store.
+    /// The sessions that wait for a retry after a short delay, for example because a slow command holds their store.
     stalled: Vec<Slot>,
     retry_at: Option<Instant>,
     is_retrying: bool,
@@ -57,7 +57,8 @@ impl Shard {
         self.send(shard, Message::Claim(transaction, access));
     }
 
-    /// Handles a claim that another shard has granted. Returns false if it was not requested for parked sessions.
+    /// Handles a store lock that shard `from` has granted: requests the next, or after the last resumes the
+    /// waiting sessions. Returns false if the lock was not requested for them.
     pub(crate) fn take_grant(&mut self, from: ShardId, id: TransactionId) -> bool {
         if self.exec.parking.opening != Some(id) {
             return false;
@@ -73,7 +74,7 @@ impl Shard {
         true
     }
 
-    /// Lets a session wait until all stores are open.
+    /// Suspends a session until no store is being loaded or reloaded.
     pub(in crate::exec) fn park(&mut self, session: &mut Session) {
         session.state = State::Parked;
         session.may_batch = false;
@@ -157,7 +158,7 @@ impl Shard {
         }
     }
 
-    /// When [`Shard::retry_stalled`] is due.
+    /// When [`Shard::retry_stalled`] must next retry the requests of waiting sessions.
     pub(crate) fn stalled_deadline(&self) -> Option<Instant> {
         self.exec.parking.retry_at
     }

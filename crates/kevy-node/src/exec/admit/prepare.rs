@@ -209,7 +209,7 @@ impl Shard {
                 }));
             }
         } else if may_wait && self.waits_in_order(session, command) {
-            // A blocked client whose order across stores matters is registered under the permit.
+            // This client may block, and serving it must be ordered across stores, so it registers under the global lock.
             self.acquire_in_order()?;
         } else {
             self.acquire(may_wait)?;
@@ -246,7 +246,7 @@ impl Shard {
         }
     }
 
-    /// As [`Shard::may_be_slow_on`], for the planned command.
+    /// Whether the current command may be so slow that the shard that owns store `id` should run it.
     fn may_be_slow(&mut self, id: ShardId, found: Found, args: Args<'_>) -> bool {
         let command = found.on_keys();
         if command.flags.contains(Flags::RUNS_SCRIPT) {
@@ -256,7 +256,7 @@ impl Shard {
             .any(|at| self.may_be_slow_on(id, found, args.at(self.exec.plan.keys()[at].0)))
     }
 
-    /// Adds the planned command's stores to the list of stores to latch. Returns false if the command may access other stores too.
+    /// Adds the current command's stores to the list of stores to latch. Returns false if the command may access other stores too.
     #[inline]
     fn want_planned(&mut self, reach: Reach, command: &Command, args: Args<'_>) -> bool {
         // A shard that holds all stores anyway need not look at the script.
@@ -273,7 +273,7 @@ impl Shard {
         is_known
     }
 
-    /// The locks needed to serve the clients that the planned command may unblock.
+    /// The locks needed to serve the clients that the current command may unblock.
     fn needs_of_waiters(&self, session: &Session, command: &Command, args: Args<'_>) -> Needs {
         // Even a script that uses only its declared keys may `COPY` one into another database.
         let reaches_databases = matches!(command.kind(), Kind::Move | Kind::Copy)
@@ -338,14 +338,15 @@ impl Shard {
                 return Err(Unavailable::Stalled);
             }
             (Kind::Exclusive, None) => self.acquire_all_for(Exclusive::Command)?,
-            // The process-wide permit serializes pub/sub commands with scripts and transactions.
+            // The global lock (the permit) serializes pub/sub commands with scripts and transactions.
             _ if command.flags.contains(Flags::PUBSUB) => self.acquire_permit()?,
             _ => return Ok(Next::Unlatched),
         }
         Ok(Next::Unit)
     }
 
-    /// Takes the permit and posts the mail of all earlier batches. A command that changes a session's subscriptions needs that.
+    /// Takes the global lock and posts the notifications of all earlier batches. A command that changes a
+    /// session's subscriptions needs that.
     fn close_tickets(&mut self) -> Result<(), Unavailable> {
         self.acquire_permit()?;
         if self.clients.has_open_tickets() {
@@ -382,7 +383,7 @@ impl Shard {
         self.acquire_all_for(Exclusive::Transaction)
     }
 
-    /// As [`Shard::needs_of_waiters`], for a transaction of commands on keys.
+    /// The locks needed to serve the clients that the session's queued transaction may unblock.
     fn needs_of_queue(&mut self, session: &Session) -> Needs {
         let mut needs = Needs::Store;
         for queued in session.queue.iter().flat_map(|queue| queue.iter()) {

@@ -86,8 +86,8 @@ impl Shard {
             self.stores.published_admission(),
             self.stores.admission_elsewhere(),
         );
-        // Refusals by replication depend on the time, and any shard may find the log failing. Every other reason is
-        // published, and always covers writes.
+        // Refusals due to replication or a log fault can arise at any time, so they are checked directly.
+        // Every other reason shows in a shard's published state, and always refuses writes.
         self.role().streams()
             || self.durability.has_log_fault()
             || self.durability.is_starting()

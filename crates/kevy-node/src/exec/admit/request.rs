@@ -59,7 +59,7 @@ impl Shard {
         Ok(())
     }
 
-    /// Whether the latched stores allow commands with these flags.
+    /// Refuses a command with these flags if the node's state or `maxmemory` forbids it. Its stores must be latched.
     #[inline(never)]
     pub(in crate::exec) fn admit_access(&self, flags: Flags, is_out_of_memory: bool) -> Admitted {
         if flags.contains(Flags::WRITE) {
@@ -73,7 +73,7 @@ impl Shard {
         Ok(())
     }
 
-    /// Whether the scopes of its keys let a command run here.
+    /// Refuses a command if this member does not serve its keys' scopes, or if a written scope has too few replicas.
     pub(in crate::exec) fn admit_keys(&mut self, command: &Command, args: Args<'_>) -> Admitted {
         let Some(scoping) = &self.scopes else {
             return Ok(());

@@ -1,4 +1,4 @@
-//! Puts the replies of a batch's parts back in the order of each session's requests.
+//! Puts the replies that each store has produced for a batch back in the order of each session's requests.
 
 use super::part::{Part, Replies, fetch};
 use super::{Batch, Pipeline, Reply, Request};
@@ -20,7 +20,7 @@ use std::time::Duration;
 const FETCHED_BYTES: usize = 128 * 1024;
 
 impl Shard {
-    /// Accepts a finished part of a batch, and answers the sessions for which it was the last missing part.
+    /// Accepts one store's replies to a batch, and answers the sessions that now have the replies of all their stores.
     pub(super) fn take_replies(&mut self, part: Box<Part>) {
         self.answer_callers(part);
         let submitted = &mut self.exec.batches.submitted;
@@ -102,7 +102,7 @@ impl Shard {
         }
         if session.waits_for_shards() {
             session.state = State::Open;
-            // A session that is due to move must yield, or a steady pipeline would always be in its next batch already.
+            // A session that is due to move to another shard must yield, or a steady pipeline would always be in its next batch already.
             if pipeline.is_cut || session.is_leaving {
                 self.end_slice(&mut session);
             }
@@ -173,7 +173,7 @@ impl Shard {
 }
 
 impl Batch {
-    /// The replies of a pipeline's parts.
+    /// The reply buffers of the stores that a pipeline has used.
     fn replies(&self, pipeline: &Pipeline) -> impl Iterator<Item = &Replies> {
         pipeline
             .cursors
@@ -235,7 +235,7 @@ impl Batch {
     }
 }
 
-/// Reads the replies of a part in order.
+/// Reads one store's replies to a batch, in order.
 #[derive(Clone, Default)]
 struct Cursor<'a> {
     bytes: &'a [u8],

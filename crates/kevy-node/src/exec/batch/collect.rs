@@ -52,8 +52,8 @@ struct Collector<'a> {
 }
 
 impl Shard {
-    /// Adds the first `count` requests of the window to the open batch, plus any following requests that can be
-    /// batched. The session then waits. Returns the offset in `input` where they end.
+    /// Adds the first `count` decoded requests of `window` to the batch that is being filled, plus any following requests
+    /// that can be batched. The session then waits. Returns the offset in `input` where they end.
     #[inline(never)]
     pub(super) fn collect(
         &mut self,
@@ -107,7 +107,7 @@ impl Shard {
             };
         }
         window.clear();
-        // A pipeline's writes to several stores must commit in one epoch. Otherwise a crash could
+        // A pipeline's writes to several stores must be logged in one group commit. Otherwise a crash could
         // keep a later write and lose an earlier one.
         let needs_pin = collector.writes
             && self.durability.has_log()
@@ -177,8 +177,7 @@ impl Shard {
             .then(|| session.replies.begin_fence());
         let reply_number = session.replies.begin();
         if fence.is_some() {
-            // This empty reply is a placeholder, so that invalidations that arrive after the fence is lifted follow the
-            // pipeline's replies.
+            // An empty placeholder reply, which makes later invalidations follow the pipeline's replies.
             session.replies.push(BytesMut::new());
         }
         Collector {
@@ -248,7 +247,7 @@ impl Shard {
                 .script_version
                 .get_or_insert(self.exec.batches.script_version);
             let part = collector.part(request.store.expect("it was located"));
-            // Whether the script may loop matters only with a log, and only while the part has neither flag.
+            // A script that loops could stall the log. Skip the analysis if there is no log, or the result would change nothing.
             if self.durability.has_log() && !(part.may_take_long || part.needs_pin) {
                 part.may_take_long = self.scripts.analysis(request.command(), args).may_loop;
             }
@@ -258,8 +257,8 @@ impl Shard {
 }
 
 impl Collector<'_> {
-    /// Adds a request to the parts of its stores. `positions` holds its keys' argument indexes, for scripts and
-    /// unsplittable multi-key commands.
+    /// Adds a request to the batch, under each store that has one of its keys. `positions` holds its keys'
+    /// argument indexes, for scripts and unsplittable multi-key commands.
     fn add(&mut self, request: &Decoded, spans: &[Span], positions: &[usize]) -> Reply {
         let reply = match request.traits.class {
             class @ (Class::OneKey | Class::Together | Class::Script) => {

@@ -29,7 +29,7 @@ use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
 const RUNNER: ShardId = ShardId(0);
-/// How long a shard keeps sending scripts to shard 0 after one of its scripts had to wait for the process-wide permit.
+/// How long a shard keeps sending scripts to shard 0 after one of its scripts had to wait for the global lock.
 const DELEGATION_TIME: Duration = Duration::from_millis(100);
 
 impl Shard {
@@ -37,7 +37,8 @@ impl Shard {
         self.exec.batches.delegates_until = self.env.now().monotonic + DELEGATION_TIME;
     }
 
-    /// Sends the leading scripts of the parsed window to shard 0, if that is worthwhile. Returns the offset in `input` where they end.
+    /// Sends the leading scripts among the decoded requests to shard 0, if that is worthwhile. Returns the
+    /// offset in `input` where they end.
     #[inline(never)]
     pub(in crate::exec) fn delegate_scripts(
         &mut self,
@@ -175,7 +176,7 @@ impl Shard {
     }
 }
 
-/// Counts the leading requests of the window that are delegable scripts, and assigns them to shard 0.
+/// Counts the leading decoded requests that are scripts which shard 0 can run, and assigns them to that shard.
 pub(super) fn select_scripts(window: &mut Window, input: &[u8]) -> usize {
     let is_selected = |at: &usize| {
         let request = window.get(*at);

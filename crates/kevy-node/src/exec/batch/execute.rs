@@ -1,4 +1,4 @@
-//! Runs the parts that are queued for a latched store, and returns them to their senders.
+//! Runs the batched requests that are queued for a latched store, and returns the replies to the shards that sent them.
 
 use super::Pipelines;
 use super::part::{Caller, InternalWork, Part, Replies, Share, Step, fetch};
@@ -19,7 +19,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
 
-/// How far a part has run.
+/// The progress through one store's commands (steps) of a batch.
 #[derive(Default)]
 struct Progress {
     /// The number of steps whose arguments have been unpacked.
@@ -139,8 +139,7 @@ impl Shard {
         if part.stamp.sender != self.env.id() {
             fetch(&part.steps);
             fetch(&part.arguments);
-            // Prefetch the input only with two stores. With more, most of it belongs to other
-            // parts.
+            // Prefetch the input only with two stores. With more, most of it belongs to other stores' requests.
             if self.shards() == 2 {
                 fetch(&part.stamp.input);
             }
@@ -164,7 +163,7 @@ impl Shard {
         self.exec.batches.spans = progress.spans;
         self.metrics.settle_stopwatch(&self.env);
         replies.attachments = take(&mut self.exec.attachments);
-        // A part cut short by a shutdown keeps its epoch pinned, so that the other parts of its pipelines never reach the log.
+        // If a shutdown interrupted these requests, their group commit stays open, so the batch's other writes are never logged.
         if !replies.is_abandoned {
             self.serve_after(part, part.steps.len());
             replies.dependencies = self.end_part(id, part.pinned());
@@ -173,7 +172,7 @@ impl Shard {
         part.replies = replies;
     }
 
-    /// Records that a batch part has committed or never will. The last part unpins the batch's epoch, which lets it be logged.
+    /// Records that one store's part of a batch has committed or never will. After the last part, the batch's group commit may be logged.
     fn unpin_part(&mut self, part: &Part) {
         if let Some(pin) = part.stamp.pin.as_ref().filter(|_| part.needs_pin)
             && pin.missing.fetch_sub(1, SeqCst) == 1
@@ -182,7 +181,7 @@ impl Shard {
         }
     }
 
-    /// Runs the steps of one session.
+    /// Runs one session's batched commands on the store of `part`, and appends their replies.
     fn run_steps(
         &mut self,
         part: &Part,
@@ -206,7 +205,7 @@ impl Shard {
         if part.is_slow && steps.start == 0 {
             self.announce_part_if_long(part);
         }
-        // If nobody watches the keys, the effects of many steps are recorded at once.
+        // If nobody watches the keys, the effects of many commands are recorded at once.
         let store = self.stores.get(id);
         let defers_effects = !(store.is_observed() || store.keyspace.has_stagings());
         let is_observed = part.stamp.ticket.is_some()
@@ -249,7 +248,7 @@ impl Shard {
         }
     }
 
-    /// Finds the arguments of the next steps, and prefetches their keys.
+    /// Finds the arguments of the next few batched commands, and prefetches their keys.
     #[inline(never)]
     fn unpack_steps(&mut self, part: &Part, at: &mut Progress) {
         let mut keys = SmallVec::<[&[u8]; 2 * BATCH_KEYS]>::new();
@@ -364,7 +363,7 @@ impl Shard {
         replies.refused.push(step.start);
     }
 
-    /// Refuses the parts queued behind a slow script, except those whose pipelines may already have run in other stores.
+    /// Refuses the batched requests queued behind a slow script, except those whose pipelines may already have run in other stores.
     pub(crate) fn refuse_parts(&mut self, error: &ErrorReply) {
         for id in self.stores.held().to_vec() {
             while let Some(mut part) = self

@@ -1,7 +1,6 @@
-//! Flags stores that are busy with long-running work, so that no batch queues there while it pins a log epoch (decision 0021).
+//! Flags stores that are busy with long-running work, so that no batch queues there while it holds a group commit open (decision 0021).
 //!
-//! Such a pin would keep all later writes out of the log. The batch's requests are returned to their sessions instead,
-//! and only those wait.
+//! That would keep all later writes out of the log. The batch's requests are returned to their sessions instead, and only those wait.
 
 use super::part::Part;
 use crate::clients::Session;
@@ -12,7 +11,8 @@ use kevy_proto::ids::ShardId;
 use kevy_proto::resp::Args;
 
 impl Shard {
-    /// Whether the command with this table index could stall the log, by running long while another shard's batch pins an epoch.
+    /// Whether the command with this table index could stall the log, by running long while another shard's
+    /// batch holds a group commit open.
     #[inline]
     pub(in crate::exec) fn may_delay_pins(&self, index: usize) -> bool {
         self.metrics.grows_with_values(index)
@@ -29,15 +29,15 @@ impl Shard {
         found: Found,
         args: Args<'_>,
     ) {
-        // A request returned from a rejected batch sets no flag. Otherwise pipelines of such requests would keep each
+        // A request from a rejected batch does not flag its stores as busy, or such pipelines would keep each
         // other out of batches forever.
         if session.handed_back.is_none() && self.may_take_long(found, args) {
             self.stores.hold_for_long();
         }
     }
 
-    /// Flags a part's store as busy if the part may run long. Its sender may have found the store latched, and so could
-    /// not check the value sizes.
+    /// Flags a store as busy if its part of a batch may run long. The sending shard may have found the store
+    /// latched, and so could not check the value sizes.
     #[inline(never)]
     pub(super) fn announce_part_if_long(&mut self, part: &Part) {
         let (mut steps, mut keys) = (part.steps.iter(), part.keys(&part.stamp.input));

@@ -49,26 +49,26 @@ use std::sync::atomic::AtomicBool;
 
 /// A batch is submitted without waiting for more connections once its cost per store reaches this many key lookups.
 const FULL_COST: usize = 128;
-/// With at least this many readable connections, even unpipelined requests are batched together. With fewer, the parts
-/// are too small to be worth sending.
+/// With at least this many readable connections, even unpipelined requests are batched together. With fewer,
+/// each store gets too few requests to be worth sending.
 const MANY_CONNECTIONS: usize = 64;
 /// Replaces `MANY_CONNECTIONS` if some active shards accept no connections.
 const MANY_BESIDE_COMPUTE_ONLY: usize = 16;
-/// With more active shards than this, one pipeline splits into parts too small to pay off, unless their cost reaches
-/// `PAYING_COST`.
+/// With more active shards than this, one pipeline gives each store too little work for a batch to pay off,
+/// unless that work reaches `PAYING_COST` key lookups.
 const FEW_SHARDS: u16 = 4;
 const PAYING_COST: usize = 4;
 /// How many empty batches a shard keeps for their buffers.
 const SPARE_BATCHES: usize = 16;
 
-/// The queues of all stores.
+/// Each store's queue of batched requests.
 pub(crate) type Queues = queues::Queues<Box<Part>>;
 
-/// A part of a batch on its way between shards. Hosts only carry it.
+/// One store's part of a batch of requests, on its way between shards. Hosts only carry it.
 #[derive(Debug, Default)]
 pub struct Pipelines(Box<Part>);
 
-// The released type was unwind safe, and must stay so. That is harmless, since a host cannot reach the mutex inside.
+// This type was unwind safe in earlier releases, and must stay so. That is harmless, since a host cannot reach the mutex inside.
 impl std::panic::UnwindSafe for Pipelines {}
 impl std::panic::RefUnwindSafe for Pipelines {}
 
@@ -77,10 +77,10 @@ impl std::panic::RefUnwindSafe for Pipelines {}
 pub(super) struct Batches {
     /// The batch that is being filled. It is never empty, and is not queued at the stores yet.
     open: Option<Batch>,
-    /// The batches that still wait for a part. The last is not `None`.
+    /// The batches that still wait for some store's replies. The last element is not `None`.
     submitted: Vec<Option<Batch>>,
     spare: Vec<Batch>,
-    /// The parts of submitted batches that have run.
+    /// The per-store parts of batches that have run, and whose replies are not delivered yet.
     returned: VecDeque<Box<Part>>,
     /// Sessions whose batched requests have completed.
     released: VecDeque<Slot>,
@@ -94,7 +94,7 @@ pub(super) struct Batches {
     shares_cores: bool,
     /// Until this time, pipelines of scripts that may use undeclared keys are sent to shard 0.
     delegates_until: Instant,
-    /// Why the requests of the current lookahead window are not batched.
+    /// Why the most recently decoded requests are not batched, for the statistics of `INFO`.
     pub(super) route: Route,
     /// The version of the script cache, read before requests were last selected for batching.
     script_version: u64,
@@ -113,11 +113,11 @@ struct Batch {
     requests: Vec<Request>,
     /// The store of each reply to a request that was split, in order.
     sources: Vec<ShardId>,
-    /// The part for each store; `None` while it is queued or running.
+    /// Each store's part of the batch; `None` while it is queued or running.
     parts: Vec<Option<Box<Part>>>,
-    /// The stores whose parts are not empty.
+    /// The stores that have requests in this batch.
     stores: Vec<ShardId>,
-    /// How many parts have not returned yet.
+    /// How many stores have not returned their replies yet.
     missing: usize,
     /// The batch's estimated cost in key lookups, beyond one for each request.
     extra_cost: usize,
@@ -144,7 +144,7 @@ struct Pipeline {
     first_source: usize,
     /// The pipeline's stores, each with the index of the pipeline's next reply in that store's part.
     cursors: SmallVec<[(ShardId, usize); 2]>,
-    /// How many of the pipeline's parts have not run.
+    /// How many stores have not run their requests of this pipeline yet.
     missing: usize,
     scopes: ScopeSet,
     /// How many of the pipeline's commands and transactions span several stores.
@@ -292,7 +292,7 @@ impl Shard {
         self.exec.batches.filling_requests.is_some()
     }
 
-    /// Whether parts of this shard's batches have not come back.
+    /// Whether some store has not returned its replies to a batch of this shard.
     #[inline]
     pub(crate) fn awaits_parts(&self) -> bool {
         !self.exec.batches.submitted.is_empty()
@@ -303,25 +303,25 @@ impl Shard {
         self.exec.batches.released.contains(&slot)
     }
 
-    /// Whether this shard's store has parts to run.
+    /// Whether this shard's store has batched requests to run.
     #[inline]
     pub(crate) fn has_own_parts(&self) -> bool {
         self.stores.has_joined() && self.shared.queues.len(self.env.id()) > 0
     }
 
-    /// Whether [`Shard::advance_batches`] may have something to do.
+    /// Whether there is a batch to submit, or a finished one whose sessions must be answered or resumed.
     #[inline]
     pub(crate) fn has_due_batches(&self) -> bool {
         let batches = &self.exec.batches;
         batches.open.is_some() || !batches.returned.is_empty() || !batches.released.is_empty()
     }
 
-    /// Handles one finished part, resumes one session or submits the open batch. Returns false if there is nothing to do.
+    /// Handles one store's replies to a batch, resumes one session or submits the open batch. Returns false if there is nothing to do.
     #[inline(never)]
     pub(crate) fn advance_batches(&mut self) -> bool {
         let batches = &mut self.exec.batches;
-        // Writes gain from waiting for more requests, because they then share a log frame. Reads gain only if the parts
-        // are small.
+        // Writes gain from waiting for more requests, because they then share a log frame. Reads gain only if
+        // each store would get few requests.
         let is_due = |open: &Batch| {
             open.is_full()
                 || !(batches.is_gathering

@@ -99,8 +99,8 @@ impl Shard {
         }
     }
 
-    /// Serves the clients that the first `steps` commands of a part have unblocked. Their output is ordered after all
-    /// notifications of the unblocking command or transaction, in all stores.
+    /// Serves the clients that the first `steps` commands of one store's part of a batch have unblocked. Their output is
+    /// ordered after all notifications of the unblocking command or transaction, in all stores.
     pub(super) fn serve_after(&mut self, part: &Part, steps: usize) {
         if let Some(last) = part.steps[..steps]
             .last()

@@ -24,27 +24,26 @@ const KEPT_BYTES: usize = 256 * 1024;
 pub(crate) struct Part {
     pub(super) store: ShardId,
     pub(super) stamp: Stamp,
-    /// Set if the part does internal work. It then has no steps and no sender.
+    /// Set for internal work, such as applying log entries. There are then no client commands and no sending shard.
     pub(super) internal_work: Option<InternalWork>,
-    /// The arguments of all steps, in order.
+    /// The arguments of all commands in `steps`, in order.
     pub(super) arguments: Vec<Argument>,
     pub(super) steps: Vec<Step>,
     pub(super) callers: Vec<Caller>,
-    /// For each transaction with steps here: where its `MULTI` and its `EXEC` begin in the input.
+    /// For each transaction with commands for this store: where its `MULTI` and its `EXEC` begin in the input.
     pub(super) transactions: Vec<Range<u32>>,
-    /// How many replies there are beyond one for each step.
+    /// How many replies there are beyond one for each command. `MGET` makes one for each key.
     pub(super) extra_replies: usize,
-    /// What is added to the number of steps in [`Part::cost`].
+    /// The estimated cost in key lookups, beyond one for each command.
     pub(super) extra_cost: usize,
-    /// The part has a request that would hold up the sender, and so is worth waking an inactive
-    /// owner for.
+    /// Whether a request would hold up the sending shard, so that the store's own shard is worth waking even if it is inactive.
     pub(super) is_slow: bool,
-    /// The part has a script with a loop, or a command that is known to walk a large value.
+    /// Whether there is a script with a loop, or a command that is known to traverse a large value.
     pub(super) may_take_long: bool,
     pub(super) writes: bool,
-    /// The part's pipelines also have requests in other parts, so it cannot be refused alone.
+    /// Whether these pipelines also have requests for other stores, so that this store's requests cannot be refused alone.
     pub(super) has_shares: bool,
-    /// Whether one of the part's pipelines writes and spans several stores, so that its parts must commit in the same log epoch.
+    /// Whether one of the pipelines writes and spans several stores, so that all its writes must be logged in one group commit.
     pub(super) needs_pin: bool,
     pub(super) replies: Replies,
 }
@@ -66,7 +65,7 @@ pub(super) struct Stamp {
     /// The requests, as they arrived.
     pub(super) input: Bytes,
     pub(super) unix: UnixMillis,
-    /// The commit epoch for the parts that must be logged together.
+    /// The group commit that is held open for the writes that must be logged together.
     pub(super) pin: Option<Arc<Pin>>,
     /// Orders the batch's notifications and invalidations. Set only if some client can observe their order.
     pub(super) ticket: Option<Arc<Ticket>>,
@@ -76,16 +75,16 @@ pub(super) struct Stamp {
     pub(super) recall: Option<Arc<AtomicBool>>,
 }
 
-/// Keeps a commit epoch from being logged until a batch has committed. The parts share one pin, so that they need not
-/// update a process-wide counter.
+/// Keeps a group commit (epoch) from being logged until a batch has committed. The batch's per-store parts
+/// share one pin, so that they need not update a process-wide counter.
 #[derive(Debug)]
 pub(super) struct Pin {
     pub(super) epoch: u64,
-    /// How many of the parts have not committed.
+    /// How many stores have not committed their part of the batch.
     pub(super) missing: AtomicUsize,
 }
 
-/// A request, with only those of its keys that are in the part's store.
+/// A batched request, reduced to the keys that are in one store.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Step {
     /// Where the request begins in the input.
@@ -149,7 +148,7 @@ pub(super) enum Share {
     Further,
 }
 
-/// The state of the session that sent a run of consecutive steps.
+/// The state of the session that sent a run of consecutive commands in a batch.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Caller {
     /// The number of its pipeline in the batch.
@@ -164,7 +163,7 @@ pub(super) struct Caller {
     pub(super) longest_reply_bytes: usize,
 }
 
-/// The results of running a part.
+/// The results of running one store's part of a batch.
 #[derive(Debug, Default)]
 pub(super) struct Replies {
     /// The process has stopped in the middle of a script. There are no replies, and nothing was logged.
@@ -192,7 +191,7 @@ impl Part {
         })
     }
 
-    /// The epoch that stays pinned until the part has committed.
+    /// The group commit (epoch) that stays open until these requests have committed, if they need one.
     #[inline]
     pub(super) fn pinned(&self) -> Option<u64> {
         self.stamp
@@ -202,8 +201,8 @@ impl Part {
             .map(|pin| pin.epoch)
     }
 
-    /// Whether queueing the part flags its store as busy with long work. A part that pins an epoch does not: it delays
-    /// the log anyway, so further pins add no delay.
+    /// Whether queueing these requests flags their store as busy with long work. They do not if they hold a
+    /// group commit open: they then delay the log anyway, so further batches add no delay.
     pub(super) fn is_long_work(&self) -> bool {
         self.may_take_long && !self.needs_pin
     }
@@ -267,13 +266,13 @@ pub(super) fn fetch<T: Copy>(items: &[T]) {
 }
 
 impl super::Queues {
-    /// The earliest epoch that a queued part of a latched store has pinned.
+    /// The earliest group commit (epoch) that a batch queued for `store` holds open. The caller must hold the store's latch.
     #[inline]
     pub(in crate::exec) fn first_pinned(&self, store: ShardId) -> Option<u64> {
         (self.len(store) > 0).then(|| self.find(store, |part| part.pinned()))?
     }
 
-    /// The number of the first ticket among the queued parts of a latched store.
+    /// The position in the notification order of the first batch queued for `store` that has one. The caller must hold the store's latch.
     pub(in crate::exec) fn first_ticket(&self, store: ShardId) -> Option<u64> {
         (self.len(store) > 0)
             .then(|| self.find(store, |part| Some(part.stamp.ticket.as_ref()?.number)))?

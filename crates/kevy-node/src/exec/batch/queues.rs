@@ -41,8 +41,8 @@ impl<T> Queues<T> {
         stores.iter().any(|store| self.len(*store) > 0)
     }
 
-    /// Counts the queued parts of each latched store that must run before the caller's command. Several stores need the permit: otherwise
-    /// a batch could arrive between two counts and run in only one store. Returns `None` if `try_permit` fails.
+    /// Counts the queued batch parts of each latched store that must run before the caller's command. Several stores need the global lock
+    /// (the permit): otherwise a batch could arrive between two counts and run in only one store. Returns `None` if `try_permit` fails.
     pub(crate) fn cut(
         &self,
         stores: &[ShardId],

@@ -23,7 +23,7 @@ use smallvec::SmallVec;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::SeqCst;
 
-/// How many parts may wait for one store. Beyond that shard 0 helps to apply them.
+/// How many groups of log effects may wait for one store. Beyond that shard 0 helps to apply them.
 const QUEUED_REPLAYS: usize = 4;
 /// An effect of at least this size is applied in place instead of being copied to a store's queue.
 const LONG_EFFECT_BYTES: usize = 256 * 1024;
@@ -35,7 +35,7 @@ pub(crate) enum Target {
     Start,
     /// A second keyspace that will replace the live one.
     Beside(Replacement),
-    /// The live keys of a replica. Reads wait for this log epoch, and watching, tracking and blocked clients are notified.
+    /// The live keys of a replica. Reads wait for this group commit, and watching, tracking and blocked clients are notified.
     Stream(u64),
 }
 
@@ -159,7 +159,7 @@ impl Shard {
         }
     }
 
-    /// Queues the grouped effects as one batch, under the permit. Returns each store's effect count.
+    /// Queues the grouped effects as one batch, and returns each store's effect count. The caller must hold the global lock (the permit).
     fn push_sorted(&mut self, sorter: &mut Sorter) -> SmallVec<[(ShardId, u64); 8]> {
         let all = (0..).map(ShardId).zip(&sorter.by_store);
         let shares: SmallVec<_> = all
@@ -240,7 +240,7 @@ impl Shard {
         is_ready && !self.stores.is_store_claimed()
     }
 
-    /// Applies entries logged in `epoch`, after [`Shard::prepare_for_entries`]. Leaves no latch held.
+    /// Applies the primary's entries, logged here in group commit `epoch`, after [`Shard::prepare_for_entries`]. Leaves no latch held.
     pub(crate) fn apply_entries(&mut self, mut sorter: Sorter, entries: &[Incoming], epoch: u64) {
         sorter.target = Target::Stream(epoch);
         if !self.stores.is_exclusive() {
@@ -275,8 +275,8 @@ impl Shard {
         self.stores.release();
     }
 
-    /// Applies one effect while all stores are latched. [`Shard::announce_routed`] notifies clients later, because a
-    /// following label record may still rename the effect's keyspace event.
+    /// Applies one effect while all stores are latched. [`Shard::announce_routed`] notifies clients later,
+    /// because the next record may still change the name of the effect's keyspace event.
     fn apply_routed(&mut self, route: Route, target: Target, effect: Args<'_>, encoded: &[u8]) {
         let (map, requests) = (self.env.map(), Requests::encoded(1, encoded));
         match route {
@@ -289,8 +289,8 @@ impl Shard {
                 }
             }
             Route::Borrowing(host) => {
-                // A rename is logged without an event label. The executing store records the event for the new key,
-                // which must stay in order with that key's other events.
+                // Notify at once for a rename, since no later record changes its event name. The executing
+                // store records the new key's event, which must stay in order with that key's other events.
                 let is_rename = split_effect(effect).1.at(0) != DERIVE;
                 if is_rename {
                     self.announce_routed(target);
@@ -323,7 +323,7 @@ impl Shard {
 
     /// Applies one queued group of effects to its latched store.
     pub(super) fn run_replay(&mut self, id: ShardId, replay: &Replay) -> Dependencies {
-        // As within an entry, the events of one store follow those of the store before it.
+        // Keyspace events are ordered by store number, as the writes within a log entry are.
         self.clients.advance_position(id.0.into());
         self.exec.asker = Asker::default();
         self.apply_effects(id, replay.target, &replay.effects.requests());
@@ -368,7 +368,7 @@ impl Shard {
         let is_lending = self.stores.is_exclusive() && self.shards() > 1;
         let (store, effects) = self.stores.with_effects(id);
         effects.want(store.is_observed() || is_lending);
-        // A chunk of a large value under a hidden key is invisible, so reads need not wait for its epoch.
+        // A chunk of a large value under a hidden key is invisible, so reads need not wait until it is logged.
         if !is_hidden_piece(*requests) {
             store.log.show(epoch);
         }
@@ -401,7 +401,7 @@ impl Shard {
         }
         let store = self.stores.get(id);
         store.prepare_for_flush(self.env.now());
-        // The compact scoped form is safe here: a replica's own effects only serve to notify clients.
+        // A flush of scopes need not list each key here: a replica's own effects only serve to notify clients.
         store.keyspace.allow_scoped_effects(true);
         if id == ShardId(0) {
             self.clients.invalidate_all_caches(&self.env);
@@ -441,7 +441,8 @@ impl Shard {
         request
     }
 
-    /// Drains all queues. Returns `target`'s key count, or the request that failed. All stores stay latched.
+    /// Applies the log effects that are still queued at the stores. Returns `target`'s key count, or the
+    /// request that failed. All stores stay latched.
     pub(crate) fn finish_replays(&mut self, target: Target) -> Result<u64, String> {
         self.latch_all();
         let ids = self.env.all_shards();

@@ -61,7 +61,7 @@ impl Shard {
         }
     }
 
-    /// Batches the leading requests of the parsed window, if that is worthwhile. Returns the offset in `input` where they end.
+    /// Batches the leading decoded requests of `window`, if that is worthwhile. Returns the offset in `input` where they end.
     #[inline]
     pub(in crate::exec) fn batch_window(
         &mut self,
@@ -78,7 +78,7 @@ impl Shard {
         self.delegate_scripts((session, decoder), window, input)
     }
 
-    /// How many requests at the front of a new window are better run in a batch.
+    /// How many of the newly decoded requests, counted from the first, are better run in a batch.
     #[inline]
     fn worth_batching(&mut self, session: &Session, window: &mut Window, input: &[u8]) -> usize {
         let is_forced = self.env.forces_batch()
@@ -94,7 +94,7 @@ impl Shard {
         if window.len() < shortest && !is_forced {
             return 0;
         }
-        // With one active shard no part runs on another core, and only writes gain by a batch: each store commits them together.
+        // With one active shard nothing runs on another core, and only writes gain by a batch: each store commits them together.
         if self.env.spread().active_shards == 1
             && !is_forced
             && !(0..window.len()).any(|at| window.get(at).traits.may_write)
@@ -130,7 +130,7 @@ impl Shard {
         store.is_some_and(|store| store.0 >= self.env.settings().accepting_shards())
     }
 
-    /// Counts the leading requests of the window that can run in a batch, and records the store of each single-store request.
+    /// Counts the leading decoded requests that can run in a batch, and records the store of each single-store request.
     pub(in crate::exec) fn select_requests(
         &mut self,
         session: &Session,
@@ -180,7 +180,7 @@ impl Shard {
                     is_in_multi = true;
                     None
                 }
-                // An empty transaction would have no part to wait for.
+                // An empty transaction is not batched, since no store would reply to it.
                 Class::Exec if is_in_multi && at > count + 1 => {
                     is_in_multi = false;
                     None
@@ -223,8 +223,8 @@ impl Shard {
         if analysis.confinement != Confinement::Keys || !self.locate_request(window, at, input) {
             return Some(Route::Script);
         }
-        // Parts run in parallel, so they could not return `OOM` for exactly the requests after a large allocation. Nor
-        // can they refuse a transaction.
+        // Stores run a batch in parallel, so they could not return `OOM` for exactly the requests after a
+        // large allocation. Nor can they refuse a transaction.
         ((analysis.may_amplify || is_in_multi) && self.may_run_out_of_memory())
             .then_some(Route::Memory)
     }
@@ -266,7 +266,7 @@ impl Shard {
         store.inspect(|store| window.locate(at, *store)).is_some()
     }
 
-    /// Whether other clients of this shard gain if the owner of a store runs a slow command.
+    /// Whether passing a slow command to the shard that owns store `id` would spare other clients of this shard the wait.
     pub(in crate::exec) fn spares_clients(&self, id: ShardId) -> bool {
         id != self.env.id() && self.clients.connected() > 1
     }

@@ -14,9 +14,9 @@ use smallvec::SmallVec;
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 
-/// How many parts may wait for one store. Further requests wait in their sessions, which are then no longer read.
+/// How many batches may wait for one store. Further requests wait in their sessions, which are then no longer read.
 pub(super) const QUEUED_PARTS: usize = 1024;
-/// The lowest cost, in key lookups, at which a part is worth waking its store's shard for.
+/// The lowest cost, in key lookups, at which a store's part of a batch is worth waking that store's shard for.
 pub(super) const OWNER_COST: usize = 48;
 /// The estimated growth of memory for each byte of requests.
 const GROWTH_PER_BYTE: u64 = 16;
@@ -69,7 +69,8 @@ impl Shard {
         self.has_room_for(bytes) || self.may_evict_in_parts()
     }
 
-    /// Whether all requests of the batch may run. The caller holds the permit in shared mode, so no other shard can change the answer.
+    /// Whether all requests of the batch may run. The caller must hold the global lock (the permit) in shared
+    /// mode, so no other shard can change the answer.
     fn admits_batch(&mut self, batch: &Batch) -> bool {
         self.stores.refresh_admission();
         let writers = batch.parts().filter(|part| part.writes).count();
@@ -83,7 +84,7 @@ impl Shard {
                 .all(|part| self.admits_part(part, &batch.input))
     }
 
-    /// Whether batching is possible: there is no closed store, pause, monitor or slow script.
+    /// Whether batching is possible: there is no reload, pause, monitor or slow script.
     pub(super) fn admits_batches(&self) -> bool {
         !(self.is_closed()
             || self.clients.has_pause()
@@ -98,8 +99,8 @@ impl Shard {
             && !(part.writes && ordered.any() && part.keys(input).any(is_awaited))
     }
 
-    /// Queues the parts of a batch. Returns false if it would pin a log epoch while waiting for long-running work,
-    /// which would stall all writes.
+    /// Queues a batch at its stores. Returns false if it would hold a group commit open while it waits for
+    /// long-running work, which would stall all writes.
     fn enqueue(&mut self, batch: &mut Batch) -> bool {
         let pins = batch.parts().filter(|part| part.needs_pin).count()
             * usize::from(self.durability.has_log());
@@ -113,7 +114,7 @@ impl Shard {
         } = batch;
         let (mut is_admitted, shard, stores) = (false, &*self, &*stores);
         self.shared.queues.push_all(stores, || {
-            // A slow command that flags its store after this check finds the batch in the queue, and runs it first.
+            // A slow command that flags its store as busy after this check finds the batch in the queue, and runs it first.
             let mut all = stores.iter().filter_map(|id| parts[id.index()].as_ref());
             is_admitted = pins == 0
                 || !all.any(|part| part.needs_pin && shard.stores.has_long_work(part.store));
@@ -158,15 +159,14 @@ impl Shard {
         is_admitted
     }
 
-    /// Whether an injected bug reorders parts. The simulator must catch it by what clients see, not
-    /// by the log's assertion.
+    /// Whether an injected bug reorders batched requests. The simulator must catch it by what clients see, not by the log's assertion.
     fn breaks_order(&self) -> bool {
         self.env.is_mutant(Mutation::OppositeOrders)
             || self.env.is_mutant(Mutation::HalfVisibleBatch)
     }
 
-    /// Runs the small parts of other stores and the parts of inactive shards, and wakes the owning shards for the rest.
-    /// This shard's own part runs only after those wake-ups are sent.
+    /// Starts a queued batch. This shard runs the requests of stores that have few or whose shard is inactive, and wakes the
+    /// owning shards for the rest. Its own store's requests run only after those wake-ups are sent.
     fn start_parts(&mut self, costs: &[(ShardId, usize, bool)]) {
         let (own, mut has_woken) = (self.env.id(), false);
         for &(store, cost, is_slow) in costs.iter().filter(|(store, ..)| *store != own) {

@@ -101,8 +101,8 @@ pub(super) fn info(
 }
 
 impl Shard {
-    /// Renders all sections from the summaries that the shards last published, or `None` until all have. This shard's
-    /// store is latched.
+    /// Renders all sections from the summaries that the shards last published, or `None` until all have. This
+    /// shard's store must be latched.
     pub(crate) fn published_info(&self) -> Option<String> {
         let summaries = (0..self.shards()).map(ShardId).map(|id| {
             if id == self.env.id() {

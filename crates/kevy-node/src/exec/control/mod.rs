@@ -50,7 +50,7 @@ pub(crate) enum ControlMessage {
     Demoted,
     /// The function libraries have changed, and must be sent to the other members.
     LibrariesChanged,
-    /// Read all connections once more, and reply with `BarrierPassed`.
+    /// Read all connections once more, so that a `PUBLISH` misses no unread `SUBSCRIBE`, and reply with `BarrierPassed`.
     Barrier,
     BarrierPassed,
     /// Close the replication links to the primary or to the replicas.

@@ -24,7 +24,7 @@ pub(in crate::exec) type Questions = BTreeMap<u64, Pending>;
 /// One query to the shards, whose result becomes part of a client's reply.
 #[derive(Debug)]
 pub(in crate::exec) struct Asking {
-    /// The part of the reply between the previous question and this one.
+    /// The reply bytes that go between the previous query's result and this one's.
     before: BytesMut,
     question: Question,
     finish: Finish,
@@ -46,10 +46,10 @@ pub(in crate::exec) struct Pending {
     connection: ConnectionId,
     reply_number: u64,
     reply: BytesMut,
-    /// The remaining questions. The first has been sent.
+    /// The remaining queries to the shards. The first has been sent.
     questions: VecDeque<Asking>,
     answers: BTreeMap<ShardId, Answer>,
-    /// The part of the reply after the last question's result.
+    /// The part of the reply after the last query's result.
     rest: BytesMut,
 }
 
@@ -189,7 +189,7 @@ impl Shard {
         }
     }
 
-    /// Drops a reply that has outgrown the output limit, or whose client is gone. Its other questions are still asked.
+    /// Drops a reply that has outgrown the output limit, or whose client is gone. Its remaining queries are still sent to the shards.
     fn limit_pending(&mut self, pending: &mut Pending) {
         let session = self
             .clients

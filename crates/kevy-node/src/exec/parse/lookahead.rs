@@ -9,9 +9,9 @@ use kevy_proto::ids::ShardId;
 use kevy_proto::resp::{Args, Decoder, Span};
 use kevy_proto::slot::SlotMap;
 
-/// A request with more arguments ends the window, and is decoded alone.
+/// A request with more arguments is not decoded in advance, and neither are those after it.
 const MOST_ARGUMENTS: usize = 1024;
-/// The lookahead stops at this many arguments in total, even within a transaction.
+/// Decoding in advance stops at this many arguments in total, even within a transaction.
 const WINDOW_ARGUMENTS: usize = 4096;
 
 /// The requests that were decoded ahead and have not run yet. Their spans refer to the input being processed.
@@ -22,7 +22,7 @@ pub(in crate::exec) struct Window {
     taken: usize,
 }
 
-/// A decoded request in the window.
+/// A request that was decoded in advance.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::exec) struct Decoded {
     spans: (u32, u32),
@@ -93,7 +93,7 @@ impl Window {
         self.requests[self.taken + at].store = Some(store);
     }
 
-    /// Drops the next request from the window after it has run.
+    /// Drops the first decoded request, after it has run.
     #[inline]
     pub(in crate::exec) fn advance(&mut self) {
         self.taken += usize::from(!self.is_empty());
@@ -138,7 +138,8 @@ impl Window {
 }
 
 impl Shard {
-    /// Fills `window` from `position` on. Stops at a request that is incomplete, needs the full decoder, or is not a valid command.
+    /// Decodes requests into `window`, from `position` on. Stops at a request that is incomplete, needs the
+    /// full decoder, or is not a valid command.
     #[inline]
     pub(in crate::exec) fn look_ahead(
         &mut self,

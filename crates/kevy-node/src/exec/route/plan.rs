@@ -16,13 +16,13 @@ impl Shard {
             .locate(command, args, self.env.map(), self.env.id())
     }
 
-    /// Whether the planned command has one key, and came to the port of a shard that does not own it.
+    /// Whether the current command has one key, and came to the port of a shard that does not own it.
     #[inline]
     fn is_at_other_port(&self, session: &Session) -> bool {
         matches!((session.peer.door, self.exec.plan.keys()), (ConnectionKind::Shard(door), [(_, owner)]) if door != *owner)
     }
 
-    /// Decides whether the planned command is redirected. The answer is kept, because the master may change before the command runs.
+    /// Decides whether the current command gets `-MOVED`. The answer is kept, because the master may change before the command runs.
     #[inline]
     pub(in crate::exec) fn decide_redirection(&mut self, session: &Session) -> bool {
         if !self.is_at_other_port(session) {
@@ -32,7 +32,7 @@ impl Shard {
         !self.exec.serves_all_slots
     }
 
-    /// The answer of [`Shard::decide_redirection`].
+    /// Whether the current command gets `-MOVED`, as [`Shard::decide_redirection`] has decided.
     #[inline]
     pub(in crate::exec) fn is_redirected(&self, session: &Session) -> bool {
         self.is_at_other_port(session) && !self.exec.serves_all_slots

@@ -22,7 +22,7 @@ use std::sync::Arc;
 pub const AWAITED_KEYS_PER_CONNECTION: usize = 65_536;
 
 impl Shard {
-    /// Runs a planned command that may have to wait.
+    /// Runs a blocking command such as `BLPOP`, and blocks the session if there is no data for it. Its keys must already be located.
     pub(in crate::exec) fn run_or_block(&mut self, session: &mut Session, call: Call<'_>) {
         if call.args.len() > AWAITED_KEYS_PER_CONNECTION {
             return self.reply_error(session, &ErrorReply::text("ERR too many keys to wait for"));
@@ -41,8 +41,8 @@ impl Shard {
         }
     }
 
-    /// Whether a blocked client needs the process-wide permit even for one store: its reply must be ordered among push
-    /// messages, or serving it may unblock others.
+    /// Whether a blocked client needs the global lock even for one store: its reply must be ordered among
+    /// push messages, or serving it may unblock others.
     pub(in crate::exec) fn waits_in_order(&self, session: &Session, command: &Command) -> bool {
         self.shards() > 1 && (session.is_listening() || command.kind() == Kind::Transfer)
     }
@@ -211,7 +211,7 @@ impl Shard {
             is_refused: false,
         };
         self.measure_by_name(waiter.command.name);
-        // The waiter's reply precedes the invalidations that it causes.
+        // The unblocked client's reply precedes the invalidations that it causes.
         let place = self.clients.next_mail_place();
         let admitted = self.admit_access(waiter.command.flags, false);
         if let Err(error) = admitted.and_then(|()| self.admit_keys(waiter.command, args)) {

@@ -119,7 +119,7 @@ impl kevy_member::Stores for Lent<'_> {
 }
 
 impl kevy_member::group::Host for Lent<'_> {
-    /// Logs all pending commits. No batch can hold any back, since this shard has the permit and has drained the stores' queues.
+    /// Logs all pending commits. No batch can hold any back, since this shard has the global lock and has drained the stores' queues.
     fn log_commits(&mut self) -> bool {
         let Shard {
             env,

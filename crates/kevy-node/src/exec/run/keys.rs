@@ -61,7 +61,7 @@ impl Shard {
         )
     }
 
-    /// As [`Shard::run_command`], for the command that was planned last.
+    /// As [`Shard::run_command`], for a command whose keys were already mapped to their stores in `exec.plan`.
     #[inline]
     pub(in crate::exec) fn run_planned(
         &mut self,

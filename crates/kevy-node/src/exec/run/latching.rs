@@ -1,4 +1,4 @@
-//! Acquires store latches and the process-wide permit. A shard that latches a store runs its queued batch work before using it.
+//! Acquires store latches and the global lock (the *permit*). A shard that latches a store runs its queued batch work before using it.
 
 use crate::base::Mutation;
 use crate::shard::Shard;
@@ -16,7 +16,7 @@ pub(in crate::exec) enum Unavailable {
 }
 
 impl Shard {
-    /// Latches the wanted stores unless another shard holds one of them.
+    /// Latches the stores that the request needs, unless another shard holds one of them.
     #[inline]
     pub(in crate::exec) fn try_acquire(&mut self) -> bool {
         let wanted = &self.exec.unit.wanted;
@@ -28,7 +28,7 @@ impl Shard {
         false
     }
 
-    /// Latches the wanted stores. A command that may block on keys of several stores also takes the process-wide permit.
+    /// Latches the stores that the request needs. A command that may block on keys of several stores also takes the global lock.
     #[inline]
     pub(in crate::exec) fn acquire(&mut self, may_wait: bool) -> Result<(), Unavailable> {
         let wanted = &self.exec.unit.wanted;
@@ -43,7 +43,7 @@ impl Shard {
         self.acquire_in_order()
     }
 
-    /// Takes the permit, and then the wanted stores.
+    /// Takes the global lock, and then latches the stores that the request needs. Only that lock's holder may wait for several latches.
     pub(in crate::exec) fn acquire_in_order(&mut self) -> Result<(), Unavailable> {
         self.acquire_permit()?;
         for at in 0..self.exec.unit.wanted.len() {
@@ -52,7 +52,7 @@ impl Shard {
         Ok(())
     }
 
-    /// Takes the permit and every store, for a request that may use stores other than the wanted ones.
+    /// Takes the global lock and latches every store, for a request whose stores are not all known in advance.
     pub(in crate::exec) fn acquire_all(&mut self) -> Result<(), Unavailable> {
         self.acquire_permit()?;
         if !self.stores.is_exclusive() {
@@ -64,7 +64,7 @@ impl Shard {
         Ok(())
     }
 
-    /// Releases the stores in use, and takes the process-wide permit.
+    /// Releases the stores in use, and takes the global lock (the permit).
     #[inline]
     pub(in crate::exec) fn acquire_permit(&mut self) -> Result<(), Unavailable> {
         self.stores.release_stores();
@@ -74,7 +74,7 @@ impl Shard {
         self.wait_unless_busy(|stores| Ok(stores.wait_for_permit()))
     }
 
-    /// Releases all locks, and takes the process-wide permit in shared mode.
+    /// Releases all locks, and takes the global lock (the permit) in shared mode.
     pub(in crate::exec) fn share_permit(&mut self) -> Result<(), Unavailable> {
         self.stores.release();
         if !self.stores.try_share_permit() {
@@ -162,7 +162,7 @@ impl Shard {
         self.stores.get(id)
     }
 
-    /// Releases all locks and takes the process-wide permit. Must not be called during a command.
+    /// Releases all locks and takes the global lock (the permit). Must not be called during a command.
     pub(crate) fn take_permit(&mut self) {
         self.stores.release();
         if !self.stores.try_permit() {
@@ -170,7 +170,7 @@ impl Shard {
         }
     }
 
-    /// Takes the process-wide permit and latches every store. Must not be called during a command.
+    /// Takes the global lock (the permit) and latches every store. Must not be called during a command.
     pub(crate) fn latch_all(&mut self) {
         self.take_permit();
         let Ok(()) = self.latch_every_store::<std::convert::Infallible>(|shard, id| {
@@ -191,8 +191,8 @@ impl Shard {
             && self.latch_every_store(latch).is_ok()
     }
 
-    /// Begins a command, transaction or script on the latched stores: fixes its time, runs earlier queued batch work,
-    /// and refreshes the restrictions. Returns false if that needs the permit and another shard holds it.
+    /// Begins a command, transaction or script on the latched stores: fixes its time, runs earlier queued batch work, and
+    /// rereads which commands are refused. Returns false if that needs the global lock and another shard holds it.
     #[inline]
     pub(in crate::exec) fn begin_unit(&mut self) -> bool {
         // The clock is read before the queues, so a batch that is queued afterwards cannot have an earlier time.
@@ -211,7 +211,7 @@ impl Shard {
         }
         let held = SmallVec::<[_; 8]>::from_slice(self.stores.held());
         if held.len() > 1 && !self.stores.has_permit() {
-            // If all queues are empty after this, the command is serialized at that moment and does not need the permit.
+            // Run the queued batches. If no new one has arrived by then, the command needs no global lock to be ordered after them.
             held.iter().for_each(|id| self.run_parts(*id));
             self.env.set_unix(self.stores.time());
             if !self.shared.queues.has_parts(&held) {

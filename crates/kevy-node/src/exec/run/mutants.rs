@@ -10,24 +10,24 @@ use kevy_proto::resp::{Args, Encoder};
 use kevy_proto::time::Instant;
 use std::time::Duration;
 
-/// How long an injected bug keeps a commit epoch out of the log. It models a descheduled thread.
+/// How long an injected bug keeps a group commit out of the log. It models a descheduled thread.
 const PIN_TIME: Duration = Duration::from_millis(10);
 
 /// The state that injected bugs keep across event-loop iterations.
 #[derive(Debug, Default)]
 pub(in crate::exec) struct Mutants {
-    /// An epoch that stays pinned, and until when.
+    /// The group commit (epoch) that an injected bug keeps out of the log, and until when.
     pinned: Option<(u64, Instant)>,
     /// The primary's latest effects for one store, which the `ShardAhead` bug applies late.
     pub(in crate::exec) withheld: Records,
 }
 
 impl Shard {
-    /// Commits the staged effects in the wrong epochs, if that bug is injected. Returns whether it did.
+    /// Puts the command's writes into the wrong group commits, if that bug is injected. Returns whether it did.
     #[inline]
     pub(super) fn commit_as_mutant(&mut self) -> bool {
         if self.env.is_mutant(Mutation::EarlyEpoch) {
-            // The bug: later commands reuse this epoch, although it was chosen before they took their latches.
+            // The bug: later commands join this group commit, although it was chosen before they took their latches.
             let epoch = self.pin_for_a_while();
             self.commit_held(epoch);
             return true;
@@ -86,7 +86,7 @@ impl Shard {
         self.exec.mutants.pinned.get_or_insert_with(pin).0
     }
 
-    /// Unpins the epoch that an injected bug holds, once `PIN_TIME` has passed.
+    /// Releases the group commit that an injected bug holds open, once `PIN_TIME` has passed.
     pub(crate) fn end_turn_as_mutant(&mut self) {
         let now = self.env.now().monotonic;
         if let Some((epoch, _)) = self.exec.mutants.pinned.take_if(|(_, until)| *until <= now) {

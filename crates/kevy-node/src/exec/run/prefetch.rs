@@ -72,7 +72,7 @@ impl Prefetcher {
         is_latched
     }
 
-    /// Starts prefetching all keys of the short multi-key writes, such as `MSET`, at the front of the window.
+    /// Starts prefetching all keys of the short multi-key writes, such as `MSET`, at the front of the decoded requests.
     #[inline(never)]
     fn begin_short_writes(
         &mut self,

@@ -26,9 +26,9 @@ use std::time::Duration;
 
 /// How many sessions of a shard may copy large values to the log at a time. The others wait in line.
 const STAGING_SESSIONS: usize = 4;
-/// How many renames of one `EXEC` or script are staged.
+/// How many renames of one `EXEC` or script may have their large values logged in chunks beforehand.
 pub(in crate::exec) const RENAMES_PER_REQUEST: usize = 8;
-/// How often staging a value is attempted. A value that keeps being replaced is then logged in one piece.
+/// How often logging a renamed value in chunks is attempted. A value that keeps being replaced is then logged in one piece.
 const ATTEMPTS: u32 = 3;
 /// How many logged chunks of a session may wait for the disk or for replicas. They delay other clients' replies.
 const UNSETTLED_PIECES: usize = 4;
@@ -50,7 +50,7 @@ struct Waiter {
     connection: ConnectionId,
     slot: Slot,
     renames: Vec<Rename>,
-    /// The commit epochs of the chunks that the session logged last.
+    /// The group commits (epochs) of the chunks that the session logged last.
     pieces: VecDeque<u64>,
     replicas: ReplicaWindow<Piece>,
     rests_until: Instant,
@@ -59,7 +59,7 @@ struct Waiter {
 /// The position of one chunk of a large value in the streams to replicas and followers.
 #[derive(Debug)]
 struct Piece {
-    /// The stream offset just before the piece.
+    /// The stream offset just before the chunk.
     offset: u64,
     epoch: u64,
     scopes: ScopeSet,
@@ -322,7 +322,7 @@ impl Shard {
         let is_due = waiter.rests_until <= self.env.now().monotonic
             && self.has_room_for_piece(&waiter)
             && !self.waits_for_replicas(&mut waiter);
-        // If staging is no longer allowed, the wait ends and the request takes the normal path.
+        // If chunks may no longer be logged, the wait ends and the request takes the normal path.
         let is_over = !self.may_stage() || (is_due && self.stage_pieces(&mut waiter));
         self.stores.release();
         if !is_over {
@@ -332,7 +332,7 @@ impl Shard {
         if let Some(session) = self.clients.session_of(waiter.connection) {
             session.may_batch = false;
         }
-        // `admitted` keeps the request from being staged again while its session resumes.
+        // `admitted` keeps the resumed request from waiting for its values to be logged a second time.
         self.exec.renames.admitted = Some(waiter.connection);
         self.unpark(waiter.slot);
         self.exec.renames.admitted = None;
@@ -364,7 +364,8 @@ impl Shard {
                 let shown = log.shown();
                 log.staged.extend(effects.encoded());
                 let scopes = self.stores.note_changed_scopes(false);
-                // The permit is held and the queues are empty, so no batch has pinned an earlier epoch for this store.
+                // Use the current group commit. No batch holds an earlier one open here: the global lock is
+                // held, and the queues are empty.
                 let epoch = self.stores.commit(destination, |open| open);
                 self.stores.get(destination).log.hide_behind(shown);
                 if waiter.pieces.len() == UNSETTLED_PIECES {

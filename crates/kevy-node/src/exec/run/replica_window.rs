@@ -15,7 +15,7 @@ const REPLICA_TIMEOUT: Duration = Duration::from_secs(10);
 /// The chunks of one session's large values that some replica has not applied yet.
 #[derive(Debug)]
 pub(in crate::exec) struct ReplicaWindow<P> {
-    /// The unacknowledged pieces, which add up to at most half of the backlog's size.
+    /// The unacknowledged chunks, which add up to at most half of the backlog's size.
     pieces: VecDeque<Piece<P>>,
     bytes: usize,
     /// A replica was too slow, and is no longer waited for.
@@ -50,7 +50,7 @@ impl<P> ReplicaWindow<P> {
         }
     }
 
-    /// Whether the next piece must wait. `backlog_bytes` is the size of the backlog.
+    /// Whether the next chunk of a large value must wait for the replicas to catch up. `backlog_bytes` is the size of the backlog.
     pub(in crate::exec) fn poll_full(
         &mut self,
         is_applied: impl Fn(&P) -> bool,
@@ -102,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn each_acknowledgement_admits_one_more_piece_of_a_large_value() {
+    fn each_replica_acknowledgement_lets_a_rename_log_one_more_chunk() {
         let (mut window, mut progress) = (ReplicaWindow::new(), StreamProgress::default());
         assert_eq!(admitted(&mut window, &mut progress, 0), 8);
         progress.slowest = 3;
@@ -113,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn the_window_stops_waiting_for_a_silent_replica_after_half_a_backlog() {
+    fn a_chunked_rename_stops_waiting_for_a_silent_replica_after_half_a_backlog() {
         let (mut window, mut progress) = (ReplicaWindow::new(), StreamProgress::default());
         let times = [0, 199, 200, 400, 600, 9_999, 10_000];
         let counts = times.map(|millis| admitted(&mut window, &mut progress, millis));

@@ -25,7 +25,7 @@ struct Latched<'a> {
 }
 
 impl Shard {
-    /// Runs the planned command.
+    /// Runs a command on the stores that `exec.plan` lists, and appends its reply. The caller must have latched them.
     pub(super) fn run_sharded(&mut self, call: Call<'_>, out: &mut BytesMut) -> Ran {
         let Call {
             command,

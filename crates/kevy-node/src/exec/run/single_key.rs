@@ -54,7 +54,8 @@ impl Shard {
             && !self.stores.ordered_keys().any()
     }
 
-    /// Whether a request can take the fast path: it is not refused, not better run by the store's owner, and not long work.
+    /// Whether a request can take the fast path: it is not refused, not better run by the store's owner, and
+    /// not slow enough to stall the log.
     #[inline(never)]
     fn is_quick_and_admitted(
         &mut self,

@@ -19,11 +19,11 @@ const UNREPLICATED: ErrorReply = ErrorReply::text(
 pub(in crate::exec) struct Unit {
     /// The stores that the request is known to need, in any order and perhaps repeated.
     pub(in crate::exec) wanted: Vec<ShardId>,
-    /// The writes that the unit's replies have to wait for.
+    /// The writes that must be durable and replicated before the replies are sent.
     pub(in crate::exec) dependencies: Dependencies,
-    /// `maxmemory` was exceeded when it began, and nothing could be evicted.
+    /// `maxmemory` was exceeded when the request began, and nothing could be evicted.
     pub(in crate::exec) is_out_of_memory: bool,
-    /// The unit has run a write command, so its reply waits for the followers of scopes.
+    /// The request has run a write command, so its reply waits for the followers of scopes.
     pub(in crate::exec) has_written: bool,
     /// The database of the running command.
     pub(in crate::exec) selection: Selection,
@@ -33,7 +33,7 @@ pub(in crate::exec) struct Unit {
     pub(in crate::exec) scanned_store: Option<ShardId>,
     /// Whether the request came through a port that acts as a separate cluster node (`[cluster] node_local`).
     pub(in crate::exec) is_node_local: bool,
-    /// The time that `TIME` returns in this unit. As in Redis, time stands still within a unit.
+    /// The time that `TIME` returns. As in Redis, time stands still within a transaction or script.
     pub(in crate::exec) unix_micros: Option<i64>,
     /// Whether this is batch work that the sending shard has already admitted, under the scope assignment `admitted_view`.
     pub(in crate::exec) is_admitted: bool,
@@ -135,7 +135,7 @@ impl Shard {
         }
     }
 
-    /// Stages the collected effects of store `id` for the log, and notifies the affected clients.
+    /// Buffers the command's changes to store `id` for the log, and notifies the affected clients.
     #[inline]
     pub(in crate::exec) fn record_effects(&mut self, id: ShardId) {
         if !self.stores.effects().is_empty() && self.durability.has_log() {
@@ -212,11 +212,12 @@ impl Shard {
         if !self.exec.unit.dependencies.is_empty() {
             self.exec.unit.dependencies = Dependencies::default();
         }
-        // A pipeline keeps the permit for its time slice: handing it to a sleeping shard costs more than a script.
+        // A pipeline keeps the global lock for its time slice: handing it to a sleeping shard costs more than a script.
         self.stores.release_stores();
     }
 
-    /// Like [`Shard::end_unit`] for a batch part, but keeps the latch and does not post messages. Commits in the `pinned` epoch, if any.
+    /// Ends one store's part of a batch: serves unblocked clients and commits, in the group commit `pinned`
+    /// if given. Unlike [`Shard::end_unit`], it keeps the latch and does not post messages.
     pub(in crate::exec) fn end_part(&mut self, id: ShardId, pinned: Option<u64>) -> Dependencies {
         self.serve_waiters();
         match pinned {
@@ -241,10 +242,10 @@ impl Shard {
         }
     }
 
-    /// Commits the staged effects of all stores in one epoch.
+    /// Adds the uncommitted writes of all stores in use to one group commit (epoch).
     ///
     /// That is normally the epoch open at commit time, so a slow command does not delay log writes. But a batch queued at these stores
-    /// runs later, and may have pinned an earlier epoch. That epoch is then used, to keep the log in execution order.
+    /// runs later, and may hold an earlier epoch open. That epoch is then used, to keep the log in execution order.
     #[inline]
     pub(in crate::exec) fn commit_staged(&mut self) {
         let count = self.stores.held().len();
@@ -256,7 +257,7 @@ impl Shard {
         if self.commit_as_mutant() {
             return;
         }
-        // The epoch is read before the queues, so a batch that is queued afterwards cannot pin an earlier one.
+        // The current group commit is read before the queues, so a batch that is queued afterwards cannot join an earlier one.
         let queues = &self.shared.queues;
         if let &[id] = self.stores.held() {
             self.stores.number_barriers();
@@ -279,7 +280,7 @@ impl Shard {
         self.stores.unpin(open);
     }
 
-    /// Commits the staged effects of the latched stores in `epoch`, which must be pinned.
+    /// Adds the uncommitted writes of the latched stores to group commit `epoch`, which must be held open (pinned).
     pub(super) fn commit_held(&mut self, epoch: u64) {
         self.stores.number_barriers();
         for at in 0..self.stores.held().len() {
@@ -321,7 +322,7 @@ impl Shard {
         }
     }
 
-    /// Refuses the planned read if it would show an abandoned write that a failover or a restart may still undo.
+    /// Refuses a read if it would reveal an unacknowledged write that a failover or a restart may still undo.
     pub(in crate::exec) fn refusal_of_abandoned(
         &mut self,
         command: &Command,

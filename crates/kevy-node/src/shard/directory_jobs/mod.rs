@@ -110,7 +110,7 @@ impl DirectoryJobs {
 
     fn start(&mut self, file: &str, action: DiskAction) {
         self.is_disk_busy = true;
-        // The disk task of scopes is free here, since a server with scopes never saves dumps or switches its log.
+        // `DiskTask::Scopes` is free to use here, since a server with scopes never saves dumps or switches its log.
         self.operation = Some(DiskOperation {
             task: DiskTask::Scopes,
             file: file.into(),

@@ -154,7 +154,7 @@ fn a_latched_store_delays_only_the_clients_that_need_it() {
 }
 
 #[test]
-fn a_full_queue_loses_no_request() {
+fn no_request_is_lost_when_the_batch_queue_of_a_store_is_full() {
     let (mut process, [client, _], [_, far]) = two_shards();
     assert!(process.shards[1].stores.try_latch(ShardId(1)));
     for slot in 2..1502 {

@@ -107,7 +107,7 @@ fn scripts_within_exec_see_the_earlier_writes_of_the_transaction() {
 }
 
 #[test]
-fn libraries_are_on_every_shard() {
+fn function_libraries_are_available_on_every_shard() {
     let mut process = Process::new(4, 5);
     let client = process.connect(3, 0, ConnectionKind::Main);
     let library = "#!lua name=lib\\nredis.register_function('f', function(keys) return redis.call('incr', keys[1]) end)";

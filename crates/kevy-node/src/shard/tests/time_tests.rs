@@ -67,7 +67,7 @@ fn a_time_to_live_counts_from_the_millisecond_in_which_its_request_arrived() {
 }
 
 #[test]
-fn a_key_that_has_expired_during_the_turn_is_gone() {
+fn a_key_that_expires_during_an_event_loop_iteration_is_gone_for_later_requests() {
     let (mut process, client) = in_a_turn(1);
     process.ask(client, "SET k v PX 400");
     UNIX_MICROS.set(1_401_000);

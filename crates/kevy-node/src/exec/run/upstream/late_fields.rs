@@ -90,7 +90,7 @@ impl Shard {
         (self.exec.upstream.late.fields).copy_key((database, args.at(1)), to);
     }
 
-    /// Whether [`Self::settle_late_fields`] has something to do.
+    /// Whether it is time to ask the primary about hash fields with deferred TTL changes, or to apply its answer.
     pub(super) fn has_due_late_fields(&self) -> bool {
         let late = &self.exec.upstream.late;
         let Some(replication) = self.replication.as_deref() else {
