@@ -76,7 +76,7 @@ pub(crate) struct Bracket {
 }
 
 impl Bracket {
-    /// Records the commands that a caller is about to send. Call [`settle`](Self::settle) first.
+    /// Records the commands that a caller is about to send. Call [`settle`](Self::settle) first, to clean up after any interrupted call.
     pub(crate) fn begin<'a>(&mut self, calls: impl Iterator<Item = &'a Call>) {
         self.before = self.open;
         self.unanswered.extend(calls.map(Verb::of));

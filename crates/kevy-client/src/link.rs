@@ -158,8 +158,8 @@ impl<S: Socket> Link<S> {
         outcome.map_err(|failure| self.reported(failure.error))
     }
 
-    /// Whether `reply` can be trusted if it is a redirect. A script can write and then fail with the same
-    /// text, so for scripts the server must give the same error to a probe.
+    /// Whether `reply` can be trusted if it is a redirect. A script can write and then fail with the same text, so for scripts the server
+    /// must give the same error to a harmless probe script with the same keys.
     pub(crate) async fn vouches_for(&mut self, call: &Call, reply: &Reply) -> bool {
         let Some(probe) = script::probe(call, reply) else {
             return true;

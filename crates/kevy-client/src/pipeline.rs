@@ -101,7 +101,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_window_holds_as_many_commands_as_fit_and_at_least_one() {
+    fn a_pipeline_batch_holds_as_many_commands_as_fit_and_at_least_one() {
         let small = Call::write("SET").key(b"k").arg("v");
         let large = Call::write("SET").key(b"k").arg("v".repeat(WINDOW_BYTES));
         assert_eq!(window::<Call>(&[]), 0);

@@ -29,7 +29,7 @@ pub struct Configuration {
     pub settings: Settings,
     /// Problems that do not keep the server from starting.
     pub warnings: Vec<Fault>,
-    /// Whether a `redis.conf` left `threads` unset. The converted file then has `threads = 0`, for one thread per core.
+    /// Whether a `redis.conf` left `threads` unset. The `kevy.toml` generated from it then has `threads = 0`, for one thread per core.
     pub(crate) has_threads_of_machine: bool,
 }
 

@@ -141,7 +141,8 @@ impl Default for OutputLimits {
 }
 
 named_choices! {
-    /// What happens when a scope's writer returns after its fallback member has accepted writes.
+    /// What happens when the configured writer of a key prefix (scope) comes back after its fallback member has taken over and accepted
+    /// writes.
     #[derive(Default)]
     HandbackChoice {
         /// The fallback keeps the scope until an operator moves it back.

@@ -30,7 +30,7 @@ impl Settings {
             .map(Some)
     }
 
-    /// The table of scopes, if there is one.
+    /// Parses `scopes`, which assigns key prefixes to the members that write them. Returns `None` if it is unset.
     ///
     /// # Errors
     /// If `scopes` is invalid. Resolved settings never fail.
@@ -49,7 +49,7 @@ impl Settings {
         ScopeTable::parse(scopes, &members)
     }
 
-    /// Determines which scopes of `table` the member `own` follows while others write them.
+    /// Determines from the `follow` setting which key prefixes (scopes) of `table` the member `own` replicates from their writers.
     ///
     /// # Errors
     /// The entry of `follow` that is not a scope. Resolved settings never fail.
@@ -132,7 +132,7 @@ impl Draft {
         }
     }
 
-    /// Validates the other settings that a member depends on.
+    /// Validates the other settings that a cluster member depends on, such as `appendonly`.
     fn check_member(&mut self) {
         let names = ["cluster-peers", "appendonly"];
         if !self.settings.persistence.aof && !self.any_faulty(&names) {
@@ -146,7 +146,7 @@ impl Draft {
         self.check_scopes();
     }
 
-    /// Validates the settings that scopes depend on.
+    /// Validates the settings that per-prefix writers (`scopes`) depend on.
     fn check_scopes(&mut self) {
         let names = ["cluster-scopes", "replication-role"];
         if self.settings.cluster.scopes.is_none() || self.any_faulty(&names) {
@@ -299,7 +299,7 @@ mod tests {
     }
 
     #[test]
-    fn scopes_turn_off_the_election_of_a_single_primary() {
+    fn per_prefix_writers_turn_off_the_election_of_a_single_primary() {
         let text = format!("node_id = 'b'\nscopes = 'p:=a|b, q:=c'\n{TABLE}");
         let settings = resolve(&text).unwrap();
         assert!(settings.has_scopes() && settings.replicates() && !settings.elects());

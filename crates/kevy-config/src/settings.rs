@@ -37,7 +37,7 @@ pub struct Settings {
 }
 
 impl Settings {
-    /// Whether the number of active shards follows the load.
+    /// Whether the server adjusts the number of active shard threads to the load.
     pub fn adapts_shards(&self) -> bool {
         self.server.adaptive_shards && self.server.assumed_cores == 0
     }
@@ -120,7 +120,7 @@ pub struct Server {
     pub debug_command: Permission,
     pub adaptive_shards: bool,
     pub pin_shards: bool,
-    /// `assumed-cores`; 0 if it is not set.
+    /// `assumed-cores`: for tests, routes work as on a loaded machine with this many cores. 0 uses the real cores.
     pub assumed_cores: u16,
 }
 
@@ -258,11 +258,11 @@ pub struct Cluster {
     pub peers: Option<String>,
     /// The election port, or 0 to derive it; see [`Settings::election_port`].
     pub elect_port_base: u16,
-    /// The table of scopes as it was given; see [`Settings::scopes`].
+    /// The unparsed assignment of key prefixes (scopes) to their writers; see [`Settings::scopes`].
     pub scopes: Option<String>,
-    /// What happens to a scope that a fallback has written, when its writer returns.
+    /// Whether a fallback member automatically returns a key prefix to its configured writer once that writer is back.
     pub handback: HandbackChoice,
-    /// The scopes to follow as a reader, as they were given; see [`Settings::duties`].
+    /// The unparsed list of key prefixes to replicate from other members for local reads; see [`Settings::duties`].
     pub follow: Option<String>,
     /// Whether commands on keys that another member writes are sent there.
     pub forward: bool,
@@ -272,7 +272,8 @@ pub struct Cluster {
     pub service_name: String,
     /// A port where this member answers as a Sentinel only; 0: none.
     pub sentinel_port: u16,
-    /// `[cluster] node_local`.
+    /// Whether each shard's port acts as a separate Redis Cluster node, so that results summed over all masters are correct. Implies
+    /// `local_scan`.
     pub node_local: bool,
 }
 
@@ -317,11 +318,11 @@ pub struct Persistence {
     pub dbfilename: String,
     /// `stop-writes-on-bgsave-error`.
     pub stop_writes_on_bgsave_error: bool,
-    /// `scrub-rate`, in bytes per second over all shards.
+    /// `scrub-rate`: how many bytes per second, over all shards, are read back from the log and snapshots to detect damage.
     pub scrub_rate: u64,
-    /// `history-seconds`.
+    /// `history-seconds`: how far back `kevy restore` can go. Superseded snapshots and log segments are kept for this long.
     pub history_seconds: u64,
-    /// `history-max-size`, in bytes.
+    /// `history-max-size`: the disk space that the files kept for `kevy restore` may take, in bytes.
     pub history_max_size: u64,
 }
 

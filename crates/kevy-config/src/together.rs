@@ -110,7 +110,7 @@ impl Draft {
         }
         let (is_replica, elects) = (role == ReplicationRole::Replica, self.settings.elects());
         let names = ["replication-upstream", "replication-role"];
-        // In a group, the election or the scopes decide who follows whom, whatever role is configured.
+        // A cluster member needs no `upstream`: it finds its source by election, or from the writers of the key prefixes in `scopes`.
         let is_reader = is_replica && self.settings.has_scopes();
         if has_upstream != is_replica && !elects && !is_reader && !self.any_faulty(&names) {
             let (has, needs) = if is_replica {

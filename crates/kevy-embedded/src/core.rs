@@ -51,7 +51,7 @@ pub(crate) struct Core {
     pub(crate) replica: Option<Arc<Replica>>,
     pub(crate) writer: Option<Arc<Writer>>,
     pub(crate) member: Option<Arc<Member>>,
-    /// The static table of prefix writers. It is set if the store has scopes but is not a full cluster member.
+    /// The static table of which node may write each key prefix (scope). Set only if the store has scopes but takes no part in elections.
     scopes: Option<Scopes>,
     is_closed: AtomicBool,
 }
@@ -322,8 +322,8 @@ impl Core {
         self.log.as_ref().map_or(Ok(()), |log| log.check())
     }
 
-    /// Checks that this store may serve the prefixes (scopes) of the command's keys. The caller holds the
-    /// keys' locks. A full cluster member also adds the scopes that the command writes to `writes`.
+    /// Checks that this store may serve the prefixes (scopes) of the command's keys. The caller must hold the keys' locks. A full cluster
+    /// member also adds the scopes that the command writes to `writes`.
     ///
     /// # Errors
     /// If another member writes the keys, or their scope is unavailable.
@@ -340,7 +340,8 @@ impl Core {
         scopes.map_or(Ok(()), |scopes| scopes.check(command, args))
     }
 
-    /// In a cluster member, waits until enough followers have `writes`, and checks that the store still holds the leases for them.
+    /// In a cluster member, waits until enough replicating members have acknowledged `writes`. Then checks that this store still holds the
+    /// write leases of their key prefixes.
     ///
     /// # Errors
     /// [`KevyError::Unconfirmed`].

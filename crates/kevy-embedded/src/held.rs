@@ -19,7 +19,7 @@ use std::sync::MutexGuard;
 
 type Guard<'a> = (usize, MutexGuard<'a, Shard>);
 
-/// The length of a leading part of one shard's effects (the changes that it has recorded for the log).
+/// A position in one shard's buffer of changes to log (effects): the number of commands and bytes before it.
 #[derive(Clone, Copy, Debug, Default)]
 struct Prefix {
     /// The shard's position among those that are held.
@@ -34,7 +34,8 @@ pub(crate) struct Held<'a> {
     core: &'a Core,
     first: Guard<'a>,
     others: Vec<Guard<'a>>,
-    /// The parts of the shards' effects that must be logged first, in this order, because replaying some of them reads other shards' keys.
+    /// Constraints on the log order: each shard's changes up to these positions are logged first, in this order. That is needed when
+    /// replaying a change reads another shard's keys.
     ordered: Vec<Prefix>,
     /// The total change count of the held shards when they were locked.
     changes_before: u64,
@@ -120,7 +121,7 @@ impl<'a> Held<'a> {
             .sum()
     }
 
-    /// An upper bound on the length of the effects' log entry.
+    /// An upper bound on the size of the log entry for the uncommitted changes.
     pub(crate) fn entry_bytes(&self) -> usize {
         /// Room for the entry's kind byte and the longest encoded count.
         const HEAD_BYTES: usize = 11;
@@ -135,8 +136,8 @@ impl<'a> Held<'a> {
         if !self.ordered.is_empty() {
             return self.for_each_ordered(take);
         }
-        // Every shard records each keyless effect (a flush or a database swap), but it must be logged only once. Each
-        // round emits all shards' effects up to the next keyless effect, and then one copy of that effect.
+        // A flush or database swap has no key and is recorded by every shard, but must be logged only once. Each round emits all shards'
+        // changes up to the next such command, and then one copy of that command.
         for round in 0..usize::MAX {
             let mut keyless = None;
             for effects in self.effects() {
@@ -167,7 +168,7 @@ impl<'a> Held<'a> {
         }
     }
 
-    /// Returns the current count and size of each held shard's effects.
+    /// Returns the current end position of each locked shard's buffer of changes.
     fn prefixes(&self) -> impl Iterator<Item = Prefix> {
         self.effects()
             .enumerate()
@@ -178,20 +179,21 @@ impl<'a> Held<'a> {
             })
     }
 
-    /// Fixes the log order: the effects that shard `index` has recorded so far will precede all effects that are not in `ordered` yet.
+    /// Makes the changes that shard `index` has recorded so far precede, in the log, all changes whose order is not fixed yet.
     pub(crate) fn order_effects(&mut self, index: usize) {
         let position = self.shards().position(|(held, _)| held == index);
         let prefix = position.and_then(|position| self.prefixes().nth(position));
         self.ordered.push(prefix.expect("the shard is held"));
     }
 
-    /// Clears the recorded effects, after they have been committed or rolled back.
+    /// Clears the changes recorded for the log, after they have been committed or rolled back.
     pub(crate) fn clear_effects(&mut self) {
         self.ordered.clear();
         self.shards().for_each(|(_, shard)| shard.effects.clear());
     }
 
-    /// Copies the effects of all held shards into the first shard's `staged` buffer. Returns that shard's index and the buffer.
+    /// Gathers the uncommitted changes of all locked shards in the first shard's `staged` buffer, to be queued for the log. Returns that
+    /// shard's index and the buffer.
     pub(crate) fn stage(&mut self) -> (usize, &mut Records) {
         let mut staged = std::mem::take(&mut self.first.1.staged);
         self.for_each_effect(|effects| staged.extend(effects));
@@ -199,7 +201,7 @@ impl<'a> Held<'a> {
         (self.first.0, &mut self.first.1.staged)
     }
 
-    /// Encodes the effects of all held shards into `out`, as one log entry.
+    /// Encodes the uncommitted changes of all locked shards into `out`, as one log entry.
     pub(crate) fn push_entry(&self, out: &mut BytesMut) {
         let mut count = 0;
         self.for_each_effect(|effects| count += effects.len());
@@ -207,7 +209,7 @@ impl<'a> Held<'a> {
         self.for_each_effect(|effects| out.extend_from_slice(effects.bytes()));
     }
 
-    /// Returns the effects of all held shards, encoded as one log entry.
+    /// Returns the uncommitted changes of all locked shards, encoded as one log entry.
     pub(crate) fn entry(&self) -> Bytes {
         let mut entry = BytesMut::with_capacity(self.entry_bytes());
         self.push_entry(&mut entry);
@@ -265,7 +267,7 @@ impl<'a> Held<'a> {
         }
     }
 
-    /// Runs a command whose shards are held.
+    /// Runs a command. All shards that it needs must be among the locked ones.
     ///
     /// # Errors
     /// If the command fails. [`KevyError::Broken`] if the engine panics.

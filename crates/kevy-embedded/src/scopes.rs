@@ -49,8 +49,8 @@ impl Scopes {
         Ok(Self { members, table })
     }
 
-    /// Whether the store must be a full cluster member. It must if one of its scopes has a fallback, because
-    /// without heartbeats the fallback would take over and become a second writer.
+    /// Whether the store must take part in heartbeats and elections. It must if one of its key prefixes has a fallback member, which would
+    /// otherwise consider the store down, take over, and become a second writer.
     pub(crate) fn needs_member(&self, config: &Config) -> bool {
         let own = self.members.own().id;
         let mut rows = self.table.iter().map(|(_, row)| row);

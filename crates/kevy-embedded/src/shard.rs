@@ -1,4 +1,4 @@
-//! One shard of the keys, and running a command on it. The caller holds the shard's lock.
+//! One shard of the keys, and running a command on it. The caller must hold the shard's lock.
 
 use crate::config::Config;
 use crate::core::random;

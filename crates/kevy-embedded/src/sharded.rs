@@ -115,8 +115,8 @@ impl Shards for Locked<'_, '_> {
             let owner =
                 key_of_effect(effect).map_or(host, |key| self.request.map.owner_of_key(key));
             shard(self.held, owner).effects.emit_again(effect);
-            // If replaying this effect reads keys of other shards, it must be logged after the earlier
-            // changes to those keys, and before the later ones.
+            // If replaying this command reads keys of other shards, it must be logged after the earlier changes to those keys, and before
+            // the later ones.
             let lenders = lenders(self.request.map, effect);
             if !lenders.is_empty() {
                 for id in lenders.into_iter().chain([owner]) {

@@ -47,7 +47,7 @@ impl Shared {
             lock(&self.threads.writers).push(thread);
         }
         if let Some(replica) = &core.replica {
-            // A replica needs no reaper, since its primary expires the keys.
+            // A replica needs no expiry thread, since its primary expires the keys.
             let follower = replica.start(Arc::clone(core))?;
             lock(&self.threads.others).push(follower);
         } else if let Some(interval) = core.config.reaper_interval {

@@ -44,7 +44,7 @@ pub struct Transaction<'s> {
     /// The previous values of the changed keys, for a rollback.
     before: HashMap<Vec<u8>, Option<Detached>, RandomState>,
     writes: Writes,
-    /// The store evicts, and was within its memory limit at the start. As in Redis, the transaction may then exceed it.
+    /// Whether eviction is enabled and memory was within its limit when the transaction began. As in Redis, it may then exceed the limit.
     has_room: bool,
     /// Under `AppendFsync::Always`, the log position that covers the earlier writes that this transaction can read.
     seen: Option<Gate>,

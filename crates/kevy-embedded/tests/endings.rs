@@ -59,7 +59,7 @@ fn write_and_panic(store: &Store, number: usize) {
 /// the store's replication address.
 fn run(store: Store) -> SocketAddr {
     let address = store.embed_writer_addr().expect("a writer");
-    // These are the threads of the log, the writer and the reaper. Each sets its own name, so they appear with a delay.
+    // Expect the log, replication and expiry threads. Each sets its own name, so they appear with a delay.
     await_threads(3);
     let threads: Vec<_> = (0..THREADS)
         .map(|number| {

@@ -126,7 +126,7 @@ fn exactly_one_member_accepts_writes_to_each_prefix() {
         let expected = [0, 1, 2].map(|member| member == writer);
         assert_eq!(takes, expected, "{key}");
     }
-    // `a` is the fallback for `x:`, but still refuses the write. It is not a full member, so it cannot detect that `b` is down.
+    // `a` is the fallback for `x:`, but still refuses the write. It exchanges no heartbeats, so it cannot detect that `b` is down.
     let fallback = Store::open(config("a").with_scopes("x:=b|a")).unwrap();
     assert_eq!(told(fallback.set(b"x:1", b"v")), BY_B);
 }

@@ -452,7 +452,7 @@ fn a_transaction_that_reads_an_undeclared_key_fails_without_losing_its_own_key()
 }
 
 #[test]
-fn a_cache_that_only_transactions_write_evicts() {
+fn eviction_works_when_all_writes_are_transactions() {
     let config = Config::default().with_max_memory(1 << 20).with_shards(4);
     let cache = Store::open(config.with_eviction(EvictionPolicy::AllKeysLru)).unwrap();
     for n in 0..1000 {

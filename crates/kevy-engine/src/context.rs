@@ -8,13 +8,13 @@ use kevy_proto::time::Now;
 /// Everything a command may read, change and write to.
 #[derive(Debug)]
 pub struct Context<'a> {
-    /// The keys of this shard (or those that a transaction brought together).
+    /// The keys of this shard, including any that were temporarily moved here for a multi-shard transaction.
     pub keyspace: &'a mut Keyspace,
     /// Where the reply goes.
     pub reply: Encoder<'a>,
-    /// Where the effects go.
+    /// Collects the commands (effects) that describe this command's changes to the log and to replicas.
     pub effects: &'a mut Effects,
-    /// When the command runs: one moment for the whole command.
+    /// The current time, read once so that it stays the same throughout the command.
     pub now: Now,
     /// Set by a blocking command that found nothing. `None` to begin with.
     pub wait: Option<Box<Wait>>,
@@ -42,7 +42,7 @@ impl<'a> Context<'a> {
     /// replaced with the error.
     ///
     /// # Errors
-    /// The error that was written: for statistics.
+    /// Returns the error that was written as the reply, so that the caller can count it in the statistics.
     #[expect(
         clippy::inline_always,
         reason = "the call costs more than the usual path"

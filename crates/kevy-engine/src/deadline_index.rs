@@ -9,7 +9,7 @@ use core::ops::Range;
 
 /// The memory charged for one record, including its share of the index's overhead.
 pub(crate) const RECORD_BYTES: usize = 12;
-/// Later deadlines, which lie beyond the year 4000, are recorded as this one and never become due here.
+/// The latest deadline that the index can store, beyond the year 4000. Later deadlines are clamped to it and never become due.
 const LATEST_MS: i64 = (1 << (u64::BITS - Fingerprint::HIGH_BITS)) - 1;
 
 /// An entry's deadline and fingerprint.

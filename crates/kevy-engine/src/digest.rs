@@ -75,9 +75,9 @@ impl Digest {
     }
 }
 
-/// An incremental digest of the effects that a [`Transfer`](crate::keyspace::Transfer) emits, used
-/// to compare two collections. It does not depend on how elements are batched into effects, or on
-/// the order of elements in hashes, sets and sorted sets.
+/// An incremental digest of the commands (effects) with which a [`Transfer`](crate::keyspace::Transfer) rebuilds a value, used to compare
+/// two collections. It does not depend on how elements are batched into effects, or on the order of elements in hashes, sets and sorted
+/// sets.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct TransferDigest {
     digest: Digest,

@@ -17,11 +17,11 @@ use kevy_proto::resp::{Args, Span};
 pub struct Effects {
     wanted: bool,
     wants_labels: bool,
-    /// The database of the next effects.
+    /// The database number that subsequently logged commands apply to.
     database: u32,
     list: RequestList,
     spans: Vec<Span>,
-    /// For each effect, the index of its first span in `spans`.
+    /// For each logged command, the index in `spans` of the byte range of its first word.
     starts: Vec<usize>,
     /// The indexes of the effects that must not notify clients, for example through `WATCH`.
     unnoticed: Vec<usize>,
@@ -110,8 +110,7 @@ impl Effects {
         self.unnoticed.extend(first..self.starts.len());
     }
 
-    /// Enables [labels](LABEL): extra effects that name the keyspace event that a replica should
-    /// publish.
+    /// Enables [labels](LABEL): extra log records that name the keyspace event that a replica should publish.
     #[doc(hidden)]
     pub fn want_labels(&mut self) {
         self.wants_labels = true;
@@ -234,7 +233,7 @@ impl Effects {
         })
     }
 
-    /// The kept effects that clients may be notified of, in order.
+    /// The collected effects (logged commands) that count as changes for clients, for example under `WATCH`, in order.
     pub fn noticed(&self) -> impl Iterator<Item = Args<'_>> {
         let all = self.iter().enumerate();
         all.filter(|(number, _)| self.unnoticed.binary_search(number).is_err())
@@ -269,7 +268,7 @@ mod tests {
     use alloc::vec;
 
     #[test]
-    fn effects_come_back_in_order() {
+    fn logged_commands_are_returned_in_order() {
         let mut effects = Effects::on();
         effects.emit(&[b"SET", b"k", b"v"]);
         effects.emit(&[b"DEL", b"k"]);

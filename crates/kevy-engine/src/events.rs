@@ -131,16 +131,15 @@ pub struct Event {
 /// the command's effects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Change {
-    /// The command changed the key in place, so the `new` and `del` events of its effects are kept.
+    /// The command changed the key in place. The replica keeps the `new` and `del` events that applying the change caused.
     Edit,
     /// The command created a new key, replacing any old one.
     Create,
-    /// Any other change. All events of its effects are dropped.
+    /// Any other change. The replica drops all events that applying the change caused.
     Replace,
 }
 
-/// Looks up the event name that the primary sent in a label effect. Returns `None` for a name from
-/// a later version.
+/// Looks up a keyspace event name that the primary sent along with a write. Returns `None` for a name from a later version.
 pub(crate) fn labelled(name: &[u8]) -> Option<(EventClasses, Change, &'static str)> {
     const EVENTS: &[(EventClasses, Change, &[&str])] = &[
         (
@@ -210,7 +209,7 @@ pub(crate) struct Events {
     /// A key that was deleted because it became empty. Its `del` event is deferred until after the
     /// event of the command that emptied it.
     emptied: Option<Vec<u8>>,
-    /// On a replica: where the events of each effect begin in `noted`.
+    /// On a replica: for each replicated command, the index in `noted` of its first event.
     starts: Vec<usize>,
 }
 
@@ -256,8 +255,7 @@ impl Events {
         }
     }
 
-    /// Replaces the events of the last `count` replicated effects with the primary's event `name`.
-    /// An empty name only drops them.
+    /// Replaces the events of the last `count` replicated commands with the primary's event `name`. An empty name only drops them.
     pub(crate) fn relabel(&mut self, key: &[u8], count: usize, name: &[u8]) {
         if self.wanted == EventClasses::NONE {
             return;

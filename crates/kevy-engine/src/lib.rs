@@ -7,7 +7,7 @@
 //! sockets, clocks or other shards. A [`Context`] supplies the time, the keys, and buffers for the
 //! reply and the effects.
 //!
-//! A command is one row plus one function, in one file per family ([`commands`]). Its function
+//! A command is one metadata entry plus one function, in one file per family ([`commands`]). Its function
 //! * reads and changes the keyspace,
 //! * writes exactly one reply, or returns an [`ErrorReply`](kevy_proto::resp::ErrorReply) having changed nothing,
 //! * emits the *effects* of what it changed: canonical requests that give the same state when they are run on an empty

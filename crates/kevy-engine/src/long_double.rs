@@ -464,7 +464,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn the_short_and_the_long_division_agree(number in 1..10_u64.pow(18), scale in 1_usize..=18) {
+        fn fast_path_division_matches_big_number_division(number in 1..10_u64.pow(18), scale in 1_usize..=18) {
             let long = divide_long(Natural::from(number), scale);
             prop_assert_eq!(divide_short(number.to_string().bytes(), scale), long);
         }

@@ -27,8 +27,8 @@ pub(crate) struct Mover<'a> {
     visits: usize,
     stayed: usize,
     moved_bytes: usize,
-    /// Progress within the current data structure: the parts finished by earlier steps, the parts
-    /// skipped or processed so far, and whether any part was deferred.
+    /// Where defragmentation stands in the current data structure, counted in calls of `part`: how many earlier steps completed, how many
+    /// this step has passed, and whether any was left for a later step.
     parts_done: usize,
     parts_passed: usize,
     is_unfinished: bool,
@@ -69,8 +69,8 @@ impl<'a> Mover<'a> {
         self.visits += 1;
     }
 
-    /// Runs `visit` on a data structure, skipping its first `parts_done` parts. Returns the number
-    /// of finished parts, or `None` once all are finished.
+    /// Resumes defragmenting a data structure with `visit`, skipping the `parts_done` chunks (calls of `part`) that earlier steps
+    /// finished. Returns the number of finished parts, or `None` once all are finished.
     #[inline]
     pub(crate) fn resume(
         &mut self,
@@ -82,8 +82,8 @@ impl<'a> Mover<'a> {
         self.is_unfinished.then_some(self.parts_passed)
     }
 
-    /// Runs `visit` on the next part of a data structure, unless an earlier step did so or this
-    /// step's budget is spent. Calls must not nest.
+    /// Runs `visit` to defragment the next chunk of a data structure, unless an earlier step did so or this step's budget is spent. Calls
+    /// must not nest.
     #[inline]
     pub(crate) fn part(&mut self, visit: impl FnOnce(&mut Self)) {
         if self.parts_passed < self.parts_done {
@@ -121,14 +121,14 @@ impl<'a> Mover<'a> {
         self.originals.push(Box::new(original));
     }
 
-    /// Moves a box, but not what its content points to.
+    /// Reallocates a box if it is on a sparsely used page, but not what its content points to.
     pub(crate) fn move_box<T: 'static>(&mut self, boxed: &mut Box<T>) {
         if self.wants::<T>(boxed) {
             self.originals.push(reallocate(boxed));
         }
     }
 
-    /// Moves a vector, but not what its items point to.
+    /// Reallocates a vector if it is on a sparsely used page, but not what its items point to.
     pub(crate) fn move_vec<T: 'static>(&mut self, items: &mut Vec<T>) {
         if self.wants(&items[..]) {
             let mut moved = Vec::with_capacity(items.capacity());

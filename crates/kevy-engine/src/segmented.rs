@@ -39,7 +39,7 @@ const MERGE_BELOW: usize = SEGMENT_ENTRIES / 4;
 const DIRECTORY_SLACK: usize = 64;
 /// Bits of a hash that are its position in `SCAN` order.
 const POSITION_BITS: u32 = 40;
-/// Positions are below this.
+/// The exclusive upper bound on `SCAN` positions.
 pub(crate) const POSITIONS: u64 = 1 << POSITION_BITS;
 /// The most bits of a hash that the directory uses: more segments than memory holds.
 const MAX_DEPTH: u32 = 32;
@@ -252,7 +252,8 @@ impl<E: Keyed> SegmentedTable<E> {
             + (self.directory.len() + self.of_depth.len()) * size_of::<u32>()
     }
 
-    /// Moves the table's allocations off sparse pages, one segment at a time. `each` may move what an entry points to.
+    /// Defragments the table by moving its allocations off sparsely used pages, one segment at a time. `each` may move what an entry
+    /// points to.
     pub(crate) fn relocate(
         &mut self,
         mover: &mut Mover<'_>,
@@ -423,8 +424,7 @@ impl<E: Keyed> SegmentedTable<E> {
         if depth == 0 {
             return false;
         }
-        // A segment merges only with its buddy, the other half of the same split, and only if both
-        // have the same depth.
+        // A segment merges only with its sibling, the other half of the same split, and only if both have the same depth.
         let (first, span) = self.indices_of(hash, depth - 1);
         let keep = self.directory[first];
         let leave = self.directory[first + span / 2];

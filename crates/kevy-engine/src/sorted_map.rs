@@ -132,7 +132,7 @@ impl<K: Ord + Clone, V> SortedMap<K, V> {
         let left = chunk.len();
         if let Some(rest) = &mut self.rest {
             rest.len -= 1;
-            // A merge costs several searches, so it is tried only when the length has halved again.
+            // Merging chunks costs several searches, so it is tried only each time a sparse chunk's length halves.
             if left <= Self::CHUNK_ITEMS / 4 && left.count_ones() <= 1 {
                 self.merge_around(&key);
             }
@@ -157,8 +157,8 @@ impl<K: Ord + Clone, V> SortedMap<K, V> {
             .map(|(key, value)| (&*key, value))
     }
 
-    /// Moves the map's allocations off sparse pages, one chunk at a time. `each` may move what an item points to, but
-    /// must keep its key equal.
+    /// Defragments the map by moving its allocations off sparsely used pages, one chunk at a time. `each` may move what an item points to,
+    /// but must keep its key equal.
     pub(crate) fn relocate(
         &mut self,
         mover: &mut Mover<'_>,

@@ -82,7 +82,7 @@ enum Need {
 }
 
 impl WaiterKind {
-    /// As [`Awaited::suits`], at `now`.
+    /// Whether the blocked client should be retried, given that its key holds `entry` at the time `now`.
     pub fn suits(&self, entry: Option<&Entry>, now: Now) -> bool {
         self.has_news(entry, now.unix.0)
     }

@@ -29,7 +29,7 @@ impl Primary {
         }
     }
 
-    /// Runs a command, and returns the command names of its effects.
+    /// Runs a command, and returns the names of the commands that it logs.
     fn run(&mut self, line: &str) -> Vec<String> {
         let request = RequestBuffer::from_slices(line.split(' ').map(str::as_bytes));
         let first = self.effects.len();
@@ -195,8 +195,8 @@ fn only_a_large_deterministic_result_is_logged_as_its_request() {
 }
 
 #[test]
-fn a_result_is_logged_as_its_request_unless_expired_inputs_may_be_hidden() {
-    // `{a}` and `{b}` belong to different partitions.
+fn sunionstore_is_logged_as_a_command_unless_expired_keys_are_hidden_instead_of_deleted() {
+    // `{a}` and `{b}` belong to different shards.
     let mut primary = Primary::filled(Partition { index: 1, count: 2 }, "{a}");
     assert_eq!(primary.run("SUNIONSTORE {a}to {a}a {a}none"), ["DERIVE"]);
     assert_eq!(primary.run("SUNIONSTORE {a}to {a}a {b}none"), ["DERIVE"]);

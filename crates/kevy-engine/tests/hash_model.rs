@@ -20,7 +20,7 @@ enum Step {
 }
 
 fn field() -> impl Strategy<Value = u16> {
-    // A few fields make operations collide, and many fields make many segments.
+    // Mix a small range, so that operations hit the same field, with a large range, so that the table splits into many segments.
     prop_oneof![3 => 0..12_u16, 1 => 0..3_000_u16]
 }
 

@@ -30,7 +30,7 @@ enum Step {
 }
 
 fn key() -> impl Strategy<Value = u32> {
-    // A few keys make operations collide, and many keys make many segments.
+    // Mix a small range, so that operations hit the same key, with a large range, so that the table splits into many segments.
     prop_oneof![0..20_u32, 0..KEYS]
 }
 
@@ -372,7 +372,7 @@ fn scan_honours_count_and_returns_each_key_of_an_unchanged_keyspace_once() {
 }
 
 #[test]
-fn a_cursor_for_another_partition_ends_the_scan() {
+fn a_cursor_for_another_shard_ends_the_scan() {
     let keyspace = Keyspace::with_partition(3, Partition { index: 1, count: 2 });
     for external in [0, 2, u64::MAX, 5 << 12] {
         let step = keyspace.scan(Cursor::from_external(external), 10);

@@ -85,7 +85,7 @@ fn change(keyspace: &mut Keyspace, effects: &mut Effects, databases: u64, rng: &
 }
 
 #[test]
-fn a_snapshot_plus_later_effects_gives_the_current_state() {
+fn a_snapshot_plus_later_logged_writes_gives_the_current_state() {
     for seed in 0..300 {
         let (mut rng, databases) = (Rng::from_seed(seed), [1, 3][seed as usize % 2]);
         let mut keyspace = Keyspace::new(seed);

@@ -316,7 +316,7 @@ fn the_lazy_free_queue_is_bounded_when_it_is_not_drained() {
 }
 
 #[test]
-fn compaction_moves_small_entries_and_changes_none() {
+fn defragmentation_moves_small_entries_and_changes_none() {
     let mut keyspace = keyspace_of_every_type(1, 20);
     fill(&mut keyspace, "list", "big", 1000);
     (0..3000).for_each(|key| _ = run(&mut keyspace, &format!("SET {key} v PXAT 1800000000000")));
@@ -334,7 +334,7 @@ fn compaction_moves_small_entries_and_changes_none() {
 }
 
 #[test]
-fn compaction_moves_only_selected_entries_and_about_a_megabyte_per_step() {
+fn defragmentation_moves_only_selected_entries_and_about_a_megabyte_per_step() {
     let mut keyspace = Keyspace::new(1);
     let value = "v".repeat(100_000);
     for key in 0..30 {
@@ -359,7 +359,7 @@ fn compaction_moves_only_selected_entries_and_about_a_megabyte_per_step() {
 #[test]
 fn a_rename_is_logged_without_its_value_only_within_the_configured_slot_or_partition() {
     use RenameByName::{Never, WithinPartition, WithinSlot};
-    // Of two partitions the first has the slots of `b` and `c`, the second that of `a`.
+    // With two shards, the first owns the hash slots of `b` and `c`, and the second owns that of `a`.
     for (when, elements, to, is_by_name) in [
         (Never, 1000, "{b}2", false),
         (WithinSlot, 1000, "{b}2", true),

@@ -107,7 +107,7 @@ fn a_flush_or_swap_by_prefix_matches_the_same_change_logged_key_by_key() {
 }
 
 #[test]
-fn a_flush_or_swap_cancels_only_staged_renames_of_local_keys_and_leaves_no_temporary_key() {
+fn a_flush_or_swap_cancels_only_unfinished_renames_of_local_keys_and_leaves_no_temporary_key() {
     for (line, foreign) in REQUESTS.into_iter().flat_map(|line| [(line, 0), (line, 1)]) {
         let (mut keyspace, mut log, mut effects) = (member(foreign), empty(), Effects::on());
         keyspace.set_large_value_bytes(16);

@@ -263,7 +263,7 @@ impl Engine {
         out
     }
 
-    /// An engine that has only replayed the effects, at a different time.
+    /// An engine that has only replayed the logged commands in `effects`, at a different time.
     fn told(effects: &Effects) -> Self {
         let mut engine = Self::new();
         engine.keyspace.set_expiry_mode(ExpiryMode::Ignore);

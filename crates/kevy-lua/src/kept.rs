@@ -5,7 +5,7 @@ use super::raised::Raised;
 use parking_lot::Mutex;
 use std::sync::Arc;
 
-/// Keeps values alive in one Lua state's registry. The vector lists the references whose handles were dropped, until they are released.
+/// Keeps values alive in one Lua state's registry. The vector queues the registry references of dropped handles for `release_dropped`.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Anchors(Arc<Mutex<Vec<i32>>>);
 

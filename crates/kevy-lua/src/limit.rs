@@ -44,7 +44,8 @@ pub(crate) struct Limit {
     clock: Option<fn() -> Instant>,
     instructions: u64,
     began: Instant,
-    /// When other clients are next served. `None` while a library loads, which has lower limits on instructions and time.
+    /// When the script is next interrupted so that the server can answer other clients. `None` while a library loads, which has lower
+    /// limits on instructions and time.
     busy_at: Option<Instant>,
     end: Option<End>,
 }

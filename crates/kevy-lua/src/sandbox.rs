@@ -38,7 +38,7 @@ pub(crate) const GLOBALS: Slot = 1;
 pub(crate) const ERROR_HANDLER: Slot = 2;
 pub(crate) const KEYS_NAME: Slot = 3;
 pub(crate) const ARGV_NAME: Slot = 4;
-/// The table that `sandbox.lua` returned.
+/// The stack slot of the table that `sandbox.lua` returned, which holds the global environments for library functions.
 const PARTS: Slot = 5;
 pub(crate) const FUNCTION_GLOBALS: Slot = 6;
 pub(crate) const FUNCTION_METATABLE: Slot = 7;

@@ -64,7 +64,8 @@ impl<C: LinkOwner> Driver<C> {
     pub(crate) async fn shard_of(&mut self, key: &[u8]) -> KevyResult<&mut C> {
         let call = Call::read("GET").key(key);
         let target = self.router.begin_call(&call).target().clone();
-        // The user has used this connection directly, so the router has not seen its failures or redirects.
+        // An earlier `shard_of` may have handed this connection to the user, so check it for failures or redirects that the router has not
+        // seen.
         let client = self.clients.get_mut(&target);
         if client.is_some_and(|client| client.link().take_doubt()) {
             self.router.suspect(&target);
@@ -247,7 +248,7 @@ impl<C: LinkOwner> Driver<C> {
         self.clients.remove(node);
     }
 
-    /// Closes the connections to nodes that neither own slots nor write a known prefix.
+    /// Closes the connections to nodes that neither own slots nor accept the writes for a known key prefix.
     fn drop_strangers(&mut self) {
         let strangers = self.clients.keys().filter(|node| !self.router.knows(node));
         for node in strangers.cloned().collect::<Vec<_>>() {

@@ -28,7 +28,7 @@ pub(crate) struct Router {
     topology: Topology,
     topology_sources: TopologySources,
     writers: Writers,
-    /// Whether a failure or a refusal since the last refresh suggests that the topology has changed.
+    /// Whether a connection failure or an error reply since the last refresh suggests that the topology has changed.
     is_stale: bool,
     /// Whether any topology has named a replica.
     has_replicas: bool,
@@ -56,9 +56,9 @@ pub(crate) struct RoutedCall<'a> {
     reroute: bool,
     /// The outcome of this attempt is returned to the caller, without a retry.
     is_last: bool,
-    /// A node other than the target has answered, so a failover is possible.
+    /// Whether a node other than the target has answered a topology refresh. If so, the cluster is reachable and may fail over.
     has_witness: bool,
-    /// The command failed without an effect, and could succeed on another owner.
+    /// Whether the command failed without changing data, and could succeed if its slot has a new owner.
     may_move: bool,
     has_moved: bool,
     is_late: bool,
@@ -111,7 +111,8 @@ impl<'a> RoutedCall<'a> {
         self.has_witness |= nodes.iter().any(|node| *node != self.target);
     }
 
-    /// Whether a command that has failed deserves one more topology refresh, followed by [`Router::resume`].
+    /// Whether a failed command could succeed on a new slot owner. If so, the caller refreshes the topology once more and calls
+    /// [`Router::resume`].
     pub(crate) fn may_move(&self) -> bool {
         self.may_move && !self.has_moved && !self.is_last
     }
@@ -148,7 +149,7 @@ impl Router {
         self.topology.nodes()
     }
 
-    /// Whether `address` owns slots or writes a known prefix, so that its connection is worth keeping.
+    /// Whether `address` owns slots or accepts the writes for a known key prefix, so that its connection is worth keeping.
     pub(crate) fn knows(&self, address: &Address) -> bool {
         self.topology.nodes().contains(address) || self.writers.contains(address)
     }
@@ -191,7 +192,7 @@ impl Router {
         self.topology_sources.note_asked(node, false);
     }
 
-    /// Whether a failure or a refusal has put the topology in doubt.
+    /// Whether a connection failure or an error reply suggests that the cached topology is out of date.
     pub(crate) fn is_stale(&self) -> bool {
         self.is_stale
     }
@@ -201,7 +202,7 @@ impl Router {
         let interval = self.options.refresh_interval;
         let is_routine = !self.is_stale() && interval.is_some_and(|interval| age >= interval);
         if let Some(owner) = self.topology.nodes().first().filter(|_| is_routine) {
-            // A routine refresh asks the first owner, which already has a connection.
+            // A periodic refresh asks the first slot owner, to which the client is already connected.
             self.topology_sources.prefer(owner);
         }
         is_routine || self.is_stale()
@@ -260,7 +261,7 @@ impl Router {
 
     /// Chooses the node for a command. A command without a key goes to the first node, and to the next node after each failure.
     fn target(&self, call: &Call, failures: u32) -> Address {
-        // If the key's prefix has its own writer, reads go there too, since other nodes may lack the key.
+        // If the key's prefix is assigned to a specific server, reads go there too, since other nodes may lack the key.
         let writer = self.writers.of(call);
         let owner = || self.topology.owner(slot_of(call.slot_bytes()?));
         let target = writer.or_else(owner).cloned();
@@ -333,7 +334,8 @@ impl Router {
                 self.send_on(routed, to)
             }
             Redirect::Quiesced if self.nodes().contains(&routed.target) => self.look_again(routed),
-            // Retry on the same node. If it is handing a scope over, it will reply `MISDIRECTED` with the new writer afterwards.
+            // Retry on the same node. If it is handing a key prefix over to another node, it will reply `MISDIRECTED` with the new writer
+            // afterwards.
             Redirect::Later | Redirect::Quiesced => self.pause(routed),
             Redirect::Down => self.look_again(routed),
             Redirect::Deposed => {
@@ -413,7 +415,7 @@ impl Router {
     /// Whether to keep retrying after `max_failures`. While other members answer, they may be electing a new primary.
     fn waits_for_successor(&mut self, routed: &mut RoutedCall<'_>, is_silent: bool) -> bool {
         if is_silent {
-            // The time lost to the timeout counts towards the limit on pauses.
+            // Charge the time spent in the timeout against `max_pauses`, so that the total wait stays bounded.
             let connection = &self.options.connection;
             let limit = self.options.probe_timeout.min(connection.connect_timeout);
             let silence = connection.timeout.map_or(limit, |usual| usual.min(limit));

@@ -9,8 +9,8 @@ use super::Address;
 /// How many addresses are remembered besides the seed. Those that were learned least recently are dropped first.
 const MAX_INFORMANTS: usize = 4096;
 
-/// The penalty for a node that timed out: its `turn` is delayed by this many ticks of `count` per known
-/// address. Until then it is asked only if the others fail. One topology refresh takes about four ticks.
+/// How far a node that timed out moves back in the round-robin order, in ticks of the logical clock `count` per known address. Until its
+/// turn comes, it is asked only if the others fail. One topology refresh takes about four ticks.
 const SILENT_EVENTS: u64 = 16;
 
 #[derive(Clone, Copy, Debug)]
@@ -73,7 +73,7 @@ impl TopologySources {
         }
     }
 
-    /// Moves a node to the front of the order, because it knows of a change.
+    /// Makes the next topology refresh ask this node first.
     pub(crate) fn prefer(&mut self, address: &Address) {
         if let Some(entry) = self.all.get_mut(address) {
             entry.turn = 0;

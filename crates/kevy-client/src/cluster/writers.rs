@@ -19,7 +19,7 @@ const MAX_WRITERS: usize = 4096;
 /// The maximum length of a cached prefix. It bounds memory use, since keys can be of any length.
 const MAX_PREFIX_BYTES: usize = 1024;
 
-/// The command whose reply [`Writers::learn`] reads.
+/// Builds `SCOPE LIST`, which asks which server writes each key prefix. [`Writers::learn`] parses the reply.
 pub(crate) fn scopes_call() -> Call {
     Call::read("SCOPE").arg("LIST")
 }
@@ -83,13 +83,14 @@ impl Writers {
         self.scopes.is_empty() && self.by_prefix.is_empty()
     }
 
-    /// Whether `call` is a script that lost-quorum fencing may have stopped halfway: it may have written under one prefix before
-    /// another prefix refused it. For other refusals, the server's error says whether the script has written.
+    /// Whether `call` is a script that may have written before it failed with `NOREPLICAS primary lost quorum`, and so must not be
+    /// retried. Quorum is checked per key prefix, so an earlier write under another prefix may have succeeded. For other errors, the
+    /// server says whether the script has written.
     pub(crate) fn may_have_written(&self, call: &Call, reply: &Reply) -> bool {
         !self.is_empty() && is_fenced(reply) && script::may_write(call)
     }
 
-    /// Returns the prefix under which the writer of `key` is cached: its longest scope, or else the key up to
+    /// Returns the prefix under which the writer of `key` is cached: the longest matching prefix from `SCOPE LIST`, or else the key up to
     /// its last colon, or the whole key.
     fn prefix<'k>(&self, key: &'k [u8]) -> &'k [u8] {
         let scope = self.scopes.iter().find(|scope| key.starts_with(scope));

@@ -33,7 +33,7 @@ pub(crate) struct Router {
     /// The index of the replica that got the last read.
     turn: usize,
     writers: Writers,
-    /// The writer that last timed out, and may have been replaced since.
+    /// The primary or per-prefix writer on which a command last timed out. Another server may have taken over its keys since.
     silent: Option<Address>,
     /// The lowercase names of the read-only commands, from the primary's `COMMAND` reply.
     reads: HashSet<Vec<u8>>,
@@ -56,7 +56,7 @@ pub(crate) struct RoutedCall<'a> {
 enum Stage {
     /// The command goes to a replica. If that fails, up to `left` others are tried, and then the primary.
     Reading { left: usize },
-    /// The command goes to the known writer of its key.
+    /// The command goes to the server that is believed to accept writes for its key.
     Writing,
     /// The replica at this index is asked whether it has become the primary.
     Searching { replica: usize },
@@ -208,7 +208,7 @@ impl Router {
         }
     }
 
-    /// Handles the outcome of the command on the server that was assumed to be its writer.
+    /// Handles the outcome of the command on the server that was assumed to accept writes for its key.
     fn answered(
         &mut self,
         routed: &mut RoutedCall<'_>,

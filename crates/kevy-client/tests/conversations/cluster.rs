@@ -151,7 +151,7 @@ fn scopes_are_fetched_at_connect_and_again_when_a_writer_changes() {
 }
 
 #[test]
-fn a_silent_writer_is_looked_up_again_before_the_next_command() {
+fn after_a_timeout_the_server_for_a_key_prefix_is_looked_up_again() {
     let silent = alone(|_, _| Step::Silence);
     let (next, own) = (named("next"), named("own"));
     own.tell_scopes(&[("app:", Some(&silent))]);

@@ -264,7 +264,7 @@ fn the_writers_of_prefixes_are_learned_at_connect() {
 }
 
 #[test]
-fn a_migrating_scope_is_awaited_and_followed_to_its_new_writer() {
+fn a_write_waits_for_a_migrating_key_prefix_and_follows_it_to_its_new_server() {
     for connect in KINDS {
         let c = node("c");
         let (address, mut refusals) = (c.address(), 2);

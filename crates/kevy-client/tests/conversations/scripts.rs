@@ -110,7 +110,7 @@ fn a_read_only_script_is_retried_without_a_probe() {
 
 /// The script may have written under another prefix before it reached the prefix whose writer has lost its quorum.
 #[test]
-fn with_scopes_a_script_is_not_resent_after_a_lost_quorum_error() {
+fn with_per_prefix_writers_a_script_is_not_resent_after_a_lost_quorum_error() {
     let fenced = "-NOREPLICAS primary lost quorum; writes fenced";
     for request in KINDS {
         let (node, elsewhere) = (node(fenced, fenced), node(":7", NOT_REFUSED));

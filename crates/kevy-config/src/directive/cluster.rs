@@ -13,7 +13,7 @@ const HOST_MAX_BYTES: usize = 253;
 /// The longest `peers` value. It fits 31 members with long names.
 const PEERS_MAX_BYTES: usize = 16 * 1024;
 
-/// The longest `scopes` value. It fits 64 scopes with long prefixes.
+/// The longest `scopes` value. It fits 64 long key prefixes with their writers.
 const SCOPES_MAX_BYTES: usize = 16 * 1024;
 
 /// Longest name of a Sentinel service.

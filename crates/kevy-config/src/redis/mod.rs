@@ -26,7 +26,7 @@ const IGNORED: &str = include_str!("ignored.txt");
 pub const INCLUDE: &str = "include";
 /// Security directives that kevy cannot honour. Every `tls-*` is treated the same way.
 const PROTECTIONS: [&str; 3] = ["user", "aclfile", "rename-command"];
-/// The names of the files that a first start loads, in the order of [`DeferredDirectives::files`].
+/// The directives that name the Redis data files to import at the first start, in the order of [`DeferredDirectives::files`].
 const FILE_NAMES: [&str; 3] = ["appenddirname", "appendfilename", "dbfilename"];
 /// The rules of the default user when nothing is restricted. Redis's `CONFIG REWRITE` writes such a line.
 const OPEN_RULES: [&str; 10] = [

@@ -23,7 +23,8 @@ const ROLE_NAMES: [&str; 2] = ["replication-role", "replication-upstream"];
 pub(crate) fn rewritten_conf(text: &str, wanted: &Settings) -> Result<String, String> {
     let before = resolved(text, wanted)?;
     let (old, new) = (&before, wanted);
-    // A server that replicates keeps its log under `appendonly no` only while it has save points.
+    // Under `appendonly no`, the log is still enabled if the server replicates and has save points. A change to `save` or to the role
+    // could therefore disable it, so `appendonly` must then be written explicitly.
     let may_lose_log = old.persistence.aof
         && (old.persistence.save != new.persistence.save
             || old.replication.role != new.replication.role);

@@ -92,7 +92,7 @@ fn lines_are_read_as_redis_reads_them() {
 }
 
 #[test]
-fn a_converted_file_gives_the_same_settings() {
+fn a_redis_conf_converted_to_toml_gives_the_same_settings() {
     let first =
         read("bind 127.0.0.1 -::1\ndbfilename 'a \"b\"'\nshutdown-timeout 3\nreplicaof h 1");
     let text = first.to_toml();

@@ -16,7 +16,7 @@ use kevy_proto::domain::Note;
 use kevy_proto::time::Now;
 use std::sync::MutexGuard;
 
-/// A call's effects of at least this size go directly into the log, which avoids copying them through the shard's buffer (lane).
+/// A call's changes of at least this size go directly into the log, which avoids copying them through the shard's buffer (lane).
 const LONG_BYTES: usize = 64 * 1024;
 
 /// In a cluster member, the member's state and the key prefixes (scopes) that a log entry changes. Otherwise `None`.
@@ -37,7 +37,7 @@ impl Log {
         }
         let scopes = member.map(|member| (member, member.changed(held)));
         let mut state = if let Some(writer) = writer {
-            // Replicas are guaranteed one entry per call, so bypass the lanes, which batch several calls into one entry.
+            // Replicas are guaranteed one entry per call, so bypass the per-shard buffers, which batch several calls into one entry.
             let (entry, mut state) = (held.entry(), self.lock());
             append_entry(&mut state.journal, now, scopes, entry.len(), |out| {
                 out.extend_from_slice(&entry);
@@ -66,15 +66,16 @@ impl Log {
         gate
     }
 
-    /// Appends a cluster member's replication metadata (a note). The member calls [`Log::write_appended`] at the end of its step.
+    /// Appends a record of a cluster member's replication state to the log buffer. The caller must call [`Log::write_appended`]
+    /// afterwards.
     pub(crate) fn append_note(&self, now: Now, note: &Note) {
         self.lock()
             .journal
             .append_note(now.monotonic, time_of_frame(now), note);
     }
 
-    /// Appends an entry replicated from a scope's writer, with its metadata in `note`. It replaces the
-    /// effects that applying it left in `held`. The member calls [`Log::write_appended`] afterwards.
+    /// Logs an entry that was replicated from the member that owns its keys, with the replication metadata `note`. It is logged instead of
+    /// the changes that applying it recorded in `held`. The caller must call [`Log::write_appended`] afterwards.
     pub(crate) fn append_record(
         &self,
         held: &mut Held<'_>,
@@ -112,7 +113,7 @@ impl Log {
         let State {
             journal, closed, ..
         } = &mut *state;
-        // Skip this if another caller has already collected this commit along with its own.
+        // Move this call's batch of commits (epoch) from the per-shard buffers to the log, unless another thread has already done so.
         if closed.epoch() < epoch {
             let is_collected = self.lanes.collect(closed, |noted, _| {
                 if let Some((_, changed)) = &mut scopes {

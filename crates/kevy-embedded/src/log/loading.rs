@@ -20,9 +20,9 @@ use std::time::{Duration, Instant};
 
 /// How often progress is logged.
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
-/// How many bytes of effects are worth starting another thread for.
+/// How many bytes of logged commands justify starting another replay thread.
 const BYTES_PER_THREAD: usize = 32 * 1024;
-/// An effect of at least this size is applied directly from the read buffer, instead of being copied to its shard's queue.
+/// A logged command of at least this size is applied directly from the read buffer, instead of being copied to its shard's queue.
 const LONG_EFFECT_BYTES: usize = 256 * 1024;
 
 struct Loading {
@@ -30,7 +30,7 @@ struct Loading {
     now: Now,
     threads: usize,
     keyspaces: Vec<Keyspace>,
-    /// For each shard, the effects from the current chunk of the file that have not been applied yet.
+    /// For each shard, the logged commands from the current chunk of the file that have not been applied yet.
     shares: Vec<Records>,
     libraries: Vec<RequestBuffer>,
     /// The first request that could not be applied.

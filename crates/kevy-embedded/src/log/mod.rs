@@ -63,7 +63,7 @@ pub(crate) struct Log {
     _lock: DirectoryLock,
 }
 
-/// The journal's progress, for threads that do not hold its lock.
+/// How far the log is written and synced, and whether it is failing. Threads can read this without the log's lock.
 #[derive(Debug, Default)]
 struct Published {
     written: AtomicU64,
@@ -261,7 +261,7 @@ impl Log {
     }
 }
 
-/// The timestamp for a frame's header.
+/// The timestamp for the header of a log frame, in Unix milliseconds.
 fn time_of_frame(now: Now) -> u64 {
     now.unix.0.try_into().unwrap_or(0)
 }

@@ -24,9 +24,10 @@ pub(super) const WAKER: Token = Token(usize::MAX - 1);
 const LISTENER: Token = Token(usize::MAX - 2);
 /// The maximum number of bytes read from each connection in one iteration of the event loop.
 const READ_BYTES: usize = 256 * 1024;
-/// How long shutdown waits for followers to catch up, and then again for other members to take over this store's scopes.
+/// How long shutdown waits for followers to catch up, and then again for other members to take over the key prefixes (scopes) that this
+/// store writes.
 const END_TIMEOUT: Duration = Duration::from_secs(1);
-/// The interval at which the log is polled while a follower waits for a sync.
+/// How often to check the log's progress while replication waits for an fsync.
 const SYNC_POLL: Duration = Duration::from_millis(1);
 
 #[derive(Debug)]
@@ -220,8 +221,8 @@ impl Host {
                 core.waiters.wake();
             }
             Action::Barrier(number) => {
-                // Wait for the commands that were admitted before the barrier. Locking each shard once is
-                // enough, since a command holds its locks from its admission check until it has run.
+                // Wait for the commands that were accepted under the previous ownership of key prefixes. Locking each shard once is
+                // enough, since a command holds its locks from its ownership check until it has run.
                 (0..core.shards.len()).for_each(|index| drop(core.lock_shard(index)));
                 machine.handle_barrier(number);
                 return true;
@@ -248,7 +249,8 @@ impl Host {
     }
 }
 
-/// Locks all shards, and runs one step of the state machine's work on their keys. Returns `false` if a shard is broken.
+/// Locks all shards, and lets the cluster state machine read or change their keys for one step. Returns `false` if a panic may have
+/// corrupted a shard.
 fn work(machine: &mut Machine, core: &Core, may_write: bool) -> bool {
     let Ok(held) = Held::lock_even_if_closed(core, 0, 1..core.shards.len()) else {
         return false;
@@ -297,7 +299,8 @@ impl Link {
         {
             match self.socket.stream.write(machine.links().output(id)) {
                 Ok(0) => return Err(ErrorKind::WriteZero.into()),
-                // The result asks for the state machine to be run again. It is ignored, since the next heartbeat runs it soon enough.
+                // `handle_sent` returns whether to run the state machine again. That is ignored, since the next heartbeat runs it soon
+                // enough.
                 Ok(count) => _ = machine.handle_sent(id, count),
                 Err(error) if error.kind() == ErrorKind::WouldBlock => {
                     self.socket.is_writable = false;

@@ -43,7 +43,8 @@ pub(crate) struct Member {
     machine: Mutex<Machine>,
     view_state: RwLock<ViewState>,
     requests: Mutex<Requests>,
-    /// Signalled when scope ownership changes, followers acknowledge writes, or a scope move ends. Waiters use the `requests` mutex.
+    /// Signalled when the owner of a key prefix changes, followers acknowledge writes, or a `move_scope` ends. Waiters use the `requests`
+    /// mutex.
     changed: Condvar,
     waker: Waker,
     /// The event loop's state, kept here until its thread starts.
@@ -54,22 +55,24 @@ pub(crate) struct Member {
 #[derive(Debug)]
 struct ViewState {
     view: Option<View>,
-    /// For each scope, a counter that grows whenever this store is found not to hold its lease. If it changes
-    /// during a write, the write is not confirmed.
+    /// For each key prefix (scope), a counter that grows whenever this store is found not to hold its lease. If it changes during a write,
+    /// the write is not confirmed.
     losses: Vec<u64>,
 }
 
 /// The requests and results that calling threads exchange with the member's thread.
 #[derive(Debug, Default)]
 struct Requests {
-    /// The scopes that this store has taken over and in which a caller now wants to make the first write. It has no duplicates.
+    /// The key prefixes (scopes) that this store has taken over from another member, and in which a caller now wants to make the first
+    /// write. It has no duplicates.
     first_writes: Vec<ScopeIndex>,
     /// Whether a caller is waiting in `move_scope`. It receives the outcome through `move_result`.
     is_moving: bool,
     move_result: Option<Result<(), String>>,
 }
 
-/// The scopes that a command or a transaction has written, each with its lease-loss counter (`ViewState::losses`) at that time.
+/// The key prefixes (scopes) that a command or transaction has written. Each has its `ViewState::losses` counter from that time, to detect
+/// whether the write lease was lost before the reply.
 #[derive(Debug, Default)]
 pub(crate) struct Writes(Vec<(ScopeIndex, u64)>);
 
@@ -159,7 +162,8 @@ impl Member {
         Ok(thread.spawn(move || host.run(&member, &core))?)
     }
 
-    /// Tells the thread to let followers catch up, hand this store's scopes over, and exit. Writes must already have stopped.
+    /// Tells the thread to let followers catch up, hand this store's key prefixes (scopes) over to other members, and exit. Writes must
+    /// already have stopped.
     pub(crate) fn stop(&self) {
         self.is_stopping.store(true, Ordering::SeqCst);
         self.wake();
@@ -198,7 +202,8 @@ impl Member {
         )
     }
 
-    /// Checks that this member may run a command, and adds the scopes that it writes to `writes`. The caller holds the locks of its keys.
+    /// Checks that this member may run a command, and adds the key prefixes (scopes) that it writes to `writes`. The caller must hold the
+    /// shard locks of the command's keys.
     pub(crate) fn admit(
         &self,
         command: &Command,
@@ -266,8 +271,8 @@ impl Member {
         changed
     }
 
-    /// Queues an entry for the followers of the `changed` scopes. `append` gets the entry's replication
-    /// metadata to log, and returns the entry.
+    /// Queues an entry for the members that replicate the `changed` key prefixes. `append` gets the entry's replication metadata to log,
+    /// and returns the entry.
     pub(crate) fn feed(&self, changed: Changed, append: impl FnOnce(&Note) -> Bytes) {
         let (_, wakes) = self.feeds.log(changed, |note| (append(note), None));
         if wakes {
@@ -275,8 +280,8 @@ impl Member {
         }
     }
 
-    /// Waits until enough followers have acknowledged `writes`, and checks that this member has held the
-    /// leases of their scopes throughout.
+    /// Waits until enough followers have acknowledged `writes`, and checks that this member has held the write leases of their key
+    /// prefixes throughout.
     pub(crate) fn confirm(&self, core: &Core, writes: &Writes) -> KevyResult<()> {
         let is_leased = || {
             self.look(|ViewState { view, losses }| {

@@ -68,7 +68,8 @@ impl Store {
         Ok(lock(&self.member()?.machine).info(self.core().clock.monotonic()))
     }
 
-    /// Moves one of this store's scopes to the member `to`, like `MOVE-SCOPE`. Returns once `to` has become the scope's writer.
+    /// Moves a key prefix (scope) that this store writes to the member `to`, like `MOVE-SCOPE`. Returns once `to` has become the scope's
+    /// writer.
     ///
     /// # Errors
     /// If the move is refused or fails, or another move is in progress.
@@ -97,8 +98,8 @@ impl Store {
             .map_err(KevyError::Command)
     }
 
-    /// Forces this store to become the writer of a scope that has no writer, like `SCOPE TAKEOVER`. The store
-    /// continues from its own copy of the scope's keys, so writes may be lost.
+    /// Forces this store to become the writer of a key prefix (scope) that has no writer, like `SCOPE TAKEOVER`. The store continues from
+    /// its own copy of the scope's keys, so writes may be lost.
     ///
     /// # Errors
     /// If a member with a complete copy of the scope is up.

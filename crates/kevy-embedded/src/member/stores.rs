@@ -34,7 +34,7 @@ impl kevy_member::Stores for Lent<'_> {
         (&mut shard.keyspace, &mut shard.effects)
     }
 
-    /// Does nothing, since each shard keeps its own effects until they are committed.
+    /// Does nothing: `commit` reads each shard's changes directly from the shard, so they need not be collected first.
     fn record(&mut self, _: usize) {}
 
     fn set_foreign_keys(&mut self, foreign: &ForeignKeys) {
@@ -59,7 +59,7 @@ impl kevy_member::Stores for Lent<'_> {
 }
 
 impl kevy_member::group::Host for Lent<'_> {
-    /// Nothing is pending, since a call holds its shards until its effects are logged.
+    /// Always succeeds. No commit can be waiting for the log, since a call keeps its shards locked until its changes are logged.
     fn log_commits(&mut self) -> bool {
         true
     }

@@ -14,14 +14,15 @@ pub(super) struct Follower<'a> {
     replica: &'a Replica,
     core: &'a Core,
     pub(super) sink: Sink,
-    /// The id of the connection that the sink has asked to open, if any.
+    /// The id of the connection to the primary that the replication state machine (`sink`) has asked to open, if any.
     pub(super) link: Option<LinkId>,
     replayer: Replayer,
     snapshot: Option<Snapshot>,
     /// When the current connection, or its full sync, began.
     since: Instant,
     has_caught_up: bool,
-    /// The offset of the last applied entry. It is kept even when the sink discards its position to force a full sync.
+    /// The offset of the last applied entry. It is kept even when the replication state machine discards its position to force a full
+    /// sync.
     applied_offset: u64,
     refusals: RateLimit,
 }
@@ -57,7 +58,8 @@ impl<'a> Follower<'a> {
         }
     }
 
-    /// Performs the sink's pending actions, delivers replicated pub/sub messages, and updates the replica's status.
+    /// Performs the pending actions of the replication state machine (`sink`), delivers replicated pub/sub messages, and updates the
+    /// replica's status.
     ///
     /// # Errors
     /// If the store is closed or broken.
@@ -125,7 +127,7 @@ impl<'a> Follower<'a> {
             SinkEffect::Report(report) => self.replica.note_error(report.to_string()),
             SinkEffect::Attached { .. } => lock(&self.replica.state).info.streams = 1,
             SinkEffect::Apply(entry) => self.apply(&entry, now.monotonic)?,
-            // A partial transaction is invalid here, since the primary sends all shards in one stream. Force a full sync.
+            // One shard's part of a transaction is invalid here, since the primary sends all shards in one stream. Force a full sync.
             SinkEffect::Part(_) => self.sink.doubt(now.monotonic),
             SinkEffect::PartVoid(_) | SinkEffect::PartsForgotten | SinkEffect::Full => {}
             SinkEffect::SnapshotBegin { .. } => self.snapshot = Some(Snapshot::new(self.core)),
@@ -141,7 +143,8 @@ impl<'a> Follower<'a> {
     }
 
     fn apply(&mut self, entry: &Incoming, now: Instant) -> KevyResult<()> {
-        // After an entry or a snapshot is rejected, the sink still yields the later entries that it had buffered. Skip them.
+        // After an entry or a snapshot is rejected, the replication state machine still yields the later entries that it had buffered.
+        // Skip them.
         if self.sink.position().is_none() {
             return Ok(());
         }

@@ -29,7 +29,7 @@ pub(crate) struct Replica {
     /// Where the primary listens for replicas.
     host: String,
     port: u16,
-    /// The members to ask if the upstream is down from the start.
+    /// The cluster members to ask for the current primary if the configured upstream is down at startup.
     members: Vec<Address>,
     sink_config: SinkConfig,
     state: Mutex<State>,

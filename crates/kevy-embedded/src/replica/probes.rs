@@ -16,7 +16,7 @@ const FIRST_TOKEN: usize = 1 << 20;
 /// The maximum number of bytes read from a probe connection in one iteration of the event loop.
 const READ_BYTES: usize = 1024;
 
-/// The open probe connections. The finder bounds their number.
+/// The open connections that ask cluster members for the current primary. The [`Finder`] bounds their number.
 #[derive(Default)]
 pub(super) struct Probes(BTreeMap<LinkId, Probe>);
 

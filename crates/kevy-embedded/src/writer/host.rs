@@ -104,7 +104,7 @@ impl Host {
         }
     }
 
-    /// Returns how long the thread may sleep, and lets writes wake it from now on.
+    /// Returns how long the thread may sleep, and marks it as asleep so that new writes wake it.
     fn wait(&self, writer: &Writer, now: Instant) -> Option<Duration> {
         let mut stream = lock(&writer.stream);
         let has_work = self.links.iter().any(|(id, Link { socket, .. })| {
@@ -149,8 +149,8 @@ impl Host {
         self.for_each_link(writer, now, |link, id| {
             link.read(id, writer, &mut buffer, now)
         });
-        // If a new replica cannot apply derived effects (which compute a key from other keys), writers must
-        // stop producing them before that replica gets its handshake reply or snapshot.
+        // If a new replica cannot recompute results such as that of `SUNIONSTORE` from the command, writers must switch to logging the
+        // values before that replica gets its handshake reply or snapshot.
         writer.publish_needs_values();
         if self.ends_at.is_some() {
             self.full_sync.end(core);
@@ -244,7 +244,7 @@ impl Link {
         if matches!(self.end, LinkEnd::Told(at) if at <= now) {
             return Err(ErrorKind::TimedOut.into());
         }
-        // A closing connection is still read, so that the replica sees no reset.
+        // Keep reading a closing connection, because closing a socket with unread data would send the replica a TCP reset.
         let bytes = self.socket.read(buffer)?;
         if !bytes.is_empty() && self.end == LinkEnd::Open {
             lock(&writer.stream).source.handle_bytes(id, bytes, now);

@@ -46,7 +46,8 @@ pub(crate) struct Writer {
     stream: Mutex<Stream>,
     /// The store's log. An entry is sent to replicas only after the log has written it, or synced it under `AppendFsync::Always`.
     log: Option<Arc<Log>>,
-    /// A copy of [`Source::needs_values`] that can be read without the stream's lock.
+    /// Whether some replica needs the results of commands such as `SUNIONSTORE` instead of the commands. It caches
+    /// [`Source::needs_values`], so that it can be read without the stream's lock.
     needs_values: AtomicBool,
     waker: Waker,
     /// The event loop's state, kept here until its thread starts.
@@ -217,8 +218,8 @@ impl Writer {
         self.release(stream);
     }
 
-    /// Appends an entry that was just logged and ends at the log position `end`. The caller holds the log's
-    /// lock, so the stream and the log have the same order.
+    /// Appends an entry that was just logged and ends at the log position `end`. The caller must hold the log's lock, so that the stream
+    /// and the log have the same order.
     pub(crate) fn append_logged(&self, entry: Bytes, end: u64) {
         let mut stream = lock(&self.stream);
         let offset = stream.source.append(entry);
@@ -226,7 +227,7 @@ impl Writer {
         self.release(stream);
     }
 
-    /// Releases any entries that were waiting for the log. Called after the log has been written or synced.
+    /// Lets replicas receive the entries that have now become durable enough. Called after the log has been written or synced.
     pub(crate) fn handle_log_progress(&self) {
         self.release(lock(&self.stream));
     }

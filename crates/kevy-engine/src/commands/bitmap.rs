@@ -266,7 +266,7 @@ fn combine(
     Ok(result)
 }
 
-/// Combines the first of `keys` with the union of the others.
+/// Applies a bitwise operation to the string at the first of `keys` and the bitwise OR of the other strings.
 fn against_others(
     ctx: &mut Context<'_>,
     keys: Args<'_>,
@@ -304,8 +304,7 @@ fn in_exactly_one(ctx: &mut Context<'_>, keys: Args<'_>) -> Result<Vec<u8>, Erro
     Ok(once)
 }
 
-/// Stores the result of `BITOP` at `key` as a raw string, or deletes the key if the result is
-/// empty. Emits the effects.
+/// Stores the result of `BITOP` at `key` as a raw string, or deletes the key if the result is empty. Logs the change.
 fn store(ctx: &mut Context<'_>, key: &[u8], value: &[u8], from: Derivation<'_>) {
     let mut access = ctx.keyspace.lookup_for_write(key, ctx.now, ctx.effects);
     if value.is_empty() {

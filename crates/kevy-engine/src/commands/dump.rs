@@ -113,7 +113,7 @@ fn remove(cx: &mut Context<'_>, key: &[u8]) {
     }
 }
 
-/// Emits the effect that sets the key: a string by its text, any other type by its payload.
+/// Logs the restored key: a string as its value, and any other type as its `DUMP` payload.
 fn emit_effects(
     cx: &mut Context<'_>,
     (key, payload): (&[u8], &[u8]),

@@ -34,9 +34,9 @@ pub(super) fn reply_head(reply: &mut Encoder<'_>, next: Option<u64>) {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct ElementScan<'a> {
     pattern: &'a [u8],
-    /// About how many elements a step looks at; at least 1.
+    /// `COUNT`: about how many elements one call examines; at least 1.
     pub(super) count: usize,
-    /// Whether values or scores are wanted beside names.
+    /// Whether the reply includes each field's value or each member's score.
     pub(super) values: bool,
 }
 

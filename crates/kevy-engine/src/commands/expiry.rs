@@ -279,8 +279,8 @@ fn persist(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
     Ok(())
 }
 
-/// Sets the deadline and queues `event`. There is no event if the old deadline only hid a large
-/// value while it was replicated in pieces.
+/// Sets the key's deadline and queues the keyspace event `event`. A large value that is replicated incrementally has the past deadline
+/// `HIDDEN_AT` until it is complete. Replacing that internal deadline causes no event.
 fn change_deadline(access: &mut KeyAccess<'_>, deadline: Option<UnixMillis>, event: &'static str) {
     let was_hidden = access.expiry() == Some(HIDDEN_AT);
     access.set_expiry(deadline);

@@ -222,7 +222,7 @@ fn move_key(cx: &mut Context<'_>, from: &[u8], to: &[u8]) {
     cx.keyspace.remove(to, cx.now, cx.effects);
     cx.keyspace.rename(from, to);
     if is_by_name {
-        // The destination gets an effect of its own, because consumers of effects look for the changed key at argument 1.
+        // Log a separate `DEL` for the destination, because code that processes logged commands takes only argument 1 as the changed key.
         cx.effects.labelled(to, "", |effects| {
             effects.emit_unnoticed(&[b"DEL", to]);
         });
@@ -288,7 +288,7 @@ fn move_to_database(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorRep
             cx.effects
                 .in_database(to, |effects| effects.label(first, key, "move_to"));
         } else {
-            // The destination gets an effect of its own, because consumers of effects look for the changed key at argument 1.
+            // Log a separate `DEL` in the destination database, because a logged command marks only one key as changed: its argument 1.
             cx.effects
                 .in_database(to, |effects| effects.emit(&[b"DEL", key]));
             cx.effects.emit(&[b"MOVE", key, args.at(2)]);

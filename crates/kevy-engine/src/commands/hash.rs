@@ -76,7 +76,7 @@ const fn row(
     }
 }
 
-/// Changes the hash at `key`, if there is one. The callback is given the time for field expiry.
+/// Changes the hash at `key`, if there is one. The callback is given the current time against which it must check field deadlines.
 fn edit<R>(
     cx: &mut Context<'_>,
     key: &[u8],

@@ -230,7 +230,7 @@ fn pfmerge(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
         .string()?
         .map_or_else(hyperloglog::empty, <[u8]>::to_vec);
     if union.dense {
-        // The union includes the key's own registers.
+        // Overwriting the destination's registers loses nothing, because the union already includes them.
         hyperloglog::set_dense(&mut bytes, &union.registers);
     } else {
         for (index, &count) in union.registers.iter().enumerate() {
@@ -262,7 +262,7 @@ fn pfmerge(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
     Ok(())
 }
 
-/// Emits the whole value of `key`, so that a replay does not need the source keys.
+/// Logs the whole value of `key`, so that a replay does not need the source keys.
 fn emit_value(cx: &mut Context<'_>, key: &[u8]) {
     if let Some(copy) = cx.keyspace.copy_as(key, key) {
         copy.emit_effects(cx.effects);

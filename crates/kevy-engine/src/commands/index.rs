@@ -66,7 +66,7 @@ mod tests {
     }
 
     #[test]
-    fn the_key_of_an_effect_matches_the_command_metadata() {
+    fn the_key_of_a_logged_command_matches_the_command_metadata() {
         for words in [
             &["SET", "k", "v"][..],
             &["XGROUP", "CREATE", "k", "g", "0"],

@@ -260,8 +260,7 @@ fn dbsize(cx: &mut Context<'_>, _args: Args<'_>) -> Result<(), ErrorReply> {
     Ok(())
 }
 
-/// Validates `[ASYNC|SYNC]`. The two behave alike, since the keyspace's owner decides when memory
-/// is freed.
+/// Validates `[ASYNC|SYNC]`. The two behave alike, since the server or embedded store decides when memory is freed.
 fn check_flush_option(args: Args<'_>) -> Result<(), ErrorReply> {
     let known = args.len() == 2 && (is_option(args, 1, "async") || is_option(args, 1, "sync"));
     if args.len() > 1 && !known {

@@ -27,7 +27,7 @@ struct Options {
     length_only: bool,
     positions: bool,
     with_match_length: bool,
-    /// Runs shorter than this are not shown.
+    /// `MINMATCHLEN`: shorter matches are omitted from the reply.
     min_match_length: usize,
 }
 

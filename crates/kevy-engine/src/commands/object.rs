@@ -120,7 +120,7 @@ fn idletime(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
 }
 
 fn refcount(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
-    // Values are never shared.
+    // kevy never shares a value between keys, so the reference count is always 1.
     let references = |_: &Entry| 1;
     match cx
         .keyspace

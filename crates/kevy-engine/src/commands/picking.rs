@@ -22,7 +22,7 @@ impl<'a, End> BatchPop<'a, End> {
     /// Reads the arguments from `numkeys` on; `end_at` reads the name of an end at a position.
     ///
     /// # Errors
-    /// What Redis says about arguments that do not fit.
+    /// If the arguments are invalid. The error text is the same as in Redis.
     pub(super) fn read(
         args: Args<'a>,
         end_at: fn(Args<'_>, usize) -> Result<End, ErrorReply>,

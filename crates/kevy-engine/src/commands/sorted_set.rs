@@ -19,9 +19,8 @@ use crate::value::{Collection, SortedSet};
 use crate::{Context, EventClasses};
 use kevy_proto::resp::{Encoder, RespVersion};
 
-/// Replaces `key` with `set`, or deletes it if `set` is empty. Emits the effects, queues `event`,
-/// and returns the number of members. If `from` is given, that request may be logged instead of the
-/// members.
+/// Replaces `key` with `set`, or deletes it if `set` is empty. Logs the change, queues the keyspace event `event`, and returns the number
+/// of members. If `from` is given, that request may be logged instead of the members.
 pub(super) fn store(
     cx: &mut Context<'_>,
     key: &[u8],

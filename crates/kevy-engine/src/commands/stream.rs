@@ -72,7 +72,7 @@ struct GroupName<'a> {
     name: &'a [u8],
 }
 
-/// The changes that a command made to a consumer group, to be emitted as effects.
+/// The changes that a command made to a consumer group, collected so that they can be logged and replicated.
 #[derive(Debug, Default)]
 struct GroupChange {
     /// Whether the command created the consumer.

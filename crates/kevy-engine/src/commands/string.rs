@@ -29,8 +29,8 @@ pub(super) fn is_raw(access: &KeyAccess<'_>) -> bool {
         .is_some_and(|entry| entry.encoding() == Encoding::Raw)
 }
 
-/// Whether `deadline` has passed, so that the key is removed at once. Never when the log is
-/// applied: there, later effects may still change the key.
+/// Whether `deadline` has passed, so that the key is removed at once. Always false during log replay, where later commands may still
+/// change the key.
 fn is_past(deadline: UnixMillis, now: Now, mode: ExpiryMode) -> bool {
     deadline <= now.unix && mode != ExpiryMode::Ignore
 }

@@ -11,7 +11,7 @@ use kevy_proto::rng::Rng;
 #[derive(Debug)]
 pub(super) struct Part {
     pub(super) reply: BytesMut,
-    /// How many keys the store holds: the weight of its reply in a random choice.
+    /// How many keys the shard holds: the weight of its reply in a random choice.
     pub(super) keys: usize,
 }
 

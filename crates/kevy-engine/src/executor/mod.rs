@@ -1,6 +1,6 @@
 //! Runs a command whose keys lie in several keyspaces, for the server and the embedded store.
 //!
-//! The host makes a [`Plan`], locks the shards that it names, and calls [`execute`].
+//! The caller makes a [`Plan`], locks the shards that it names, and calls [`execute`].
 
 mod join;
 mod plan;
@@ -56,7 +56,8 @@ pub trait Shards {
         out: &mut BytesMut,
     ) -> Ran;
 
-    /// Records each effect on the shard that owns its key, after borrowed keys have been returned.
+    /// Passes each logged change to the shard that owns its key. Called after the keys that were moved to `host` for the command have been
+    /// moved back.
     fn record_by_key(&mut self, host: ShardId);
 }
 
@@ -148,7 +149,7 @@ fn run_together(
 ) -> Ran {
     let host = keys[0].1;
     let foreign = || keys.iter().filter(|(_, id)| *id != host);
-    // `COPY` borrows its destination key, which the `DB` option may place in another database.
+    // The destination key of `COPY` must be moved to the executing shard too, and the `DB` option may place it in another database.
     let other = (request.command.kind() == Kind::Copy).then(|| copy_database(request.args));
     let database = other.flatten().unwrap_or(request.database);
     shards.keyspace(host).select(database);

@@ -21,7 +21,7 @@ pub enum Reach {
     Any,
 }
 
-/// Where the keys of the next command are.
+/// The shards that own the keys of the command that is about to run.
 #[derive(Debug, Default)]
 pub struct Plan {
     reach: Reach,

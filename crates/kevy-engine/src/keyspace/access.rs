@@ -22,19 +22,18 @@ pub(super) const TICKS_PER_SECOND: u32 = 4;
 const MOST_IDLE_SECONDS: u32 = CLOCK_MASK / TICKS_PER_SECOND;
 /// The counter of a new key under LFU, so that it is not evicted at once.
 pub(super) const FIRST_COUNT: u8 = 5;
-/// An access time up to this many minutes in an `AccessReader`'s future counts as recent, not as a
-/// very old time that wrapped around.
+/// An access time up to this many minutes after `AccessReader::now` counts as recent, not as a very old time that wrapped around.
 pub(super) const READING_MINUTES: u32 = 24 * 60;
 /// Eviction ignores the size of keys used within this many ticks. There are so many of them that
 /// ranking by size would make the mix of sizes oscillate and fragment the heap.
 const RECENT_TICKS: u32 = TICKS_PER_SECOND;
-/// Under LFU, multiplies the idle time of a key that was used only once, relative to an older key
-/// that has decayed to the same counter.
+/// Breaks ties in LFU eviction: a key that was used only once has its idle time multiplied by this factor, so it is evicted sooner than an
+/// older key whose counter has decayed to the same value.
 const NEW_KEY_FACTOR: u32 = 4;
-/// The first word of `ACCESS key idle|freq number`, which follows a key's effects in a snapshot file.
+/// The name of the `ACCESS key idle|freq number` record, which stores a key's LRU or LFU data after its value in a snapshot file.
 const ACCESS: &[u8] = b"ACCESS";
 
-/// What the access clock of a key means.
+/// Which eviction data is tracked for each key.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum AccessTracking {
     /// The time of the last access.
@@ -74,7 +73,7 @@ pub(super) struct Tracker {
     tracking: AccessTracking,
     log_factor: u32,
     decay_minutes: u32,
-    /// Invariant: set only under [`AccessTracking::Lfu`].
+    /// The state of `allkeys-tinylfu`, if enabled. Invariant: set only under [`AccessTracking::Lfu`].
     pub(super) tiny: Option<Box<TinyLfu>>,
     /// Whether an eviction policy was configured. If not, the keyspace only converts files, and
     /// tracks whichever kind of access data the input file has.
@@ -101,7 +100,7 @@ impl Default for Tracker {
 }
 
 impl Tracker {
-    /// The clock of a new key.
+    /// The initial LRU or LFU data of a new key.
     #[inline]
     pub(super) fn fresh(&mut self, hash: u64, bytes: usize, now: Now) -> u32 {
         match (self.tracking, &mut self.tiny) {
@@ -111,7 +110,7 @@ impl Tracker {
         }
     }
 
-    /// The clock of a key that is accessed now.
+    /// The updated LRU or LFU data of a key that is accessed now.
     #[inline]
     pub(super) fn touched(&mut self, entry: &Entry, now: Now, rng: &mut Rng) -> u32 {
         match self.tracking {
@@ -121,7 +120,8 @@ impl Tracker {
         }
     }
 
-    /// Keeps the running command from counting as a change of the keys that it has opened so far.
+    /// Under a least-recently-modified policy, keeps the running command from updating the modification time of the keys written so far.
+    /// `RESTORE` needs this to preserve its `IDLETIME`.
     pub(super) fn forget_writes(&mut self) {
         self.written.iter_mut().for_each(Vec::clear);
     }
@@ -139,8 +139,7 @@ impl Tracker {
         lfu::pack(count.saturating_add(is_counted.into()), now)
     }
 
-    /// The clock for a key loaded with `access`. If that kind is not tracked here, the key counts
-    /// as new.
+    /// Encodes a loaded idle time or frequency as a key's LRU or LFU data. If the policy tracks the other kind, the key counts as new.
     pub(super) fn restored(&self, access: Access, now: UnixMillis) -> u32 {
         let (idle_seconds, count) = match access {
             Access::Idle(seconds) => (seconds.min(MOST_IDLE_SECONDS), FIRST_COUNT),
@@ -303,8 +302,8 @@ impl Keyspace {
         (self.tracker.log_factor, self.tracker.decay_minutes) = (log_factor, decay_minutes);
     }
 
-    /// Turns the counting scheme of `allkeys-tinylfu` on or off; it requires
-    /// [`AccessTracking::Lfu`]. While it is on, the caller must poll [`Keyspace::take_ageing`].
+    /// Turns the counting scheme of `allkeys-tinylfu` on or off; it requires [`AccessTracking::Lfu`]. While it is on, the caller must poll
+    /// [`Keyspace::take_ageing`] to decay the counts.
     pub fn set_tiny_lfu(&mut self, is_on: bool) {
         let is_on = is_on && self.tracker.tracking == AccessTracking::Lfu;
         self.tracker.tiny = is_on.then(|| self.tracker.tiny.take().unwrap_or_default());
@@ -353,7 +352,7 @@ impl Keyspace {
         }
     }
 
-    /// A reader of the keys' LRU or LFU data, or `None` if that data is not saved in files.
+    /// A decoder of the keys' LRU or LFU data for a snapshot or RDB file, or `None` if that data is not saved in files.
     pub fn access_reader(&self, now: UnixMillis) -> Option<AccessReader> {
         self.tracker.is_saved.then(|| self.tracker.reader(now))
     }

@@ -18,7 +18,7 @@ use alloc::vec::Vec;
 
 /// Flag: the eight bytes of a deadline precede the key.
 const HAS_DEADLINE: u64 = 1;
-/// The bit offsets of the tag's fields.
+/// The bit offsets of the fields in the tag, which is stored next to the blob's pointer.
 const ENCODING_SHIFT: u32 = 1;
 const KEY_LENGTH_SHIFT: u32 = 3;
 const CLOCK_SHIFT: u32 = 8;
@@ -28,7 +28,7 @@ const LONG_KEY_BYTES: usize = 31;
 const DEADLINE_BYTES: usize = 8;
 pub(super) const CACHE_LINE_BYTES: usize = 64;
 
-/// A string value with its key, deadline and access clock.
+/// A string value with its key, deadline and LRU or LFU data.
 #[derive(Clone, Debug)]
 pub struct Blob(
     /// Invariant: laid out as the module describes; written only by the functions below.
@@ -52,7 +52,7 @@ pub(super) struct Parts<'a> {
     pub(super) encoding: Encoding,
     /// Unix milliseconds.
     pub(super) deadline: Option<i64>,
-    /// The access clock: 26 bits.
+    /// The key's LRU or LFU data: 26 bits.
     pub(super) clock: u32,
 }
 
@@ -65,8 +65,8 @@ impl Parts<'_> {
             | u64::from(self.clock) << CLOCK_SHIFT
     }
 
-    /// Whether the value is stored as a [`LongString`], given the threshold `large_bytes`. The
-    /// threshold applies only to raw strings, because a long string is rebuilt with `APPEND`.
+    /// Whether the value is stored as a [`LongString`], given the threshold `large_bytes`. The threshold applies only to raw strings,
+    /// because snapshots rebuild a `LongString` with `APPEND`, which always yields the `raw` encoding.
     #[inline]
     fn are_long(&self, large_bytes: usize) -> bool {
         (self.value.len() >= large_bytes && self.encoding == Encoding::Raw)
@@ -270,13 +270,13 @@ impl Blob {
         }
     }
 
-    /// The access clock: 26 bits.
+    /// The key's LRU or LFU data: 26 bits.
     #[inline]
     pub(super) fn clock(&self) -> u32 {
         (self.0.tag() >> CLOCK_SHIFT) as u32
     }
 
-    /// Sets the access clock: 26 bits.
+    /// Sets the key's LRU or LFU data: 26 bits.
     #[inline]
     pub(super) fn set_clock(&mut self, clock: u32) {
         self.0

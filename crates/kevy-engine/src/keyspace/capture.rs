@@ -1,4 +1,5 @@
-//! A snapshot of all databases: one [`Snapshot`](super::snapshot::Snapshot) each, all begun at the same moment and walked in turn.
+//! A snapshot of all databases: one [`Snapshot`](super::snapshot::Snapshot) each, all begun at the same moment and written one after
+//! another.
 
 use super::databases::Database;
 use super::snapshot::Extras;
@@ -13,9 +14,9 @@ use kevy_proto::time::UnixMillis;
 pub(super) struct Capture {
     /// The number of entries that have been written completely.
     entries: u64,
-    /// Effects that must precede all keys in the snapshot.
+    /// Commands to write before all keys in the snapshot. They create the temporary keys of large renames that the snapshot cancelled.
     head: Effects,
-    /// Databases that were flushed before they were written.
+    /// Databases that were flushed before the snapshot finished them. Their keys are kept here until they are written.
     pub(super) flushed: Vec<Database>,
 }
 
@@ -155,8 +156,7 @@ impl Keyspace {
         self.count_shares();
     }
 
-    /// Removes the selected database's keys. The caller must update any staged renames and the
-    /// per-prefix memory usage.
+    /// Removes the selected database's keys. The caller must update any large renames in progress and the per-prefix memory usage.
     pub(super) fn discard_table(&mut self) {
         let mut database = self.take_database();
         self.note_flush_for_dumps(self.database, &mut database);

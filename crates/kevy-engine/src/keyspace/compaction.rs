@@ -13,7 +13,7 @@ pub struct Compaction {
     /// processed after the last segment.
     pub(crate) segment: usize,
     pub(crate) position: usize,
-    /// How many parts of that entry, or of the deadlines, are done.
+    /// Where to resume within that entry or the deadline indexes: the number of their chunks that are already defragmented.
     pub(crate) parts: usize,
     pub(crate) moved_bytes: u64,
     pub(crate) step_counts: (usize, usize),

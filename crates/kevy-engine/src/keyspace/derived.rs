@@ -18,7 +18,7 @@ const LEAST_RESULT_BYTES: usize = 512;
 #[derive(Debug, Default)]
 pub(super) struct Deriving {
     is_allowed: bool,
-    /// The input bytes needed to recompute the derived effects since the last `take_derived_bytes`.
+    /// How many input bytes a replay must read to recompute the results that were logged as requests since the last `take_derived_bytes`.
     read_bytes: u64,
 }
 
@@ -31,7 +31,7 @@ pub(crate) struct Derivation<'a> {
     pub(crate) reads: Reads,
 }
 
-/// How much of its inputs a request reads.
+/// How much of its input keys a request reads, used to estimate the cost of replaying it.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Reads {
     All,
@@ -60,8 +60,7 @@ impl Keyspace {
 
     /// Whether a result of size `bytes` may be logged as the request that computes it.
     pub(super) fn may_derive(&self, bytes: usize) -> bool {
-        // In `Hide` mode an expired input is ignored but not deleted, so a replay would include it
-        // in the result.
+        // In `Hide` mode (on a replica), an expired input key is ignored but not deleted, so a replay would include it in the result.
         self.deriving.is_allowed
             && self.expiry_mode != ExpiryMode::Hide
             && self.is_worth_deriving(bytes)
@@ -71,12 +70,11 @@ impl Keyspace {
         bytes >= LEAST_RESULT_BYTES.min(self.large_value_bytes)
     }
 
-    /// Whether a result of `bytes` is to be logged as its request. The inputs have been looked up, so the removal of those
-    /// that had expired is logged already.
+    /// Decides whether to log the command `from` instead of its result of size `bytes`. The caller must have looked up the input keys, so
+    /// that the deletion of expired inputs is logged first.
     pub(crate) fn derives(&mut self, bytes: usize, from: Derivation<'_>) -> bool {
         let derives = self.may_derive(bytes);
-        // Replayed requests add to the cost too: a replica logs them, and after recovery they are
-        // still in the log.
+        // Replayed requests add to the estimated recovery cost too: a replica logs them, and after recovery they are still in the log.
         let is_replayed = self.expiry_mode == ExpiryMode::Ignore && self.is_worth_deriving(bytes);
         if derives || is_replayed {
             self.deriving.read_bytes += self.bytes_read_by(from).max(bytes) as u64;
@@ -84,8 +82,8 @@ impl Keyspace {
         derives
     }
 
-    /// Emits the request if [`Keyspace::derives`] allows it. If this returns false, the caller must
-    /// emit the result instead.
+    /// Logs the command instead of its result, if [`Keyspace::derives`] allows that. If this returns false, the caller must log the
+    /// result.
     pub(crate) fn emit_derived(
         &mut self,
         (key, bytes): (&[u8], usize),

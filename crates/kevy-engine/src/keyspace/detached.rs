@@ -6,12 +6,12 @@ use crate::segmented::Place;
 use crate::value::stream::times;
 use kevy_proto::time::UnixMillis;
 
-/// An entry outside any keyspace, with its database, key, value, expiry and access clock.
+/// An entry outside any keyspace, with its database, key, value, expiry and LRU or LFU data.
 #[derive(Clone, Debug)]
 pub struct Detached {
     database: u32,
     entry: Entry,
-    /// Access data that overrides the entry's clock, since the target keyspace may use another eviction policy.
+    /// A decoded idle time or frequency that overrides the entry's own, since the target keyspace may use another eviction policy.
     access: Option<(Access, UnixMillis)>,
 }
 
@@ -43,7 +43,7 @@ impl Detached {
         self.entry.deadline()
     }
 
-    /// The same value, expiry and clock under another key.
+    /// The same value, expiry and LRU or LFU data under another key.
     #[must_use]
     pub fn with_key(self, key: &[u8]) -> Self {
         Self {
@@ -52,7 +52,7 @@ impl Detached {
         }
     }
 
-    /// Emits the effects that rebuild this entry, whatever its key held before.
+    /// Emits the commands that rebuild this entry, whatever its key held before.
     pub fn emit_effects(&self, effects: &mut Effects) {
         if effects.wanted() {
             effects.in_database(self.database, |effects| self.entry.emit_effects(effects));

@@ -18,7 +18,7 @@ use core::ops::ControlFlow;
 use kevy_proto::time::UnixMillis;
 use large::Large;
 
-/// How many entries a step looks at.
+/// The most entries that one step of an incremental RDB dump visits.
 const ENTRIES_PER_STEP: usize = 128;
 /// A step ends once it has written this many bytes.
 const BYTES_PER_STEP: usize = 256 * 1024;
@@ -64,7 +64,7 @@ pub enum DumpProgress {
 #[derive(Debug)]
 pub(super) struct Dump {
     reader: Weak<Terms>,
-    /// One walk for each database that is not completely written. The last is processed first.
+    /// One table scan for each database that is not completely written. The last is processed first.
     walks: Vec<Walk>,
     backlog: Backlog,
 }
@@ -89,7 +89,7 @@ enum Table {
     Flushed(u64),
 }
 
-/// Databases that were flushed.
+/// Tracks flushed databases, whose keys a running RDB dump may still have to write.
 #[derive(Debug, Default)]
 pub(super) struct Flushed {
     count: u64,

@@ -304,7 +304,7 @@ impl Entry {
         }
     }
 
-    /// Emits the effects that rebuild this entry, whatever its key held before.
+    /// Emits the commands that rebuild this entry, whatever its key held before.
     pub fn emit_effects(&self, effects: &mut Effects) {
         if self.string().is_err() {
             effects.emit(&[b"DEL", self.key()]);
@@ -312,7 +312,7 @@ impl Entry {
         self.emit_creation(effects);
     }
 
-    /// Emits the effects that rebuild this entry, assuming that its key does not exist.
+    /// Emits the commands that rebuild this entry, assuming that its key does not exist.
     pub(super) fn emit_creation(&self, effects: &mut Effects) {
         let mut digits = itoa::Buffer::new();
         let deadline = self.deadline_ms().map(|at| digits.format(at).as_bytes());

@@ -19,8 +19,8 @@ impl Keyspace {
         self.events.note(class, name, key);
     }
 
-    /// Records the event of a command that stores its result in `key`, given whether the key exists now and existed
-    /// before. Its effects begin at index `first`.
+    /// Records the event of a command that stores its result in `key`, given whether the key exists now and existed before. `first` is the
+    /// index of the first change that the command logged.
     pub(crate) fn note_stored(
         &mut self,
         (class, name): (EventClasses, &'static str),
@@ -49,8 +49,8 @@ impl Keyspace {
         self.events.begin_entry();
     }
 
-    /// Call this before each effect of a replicated entry, without the database tag. Returns whether the effect is an
-    /// event label, which must not be run.
+    /// Call this before applying each command of a replicated entry, without its database prefix. Returns true for a label: a record that
+    /// only names the keyspace event to publish, and must not be executed.
     #[doc(hidden)]
     #[inline]
     pub fn take_label(&mut self, effect: Args<'_>) -> bool {

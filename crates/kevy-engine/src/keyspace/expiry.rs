@@ -27,8 +27,8 @@ pub enum ExpiryMode {
     Remove,
     /// Hides them from readers and waits for the primary's `DEL` (a replica answering clients).
     Hide,
-    /// Treats them as unexpired. Used when applying a log or a primary's effects: a key that was
-    /// alive when an effect was emitted must be alive when it is applied.
+    /// Treats them as unexpired. Used when replaying a log or a replication stream: a key that was alive when a write was logged must be
+    /// alive when it is applied.
     Ignore,
 }
 
@@ -43,7 +43,7 @@ pub(super) struct Deadlines {
     len: usize,
     /// The sum of all deadlines, for their average.
     sum: i128,
-    /// How many deadlines equal `HIDDEN_AT`, which hides a partly transferred value from clients.
+    /// How many keys have the past deadline `HIDDEN_AT`, which hides a large value from clients until all of its chunks have arrived.
     hidden: usize,
 }
 
@@ -114,7 +114,7 @@ impl Deadlines {
         self.hidden
     }
 
-    /// Counts the partly transferred hashes, hidden from clients, that have expiring fields.
+    /// Counts the hashes with expiring fields that are hidden from clients because they have only partly arrived.
     pub(super) fn hidden_with_part_deadlines(&self, table: &SegmentedTable<Entry>) -> usize {
         let both = [&self.order, &self.parked].into_iter();
         let hidden = both.flat_map(|index| index.within(HIDDEN_AT.0..HIDDEN_AT.0 + 1));
@@ -124,7 +124,7 @@ impl Deadlines {
             .count()
     }
 
-    /// Iterates over the deadlines, earliest first, except those in `parked`.
+    /// Iterates over the deadlines, earliest first, except those of expired keys that only another node may delete.
     pub(super) fn iter(&self) -> impl Iterator<Item = Record> {
         self.order.iter()
     }
@@ -200,7 +200,7 @@ impl Keyspace {
         self.deadlines.len() + self.others.expiring()
     }
 
-    /// How many keys hold a value that is still being transferred. [`Keyspace::len`] includes them, but clients do not see them.
+    /// How many keys hold a large value that is still arriving in chunks. [`Keyspace::len`] includes them, but clients do not see them.
     #[doc(hidden)]
     pub fn hidden_len(&self) -> usize {
         self.tables().map(|(.., deadlines)| deadlines.hidden).sum()

@@ -87,7 +87,7 @@ impl Keyspace {
         !self.foreign.prefixes.is_empty() && self.expiry_mode != ExpiryMode::Ignore
     }
 
-    /// Removes all keys except those that other nodes own, and emits the effects.
+    /// Removes all keys except those that other nodes own, and logs the flush.
     pub(crate) fn flush(&mut self, effects: &mut Effects) {
         if self.spares_foreign() {
             return self.flush_except(&self.foreign.clone(), None, effects);
@@ -106,7 +106,7 @@ impl Keyspace {
         effects.in_database(selected, |effects| effects.emit(&[b"FLUSHDB"]));
     }
 
-    /// Swaps two databases, except for the keys that other nodes own, and emits the effects.
+    /// Swaps two databases, except for the keys that other nodes own, and logs the swap.
     pub(crate) fn swap_databases(&mut self, pair: [u32; 2], effects: &mut Effects) {
         if self.spares_foreign() {
             return self.swap_except(&self.foreign.clone(), pair, effects);
@@ -120,8 +120,7 @@ impl Keyspace {
         });
     }
 
-    /// Swaps the keys that `selects` accepts between two databases, and emits effects for each
-    /// moved key.
+    /// Swaps the keys that `selects` accepts between two databases, and logs each moved key.
     pub fn swap_keys(
         &mut self,
         [one, other]: [u32; 2],
@@ -175,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn an_expired_foreign_key_is_hidden_until_this_node_owns_it() {
+    fn an_expired_key_of_another_node_is_hidden_but_not_deleted_until_this_node_owns_it() {
         let (mut keyspace, mut effects) = (keyspace(), Effects::off());
         assert!(!keyspace.is_alive(b"a:1", at(30), &mut effects));
         assert!(!keyspace.expire_due(at(30), 10, &mut effects));

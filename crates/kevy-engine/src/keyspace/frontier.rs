@@ -20,8 +20,8 @@ use core::ops::ControlFlow;
 pub struct Frontier {
     /// The next scan position to visit.
     next: u64,
-    /// Keys from `next` on that were written early or created after the walk began. All of them are
-    /// still in the table.
+    /// Keys that the scan has not reached and must skip, because they were serialized early or created after it began. All are still in
+    /// the table.
     skipped: SegmentedTable<Box<[u8]>>,
 }
 
@@ -29,8 +29,8 @@ impl Frontier {
     pub(super) fn new(table: &SegmentedTable<Entry>) -> Self {
         Self {
             next: 0,
-            // Use another seed than the table's, under which the skipped keys would all have high
-            // hashes.
+            // Use a different hash seed. The skipped keys lie ahead of the cursor, so under the main table's seed they would cluster in
+            // the high hashes.
             skipped: SegmentedTable::new(table.hash(b"left out")),
         }
     }
@@ -40,8 +40,7 @@ impl Frontier {
         self.next == POSITIONS
     }
 
-    /// Excludes a key that is about to be changed or added from the walk. Returns whether the walk
-    /// would still have visited it.
+    /// Makes the scan skip a key that is about to be changed or added. Returns whether the scan would otherwise still have visited it.
     #[cold]
     pub(super) fn skip(&mut self, hash: u64, key: &[u8]) -> bool {
         if position(hash) >= self.next
@@ -87,9 +86,8 @@ impl Frontier {
         }
     }
 
-    /// Writes a whole table segment in key order, if the walk is at its start and `fits` accepts
-    /// it. Returns whether it did. Similar keys have similar values, which compress better and load
-    /// faster side by side.
+    /// Writes a whole table segment in key order, if the cursor is at its start and `fits` accepts it. Returns whether it did. Similar
+    /// keys have similar values, which compress better and load faster side by side.
     pub(super) fn advance_sorted(
         &mut self,
         table: &SegmentedTable<Entry>,
@@ -126,7 +124,7 @@ impl Frontier {
             let is_due = self.skipped.remove_by_key(entry.key()).is_none();
             if is_due && write(entry).is_break() && passed < entries.len() {
                 self.next = position(table.hash(entries[passed].key()));
-                // Entries that share the next step's first position will be visited again by that step.
+                // Entries with the same hash position as the new cursor would be visited again by the next step, so mark them as skipped.
                 for entry in entries[..passed].iter().rev() {
                     if !self.skip(table.hash(entry.key()), entry.key()) {
                         break;
@@ -166,7 +164,7 @@ impl Keyspace {
         walk.advance(&self.table, count, visit);
     }
 
-    /// Whether the walk has passed the scan position of `key`. The key need not exist.
+    /// Whether the incremental scan `walk` has passed the hash position of `key`. The key need not exist.
     pub fn has_passed(&self, walk: &Frontier, key: &[u8]) -> bool {
         self.scan_position(key) < walk.next || walk.skipped.place_of(key).1.is_some()
     }

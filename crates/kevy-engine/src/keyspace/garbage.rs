@@ -1,5 +1,4 @@
-//! Lazy freeing: large deleted values are handed to the keyspace's owner, which may free them on
-//! another thread.
+//! Lazy freeing: large deleted values are handed to the server or embedded store, which may free them on another thread.
 
 use super::databases::Database;
 use super::{Entry, Keyspace};
@@ -50,7 +49,7 @@ impl Keyspace {
         self.bin.is_wanted = is_wanted;
     }
 
-    /// Whether there is garbage to take.
+    /// Whether any deleted values are waiting to be freed.
     #[inline]
     pub fn has_garbage(&self) -> bool {
         !self.bin.garbage.is_empty()

@@ -15,7 +15,7 @@ const DOUBLE_BELOW_BYTES: usize = 1 << 20;
 #[derive(Debug)]
 pub struct StringMut<'a> {
     bytes: &'a mut Vec<u8>,
-    /// The snapshots and transfers that are reading the string. Only a long string has any.
+    /// The copy-on-write states of the snapshots and transfers that are serializing the string. Only a `LongString` has any.
     captures: Option<&'a mut StringCaptures>,
     used_bytes: &'a mut usize,
     /// The allocation's size before the change.
@@ -117,7 +117,8 @@ fn make_growable(entry: &mut Entry, length: usize, is_large: bool) {
     let bytes = match entry {
         Entry::String(blob) => {
             if let Some(long) = blob.as_long_mut() {
-                // Unshare the bytes now, because the copy may have less capacity.
+                // If a reply shares the bytes, copy them now, before memory accounting reads the capacity. The copy may have less
+                // capacity.
                 long.edit();
                 return;
             }

@@ -11,8 +11,7 @@ use kevy_proto::time::{Now, UnixMillis};
 /// The approximate memory that a string entry takes in addition to its key and value.
 const STRING_OVERHEAD_BYTES: usize = 32;
 
-/// A handle to a key that may or may not exist. Its methods emit no effects; the command must emit
-/// them.
+/// A handle to a key that may or may not exist. Its methods log nothing, so the command must log its own changes.
 #[derive(Debug)]
 pub struct KeyAccess<'a> {
     keyspace: &'a mut Keyspace,

@@ -13,16 +13,15 @@ pub struct Loan {
     is_needed: bool,
 }
 
-/// The state of a lent key after the command: its current entry, and its deleted value if the owner
-/// still needs that.
+/// The state of a key that was moved to another shard for one command: its current entry, and its deleted value if a snapshot or RDB dump
+/// on the owning shard still needs that.
 #[derive(Debug)]
 pub struct Returned {
     held: Option<Detached>,
     removed: Option<Entry>,
 }
 
-/// A borrowed key whose owner is still serializing it. If the command deletes the value, `removed`
-/// retains it.
+/// A key moved here for one command, whose owning shard is still serializing it. If the command deletes the value, `removed` retains it.
 #[derive(Debug)]
 pub(super) struct Borrowed {
     key: Box<[u8]>,
@@ -63,7 +62,7 @@ impl Keyspace {
         }
     }
 
-    /// Reinserts a lent key, as returned by the borrower's [`Keyspace::give_back`].
+    /// Reinserts a key that was moved to another shard for one command. `returned` comes from that shard's [`Keyspace::give_back`].
     pub fn take_back(&mut self, returned: Returned) {
         if let Some(entry) = returned.removed {
             self.discard(entry);

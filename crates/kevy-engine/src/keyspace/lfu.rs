@@ -1,4 +1,4 @@
-//! The access clock under an LFU policy: a logarithmic counter, and when the key was last used (decision 0026).
+//! A key's eviction data under an LFU policy: a logarithmic counter, and when the key was last used (decision 0026).
 //!
 //! ```text
 //! a counter below 16:  [minute: 17][0][counter: 4][tick within the minute: 4]
@@ -17,7 +17,7 @@ const HAS_HIGH_COUNT: u32 = 1 << 8;
 /// minutes.
 const MOST_IDLE_TICKS: u32 = 2 * TICKS_PER_MINUTE;
 
-/// Encodes the LFU counter and the current time as an access clock.
+/// Encodes the LFU counter and the current time into a key's 26 bits of eviction data.
 #[inline]
 pub(super) fn pack(count: u8, now: UnixMillis) -> u32 {
     let (count, (minute, tick)) = (u32::from(count), minute_and_tick(now));
@@ -28,7 +28,7 @@ pub(super) fn pack(count: u8, now: UnixMillis) -> u32 {
     minute << MINUTE_SHIFT | low
 }
 
-/// An LFU access clock, decoded relative to a given time.
+/// A key's LFU data, decoded relative to a given time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Reading {
     /// The counter, less one for each decay period without an access.

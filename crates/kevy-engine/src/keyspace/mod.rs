@@ -152,7 +152,7 @@ pub struct Keyspace {
     touching: bool,
     expiry_mode: ExpiryMode,
     foreign: ForeignKeys,
-    /// Key counts and memory usage per key prefix. Present only if `foreign` has prefixes.
+    /// Key counts and memory usage per key prefix. Present only if key prefixes are assigned to nodes (see `foreign`).
     shares: Option<Box<usage::Shares>>,
     active_expire: bool,
     /// The sum of the entries' [`Entry::memory_bytes`].
@@ -175,7 +175,7 @@ pub struct Keyspace {
     scoped: scoped::Form,
     large_value_bytes: usize,
     stagings: Option<Box<staging::Stagings>>,
-    /// The keys borrowed from other keyspaces for the running command.
+    /// The keys temporarily moved here from other shards for the running command.
     borrowed: Vec<lending::Borrowed>,
 }
 
@@ -284,8 +284,7 @@ impl Keyspace {
         KeyAccess::new(self, key, hash, place, now)
     }
 
-    /// Replaces any value at `key` with a string. The only effect emitted is a `DEL` if the old
-    /// value had expired.
+    /// Replaces any value at `key` with a string. Logs only a `DEL` if the old value had expired; the caller must log the write.
     #[inline]
     pub fn set_string(
         &mut self,
@@ -394,8 +393,7 @@ impl Keyspace {
         }
     }
 
-    /// Applies `proto-max-bulk-len` to replayed effects too, so that fuzzers do not allocate huge
-    /// strings.
+    /// Applies `proto-max-bulk-len` to replayed commands too, so that fuzzers do not allocate huge strings.
     #[doc(hidden)]
     pub fn limit_replayed_strings(&mut self) {
         self.longest_replayed_bytes = 0;

@@ -24,7 +24,7 @@ const NO_DEADLINE: i64 = i64::MIN;
 #[derive(Clone, Debug)]
 pub struct Object(Layout);
 
-/// `[the length of an inline key: 6 bits][access clock: 26]`
+/// `[the length of an inline key: 6 bits][LRU or LFU data: 26]`
 type Word = [u8; 4];
 
 /// The variants are not nested, so that all share one byte for their tag. Deadlines are in Unix milliseconds.
@@ -48,7 +48,7 @@ struct TinyList {
     lent: OnceBox<Value>,
 }
 
-/// Borrows the value of a layout, or else its tiny list.
+/// Borrows the value in any `Layout` variant: `Ok` with a regular value, or `Err` with an inline [`TinyList`].
 macro_rules! body {
     ($layout:expr) => {
         match $layout {
@@ -60,7 +60,7 @@ macro_rules! body {
     };
 }
 
-/// Borrows the `Word` (key length and access clock) of any layout.
+/// Borrows the `Word` (key length and LRU or LFU data) of any layout.
 macro_rules! word {
     ($layout:expr) => {{
         let (Layout::Inline { word, .. }
@@ -161,7 +161,7 @@ impl Object {
         body!(&self.0).map_or_else(|tiny| ValueRef::List(&tiny.list), StoredValue::contents)
     }
 
-    /// The value, unless it is a tiny list.
+    /// Mutable access to the value, or `None` for a short list that is stored inline as a [`TinyList`].
     #[inline]
     pub(super) fn value_mut(&mut self) -> Option<&mut Value> {
         body!(&mut self.0).ok().map(|Core(value)| value)

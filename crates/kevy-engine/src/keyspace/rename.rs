@@ -3,33 +3,33 @@
 use super::Keyspace;
 use kevy_proto::slot::{SlotMap, slot_of};
 
-/// When `RENAME` is logged as the two key names instead of the whole value. Replaying that needs
-/// both keys in one keyspace, so the choice depends on the log's readers.
+/// When `RENAME` is logged as the two key names instead of the whole value. Replaying that needs both keys in one keyspace, so the choice
+/// depends on who replays the log, such as replicas.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum RenameByName {
-    /// Never, because readers filter effects by key and may not have the source key.
+    /// Never, because consumers of the log filter it by key and may not have the source key.
     #[default]
     Never,
-    /// For a large value whose keys share a slot. This works for readers with any number of shards.
+    /// For a large value whose keys share a slot. This works for replicas with any number of shards.
     WithinSlot,
-    /// If both keys belong to one shard. Readers must be sharded like this node.
+    /// If both keys belong to one shard. Replicas must be sharded like this node.
     WithinPartition,
     /// Always, because the effects are never replayed and only report which keys have changed.
     Always,
 }
 
 impl Keyspace {
-    /// Chooses when the effects of `RENAME` leave the value out.
+    /// Sets when `RENAME` is logged as just its two key names, without the value.
     pub fn set_rename_by_name(&mut self, when: RenameByName) {
         self.rename_by_name = when;
     }
 
-    /// When the effects of `RENAME` leave the value out.
+    /// When `RENAME` is logged as just its two key names, without the value.
     pub fn rename_by_name(&self) -> RenameByName {
         self.rename_by_name
     }
 
-    /// Whether the effects of renaming `from` may leave its value out.
+    /// Whether renaming `from` to `to` may be logged as just the two key names, without the value.
     pub(crate) fn renames_by_name(&self, from: &[u8], to: &[u8]) -> bool {
         let bytes = || self.held(from).map_or(0, super::Entry::memory_bytes);
         match self.rename_by_name {

@@ -1,5 +1,5 @@
-//! `FLUSHALL`, `FLUSHDB` and `SWAPDB` restricted by key prefixes. Each is logged as one [`Scoped`]
-//! effect, unless a reader of the log needs one effect per key.
+//! `FLUSHALL`, `FLUSHDB` and `SWAPDB` restricted by key prefixes. Each is logged as one [`Scoped`] command, unless a consumer of the log,
+//! such as a replica, needs one command per key.
 
 use super::{Entry, ForeignKeys, Keyspace};
 use crate::Effects;
@@ -11,8 +11,8 @@ use kevy_proto::log::{SCOPED, Scoped};
 /// Deleting one key takes about as long as recounting the memory usage of this many keys.
 const COUNTS_PER_DELETION: usize = 8;
 
-/// Decides whether a prefix-restricted flush or swap is logged as one effect or key by key. It must
-/// be the same in all keyspaces that share a log.
+/// Decides whether a prefix-restricted flush or swap is logged as one command or key by key. It must be the same in all keyspaces that
+/// share a log.
 #[derive(Debug, Default)]
 pub(super) struct Form {
     is_allowed: bool,
@@ -20,8 +20,7 @@ pub(super) struct Form {
 }
 
 impl Keyspace {
-    /// Sets whether all readers of the log can apply a prefix-restricted flush or swap as a single
-    /// effect.
+    /// Sets whether all consumers of the log, such as replicas, can apply a prefix-restricted flush or swap as a single command.
     #[doc(hidden)]
     pub fn allow_scoped_effects(&mut self, is_allowed: bool) {
         self.scoped.is_allowed = is_allowed;
@@ -39,8 +38,7 @@ impl Keyspace {
         effects.wanted() && (!self.scoped.is_allowed || is_suspended)
     }
 
-    /// Removes the keys of database `only`, or of all databases, except the `spared` keys. Emits
-    /// the effects.
+    /// Removes the keys of database `only`, or of all databases, except the `spared` keys. Logs the flush.
     pub(crate) fn flush_except(
         &mut self,
         spared: &ForeignKeys,
@@ -92,7 +90,7 @@ impl Keyspace {
         }
     }
 
-    /// Swaps two databases except for the `spared` keys, and emits the effects.
+    /// Swaps two databases except for the `spared` keys, and logs the swap.
     pub(crate) fn swap_except(
         &mut self,
         spared: &ForeignKeys,
@@ -165,8 +163,7 @@ impl Keyspace {
     }
 }
 
-/// Emits `request` with its prefix rules as one `SCOPED` effect, unless the rules exclude every
-/// possible key.
+/// Logs the flush or swap `request` as one `SCOPED` command that lists the key prefixes it applies to. Logs nothing if no key can match.
 fn emit(spared: &ForeignKeys, database: u32, request: &[&[u8]], effects: &mut Effects) {
     if spared.stems().all(|stem| spared.contains(stem)) {
         return;

@@ -1,4 +1,4 @@
-//! Finding a key: lazy expiry, hits and misses, and the access clock.
+//! Finding a key: lazy expiry, hits and misses, and LRU or LFU updates.
 
 #![expect(
     clippy::inline_always,
@@ -98,7 +98,7 @@ impl Keyspace {
         };
         let before = entry.clock();
         let after = self.tracker.touched(entry, now, &mut self.rng);
-        // The clock value rarely changes between accesses, so avoid a needless memory write.
+        // The key's LRU or LFU data rarely changes between accesses, so avoid a needless memory write.
         if after != before {
             entry.set_clock(after);
         }

@@ -1,6 +1,6 @@
 //! A point-in-time snapshot of one database, taken while writes continue.
 //!
-//! Each entry is written as the effects that rebuild it. The [`Frontier`] decides when.
+//! Each entry is written as the commands (effects) that rebuild it. The [`Frontier`] tracks which entries remain to be written.
 //!
 //! A large value is written in pieces over many steps. If it changes meanwhile, it
 //! [keeps](crate::value::capture) the old data that the remaining pieces need. So the effects of
@@ -171,7 +171,7 @@ impl Keyspace {
         } else {
             snapshot.frontier.advance(&self.table, count, write);
         }
-        // Capturing a large value needs mutable access, so it begins only after the walk has released the table.
+        // Starting copy-on-write for a large value needs mutable access, so do it after the scan's borrow of the table has ended.
         for key in large {
             if let Some(entry) = self.held_mut(&key) {
                 snapshot.begin_large(entry);
@@ -280,7 +280,8 @@ impl Snapshot {
         }
     }
 
-    /// As [`Snapshot::write_ahead`], for an entry that has left the table. The walk will not meet its key, unless that is added again.
+    /// As [`Snapshot::write_ahead`], for an entry that has left the table. The scan need not be told to skip its key, unless the key is
+    /// added again.
     #[cold]
     pub(super) fn write_removed(&mut self, hash: u64, entry: &mut Entry) {
         if self.frontier.remove(hash, entry.key()) && !self.write_small(entry) {
@@ -296,8 +297,8 @@ impl Snapshot {
         }
     }
 
-    /// Prepares an entry to be lent to another shard, which may change it. Returns whether the
-    /// snapshot still needs the value afterwards.
+    /// Prepares an entry to be moved to another shard for one command, which may change it. Returns whether the snapshot still needs the
+    /// value afterwards.
     #[cold]
     pub(super) fn lend(&mut self, entry: &mut Entry) -> bool {
         self.prepare_for_change(entry);
@@ -368,7 +369,7 @@ impl Snapshot {
 
     fn begin_large(&mut self, entry: &mut Entry) {
         let key = Box::<[u8]>::from(entry.key());
-        // A string that fits in one piece is not split, since a single `SET` rebuilds it.
+        // A string that is small enough for one snapshot step is not split, since a single `SET` rebuilds it.
         let is_cut =
             entry.string().is_err() || entry.has_pieces(self.large_value_bytes * PIECE_FACTOR);
         let transfer = is_cut.then(|| Transfer::begin(entry, &key, &mut self.effects));

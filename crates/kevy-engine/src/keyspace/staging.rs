@@ -19,14 +19,14 @@ use kevy_proto::log::{DERIVE, Requests, is_label, key_of_effect, push_request, s
 use kevy_proto::resp::Args;
 use kevy_proto::slot::{hash_part, slot_of};
 
-/// Separates the destination key from the random digits in a staging key's name. Scope prefixes
-/// cannot contain `=`, so both keys belong to the same scope.
+/// Separates the destination key from the random digits in the name of a rename's temporary key. The key prefixes that are assigned to
+/// nodes (scopes) cannot contain `=`, so the same node owns both keys.
 const STAGING_MARK: &str = "=kevy:renaming:";
 /// The number of hexadecimal digits at the end of the name, and how many of them are chosen to
 /// produce the right hash slot.
 const DIGITS: usize = 32;
 const SLOT_DIGITS: usize = 6;
-/// How many staging keys the log of one keyspace may hold.
+/// The most large renames into one keyspace that may be in progress. Each holds one temporary key in its log.
 const STAGING_KEYS: usize = 256;
 /// The limit on changes that are buffered while a value is copied to the log. A larger value raises
 /// the limit to its own size.
@@ -37,7 +37,7 @@ const CHANGES_BYTES: usize = 64 * 1024 * 1024;
 #[derive(Debug)]
 pub struct Staging(Arc<StagingKey>);
 
-/// The temporary key of a staged rename, shared by the source and destination shards.
+/// The temporary key under which a large value is logged before its rename. The source and destination shards share it.
 #[derive(Debug)]
 struct StagingKey {
     /// The database that it was reserved in.
@@ -46,11 +46,11 @@ struct StagingKey {
     is_cancelled: AtomicBool,
 }
 
-/// The staged renames into and out of a keyspace.
+/// The large renames in progress into and out of a keyspace. Each first copies its value to the destination's log under a temporary key.
 #[derive(Debug, Default)]
 pub(super) struct Stagings {
     outgoing: Vec<Outgoing>,
-    /// Staging keys that are in this keyspace's log.
+    /// The temporary keys that renames into this keyspace have in its log.
     incoming: Vec<Incoming>,
     is_snapshot_waiting: bool,
 }
@@ -74,7 +74,7 @@ pub(crate) struct Outgoing {
 #[derive(Debug)]
 struct Incoming {
     key: Arc<StagingKey>,
-    /// The database in which the log has the staging key.
+    /// The database in which the rename's temporary key was logged.
     database: u32,
     /// Whether a pending snapshot waits for this rename, because the rename began before the
     /// snapshot was due.
@@ -130,8 +130,8 @@ impl Keyspace {
         })
     }
 
-    /// On the source shard: begins to copy the value at `from` to the staging key. The caller must
-    /// log `effects` on the destination shard as one atomic write.
+    /// On the source shard: begins to copy the large value at `from` to the temporary key reserved for its rename. The caller must log
+    /// `effects` on the destination shard as one atomic write.
     pub fn begin_staging(
         &mut self,
         staging: &Staging,
@@ -161,8 +161,8 @@ impl Keyspace {
         }
     }
 
-    /// On the source: emits the next piece of the large value, or of its later changes, for the destination's log. The
-    /// staging counts as complete once the `RENAME` itself can emit the rest.
+    /// On the source shard of a large rename: emits the next chunk of the value, or of its later changes, for the destination's log.
+    /// Returns `Complete` once the `RENAME` itself can log the rest.
     pub fn advance_staging(
         &mut self,
         staging: &Staging,
@@ -206,15 +206,15 @@ impl Keyspace {
         }
     }
 
-    /// Whether a staged rename is in progress, so that logged effects must be passed to
+    /// Whether a large value is being copied to the log for a rename, so that all logged writes must be passed to
     /// [`Keyspace::note_for_stagings`].
     #[inline]
     pub fn has_stagings(&self) -> bool {
         self.stagings.is_some()
     }
 
-    /// Lets staged renames observe an effect, so that changes to a source key also reach its copy.
-    /// Call this for every effect in this keyspace's log, except those that the staging emitted.
+    /// Forwards a logged write to the large renames in progress, so that a change to a source key also reaches its temporary copy. Call
+    /// this for every write in this keyspace's log, except those that build such a copy.
     #[cold]
     pub fn note_for_stagings(&mut self, effect: Args<'_>) {
         if is_label(effect) {
@@ -229,7 +229,7 @@ impl Keyspace {
         for outgoing in outgoing.filter(|outgoing| outgoing.is_from(database, key)) {
             outgoing.keep_change(request, piece_bytes);
         }
-        // The staging key was renamed or deleted.
+        // Stop tracking a rename's temporary key once it has been renamed or deleted.
         for incoming in stagings
             .incoming
             .extract_if(.., |incoming| *incoming.key.name == *key)
@@ -239,7 +239,7 @@ impl Keyspace {
         self.forget_ended_stagings();
     }
 
-    /// Cancels the stagings into this keyspace whose staging key `selects` accepts, and emits the removal of those keys.
+    /// Cancels the large renames into this keyspace whose temporary key `selects` accepts, and logs a `DEL` for each such key.
     pub fn cancel_stagings(&mut self, selects: impl Fn(&[u8]) -> bool, effects: &mut Effects) {
         let incoming = self.stagings.iter().flat_map(|stagings| &stagings.incoming);
         let incoming = incoming.filter(|incoming| selects(&incoming.key.name));
@@ -262,8 +262,8 @@ impl Keyspace {
         }
     }
 
-    /// Whether a due snapshot should wait because it would cancel a staged rename. It waits only
-    /// for the renames that were running at the first call, so neither side starves.
+    /// Whether a due snapshot should wait because it would cancel a rename whose large value is still being copied to the log. It waits
+    /// only for the renames that were running at the first call, so neither side starves.
     pub fn stagings_delay_snapshot(&mut self) -> bool {
         let Some(stagings) = &mut self.stagings else {
             return false;
@@ -280,9 +280,9 @@ impl Keyspace {
             .any(|incoming| incoming.is_awaited && incoming.key.is_valid())
     }
 
-    /// Cancels incoming staged renames when a snapshot begins, since it replaces the log that holds
-    /// their partial copies. Their temporary keys go into the snapshot, so that replicas still get
-    /// a `DEL` for them after a restart. Returns the number of these keys.
+    /// Cancels the unfinished large renames into this keyspace when a snapshot begins, since it replaces the log that holds their partial
+    /// copies. Their temporary keys go into the snapshot, so that replicas still get a `DEL` for them after a restart. Returns the number
+    /// of these keys.
     pub(super) fn cancel_incoming_stagings(&mut self, snapshot: &mut Effects) -> u64 {
         let Some(stagings) = &mut self.stagings else {
             return 0;
@@ -296,7 +296,7 @@ impl Keyspace {
         stagings.incoming.len() as u64
     }
 
-    /// Cancels all stagings, because all keys were removed or replaced.
+    /// Cancels all large renames in progress, because all keys were removed or replaced.
     pub(super) fn cancel_all_stagings(&mut self) {
         if let Some(stagings) = self.stagings.take() {
             stagings
@@ -306,14 +306,13 @@ impl Keyspace {
         }
     }
 
-    /// Whether the log has a staging key in another database than the selected one.
+    /// Whether an unfinished large rename has its temporary key in a database other than the selected one.
     pub(super) fn is_staging_elsewhere(&self) -> bool {
         let mut incoming = self.stagings.iter().flat_map(|stagings| &stagings.incoming);
         incoming.any(|incoming| incoming.database != self.database)
     }
 
-    /// Cancels the staged renames whose source or temporary key is flushed. `is_flushed` receives a
-    /// database and a key.
+    /// Cancels the unfinished large renames whose source or temporary key is flushed. `is_flushed` receives a database and a key.
     pub(super) fn cancel_stagings_of_flushed(&mut self, is_flushed: impl Fn(u32, &[u8]) -> bool) {
         self.cancel_stagings_from(&is_flushed);
         if let Some(stagings) = &mut self.stagings {
@@ -324,8 +323,7 @@ impl Keyspace {
         }
     }
 
-    /// Cancels the staged renames affected by a `SWAPDB` of `pair`. `selects` accepts the keys that
-    /// are swapped.
+    /// Cancels the unfinished large renames affected by a `SWAPDB` of `pair`. `selects` accepts the keys that are swapped.
     pub(super) fn cancel_stagings_of_swapped(
         &mut self,
         pair: [u32; 2],
@@ -351,8 +349,7 @@ impl Keyspace {
         self.forget_ended_stagings();
     }
 
-    /// Removes and returns the fully copied staged rename of `from` to `to` (a database and a key),
-    /// if there is one.
+    /// Removes and returns the pending rename of `from` to `to` (a database and a key), if its value is fully copied to the log.
     pub(crate) fn take_staged(&mut self, from: &[u8], to: (u32, &[u8])) -> Option<Outgoing> {
         let database = self.database;
         self.take_outgoing(|outgoing| {
@@ -391,8 +388,8 @@ impl Keyspace {
 }
 
 impl Outgoing {
-    /// Completes a staged rename in the log: emits the remaining changes, renames the staging key
-    /// to the destination, and restores the deadline of `moved`.
+    /// Completes a large rename in the log: emits the remaining changes, renames the temporary copy to the destination, and restores the
+    /// deadline of `moved`.
     pub(crate) fn emit_rename(mut self, moved: &Entry, effects: &mut Effects) {
         effects.in_database(self.key.database, |effects| {
             while self.emit_changes(|effect| effects.emit_unnoticed(effect)) {}
@@ -409,7 +406,7 @@ impl Outgoing {
     }
 
     fn keep_change(&mut self, effect: Args<'_>, piece_bytes: usize) {
-        // These effects replace or remove the value that is being staged.
+        // These commands replace or remove the source value, which invalidates the copy made for the rename.
         if matches!(effect.at(0), b"DEL" | b"RENAME" | b"MOVE" | b"SET" | DERIVE) {
             return self.key.cancel();
         }
@@ -431,8 +428,7 @@ impl Outgoing {
         }
     }
 
-    /// Emits the oldest chunk of buffered changes, rewritten to apply to the staging key. Returns
-    /// false if there is none.
+    /// Emits the oldest chunk of buffered changes, rewritten to apply to the rename's temporary key. Returns false if there is none.
     fn emit_changes(&mut self, mut emit: impl FnMut(&[&[u8]])) -> bool {
         let Some((count, bytes)) = self.changes.pop_front() else {
             return false;
@@ -440,7 +436,7 @@ impl Outgoing {
         self.room_bytes += bytes.len();
         let (commands, mut positions) = (CommandIndex::default(), Vec::new());
         Requests::encoded(count, &bytes).for_each(|effect| {
-            // An effect may name its key twice, as a rotation by `LMOVE` does.
+            // A logged command may name its key twice, as a rotation by `LMOVE` does.
             positions.clear();
             if let Ok(command) = commands.find(effect) {
                 command.keys.positions(effect, &mut positions);
@@ -454,8 +450,8 @@ impl Outgoing {
     }
 }
 
-/// Whether `key` is named like the temporary key of a staged rename. Such keys cause no keyspace
-/// events or tracking invalidations.
+/// Whether `key` is named like the temporary key under which a large value is logged before its rename. Such keys cause no keyspace events
+/// or tracking invalidations.
 #[doc(hidden)]
 pub fn is_staging_key(key: &[u8]) -> bool {
     let parts = key.split_last_chunk::<DIGITS>();
@@ -464,7 +460,7 @@ pub fn is_staging_key(key: &[u8]) -> bool {
     })
 }
 
-/// Returns the destination key if `effect` is the `RENAME` that completes a staged rename.
+/// Returns the destination key if `effect` is the `RENAME` that moves a large value from its temporary key to its final name.
 #[doc(hidden)]
 pub fn key_of_staged_rename(effect: Args<'_>) -> Option<&[u8]> {
     let (_, request) = split_effect(effect);
@@ -513,7 +509,7 @@ mod tests {
     }
 
     #[test]
-    fn the_suffix_of_a_staging_key_can_produce_every_slot() {
+    fn the_temporary_key_of_a_rename_can_be_given_any_hash_slot_by_its_suffix() {
         let (mut is_reached, mut left) = ([false; SLOTS as usize], SLOTS);
         for number in 0..1_u32 << (4 * SLOT_DIGITS) {
             let digits: Vec<u8> = format!("{number:06x}").bytes().rev().collect();
@@ -527,7 +523,7 @@ mod tests {
     }
 
     #[test]
-    fn a_staged_rename_is_recognized_only_with_the_matching_destination_key() {
+    fn a_rename_from_a_temporary_key_is_recognized_only_with_its_own_destination() {
         let name = staging_name(b"new", 7);
         let is_staged = |words: [&[u8]; 3]| {
             key_of_staged_rename(RequestBuffer::from_slices(words).args()).is_some()

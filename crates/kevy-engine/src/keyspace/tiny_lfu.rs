@@ -16,36 +16,37 @@ const HALF_LIFE: i32 = 1 << HALF_LIFE_BITS;
 const HALF_LIFE_BITS: u32 = 10;
 /// Caps a key's access count at about 6, so that formerly popular keys can be evicted soon.
 const MOST_WEIGHT: i32 = 5 * HALF_LIFE / 2;
-/// An access counts from 1/16 for the largest keys to 3 for the smallest. So any key that is used enough reaches the highest count.
+/// The bounds, as logarithms, on what one access adds to a key's count: from 1/16 for the largest keys to 3 for the smallest. So any key
+/// that is used enough reaches the highest count.
 const STEP_WEIGHTS: (i32, i32) = (-4 * HALF_LIFE, 3 * HALF_LIFE / 2);
 /// How far another shard's logical clock (its age) may be ahead of this shard's.
 const AHEAD: i32 = 4 * HALF_LIFE;
-/// One half-life lasts this many ticks per cached key. Each eviction adds one tick.
+/// Access counts halve after this many ticks of logical time per cached key. Each eviction adds one tick.
 const TICKS_PER_KEY: u64 = 16;
-/// The ticks for a new key's second access. Where that is frequent, recency predicts better than
-/// counts, and fast ageing makes the policy LRU.
+/// The ticks of logical time that a new key's second access adds. If such accesses are frequent, recency predicts better than frequency,
+/// and the faster decay makes the policy behave like LRU.
 const TICKS_PER_REUSE: u64 = 160;
 /// When more than this fraction of new keys are used again, each reuse adds proportionally more
 /// ticks, up to `MOST_REUSE_FACTOR` times.
 const USUAL_REUSE_RATE: f64 = 1.0 / 6.0;
 const MOST_REUSE_FACTOR: f64 = 3.0;
-/// The lowest bit of a clock: the key has had a second access.
+/// The flag in a key's eviction data (its clock) that says that the key was accessed at least twice.
 const REUSED: u32 = 1;
-/// How many low bits of a clock the history drops. That leaves a resolution of an eighth of a half-life.
+/// How many low bits of an evicted key's data are dropped when `history` stores it. That leaves a resolution of an eighth of a half-life.
 const STAMP_SHIFT: u32 = HALF_LIFE_BITS - 3;
-/// A key that is re-added after eviction starts afresh if its remembered weight has decayed below
-/// this.
+/// A key that is re-added after eviction starts afresh if the logarithm of its remembered count has decayed below this.
 const FORGOTTEN_WEIGHT: i32 = -6 * HALF_LIFE;
 /// The amount by which `OBJECT FREQ` falls in one half-life.
 const STEPS_PER_HALF_LIFE: i32 = 4;
 
-/// The state of `allkeys-tinylfu` in one keyspace, apart from the clocks of its keys.
+/// The state of `allkeys-tinylfu` in one keyspace, apart from the counts stored with each key.
 #[derive(Clone, Debug, Default)]
 pub(super) struct TinyLfu {
     age: u32,
-    /// The ticks of evictions and reuses since the age last advanced.
+    /// The logical time from evictions and second accesses that `take_ageing` has not yet reported.
     ticks: u64,
-    /// Evictions not yet matched by the reuse of a new key. While there are none, reuses do not advance the age.
+    /// Each eviction adds one, and each second access to a new key takes one. At 0, such accesses do not decay the counts, so nothing
+    /// decays until the cache is full.
     displaced: usize,
     /// A decaying count of second accesses to new keys, over about the time that it takes to evict
     /// half of the cache.
@@ -88,8 +89,7 @@ impl TinyLfu {
         size_of_val(&self.history[..])
     }
 
-    /// The initial access clock of a new key. A recently evicted key resumes from its remembered
-    /// count.
+    /// The initial encoded access count of a new key. A recently evicted key resumes from its remembered count.
     pub(super) fn fresh(&mut self, hash: u64, bytes: usize) -> u32 {
         let (age, wanted) = (self.age, fingerprint(hash));
         let step = self.step(bytes);
@@ -180,8 +180,8 @@ impl Keyspace {
     }
 }
 
-/// The logarithm of a key's count, in units of age. A clock left by another eviction policy usually
-/// decodes to a very low weight.
+/// Decodes a key's eviction data (`clock`) at the logical time `age`, as `log2(count) * HALF_LIFE`. Data left by another eviction policy
+/// usually decodes to a very low value.
 #[inline]
 pub(super) fn weight(clock: u32, age: u32) -> i32 {
     let behind = age.wrapping_add(AHEAD as u32 + MOST_WEIGHT as u32);
@@ -189,7 +189,7 @@ pub(super) fn weight(clock: u32, age: u32) -> i32 {
     (AHEAD + MOST_WEIGHT - behind as i32).min(MOST_WEIGHT)
 }
 
-/// The count on the scale of LFU's counter.
+/// Converts a key's access count to the scale of Redis's LFU counter, as `OBJECT FREQ` shows it.
 pub(super) fn frequency(clock: u32, age: u32) -> u8 {
     let steps = weight(clock, age) * STEPS_PER_HALF_LIFE / HALF_LIFE;
     (i32::from(FIRST_COUNT) + steps).max(0) as u8
@@ -220,7 +220,7 @@ fn increased(weight: i32, step: i32) -> i32 {
     (step + logarithm(steps as usize) - logarithm(HALF_LIFE as usize)).min(MOST_WEIGHT)
 }
 
-/// The approximate base-2 logarithm, in units of age.
+/// The approximate base-2 logarithm, as a fixed-point number in which `HALF_LIFE` is 1.0.
 fn logarithm(number: usize) -> i32 {
     let scaled = (number.max(1) as u64) << HALF_LIFE_BITS;
     let whole = scaled.ilog2() - HALF_LIFE_BITS;
@@ -236,7 +236,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_count_rises_to_six_and_halves_with_age() {
+    fn an_access_count_is_capped_at_six_and_decays_over_time() {
         let mut tiny = TinyLfu {
             age: CLOCK_MASK - 5,
             ..TinyLfu::default()
@@ -286,7 +286,7 @@ mod tests {
     }
 
     #[test]
-    fn an_evicted_key_returns_with_its_count() {
+    fn a_key_added_again_after_eviction_keeps_its_access_count() {
         let (mut tiny, hash) = (TinyLfu::default(), 0x0123_4567_89ab_cdef);
         tiny.fit_history(1000);
         assert_eq!(tiny.memory_bytes(), 1752);

@@ -15,11 +15,11 @@ pub(crate) const HIDDEN: &[u8] = b"1";
 /// `HIDDEN` as a time.
 pub(crate) const HIDDEN_AT: UnixMillis = UnixMillis(1);
 
-/// A large value that is being emitted as effects, piece by piece. Dropping this cancels the transfer.
+/// The incremental serialization of one large value into the commands that rebuild it. Dropping this cancels it.
 #[derive(Debug)]
 pub struct Transfer {
     reader: Reader,
-    /// The database that its effects name.
+    /// The database in which the emitted commands rebuild the value.
     database: u32,
     /// The effects to emit after the last piece of the value.
     last: Box<Effects>,
@@ -38,8 +38,8 @@ pub enum TransferProgress {
 }
 
 impl Transfer {
-    /// Starts emitting effects that rebuild `entry` under `key`, in the database selected in
-    /// `effects`. Returns `None` if the value cannot be serialized incrementally.
+    /// Starts emitting commands that rebuild `entry` under `key`, in the database selected in `effects`. Returns `None` if the value
+    /// cannot be serialized incrementally.
     pub(super) fn begin(entry: &mut Entry, key: &[u8], effects: &mut Effects) -> Option<Self> {
         let deadline_ms = entry.deadline_ms();
         let value = entry.capturable()?;
@@ -100,8 +100,8 @@ impl Transfer {
         self.database
     }
 
-    /// Emits a deadline in the past. Ending every atomic write of pieces with it hides the partial
-    /// value from clients, and lets expiry remove it after a crash.
+    /// Emits a `PEXPIREAT` in the past. Each atomically logged chunk of the value must end with it, so that clients never see the partial
+    /// value and expiry removes it after a crash.
     pub fn emit_hiding(&self, effects: &mut Effects) {
         effects.set_database(self.database);
         effects.emit(&[b"PEXPIREAT", self.key(), HIDDEN]);
@@ -138,14 +138,14 @@ impl Keyspace {
         entry.is_some_and(|entry| entry.has_pieces(piece_bytes))
     }
 
-    /// Starts emitting effects that rebuild the value at `key`, without its deadline. Returns
-    /// `None` if the value cannot be serialized incrementally.
+    /// Starts emitting commands that rebuild the value at `key`, without its deadline. Returns `None` if the value cannot be serialized
+    /// incrementally.
     pub fn begin_transfer(&mut self, key: &[u8], effects: &mut Effects) -> Option<Transfer> {
         effects.set_database(self.database);
         Transfer::begin(self.held_mut(key)?, key, effects)
     }
 
-    /// Selects the database of the transfer, and emits the next piece.
+    /// Selects the transfer's database, and emits the commands that rebuild the next chunk of its large value.
     pub fn advance_transfer(
         &mut self,
         transfer: &mut Transfer,
@@ -184,9 +184,8 @@ pub fn is_hidden_piece(effects: Requests<'_>) -> bool {
     is_piece && ends_hidden
 }
 
-/// Whether these effects are a piece of a partly transferred value that is enough work for one
-/// event-loop iteration. A piece of short elements has few bytes, but takes as long to apply as any
-/// other.
+/// Whether this write is a chunk of an incrementally replicated value, and is large enough to use up one event-loop iteration. A chunk of
+/// short elements has few bytes, but takes as long to apply as any other.
 #[doc(hidden)]
 #[inline]
 pub fn is_full_piece(effects: Requests<'_>) -> bool {

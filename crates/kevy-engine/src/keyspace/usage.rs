@@ -27,7 +27,7 @@ pub(super) struct Shares {
     by_prefix: Vec<Usage>,
     /// The total usage of the prefixes that other nodes own.
     foreign: Usage,
-    /// Bytes of locally owned keys that `own_usage` excludes as well.
+    /// Bytes to subtract from this node's own memory usage, although it owns their keys. Set by `set_exempt_bytes`.
     exempt_bytes: usize,
     /// The index of the prefix that changes are being charged to, and the keyspace's totals when it
     /// was selected.
@@ -97,7 +97,7 @@ impl Keyspace {
             .map_or(0, |shares| shares.by_prefix[at].bytes)
     }
 
-    /// Leaves the given number of bytes out of [`Keyspace::own_usage`], if there are prefixes.
+    /// Excludes `bytes` from the memory that [`Keyspace::own_usage`] reports. Does nothing unless key prefixes are assigned to nodes.
     #[doc(hidden)]
     pub fn set_exempt_bytes(&mut self, bytes: usize) {
         if let Some(shares) = &mut self.shares {
@@ -147,8 +147,8 @@ impl Keyspace {
         })
     }
 
-    /// Whether a key may exist for which `keys.contains` equals `is_among`, judging only by the
-    /// per-prefix key counts.
+    /// Whether this keyspace may hold a key inside the prefix set `keys` (if `is_among`) or outside it (if not). It consults only the
+    /// per-prefix key counts, so false positives are possible.
     pub(super) fn may_hold(&mut self, keys: &ForeignKeys, is_among: bool) -> bool {
         self.settle_shares(0);
         let has_keys = |stem| {
@@ -159,7 +159,7 @@ impl Keyspace {
         stems.any(|stem| keys.contains(stem) == is_among && has_keys(stem))
     }
 
-    /// Charges the changes so far to the current prefix, and makes `next` the current one.
+    /// Adds the change in key count and memory since the last call to the current key prefix, then makes prefix `next` the current one.
     #[inline(never)]
     pub(super) fn settle_shares(&mut self, next: usize) {
         let total = self.total_usage();
@@ -174,7 +174,7 @@ impl Keyspace {
         (shares.changing, shares.before) = (next, total);
     }
 
-    /// Recomputes the foreign total after the set of foreign prefixes has changed. All changes must have been charged.
+    /// Recomputes the total usage of the prefixes that other nodes own, after ownership has changed. Call `settle_shares` first.
     pub(super) fn add_up_foreign_shares(&mut self) {
         if let Some(shares) = &mut self.shares {
             let all = shares.by_prefix.iter().enumerate();
@@ -232,7 +232,7 @@ mod tests {
     ];
 
     #[test]
-    fn own_keys_are_counted_exactly_through_all_changes() {
+    fn the_usage_of_locally_owned_keys_stays_exact_through_all_changes() {
         let (mut keyspace, mut rng) = (Keyspace::new(1), Rng::from_seed(1));
         let (commands, effects) = (CommandIndex::default(), &mut crate::Effects::off());
         keyspace.set_database_count(2);

@@ -47,8 +47,8 @@ impl Victims {
         self.cut
     }
 
-    /// The lowest score among the top candidates, three times as many as the victims. Another shard
-    /// may evict too if its victims score at least this, so that similar shards evict in parallel.
+    /// The score that another shard's victims must reach for that shard to evict in parallel with this one. With n victims here, it is the
+    /// score of about the 3n-th best candidate.
     pub fn bar(&self) -> i64 {
         self.bar
     }
@@ -182,7 +182,8 @@ impl Sample<'_> {
         }
     }
 
-    /// Takes up to `most` candidates from each database's deadline index, filtered by their pseudo-random number.
+    /// Takes up to `most` eviction candidates from each database's deadline index. `selects` samples them by a number derived from the
+    /// key's hash.
     fn take_deadlines(&mut self, most: usize, selects: impl Fn(u32) -> bool) {
         for (database, table, deadlines) in self.keyspace.tables() {
             let selected = deadlines.iter().filter(|record| selects(record.lot()));
@@ -258,8 +259,8 @@ impl Sample<'_> {
                 self.weigh_by_size(near);
                 match oldest {
                     _ if oldest - youngest > oldest / 3 + 1 => count,
-                    // Where the cache turns over within a second, choosing quickly matters more
-                    // than choosing well.
+                    // Even the victims were used within the last second, so eviction speed matters more than accuracy. Take more victims
+                    // per sample.
                     ..TICKS_PER_SECOND => near,
                     _ => near.min(2 * count),
                 }

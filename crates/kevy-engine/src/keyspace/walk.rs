@@ -29,16 +29,16 @@ impl Default for Partition {
 /// below 2^52 so that a double holds it exactly. 0 is both the start and the end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Cursor {
-    /// The hash position that comes next.
+    /// The position in hash order at which the scan continues.
     pub position: u64,
-    /// The partition that comes next.
+    /// The shard in which the scan continues.
     pub partition: u16,
 }
 
 impl Cursor {
     const PARTITION_BITS: u32 = 12;
 
-    /// The partition that a client's cursor refers to, for routing. If it does not exist, the scan is at its end.
+    /// The shard that a client's cursor refers to, for routing. If it does not exist, the scan is at its end.
     pub fn partition(external: u64) -> usize {
         usize::from(Self::from_external(external).partition)
     }

@@ -13,14 +13,14 @@ use crate::{Effects, double};
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
-/// The incremental encoder of one value. Dropping it stops the value from saving old data for it.
+/// The incremental encoder of one value. Dropping it ends the value's copy-on-write for this encoding.
 #[derive(Debug)]
 pub(crate) struct Pieces {
     reader: Reader,
     kind: Kind,
     /// Hash fields that have expired at this time are omitted.
     now_ms: i64,
-    /// No field has an earlier deadline.
+    /// A lower bound on the hash's field deadlines. Redis's RDB format stores each deadline relative to it.
     first_deadline: i64,
     /// The bytes to append after the last element, such as a stream's groups.
     trailer: Vec<u8>,

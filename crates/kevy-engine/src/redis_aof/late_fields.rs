@@ -95,7 +95,7 @@ impl Change {
 }
 
 impl LateFields {
-    /// Whether a change waits for the primary's answer.
+    /// Whether any deadline change is deferred until the primary confirms that its field exists.
     pub fn has_unconfirmed(&self) -> bool {
         !self.unconfirmed.is_empty()
     }
@@ -138,8 +138,8 @@ impl LateFields {
             return Screened::Whole;
         }
 
-        // The primary propagates a request only if some field was alive, so the one with the latest deadline was. This
-        // does not hold if a field's deadline is itself unconfirmed.
+        // The primary propagates a request only if at least one of its fields was unexpired. So the field with the latest deadline was
+        // unexpired, and needs no confirmation. This does not hold if a field's deadline is itself unconfirmed.
         let waiting_for = |late: &Self, name| late.change_of(&FieldId::new(database, key, name));
         let latest = fields.clone().map(|(name, held)| match held {
             Some(at) if waiting_for(self, name).is_none() => at,
@@ -366,7 +366,7 @@ mod tests {
             .unwrap();
         }
 
-        /// Screens a replicated request, and describes the part that is applied immediately.
+        /// Passes a replicated request to `LateFields::screen`, and describes the part that is applied immediately.
         fn receive(&mut self, line: &str) -> String {
             let request = RequestBuffer::from_slices(line.split(' ').map(str::as_bytes));
             match self
@@ -465,7 +465,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pending_confirmation_is_dropped_when_the_hash_is_replaced() {
+    fn a_field_query_to_the_primary_becomes_obsolete_when_the_hash_is_replaced() {
         let (mut follower, field) = (Follower::new(), FieldId::new(0, b"h", b"1"));
         for key in ["h", "moved"] {
             follower.receive(&alloc::format!("HPERSIST {key} FIELDS 2 1 50000"));

@@ -120,7 +120,7 @@ impl AofReader {
     /// The next request.
     ///
     /// # Errors
-    /// The file cannot be read on.
+    /// If the file is malformed, or a transaction is too long.
     #[expect(
         clippy::should_implement_trait,
         reason = "a request borrows from the reader, which no iterator can give"

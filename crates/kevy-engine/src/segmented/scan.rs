@@ -76,8 +76,8 @@ impl<E: Keyed> SegmentedTable<E> {
     }
 }
 
-/// Divides all positions into ranges of about one segment of a table with `len` entries. Successive ranges lie far apart, because
-/// a table that is filled in hash order cannot split its first segments.
+/// Divides the hash space into ranges of about one segment of a table with `len` entries. Successive ranges lie far apart, because a table
+/// that is filled in hash order cannot split its first segments.
 pub(crate) fn spread_ranges(len: usize) -> impl Iterator<Item = Range<u64>> {
     let count = len.div_ceil(SPLIT_ABOVE).next_power_of_two() as u64;
     (0..count).map(move |number| {

@@ -14,14 +14,15 @@ use alloc::boxed::Box;
 use alloc::sync::{Arc, Weak};
 use alloc::vec::Vec;
 
-/// The least size charged for an element, since the work for short elements depends on their number.
+/// The minimum bytes that an element counts for in a serialization step's budget, since the work for short elements depends on their
+/// number.
 pub(super) const LEAST_ELEMENT_BYTES: usize = 256;
 
 /// The handle of a snapshot or transfer that reads a large value. After it is dropped, the value
 /// frees the copy-on-write state at its next change.
 #[derive(Debug)]
 pub(crate) struct Reader {
-    /// The key that the emitted effects rebuild.
+    /// The key under which the serialized commands rebuild the value.
     key: Arc<[u8]>,
 }
 
@@ -41,7 +42,7 @@ impl Reader {
 
 /// A large value that supports incremental point-in-time serialization.
 pub(crate) trait Capturable {
-    /// Starts a point-in-time view of the value for `reader`. The effects emitted to `first` must
+    /// Starts copy-on-write, so that the snapshot or transfer `reader` sees the value as it is now. The commands emitted to `first` must
     /// precede the output of `emit_piece`, and those emitted to `last` must follow it.
     fn begin_capture(&mut self, reader: &Reader, first: &mut Effects, last: &mut Effects);
 
@@ -53,7 +54,7 @@ pub(crate) trait Capturable {
     fn capture(&mut self) -> &mut dyn AnyCapture;
 }
 
-/// A type-erased [`Capture`].
+/// A collection's copy-on-write states ([`Capture`]), with the collection's type erased.
 pub(crate) trait AnyCapture {
     /// Emits the old contents of changed elements, if their order does not matter.
     fn emit_replaced(&mut self, reader: &Reader, effects: &mut Effects);
@@ -64,8 +65,7 @@ pub(crate) trait AnyCapture {
 
 /// The copy-on-write state that a collection keeps for one snapshot or transfer.
 pub(super) trait CaptureState {
-    /// The effects that rebuild the old versions of changed elements, if the type allows them to be
-    /// emitted in any order.
+    /// The commands that rebuild the old versions of changed elements, if the type allows them to be emitted in any order.
     fn replaced(&mut self) -> Option<&mut Effects> {
         None
     }
@@ -120,7 +120,7 @@ impl<T: CaptureState> Capture<T> {
         states.0.push((Arc::downgrade(&reader.key), state));
     }
 
-    /// The copy-on-write states of all live readers, each of which must be updated before a change.
+    /// The copy-on-write states of all running snapshots and transfers, each of which must be updated before a change.
     #[inline]
     pub(super) fn all(&mut self) -> impl DoubleEndedIterator<Item = &mut T> {
         if self.0.is_some() {
@@ -134,8 +134,8 @@ impl<T: CaptureState> Capture<T> {
         self.all().next().is_some()
     }
 
-    /// Passes removed data to `keep` for each reader's state. The last state gets ownership, so a
-    /// single reader needs no copy.
+    /// Passes removed data to `keep` for each running snapshot or transfer. The last one gets ownership, so a single snapshot needs no
+    /// copy.
     #[inline]
     pub(super) fn offer<V: Clone>(&mut self, removed: V, mut keep: impl FnMut(&mut T, Cow<'_, V>)) {
         let mut states = self.all();
@@ -150,7 +150,7 @@ impl<T: CaptureState> Capture<T> {
         found.map(|(_, state)| state)
     }
 
-    /// Frees the state of `reader` if the piece just emitted was the last.
+    /// Frees the copy-on-write state of the snapshot or transfer `reader`, if it has just emitted the value's last chunk.
     pub(super) fn after_piece(&mut self, reader: &Reader, is_last: bool) -> Piece {
         if is_last {
             self.end(reader);
@@ -206,7 +206,7 @@ pub(super) struct TableCapture {
     /// Elements from `next` on that the scan must skip, because they were changed or added after it
     /// began. There may be millions.
     left_out: Option<SegmentedTable<Box<[u8]>>>,
-    /// The effects that rebuild the old versions of changed elements.
+    /// The commands that rebuild the old versions of changed elements.
     replaced: Effects,
 }
 
@@ -238,8 +238,8 @@ impl TableCapture {
         if position(table.hash(name)) < self.next {
             return;
         }
-        // Derive another secret seed: under the table's own, these names would all have high
-        // hashes.
+        // Derive another secret hash seed. Skipped names lie ahead of the cursor, so under the table's own seed they would cluster in the
+        // high hashes.
         let new = || SegmentedTable::new(table.hash(&self.key));
         let left_out = self.left_out.get_or_insert_with(new);
         if let (hash, None) = left_out.place_of(name) {

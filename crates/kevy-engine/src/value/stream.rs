@@ -166,7 +166,7 @@ impl Stream {
     /// deleted id.
     ///
     /// # Errors
-    /// The entries that are there contradict it.
+    /// If the new values are inconsistent with the stream's existing entries.
     pub fn set_id(
         &mut self,
         last_id: StreamId,

@@ -14,8 +14,8 @@ use core::ops::Range;
 
 /// The granularity of copy-on-write. Every serialized piece but the last consists of whole blocks.
 pub(crate) const BLOCK_BYTES: usize = 128;
-/// The minimum size of a serialized piece, as a divisor of the string's length and a cap in bytes.
-/// Small pieces would be wasteful: bytes are cheap to copy, and each piece may cost a round trip.
+/// `(divisor, cap)`: a string is serialized in chunks of at least `min(length / divisor, cap)` bytes. Smaller chunks would be wasteful:
+/// bytes are cheap to copy, and each chunk may cost a round trip.
 const LEAST_PIECE: (usize, usize) = (8, 128 * 1024);
 
 /// A large string, stored in a separate allocation from its key.
@@ -76,8 +76,8 @@ impl LongString {
         bytes.map(|bytes| bytes.copy_from_slice(value)).is_some()
     }
 
-    /// Mutable access to the bytes, which are first copied if a reply shares them. The caller must
-    /// call `preserve` on the returned captures before changing any bytes.
+    /// Mutable access to the bytes, which are first copied if a reply shares them. The caller must call `preserve` on the returned
+    /// copy-on-write state before changing any bytes.
     pub(crate) fn edit(&mut self) -> (&mut Vec<u8>, &mut StringCaptures) {
         (Arc::make_mut(&mut self.bytes), &mut self.captures)
     }
@@ -129,7 +129,7 @@ impl Capturable for LongString {
     fn begin_capture(&mut self, reader: &Reader, first: &mut Effects, _: &mut Effects) {
         let (length, mut digits) = (self.bytes.len(), itoa::Buffer::new());
         first.emit(&[b"SET", reader.key(), b""]);
-        // This effect changes no data. It lets a replay allocate the whole string at once.
+        // This empty `SETRANGE` changes no data. It lets a replay allocate the whole string at once.
         first.emit(&[
             b"SETRANGE",
             reader.key(),
@@ -151,7 +151,7 @@ impl Capturable for LongString {
         let (start, length) = (left.start, bytes.max(least_bytes).min(left.len()));
         let end = (start + length.next_multiple_of(BLOCK_BYTES)).min(left.end);
         let mut piece = Cow::Borrowed(&self.bytes[start..end]);
-        // Blocks that have changed since the capture began are overlaid with their saved contents.
+        // Blocks that have changed since serialization began are overlaid with their saved contents.
         while let Some(block) = saved.first_entry().filter(|block| *block.key() < end) {
             let (offset, old) = block.remove_entry();
             debug_assert!(offset >= start, "no emitted block is still saved");

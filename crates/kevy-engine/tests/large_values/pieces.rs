@@ -1,4 +1,4 @@
-//! Transfers, staged renames, and values that are borrowed while a snapshot writes them.
+//! Tests of large values that are serialized in chunks: for a transfer, for a rename, or for a snapshot while another shard uses them.
 
 use super::*;
 use kevy_engine::digest::TransferDigest;
@@ -89,7 +89,7 @@ fn transfers_have_the_same_digest_if_and_only_if_their_values_are_equal() {
 }
 
 #[test]
-fn a_staged_rename_logs_concurrent_changes_and_never_exposes_a_partial_value() {
+fn an_incremental_rename_logs_concurrent_changes_and_never_exposes_a_partial_value() {
     let mut completed = 0;
     for (seed, kind) in (0..40).zip(TYPES.iter().cycle()) {
         let mut rng = Rng::from_seed(seed);
@@ -160,7 +160,7 @@ fn is_hidden_piece_accepts_only_additions_to_one_key_that_end_with_pexpireat_1()
 }
 
 #[test]
-fn a_snapshot_cancels_a_staged_rename_and_includes_its_temporary_key() {
+fn a_snapshot_cancels_an_incremental_rename_and_includes_its_temporary_key() {
     let mut keyspace = Keyspace::new(1);
     fill(&mut keyspace, "set", "old", 3000);
     let staging = keyspace.reserve_staging(b"new", 1).expect("room");
@@ -178,7 +178,7 @@ fn a_snapshot_cancels_a_staged_rename_and_includes_its_temporary_key() {
 }
 
 #[test]
-fn a_snapshot_waits_only_for_staged_renames_that_began_before_it_was_due() {
+fn a_snapshot_waits_only_for_incremental_renames_that_began_before_it_was_due() {
     let mut keyspace = Keyspace::new(1);
     let earlier = keyspace.reserve_staging(b"a", 1);
     assert!(keyspace.stagings_delay_snapshot());
@@ -189,7 +189,7 @@ fn a_snapshot_waits_only_for_staged_renames_that_began_before_it_was_due() {
 }
 
 #[test]
-fn a_snapshot_step_stays_short_when_another_store_borrows_the_value() {
+fn a_snapshot_step_stays_short_when_a_large_value_moves_to_another_shard_and_back() {
     for line in ["LPOP a", "LTRIM a 1 0", "DEL a", "SET a v", "RENAME b a"] {
         let (mut owner, mut borrower) = (Keyspace::new(1), Keyspace::new(2));
         fill(&mut owner, "list", "a", 8000);
@@ -207,7 +207,7 @@ fn a_snapshot_step_stays_short_when_another_store_borrows_the_value() {
 }
 
 #[test]
-fn a_step_of_a_snapshot_is_short_however_many_entries_are_pending() {
+fn a_snapshot_step_is_short_however_many_pending_entries_a_stream_has() {
     let mut keyspace = Keyspace::new(1);
     fill(&mut keyspace, "stream", "a", 12_000);
     run(&mut keyspace, "XGROUP CREATE a g 0");
@@ -221,7 +221,7 @@ fn a_step_of_a_snapshot_is_short_however_many_entries_are_pending() {
 }
 
 #[test]
-fn the_pieces_of_a_string_are_replayed_into_one_allocation_under_any_limit() {
+fn a_string_logged_in_chunks_is_replayed_into_one_allocation_under_any_length_limit() {
     let mut keyspace = Keyspace::new(1);
     run(&mut keyspace, "SETRANGE a 1000000 end");
     let (mut effects, mut copy, mut limited) = (Effects::on(), empty(), empty());
@@ -248,7 +248,7 @@ fn the_pieces_of_a_string_are_replayed_into_one_allocation_under_any_limit() {
 }
 
 #[test]
-fn a_staged_move_logs_concurrent_changes_into_the_target_database() {
+fn an_incremental_move_logs_concurrent_changes_into_the_target_database() {
     for (seed, kind) in (0..).zip(TYPES) {
         let (mut keyspace, mut rng) =
             (keyspace_of_every_type(seed, ELEMENTS), Rng::from_seed(seed));

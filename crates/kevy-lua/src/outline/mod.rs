@@ -13,7 +13,7 @@ use crate::flags;
 
 /// Analyzes the source of an `EVAL` script in linear time. Returns `None` if it cannot determine which commands the script calls.
 ///
-/// An outline does not imply that the script compiles.
+/// A successful analysis does not imply that the script compiles.
 pub fn outline(source: &[u8]) -> Option<Outline> {
     let (_, code) = flags::of_script(source).ok()?;
     parser::parse(code)

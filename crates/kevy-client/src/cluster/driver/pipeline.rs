@@ -130,14 +130,16 @@ impl<C: LinkOwner> Driver<C> {
         Ok(())
     }
 
-    /// Disables retries for scripts whose error only looks like a redirect, which a probe script detects. The probes
-    /// must be sent before any retry delay, because a real refusal such as `LOADING` could end during the delay.
+    /// Disables retries for scripts that raised a redirect-like error themselves. A harmless probe script tells the cases apart: only a
+    /// real refusal by the server hits the probe too. Probes must precede any retry delay, during which a refusal such as `LOADING` could
+    /// end.
     async fn vet(&mut self, routed_calls: &mut [RoutedCall<'_>], outcomes: &Outcomes) {
         for (routed, outcome) in routed_calls.iter_mut().zip(outcomes) {
             let Some(Ok(reply @ Reply::Error(_))) = outcome else {
                 continue;
             };
-            // A connection in `MULTI` would queue the probe instead of running it.
+            // A connection in `MULTI` would queue the probe script, which checks whether the error came from the server, instead of
+            // running it.
             let is_queued = routed.is_last() || self.transaction(routed.target()).multi;
             let is_vouched = match self.clients.get_mut(routed.target()) {
                 Some(client) if !is_queued => client.link().vouches_for(routed.call(), reply).await,

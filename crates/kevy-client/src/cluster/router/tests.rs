@@ -118,7 +118,8 @@ fn the_writer_of_a_prefix_is_remembered() {
     assert_ne!(router.begin_call(&other).target(), &far);
 }
 
-/// For each response of the writer `far:7`, checks whether it is forgotten and whether the command is retried.
+/// The client has cached `far:7` as the server for a key prefix. For each failure of that server, checks whether the cache entry is
+/// dropped and whether the command is retried.
 #[test]
 fn an_unreachable_writer_is_forgotten_and_looked_up_again() {
     let read = Call::read("GET").key(b"p:1");

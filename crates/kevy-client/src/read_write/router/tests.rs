@@ -57,7 +57,7 @@ fn an_interrupted_read_is_retried_on_the_same_node() {
     assert!(router.arrive(&mut in_flight, cut).is_none());
     assert_eq!(in_flight.target(), &writer);
     assert!(in_flight.take_pause().is_some() && router.knows(&writer));
-    // The writer refuses connections, so the primary is asked for the scopes.
+    // The key's server refuses connections, so the client asks the primary for the current one with `SCOPE LIST`.
     let refused = Err(Failure::unsent(KevyError::Closed));
     assert!(router.arrive(&mut in_flight, refused).is_none());
     assert_eq!(in_flight.target(), &address("primary"));

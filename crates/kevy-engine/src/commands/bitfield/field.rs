@@ -14,7 +14,7 @@ pub(super) enum Overflow {
     Fail,
 }
 
-/// Type and place of a field.
+/// The integer type and bit offset of a `BITFIELD` field.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Field {
     pub(super) signed: bool,

@@ -129,7 +129,7 @@ mod tests {
         fn searching_agrees_with_one_bit_at_a_time(
             length in 1_usize..40, odd in vec(any::<usize>(), 0..3), sought: bool, ends: (usize, usize)
         ) {
-            // Long runs of one value with few exceptions: a search that skips words must not skip those.
+            // Generate long runs of one bit value with a few flipped bits, which a word-at-a-time search must not miss.
             let mut bytes = alloc::vec![if sought { 0 } else { 0xff }; length];
             for at in odd {
                 bytes[at / 8 % length] ^= 1 << (at % 8);

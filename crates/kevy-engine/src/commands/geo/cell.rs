@@ -40,7 +40,7 @@ impl Interval {
         (share * f64::from(PARTS)) as u32
     }
 
-    /// The columns or rows within `reach` degrees of `center`, if there are any.
+    /// The grid columns or rows within `reach` degrees of `center`, if there are any.
     pub(super) fn parts_around(self, center: f64, reach: f64) -> Option<RangeInclusive<u32>> {
         let (from, to) = (
             (center - reach).max(self.min),

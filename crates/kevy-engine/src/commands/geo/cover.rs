@@ -1,4 +1,4 @@
-//! The ranges of scores that a search has to read.
+//! Computes the ranges of geohash scores that a geo search must scan.
 //!
 //! A region lies within a rectangle of the grid, or two if it crosses the date line. An aligned square of 2^n by 2^n cells has
 //! consecutive scores, so the rectangle is tiled with the smallest such squares of which a few suffice.
@@ -8,7 +8,8 @@ use super::sphere::{Point, Region};
 use alloc::vec::Vec;
 use core::ops::{Range, RangeInclusive};
 
-/// More squares fit a rectangle more closely, but each costs two searches of the set.
+/// The most grid squares used to cover a search area's bounding box. More squares fit it more closely, but each costs two searches of the
+/// sorted set.
 const MAX_SQUARES: u64 = 12;
 /// Added on every side against rounding errors, in degrees: about a metre.
 const MARGIN: f64 = 1e-5;
@@ -50,7 +51,7 @@ fn tile(columns: &RangeInclusive<u32>, rows: &RangeInclusive<u32>, squares: &mut
     let coarse =
         |parts: &RangeInclusive<u32>, level: u32| parts.start() >> level..=parts.end() >> level;
     let count = |level| coarse(columns, level).count() as u64 * coarse(rows, level).count() as u64;
-    // Start at level 1: above 2^53 a double cannot hold the bounds of a single cell.
+    // A square at `level` is 2^level cells wide. Start at 1, because above 2^53 a double cannot hold the score bounds of a single cell.
     let level = (1..MAX_STEP)
         .find(|level| count(*level) <= MAX_SQUARES)
         .unwrap_or(MAX_STEP);
@@ -93,7 +94,7 @@ mod tests {
     }
 
     proptest! {
-        /// Each place also lies on the border of some of the regions.
+        /// Some of the search areas are sized so that a point lies exactly on their border.
         #[test]
         fn every_place_that_brute_force_finds_is_covered_once(
             center in point(),

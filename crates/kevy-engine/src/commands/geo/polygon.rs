@@ -34,12 +34,12 @@ impl Polygon {
         })
     }
 
-    /// How many arguments it was read from.
+    /// The number of command arguments that describe the polygon.
     pub(super) fn arguments(&self) -> usize {
         1 + 2 * self.vertices.len()
     }
 
-    /// Ranges that include the score of every place within it.
+    /// The geohash score ranges that cover every point inside the polygon.
     pub(super) fn score_ranges(&self) -> Vec<Range<f64>> {
         let extent = |coordinate: fn(&Point) -> f64| {
             let all = || self.vertices.iter().map(coordinate);

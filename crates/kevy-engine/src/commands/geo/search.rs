@@ -284,7 +284,7 @@ impl<'a> Request<'a> {
         Ok(())
     }
 
-    /// Reads an option that all commands have; gives the number of arguments taken.
+    /// Parses an option common to all geo search commands. Returns the number of arguments consumed.
     fn parse_common(&mut self, args: Args<'_>, at: usize) -> Result<usize, ErrorReply> {
         let is = |name| is_option(args, at, name);
         if is("withdist") {

@@ -113,7 +113,7 @@ impl Region {
         }
     }
 
-    /// How many degrees it extends north and south of its center.
+    /// How many degrees the search area extends north and south of its center.
     pub(super) fn latitude_reach(&self) -> f64 {
         degrees(match self.shape {
             Shape::Circle { radius } => self.angle(radius),
@@ -121,7 +121,7 @@ impl Region {
         })
     }
 
-    /// How many degrees it extends east and west of its center, at most 180.
+    /// How many degrees the search area extends east and west of its center, at most 180.
     pub(super) fn longitude_reach(&self) -> f64 {
         let latitude = self.center.latitude.abs();
         let reach = match self.shape {

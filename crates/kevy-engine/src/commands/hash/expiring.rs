@@ -278,8 +278,7 @@ fn hsetex(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
     Ok(())
 }
 
-/// Emits the deadlines of the fields that `HSETEX` has set: one effect for a new deadline, or one
-/// per field with `KEEPTTL`.
+/// Logs the deadlines of the fields that `HSETEX` has set: one command for a new deadline, or one per field with `KEEPTTL`.
 fn emit_deadlines(cx: &mut Context<'_>, key: &[u8], order: &Order<'_>, deadlines: &[Option<i64>]) {
     match order.expiry_request {
         ExpiryRequest::At(at) => {
@@ -304,7 +303,7 @@ fn emit_deadlines(cx: &mut Context<'_>, key: &[u8], order: &Order<'_>, deadlines
     }
 }
 
-/// Emits the effect that sets or removes the deadline of fields.
+/// Logs the command that sets or removes the deadline of fields.
 fn emit_deadline(cx: &mut Context<'_>, key: &[u8], deadline: Option<i64>, names: Vec<&[u8]>) {
     let [mut at, mut count] = [itoa::Buffer::new(); 2];
     let count = count.format(names.len()).as_bytes();

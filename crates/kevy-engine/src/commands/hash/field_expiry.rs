@@ -140,7 +140,7 @@ fn condition_and_fields<'a>(
     Ok((Condition::of(&conditions), names))
 }
 
-/// What an `HPERSIST` or an `HPEXPIREAT` from a primary does to each of its fields.
+/// The deadline change that a replicated `HPERSIST` or `HPEXPIREAT` requests for its fields.
 #[derive(Clone, Copy)]
 pub(crate) struct DeadlineChange<'a> {
     pub(crate) names: Args<'a>,
@@ -149,7 +149,7 @@ pub(crate) struct DeadlineChange<'a> {
 }
 
 impl<'a> DeadlineChange<'a> {
-    /// `None` for any other request, and for a malformed one.
+    /// Parses an `HPERSIST` or `HPEXPIREAT`. Returns `None` for any other request, and for a malformed one.
     pub(crate) fn parse(args: Args<'a>) -> Option<Self> {
         let (names, expiry) = if is(args.at(0), "hpersist") {
             (shown_fields(args).ok()?, None)

@@ -62,8 +62,8 @@ pub(super) fn collect(first: &[u8], runs: &[Run]) -> Vec<u8> {
     bytes
 }
 
-/// Computes the length; `leave_first` gets every cell (row times columns plus column) where leaving out the last byte of
-/// the first string is better.
+/// Computes the LCS length by dynamic programming. Calls `leave_first` with the index (row * columns + column) of each cell where dropping
+/// the first string's last byte gives the longer subsequence.
 fn fill(first: &[u8], second: &[u8], mut leave_first: impl FnMut(usize)) -> usize {
     let mut above = vec![0_u32; second.len() + 1];
     let mut row = above.clone();

@@ -139,8 +139,7 @@ fn ltrim(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
     if removed.is_some() {
         cx.keyspace.note_event(EventClasses::LIST, "ltrim", key);
         let first = cx.effects.len();
-        // Emit the effect even if nothing was removed, because the trim still counts as a change
-        // for `WATCH`.
+        // Log the `LTRIM` even if nothing was removed, because the trim still counts as a change for `WATCH`.
         cx.effects.emit(&[b"LTRIM", key, args.at(2), args.at(3)]);
         if removed == Some(0) {
             cx.effects.label(first, key, "");

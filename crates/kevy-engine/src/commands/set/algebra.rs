@@ -267,7 +267,7 @@ fn difference(sets: &[Option<&Set>], limits: &EncodingLimits) -> Set {
     let removals: usize = others.iter().map(|set| set.len()).sum();
     let lookups = first.len() * others.len();
     let mut left = Set::default();
-    // The lookups count half, because each stops at the first set that has the member.
+    // The estimated cost of the lookups is halved, because each stops at the first set that has the member.
     if lookups / 2 <= first.len() + removals {
         others.sort_by_key(|set| core::cmp::Reverse(set.len()));
         let kept = first

@@ -31,7 +31,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
     },
 ];
 
-/// A generator for one command, so that the keyspace can be borrowed meanwhile.
+/// Derives a separate random generator for one command, because the keyspace's own cannot be used while a set is borrowed.
 fn fork(rng: &mut Rng) -> Rng {
     Rng::from_seed(rng.next_u64())
 }

@@ -227,7 +227,7 @@ fn zintercard(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
     Ok(())
 }
 
-/// A source and what its scores are multiplied by.
+/// An input set and its factor from `WEIGHTS`.
 #[derive(Clone, Copy)]
 struct Input<'a> {
     source: Source<'a>,

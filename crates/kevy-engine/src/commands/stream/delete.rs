@@ -65,7 +65,7 @@ impl References {
     }
 }
 
-/// The removals from a stream that must be emitted as effects.
+/// The removals from a stream, collected so that they can be logged and replicated.
 #[derive(Debug, Default)]
 pub(super) struct Removal {
     /// How many of the oldest entries were trimmed, and how many were left then.
@@ -144,7 +144,7 @@ impl Removal {
     }
 }
 
-/// Emits `head` and `ids`, if there are any.
+/// Logs a command that consists of `head` followed by `ids`. Does nothing if `ids` is empty.
 pub(super) fn emit_with_ids(effects: &mut Effects, head: &[&[u8]], ids: &[StreamId]) {
     if !ids.is_empty() {
         let texts: Vec<IdText> = ids.iter().map(|id| id.text()).collect();

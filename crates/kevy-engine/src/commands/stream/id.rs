@@ -107,7 +107,7 @@ fn parse_parts(text: &[u8], missing_seq: u64) -> Option<StreamId> {
     }
 }
 
-/// The part before the first zero byte, unless the whole is too long.
+/// Truncates `text` at its first zero byte, like a C string. Returns `None` if `text` is too long for a stream id.
 fn to_zero_byte(text: &[u8]) -> Option<&[u8]> {
     if text.len() > LONGEST_BYTES {
         return None;

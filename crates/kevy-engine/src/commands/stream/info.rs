@@ -175,7 +175,7 @@ fn full_option(args: Args<'_>) -> Result<Option<usize>, ErrorReply> {
     Ok(Some(super::limit(count)))
 }
 
-/// Replies with the seven fields that need no access to entries.
+/// Writes the seven `XINFO STREAM` fields that come from the stream's metadata and need no access to entries.
 fn reply_head(reply: &mut Encoder<'_>, entries: &Entries) {
     reply.bulk(b"length");
     reply.integer(entries.len() as i64);

@@ -415,7 +415,7 @@ impl Parts {
         }
     }
 
-    /// Begins the part of one stream.
+    /// Starts the reply element for the stream at `key`, and returns an encoder for its entries.
     fn next(&mut self, key: &[u8]) -> Encoder<'_> {
         self.count += 1;
         let mut reply = Encoder::new(&mut self.bytes, self.version).with_limit(self.limit);

@@ -1,4 +1,4 @@
-//! Readers that wait: `XREAD BLOCK` and `XREADGROUP BLOCK` with nothing to read ([`Wait`]).
+//! Blocking stream reads: `XREAD BLOCK` and `XREADGROUP BLOCK` with nothing to read ([`Wait`]).
 
 use super::read::Read;
 use crate::Context;

@@ -132,7 +132,7 @@ fn set(ctx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
     Ok(())
 }
 
-/// Sets a key without expiry, and emits the effect.
+/// Sets a key without expiry, and logs the `SET`.
 fn store(ctx: &mut Context<'_>, key: &[u8], value: &[u8]) {
     ctx.keyspace
         .set_string(key, value, Expiry::Never, ctx.now, ctx.effects);
@@ -239,7 +239,7 @@ fn parse_set(args: Args<'_>) -> Result<SetOptions<'_>, ErrorReply> {
     Ok(options)
 }
 
-/// Sets a key with `expiry` and emits the effect. A deadline in the past deletes the key instead.
+/// Sets a key with `expiry` and logs the change. A deadline in the past deletes the key instead.
 fn store_until(
     access: &mut KeyAccess<'_>,
     effects: &mut Effects,

@@ -1,8 +1,7 @@
 //! The records of large values in a dump.
 //!
-//! An RDB record cannot be interleaved with others. So a large value is
-//! [captured](crate::value::capture) until its record can be output, and other records are buffered
-//! while its pieces are output.
+//! An RDB record cannot be interleaved with others. So a large value is preserved by [copy-on-write](crate::value::capture) until its
+//! record can be output, and other records are buffered while its pieces are output.
 
 use super::{Backlog, DumpProgress, Terms, Walk, all_walks};
 use crate::keyspace::{Entry, Keyspace};
@@ -31,8 +30,7 @@ enum Source {
     Removed(Entry),
     /// The whole value has been encoded.
     Done,
-    /// A command replaced the value instead of editing it, and so lost the captured state. This is
-    /// a bug.
+    /// A command replaced the value instead of editing it, and so lost the copy-on-write state. This is a bug.
     Lost,
 }
 

@@ -7,7 +7,7 @@
 use super::super::{Kind, Reader};
 use alloc::vec::Vec;
 
-/// A part of a record.
+/// An element of the grammar that describes an RDB record's layout.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Part {
     /// A length or another number.
@@ -54,7 +54,7 @@ const PRODUCERS: Part = All(&[
 /// An index, and a string, an integer, a double or a short string.
 const ARRAY_ELEMENT: &[Part] = &[Number, OneOf(&[&[Text], &[Bytes(8)], &[Bytes(8)], &[Text]])];
 
-/// The parts of a value.
+/// The layout of an RDB value of type `kind`.
 pub(super) fn of_value(kind: Kind) -> &'static [Part] {
     match kind {
         Kind::String
@@ -224,7 +224,7 @@ impl Extent {
         Ok(true)
     }
 
-    /// Descends into `frame`, and returns to the current part afterwards.
+    /// Skips `length` header bytes and starts parsing the nested sequence `frame`. The enclosing sequence resumes afterwards.
     fn enter(&mut self, length: u64, frame: Frame) -> bool {
         self.passed = self.passed.saturating_add(length);
         self.frames.push(frame);

@@ -55,7 +55,8 @@ pub enum Item<'a> {
     /// A key with an empty collection, written by a bug in old Redis versions. Redis skips such
     /// keys on loading.
     EmptyKey(Cow<'a, [u8]>),
-    /// A key whose value was passed over ([`FileReader::passing_unsupported`](super::FileReader::passing_unsupported)).
+    /// A key of an unsupported type, whose value was skipped
+    /// ([`FileReader::passing_unsupported`](super::FileReader::passing_unsupported)).
     Unsupported(UnsupportedKey<'a>),
     /// The end of the file. Its checksum, if any, was correct.
     End {

@@ -171,7 +171,7 @@ impl FileReader {
     /// Reads the next item of the file. After an error, further calls may return the same error or another.
     ///
     /// # Errors
-    /// The file cannot be read on.
+    /// If the file is corrupt or holds unsupported data.
     #[expect(
         clippy::should_implement_trait,
         reason = "an item borrows from the reader, which no iterator can give"

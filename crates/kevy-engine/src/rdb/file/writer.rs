@@ -10,7 +10,7 @@ use alloc::vec::Vec;
 use core::mem;
 use kevy_proto::time::UnixMillis;
 
-/// The largest buffer that a writer keeps. A new one would grow through many size classes of the allocator each time.
+/// The largest output buffer that is kept for reuse. A new one would be reallocated through many size classes each time.
 const KEPT_BYTES: usize = 2 * 1024 * 1024;
 
 /// The version of a file that is written.
@@ -62,7 +62,7 @@ pub struct FileWriter {
     version: FileVersion,
     out: Vec<u8>,
     digest: crc_fast::Digest,
-    /// The database of the last [`Records`].
+    /// The database of the last [`Records`] written, so that `SELECTDB` is written only when it changes.
     selected: Option<u32>,
 }
 

@@ -15,9 +15,9 @@ const UNNEEDED: u32 = u32::MAX;
 /// Tracks changes to a list's nodes while a snapshot or transfer reads the list.
 #[derive(Debug)]
 pub(super) struct ListCapture {
-    /// For each current node of the list, its index when the capture began.
+    /// For each current node of the list, its index when serialization began.
     origins: VecDeque<u32>,
-    /// The length of the prefix of `origins` that is known to be all [`UNNEEDED`].
+    /// Where the search for the next node to emit starts. All earlier entries of `origins` are [`UNNEEDED`].
     passed: usize,
     /// The original contents of nodes that were changed or removed before they were emitted, by
     /// original index.

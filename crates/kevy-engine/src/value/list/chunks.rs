@@ -1,8 +1,8 @@
 //! A large list, like Redis's quicklist: a deque of nodes (*pieces*), each a [`Packed`] of limited
 //! size.
 //!
-//! Every piece knows how many elements it has, so that an index is found by adding counts, from the nearer end, and
-//! only one piece is walked. No piece is ever empty.
+//! Every node stores its element count, so an index is found by adding counts from the nearer end and scanning only one node. No node is
+//! ever empty.
 
 use super::capture::ListCapture;
 use super::packed::Packed;
@@ -43,7 +43,7 @@ impl Clone for Chunks {
 }
 
 impl Chunks {
-    /// A large list with one piece.
+    /// A large list with one node.
     pub(super) fn of(piece: Packed) -> Self {
         let mut chunks = Self::default();
         if !piece.is_empty() {
@@ -77,7 +77,7 @@ impl Chunks {
         self.piece_bytes + self.pieces.capacity() * size_of::<Packed>()
     }
 
-    /// Moves the list's allocations off sparse pages, a run of pieces at a time.
+    /// Defragments the list by moving its allocations off sparsely used pages, a batch of nodes at a time.
     pub(super) fn relocate(&mut self, mover: &mut Mover<'_>) {
         const PART_PIECES: usize = 64;
         if self.pieces.len() <= PART_PIECES && mover.wants(self.pieces.as_slices().0) {
@@ -170,7 +170,7 @@ impl Chunks {
             return;
         }
         let (mut number, mut index) = self.locate(range.start);
-        // Only the first and the last piece can be removed in part. Those in `whole` are dropped together at the end.
+        // Only the first and the last node can be removed in part. Those in `whole` are dropped together at the end.
         let mut whole = number..number;
         while left > 0 {
             let here = (self.pieces[number].len() - index).min(left);

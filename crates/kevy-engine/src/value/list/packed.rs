@@ -1,4 +1,4 @@
-//! Many elements in one allocation, for collections that are small and for the pieces of large lists.
+//! Many elements in one allocation, for collections that are small and for the nodes of large lists.
 //!
 //! ```text
 //! [room in front][element][element]..[element][room behind]

@@ -47,7 +47,7 @@ fn emit_addition(key: &[u8], elements: &[(&[u8], f64)], effects: &mut Effects) {
             }
             effects.emit(&request);
         }
-        // Effects are not being collected, so skip formatting the scores and only count the change.
+        // Changes are not being logged or replicated, so skip formatting the scores and only count the change.
         _ => effects.emit(&[]),
     }
 }
@@ -83,7 +83,7 @@ mod tests {
     use kevy_proto::resp::Args;
 
     #[test]
-    fn effects_have_a_bounded_size() {
+    fn logged_commands_have_a_bounded_size() {
         let mut effects = Effects::on();
         let members: Vec<[u8; 2]> = (0..300_u16).map(u16::to_be_bytes).collect();
         emit_additions(b"k", members.iter().map(|m| (&m[..], 1.0)), &mut effects);
@@ -101,7 +101,7 @@ mod tests {
     }
 
     #[test]
-    fn changes_are_counted_even_with_effects_off() {
+    fn changes_are_counted_even_when_they_are_not_logged() {
         let mut effects = Effects::off();
         emit_additions(
             b"k",

@@ -15,14 +15,14 @@ type Element<'a> = (&'a [u8], f64);
 #[derive(Debug)]
 pub(super) struct SortedSetCapture {
     key: Box<[u8]>,
-    /// The last element that the walk has passed.
+    /// The last element that the serializing scan has visited.
     passed: Option<(Box<[u8]>, f64)>,
-    /// The last element when the capture began: the walk ends there.
+    /// The set's last element when serialization began. The scan ends there.
     last: Option<(Box<[u8]>, f64)>,
     /// Members that the scan has not reached and must skip, because they were added or rescored
     /// after it began.
     left_out: BTreeSet<Box<[u8]>>,
-    /// The effects that rebuild the old versions of changed elements.
+    /// The commands that rebuild the old versions of changed elements.
     replaced: Effects,
 }
 

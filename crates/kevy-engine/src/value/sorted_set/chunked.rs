@@ -37,7 +37,7 @@ impl<T> Chunked<T> {
         (full + last) * size_of::<T>() + self.pieces.capacity() * size_of::<Vec<T>>()
     }
 
-    /// Moves the allocations off sparse pages, one piece at a time. `each` may move what an item points to.
+    /// Defragments the vector by moving its chunks off sparsely used pages, one at a time. `each` may move what an item points to.
     pub(super) fn relocate(
         &mut self,
         mover: &mut Mover<'_>,

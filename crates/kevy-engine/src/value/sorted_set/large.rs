@@ -12,7 +12,7 @@ use alloc::vec::Vec;
 use core::cmp::Ordering;
 use core::ops::Range;
 
-/// A large sorted set. Every member is stored once; the ranking holds its id.
+/// A large sorted set. Every member is stored once; the B+ tree (`ranking`) holds its id.
 #[derive(Clone, Debug)]
 pub(super) struct Large {
     members: Members,

@@ -73,7 +73,7 @@ impl Column {
         }
     }
 
-    /// The narrowest column that can store an offset of `widest` from the base score.
+    /// The smallest score encoding that can store an offset of `widest` from the base score.
     fn for_widest(widest: u32) -> Self {
         match widest {
             0 => Self::Same,
@@ -124,7 +124,7 @@ impl Column {
     }
 }
 
-/// The offset of `score` from `base`, if a column can store it without loss.
+/// The offset of `score` from `base`, if an integer offset can store it without loss.
 fn above(base: f64, score: f64) -> Option<u32> {
     let above = (score - base) as u32;
     (sum(base, above).to_bits() == score.to_bits()).then_some(above)
@@ -302,7 +302,7 @@ fn column(elements: &[(&[u8], f64)], base: f64) -> Column {
         }
     }
     let column = Column::for_widest(widest);
-    // A column of at most one byte per score is never larger than scores packed separately.
+    // An array of offsets with at most one byte per score is never larger than scores packed separately.
     let is_wide = matches!(column, Column::Bytes(2 | 4));
     let base = PackedScore::new(base).as_bytes().len();
     if is_wide && packed_bytes(elements) < column.len_bytes(elements.len()) + base {
@@ -319,7 +319,7 @@ fn packed_bytes(elements: &[(&[u8], f64)]) -> usize {
     lengths.sum()
 }
 
-/// A walk over elements.
+/// An iterator over the members and scores of a packed sorted set.
 #[derive(Clone, Debug)]
 pub(super) struct Elements<'a> {
     index: usize,

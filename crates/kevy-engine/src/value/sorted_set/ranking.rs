@@ -248,7 +248,7 @@ impl DoubleEndedIterator for Elements<'_> {
 impl ExactSizeIterator for Elements<'_> {}
 
 impl Node {
-    /// Moves the tree's allocations off sparse pages, one parent of leaves at a time.
+    /// Defragments the tree by moving its allocations off sparsely used pages, one parent of leaves at a time.
     fn relocate(&mut self, mover: &mut Mover<'_>) {
         let inner = match self {
             Self::Leaf(leaf) => return mover.move_box(leaf),

@@ -19,8 +19,7 @@ use core::ops::RangeBounds;
 pub(super) struct StreamCapture {
     /// The id range of the blocks that have not been emitted yet.
     left: (Bound<StreamId>, Bound<StreamId>),
-    /// The original contents of unwritten blocks that were changed or removed. `None` marks a block created after the
-    /// capture began.
+    /// The original contents of unwritten blocks that were changed or removed. `None` marks a block created after serialization began.
     saved: BTreeMap<StreamId, Option<Block>>,
     pub(super) groups: PendingCapture,
     stage: Stage,
@@ -134,7 +133,7 @@ impl Capturable for Stream {
         effects: &mut Effects,
     ) -> Option<Piece> {
         let (capture, blocks) = (self.entries.capture.get(reader)?, &self.entries.blocks);
-        // A pending entry counts double, because it costs a lookup and a long `XCLAIM`.
+        // A pending entry counts double in the step's work budget, because it costs a lookup and a long `XCLAIM`.
         let (of, count) = (
             (&self.groups, reader.key()),
             bytes.div_ceil(2 * LEAST_ELEMENT_BYTES),

@@ -252,7 +252,8 @@ impl Group {
         true
     }
 
-    /// Whether [`Group::delivered_by`] may find anything.
+    /// Whether a pending entry may have been last delivered at or before `latest_ms`. This is a cheap check before
+    /// [`Group::delivered_by`].
     pub(crate) fn may_have_delivered_by(&self, latest_ms: i64) -> bool {
         self.by_time
             .as_ref()

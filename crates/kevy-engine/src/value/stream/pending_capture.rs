@@ -55,7 +55,7 @@ impl PendingCapture {
         }
     }
 
-    /// Saves the pending entries that a change of the group `name` has replaced.
+    /// Saves the old state of the pending entries that a write to group `name` has changed, so that they are serialized as they were.
     pub(super) fn preserve(&mut self, name: &[u8], replaced: &[(StreamId, Option<Pending>)]) {
         if let Some(capture) = self.live(name) {
             capture.preserve(replaced.iter().copied());

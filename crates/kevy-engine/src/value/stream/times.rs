@@ -1,5 +1,5 @@
-//! Persists the seen and active times of stream consumers. The effects that rebuild a stream omit
-//! both, and RDB version 10 has only the seen time.
+//! Persists the seen and active times of stream consumers. The commands that rebuild a stream omit both, and RDB version 10 has only the
+//! seen time.
 
 use super::{Consumer, Stream};
 use crate::keyspace::{Entry, Value};
@@ -10,7 +10,7 @@ use alloc::vec::Vec;
 use kevy_proto::resp::Args;
 use kevy_proto::time::Now;
 
-/// The first word of `CONSUMER key group name seen active`, which follows a stream's effects in a snapshot file.
+/// The name of the `CONSUMER key group name seen active` record, which stores a consumer's times after its stream in a snapshot file.
 const CONSUMER: &[u8] = b"CONSUMER";
 /// The label of the [`active_times`] data. In an RDB file it names an auxiliary field before the
 /// key; in a `DUMP` payload it follows the value. Redis ignores both.
@@ -68,7 +68,7 @@ impl Keyspace {
     }
 }
 
-/// Encodes each consumer's active time in eight bytes, unless a reader would infer the right times anyway.
+/// Encodes each stream consumer's active time in eight bytes. Returns `None` if loading would infer the same times from the seen times.
 #[inline]
 pub(crate) fn active_times(entry: &Entry) -> Option<Vec<u8>> {
     let is_assumed = |consumer: &Consumer| {

@@ -294,7 +294,8 @@ impl<'a> Parser<'a> {
 
     fn function_statement(&mut self) -> Option<()> {
         let name = self.name()?;
-        // Treat `function t.f()` as an assignment to `t`. That loses no precision, since a table cannot be a declared key.
+        // Treat `function t.f()` as an assignment to `t`. That loses no precision, since `t` is a table and so cannot be an element of
+        // `KEYS`.
         let target = self.resolve(name)?;
         self.assign(target)?;
         while self.accept(".") {

@@ -1,4 +1,4 @@
-//! The leaves of the ranking: scores and ids in order, side by side.
+//! The leaves of the sorted set's B+ tree: scores and ids in order, side by side.
 
 use super::{Element, LEAF_ELEMENTS, Leaf};
 use alloc::boxed::Box;
