@@ -32,7 +32,7 @@ fn of_package() -> Option<String> {
 }
 
 fn of_checkout() -> Option<String> {
-    // Unpacked sources may lie inside of another repository.
+    // Use git only if it tracks this package, since unpacked sources may lie inside another repository.
     git(&["ls-files", "--error-unmatch", "Cargo.toml"])?;
     for name in ["HEAD", "logs/HEAD"] {
         let path = git(&["rev-parse", "--git-path", name])?;

@@ -21,7 +21,7 @@ pub struct Row<H: 'static> {
     pub name: &'static str,
     /// Number of arguments including the name(s); negative: at least that many.
     pub arity: i32,
-    /// What the command may do and where it may run.
+    /// The Redis command flags, such as `write` and `noscript`.
     pub flags: Flags,
     /// The positions of the command's keys among its arguments.
     pub keys: Keys,
@@ -37,7 +37,7 @@ pub struct Row<H: 'static> {
     pub summary: &'static str,
     /// The handler that runs the command.
     pub run: H,
-    /// The subcommands, if this is a container; then `run` is never reached.
+    /// The subcommands, if this is a command such as `OBJECT`; then `run` is never reached.
     pub subcommands: &'static [Row<H>],
 }
 
@@ -316,7 +316,7 @@ pub enum Placement {
     Cursor(usize),
     /// The command needs only the state of the client's connection (`PING`, `HELLO`).
     Session,
-    /// The control plane answers (`INFO`, `CONFIG`, `CLUSTER`).
+    /// The command is answered from server-wide state, not from keys (`INFO`, `CONFIG`, `CLUSTER`).
     Node,
 }
 

@@ -1,4 +1,5 @@
-//! Tracks the keep-alive pings exchanged with a peer. They extend election promises and lease grants, but never revive expired ones.
+//! Tracks the keep-alive pings exchanged with a peer. They extend leases and the promises not to vote that back them, but never revive
+//! expired ones.
 
 use crate::time::Instant;
 use core::time::Duration;
@@ -13,7 +14,7 @@ pub struct Contact {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Echoes {
-    /// A time at which the peer's current process was running. A restarted peer has forgotten the promises that it made before.
+    /// A time at which the peer's current process was running. A restarted peer has forgotten its earlier promises not to vote.
     pub(crate) run: Instant,
     pub(crate) first_received: Instant,
     pub(crate) last_sent: Instant,

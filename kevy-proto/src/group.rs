@@ -135,7 +135,7 @@ pub struct GroupFile {
     /// The member whose directory this is. Without one, the file has format 1.
     #[doc(hidden)]
     pub node: Option<NodeId>,
-    /// `host:port` of the Redis that the group follows.
+    /// `host:port` of the external Redis server that the group replicates from.
     #[doc(hidden)]
     pub redis: Option<String>,
 }
@@ -298,7 +298,7 @@ mod tests {
     }
 
     #[test]
-    fn an_addressee_matches_only_its_own_group_and_member() {
+    fn a_handshake_target_matches_only_the_named_group_and_member() {
         let to = |group, name| Addressee::new(group, NodeId::new(name).ok());
         let own = to(GROUP, "eu/a");
         for (addressee, is_meant) in [

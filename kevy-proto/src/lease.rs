@@ -57,7 +57,7 @@ impl Voters {
 }
 
 impl Quorum {
-    /// A majority of the whole table, seen by the member `own`.
+    /// Requires a majority of all `members`. `own` is this member's index.
     pub fn of_table(own: usize, members: usize) -> Self {
         Self::new(own, (0..members).map(Some))
     }
@@ -91,7 +91,7 @@ impl Quorum {
         self.current.is_majority(members) && self.next.is_majority(members)
     }
 
-    /// Whether every majority of either list has one of `members`.
+    /// Whether every majority of the current member list, and of any pending one, includes one of `members`.
     pub fn intersects(&self, members: impl Iterator<Item = usize>) -> bool {
         let members = bits(members);
         [self.current, self.next].iter().all(|list| {
@@ -117,12 +117,12 @@ pub struct Heartbeats {
     rounds: Rounds,
     next_round: Instant,
     acks: Acks,
-    /// Represents any promise that the member made before it restarted, and has therefore forgotten.
+    /// Represents any promise not to vote that the member made before it restarted, and has therefore forgotten.
     forgotten: Promise,
 }
 
 impl Heartbeats {
-    /// For a member that starts at `now`. The first round is due at once.
+    /// Creates the state for a member that starts at `now`. The first heartbeat is due at once.
     pub fn new(members: usize, rounds: Rounds, down_after: Duration, now: Instant) -> Self {
         Self {
             down_after,
@@ -135,57 +135,58 @@ impl Heartbeats {
         }
     }
 
-    /// When the next round is due.
+    /// When the next round of heartbeats is due.
     pub fn next_round(&self) -> Instant {
         self.next_round
     }
 
-    /// Begins a round, and schedules the next one after `interval`.
+    /// Begins a round of heartbeats, and schedules the next one after `interval`.
     pub fn begin_round(&mut self, interval: Duration, now: Instant) {
         self.rounds.begin(now);
         self.next_round = now + interval;
     }
 
-    /// The recent rounds.
+    /// The numbers and send times of the recent heartbeat rounds.
     pub fn rounds(&self) -> &Rounds {
         &self.rounds
     }
 
-    /// Records that `peer` has echoed `round`. Returns when the round was sent, unless it is too old or of an earlier run.
+    /// Records that `peer` has acknowledged heartbeat `round`. Returns when the round was sent, unless it is too old or of an earlier run.
     pub fn acknowledge(&mut self, peer: usize, round: u64) -> Option<Instant> {
         let sent_at = self.rounds.sent_at(round)?;
         self.acks.record(peer, sent_at);
         Some(sent_at)
     }
 
-    /// Whether `peer` has acknowledged a round that was sent within `down_after`.
+    /// Whether `peer` has acknowledged a heartbeat that was sent within `down_after`.
     pub fn is_heard_by(&self, peer: usize, now: Instant) -> bool {
         self.acks.0[peer].is_some_and(|sent_at| now < sent_at + self.down_after)
     }
 
-    /// When a lease of `length` would expire if every heartbeat acknowledgement counted as a grant.
+    /// When a lease of `length` would expire if every heartbeat acknowledgement renewed it.
     pub fn heard_by_quorum_until(&self, quorum: Quorum, length: Duration) -> Option<Instant> {
         self.acks.expiry(quorum, length)
     }
 
-    /// Returns the promise to make to a lease holder whose heartbeat arrives at `now`.
+    /// Returns the promise to vote for nobody else that is owed to a lease holder whose heartbeat arrives at `now`.
     pub fn promise(&self, now: Instant) -> Promise {
         Promise {
             until: now + self.down_after,
         }
     }
 
-    /// Whether a promise from before the start may still be active at `at`. Until then the member must not vote.
+    /// Whether a promise to a lease holder, made before this member restarted, may still be active at `at`. Until then the member must not
+    /// vote.
     pub fn is_starting(&self, at: Instant) -> bool {
         self.forgotten.is_active(at)
     }
 
-    /// When [`Heartbeats::is_starting`] ends.
+    /// When the wait after startup ends, during which the member must not vote.
     pub fn startup_end(&self) -> Instant {
         self.forgotten.until
     }
 
-    /// Ends the start-up wait, because no holder can rely on a promise from before the start any more.
+    /// Ends the start-up wait, because no lease can still depend on a promise not to vote from before the restart.
     pub fn end_startup(&mut self, now: Instant) {
         self.forgotten.until = self.forgotten.until.min(now);
     }
@@ -216,7 +217,7 @@ pub struct Promise {
 }
 
 impl Promise {
-    /// Whether the promise still binds the member.
+    /// Whether the member must still refuse to vote for anyone but the lease holder.
     pub fn is_active(self, now: Instant) -> bool {
         now < self.until
     }
@@ -250,7 +251,8 @@ impl Lease {
         }
     }
 
-    /// Records that `peer` answered the round sent at `sent_at` with a promise. It counts from the next [`Lease::renew`].
+    /// Records that `peer` answered the heartbeat sent at `sent_at` with a promise to vote for nobody else. It counts from the next
+    /// [`Lease::renew`].
     pub fn grant(&mut self, peer: usize, sent_at: Instant) {
         self.grants.record(peer, sent_at);
     }
@@ -266,17 +268,17 @@ impl Lease {
         }
     }
 
-    /// The send time of the newest heartbeat round that `peer` answered with a promise.
+    /// The send time of the newest heartbeat round that `peer` answered with a promise to vote for nobody else.
     pub fn granted_at(&self, peer: usize) -> Option<Instant> {
         self.grants.0[peer]
     }
 
-    /// Makes the lease end `length` after the newest round that a quorum has granted.
+    /// Makes the lease end `length` after the send time of the newest heartbeat for which a quorum has granted it.
     pub fn renew(&mut self, quorum: Quorum, length: Duration) {
         self.end = self.grants.expiry(quorum, length);
     }
 
-    /// Ends the lease, but keeps the grants.
+    /// Ends the lease, but keeps the peers' grants, from which it can be renewed.
     pub fn revoke(&mut self) {
         self.end = None;
     }
@@ -347,7 +349,7 @@ impl Liveness {
     }
 }
 
-/// For each peer, when the newest round that it acknowledged was sent. This member's own entry stays empty.
+/// For each peer, when the newest heartbeat that it acknowledged was sent. This member's own entry stays empty.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct Acks(Vec<Option<Instant>>);
 
@@ -401,7 +403,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lease_counts_from_the_newest_round_that_a_quorum_granted() {
+    fn a_lease_counts_from_the_newest_heartbeat_that_a_quorum_acknowledged() {
         let mut lease = Lease::new(5);
         for (peer, sent_at, end) in [
             (1, 30, None),
@@ -422,7 +424,7 @@ mod tests {
     }
 
     #[test]
-    fn keep_alives_extend_only_unexpired_promises_and_grants() {
+    fn keep_alives_extend_only_unexpired_vote_promises_and_lease_grants() {
         let extended = |run, times: &[u64]| {
             let (mut contact, mut lease) = (Contact::default(), Lease::new(2));
             for now in times {
@@ -443,14 +445,14 @@ mod tests {
     }
 
     #[test]
-    fn a_single_member_needs_no_grant() {
+    fn a_single_member_holds_its_lease_without_any_peer() {
         let mut lease = Lease::new(1);
         lease.renew(Quorum::of_table(0, 1), LEASE);
         assert_eq!(lease.end(), Some(FOREVER));
     }
 
     #[test]
-    fn acknowledgements_of_rounds_from_before_a_restart_are_ignored() {
+    fn acknowledgements_of_heartbeats_from_before_a_restart_are_ignored() {
         let mut heartbeats = heartbeats(3);
         heartbeats.begin_round(Duration::from_nanos(2), at(7));
         assert_eq!(heartbeats.next_round(), at(9));

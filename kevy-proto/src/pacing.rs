@@ -6,8 +6,8 @@ use core::time::Duration;
 /// The time between two sends under steady load.
 pub const SEND_INTERVAL: Duration = Duration::from_millis(5);
 
-/// How much a backlog may grow for a full sync, in addition to the bytes that the sync has sent. It applies to all
-/// shards together, or to one scope.
+/// How far a replication backlog may exceed its limit during a full sync, in addition to the bytes that the sync has sent. It applies to
+/// all shards together, or to one scope.
 pub const SYNC_RESERVE_BYTES: usize = 256 << 20;
 
 /// This many sends may follow each other at once after a quiet time.

@@ -54,7 +54,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_last_rounds_are_remembered_and_no_others() {
+    fn only_the_most_recent_heartbeat_rounds_are_remembered() {
         let mut rounds = Rounds::new(u64::MAX - 1, 3);
         assert_eq!(rounds.sent_at(u64::MAX - 1), None);
         for nanos in 10..15 {

@@ -4,7 +4,7 @@ use crate::log::checksum;
 use alloc::format;
 use alloc::string::String;
 
-/// `body` and its checksum line.
+/// Returns `body` with a checksum line appended.
 pub(crate) fn seal(body: &str) -> String {
     format!("{body}crc32c {:08x}\n", checksum(body.as_bytes()))
 }

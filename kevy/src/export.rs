@@ -148,7 +148,7 @@ impl Export {
     }
 }
 
-/// What an export did.
+/// The statistics of a finished export.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Written {
     keys: u64,

@@ -88,7 +88,7 @@ fn serve(mut settings: Settings, process: Process) -> Result<(), StartError> {
         runtime: Runtime::choose(),
     };
 
-    // Servers that write nothing may share a directory.
+    // Lock the directory only if persistence is on, so that servers that write nothing can share one.
     if settings.persistence.aof || !settings.persistence.save.is_empty() {
         common.directory.lock()?;
     }

@@ -20,7 +20,7 @@ pub struct Config {
 }
 
 impl Config {
-    /// Creates a configuration without a mutation.
+    /// Creates a configuration without an injected bug.
     ///
     /// # Errors
     /// If the timeouts are inconsistent.
@@ -47,7 +47,7 @@ pub enum Mutation {
     PersistAfterAnswer,
     /// Votes of an earlier candidacy count in a later one.
     CountOldVotes,
-    /// A primary acknowledges without a lease.
+    /// A primary acknowledges client writes without holding a lease.
     SkipLease,
     /// The lease starts when heartbeat replies arrive, instead of when the heartbeat was sent.
     LeaseFromArrival,
@@ -57,7 +57,7 @@ pub enum Mutation {
     OpenBeforeCatchUp,
     /// Messages from older epochs are not ignored.
     TrustLowerEpochs,
-    /// A vote goes to a candidate that is behind.
+    /// A member votes for a candidate whose data is older than its own.
     VoteForBehind,
     /// A restarted member votes and stands for election without waiting out `down_after`.
     RestartDoesNotWait,
@@ -86,7 +86,7 @@ pub enum Mutation {
 }
 
 impl Mutation {
-    /// Whether this mutation is `other`. Always false without the feature `mutations`.
+    /// Whether this injected bug is `other`. Always false without the feature `mutations`.
     pub fn is(self, other: Self) -> bool {
         cfg!(feature = "mutations") && self == other
     }

@@ -8,24 +8,23 @@ use kevy_proto::replication::Epoch;
 /// An action or an event for the caller that drives the election. They must be handled in order.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Effect {
-    /// Stop acknowledging writes from primaries of epochs below the ballot's, make the ballot durable, and then call
-    /// [`crate::Election::handle_persisted`] with the positions as of that stop. No messages are sent until then. A
-    /// later `Persist` supersedes an unfinished one.
+    /// Stop acknowledging writes from primaries of older epochs, store this epoch and vote durably, and then call
+    /// [`crate::Election::handle_persisted`] with the log positions as of that stop. No messages are sent until then. A later `Persist`
+    /// supersedes an unfinished one.
     Persist(Ballot),
     /// This member asks for votes.
     BecameCandidate {
         /// The epoch of the candidacy.
         epoch: Epoch,
     },
-    /// A majority voted for this member. Fetch what is missing, then
-    /// [`crate::Election::handle_caught_up`]; call that at once if nothing is missing.
+    /// A majority voted for this member. Fetch the `missing` log entries, if any, and then call [`crate::Election::handle_caught_up`].
     Won {
         /// The epoch.
         epoch: Epoch,
         /// The data that voters have and this member lacks.
         missing: Vec<Missing>,
     },
-    /// Replaces the list of what to fetch. An empty list stops the fetch.
+    /// Replaces the list of log entries that the election winner must fetch from its voters. An empty list stops the fetch.
     CatchUp {
         /// The epoch.
         epoch: Epoch,
@@ -84,7 +83,7 @@ pub enum Effect {
     Report(Report),
 }
 
-/// What a shard of an elected member lacks.
+/// The log entries that one shard of an election winner must fetch before it accepts writes.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Missing {
     /// Which shard.
@@ -101,7 +100,7 @@ pub enum Report {
     /// The stored epoch and vote were unreadable. This member takes no part in elections until it has learned the epoch
     /// from enough others and, if that epoch had a primary, has fully caught up with a primary.
     BallotLost,
-    /// This member has learned the current epoch after losing its ballot.
+    /// This member has learned the current epoch after losing its stored epoch and vote.
     BallotLearned {
         /// The epoch.
         epoch: Epoch,
@@ -127,7 +126,7 @@ pub enum Report {
         /// The epoch of the vote.
         epoch: Epoch,
     },
-    /// Not enough votes came.
+    /// This member did not get enough votes to win the election.
     CandidacyFailed {
         /// The epoch.
         epoch: Epoch,
@@ -142,7 +141,7 @@ pub enum Report {
         /// The voters.
         voters: Vec<NodeId>,
     },
-    /// The winner could not fetch what a majority has, and resigned before it accepted writes.
+    /// The election winner could not fetch log entries that a majority has, and resigned before it accepted writes.
     GaveUp {
         /// The epoch.
         epoch: Epoch,

@@ -33,7 +33,7 @@ pub struct Membership {
     /// The members, sorted by name.
     members: Vec<Member>,
     own: usize,
-    /// The ids in the `peers` setting, without those that [`Membership::including`] has added.
+    /// The ids in the `peers` setting, without the former members that [`Membership::including`] has added.
     configured: Vec<NodeId>,
     checksum: u32,
 }

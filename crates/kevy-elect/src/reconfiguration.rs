@@ -26,7 +26,7 @@ pub struct Reconfiguration {
     /// The time by which every lease and candidacy under an earlier member list has ended.
     settled_at: Instant,
     is_ready: bool,
-    /// The last status of each member and its time, in the order of the table.
+    /// The member list that each member last reported, and when, by member index.
     heard: Vec<Option<(ListStatus, Instant)>>,
     mutation: Mutation,
 }
@@ -37,11 +37,11 @@ pub struct Reconfiguration {
 pub enum Change {
     /// The setting names the members of the group.
     None,
-    /// The setting takes effect when these members run with it, and have caught up.
+    /// The changed `peers` setting takes effect once these members have restarted with it and caught up.
     Pending(Vec<NodeId>),
     /// These members have a `peers` setting that matches neither this member's nor the group's list.
     Conflict(Vec<NodeId>),
-    /// The setting is refused, because it differs in more than one member.
+    /// The `peers` setting is refused, because it differs from the group's list in more than one member.
     Refused,
 }
 
@@ -67,7 +67,7 @@ impl Reconfiguration {
         }
     }
 
-    /// For tests only.
+    /// Injects a deliberate bug, for tests.
     #[doc(hidden)]
     pub fn set_mutation(&mut self, mutation: Mutation) {
         self.mutation = mutation;
@@ -105,7 +105,7 @@ impl Reconfiguration {
         members.filter(move |id| next.is_none_or(|next| next.contains(id)))
     }
 
-    /// Whether a member of the table has been removed.
+    /// Whether the group has agreed to remove the member `id`.
     pub fn is_removed(&self, id: &NodeId) -> bool {
         let (list, configured) = (&self.list, self.membership.configured());
         !list.members.contains(id) && !list.next.contains(id) && !configured.contains(id)
@@ -141,7 +141,7 @@ impl Reconfiguration {
         })
     }
 
-    /// The status that is sent with each message.
+    /// This member's view of the member list, which is sent with each heartbeat.
     pub fn status(&self) -> ListStatus {
         let mut status = ListStatus::default();
         status.list.clone_from(&self.list);
@@ -189,7 +189,7 @@ impl Reconfiguration {
         true
     }
 
-    /// Notes that `list` is durable.
+    /// Records that the member `list` has reached the disk.
     pub fn handle_stored(&mut self, list: &MemberList, now: Instant) {
         self.is_durable = *list == self.list;
         self.advance(now);
@@ -238,7 +238,7 @@ impl Reconfiguration {
         self.lacking(new, now, |status| self.agrees(status) && status.is_ready)
     }
 
-    /// The last status from member `id`, if it is recent.
+    /// The member list that member `id` last reported, if that was recent.
     fn said(&self, id: &NodeId, now: Instant) -> Option<&ListStatus> {
         let (status, at) = self.heard[self.membership.index_of(id)?].as_ref()?;
         (now < *at + self.down_after / 2).then_some(status)

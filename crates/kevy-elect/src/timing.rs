@@ -1,7 +1,7 @@
 //! The timeouts of an election, and the rule that relates them.
 //!
-//! A primary may acknowledge until `lease` after it *sent* the round that a majority answered. Each of that majority gives its
-//! vote to nobody else until `down_after` after it *received* that round, which is later. Two clocks that run at different rates
+//! A primary may acknowledge writes until `lease` after it *sent* the heartbeat round that a majority answered. Each of that majority
+//! gives its vote to nobody else until `down_after` after it *received* that round, which is later. Two clocks that run at different rates
 //! measure these two spans. If every clock gains or loses at most `MAX_CLOCK_DRIFT_PPM` against true time, then
 //!
 //! ```text

@@ -33,12 +33,12 @@ pub enum AsideReason {
     Unrelated,
     /// Files are damaged or missing.
     Damaged,
-    /// An operator has chosen other data.
+    /// The data is intact, but an operator's command or settings have selected other data in its place.
     Unwanted,
 }
 
 impl AsideReason {
-    /// The name of the marker file.
+    /// The name of the file that records this reason in a `kevy.replaced.*` directory.
     pub fn marker(self) -> &'static str {
         match self {
             Self::Diverged => "kevy.diverged",
@@ -83,7 +83,7 @@ pub async fn set_aside(
     Ok(Some(format!("{ASIDE_PREFIX}{number}")))
 }
 
-/// Whether [`set_aside`] would exceed [`MOST_COPIES_ASIDE`].
+/// Whether [`set_aside`] would create more than [`MOST_COPIES_ASIDE`] `kevy.replaced.*` directories for `reason`.
 ///
 /// # Errors
 /// If a file operation fails.
@@ -113,12 +113,13 @@ async fn names_to_move(
     Ok(names)
 }
 
-/// Whether the file is a spooled full sync of a scope, to which the log may refer.
+/// Whether the file buffers a scope's incoming full sync. The log may refer to such a file.
 fn is_spool_file(name: &str) -> bool {
     name.starts_with("scope-") && name.rsplit('.').next() == Some("sync")
 }
 
-/// The directory of an interrupted move: the newest for this reason, if it has neither a layout nor any of `names`.
+/// Finds the `kevy.replaced.*` directory that an interrupted move was filling: the newest for this reason, if it has neither `kevy.layout`
+/// nor any of `names`.
 async fn interrupted(
     disk: &mut impl Disk,
     reason: AsideReason,
@@ -146,7 +147,7 @@ async fn set_checkpoint_aside(
     Ok(format!("{ASIDE_PREFIX}{number}"))
 }
 
-/// Finishes [`set_checkpoint_aside`] after a crash.
+/// Finishes moving the files that a full sync replaced, if a crash interrupted [`set_checkpoint_aside`].
 pub(super) async fn finish_interrupted(
     disk: &mut impl Disk,
     layout: Layout,

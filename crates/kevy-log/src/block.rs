@@ -1,4 +1,5 @@
-//! Snapshot compression. A block is a compressed group of effects, stored as `BLOCK store stores length data padding`.
+//! Snapshot compression. A block is a compressed group of the commands (*effects*) that rebuild keys, stored as `BLOCK store stores length
+//! data padding`.
 //!
 //! `data` is a Zstandard frame that holds one entry of `length` bytes. All its keys belong to store number `store` out
 //! of `stores`, so a reader with the same store count can pass the whole block to that store's thread.
@@ -22,7 +23,7 @@ const MOST_RATIO: usize = 16;
 /// Zstandard's fastest level that also encodes the literals.
 const LEVEL: i32 = 1;
 
-/// Turns the effects of one store into blocks.
+/// Compresses the commands that rebuild one shard's keys into snapshot blocks.
 pub struct Compressor {
     context: zstd::bulk::Compressor<'static>,
     entry: BytesMut,
@@ -87,7 +88,7 @@ impl fmt::Debug for Compressor {
     }
 }
 
-/// Compresses whole entries for a peer, if that is worthwhile.
+/// Compresses encoded log entries for sending to a peer, if that is worthwhile.
 pub fn compress_entries(entries: &[u8]) -> Option<Vec<u8>> {
     ENTRY_BYTES
         .contains(&entries.len())
@@ -114,7 +115,7 @@ pub(crate) fn number<T: FromStr>(word: &[u8]) -> Option<T> {
 }
 
 impl<'a> Block<'a> {
-    /// Returns `None` for any other effect, and for a block that breaks the limits.
+    /// Parses a `BLOCK` command. Returns `None` for any other command, and for a block that breaks the size limits.
     #[inline]
     pub(crate) fn parse(effect: Args<'a>) -> Option<Self> {
         if effect.len() != 6 || effect.at(0) != BLOCK {
@@ -149,7 +150,7 @@ impl<'a> Block<'a> {
         result
     }
 
-    /// The store of the block's keys, if the block was written for the same number of stores.
+    /// The shard that owns the block's keys, if the block was written for a shard count of `stores`.
     pub(crate) fn store_among(&self, stores: u16) -> Option<ShardId> {
         (self.stores == stores).then_some(ShardId(self.store))
     }
@@ -160,7 +161,7 @@ impl<'a> Block<'a> {
             .saturating_sub(self.data.len().max(self.length / MOST_RATIO)) as u64
     }
 
-    /// Decompresses the block and calls `take` with its effects.
+    /// Decompresses the block and calls `take` with the commands in it.
     pub(crate) fn expand<T>(&self, take: impl FnOnce(Requests<'_>) -> T) -> Result<T, EntryFault> {
         let entry =
             zstd::bulk::decompress(self.data, self.length).map_err(|_| EntryFault::Malformed)?;

@@ -34,10 +34,10 @@ pub(crate) struct Dependencies<'a> {
     shard: &'a ShardInspection,
     pub(crate) end: u64,
     prerequisites: Vec<Need>,
-    /// Dependencies logged before this position are ignored, because an earlier repair waived them.
+    /// Dependencies logged before this position are ignored, because an earlier repair could not meet them and cancelled them.
     waived: u64,
     parts: BTreeMap<Name, Part>,
-    /// The latest epoch of each run.
+    /// The latest commit epoch (logical time) that each server run logged.
     epochs: BTreeMap<u64, u64>,
 }
 
@@ -151,7 +151,7 @@ impl<'a> Dependencies<'a> {
         if let Some(part) = self.parts.get(&name) {
             return part.position.saturating_add(1);
         }
-        // If a later server run continued without this part of the transaction, the current damage did not remove it.
+        // If a later server run continued without this shard's writes of the transaction, they were missing before the current damage.
         let went_on = self.epochs.iter().any(|(run, latest)| {
             let places = self.place_of(name.0).zip(self.place_of(*run));
             places.map_or(*latest > epoch, |(of_part, other)| of_part < other)
@@ -166,14 +166,14 @@ impl<'a> Dependencies<'a> {
     /// Whether this shard's snapshot holds part of a transaction that truncating at `cut` would remove from another log.
     fn has_half_in_snapshot(&self, logs: &[Self], cut: &[u64]) -> bool {
         logs.iter().zip(cut).any(|(log, end)| {
-            // The other log has its part of the transaction, but after the truncation point.
+            // The other log has its writes of the transaction, but after the truncation point.
             let is_cut = |(name, part): (&Name, &Part)| {
                 part.position >= *end
                     && part.participants.contains(&self.shard.shard)
                     && !self.parts.contains_key(name)
                     && self.has_in_snapshot(*name, log)
             };
-            // The snapshot lists a transaction whose part the damaged log does not keep.
+            // The snapshot includes a transaction whose writes in the damaged log are lost.
             let is_lost = |run: &SurveyedRun| {
                 run.open.iter().any(|(id, participants)| {
                     participants.contains(&log.shard.shard)
@@ -240,7 +240,7 @@ pub(crate) fn greatest_cut(logs: &[Dependencies<'_>]) -> Vec<u64> {
     cut
 }
 
-/// The shards whose snapshots hold writes beyond `cut`, or may do so.
+/// The shards whose snapshots hold writes from after the truncation points in `cut`, or may do so.
 pub(crate) fn snapshots_beyond(logs: &[Dependencies<'_>], cut: &[u64]) -> Vec<ShardId> {
     let is_ordered = logs.iter().any(|log| !log.prerequisites.is_empty());
     let is_beyond = |log: &&Dependencies<'_>| {

@@ -3,7 +3,7 @@
 
 use kevy_proto::replication::Position;
 
-/// Counts the entries that are replayed.
+/// Derives the replication position by counting the log entries that are replayed.
 #[derive(Debug, Default)]
 pub(super) struct Counting {
     position: Option<Position>,
@@ -12,8 +12,7 @@ pub(super) struct Counting {
 }
 
 impl Counting {
-    /// The loaded state's position, if the log has one. Its history is unknown unless the state is
-    /// a prefix of the writes.
+    /// The loaded data's replication position, if the log has one. Its history is unknown if the replay skipped writes in the middle.
     pub(super) fn position(&self) -> Option<&Position> {
         self.position.as_ref()
     }

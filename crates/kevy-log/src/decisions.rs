@@ -20,7 +20,7 @@ use std::collections::BTreeSet;
 pub(super) enum Decision {
     /// The listed transactions of the given server run are rolled back.
     Dropped(u64, Vec<TransactionId>),
-    /// Of the preceding entries, only those up to this epoch are valid.
+    /// Rolls back the preceding entries whose commit epoch (logical time) is later than this.
     Skipped(u64),
     /// The logs ended at these positions, so entries that depend on later positions are rolled back.
     Ended(Ends),
@@ -103,7 +103,7 @@ pub(super) fn to_be_kept(
     let is_left = |file: &&FileInspection| file.number < cut.number + u64::from(stays);
     let left = logs(shard).filter(is_left);
     let last_left = left.rev().find(|file| file.whole.frames > 0);
-    // No decision has to be kept if no file remains, or if the run that wrote the last one is unknown.
+    // No rollback has to be logged again if no file remains, or if the server run that wrote the last one is unknown.
     let Some(last_run) = last_left.and_then(|file| file.run) else {
         return Ok(Vec::new());
     };
@@ -151,7 +151,7 @@ fn tells(shard: &ShardInspection, run: u64) -> bool {
         .iter()
         .any(|file| file.kind == FileKind::Snapshot);
     let first_run = logs(shard).next().and_then(|file| file.run);
-    // A snapshot may have taken the place of the segment in which the run began.
+    // A snapshot may have replaced the run's first segment, which recorded its rollbacks.
     if has_snapshot && first_run == Some(run) {
         return false;
     }

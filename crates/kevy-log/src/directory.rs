@@ -190,7 +190,7 @@ pub(super) async fn write_segment(
     Ok(())
 }
 
-/// Removes the files of an uncommitted generation, and temporary files that a crash left.
+/// Removes the files of an unfinished conversion to another number of logs, and temporary files that a crash left.
 pub(super) async fn clean(disk: &mut impl Disk, layout: Layout) -> Result<(), DirectoryFault> {
     for name in list(disk).await? {
         let never_counted =
@@ -349,7 +349,7 @@ pub async fn run_pass(
     Ok(libraries)
 }
 
-/// Renames the files of earlier generations.
+/// Renames the files from before a conversion to `*.premigration.*`, so that they are kept but not loaded.
 pub(super) async fn set_aside(
     disk: &mut impl Disk,
     layout: Layout,

@@ -25,7 +25,7 @@ pub enum DirectoryFault {
 }
 
 impl DirectoryFault {
-    /// Whether data is lost. Otherwise a newer version wrote it, or the file system refuses access.
+    /// Whether the error means that data is lost, as opposed to files of a newer version or a file system that refuses access.
     pub(crate) fn is_damage(&self) -> bool {
         match self {
             Self::Missing(_) | Self::Text(_, ManifestFault::Checksum) => true,

@@ -21,10 +21,10 @@ use kevy_proto::slot::SlotMap;
 const GENERATION: u64 = 1;
 /// The file number of each shard's snapshot and first segment.
 const NUMBER: u64 = 1;
-/// This many bytes of effects are compressed together.
+/// This many bytes of the commands that rebuild keys are compressed together.
 const BLOCK_BYTES: usize = 64 * 1024;
 
-/// Writes a directory.
+/// Writes a new data directory, one key at a time.
 #[derive(Debug)]
 pub struct DirectoryWriter {
     layout: Layout,
@@ -38,7 +38,7 @@ pub struct DirectoryWriter {
 #[derive(Debug)]
 struct ShardFile {
     writer: SnapshotWriter,
-    /// The effects of the next block.
+    /// The commands that rebuild keys, collected for the next compressed block.
     effects: Effects,
     keys: u64,
 }

@@ -24,7 +24,7 @@ pub(crate) struct FrameBuffer {
 }
 
 impl FrameBuffer {
-    /// How long the frames are with their headers; 0 without entries.
+    /// The total length of the buffered frames with their headers; 0 if there are no entries.
     pub(crate) fn len_bytes(&self) -> usize {
         self.bytes.len()
     }

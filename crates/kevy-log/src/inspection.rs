@@ -26,7 +26,7 @@ pub struct Inspection {
     pub shards: Vec<ShardInspection>,
     /// The incomplete transactions that the next startup will roll back, each with the id of its server run.
     pub dropped: Vec<(u64, TransactionId)>,
-    /// The epoch above which the next start rolls entries back, if it does.
+    /// The commit epoch (logical time) after which the next startup rolls back all entries, if any.
     pub above: Option<u64>,
     /// How many entries the next start skips, because they are above that epoch or depend on writes that another log has lost.
     pub skipped_entries: u64,
@@ -309,7 +309,7 @@ fn expectations(manifest: Manifest) -> Vec<Expected> {
         .collect()
 }
 
-/// Adds an entry to the shard's survey, as the loader's first pass does.
+/// Records an entry's cross-shard transactions and rollbacks, as the loader's first pass does.
 fn note(shard: &mut ShardInspection, header: &SegmentHeader, met: Met<'_>) {
     let in_log = header.kind == FileKind::Log;
     let Some((frame, entry)) = met else {

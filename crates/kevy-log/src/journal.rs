@@ -53,7 +53,7 @@ pub struct JournalConfig {
     pub run: u64,
 }
 
-/// One shard's files.
+/// Manages one shard's log segments, snapshots and manifest.
 #[expect(
     clippy::struct_excessive_bools,
     reason = "one for each kind of operation"
@@ -91,9 +91,10 @@ pub struct Journal {
     /// How many bytes compression has saved in that snapshot.
     saved_bytes: u64,
     archive: Option<Arc<crate::history::Archive>>,
-    /// The bytes read by `DERIVE` effects (commands that a replay runs again) since the last snapshot began.
+    /// The bytes of source data that a replay must read for the commands logged in place of their results (`DERIVE`) since the last
+    /// snapshot began.
     derived_bytes: u64,
-    /// The first segment of this run has been created.
+    /// The first segment of this server run has been created.
     is_open: bool,
     is_closed: bool,
     may_lack_writes: bool,
@@ -124,7 +125,7 @@ pub enum JournalEvent {
     Nothing,
     /// More of the log is durable.
     Synced,
-    /// The first segment of this run has begun.
+    /// The first segment since startup has been created.
     Opened,
     /// A snapshot is durable, and the manifest now lists it.
     SnapshotAdopted,
@@ -181,12 +182,12 @@ impl Journal {
 
     // ---- appending -----------------------------------------------------------------------------------------------
 
-    /// Appends an entry of `epoch`: `push` encodes it.
+    /// Appends the entry that `push` encodes. `epoch` is the timestamp to record in its frame.
     pub fn append(&mut self, now: Instant, epoch: u64, push: impl FnOnce(&mut BytesMut)) {
         self.writer.append(now, epoch, push);
     }
 
-    /// As [`LogWriter::reserve`].
+    /// Reserves buffer space for `bytes` of entries. See [`LogWriter::reserve`].
     #[doc(hidden)]
     pub fn reserve(&mut self, bytes: usize) {
         self.writer.reserve(bytes);
@@ -212,7 +213,7 @@ impl Journal {
         self.writer.written()
     }
 
-    /// Bytes that are held because they are not known to be durable.
+    /// The number of log bytes kept in memory because they are not known to be durable.
     pub fn held_bytes(&self) -> u64 {
         self.writer.held_bytes()
     }

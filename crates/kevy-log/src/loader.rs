@@ -50,9 +50,9 @@ pub struct Loader {
     dropped: BTreeMap<u64, BTreeSet<TransactionId>>,
     /// Further transactions that this recovery rolls back.
     newly_dropped: BTreeMap<u64, BTreeSet<TransactionId>>,
-    /// Earlier rollbacks as `(position, epoch)`: entries before that position and above that epoch are skipped.
+    /// Earlier rollbacks as `(position, epoch)`: entries before that position and with a later commit epoch (logical time) are skipped.
     skipped: Vec<(u64, u64)>,
-    /// This recovery rolls back all entries above this epoch.
+    /// This recovery rolls back all entries with a later commit epoch (logical time) than this.
     above: Option<u64>,
     rollbacks: Rollbacks,
     /// The ends of all logs, if this recovery found an entry that depends on a lost write.
@@ -69,7 +69,7 @@ pub struct Loader {
     snapshot_bytes: u64,
     /// How much longer the snapshot would be without compression.
     pub(crate) saved_bytes: u64,
-    /// See [`Loader::leave_blocks_to`].
+    /// Snapshot blocks written for this shard count are yielded still compressed. See [`Loader::leave_blocks_to`].
     stores: u16,
     /// The key count declared by the snapshot that has just been loaded.
     snapshot_keys: Option<u64>,
@@ -210,7 +210,7 @@ impl Loader {
         &self.newly_dropped
     }
 
-    /// The epoch above which this recovery rolls entries back.
+    /// The commit epoch (logical time) after which this recovery rolls back all entries, if any.
     pub fn above(&self) -> Option<u64> {
         self.above
     }
@@ -295,7 +295,7 @@ impl Loader {
             self.saved_bytes = self.reader.joiner.saved_bytes;
             self.snapshot_keys = self.reader.keys.filter(|_| self.pass == Pass::Load);
         }
-        // Drop pending scope positions: a new segment may follow a crash that lost the entry that they describe.
+        // Drop the scopes' pending replication positions: a new segment may follow a crash that lost the entry that they describe.
         self.notes.pending = None;
         self.at += 1;
         let offset = std::mem::take(&mut self.reader).offset;
@@ -450,7 +450,7 @@ impl Loader {
     }
 }
 
-/// The epoch in which an entry was committed.
+/// The logical time (epoch) at which an entry was committed.
 pub(super) fn epoch_of(frame: &Frame<'_>, entry: &Entry<'_>) -> u64 {
     match entry {
         Entry::Part(part, _) if !part.is_isolated => part.epoch,

@@ -27,7 +27,7 @@ const MANIFEST_TITLE: &str = "kevy shard 1";
 /// The content of `kevy.layout`, which selects the current set of files in the data directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Layout {
-    /// The generation of the current files.
+    /// The number in the names of the current files. Each conversion to another number of logs increments it.
     pub generation: u64,
     /// The number of shards that have their own log.
     pub shards: u16,
@@ -69,10 +69,10 @@ pub enum ManifestFault {
     Line(String),
 }
 
-/// Builds the file names of one generation of the data directory.
+/// Builds the file names of one generation (a complete set of files) of the data directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Files {
-    /// The generation.
+    /// The number that all file names of this set contain.
     pub generation: u64,
 }
 
@@ -97,7 +97,7 @@ impl Files {
         format!("{}.shard-{shard}.{number}.snapshot", self.generation)
     }
 
-    /// The index of the segments that this snapshot has superseded.
+    /// The name of the `.backlog` file, which indexes the segments before `snapshot` that are kept for replicas.
     pub(super) fn backlog(self, shard: ShardId, snapshot: u64) -> String {
         format!("{}.shard-{shard}.{snapshot}.backlog", self.generation)
     }
@@ -114,7 +114,7 @@ impl Files {
             .collect()
     }
 
-    /// The generation that a file belongs to, if it belongs to any.
+    /// Parses the generation (the number of the file set) from a file name, if it has one.
     pub fn generation_of(name: &str) -> Option<u64> {
         let (generation, rest) = name.split_once('.')?;
         rest.strip_prefix("shard-")?;

@@ -1,4 +1,5 @@
-//! Tracks the notes in which a log records the position of each scope. The journal and the loader follow the same rules.
+//! Tracks the metadata entries (*notes*) in which a log records the replication position of each scope. The journal and the loader follow
+//! the same rules.
 
 use kevy_proto::domain::{Copies, Note};
 
@@ -6,7 +7,7 @@ use kevy_proto::domain::{Copies, Note};
 pub(crate) struct Notes {
     /// The replication state of each scope. `None` if the keys were changed while the server ran without scopes.
     pub(crate) copies: Option<Copies>,
-    /// A [`Note::Records`] whose entry is still to come.
+    /// Replication positions ([`Note::Records`]) that take effect with the next entry of writes.
     pub(crate) pending: Option<Note>,
 }
 
@@ -22,7 +23,8 @@ impl Notes {
         }
     }
 
-    /// Applies the pending scope positions for a new entry with effects. An entry without any invalidates all scope positions.
+    /// Advances the scopes to the replication positions logged just before this entry of writes. If there were none, all positions become
+    /// unknown.
     #[inline]
     pub(crate) fn count_entry(&mut self) {
         match (self.pending.take(), &mut self.copies) {

@@ -1,4 +1,4 @@
-//! Describes file operations as data. The host performs them without blocking the shard's event loop.
+//! Describes file operations as data. The caller performs them without blocking the shard's event loop.
 
 use bytes::Bytes;
 use std::io;

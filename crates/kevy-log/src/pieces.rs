@@ -7,8 +7,8 @@ use crate::stamp::Stamp;
 use bytes::{Bytes, BytesMut};
 use kevy_proto::log::{Entries, Entry, EntryFault, Item, Piece, encode_frame, push_piece};
 
-/// The most bytes of entries in a frame, without a piece's header. It is far below the limits of
-/// the length field and of one write.
+/// The maximum size of the entries in a frame, excluding the header of a split entry's fragment. It is far below the limits of the length
+/// field and of one write.
 pub const FRAME_BYTES: usize = 64 * 1024 * 1024;
 
 /// Calls `frame` with the payload of each frame needed for `entries`, which are split if they exceed `most_bytes`.
@@ -41,11 +41,11 @@ pub(crate) fn framed(position: u64, synced: u64, epoch: u64, entries: &[u8]) -> 
 pub(crate) struct Joiner {
     bytes: Vec<u8>,
     next: u64,
-    /// Blocks that were written for this many stores are yielded still compressed.
+    /// Snapshot blocks that were written for this shard count are yielded still compressed.
     pub(crate) stores: u16,
     /// How many bytes compression has saved in the file.
     pub(crate) saved_bytes: u64,
-    /// A block had to be decompressed here, because it was written for a different number of stores.
+    /// A block had to be decompressed here, because it was written for a different shard count.
     pub(crate) has_expanded: bool,
     pub(crate) stamp: Option<Stamp>,
 }
@@ -76,7 +76,7 @@ impl Joiner {
                 continue;
             };
             for item in Entries::of(&self.join(piece).unwrap_or_default()).items() {
-                // Pieces do not nest, so these items are not joined again.
+                // A reassembled entry never contains further fragments, so yield its items directly.
                 self.hand_out(item?, &mut take)?;
             }
         }
@@ -106,7 +106,7 @@ impl Joiner {
         read.unwrap_or_else(|| Ok(take(item)))?
     }
 
-    /// Whether the last piece of an entry is still to come.
+    /// Whether a split entry is still waiting for its last fragment.
     pub(crate) fn is_joining(&self) -> bool {
         !self.bytes.is_empty()
     }
@@ -117,7 +117,7 @@ impl Joiner {
             self.next = 0;
             self.bytes.clear();
         }
-        // Ignore a piece whose predecessors are missing: its entry is incomplete.
+        // Ignore a fragment whose predecessors are missing: its entry is incomplete.
         if piece.number != self.next {
             return None;
         }
@@ -165,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn an_entry_without_its_first_or_last_piece_is_dropped() {
+    fn a_split_entry_without_its_first_or_last_fragment_is_dropped() {
         let frames = cut(&[7; 100], 30);
         assert_eq!(joined(&frames[..3]), [[0; 0]; 0]);
         assert_eq!(joined(&frames[1..]), [[0; 0]; 0]);

@@ -7,7 +7,7 @@ use bytes::BytesMut;
 use kevy_proto::ids::ShardId;
 use kevy_proto::log::{Entry, push_reached};
 
-/// The first pair of a `Reached` entry that lists the ends of the logs. It tells such an entry from a prerequisite.
+/// A sentinel first pair, which marks a `Reached` entry as a list of where all logs end rather than of dependencies on them.
 const ENDS: (ShardId, u64) = (ShardId(u16::MAX), 0);
 
 /// Where the log of each shard ends.
@@ -15,7 +15,7 @@ const ENDS: (ShardId, u64) = (ShardId(u16::MAX), 0);
 pub(crate) struct Ends(pub(crate) Vec<u64>);
 
 impl Ends {
-    /// Logged by a repair that cannot keep the logs consistent. Later recoveries ignore all prerequisites before it.
+    /// Logged by a repair that cannot keep the logs consistent. Later recoveries ignore all dependencies between logs before it.
     pub(crate) const WAIVER: Self = Self(Vec::new());
 
     pub(crate) fn of(entry: &Entry<'_>) -> Option<Self> {
@@ -58,7 +58,7 @@ impl Rollbacks {
         self.recoveries.push((position, ends));
     }
 
-    /// The position of the last waiver, or 0.
+    /// The log position before which a repair has cancelled all dependencies on other logs, or 0.
     pub(crate) fn waived_until(&self) -> u64 {
         let last = self
             .recoveries

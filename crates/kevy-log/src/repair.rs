@@ -68,7 +68,7 @@ pub struct KeptCopy {
 /// How a shard's files can be repaired.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Remedy {
-    /// Nothing has to be done.
+    /// The files are intact, and need no repair.
     Whole,
     /// The shard's log must be truncated.
     Cut(Cut),

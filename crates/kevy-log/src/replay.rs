@@ -1,4 +1,4 @@
-//! Applies logged effects to a keyspace.
+//! Applies logged write commands (*effects*) to a keyspace.
 
 use crate::block::Block;
 use bytes::BytesMut;
@@ -17,7 +17,7 @@ pub static COMMANDS: LazyLock<CommandIndex> = LazyLock::new(CommandIndex::defaul
 /// The largest reply buffer that is kept for reuse.
 const KEPT_REPLY_BYTES: usize = 1024;
 
-/// A logged effect whose command has been looked up.
+/// A logged write whose command has been looked up.
 #[derive(Clone, Copy, Debug)]
 pub struct Effect<'a> {
     /// The database of its key.
@@ -29,7 +29,7 @@ pub struct Effect<'a> {
 }
 
 impl<'a> Effect<'a> {
-    /// Parses an effect from the log or the replication stream.
+    /// Parses a write command from the log or the replication stream.
     ///
     /// # Errors
     /// If the effect is not a valid engine command.
@@ -48,7 +48,7 @@ impl<'a> Effect<'a> {
     }
 }
 
-/// Looks up an effect's command. The few names that dominate snapshots and logs are matched without hashing.
+/// Looks up a logged command by name. The few names that dominate snapshots and logs are matched without hashing.
 fn find_command(args: Args<'_>) -> Result<&'static Command, ErrorReply> {
     static FREQUENT: [OnceLock<&'static Command>; 7] = [const { OnceLock::new() }; 7];
     let cached = &FREQUENT[match args.at(0) {
@@ -69,14 +69,14 @@ fn find_command(args: Args<'_>) -> Result<&'static Command, ErrorReply> {
     }
 }
 
-/// Applies effects for recovery, import, replicas and followers of scopes.
+/// Applies logged writes for recovery, import, replicas and followers of scopes.
 #[derive(Debug, Default)]
 pub struct Replayer {
     reply: BytesMut,
 }
 
 impl Replayer {
-    /// Selects the effect's database and applies it.
+    /// Selects the logged command's database, and runs the command.
     ///
     /// # Errors
     /// If the command fails, which means that the keyspace differs from the one on which the effect was logged.
@@ -118,7 +118,7 @@ pub(super) fn replay_selected(
     replay_within(keyspace, now, requests, selects, false)
 }
 
-/// Replays the effects in a compressed block. Blocks do not nest.
+/// Replays the commands in a compressed snapshot block. Blocks do not nest.
 fn replay_block(keyspace: &mut Keyspace, now: Now, block: &Block<'_>) -> Result<(), String> {
     let replayed = block.expand(|requests| replay_within(keyspace, now, &requests, |_| true, true));
     replayed.map_err(|_| "BLOCK, whose compressed data is damaged")?
@@ -146,7 +146,7 @@ fn replay_within(
         }
         let (database, request) = split_effect(args);
         keyspace.select(database);
-        // Snapshots also hold access data and consumer times, which are not commands.
+        // Snapshots also hold LRU/LFU data and the times of stream consumers, which are not commands.
         if let Some((key, access)) = Access::parse(request) {
             return keyspace.restore_access(key, access, now.unix);
         } else if keyspace.restore_consumer(request, now) {
@@ -174,7 +174,7 @@ pub fn prefetcher(requests: Requests<'_>) -> impl FnMut(&Keyspace) {
     }
 }
 
-/// Whether a request concerns no key but libraries of functions, which are not in the keyspace.
+/// Whether the request changes the function libraries, which are stored outside the keyspace.
 pub fn changes_libraries(args: Args<'_>) -> bool {
     args.at(0) == b"FUNCTION"
 }

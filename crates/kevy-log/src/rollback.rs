@@ -1,4 +1,4 @@
-//! Rolls a data directory back to its checkpoint after an interrupted resync.
+//! Rolls a data directory back to the files listed in `kevy.checkpoint` after an interrupted resync.
 
 use super::aside::finish_interrupted;
 use super::checkpoint::{CHECKPOINT_FILE, Checkpoint, ShardImage};
@@ -55,7 +55,7 @@ pub async fn check_rollback(disk: &mut impl Disk, restore: bool) -> Result<bool,
     Ok(is_due)
 }
 
-/// Restores the checkpoint, if there is one. It is safe to repeat after a crash.
+/// Returns to the files from before an interrupted resync, if there was one. It is safe to repeat after a crash.
 pub(super) async fn roll_back(disk: &mut impl Disk, layout: Layout) -> Result<(), DirectoryFault> {
     let images = read_checkpoint(disk, layout).await?;
     if images.is_empty() {

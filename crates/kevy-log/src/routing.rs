@@ -1,4 +1,5 @@
-//! Finds the stores that a logged effect concerns. A log does not depend on the shard count, so each reader sorts it into its own stores.
+//! Routes each logged command (*effect*) to the per-shard keyspaces (*stores*) that it changes. The log itself does not depend on the
+//! shard count.
 //!
 //! These items are internal to kevy, and may change.
 
@@ -11,7 +12,7 @@ use kevy_proto::resp::Args;
 use kevy_proto::slot::SlotMap;
 use kevy_proto::time::Now;
 
-/// Where an effect is applied.
+/// The shards' stores in which a logged command is applied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Route {
     /// In this store alone.
@@ -36,7 +37,7 @@ impl Keyspaces for [Keyspace] {
     }
 }
 
-/// Where `effect` is applied among the stores of `map`.
+/// Finds the shards of `map` on which the logged command `effect` must be applied.
 #[inline]
 pub fn route(map: SlotMap, effect: Args<'_>) -> Route {
     if let Some(store) = Block::parse(effect).and_then(|block| block.store_among(map.shards())) {
@@ -57,7 +58,7 @@ pub fn route(map: SlotMap, effect: Args<'_>) -> Route {
     }
 }
 
-/// Whether the effect uses other keys besides the one by which it is routed.
+/// Whether the logged command uses other keys besides the one by which it is routed.
 #[inline]
 fn names_other_keys(effect: Args<'_>) -> bool {
     matches!(split_effect(effect).1.at(0), b"RENAME" | DERIVE)
@@ -82,7 +83,7 @@ fn foreign_keys(map: SlotMap, effect: Args<'_>, host: ShardId) -> Vec<(ShardId, 
     keys
 }
 
-/// The stores from which `effect` must borrow keys, excluding the store in which it runs.
+/// The shards that own keys of the logged command `effect`, excluding the shard on which it runs.
 #[inline]
 pub fn lenders(map: SlotMap, effect: Args<'_>) -> Vec<ShardId> {
     let Some(key) = key_of_effect(effect).filter(|_| names_other_keys(effect)) else {
@@ -201,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn effects_are_routed_to_the_stores_that_own_their_keys() {
+    fn logged_commands_are_routed_to_the_shards_that_own_their_keys() {
         let (map, [b, c, a]) = (SlotMap::new(4), [0, 1, 3].map(ShardId));
         let cases: [(&str, Route, &[ShardId]); 10] = [
             ("SET a b", Route::One(a), &[]),
@@ -252,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn a_failed_effect_ends_the_replay_and_borrowed_keys_are_put_back() {
+    fn a_failed_command_ends_the_replay_and_keys_return_to_their_own_shards() {
         let lines = ["SET b 1", "RENAME a b", "SET c 1"];
         assert_eq!(
             replayed(4, &lines),

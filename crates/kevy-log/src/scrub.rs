@@ -18,7 +18,7 @@ const PIECE_BYTES: usize = 256 * 1024;
 /// The minimum number of bytes that one operation charges to the rate limit.
 const BLOCK_BYTES: usize = 4096;
 
-/// The scrub of one shard.
+/// The background checksum verification of one shard's files.
 #[derive(Debug, Default)]
 pub struct Scrub {
     pass: Option<Box<Pass>>,
@@ -116,8 +116,8 @@ impl Scrub {
         })
     }
 
-    /// Takes the result of the pending operation. The host reports a bad sector as `InvalidData`.
-    /// There is no `journal` if the log was switched off.
+    /// Takes the result of the pending operation. The caller must report a bad sector as `InvalidData`. There is no `journal` if the log
+    /// was switched off.
     pub fn handle(&mut self, journal: Option<&Journal>, result: &DiskResult) -> ScrubEvent {
         self.is_busy = false;
         let read_bytes = result.as_ref().map_or(PIECE_BYTES, bytes::Bytes::len);

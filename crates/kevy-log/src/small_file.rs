@@ -14,7 +14,7 @@ pub struct SmallFile {
     not_before: Instant,
 }
 
-/// An operation that has succeeded.
+/// The result of a successful read or replacement.
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum SmallFileEvent {

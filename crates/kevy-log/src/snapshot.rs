@@ -25,7 +25,7 @@ const WAITING_BYTES: usize = 1024 * 1024;
 /// The most bytes that the encoding adds to one command argument.
 const WORD_HEAD_BYTES: usize = 10;
 
-/// The width of the numbers in a placeholder `STAMP`, so that any `u64` can be filled in later.
+/// The width of the numbers in the placeholder for the snapshot's time and size (`STAMP`), so that any `u64` can be filled in later.
 const STAMP_DIGITS: usize = 20;
 
 /// Writes one snapshot file.
@@ -47,9 +47,9 @@ pub struct SnapshotWriter {
     written: u64,
     /// How many bytes compression has saved.
     pub(crate) saved_bytes: u64,
-    /// The first frame's entries before a placeholder `STAMP`, kept to rebuild that frame later.
+    /// The first frame's entries before the placeholder for the snapshot's time and size (`STAMP`), kept to rebuild that frame later.
     before_stamp: Option<BytesMut>,
-    /// The rebuilt first frame with the real `STAMP`. It is written last, over the placeholder.
+    /// The rebuilt first frame with the real time and size. It is written last, over the placeholder.
     restamped: Option<Bytes>,
     is_busy: bool,
     state: State,
@@ -107,7 +107,7 @@ impl SnapshotWriter {
         self.next_frame.append(|out| push_note(out, note));
     }
 
-    /// Writes the stamp and ends the first frame, which is kept short for readers that need nothing else.
+    /// Writes the snapshot's time and size, and ends the first frame, which is kept short for readers that need nothing else.
     pub(crate) fn stamp(&mut self, stamp: Stamp) {
         if let Some(mut entries) = self.before_stamp.take() {
             stamp.push(&mut entries, STAMP_DIGITS);
@@ -118,7 +118,8 @@ impl SnapshotWriter {
         }
     }
 
-    /// Ends the first frame with a placeholder, so that [`SnapshotWriter::stamp`] can be called after the keys have been added.
+    /// Ends the first frame with a placeholder for the time and size, so that [`SnapshotWriter::stamp`] can be called after the keys have
+    /// been added.
     pub(crate) fn defer_stamp(&mut self) {
         self.before_stamp = Some(self.next_frame.entries().into());
         self.next_frame
@@ -126,7 +127,7 @@ impl SnapshotWriter {
         self.seal_frame();
     }
 
-    /// Adds the effects that rebuild keys.
+    /// Appends commands that rebuild keys.
     pub fn push<'a>(&mut self, effects: impl Iterator<Item = Args<'a>>) {
         for effect in effects {
             let bytes = effect.iter().map(|word| word.len() + WORD_HEAD_BYTES);
@@ -139,8 +140,7 @@ impl SnapshotWriter {
         }
     }
 
-    /// Appends effects that are encoded already. They become one entry, unless that would make a
-    /// long frame.
+    /// Appends commands that are encoded already. They become one entry, unless that would make a long frame.
     pub(crate) fn push_encoded(&mut self, effects: &Requests<'_>) {
         Block::read(effects, |block| self.saved_bytes += block.saved_bytes());
         if effects.is_empty() || effects.bytes().len() > WAITING_BYTES / 4 {

@@ -86,7 +86,7 @@ impl SnapshotReader {
         self.joiner.stores = stores;
     }
 
-    /// Whether the reader had to decompress a block, because it was written for a different number of stores.
+    /// Whether the reader had to decompress a block, because it was written for a different shard count.
     #[doc(hidden)]
     #[must_use]
     pub fn has_expanded(&self) -> bool {

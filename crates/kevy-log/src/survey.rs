@@ -1,12 +1,13 @@
-//! Decides which cross-shard transactions survive a crash: those whose part is in the log of every participating shard.
+//! Decides which cross-shard transactions survive a crash: those whose writes (one *part* per shard) are in the log of every participating
+//! shard.
 //!
 //! Before replaying, each shard scans its log and remembers the transactions that may be missing from other logs. Each
 //! part records up to which number its coordinator knew transactions to be durable everywhere (*settled*), so only
 //! in-flight transactions are remembered. [`judge`] compares the results of all shards. This module does no I/O.
 //!
-//! Each commit group has its own epoch, and the entries after a part belong to that epoch until the next part. They may
-//! depend on an incomplete transaction, so its epoch and all later ones are dropped on all shards. An *isolated* part,
-//! which release 0.1.0 and embedded stores write, is dropped alone, because no client saw it before it was durable.
+//! Each commit group has its own epoch (a logical time), and the entries after a part belong to that epoch until the next part. They may
+//! depend on an incomplete transaction, so its epoch and all later ones are dropped on all shards. An *isolated* part, which release 0.1.0
+//! and embedded stores write, is dropped alone, because no client saw it before it was durable.
 
 use super::prerequisites::{Ends, prerequisites_of};
 use crate::{LoadFault, LoadReason};
@@ -23,12 +24,12 @@ pub struct Survey {
     order: Vec<u64>,
     /// The last server run that logged `EarlierRunsSettled`, which makes the recovery of all earlier runs final.
     settled_before: Option<u64>,
-    /// For each run that rolled back, the last epoch that it kept. The run wrote nothing else until
+    /// For each server run whose recovery rolled back, the last commit epoch (logical time) that it kept. The run wrote nothing else until
     /// that decision was durable on all shards.
     skipped: BTreeMap<u64, u64>,
     /// For each run that found a dependency on a lost write, the ends of the logs that it saw.
     ends: BTreeMap<u64, Ends>,
-    /// The highest epoch seen.
+    /// The highest commit epoch (logical time) in this log.
     epoch: u64,
     /// The position that each other log must reach for all entries of this log to be valid. Sorted by shard.
     needs: Vec<(ShardId, u64)>,
@@ -36,7 +37,8 @@ pub struct Survey {
     end: Option<u64>,
     /// The last file of this log, and the offset of `end` in it.
     end_in_file: (Arc<str>, u64),
-    /// The last transaction part that depends on other logs and is known to be durable on all shards, with its server run.
+    /// The last cross-shard transaction in this log that depends on other logs and is known to be durable on all shards, with its server
+    /// run.
     last_settled: Option<(u64, TransactionId, OpenPart)>,
     /// The number of consecutive `EarlierRunsSettled` entries at the end of the last run. Two mark a clean shutdown.
     closing_entries: u8,
@@ -58,9 +60,9 @@ struct OpenPart {
     participants: Vec<ShardId>,
     epoch: u64,
     is_isolated: bool,
-    /// The part is in a snapshot, so its transaction was durable on all shards.
+    /// This shard's writes are in a snapshot, so the transaction was durable on all shards.
     is_in_snapshot: bool,
-    /// The positions that other logs must reach for this part to be valid.
+    /// The positions that other logs must reach for this shard's writes of the transaction to be valid.
     needs: Vec<(ShardId, u64)>,
 }
 
@@ -71,12 +73,13 @@ impl OpenParts {
             || self.open.get(id).is_some_and(|part| part.is_in_snapshot)
     }
 
-    /// Records a logged part of a transaction.
+    /// Records that this log holds its shard's writes of a cross-shard transaction.
     pub fn note(&mut self, part: &TransactionPart) {
         self.note_behind(part, Vec::new());
     }
 
-    /// Records `part` with its dependencies `needs`. Forgets the earlier parts that it proves durable, and returns the last of them.
+    /// Records this shard's `part` of a transaction, and the positions that it `needs` in other logs. Forgets the earlier transactions
+    /// that `part` reports as durable on all shards, and returns the last of them.
     fn note_behind(
         &mut self,
         part: &TransactionPart,
@@ -106,7 +109,7 @@ impl OpenParts {
         last.flatten()
     }
 
-    /// Converts the open parts to the form that a snapshot stores.
+    /// Converts the transactions that other logs may lack to the form that a snapshot stores.
     pub fn surveyed(&self, run: u64) -> SurveyedRun {
         let open = self.open.iter();
         let open = open.map(|(id, part)| (*id, part.participants.clone()));
@@ -119,14 +122,14 @@ impl OpenParts {
     }
 }
 
-/// What recovery keeps and rolls back, decided from the surveys of all logs.
+/// What recovery keeps and rolls back, decided by comparing the cross-shard transactions in all logs.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Judgement {
     /// The transactions to roll back, by server run.
     pub dropped: BTreeMap<u64, BTreeSet<TransactionId>>,
-    /// If set, all entries above this epoch are rolled back.
+    /// If set, all entries with a later commit epoch (logical time) than this are rolled back.
     pub above: Option<u64>,
-    /// The highest epoch in any log.
+    /// The highest commit epoch in any log.
     pub epoch: u64,
 }
 
@@ -154,17 +157,17 @@ impl Survey {
         };
     }
 
-    /// Resets the detection of a clean shutdown, because the log continues with scope positions.
+    /// Resets the detection of a clean shutdown, because the log continues with replication metadata of scopes.
     pub(crate) fn note_activity(&mut self) {
         self.closing_entries = 0;
     }
 
-    /// Tracks the highest epoch seen.
+    /// Tracks the highest commit epoch (logical time) seen.
     pub fn note_epoch(&mut self, epoch: u64) {
         self.epoch = self.epoch.max(epoch);
     }
 
-    /// Updates the survey with the next entry of the log.
+    /// Updates the state of cross-shard transactions with the next entry of the log.
     pub fn note(&mut self, entry: &Entry<'_>) {
         match entry {
             Entry::Effects(_)
@@ -189,7 +192,7 @@ impl Survey {
         }
     }
 
-    /// Records a transaction part written by the current server run.
+    /// Records this shard's share of a cross-shard transaction, under the server run that is being read.
     pub fn note_part(&mut self, part: &TransactionPart) {
         let run = self.order.last().copied().unwrap_or_default();
         if let Some((id, settled)) = self
@@ -225,8 +228,8 @@ impl Survey {
                 }
             }
             Some(ends) => {
-                // Prerequisites that were met are still needed: the other log may lose its unsynced
-                // end before that recovery completes.
+                // Keep the dependencies on other logs that were met: the other log may lose its unsynced end before that recovery
+                // completes.
                 for (shard, needed) in &mut self.needs {
                     *needed = ends
                         .0
@@ -278,8 +281,8 @@ impl Survey {
         }
     }
 
-    /// The transactions to record in a snapshot, by run and in order. The caller logs separately whether earlier runs
-    /// are settled.
+    /// The cross-shard transactions to record in a snapshot, by server run and in order. The caller logs separately whether the recovery
+    /// of earlier runs is final.
     pub fn surveyed_runs(&self) -> Vec<SurveyedRun> {
         let empty = OpenParts::default();
         let surveyed = |run: &u64| self.runs.get(run).unwrap_or(&empty).surveyed(*run);
@@ -291,14 +294,14 @@ impl Survey {
         self.settled_before.is_some() && self.settled_before == self.order.last().copied()
     }
 
-    /// The server runs in this log that precede one of the `settled` runs.
+    /// The server runs in this log that precede a run in `settled`, and whose recovery is therefore final.
     fn before(&self, settled: &BTreeSet<u64>) -> impl Iterator<Item = u64> {
         let end = self.order.iter().rposition(|run| settled.contains(run));
         self.order[..end.unwrap_or_default()].iter().copied()
     }
 }
 
-/// Returns the server runs that logged `EarlierRunsSettled`, and the runs that precede them.
+/// Returns the server runs that logged their recovery as final (`EarlierRunsSettled`), and the runs that precede them.
 fn settled_runs(surveys: &[Survey]) -> (BTreeSet<u64>, BTreeSet<u64>) {
     let settled: BTreeSet<u64> = surveys.iter().filter_map(|s| s.settled_before).collect();
     let proven = surveys.iter().flat_map(|s| s.before(&settled)).collect();
@@ -388,8 +391,8 @@ impl Judgement {
             if !lacks || is_settled(id) || dropped.contains(id) {
                 continue;
             }
-            // Nothing depends on an isolated transaction, so it is dropped alone. For any other,
-            // everything from its epoch on is rolled back.
+            // Nothing depends on an isolated transaction, so it is dropped alone. For any other, all entries from its logical time (epoch)
+            // on is rolled back.
             if part.is_isolated {
                 torn.insert(*id);
             } else {
@@ -455,8 +458,8 @@ mod tests {
     }
 
     #[test]
-    fn a_transaction_recorded_as_durable_is_kept_without_all_its_parts() {
-        // A snapshot replaced the start of shard 1's log. Only the later part is left, which records the earlier one as durable.
+    fn a_transaction_recorded_as_durable_is_kept_even_if_one_log_no_longer_has_it() {
+        // A snapshot replaced the start of shard 1's log. Only the later transaction is left, which records the earlier one as durable.
         let early = part(id(0, 1), 0, &[0, 1]);
         let late = part(id(0, 9), 2, &[1]);
         let surveys = [survey(5, &[early]), survey(5, &[late])];
@@ -489,7 +492,7 @@ mod tests {
     }
 
     #[test]
-    fn transactions_of_runs_marked_as_settled_are_not_reported_as_incomplete() {
+    fn transactions_before_a_completed_recovery_are_not_reported_as_incomplete() {
         // Shard 1 forgot run 5 when it took a snapshot in run 6, which every shard had begun.
         let mut first = survey(5, &[part(id(0, 1), 0, &[0, 1])]);
         first.begin_run(6);
@@ -526,7 +529,7 @@ mod tests {
     }
 
     #[test]
-    fn entries_that_may_depend_on_a_missing_part_are_rolled_back() {
+    fn entries_that_may_depend_on_an_incomplete_transaction_are_rolled_back() {
         let (early, torn, late) = (id(0, 1), id(0, 2), id(0, 3));
         let surveys = [
             survey(5, &[loose(early, &[0, 1]), loose(torn, &[0, 1])]),
@@ -584,7 +587,7 @@ mod tests {
             let mut kept = [0; 3];
             for sequence in 0..50 {
                 let participants: Vec<u16> = (0..3).filter(|_| rng.below(2) == 0).collect();
-                // A transaction counts as settled some time after every shard has synced it.
+                // A transaction is recorded as durable everywhere some time after every shard has synced it.
                 let settled_below = if rng.below(4) == 0 {
                     kept = [logs[0].len(), logs[1].len(), logs[2].len()];
                     sequence

@@ -26,9 +26,8 @@ const JOINED_BYTES: u64 = 1024 * 1024;
 pub const SYNC_INTERVAL: Duration = Duration::from_secs(1);
 /// The number of unsynced bytes that triggers a sync under any policy, since they stay in memory until they are durable.
 const EARLY_SYNC_BYTES: u64 = 2 * 1024 * 1024;
-/// Under `always`, the next sync waits for the last one's duration divided by this, so that the
-/// clients just answered can join it. Else clients fall into two groups, each of which waits for
-/// the other's sync and then for its own.
+/// Under `appendfsync always`, the next sync is delayed by the last one's duration divided by this, so that the clients just answered can
+/// join it. Else clients fall into two groups, each of which waits for the other's sync and then for its own.
 const REGROUP_PART: u32 = 8;
 /// The upper limit of that wait between syncs.
 const REGROUP_DELAY: Duration = Duration::from_micros(500);
@@ -73,7 +72,7 @@ pub struct LogWriter {
     /// Where in the log the segment begins.
     segment_start: u64,
     next_frame: FrameBuffer,
-    /// The epoch of the entries in the open frame.
+    /// The timestamp to record in the header of the open frame.
     epoch: u64,
     /// When the first entry of the open frame was appended.
     collecting_since: Option<Instant>,
@@ -154,7 +153,7 @@ impl LogWriter {
         self.syncing.is_some()
     }
 
-    /// Bytes that are held because they are not written, or not known to be durable.
+    /// The number of log bytes kept in memory because they are not written, or not known to be durable.
     pub fn held_bytes(&self) -> u64 {
         self.end() - self.synced
     }
@@ -184,7 +183,7 @@ impl LogWriter {
         self.next_frame.reserve(bytes);
     }
 
-    /// Appends an entry of `epoch`, which `push` encodes. All entries of a frame share one epoch. An entry that is too
+    /// Appends an entry with the timestamp `epoch`, encoded by `push`. All entries of a frame share one timestamp. An entry that is too
     /// long for a frame is split over several, and is valid only once the last is written.
     pub fn append(&mut self, now: Instant, epoch: u64, push: impl FnOnce(&mut BytesMut)) {
         if epoch != self.epoch {
@@ -302,7 +301,7 @@ impl LogWriter {
             && self.end() - self.written < JOINED_BYTES
     }
 
-    /// Makes a frame of the entries that were collected.
+    /// Completes the open frame, and queues it for writing.
     fn seal(&mut self) {
         if self.next_frame.len_bytes() == 0 {
             return;
@@ -313,7 +312,7 @@ impl LogWriter {
         self.frames.push_back(frame);
     }
 
-    /// Makes as many frames as `entries` need.
+    /// Copies `entries` into as many frames as they need, and queues those for writing.
     fn copy_to_frames(&mut self, entries: &[u8]) {
         if entries.is_empty() {
             return;
@@ -812,7 +811,7 @@ mod tests {
     }
 
     #[test]
-    fn frames_of_several_epochs_are_written_and_listed_in_order() {
+    fn frames_with_different_timestamps_are_written_and_listed_in_order() {
         let now = Instant::default();
         let mut writer = writer(SyncPolicy::EverySecond);
         for epoch in 1..=5 {

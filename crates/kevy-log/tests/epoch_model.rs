@@ -1,4 +1,5 @@
-//! Model-checks `Lanes` with loom, over the interleavings of commits, pins and collectors. Mutexes model the store and log locks.
+//! Model-checks the commit buffers (`Lanes`) with loom, interleaving commits with the threads that log them. Mutexes model the store and
+//! log locks.
 
 #[expect(
     dead_code,
@@ -47,7 +48,7 @@ struct Process {
     lanes: Lanes,
     /// The names of the writes that have run in each store, in order.
     stores: [Mutex<Vec<u8>>; 2],
-    /// The epoch, the store and the name of each logged commit.
+    /// The batch number, the shard and the name of each logged commit.
     log: Mutex<Vec<(u64, u8, u8)>>,
     fault: Fault,
 }
@@ -93,7 +94,8 @@ impl Process {
         }
     }
 
-    /// Moves commits to the log, as a shard does after each loop iteration. A pinned epoch is left to the thread that unpins it.
+    /// Moves commits to the log, as a shard does after each loop iteration. A batch with an unfinished transaction is left to that
+    /// transaction's thread.
     fn collect(&self) {
         let mut log = self.log.lock().expect("no panic");
         let (wanted, mut closed) = (self.lanes.open(), Closed::default());
@@ -168,34 +170,34 @@ fn transaction(process: &Process) {
 }
 
 #[test]
-fn writes_of_one_client_keep_their_order_while_another_thread_collects() {
+fn writes_of_one_client_keep_their_order_while_another_thread_logs_them() {
     explore(Fault::None, pipeline, two_turns);
 }
 
 #[test]
-fn a_transaction_on_two_stores_is_logged_in_order_and_within_one_epoch() {
+fn a_transaction_on_two_shards_is_logged_in_order_and_in_one_batch() {
     explore(Fault::None, transaction, two_turns);
 }
 
 #[test]
-fn a_pinned_epoch_is_collected_by_the_thread_that_unpins_it() {
+fn a_batch_held_back_by_a_transaction_is_logged_when_the_transaction_ends() {
     explore(Fault::None, transaction, |process| process.write_both(b'u'));
 }
 
 #[test]
 #[should_panic(expected = "a unit is split")]
-fn the_model_detects_a_transaction_logged_in_two_epochs_if_each_store_picks_its_own() {
+fn the_model_detects_a_transaction_logged_in_two_batches_if_each_shard_picks_its_own() {
     explore(Fault::NoPin, transaction, two_turns);
 }
 
 #[test]
 #[should_panic(expected = "out of order")]
-fn the_model_detects_a_wrong_order_if_the_epoch_is_pinned_before_latching() {
+fn the_model_detects_a_wrong_order_if_a_transaction_picks_its_batch_before_locking() {
     explore(Fault::PinBeforeLatches, transaction, two_turns);
 }
 
 #[test]
 #[should_panic(expected = "a commit is lost")]
-fn the_model_detects_stranded_commits_if_nobody_collects_after_an_unpin() {
+fn the_model_detects_unlogged_commits_if_a_finished_transaction_does_not_log_its_batch() {
     explore(Fault::NoCollectionAfterUnpin, transaction, two_turns);
 }

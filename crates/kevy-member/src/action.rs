@@ -8,7 +8,7 @@ use kevy_scope::{Effect, ScopeIndex, View};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct LinkId(pub u64);
 
-/// A request to the host, which must carry the requests out in order.
+/// A request to the server or embedded store, which must carry the requests out in order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Action {
     /// Connect to `host:port`, then call `handle_connected` or `handle_closed`.
@@ -17,16 +17,15 @@ pub enum Action {
     Send(LinkId),
     /// Close the link, or give up connecting it.
     Close(LinkId),
-    /// Commands are checked against this view from now on.
+    /// From now on, serve, redirect or refuse commands according to this view of who writes each scope.
     Publish(View),
-    /// Call `handle_barrier` once all commands admitted under an earlier view of the scopes have finished.
+    /// Call `handle_barrier` once all commands admitted before the last `Publish` have finished.
     Barrier(u64),
     /// Call `handle_flushed` once all writes committed so far have reached this level of durability.
     Flush(Durability, u64),
     /// Followers have acknowledged writes: wake whoever waits for them.
     Acknowledged,
-    /// The move that `begin_move` accepted has ended. The error is the text of a reply, starting
-    /// with its code.
+    /// The scope move that `begin_move` accepted has ended. The error is the text of a reply, starting with its code.
     MoveEnded(Result<(), String>),
     /// An event for the simulator's invariant checks.
     Notice(Notice),
@@ -50,12 +49,12 @@ pub enum Notice {
     Effect(Effect),
     /// This member began to move a scope to the given member.
     MoveBegan(ScopeIndex, NodeId),
-    /// This member writes the scope, whose stream now ends at this position.
+    /// This member writes the scope, whose replication stream now ends at this position.
     Wrote(ScopeIndex, StreamPosition),
     /// This member follows the scope, and acknowledges its stream up to this position.
     Applied(ScopeIndex, StreamPosition),
     /// This member has begun to replicate the scope, with a full sync if the flag is true, or else a partial one.
     Subscribed(ScopeIndex, bool),
-    /// A record of the writer's stream could not be applied.
+    /// An entry of the writer's replication stream could not be applied.
     Diverged(ScopeIndex),
 }

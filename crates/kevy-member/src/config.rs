@@ -6,7 +6,7 @@ use std::time::Duration;
 /// A member's startup configuration, apart from the tables of members and scopes.
 #[derive(Clone, Debug)]
 pub struct MemberConfig {
-    /// Which scopes the member follows.
+    /// Which scopes the member replicates.
     pub duties: Duties,
     /// The timeouts of the election.
     pub timing: Timing,
@@ -14,7 +14,7 @@ pub struct MemberConfig {
     pub handback: Handback,
     /// Whether the host has a disk. Without one, unreplicated writes cannot be saved to a file before a resync.
     pub has_disk: bool,
-    /// For tests only.
+    /// A deliberately injected bug, for tests.
     #[doc(hidden)]
     pub mutation: Mutation,
 }

@@ -45,7 +45,7 @@ pub struct Identity {
     members: Reconfiguration,
     rng: Rng,
     nonce: u64,
-    /// What is known of each member, in the order of the table.
+    /// What is known of each member, by member index.
     peers: Vec<Peer>,
     file: SmallFile,
     /// The member list last queued for writing to the group file, and the list in the write that is in flight.
@@ -124,7 +124,7 @@ impl Identity {
         }
     }
 
-    /// For tests only.
+    /// Injects a deliberate bug, for tests.
     #[doc(hidden)]
     #[must_use]
     pub fn with_mutation(self, mutation: Mutation) -> Self {
@@ -186,7 +186,8 @@ impl Identity {
         self.peers[member].group_claim == GroupClaim::OurId
     }
 
-    /// Fills in `own` for a message to member `to`. Returns the member list's checksum to send, or `None` if nothing may be sent.
+    /// Adds the group id and member list to the announcement `own`, for a message to member `to`. Returns the member list's checksum to
+    /// send, or `None` if nothing may be sent.
     pub fn announce(&self, to: usize, own: &mut Announcement, now: Instant) -> Option<u32> {
         let (mut hello, peer) = (Hello::default(), &self.peers[to]);
         (hello.group, hello.nonce, hello.echo) = (self.group(), self.nonce, peer.nonce);
@@ -362,7 +363,7 @@ impl Identity {
         self.drive_at <= now
     }
 
-    /// Advances a membership change. `is_ready`: see [`Reconfiguration::set_ready`].
+    /// Advances a membership change. `is_ready` says whether this member has caught up enough for it: see [`Reconfiguration::set_ready`].
     pub fn drive(&mut self, is_ready: bool, now: Instant) {
         self.drive_at = now + DRIVE_INTERVAL;
         self.members.set_ready(is_ready, now);

@@ -18,7 +18,8 @@ pub(crate) const KEYS_PER_STEP: usize = 2048;
 /// The number of keys requested from the keyspace per scan call.
 const KEYS_PER_SCAN: usize = 512;
 
-/// The keys of a host, in one or more stores. A store is locked when it is first used, and stays so until [`Stores::commit`].
+/// The keyspace of a server or an embedded store, divided into per-shard stores. A store is locked when it is first used, and stays so
+/// until [`Stores::commit`].
 pub trait Stores {
     /// The number of stores.
     fn count(&self) -> usize;
@@ -26,20 +27,20 @@ pub trait Stores {
     /// The index of the store that holds `key`.
     fn index_of(&self, key: &[u8]) -> usize;
 
-    /// Locks a store, and returns its keyspace and the buffer for the effects of changes to it.
+    /// Locks a store, and returns its keyspace and the buffer that collects its writes for the log.
     fn get(&mut self, index: usize) -> (&mut Keyspace, &mut Effects);
 
-    /// Adds the effects emitted for a store to the pending commit.
+    /// Adds the writes buffered for a store to the pending commit.
     fn record(&mut self, index: usize);
 
-    /// Marks the start or end of a flush or `SWAPDB`, which is applied and recorded in every store.
+    /// Marks the start or end of a `FLUSH*` or `SWAPDB`, which is applied and recorded in every store.
     #[doc(hidden)]
     fn set_flushing(&mut self, _is_flushing: bool) {}
 
     /// Locks all stores, and sets which keys other members write. The stores do not expire or evict those keys.
     fn set_foreign_keys(&mut self, foreign: &ForeignKeys);
 
-    /// Logs the recorded effects as one transaction, and passes them to the [`Feeds`](crate::Feeds), as for any write.
+    /// Logs the recorded writes as one transaction, and passes them to the [`Feeds`](crate::Feeds), as for any write.
     fn commit(&mut self);
 
     /// Whether the memory limit allows more keys.
@@ -63,12 +64,12 @@ impl Name {
         Self::new(transfer.database(), transfer.key())
     }
 
-    /// The database and the key that an effect changes.
+    /// The database and the key that a logged command changes.
     pub(crate) fn of_effect(effect: Args<'_>) -> Option<Self> {
         Some(Self::new(split_effect(effect).0, key_of(effect)?))
     }
 
-    /// An empty effects buffer with this key's database selected.
+    /// An empty buffer for logged commands, with this key's database selected.
     pub(crate) fn effects(&self) -> Effects {
         let mut effects = Effects::on();
         effects.set_database(self.database);
@@ -90,7 +91,7 @@ impl Cursor {
         self.store == usize::MAX
     }
 
-    /// Locks the store in which the next step takes place.
+    /// Locks the store that the scan visits next.
     pub(crate) fn lock(&self, stores: &mut dyn Stores) {
         stores.get(self.store);
     }
@@ -107,7 +108,7 @@ impl Cursor {
         }
     }
 
-    /// The database in which the next step takes place.
+    /// The database that the scan visits next.
     pub(crate) fn database(&self) -> u32 {
         self.database
     }
@@ -201,7 +202,7 @@ impl Keys<'_> {
         }
     }
 
-    /// Applies the effects of another member.
+    /// Applies write commands replicated from another member.
     ///
     /// # Errors
     /// The command name of the first effect that fails or is outside this scope. Earlier effects stay applied.
@@ -260,7 +261,7 @@ impl Keys<'_> {
         true
     }
 
-    /// Applies a flush or `SWAPDB`, if it is restricted to exactly the keys of this scope.
+    /// Applies a replicated `FLUSH*` or `SWAPDB`, if it is restricted to exactly the keys of this scope.
     #[cold]
     fn apply_scoped(&mut self, effect: Args<'_>, replayer: &mut Replayer) -> bool {
         let (Some(scoped), Ok(parsed)) = (Scoped::parse(effect), Effect::parse(effect)) else {
@@ -273,7 +274,7 @@ impl Keys<'_> {
         }
         self.stores.set_flushing(true);
         let is_applied = (0..self.stores.count()).all(|index| {
-            // Let the keyspace emit the effects anew, since this member's own replicas may need them key by key.
+            // Let the keyspace log the changes anew, since this member's own replicas may need them key by key.
             let (keyspace, effects) = self.stores.get(index);
             let applied = replayer
                 .inner
@@ -336,7 +337,7 @@ pub(crate) fn push_entry(out: &mut BytesMut, entry: &Entry, effects: &mut Effect
     push_effects(out, effects.iter());
 }
 
-/// Applies another member's effects, each of which may touch only its own key.
+/// Applies commands replicated from another member, each of which may touch only its own key.
 #[derive(Default)]
 pub(crate) struct Replayer {
     positions: Vec<usize>,
@@ -345,8 +346,8 @@ pub(crate) struct Replayer {
 }
 
 impl Replayer {
-    /// Applies an effect with expiry disabled, as in log replay, so that it sees the writer's keys. Returns false if it
-    /// is invalid or fails.
+    /// Applies a replicated command with expiry disabled, as in log replay, so that it sees the writer's keys. Returns false if it is
+    /// invalid or fails.
     pub(crate) fn replay(&mut self, keyspace: &mut Keyspace, effect: Args<'_>, now: Now) -> bool {
         let Some(key) = key_of(effect) else {
             return false;
@@ -372,12 +373,12 @@ impl Replayer {
     }
 }
 
-/// The key of an effect received from another member. It tolerates a malformed effect without arguments.
+/// The key of a command replicated from another member. It tolerates a malformed command without arguments.
 pub(crate) fn key_of(effect: Args<'_>) -> Option<&[u8]> {
     effect.get(0).and_then(|_| key_of_effect(effect))
 }
 
-/// The key of the first effect.
+/// The key of the first command.
 pub(crate) fn first_key(requests: &Requests<'_>) -> Name {
     let mut first = None;
     requests.for_each(|effect| {
@@ -386,7 +387,7 @@ pub(crate) fn first_key(requests: &Requests<'_>) -> Name {
     first.unwrap_or_default()
 }
 
-/// The entries of a frame or a record.
+/// Decodes the log entries in `bytes`, and yields the commands of each.
 pub(crate) fn entries_of(bytes: &[u8]) -> impl Iterator<Item = Requests<'_>> {
     Entries::of(bytes).filter_map(|entry| match entry {
         Ok(log::Entry::Effects(requests)) => Some(requests),

@@ -1,4 +1,4 @@
-//! Under load, records are sent in batches, unless clients wait for followers.
+//! Under load, log entries are replicated in batches, unless clients wait for followers to acknowledge them.
 
 use kevy_proto::pacing::Pacer;
 use kevy_proto::time::Instant;

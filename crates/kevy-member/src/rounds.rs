@@ -1,5 +1,5 @@
-//! Numbers the barriers and flushes that are requested from the host. One round of each kind is
-//! under way at a time, and completes all requests that were made before it began.
+//! Numbers the requests for log flushes, and for barriers, which wait for running commands. One round of each kind is under way at a time,
+//! and completes all requests that were made before it began.
 
 use crate::{Action, Durability};
 
@@ -23,7 +23,7 @@ impl Rounds {
 pub(crate) struct Barriers(Rounds);
 
 impl Barriers {
-    /// Requests a barrier, which passes once commands admitted under earlier views have finished. Returns its number.
+    /// Requests a barrier, which passes once all commands admitted before the last routing change have finished. Returns its number.
     pub(crate) fn request(&mut self) -> u64 {
         self.0.wanted += 1;
         self.0.wanted

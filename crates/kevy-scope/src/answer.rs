@@ -1,4 +1,4 @@
-//! The view of all scopes, which each shard checks before it runs a command.
+//! The routing state (*view*) of all scopes, from which each shard decides to run, redirect or refuse a command.
 
 use crate::{ScopeIndex, ScopeTable, Touched};
 use alloc::vec::Vec;
@@ -35,15 +35,15 @@ pub enum ScopeRole {
     Fenced,
 }
 
-/// One member's view of all scopes. Shards hold copies, which include the times at which their leases end.
+/// Who writes each scope, as far as this member knows. Shards hold copies, which include the times at which their leases end.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct View {
     pub(crate) own: NodeId,
-    /// One for each scope of the table.
+    /// The state of each scope, by scope index.
     pub(crate) scope_views: Vec<ScopeView>,
 }
 
-/// One scope of a [`View`].
+/// The routing state of one scope.
 #[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ScopeView {
@@ -153,7 +153,7 @@ impl View {
         }
     }
 
-    /// Whether this member has, or had, a lease on a scope that it has not given up.
+    /// Whether this member holds a lease on the scope, even an expired one, and has not given it up.
     pub fn is_leased(&self, scope: ScopeIndex) -> bool {
         self.scope_views[scope.index()].until.is_some()
     }
@@ -275,7 +275,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lease_expires_without_an_update_of_the_view() {
+    fn a_lease_expires_without_an_update_of_the_routing_state() {
         let view = view();
         let answer = |scope, now| view.answer(ScopeIndex(scope), at(now));
         assert_eq!(answer(0, 9), Answer::Here);

@@ -20,7 +20,7 @@ pub struct Config {
     pub timing: Timing,
     /// What happens to a scope that a fallback has written, when its writer returns.
     pub handback: Handback,
-    /// For tests only.
+    /// A deliberately injected bug, for tests.
     #[doc(hidden)]
     pub mutation: Mutation,
 }
@@ -119,7 +119,7 @@ pub enum Mutation {
     ForgetFirstWrite,
     /// A source treats the commit of a move as durable, and never writes it.
     ForgetCommit,
-    /// A source commits when it has sent everything, before the target has said `+OK`.
+    /// The source of a scope move commits it when it has sent everything, before the target has said `+OK`.
     CommitBeforeOk,
     /// A returning writer gets the scope back although the fallback accepted writes.
     GiveAfterWrites,
@@ -137,7 +137,7 @@ pub enum Mutation {
     DiscardTail,
     /// A full sync omits the writes to keys that it has sent already.
     SkipRecordsInSync,
-    /// A full sync omits the last piece of a large collection.
+    /// A full sync omits the last chunk of a large collection.
     SkipLastPiece,
     /// A full sync does not cancel a running `RENAME` of a large value, although the follower lacks its first chunks.
     KeepStagingsInSync,

@@ -22,9 +22,9 @@ pub enum Effect {
         /// The new content of the file.
         memory: ScopeMemory,
     },
-    /// Pass this view to all shards, which check commands against it from now on.
+    /// Pass this view of who writes each scope to all shards, which check commands against it from now on.
     Publish(View),
-    /// This member has become the writer of a scope. No action is needed, since the view reflects it.
+    /// This member has become the writer of a scope. No action is needed, since `Publish` tells the shards.
     Opened {
         /// The scope.
         scope: ScopeIndex,
@@ -37,8 +37,8 @@ pub enum Effect {
         scope: ScopeIndex,
     },
 
-    /// On the source of a move: wait until all shards have the latest view and have finished the writes accepted
-    /// earlier, including those in transactions. Then call `handle_quiesced`.
+    /// On the source of a move: wait until all shards have applied the latest `Publish` and have finished the writes accepted earlier,
+    /// including those in transactions. Then call `handle_quiesced`.
     Quiesce {
         /// The move.
         id: MoveId,
@@ -127,7 +127,7 @@ pub struct MoveReport {
 /// An event to log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Report {
-    /// The stored state was unreadable. This member grants no lease until enough others have told it the current holders.
+    /// The stored state was unreadable. This member grants no lease until enough others have told it the current lease holders.
     MemoryLost,
     /// This member has recovered its lost state from the others.
     MemoryLearned,

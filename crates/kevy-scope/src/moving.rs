@@ -22,9 +22,9 @@ pub enum MovePhase {
         /// Whether these are the last keys.
         last: bool,
     },
-    /// The target makes everything durable.
+    /// The target syncs the received keys to its disk.
     Sealing,
-    /// The commit is being made durable.
+    /// The source is persisting its decision to give the scope to the target.
     Committing,
 }
 
@@ -97,7 +97,7 @@ pub enum TargetRefusal {
     /// The target knows a newer term than the source's. Holds the writer of that term.
     #[error("ERR the scope has another writer, '{0}'")]
     NewerTerm(NodeId),
-    /// Another move to this target is unfinished.
+    /// Another scope move to this target is unfinished.
     #[error("ERR another move to this server is in progress; retry when it has ended")]
     Busy,
     /// The keys of an earlier move away from this member are still being deleted.

@@ -69,7 +69,7 @@ pub enum ScopeFault {
     /// An entry has an invalid member name.
     #[error("'{0}' in scopes: {1}")]
     Id(String, NodeIdFault),
-    /// An entry names a member that is not in the table of members. No longer a fault: see [`ScopeTable::absent_members`].
+    /// An entry names a member that is not in the table of members. This is no longer an error: see [`ScopeTable::absent_members`].
     #[error("'{0}' in scopes: '{1}' is not in peers")]
     Unknown(String, NodeId),
     /// An entry's fallback is its writer.

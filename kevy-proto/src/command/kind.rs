@@ -99,7 +99,7 @@ pub enum Kind {
     Monitor,
     /// Acts on the connection, although Redis documents it in another command group.
     Connection,
-    /// Has the same result on any server, within a transaction.
+    /// Depends on no data, so a transaction gets the same result from it on any server.
     Stateless,
     /// Reads the clock.
     Time,
@@ -107,7 +107,7 @@ pub enum Kind {
     Wait,
     /// Reads or waits for a position in the replication stream.
     Position,
-    /// Reports to operators, without the flag `ADMIN`.
+    /// Reports server status to operators, but lacks the `ADMIN` flag.
     Status,
     /// Needs all shards to itself, although it names no keys.
     Exclusive,
@@ -144,7 +144,7 @@ impl Flags {
         self.with(Self((kind as u32) << KIND_SHIFT))
     }
 
-    /// The kind of the row that has these flags.
+    /// The command kind that is stored in the top bits of these flags.
     #[inline]
     pub const fn kind(self) -> Kind {
         match Kind::from_repr((self.0 >> KIND_SHIFT) as u8) {
@@ -163,8 +163,7 @@ impl<H> Row<H> {
 
     /// Sets the kind.
     ///
-    /// # Panics
-    /// If the row has one already.
+    /// If the command's kind was already set.
     #[must_use]
     pub const fn of(mut self, kind: Kind) -> Self {
         self.flags = self.flags.of(kind);

@@ -10,7 +10,7 @@ pub struct Spec<H: 'static> {
     pub name: &'static str,
     /// Number of arguments including the name(s); negative: at least that many.
     pub arity: i32,
-    /// What the command may do and where it may run.
+    /// The Redis command flags, such as `write` and `noscript`.
     pub flags: Flags,
     /// The positions of the command's keys among its arguments.
     pub keys: Keys,
@@ -30,7 +30,7 @@ pub struct Spec<H: 'static> {
     pub tips: &'static [Tip],
     /// The handler that runs the command.
     pub run: H,
-    /// The subcommands, if this is a container; then `run` is never reached.
+    /// The subcommands, if this is a command such as `OBJECT`; then `run` is never reached.
     pub subcommands: &'static [Spec<H>],
 }
 
@@ -63,7 +63,7 @@ impl<H: Copy> Spec<H> {
         self
     }
 
-    /// The row of this command, without subcommands.
+    /// Builds this command's entry for the dispatch table, without subcommands.
     pub const fn row(&self) -> Row<H> {
         Row {
             name: self.name,
@@ -80,7 +80,7 @@ impl<H: Copy> Spec<H> {
         }
     }
 
-    /// The rows of `specs`, with their subcommands. They are never freed, so a process derives them once.
+    /// Builds the dispatch table entries of `specs`, with their subcommands. They are never freed, so a process derives them once.
     pub fn leak_rows(specs: &[Self]) -> &'static [Row<H>] {
         let rows = specs.iter().map(|spec| Row {
             subcommands: Self::leak_rows(spec.subcommands),

@@ -5,10 +5,10 @@ use super::wire::{wire_enum, wire_struct};
 use super::{History, Position, Regions, Shape};
 use alloc::vec::Vec;
 
-/// The state of a member's local copy of a key region.
+/// The state of a member's local copy of the keys under one prefix.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Contents {
-    /// The member has no keys, and no position.
+    /// The member has no keys, and no replication position.
     Empty,
     /// The member may have keys of unknown origin, which may exist nowhere else.
     Unknown,
@@ -36,7 +36,7 @@ impl Contents {
 /// A durable file with the frames of a complete full sync.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Spool {
-    /// The domain that received the full sync. The file is named after it.
+    /// Identifies the scope that received the full sync. The file is named after it.
     pub shape: Shape,
     /// The replication history of the data in the file.
     pub history: History,
@@ -50,28 +50,28 @@ wire_struct!(Spool {
     must_save
 });
 
-/// The contents of all domains.
+/// The replication state of this member's copy of each scope.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Copies(pub Vec<(Shape, Regions<Contents>)>);
 
 wire_struct!(Copies { 0 });
 
-/// A metadata entry in the log that updates [`Copies`].
+/// A metadata entry in the log that updates the replication state of scopes ([`Copies`]).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Note {
-    /// Replaces the contents of all domains. It is written once per process run, and in each snapshot.
+    /// Replaces the replication state of all scopes. It is written once per process run, and in each snapshot.
     All(Copies),
-    /// Replaces the contents of one domain.
+    /// Replaces the replication state of one scope.
     One(Shape, Regions<Contents>),
-    /// The next log entry of writes advances these domains (possibly none) to these positions. The note is valid only together with that
-    /// entry. An entry without this note was written outside the group, and makes all contents unknown.
+    /// The next log entry of writes advances these scopes (possibly none) to these replication positions. They are valid only together
+    /// with that entry. An entry without them was written outside the group, and makes the state of all scopes unknown.
     Records(Vec<(Shape, Position)>),
 }
 
 wire_enum!(Note { 0 => All(copies), 1 => One(shape, contents), 2 => Records(positions) });
 
 impl Copies {
-    /// Updates the state of the domains from a note in the log.
+    /// Updates the scopes' replication state from a metadata entry in the log.
     pub fn apply(&mut self, note: &Note) {
         match note {
             Note::All(copies) => self.clone_from(copies),

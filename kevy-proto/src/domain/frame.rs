@@ -1,4 +1,5 @@
-//! Connections to the election port. The side that connects sends [`PREAMBLE`], and then either heartbeats or one subscription.
+//! Connections to the election port. The side that connects sends [`PREAMBLE`], and then either heartbeats or one replication request (a
+//! *subscription*).
 //!
 //! ```text
 //! frame    length:u64  crc32c:u32  body     little-endian; the body is a `Frame` in its binary form
@@ -15,32 +16,32 @@ use bytes::{Buf, Bytes, BytesMut};
 
 /// Names the protocol and its version. Earlier releases take it for an invalid frame, and close the connection.
 pub const PREAMBLE: [u8; 8] = *b"\xffKG\xff v3\n";
-/// The maximum frame length on a connection until its subscription is accepted.
+/// The maximum frame length on a connection until its replication request is accepted.
 pub const MAX_CONTROL_BYTES: u64 = 2 * 1024 * 1024;
 const HEADER_BYTES: usize = 12;
 
-/// One message.
+/// A message between two members of a group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Frame {
     /// The sender's election state, and its announcement (group id, client addresses and so on).
     Heartbeat(Heartbeat, Box<Announcement>),
-    /// The sender asks for keys or records.
+    /// The sender asks to replicate or fetch a scope.
     Subscribe(Subscription),
     /// The sender ends the stream, for this reason.
     Refused(String),
     /// Flow control: the sender has processed this many more bytes of entries.
     Credit(u64),
-    /// Records follow, from the subscriber's position on.
+    /// A partial resync: log entries follow, from the subscriber's position on.
     Resume,
-    /// A full sync follows. This is the sender's history, if it has one.
+    /// A full sync follows. This is the sender's replication history, if it has one.
     FullSync(Option<History>),
     /// In a full sync: log entries, each of which rebuilds a key.
     Keys(Bytes),
     /// In a full sync: log entries that change keys already sent. An empty frame ends a large value that was sent in several chunks.
     Changes(Bytes),
-    /// The full sync is complete, and the data now has this history. Incremental records follow.
+    /// The full sync is complete, and the data now has this replication history. Log entries follow.
     Synced(Option<History>),
-    /// Consecutive records, each a log entry.
+    /// Consecutive log entries of the scope, each with its replication position.
     Records(Vec<(Position, Bytes)>),
     /// To the subscriber: fsync the log now. From the subscriber: it is still installing a full sync.
     Sync,
@@ -56,7 +57,7 @@ wire_enum!(Frame {
     9 => Records(records), 10 => Sync, 11 => Ack(applied, durable), 12 => CompressedKeys(data)
 });
 
-/// The first frame of a stream.
+/// A request to replicate or fetch a scope. It is the first frame of a replication stream.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Subscription {
     /// The subscriber.
@@ -65,13 +66,13 @@ pub struct Subscription {
     pub to: NodeId,
     /// A checksum of the group's id.
     pub group: u32,
-    /// The domain.
+    /// The checksum of key prefixes that identifies the scope.
     pub shape: Shape,
     /// The subscriber's election term, which must match the receiver's.
     pub term: u64,
     /// The keys that the subscriber wants.
     pub region: Regions<bool>,
-    /// Where the subscriber could resume.
+    /// The replication position from which the subscriber could resume without a full sync.
     pub position: Option<Position>,
     /// Why the subscriber wants the keys.
     pub purpose: Purpose,
@@ -88,7 +89,7 @@ wire_struct!(Subscription {
     purpose
 });
 
-/// Why a member subscribes.
+/// Why a member requests another member's data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Purpose {
     /// The member follows the writer.

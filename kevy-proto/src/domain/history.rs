@@ -1,20 +1,21 @@
-//! Positions in the history of a domain.
+//! Replication positions and histories of a scope.
 
 use super::wire::{Wire, wire_struct};
 use alloc::vec::Vec;
 use bytes::{Bytes, BytesMut};
 
-/// The maximum number of earlier branches that a history remembers. A replica on an older branch is treated as diverged.
+/// The maximum number of earlier branches (one writer's entries in one term) that a history remembers. A replica on an older branch is
+/// treated as diverged.
 const MOST_ANCESTORS: usize = 128;
 /// Larger offsets are rejected as malformed, so that incrementing an offset, or summing those of all scopes, cannot overflow.
 const MAX_OFFSET: u64 = 1 << 56;
 
-/// Identifies the last record that a member has applied. Data at a greater position includes every acknowledged write of a smaller one.
+/// Identifies the last log entry that a member has applied. Data at a greater position includes every acknowledged write of a smaller one.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Position {
     /// The term in which the record was written.
     pub term: u64,
-    /// The number of the record.
+    /// The entry's offset in the scope's replication stream.
     pub offset: u64,
     /// A random id that the writer chose for the term. It is 0 for data written by an earlier release, whose records are unknown.
     pub branch: u64,
@@ -52,9 +53,9 @@ wire_struct!(History {
 });
 
 impl History {
-    /// A history that begins at `position`, with the writes of `ancestors`.
+    /// Creates a replication history that begins at `position`, and includes the earlier writes up to each position in `ancestors`.
     pub fn new(position: Position, mut ancestors: Vec<Position>) -> Self {
-        // Merged regions may have left one branch at different offsets. Only the smallest is included for all keys.
+        // Merged scopes may have diverged from one branch at different offsets. Keep the smallest, which holds for all keys.
         ancestors.sort_unstable_by_key(|end| (end.term, end.branch, end.offset));
         ancestors.dedup_by_key(|end| end.branch);
         ancestors.drain(..ancestors.len().saturating_sub(MOST_ANCESTORS));
@@ -65,17 +66,17 @@ impl History {
         }
     }
 
-    /// The position of the last record.
+    /// The position of the last log entry.
     pub fn position(&self) -> Position {
         self.position
     }
 
-    /// The end position of each branch, oldest first.
+    /// The end position of each branch (one writer's entries in one term), oldest first.
     pub fn branches(&self) -> impl Iterator<Item = Position> {
         self.ancestors.iter().copied().chain([self.position])
     }
 
-    /// Advances to the position of the next record, which may start a new branch.
+    /// Advances to the position of the next log entry, which may come from a new writer.
     pub fn advance(&mut self, next: Position) {
         if next.branch != self.position.branch {
             self.ancestors

@@ -1,4 +1,4 @@
-//! Maps the keys of a domain to values, by key prefix.
+//! Maps the keys of a domain (a scope, or the keys outside all scopes) to values, by key prefix.
 //!
 //! Editing the `scopes` setting repartitions the keys into new domains. Each key keeps its metadata, so a new domain inherits values from
 //! all old domains that it overlaps. It consists of several *regions* until its first writer has unified them.
@@ -11,10 +11,11 @@ use alloc::vec;
 use alloc::vec::Vec;
 use bytes::{Bytes, BytesMut};
 
-/// The key prefix of a region or a domain. It is empty for the keys outside all scopes. A key belongs to the longest matching stem.
+/// The key prefix of a scope, or of a part of one. It is empty for the keys outside all scopes. A key belongs to the longest matching
+/// stem.
 pub type Stem = Arc<str>;
 
-/// The index of the longest of `stems` that `key` begins with.
+/// The index of the longest of the prefixes in `stems` that `key` begins with.
 pub fn enclosing<'a>(stems: impl IntoIterator<Item = &'a Stem>, key: &str) -> Option<usize> {
     let outer = stems
         .into_iter()
@@ -25,20 +26,20 @@ pub fn enclosing<'a>(stems: impl IntoIterator<Item = &'a Stem>, key: &str) -> Op
         .map(|(index, _)| index)
 }
 
-/// Identifies the key set of a domain: a checksum of its prefix and of the nested prefixes that belong to other domains.
+/// Identifies the key set of a scope: a checksum of its prefix and of the nested prefixes that belong to other scopes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Shape(pub u32);
 
 wire_struct!(Shape { 0 });
 
 impl Shape {
-    /// Computes the shape of the domain with prefix `stem`, given the prefixes of `all` domains.
+    /// Computes the checksum for the scope with the prefix `stem`, given the prefixes of `all` scopes.
     pub fn of(stem: &str, all: &[Stem]) -> Self {
         let inner = all.iter().map(|other| &**other);
         let mut parts: Vec<_> = inner
             .filter(|other| other.starts_with(stem) && *other != stem)
             .collect();
-        // After sorting, each prefix is directly followed by those nested in it, which do not affect this domain's keys.
+        // After sorting, each prefix is directly followed by those nested in it, which do not affect this scope's keys.
         parts.sort_unstable();
         parts.dedup_by(|later, earlier| later.starts_with(*earlier));
         parts.extend([stem, "="]);
@@ -46,18 +47,19 @@ impl Shape {
     }
 }
 
-/// A value for each key of a domain. Invariant: the stems ascend, and all begin with the first, which is the domain's.
+/// Maps each key of a scope to a value by longest prefix. Invariant: the prefixes are sorted, and all begin with the first, the scope's
+/// own.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Regions<T>(Vec<(Stem, T)>);
 
 impl<T: Clone + PartialEq> Regions<T> {
-    /// The same value for all keys.
+    /// Maps all keys under the prefix `stem` to `value`.
     pub fn uniform(stem: &Stem, value: T) -> Self {
         Self(vec![(Arc::clone(stem), value)])
     }
 
-    /// Builds the regions of the new domain `stems[index]`, in which each key keeps its value from `old`. Returns `None` if the old
-    /// domains do not cover the new one.
+    /// After `scopes` has changed, builds the map for the scope with the prefix `stems[index]`. Each key keeps its value from the maps in
+    /// `old`. Returns `None` if those do not cover the new scope.
     pub fn inherit<'a>(
         old: impl Iterator<Item = &'a Self>,
         stems: &[Stem],
@@ -84,7 +86,7 @@ impl<T: Clone + PartialEq> Regions<T> {
         }))
     }
 
-    /// Builds a region for each stem, omitting those whose value equals that of the enclosing region.
+    /// Computes a value for each prefix, and omits the prefixes whose value equals that of the enclosing prefix.
     fn from_fn<'a>(
         stems: impl Iterator<Item = &'a Stem>,
         mut value_of: impl FnMut(&Stem) -> T,
@@ -102,12 +104,12 @@ impl<T: Clone + PartialEq> Regions<T> {
         regions
     }
 
-    /// The key prefix of the whole domain.
+    /// The key prefix of the whole scope.
     pub fn stem(&self) -> &Stem {
         &self.0[0].0
     }
 
-    /// The value of the keys that lie in no inner region.
+    /// The value of the keys that match no nested prefix.
     pub fn outer(&self) -> &T {
         &self.0[0].1
     }
@@ -122,17 +124,17 @@ impl<T: Clone + PartialEq> Regions<T> {
         (self.0.len() == 1).then(|| &mut self.0[0].1)
     }
 
-    /// The value of the key `stem`.
+    /// The value of the longest prefix that `stem` begins with.
     pub fn get(&self, stem: &str) -> &T {
         &self.0[enclosing(self.stems(), stem).unwrap_or(0)].1
     }
 
-    /// The stems of the regions.
+    /// The key prefixes in the map, in sorted order.
     pub fn stems(&self) -> impl Iterator<Item = &Stem> {
         self.0.iter().map(|(stem, _)| stem)
     }
 
-    /// The values of the regions.
+    /// The value of each key prefix.
     pub fn values(&self) -> impl Iterator<Item = &T> {
         self.0.iter().map(|(_, value)| value)
     }
@@ -142,7 +144,7 @@ impl<T: Clone + PartialEq> Regions<T> {
         Regions::from_fn(self.stems(), |stem| convert(self.get(stem)))
     }
 
-    /// Combines the two values of each key.
+    /// Builds a map in which each key's value combines its values in the two maps.
     pub fn zip<O: Clone + PartialEq, U: Clone + PartialEq>(
         &self,
         other: &Regions<O>,
@@ -173,12 +175,12 @@ impl<T: Clone + PartialEq> Regions<T> {
 }
 
 impl Regions<bool> {
-    /// Returns a selection that is true only for the region `stem`. `all` lists every region's stem, including the domain's own.
+    /// Selects the keys whose longest matching prefix in `all` is `stem`. `all` must include the scope's own prefix.
     pub fn select<'a>(all: impl Iterator<Item = &'a Stem>, stem: &str) -> Self {
         Self::from_fn(all, |other| **other == *stem)
     }
 
-    /// The stem of the first selected region.
+    /// The first key prefix that maps to true.
     pub fn selected(&self) -> &Stem {
         self.stems()
             .find(|stem| *self.get(stem))
@@ -209,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn the_shape_of_a_prefix_changes_only_if_a_prefix_is_nested_in_it() {
+    fn the_checksum_of_a_scope_changes_only_if_a_prefix_is_nested_in_it() {
         let (before, after) = (stems(&["", "a:", "b:"]), stems(&["b:", "a:x:", "a:", ""]));
         let same = ["", "a:", "b:"].map(|stem| Shape::of(stem, &before) == Shape::of(stem, &after));
         assert_eq!(same, [true, false, true]);
@@ -229,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn setting_a_region_does_not_change_nested_regions() {
+    fn setting_the_value_of_a_prefix_does_not_change_nested_prefixes() {
         let all = stems(&["", "a:", "a:x:"]);
         let (mut values, selection) = (
             Regions::uniform(&all[0], 1),

@@ -21,7 +21,7 @@ pub const STATE_FORMAT: u32 = 3;
 /// The maximum length of the file.
 pub const MAX_STATE_BYTES: usize = 4 * 1024 * 1024;
 
-/// A member's durable election state for one domain.
+/// A member's durable election state for one scope, or for the keys outside all scopes.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Ballot {
     /// The newest term that the member knows.
@@ -42,7 +42,7 @@ wire_struct!(Ballot {
 });
 
 impl Ballot {
-    /// The ballot of a member that has no stored election state.
+    /// The placeholder for a member that has no stored term and vote.
     pub fn lost(stem: &Stem) -> Self {
         Self {
             term: 0,
@@ -57,7 +57,8 @@ impl Ballot {
         self.term == 0 && !self.is_trusted
     }
 
-    /// Derives the ballot of the domain `stems[index]` from the `old` ballots, after `scopes` has changed. No key's term ever decreases.
+    /// Derives the election state of the scope with the prefix `stems[index]` from the `old` states, after `scopes` has changed. No key's
+    /// term ever decreases.
     pub fn inherit(old: &[&Self], stems: &[Stem], index: usize) -> Option<Self> {
         let outer = old[enclosing(
             old.iter().map(|ballot| ballot.in_sync.stem()),
@@ -106,7 +107,7 @@ impl SavedKeys {
 pub struct State {
     /// The member that wrote it.
     pub node: NodeId,
-    /// One for each domain.
+    /// The term and vote for each scope.
     pub ballots: Vec<Ballot>,
     /// The scopes that this member asks to have handed back, because it has lost its election state or its data.
     pub wanted_back: Vec<Stem>,

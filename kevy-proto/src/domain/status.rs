@@ -5,7 +5,7 @@ use super::{Ballot, Position, Regions, Shape};
 use crate::election::NodeId;
 use alloc::vec::Vec;
 
-/// The periodic message in which a member reports its state in all domains to one peer.
+/// The periodic message in which a member reports its election state for all scopes to one peer.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Heartbeat {
     /// The sender.
@@ -14,15 +14,15 @@ pub struct Heartbeat {
     pub to: NodeId,
     /// A checksum of the sender's list of members.
     pub table: u32,
-    /// The number of the sender's last round of heartbeats.
+    /// The sequence number of this heartbeat round.
     pub round: u64,
-    /// The last round that the sender has received from the receiver.
+    /// Acknowledges the last heartbeat round that the sender has received from the receiver.
     pub echo: Option<u64>,
     /// The sender's disk is full, failing or hung.
     pub is_unhealthy: bool,
     /// The port of the sender's replication stream, in a group without scopes. Scopes are replicated over the election port instead.
     pub stream_port: Option<u16>,
-    /// The sender's status in each of its domains.
+    /// The sender's election state for each of its scopes.
     pub domains: Vec<Status>,
 }
 
@@ -37,10 +37,10 @@ wire_struct!(Heartbeat {
     domains
 });
 
-/// A member's state in one domain, as reported in its heartbeats.
+/// A member's election state for one scope, as reported in its heartbeats.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Status {
-    /// The ballot that the member has stored. It acknowledges no write of an earlier term any more.
+    /// The term and vote that the member has stored. It acknowledges no write of an earlier term any more.
     pub ballot: Ballot,
     /// Its role in that term.
     pub role: RoleName,
@@ -48,7 +48,7 @@ pub struct Status {
     pub promise: Option<u64>,
     /// The member would vote in the next term.
     pub is_free: bool,
-    /// The newest resignation that the member knows.
+    /// The newest term whose leader is known to have resigned, with its chosen successor.
     pub resignation: Resignation,
     /// The state of the member's local copy of the keys.
     pub copies: Regions<Copy>,
@@ -66,16 +66,16 @@ wire_struct!(Status {
     preferences
 });
 
-/// A role, without its state.
+/// A member's role in an election, as sent in heartbeats.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum RoleName {
-    /// The member has lost its ballot, and asks the others for the term.
+    /// The member has lost its stored term and vote, and asks the others for the term.
     Recovering,
     /// The member follows the writer, or waits for one.
     Follower,
     /// The member asks for votes.
     Candidate,
-    /// The member has won, and cannot be followed yet.
+    /// The member has won the election, but does not accept followers yet.
     Elected,
     /// The member accepts followers.
     Writer,
@@ -99,13 +99,13 @@ wire_struct!(Resignation { term, successor });
 pub struct Successor {
     /// Its name.
     pub id: NodeId,
-    /// The successor is to keep the domain, and does not merely stand in during a restart.
+    /// The successor is to keep the scope, and does not merely stand in during a restart.
     pub is_permanent: bool,
 }
 
 wire_struct!(Successor { id, is_permanent });
 
-/// The state of a member's local copy of a key region.
+/// The state of a member's local copy of the keys under one prefix.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Copy {
     /// The replication position, or `None` if the copy is incomplete.
@@ -125,17 +125,16 @@ wire_struct!(Copy {
     is_forced
 });
 
-/// A member's preferences about who writes and replicates a domain. The election itself reads only `priority`.
+/// A member's preferences about who writes and replicates a scope. The election itself reads only `priority`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Preferences {
-    /// The member with the smallest priority stands for election first. A member without one stands
-    /// only as a successor.
+    /// The member with the smallest priority stands for election first. A member without one stands only as the target of a hand-over.
     pub priority: Option<u8>,
-    /// The member replicates the domain.
+    /// The member replicates the scope.
     pub follows: bool,
-    /// The domain's writer according to this member's `scopes` setting.
+    /// The scope's writer according to this member's `scopes` setting.
     pub configured: Option<NodeId>,
-    /// The member is the configured writer, and asks to get the domain back.
+    /// The member is the configured writer, and asks to get the scope back.
     pub wants_back: bool,
     /// Set by the writer before a scope move: the target member, which should start replicating the scope.
     pub invited: Option<NodeId>,
@@ -166,7 +165,7 @@ pub struct InSync {
     pub followers: Vec<(NodeId, Position)>,
     /// The writer's position when it proposed this set.
     pub end: Position,
-    /// The keys of the writer's domain.
+    /// A checksum of the key prefixes that the writer's scope covered.
     pub shape: Shape,
     /// Why this member is the writer.
     pub placement: Placement,

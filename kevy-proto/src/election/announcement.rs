@@ -9,7 +9,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use bytes::{Buf, BytesMut};
 
-/// Length, version and kind.
+/// The size of a frame's header: its length, version and kind.
 const HEADER_BYTES: usize = 6;
 /// Longest host name (RFC 1035).
 const MAX_HOST_BYTES: usize = 253;
@@ -54,9 +54,9 @@ pub struct Announcement {
     pub missing_peer: Option<String>,
     /// The ids of the replication histories that led to the sender's data, if any. They are sent only before the first election.
     pub branches: Vec<HistoryId>,
-    /// With scopes: the status of key regions that the heartbeat itself does not cover.
+    /// With scopes: the status of key prefixes that the heartbeat itself does not cover.
     pub regions: Vec<RegionStatus>,
-    /// `host:port` of the Redis that the group follows, as far as the sender knows.
+    /// `host:port` of the external Redis server that the group replicates from, as far as the sender knows.
     #[doc(hidden)]
     pub redis: Option<String>,
 }

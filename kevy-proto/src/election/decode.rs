@@ -11,7 +11,7 @@ use bytes::Buf;
 
 /// The size of a frame's length prefix.
 const LENGTH_BYTES: usize = 4;
-/// Version and kind.
+/// The size of the version and kind bytes that start a frame's body.
 const BODY_HEADER_BYTES: usize = 2;
 
 /// Why bytes are not a valid frame. The connection cannot be read any further.

@@ -10,7 +10,7 @@ use core::time::Duration;
 /// For how long a follower repeats a request for a failover, since any heartbeat may be lost.
 const REQUEST_FOR: Duration = Duration::from_secs(1);
 
-/// This member's announcement, and the last of each other member.
+/// The client addresses and other details that this member sends with heartbeats, and the latest from each other member.
 #[derive(Debug)]
 pub struct Discovery {
     own: Announcement,
@@ -56,7 +56,7 @@ impl Discovery {
         request
     }
 
-    /// The last announcement of each member, in the order of the table.
+    /// The last announcement of each member, by member index.
     pub fn heard(&self) -> &[Option<Announcement>] {
         &self.heard
     }

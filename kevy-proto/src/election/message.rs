@@ -44,13 +44,13 @@ pub struct Heartbeat {
     pub primary: Option<NodeId>,
     /// The heartbeat round number. It increases with each round, and starts at an arbitrary value after a restart.
     pub round: u64,
-    /// The last round that the sender received from the receiver.
+    /// Acknowledges the last heartbeat round that the sender received from the receiver.
     pub echo: Option<Echo>,
     /// The newest epoch whose primary has resigned, as far as the sender knows.
     pub resigned: Epoch,
-    /// The sender is bound to no primary and would vote.
+    /// No primary's lease depends on the sender, so it would vote for a candidate.
     pub free: bool,
-    /// The sender has lost its ballot, and does not know the epoch yet.
+    /// The sender has lost its stored epoch and vote, and has not relearned the epoch yet.
     pub blank: bool,
     /// The positions of the sender's shards.
     pub positions: Positions,
@@ -61,7 +61,7 @@ pub struct Heartbeat {
 /// The last heartbeat round that a member received from another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Echo {
-    /// The round.
+    /// The heartbeat's sequence number.
     pub round: u64,
     /// Set if the round came from the primary of this epoch, and was accepted as such: the sender
     /// votes for nobody else before `down_after` has passed since then.
@@ -108,7 +108,7 @@ pub struct Accept {
 pub struct Refuse {
     /// The voter's epoch.
     pub epoch: Epoch,
-    /// The epoch of the offer.
+    /// The epoch in which the candidate asked for the vote.
     pub offered: Epoch,
     /// The reason for the refusal.
     pub reason: Refusal,
@@ -117,9 +117,9 @@ pub struct Refuse {
 /// Why a vote is refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Refusal {
-    /// The offer's epoch is older than the voter's: campaign at a newer one.
+    /// The candidate's epoch is older than the voter's, so it must campaign in a newer one.
     Stale,
-    /// The candidate's copy is behind the voter's.
+    /// The candidate's data is older than the voter's.
     Behind,
     /// The voter has already voted in this epoch.
     Voted,
@@ -127,7 +127,7 @@ pub enum Refusal {
     HasPrimary,
     /// The voter has just started.
     Starting,
-    /// The voter has lost its ballot.
+    /// The voter has lost its stored epoch and vote.
     Blank,
 }
 

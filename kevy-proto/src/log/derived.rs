@@ -1,4 +1,5 @@
-//! A derived effect logs the request that computes a key from other keys, in place of the result: `DERIVE key request`.
+//! A *derived effect* logs a request that computes a key from other keys, such as `SUNIONSTORE`, in place of the result: `DERIVE key
+//! request`.
 //!
 //! It can be applied only to a keyspace that holds those other keys, so only replicas that ask for such effects get them.
 
@@ -6,7 +7,7 @@ use super::{Entries, Entry, split_effect};
 use crate::resp::Args;
 use crate::slot::slot_of;
 
-/// The first word of a derived effect.
+/// The command name that marks a request logged in place of its result.
 #[doc(hidden)]
 pub const DERIVE: &[u8] = b"DERIVE";
 
@@ -48,7 +49,7 @@ mod tests {
     }
 
     #[test]
-    fn a_derived_effect_names_its_key_before_its_request() {
+    fn a_derive_entry_names_its_destination_key_before_its_request() {
         let derived = effect("DERIVE to BITOP NOT to from");
         assert_eq!(key_of_effect(derived.args()), Some(&b"to"[..]));
         let request = derived_request(derived.args()).expect("it is derived");
@@ -59,7 +60,7 @@ mod tests {
     }
 
     #[test]
-    fn derived_effects_and_renames_between_slots_need_other_keys() {
+    fn replaying_derive_or_a_rename_between_slots_needs_other_keys() {
         for (line, expected) in [
             ("DERIVE {a}1 COPY {a}2 {a}1", true),
             ("@3 DERIVE b COPY a b", true),

@@ -40,7 +40,7 @@ mod tests {
     use crate::resp::RequestBuffer;
 
     #[test]
-    fn only_a_valid_tag_names_a_database() {
+    fn only_a_valid_at_sign_argument_selects_a_database() {
         for (first, database, name) in [
             ("@7", 7, "DEL"),
             ("@1048575", 1_048_575, "DEL"),

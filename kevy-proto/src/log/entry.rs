@@ -36,15 +36,15 @@ pub enum Entry<'a> {
     Effects(Requests<'a>),
     /// This shard's writes in a cross-shard transaction. They are replayed only if every participant's log contains its own part.
     Part(TransactionPart, Requests<'a>),
-    /// Transactions that must not be replayed although this log has their parts, because another participant's log lacked its part.
+    /// Cross-shard transactions that must not be replayed although this log has its share of them, because another shard's log does not.
     Dropped {
         /// The id of the process run that wrote the transactions.
         run: u64,
         /// The ids of the transactions.
         transactions: Vec<TransactionId>,
     },
-    /// Rolls back the earlier entries of this log whose epoch is later than `above`. They may
-    /// depend on a transaction that another shard lacks.
+    /// Rolls back the earlier entries of this log whose epoch (logical commit time) is later than `above`. They may depend on a
+    /// transaction that another shard lacks.
     Skipped {
         /// The last epoch whose entries are kept.
         above: u64,
@@ -84,9 +84,9 @@ pub struct Piece<'a> {
 pub struct SurveyedRun {
     /// The id of the process run.
     pub run: u64,
-    /// For each coordinator: its transactions before this number are durable at all of their participants.
+    /// For each coordinating shard: its transactions before this number are durable at all of their participants.
     pub settled_below: Vec<(ShardId, u64)>,
-    /// The transactions of which the log held a part, each with its participants.
+    /// The cross-shard transactions that had writes in this log, each with its participating shards.
     pub open: Vec<(TransactionId, Vec<ShardId>)>,
     /// Transactions that must not be replayed.
     pub dropped: Vec<TransactionId>,
@@ -99,9 +99,9 @@ pub struct TransactionPart {
     pub id: TransactionId,
     /// Transactions of the same coordinator before this one are durable at all of their participants.
     pub settled_below: u64,
-    /// The shards whose logs must have a part, this one included.
+    /// The shards whose logs must contain their share of the transaction, this one included.
     pub participants: Vec<ShardId>,
-    /// The epoch of the transaction. Shards count epochs by one clock and exchange them, so nothing has an earlier
+    /// The logical commit time (epoch) of the transaction. Shards count epochs by one clock and exchange them, so nothing has an earlier
     /// epoch than what it depends on. The entries up to any epoch therefore form a consistent state.
     pub epoch: u64,
     /// Nobody saw the transaction's changes before they were durable everywhere, so it can be
@@ -194,13 +194,13 @@ pub fn push_dropped(out: &mut BytesMut, run: u64, transactions: &[TransactionId]
     transactions.iter().for_each(|id| push_id(out, *id));
 }
 
-/// Appends a rollback of the earlier entries whose epoch is later than `above`.
+/// Appends a rollback of the earlier entries whose epoch (logical commit time) is later than `above`.
 pub fn push_skipped(out: &mut BytesMut, above: u64) {
     out.extend_from_slice(&[SKIPPED]);
     push_number(out, above);
 }
 
-/// Appends an [`Entry::EarlierRunsSettled`] marker.
+/// Appends an [`Entry::EarlierRunsSettled`] marker, which declares the crash recovery of all earlier runs final.
 pub fn push_earlier_runs_settled(out: &mut BytesMut) {
     out.extend_from_slice(&[EARLIER_RUNS_SETTLED]);
 }

@@ -1,6 +1,7 @@
-//! A label names the keyspace event that replicas publish for the effects before it: `EVENT key count name`.
+//! A label names the keyspace event that replicas publish for the logged writes before it: `EVENT key count name`.
 //!
-//! Effects are canonical, so `INCR` arrives as `SET`. A label changes no key, and only replicas that ask for labels get them.
+//! Writes are logged in canonical form, so `INCR` arrives as `SET` and its event name would be lost. A label changes no key, and only
+//! replicas that ask for labels get them.
 
 use super::{
     Entries, Entry, Requests, push_encoded_effects, push_encoded_part, push_request, split_effect,
@@ -8,10 +9,10 @@ use super::{
 use crate::resp::Args;
 use bytes::BytesMut;
 
-/// The first word of a label.
+/// The command name of a log entry that only names a keyspace notification.
 pub const LABEL: &[u8] = b"EVENT";
 
-/// Whether an effect is a label.
+/// Whether a logged command is an `EVENT` label, which names a keyspace notification and changes no key.
 #[inline]
 pub fn is_label(effect: Args<'_>) -> bool {
     split_effect(effect).1.at(0) == LABEL
@@ -61,7 +62,7 @@ mod tests {
     }
 
     #[test]
-    fn removing_event_labels_keeps_all_other_effects() {
+    fn removing_event_labels_keeps_all_other_commands() {
         let plain = entry(&["SET EVENT 1", "@3 DEL k"]);
         assert_eq!(without_labels(&plain), None);
         let labelled = entry(&[

@@ -1,19 +1,19 @@
-//! A scoped effect flushes or swaps only the keys under some prefixes: `SCOPED +bill: - SWAPDB 0 1`.
+//! A logged `SCOPED` command flushes or swaps only the keys under some prefixes: `SCOPED +bill: - SWAPDB 0 1`.
 //!
 //! Each *rule* is a sign and a prefix. A key is left unchanged if the rule with the longest matching prefix has a `-`.
 
 use super::split_effect;
 use crate::resp::Args;
 
-/// The first word of a scoped effect.
+/// The command name that restricts a logged `FLUSH*` or `SWAPDB` to some key prefixes.
 #[doc(hidden)]
 pub const SCOPED: &[u8] = b"SCOPED";
 
-/// The parts of a scoped effect.
+/// A parsed `SCOPED` command: a `FLUSH*` or `SWAPDB` that applies only to some key prefixes.
 #[doc(hidden)]
 #[derive(Clone, Copy, Debug)]
 pub struct Scoped<'a> {
-    /// The rules, and then the request.
+    /// The `+prefix` and `-prefix` arguments, followed by the command to apply.
     words: Args<'a>,
     rule_count: usize,
 }

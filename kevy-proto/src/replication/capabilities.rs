@@ -15,15 +15,16 @@ pub struct Capabilities {
     pub publications: bool,
     /// `members`: the replica does not take part in elections, and wants the list of the members that do.
     pub members: bool,
-    /// `databases`: the replica applies effects in other databases than 0.
+    /// `databases`: the replica can apply writes to databases other than 0.
     pub databases: bool,
-    /// `cuts`: the replica follows the streams of all shards, and applies them from one consistent cut to the next.
+    /// `cuts`: the replica follows the streams of all shards, and applies them from one point that is consistent across shards to the
+    /// next.
     pub cuts: bool,
     /// `labels`: the replica publishes keyspace events, and wants the [labels](crate::log::LABEL)
     /// that name them.
     pub labels: bool,
-    /// `derive`: the replica keeps all keys of this stream together, and applies effects that
-    /// compute one key from others.
+    /// `derive`: the replica keeps all keys of this stream together, and can replay commands such as `SUNIONSTORE` in place of their
+    /// results.
     pub derive: bool,
     /// `blocks`: the replica reads compressed blocks in a snapshot.
     pub blocks: bool,

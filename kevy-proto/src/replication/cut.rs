@@ -3,21 +3,21 @@
 use super::push::{CUT, ORDERED, push_frame};
 use bytes::{BufMut, BytesMut};
 
-/// A range of consistent cuts that all fall at the same offset of one shard's stream. Cut numbers increase
-/// within a branch of the history, and are the same in all streams.
+/// A range of cuts (numbered points at which all shards' streams are consistent) that all fall at the same offset of one shard's stream.
+/// Cut numbers increase within a branch of the history, and are the same in all streams.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct CutRange {
-    /// The first number.
+    /// The number of the first cut.
     pub first: u64,
-    /// The last number. It is not below the first.
+    /// The number of the last cut, which is at least `first`.
     pub last: u64,
     /// The offset of the last entry before these cuts.
     pub offset: u64,
 }
 
 impl CutRange {
-    /// A range of one cut, directly after the entry at `offset`.
+    /// Marks the single cross-shard consistency point (cut) `number`, directly after the entry at `offset`.
     pub fn new(number: u64, offset: u64) -> Self {
         Self {
             first: number,
@@ -46,7 +46,7 @@ impl CutRange {
     }
 }
 
-/// Appends the push message that tells the replica to expect cut markers on this connection.
+/// Appends the push message that tells the replica to expect markers of cross-shard consistency points (cuts) on this connection.
 pub fn push_ordered(out: &mut BytesMut) {
     push_frame(out, ORDERED, 1, |out| out.put_u8(b'1'));
 }
@@ -63,7 +63,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cut_range_round_trips_unless_last_is_below_first() {
+    fn a_range_of_consistency_points_round_trips_unless_last_is_below_first() {
         let mut out = BytesMut::new();
         push_ordered(&mut out);
         assert_eq!(parse(out.split()), Some(Push::Ordered));

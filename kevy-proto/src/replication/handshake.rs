@@ -23,9 +23,9 @@ pub struct Handshake {
     pub from: u64,
     /// The replica's name in visible ASCII, which identifies it across reconnections.
     pub id: String,
-    /// The epoch of the state at `from`.
+    /// The election epoch of the replica's data at offset `from`.
     pub epoch: Option<Epoch>,
-    /// The branch of the state at `from`.
+    /// The replication id of the replica's data at offset `from`.
     pub history: Option<HistoryId>,
     /// How many shards the replica has.
     pub shards: Option<u16>,

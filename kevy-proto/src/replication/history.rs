@@ -10,9 +10,10 @@ use crate::number::parse_digits;
 use alloc::vec::Vec;
 use core::fmt;
 
-/// The maximum number of branches that a history remembers. A position on an older branch is treated as unknown.
+/// The maximum number of branches (one for each run of a primary) that a history remembers. A position on an older branch is treated as
+/// unknown.
 pub const MAX_BRANCHES: usize = 32;
-/// The high 32 bits of a branch id, if the branch was written on a group's data by a server running outside that group.
+/// The high 32 bits of a replication id that a standalone server generated for data that came from a group.
 const OUTSIDE_MARK: u128 = 0x534f_4c4f;
 
 /// The random id of a branch, like Redis's replication id. All shards of the process that began the branch share it.
@@ -22,7 +23,7 @@ pub struct HistoryId(pub u128);
 /// The entries that one run of one primary wrote.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Branch {
-    /// Its name.
+    /// The branch's replication id.
     pub id: HistoryId,
     /// The epoch all its entries carry.
     pub epoch: Epoch,
@@ -30,7 +31,7 @@ pub struct Branch {
     pub start: u64,
 }
 
-/// The branches that led to a state, oldest first. Empty if nothing is known.
+/// The replication ids (branches) under which a data set was written, oldest first. Empty if nothing is known.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct History {
     branches: Vec<Branch>,
@@ -80,7 +81,7 @@ impl History {
         self.branches.is_empty()
     }
 
-    /// Starts a new branch at `offset`, and drops the branches that began after it.
+    /// Starts a new branch (a new primary's run of writes) at `offset`, and drops the branches that began after it.
     pub fn fork(&mut self, id: HistoryId, epoch: Epoch, offset: u64) {
         self.cut(offset);
         if self.branches.len() == MAX_BRANCHES {
@@ -108,7 +109,7 @@ impl History {
         self.branches.retain(|branch| branch.start <= offset);
     }
 
-    /// The newest branch.
+    /// The newest branch, which has the current replication id.
     pub fn tip(&self) -> Option<&Branch> {
         self.branches.last()
     }
@@ -161,7 +162,7 @@ impl History {
         Continuity::Continues
     }
 
-    /// Reads what `Display` writes.
+    /// Parses the text form that `Display` produces.
     pub fn parse(text: &[u8]) -> Option<Self> {
         if text == b"-" {
             return Some(Self::unknown());
@@ -252,7 +253,7 @@ impl Position {
         }
     }
 
-    /// Drops trailing branches that were started outside the group and contain no writes.
+    /// Drops the newest history branches if a standalone server started them on a group's data and wrote nothing.
     #[doc(hidden)]
     pub fn forget_idle_runs(&mut self) {
         self.history
@@ -260,12 +261,12 @@ impl Position {
             .retain(|branch| branch.start < self.offset || !branch.id.is_outside_group());
     }
 
-    /// Whether this is [`Position::doubtful`], possibly advanced by later entries.
+    /// Whether the data is of unknown origin ([`Position::doubtful`]), even if later entries have advanced the offset.
     pub fn is_doubtful(&self) -> bool {
         self.history.is_unknown() && self.offset > 0
     }
 
-    /// Reads what `Display` writes.
+    /// Parses the text form that `Display` produces.
     pub fn parse(text: &str) -> Option<Self> {
         let (offset, history) = text.split_once(' ')?;
         Some(Self {
@@ -292,7 +293,7 @@ mod tests {
     const B: HistoryId = HistoryId(0xb);
     const C: HistoryId = HistoryId(0xc);
 
-    /// A wrote 1..=100 at least, B took over at 100, C at 150 and has reached 170.
+    /// A history of three primaries: A wrote offsets 1 to 100 at least, B took over at 100, and C took over at 150 and has reached 170.
     fn history() -> History {
         let mut history = History::begin(A, Epoch(1), 0);
         history.fork(B, Epoch(2), 100);

@@ -1,4 +1,5 @@
-//! The payload of a `members` push: pairs of words, of which unknown ones are skipped.
+//! The payload of the `members` message, which tells a replica the group's addresses. It has name-value pairs, of which unknown ones are
+//! skipped.
 //!
 //! ```text
 //! EPOCH 7 LEADS 0 PRIMARY 10.0.0.2:16004 MEMBER 10.0.0.1:16004 MEMBER 10.0.0.2:16004
@@ -83,7 +84,7 @@ impl Members {
         is(0, b"REPLCONF") && is(1, b"MEMBERS")
     }
 
-    /// Appends the push.
+    /// Appends the list as an out-of-band `members` message of the replication stream.
     pub fn encode(&self, out: &mut BytesMut) {
         let mut text = format!("EPOCH {} LEADS {}", self.epoch, u8::from(self.leads));
         let primary = self.primary.iter().map(|address| ("PRIMARY", address));

@@ -1,4 +1,4 @@
-//! The payload of a `publish` push, in little-endian numbers:
+//! The payload of the `publish` message, which forwards pub/sub messages to replicas, in little-endian numbers:
 //!
 //! ```text
 //! u16 streams, u64 offset for each    what a replica must show before it delivers the messages

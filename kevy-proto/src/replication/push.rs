@@ -23,7 +23,7 @@ pub enum Push {
     Publications(Publications),
     /// The group's members and primary, as far as the sender knows them.
     Members(Members),
-    /// Announces, before the handshake's answer, that the stream contains [`Push::Cut`] markers.
+    /// Announces, before the handshake's answer, that the stream contains markers of cross-shard consistency points ([`Push::Cut`]).
     Ordered,
     /// Marks this point of the stream as part of a consistent cut across the streams of all shards.
     Cut(CutRange),
@@ -35,7 +35,7 @@ pub enum Push {
 }
 
 impl Push {
-    /// Reads the two parts that [`decode_push`](super::decode_push) has found.
+    /// Parses an out-of-band message from the `kind` and `payload` that [`decode_push`](super::decode_push) has found.
     ///
     /// # Errors
     /// If the payload is malformed for its kind.
@@ -52,7 +52,7 @@ impl Push {
     }
 }
 
-/// Appends [`Push::Group`].
+/// Appends a [`Push::Group`] message, which tells the replica its primary's group identity.
 pub fn push_group(out: &mut BytesMut, group: Addressee) {
     let text = group.to_string();
     push_frame(out, GROUP, text.len(), |out| {

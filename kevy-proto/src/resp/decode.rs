@@ -24,7 +24,7 @@ pub const MAX_ARGUMENTS: usize = i32::MAX as usize;
 pub const MAX_INLINE_BYTES: usize = 64 * 1024;
 /// Longest header line (`*3`, `$16`), in bytes without its line end.
 pub const MAX_HEADER_BYTES: usize = 64 * 1024;
-/// The span capacity retained between requests, so that one huge request does not hold its memory for ever.
+/// The capacity of the argument list that is retained between requests, so that one huge request does not hold its memory for ever.
 const KEPT_SPANS: usize = 256;
 /// The capacity of the unescaping buffer that is retained between requests.
 const KEPT_SCRATCH_BYTES: usize = 4096;

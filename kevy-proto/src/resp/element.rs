@@ -30,7 +30,7 @@ pub(super) enum AggregateKind {
 }
 
 impl AggregateKind {
-    /// Elements that follow when the header announces `count`.
+    /// The number of elements that follow a header that announces `count`. A map has two for each pair.
     fn elements(self, count: usize) -> usize {
         match self {
             Self::Array | Self::Set | Self::Push => count,
@@ -205,7 +205,7 @@ impl Leaf<'_> {
         reply.ok_or(ProtocolError::InvalidLine)
     }
 
-    /// Fails exactly if [`Leaf::value`] fails.
+    /// Validates the value without building it. Fails exactly if [`Leaf::value`] fails.
     pub(super) fn check(&self) -> Result<(), ProtocolError> {
         let is_valid = match *self {
             Self::Simple(_) | Self::Error(_) | Self::Bulk(_) | Self::NullBulk | Self::NullArray => {

@@ -49,7 +49,7 @@ impl<'a> Encoder<'a> {
         Self { limit, ..self }
     }
 
-    /// Lets [`Encoder::bulk_shared`] add to `attachments` instead of the buffer.
+    /// Lets [`Encoder::bulk_shared`] reference values in `attachments` instead of copying them into the buffer.
     #[doc(hidden)]
     #[must_use]
     pub fn with_attachments(self, attachments: Option<&'a mut Vec<Attachment>>) -> Self {

@@ -23,11 +23,11 @@ pub enum ErrorReply {
     WrongArity(String),
     /// No such command; holds its name and its first arguments as Redis quotes them.
     UnknownCommand(Vec<u8>),
-    /// No such subcommand; holds what was given and the container's name in upper case.
+    /// No such subcommand; holds what was given and the parent command's name in upper case.
     UnknownSubcommand {
         /// The subcommand as given.
         given: Vec<u8>,
-        /// The container, upper case.
+        /// The parent command, such as `CONFIG`, in upper case.
         container: String,
     },
     /// An index or number is outside of its range.

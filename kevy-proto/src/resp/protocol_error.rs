@@ -45,7 +45,7 @@ impl ProtocolError {
         out.extend_from_slice(b"\r\n");
     }
 
-    /// The text before a quoted byte, that byte, the text after it.
+    /// Splits the message into the text before the offending byte, that byte if it is quoted, and the text after it.
     fn parts(self) -> (&'static str, Option<u8>, &'static str) {
         match self {
             Self::InvalidMultibulkLength => ("invalid multibulk length", None, ""),

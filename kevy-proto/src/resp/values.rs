@@ -285,7 +285,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refusal_is_recognized_by_its_error_text() {
+    fn the_kind_of_an_error_reply_is_recognized_by_its_text() {
         let wrong = "WRONGTYPE Operation against a key holding the wrong kind of value";
         assert_eq!(Refusal::of(wrong), Some(Refusal::WrongType));
         assert_eq!(Refusal::of("READONLY x"), Some(Refusal::ReadOnly));

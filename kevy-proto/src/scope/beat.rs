@@ -5,7 +5,7 @@ use crate::election::{Announcement, NodeId, field, flag, frame};
 use alloc::vec::Vec;
 use bytes::{BufMut, BytesMut};
 
-/// A beat with its sender and its receiver.
+/// The scope state of a heartbeat, with its sender and its receiver.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct BeatEnvelope {
     /// The sender.
@@ -23,10 +23,10 @@ pub struct BeatEnvelope {
 pub struct Beat {
     /// The heartbeat round number. It increases with each round, and starts at an arbitrary value after a restart.
     pub round: u64,
-    /// The receiver's newest round that the sender has seen. For each scope whose `holder` is the receiver, the sender promises to support
-    /// no other holder for `down_after` from then.
+    /// The receiver's newest heartbeat round that the sender has seen. For each scope whose `holder` is the receiver, the sender promises
+    /// to support no other holder for `down_after` from then.
     pub echo: Option<u64>,
-    /// The sender has lost some or all of its stored state, and supports no holder for the scopes that it omits.
+    /// The sender has lost some or all of its stored state, and grants no lease for the scopes that it omits.
     pub blank: bool,
     /// The sender's state for each scope.
     pub words: Vec<Word>,
@@ -39,9 +39,9 @@ pub struct Word {
     pub prefix: Prefix,
     /// The newest term that the member knows.
     pub term: Term,
-    /// The only member that the sender supports as the holder of that term.
+    /// The only member to which the sender grants the scope's lease in that term.
     pub holder: NodeId,
-    /// The member held that term and has given it up for good.
+    /// Set if the member was the scope's writer in that term, and has permanently resigned.
     pub given: Option<Given>,
     /// The term up to which the member's copy of the scope is complete. It may be the current term.
     pub data: Option<Term>,
@@ -54,11 +54,11 @@ pub struct Word {
 /// The role of a member in a scope.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Standing {
-    /// The member is not the holder.
+    /// The member is not the scope's lease holder.
     Follows,
-    /// The member asks for votes, because the previous holder is silent.
+    /// The member asks for votes, because the previous lease holder is silent.
     Claims,
-    /// The member asks for votes, because this term, and all before it, were given up.
+    /// The member asks for votes, because the writers of `given_up` and all earlier terms have resigned.
     Succeeds {
         /// The newest term that was given up.
         given_up: Term,
@@ -94,13 +94,13 @@ pub fn is_beat(buffer: &[u8]) -> Option<bool> {
     buffer.get(5).map(|kind| *kind == KIND_BEAT)
 }
 
-/// Appends the frame of a beat.
+/// Appends a heartbeat frame with the terms and lease holders of all scopes.
 pub fn encode_beat(envelope: &BeatEnvelope, out: &mut BytesMut) {
     let parties = (&envelope.from, &envelope.to, envelope.table);
     frame(out, KIND_BEAT, parties, |out| put_beat(out, &envelope.beat));
 }
 
-/// Appends the frame of a beat, with the sender's announcement.
+/// Like [`encode_beat`], and includes the sender's announcement (group id, client addresses and so on).
 pub(super) fn encode_announcing_beat(
     envelope: &BeatEnvelope,
     own: &Announcement,

@@ -6,7 +6,7 @@ use crate::election::{Announcement, FrameFault, MAX_FRAME_BYTES, NodeId, VERSION
 use alloc::vec::Vec;
 use bytes::Buf;
 
-/// The length, the version, the kind.
+/// The size of a frame's header: its length, version and kind.
 const HEADER_BYTES: usize = 6;
 
 /// Decodes the [`Beat`] frame at the start of `buffer`. Returns it with its length, or `None` if it is incomplete.
@@ -35,7 +35,7 @@ pub fn decode_beat(buffer: &[u8]) -> Result<Option<(BeatEnvelope, usize)>, Frame
     Ok(Some((Fields::read(fields)?.envelope()?, end)))
 }
 
-/// The announcement in the beat at the start of `buffer`, if it has a usable one.
+/// Extracts the sender's announcement (group id, client addresses and so on) from the heartbeat at the start of `buffer`, if it is valid.
 pub(super) fn announcement_in(buffer: &[u8]) -> Option<Announcement> {
     let end = u32::from_le_bytes(*buffer.first_chunk()?) as usize + 4;
     let mut rest = buffer.get(HEADER_BYTES..end)?;

@@ -23,8 +23,9 @@ const TITLE: &str = "kevy scopes 2\n";
 /// The letters that represent the flags in the file, in the order of [`CopyState::flags`].
 const FLAGS: [char; 5] = ['r', 'l', 'u', 'b', 'c'];
 
-/// A period within a term during which the set of standbys only grows. A copy at some generation has every write acknowledged under
-/// `min_replicas_to_write` in that generation or earlier. Number 0 is never announced, and means "before the first generation".
+/// The version of a scope's data: a period within a term during which the set of standbys only grows. A copy at some generation has every
+/// write acknowledged under `min_replicas_to_write` in that generation or earlier. Number 0 is never announced, and means "before the
+/// first generation".
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Generation {
     /// The term.
@@ -37,9 +38,9 @@ pub struct Generation {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[expect(clippy::struct_excessive_bools, reason = "independent flags of a file")]
 pub struct CopyState {
-    /// The newest generation that any writer is known to have announced.
+    /// The newest data version (generation) that any writer is known to have announced.
     pub newest: Generation,
-    /// The generation of the local copy, if that copy is complete.
+    /// The data version of the local copy, if that copy is complete.
     pub complete: Option<Generation>,
     /// The keys were replicated from a writer, so a resync may replace them without backing them up.
     pub is_received: bool,
@@ -47,7 +48,7 @@ pub struct CopyState {
     pub is_loading: bool,
     /// The keys predate replication of scopes, and the writer may lack them.
     pub is_unmerged: bool,
-    /// This member is the configured writer, has lost the keys, and asks for a hand-back.
+    /// This member is the configured writer, has lost the keys, and asks to get the scope back from its fallback.
     pub wants_back: bool,
     /// The data directory was copied from another member, so its keys are not the ones that this member wrote.
     pub is_copied_directory: bool,
@@ -56,11 +57,12 @@ pub struct CopyState {
 /// The content of `scopes.meta`.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct ScopeState {
-    /// Terms and holders.
+    /// The election term and lease holder of each scope.
     pub memory: ScopeMemory,
     /// A checksum of the prefixes that the `scopes` setting had when the file was written.
     pub prefixes: u32,
-    /// One for each scope of that table, and for each removed prefix that is not merged yet; empty if the file has format 1.
+    /// The state of the local copy of each scope, and of each removed prefix not yet merged into its enclosing scope; empty if the file
+    /// has format 1.
     pub copies: Vec<(Prefix, CopyState)>,
 }
 

@@ -26,7 +26,7 @@ use core::fmt;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct MoveId(pub u64);
 
-/// One frame of a move.
+/// One frame of the key transfer in a `MOVE-SCOPE`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum IngestFrame<'a> {
     /// Starts the transfer of a scope's keys.
@@ -71,9 +71,9 @@ pub struct Item<'a> {
 
 /// The version that is spoken, and the only one that is understood.
 pub(super) const INGEST_VERSION: u8 = 1;
-/// Version, kind and move.
+/// The size of a frame's header: the version, the kind and the id of the scope move.
 pub(super) const HEAD_BYTES: usize = 10;
-/// The checksum.
+/// The size of the checksum at the end of a frame.
 pub(super) const TAIL_BYTES: usize = 4;
 /// The size of an item's header: two lengths and the expiry time.
 pub const ITEM_HEAD_BYTES: usize = 16;

@@ -37,9 +37,9 @@ pub struct Heartbeat {
     reason = "independent flags of a frame"
 )]
 pub struct CopyStatus {
-    /// The newest generation that the member knows of.
+    /// The scope's newest data version (generation) that the member knows of.
     pub newest: Generation,
-    /// The generation of its complete copy.
+    /// The data version of the member's copy, if that copy is complete.
     pub complete: Option<Generation>,
     /// How far the member has written the scope's stream, or applied it; 0 if it does not know.
     pub offset: u64,
@@ -55,11 +55,11 @@ pub struct CopyStatus {
     pub is_free: bool,
     /// The member has an incomplete copy.
     pub is_loading: bool,
-    /// The member is the configured writer, and asks for a hand-back.
+    /// The member is the configured writer, and asks to get the scope back from its fallback.
     pub wants_back: bool,
 }
 
-/// A point in the stream of a scope.
+/// A position in a scope's replication stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StreamPosition {
     /// The random id of the stream. It changes whenever a member becomes the scope's writer.
@@ -79,7 +79,7 @@ pub struct Subscription {
     pub tables: u32,
     /// The scope.
     pub prefix: Prefix,
-    /// The term in which the follower supports the writer.
+    /// The term in which the follower grants the writer its lease.
     pub term: Term,
     /// The position of the follower's copy, if it is known.
     pub position: Option<StreamPosition>,
@@ -98,7 +98,7 @@ pub enum LinkFrame {
     Start {
         /// The position at which the stream continues.
         position: StreamPosition,
-        /// The writer's generation.
+        /// The writer's current data version.
         generation: Generation,
         /// A full sync comes first: all keys, interleaved with new writes to the keys already sent.
         is_full: bool,
@@ -110,7 +110,7 @@ pub enum LinkFrame {
     Records(u64, Bytes),
     /// All keys were sent: the copy is the state at this offset.
     Synced(u64),
-    /// The writer now waits for this follower's acknowledgements, so the follower's copy belongs to this generation.
+    /// The writer now waits for this follower's acknowledgements, so the follower's copy has this data version (generation).
     Standby(Generation),
     /// The follower has a complete copy up to these offsets.
     Ack {
@@ -122,7 +122,7 @@ pub enum LinkFrame {
     /// Flow control and keepalive: this many bytes of entries were processed since the last such
     /// frame.
     Credit(u64),
-    /// An [`IngestFrame`](super::IngestFrame) of a move to the follower.
+    /// An [`IngestFrame`](super::IngestFrame) of a scope move to the follower.
     Ingest(Bytes),
     /// The answer to an `Ingest` frame.
     IngestReply(Result<(), String>),
@@ -145,7 +145,7 @@ pub(super) mod kind {
     pub(crate) const REFUSED: u8 = 12;
 }
 
-/// Kind and length.
+/// The size of a frame's header: its kind and its length.
 pub(super) const HEADER_BYTES: usize = 9;
 
 impl LinkFrame {

@@ -62,15 +62,15 @@ pub struct ScopeRecord {
     pub prefix: Prefix,
     /// The newest term that is known.
     pub term: Term,
-    /// The member that this one supports as the holder of that term.
+    /// The member to which this one grants the scope's lease in that term.
     pub holder: NodeId,
-    /// The member held that term and has given it up.
+    /// Set if the member was the scope's writer in that term, and has resigned.
     pub given: Option<Given>,
     /// The member has all keys as of this term.
     pub data: Option<Term>,
-    /// The member took over from the holder of this term.
+    /// The member took over from the scope's writer in this term.
     pub over: Option<Term>,
-    /// Keys of an unfinished move.
+    /// An unfinished scope move to this member, whose keys are received but not applied yet.
     pub staged: Option<Staged>,
     /// The scope has moved to another member, but the local keys are not deleted yet.
     pub leftover: bool,

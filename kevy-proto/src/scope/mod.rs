@@ -70,7 +70,7 @@ impl fmt::Display for Term {
     }
 }
 
-/// A holder has given up its term for good.
+/// Records that a scope's writer has permanently resigned its term.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Given {
     /// The member that should hold the next term.

@@ -1,5 +1,4 @@
-//! The status of key regions that a heartbeat's scopes do not cover. It travels in the announcement, and earlier
-//! releases skip it.
+//! The status of key prefixes that a heartbeat's scopes do not cover. It travels in the announcement, and earlier releases skip it.
 //!
 //! ```text
 //! flags:u8  newest:u64,u64  complete:u64,u64  prefix      flags: 1 is a scope, 2 is loading, 4 has a complete copy, 8 has all writes
@@ -22,9 +21,9 @@ pub struct RegionStatus {
     pub prefix: Prefix,
     /// The prefix is in the sender's `scopes` setting. If false, it was removed, and is not merged into the enclosing scope yet.
     pub is_scope: bool,
-    /// The newest generation that the sender knows of.
+    /// The newest data version (generation) that the sender knows of.
     pub newest: Generation,
-    /// The generation of its complete copy.
+    /// The data version of the sender's copy, if that copy is complete.
     pub complete: Option<Generation>,
     /// The sender's copy is incomplete.
     pub is_loading: bool,
@@ -85,7 +84,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_region_round_trips_and_a_truncated_one_is_refused() {
+    fn a_prefix_status_round_trips_and_a_truncated_one_is_refused() {
         let newest = Generation {
             term: Term(3),
             number: 9,

@@ -64,7 +64,7 @@ pub(super) fn gather(backup: &Backup, out: &mut dyn Write) -> Result<u64, Transf
         size += bytes.len() as u64;
         out.write_all(&bytes).and_then(|()| out.flush())
     };
-    // The parts are read in turns, because a member aborts a backup that is not read.
+    // Read the members' RDB files round-robin, because a member aborts a transfer that stalls.
     while !parts.is_empty() {
         for part in &mut parts {
             let copied = part.copy_piece(&mut writer);
@@ -167,7 +167,7 @@ fn shown(prefix: &[u8]) -> String {
 }
 
 impl Part {
-    /// Asks for the file, and reads up to its first key.
+    /// Requests a member's RDB file, and reads up to its first key.
     fn open(server: &Endpoint, backup: &Backup, more: &[&str]) -> io::Result<Self> {
         let (stream, _) = backup.begin(server, &[&["rdb-scopes", "listed"], more].concat())?;
         let mut part = Self {

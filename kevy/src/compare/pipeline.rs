@@ -31,7 +31,7 @@ struct Progress {
     longest_page: usize,
 }
 
-/// Compares keys, beginning with the probe `first`. Times to live count as equal within `slack`.
+/// Compares `keys` on both servers, starting each with the request `first`. TTLs count as equal within `slack`.
 pub(super) fn run(
     servers: &mut [Server; 2],
     keys: &[Bytes],
@@ -92,7 +92,7 @@ impl Progress {
         SHORT_REPLY_BYTES + value_bytes
     }
 
-    /// Processes the replies to a probe that requested `page` elements, and returns the probes to send next.
+    /// Processes the replies to a request (probe) for `page` elements of a value, and returns the requests to send next.
     fn take(
         &mut self,
         probe: &Probe,

@@ -20,7 +20,7 @@ const SAMPLES: usize = 4096;
 /// Errors that only say that a key has changed since the last request.
 const CHANGED: [&str; 3] = ["WRONGTYPE", "NOGROUP", "ERR no such key"];
 
-/// A request about a key.
+/// A read request about one key, used to compare it between the two servers.
 #[derive(Clone, Debug)]
 pub(super) enum Probe {
     Type,
@@ -90,7 +90,7 @@ impl Mismatch {
 }
 
 impl Probe {
-    /// Which of the two servers are asked.
+    /// The indexes of the servers to which this request is sent.
     pub(super) fn servers(&self) -> Range<usize> {
         if let Self::Scan { side, .. } = self {
             *side..side + 1
@@ -101,7 +101,7 @@ impl Probe {
         }
     }
 
-    /// Whether the probe asks for a chosen number of a value's elements.
+    /// Whether this request reads one page of a collection's elements.
     pub(super) fn is_paged(&self) -> bool {
         matches!(
             self,
@@ -411,7 +411,7 @@ impl Shape {
         }
     }
 
-    /// The probes that start comparing a value of this type and its expiry time.
+    /// The requests that start comparing a value of this type and its expiry time.
     fn probes(self) -> Vec<Probe> {
         let scan = |side| Probe::Scan {
             side,

@@ -9,7 +9,7 @@ use kevy_node::host::Slot;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// The capacity of a shard's inbox. When it is full, a connection stays on its current shard.
+/// The capacity of a shard's queue of connections handed over by other shards. When it is full, a connection stays on its current shard.
 const MAX_WAITING: usize = 1024;
 
 /// One shard's handle to the connection inboxes of all accepting shards. `C` is the connection type.
@@ -186,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn the_inbox_of_a_stalled_shard_is_bounded() {
+    fn the_queue_of_connections_for_a_stalled_shard_is_bounded() {
         let all = balancers(2);
         let kept: Vec<_> = (0..3000)
             .filter_map(|number| all[0].place(number))

@@ -31,7 +31,7 @@ const FIRST_TIMEOUT: Duration = Duration::from_millis(300);
 #[derive(Debug)]
 struct Attempt {
     number: u64,
-    /// The slot that the connection gets if it succeeds.
+    /// The index in the connection table that the connection gets if it succeeds.
     slot: Slot,
     until: Instant,
     /// When the current address is abandoned for the next. It is never later than `until`.
@@ -110,7 +110,7 @@ pub(crate) struct Connecting {
 }
 
 impl Connecting {
-    /// Creates the state with no attempts. Name lookups ring `bell` when they end.
+    /// Creates the state with no attempts. Name lookups wake the shard through `bell` when they end.
     pub(crate) fn new(bell: Bell, keepalive_seconds: u32) -> Self {
         Self {
             attempts: Vec::new(),

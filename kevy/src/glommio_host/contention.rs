@@ -18,13 +18,14 @@ const LASTING_INTERVAL: Duration = Duration::from_millis(20);
 const SAMPLE_AGE: Duration = Duration::from_millis(50);
 /// The core counts as contended if the thread waits for it for more than 1/N of the time, for this N.
 const CONTENDED_ONE_IN: u64 = 10;
-/// The initial and the maximum time for which one contended sample marks the core as contended.
+/// How long the core counts as contended after one sample has shown contention: initially, and at most after repeated doubling.
 const HOLD: (Duration, Duration) = (Duration::from_millis(16), Duration::from_millis(512));
 /// Contention is considered lasting once the hold time has doubled to this, after four contended samples in
 /// quick succession. Fewer may be caused by a short kernel task.
 const LASTING_HOLD: Duration = Duration::from_millis(256);
 
-/// Watches one thread's core. To be used on that thread only. Times are nanoseconds on the caller's monotonic clock.
+/// Detects whether other threads compete for one thread's core. It must be used on that thread only. Times are nanoseconds on the caller's
+/// monotonic clock.
 #[derive(Debug)]
 pub(crate) struct Contention {
     counts: Option<File>,

@@ -32,7 +32,7 @@ enum Request {
 }
 
 impl DiskThread {
-    /// Starts the thread. It rings `bell` after each operation.
+    /// Starts the thread. It wakes the shard through `bell` after each operation.
     pub(super) fn start(
         directory: &Path,
         segment: Arc<OpenSegment>,

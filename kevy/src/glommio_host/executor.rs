@@ -18,7 +18,7 @@ use std::time::Duration;
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Outstanding(Rc<Cell<usize>>);
 
-/// Held while a glommio operation runs.
+/// Counts one glommio operation as outstanding until it is dropped.
 #[derive(Debug)]
 pub(crate) struct Guard(Rc<Cell<usize>>);
 
@@ -101,7 +101,7 @@ mod tests {
     const PATIENT: Duration = Duration::from_millis(90);
 
     #[test]
-    fn a_poller_is_awaited_through_glommio() {
+    fn an_epoll_descriptor_can_be_awaited_through_glommio() {
         let poll = Poll::new().unwrap();
         let waker = Waker::new(poll.registry(), Token(0)).unwrap();
         let executor = LocalExecutorBuilder::new(Placement::Unbound)

@@ -22,7 +22,7 @@ const EMPTY_WAITS: u32 = 2;
 #[derive(Debug, Default)]
 pub(crate) struct Idleness {
     own: usize,
-    /// Each poller, and whether its shard is idle.
+    /// Each shard's epoll descriptor, and whether that shard is idle.
     pollers: Arc<[CachePadded<(OwnedFd, AtomicBool)>]>,
     empty_waits: u32,
     /// Whether this shard advertises itself as idle during the current wait.
@@ -30,7 +30,7 @@ pub(crate) struct Idleness {
 }
 
 impl Idleness {
-    /// Creates one view for each poller.
+    /// Creates each shard's handle, given the epoll instances of all shards.
     ///
     /// # Errors
     /// As `dup(2)`.

@@ -1,4 +1,5 @@
-//! Serves each keep-alive connection on its own thread, so that pings continue while shards run slow commands.
+//! Serves each keep-alive connection to another member on its own thread, so that pings keep renewing leases while shards run slow
+//! commands.
 
 use super::clock::HostClock;
 use kevy_node::host::KeepAlive;

@@ -1,4 +1,4 @@
-//! Messages between shards: one bounded ring for each ordered pair of shards, and a doorbell per shard.
+//! Messages between shards: one bounded ring for each ordered pair of shards, and a wake-up handle (*doorbell*) per shard.
 //!
 //! Each ring has one producer and one consumer, so it is lock-free and ordered. A running shard checks for messages with one atomic load.
 //! Only a shard that has announced that it sleeps is woken, through its poller ([`park`](super::park)). Decision record 0003 compares the
@@ -20,7 +20,7 @@ pub(crate) const MESSAGES_PER_PAIR: usize = 1024;
 pub(crate) const MESSAGES_PER_SHARD: usize = 8192;
 /// Even with very many shards a ring holds this many.
 pub(crate) const FEWEST_MESSAGES_PER_PAIR: usize = 64;
-/// How many messages of one peer are taken before the next peer has its turn.
+/// How many messages are received from one shard before the next shard's queue is served.
 const MESSAGES_PER_PEER: usize = 32;
 
 /// How many messages a ring holds when there are `shards` shards.
@@ -42,7 +42,7 @@ pub(crate) struct Doorbell {
 }
 
 impl Doorbell {
-    /// A doorbell that wakes the poller of `waker`.
+    /// Creates a handle that wakes a shard's poller through `waker`.
     pub(crate) fn new(waker: Waker) -> Self {
         Self {
             flag: ParkFlag::new(),
@@ -81,7 +81,7 @@ impl Doorbell {
         self.signal.load(Ordering::Relaxed) && self.signal.swap(false, Ordering::SeqCst)
     }
 
-    /// Whether a signal's shutdown is under way.
+    /// Whether a shutdown started by SIGTERM or SIGINT is in progress.
     pub(crate) fn is_signalled(&self) -> bool {
         self.is_signalled.load(Ordering::SeqCst)
     }
@@ -135,7 +135,7 @@ pub(crate) struct MeshPort<M> {
     taken_of_current: usize,
 }
 
-/// Builds the rings between shards that have these doorbells: one port per shard, in order.
+/// Builds the message queues between the shards with these wake-up handles. Returns one endpoint per shard, in order.
 pub(crate) fn mesh<M>(doorbells: &Arc<[Doorbell]>) -> Vec<MeshPort<M>> {
     let shards = doorbells.len();
     let mut writers: Vec<Vec<_>> = (0..shards).map(|_| Vec::with_capacity(shards)).collect();
@@ -225,7 +225,7 @@ impl<M> MeshPort<M> {
         !self.to_visit.is_empty() || self.doorbell().senders.load(Ordering::Relaxed) != 0
     }
 
-    /// This shard's doorbell.
+    /// The handle through which other threads wake this shard.
     pub(crate) fn doorbell(&self) -> &Doorbell {
         &self.doorbells[self.own.index()]
     }
@@ -330,7 +330,7 @@ mod tests {
     }
 
     #[test]
-    fn thousands_of_parks_lose_no_wake_up_at_any_load() {
+    fn no_wake_up_is_lost_in_thousands_of_sleeps_at_any_load() {
         for (window, rounds) in [(1, 4000), (2, 2000), (8, 1000), (64, 300), (500, 50)] {
             bounce(window, rounds);
         }

@@ -76,7 +76,7 @@ use wakeups::Wakeups;
 /// The longest sleep. Wake-ups should make it unnecessary, but it bounds the delay if one is lost.
 pub(crate) const LONGEST_PARK: Duration = Duration::from_millis(100);
 
-/// The inputs of [`GlommioHost::new`]. Unlike the host itself, they can be sent to the shard's thread.
+/// The inputs of [`GlommioHost::new`]. Unlike the I/O layer that they build, they can be sent to the shard's thread.
 pub(crate) struct HostParts {
     /// Whether the shard runs on glommio or on a plain thread.
     pub(crate) runtime: Runtime,
@@ -125,17 +125,18 @@ pub(crate) struct GlommioHost {
     disk_thread: Option<DiskThread>,
     syncer: Option<Syncer>,
     segment: Arc<OpenSegment>,
-    /// The adaptive polling budget for waiting on clients.
+    /// How long to busy-poll for client requests before sleeping.
     client_spin: Spin,
-    /// The adaptive polling budget for waiting on other shards' answers.
+    /// How long to busy-poll for other shards' answers before sleeping.
     answer_spin: Spin,
     contention: Contention,
     pinning: Pinning,
     cores: usize,
     gauge: Gauge,
-    /// The number of active shards and the pinning, as last reported to the shard.
+    /// The number of active shards and this thread's CPU affinity, as last reported to the shard.
     spread: Option<Spread>,
-    /// Wake-up moderation. It is off with fewer cores than shards, where pausing shards would delay each other.
+    /// Decides when to pause briefly to batch requests. It is off with fewer cores than shards, where pausing shards would delay each
+    /// other.
     moderation: Option<Moderation>,
     has_reported_stop: bool,
     shares_cores: bool,
@@ -146,7 +147,7 @@ pub(crate) struct GlommioHost {
 }
 
 impl GlommioHost {
-    /// Builds the host on its executor.
+    /// Builds a shard's I/O layer. Call it on that shard's thread.
     ///
     /// # Errors
     /// As `epoll_ctl(2)` and `pthread_create(3)`.
@@ -185,7 +186,7 @@ impl GlommioHost {
             client_spin: Spin::new(parts.may_spin),
             answer_spin: Spin::new(parts.may_spin),
             contention: Contention::of_this_thread(),
-            // Pin only now, so that the helper threads started above do not inherit this thread's affinity.
+            // Pin this thread to its core only now, so that the helper threads started above do not inherit this thread's affinity.
             pinning: Pinning::new(parts.core),
             gauge: parts.gauge,
             cores: parts.cores,

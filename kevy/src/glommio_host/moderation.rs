@@ -1,4 +1,4 @@
-//! Wake-up moderation, as network cards moderate interrupts.
+//! Batches a shard's wake-ups, as interrupt moderation does for a network card.
 //!
 //! A shard that shares its core, typically with its own clients, preempts the other thread for every request, and the two context switches
 //! cost more than the request. Under such load it pauses briefly, and then serves the accumulated requests together. A pause that collects
@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-/// How long a pause lasts, without the kernel's timer slack.
+/// How long a shard pauses to let requests accumulate, excluding the kernel's timer slack.
 pub(crate) const PAUSE: Duration = Duration::from_micros(100);
 /// A pause is productive if at least this many connections become ready during it.
 const WORTHWHILE_EVENTS: usize = 6;
@@ -15,7 +15,7 @@ const MOST_CREDIT: u32 = 8;
 /// The first and the largest number of waits without a pause, once pauses have proved unproductive.
 const WAITS_OFF: (u32, u32) = (32, 1024);
 
-/// Decides whether to pause, by how many events recent pauses have gathered.
+/// Decides whether a shard pauses to batch requests, by how many events recent pauses have gathered.
 #[derive(Debug)]
 pub(crate) struct Moderation {
     credit: u32,
@@ -32,7 +32,7 @@ impl Moderation {
         }
     }
 
-    /// Whether to pause in the wait that begins now, on a contended core.
+    /// Whether to start this wait with a short pause that batches requests. Call it when other threads compete for the core.
     pub(crate) fn begin(&mut self) -> bool {
         self.waits_off = self.waits_off.saturating_sub(1);
         self.waits_off == 0

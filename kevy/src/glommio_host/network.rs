@@ -51,7 +51,7 @@ struct Connection {
     is_blocked: bool,
     /// The poller has reported EOF or an error, so one more read must follow even a short read.
     has_ended: bool,
-    /// The connection's last read was short, so its next request may be read ahead.
+    /// The connection's last read was short, so its next request may be read early, in a batch with those of other connections.
     is_brief: bool,
     ahead: Option<Ahead>,
     /// Counts the connection towards `maxclients`. `None` if it is not a client's.
@@ -110,7 +110,7 @@ pub(crate) struct Network {
     free: Slots,
     /// The slots of connections closed in this loop iteration. They can be reused from the next one.
     closed: Vec<Slot>,
-    /// The connections whose end of stream is still unread after a short read.
+    /// The connections whose EOF has arrived but was not consumed by their last read. epoll will not report it again.
     unread_ends: Vec<Slot>,
     count: ConnectionCount,
     /// Passes replica connections to the shard that serves them, even if that shard accepts no clients.
@@ -217,7 +217,7 @@ impl Network {
         self.poll.registry().as_fd().try_clone_to_owned()
     }
 
-    /// As [`Transport::receive_bytes`](kevy_node::host::Transport::receive_bytes).
+    /// Reads from a connection. Implements [`Transport::receive_bytes`](kevy_node::host::Transport::receive_bytes).
     pub(crate) fn receive(&mut self, slot: Slot, buffer: &mut [u8]) -> Received {
         self.expect(slot);
         let Some(Some(connection)) = self.connections.get_mut(slot.index()) else {
@@ -243,21 +243,22 @@ impl Network {
         }
     }
 
-    /// As [`Transport::peek_bytes`](kevy_node::host::Transport::peek_bytes).
+    /// Returns the bytes already read ahead, without consuming them. Implements
+    /// [`Transport::peek_bytes`](kevy_node::host::Transport::peek_bytes).
     pub(crate) fn peek(&self, slot: Slot) -> &[u8] {
         let ahead =
             connection_at(&self.connections, slot).and_then(|connection| connection.ahead.as_ref());
         ahead.map_or(&[], Ahead::bytes)
     }
 
-    /// As [`Transport::send_bytes`](kevy_node::host::Transport::send_bytes).
+    /// Writes to a connection. Implements [`Transport::send_bytes`](kevy_node::host::Transport::send_bytes).
     pub(crate) fn send(&mut self, slot: Slot, bytes: &[u8]) -> Sent {
         self.send_with(slot, bytes.len(), |socket| {
             send(socket, bytes, SendFlags::NOSIGNAL)
         })
     }
 
-    /// As [`Transport::send_slices`](kevy_node::host::Transport::send_slices).
+    /// Writes several buffers to a connection. Implements [`Transport::send_slices`](kevy_node::host::Transport::send_slices).
     pub(crate) fn send_slices(&mut self, slot: Slot, slices: &[IoSlice<'_>]) -> Sent {
         let length = slices.iter().map(|slice| slice.len()).sum();
         self.send_with(slot, length, |socket| {
@@ -295,7 +296,7 @@ impl Network {
         Sent::Bytes(count)
     }
 
-    /// As [`Transport::close`](kevy_node::host::Transport::close).
+    /// Closes a connection. Implements [`Transport::close`](kevy_node::host::Transport::close).
     pub(crate) fn close(&mut self, slot: Slot) {
         self.expect(slot);
         let connection = self
@@ -328,7 +329,7 @@ impl Network {
         );
     }
 
-    /// As [`Transport::connect`](kevy_node::host::Transport::connect).
+    /// Starts an outgoing connection. Implements [`Transport::connect`](kevy_node::host::Transport::connect).
     pub(crate) fn connect(&mut self, number: u64, address: &str) {
         if !self.connecting.has_room() {
             let reason = "too many connections are being made";
@@ -420,7 +421,8 @@ impl Network {
         }
     }
 
-    /// Drains the inbox if `slot` is empty, because a migrated session may use its connection before the next poll has registered it.
+    /// Registers the connections handed over by other shards if `slot` is empty, because a migrated session may use its connection before
+    /// the next poll has registered it.
     #[inline]
     fn expect(&mut self, slot: Slot) {
         if connection_at(&self.connections, slot).is_none() {
@@ -465,7 +467,8 @@ impl Network {
 
     /// Adds an established outgoing connection, whose socket is already registered with the poller.
     fn admit_made(&mut self, slot: Slot, made: Made, events: &mut Vec<Event>) {
-        // Each client may cause one connection that forwards its requests, so these must not use the reserved descriptors either.
+        // Each client may cause one connection that forwards its requests to another member, so these must not use the file descriptors
+        // reserved for the log and for peers.
         if kevy_node::scopes::is_of_forwarding(made.number)
             && made.socket.as_raw_fd() as u64 >= self.reserve.ceiling(ConnectionKind::Main)
         {

@@ -48,7 +48,7 @@ pub(crate) struct ParkFlag<B = AtomicBool> {
 }
 
 impl<B: Bit> ParkFlag<B> {
-    /// A consumer that is awake.
+    /// Creates the flag for a consumer that is awake.
     pub(crate) fn new() -> Self {
         Self { parked: B::clear() }
     }

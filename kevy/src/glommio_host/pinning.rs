@@ -19,9 +19,9 @@ const INTERVAL: Duration = Duration::from_millis(2);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Demand {
     None,
-    /// Another thread wants this core, and some core has no loaded shard.
+    /// Another thread wants this core, and some core has no busy shard.
     OwnCore,
-    /// Another thread wants this core, but every core has a loaded shard. Unpinned shards would end up sharing one.
+    /// Another thread wants this core, but every core has a busy shard. Unpinned shards would end up sharing one.
     AllCores,
 }
 
@@ -68,7 +68,7 @@ impl Pinning {
         }
     }
 
-    /// Returns whether `is_pinned` has changed.
+    /// Decides whether the thread should be pinned to its core, given the contention in `demand`. Returns whether that has changed.
     fn decide(&mut self, now: Instant, demand: Demand) -> bool {
         let lasted = now.saturating_since(self.since);
         let was_pinned = self.is_pinned;

@@ -8,7 +8,7 @@ use std::io;
 pub(crate) const MEMLOCK_NEEDED_BYTES: u64 = 512 * 1024;
 /// Descriptors that the process needs beside clients: log, lock, listeners, standard streams.
 const DESCRIPTORS_OF_PROCESS: u64 = 32;
-/// Descriptors that one shard needs: glommio's rings and eventfds, the poller, the doorbell, files.
+/// Descriptors that one shard needs: glommio's rings and eventfds, the poller, its wake-up eventfd, files.
 const DESCRIPTORS_OF_SHARD: u64 = 24;
 /// The extra descriptors per shard with replication: a listener, connections to replicas and the primary, and connect attempts.
 const DESCRIPTORS_OF_REPLICATION: u64 = 32;

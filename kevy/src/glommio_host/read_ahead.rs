@@ -17,7 +17,7 @@ const SPARE_BUFFERS: usize = 256;
 
 type Buffer = Box<[u8; AHEAD_BYTES]>;
 
-/// The unused buffers of a shard.
+/// A shard's pool of spare read-ahead buffers.
 #[derive(Debug, Default)]
 pub(super) struct ReadAhead(Vec<Buffer>);
 
@@ -90,7 +90,7 @@ mod tests {
     use std::os::unix::net::UnixStream;
 
     #[test]
-    fn a_short_read_means_that_all_reported_input_was_consumed() {
+    fn a_short_read_means_that_all_input_reported_by_epoll_was_consumed() {
         for (first, second) in [(3, 0), (3, 700), (AHEAD_BYTES, 0), (AHEAD_BYTES + 9, 0)] {
             for room in [2, AHEAD_BYTES, 4096] {
                 let (mut client, socket) = UnixStream::pair().unwrap();

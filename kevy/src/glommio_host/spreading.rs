@@ -1,4 +1,4 @@
-//! The part of a shard's host that measures its load, and carries out what the [adaptation](super::adaptation) has decided.
+//! Measures a shard's load, and moves its connections when the [number of active shards](super::adaptation) changes.
 
 use super::GlommioHost;
 use super::pinning::Demand;
@@ -35,15 +35,16 @@ impl GlommioHost {
         }
     }
 
-    /// As [`Transport::balance`](kevy_node::host::Transport::balance).
+    /// Reports the shard's load, and adds the connections that should migrate to `leaving`. Implements
+    /// [`Transport::balance`](kevy_node::host::Transport::balance).
     #[inline]
     pub(super) fn follow_controller(
         &mut self,
         load: Load,
         leaving: &mut Vec<Slot>,
     ) -> Option<Spread> {
-        // Read the transfer before the active shard count. The controller writes them in the opposite order,
-        // so the target is seen as active.
+        // Read the order to move connections before the active shard count. The controller writes them in the opposite order, so the
+        // target is seen as active.
         let transfer = self.gauge.take_transfer();
         let (active_shards, reason) = self.gauge.report(load, self.network.has_clients());
         let spread = Spread {

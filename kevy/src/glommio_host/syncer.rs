@@ -94,7 +94,8 @@ impl SyncThread {
 }
 
 impl Syncer {
-    /// Starts the thread, unless another shard has. It rings `bell` after each sync of this shard that ends outside of [`Syncer::wait`].
+    /// Starts the thread, unless another shard has. It wakes this shard through `bell` after each of its syncs that ends outside of
+    /// [`Syncer::wait`].
     ///
     /// # Errors
     /// If the thread cannot be spawned.

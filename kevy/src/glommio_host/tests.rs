@@ -1,5 +1,5 @@
-//! Tests the host with a small echo server over real sockets. The line `big <n>` is answered with `n` bytes,
-//! and `quit` with `bye` and a close.
+//! Tests a shard's I/O layer with a small echo server over real sockets. The line `big <n>` is answered with `n` bytes, and `quit` with
+//! `bye` and a close.
 
 use super::listener::ListenAddress;
 use super::mesh::{Doorbell, mesh};

@@ -1,4 +1,4 @@
-//! How a shard's host waits: it polls, pauses or sleeps, and keeps operations on files going meanwhile.
+//! How a shard waits for events: it busy-polls, pauses or sleeps, and keeps its file I/O progressing meanwhile.
 
 use super::disk_thread::DiskThread;
 use super::moderation::Moderation;
@@ -10,7 +10,7 @@ use kevy_node::host::{Event, Storage, WaitLimit};
 use std::io;
 use std::time::{Duration, Instant};
 
-/// How often a busy shard drives glommio's rings at most: each time costs system calls.
+/// The minimum interval at which a busy shard lets glommio submit and reap file I/O, which costs system calls.
 const DISK_INTERVAL: Duration = Duration::from_micros(200);
 /// After a long loop iteration, a shard waits for file I/O for up to 1/N of that iteration's duration.
 const DISK_SHARE: u32 = 16;
@@ -162,7 +162,7 @@ impl GlommioHost {
         Ok((false, now - begin))
     }
 
-    /// Sleeps briefly to let requests accumulate, if recent pauses were productive. Returns whether there is work to do.
+    /// Sleeps briefly to let requests accumulate, if recent pauses have batched enough of them. Returns whether there is work to do.
     fn pause(&mut self, patience: WaitLimit, events: &mut Vec<Event>) -> io::Result<bool> {
         let is_awaited = patience.expects_messages || self.awaits_disk();
         let Some(moderation) = &mut self.moderation else {

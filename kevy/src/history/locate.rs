@@ -9,11 +9,12 @@ use kevy_log::{Opener, at_once};
 use kevy_proto::domain::Contents;
 use std::collections::BTreeMap;
 
-/// One server's history, with the point up to which to replay it.
+/// One server's snapshots and log, with the point up to which to replay it.
 pub(super) struct Located {
     source: Source,
     cut: Cut,
-    /// `--before` named a position in this source. It takes precedence over more advanced ones, which may contain the write to be undone.
+    /// `--before` named a position in this server's log. It is preferred to more up-to-date logs, which may contain the write to be
+    /// undone.
     is_named: bool,
 }
 
@@ -29,7 +30,8 @@ fn scan(source: &mut Source, moment: Moment) -> Timeline {
     timeline
 }
 
-/// Returns the sources that cover `time`, and a description of the time ranges of all sources for error messages.
+/// Returns the servers' logs (sources) that can be restored to `time`, and a description of the time ranges of all sources for error
+/// messages.
 fn covering(sources: Vec<Source>, time: u64) -> Outcome<(Vec<Located>, String)> {
     let (mut located, mut ranges) = (Vec::new(), Vec::new());
     for mut source in sources {
@@ -63,7 +65,7 @@ fn covering(sources: Vec<Source>, time: u64) -> Outcome<(Vec<Located>, String)> 
     Ok((located, show_ranges(ranges)))
 }
 
-/// The last time that any source covers.
+/// The latest time to which any of the `sources` can be restored.
 fn latest(sources: &mut [Source]) -> u64 {
     let end_of = |source: &mut Source| match source.bounds().1 {
         0 | u64::MAX => {

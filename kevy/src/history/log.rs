@@ -51,7 +51,7 @@ impl Log {
         }
     }
 
-    /// Returns whether all files could be read.
+    /// Prints the matching writes. Returns whether all files could be read.
     fn print(&self) -> Outcome<bool> {
         let (mut out, mut is_whole) = (BufWriter::new(io::stdout().lock()), true);
         let times = self.since.unwrap_or(0)..=self.until.unwrap_or(u64::MAX);

@@ -175,7 +175,7 @@ impl Restore {
                     .entries_of(number)
                     .map(move |entry| (number, entry))
             }) {
-                // A hash has no value if all of its fields have expired.
+                // Skip a hash whose fields have all expired, since it has no value to dump.
                 let Some(payload) = Encoded::of(entry, now.0).map(Encoded::into_payload) else {
                     continue;
                 };

@@ -36,7 +36,7 @@ pub(super) fn tracks(directory: &Path) -> io::Result<Vec<String>> {
     Ok(names)
 }
 
-/// The history of one server.
+/// The snapshots and log segments of one server, from which its data can be restored.
 pub(super) struct Source {
     /// The prefix of this source's positions in `kevy log`: empty for a data directory, or `<subdirectory>:` in a backup.
     pub(super) prefix: String,

@@ -2,7 +2,7 @@
 
 use jiff::{SignedDuration, Span, SpanRelativeTo, Timestamp};
 
-/// Stands for the end of the history.
+/// The value of `latest`, which stands for the newest restorable time.
 pub(super) const LATEST: u64 = u64::MAX;
 
 pub(super) fn now() -> u64 {

@@ -1,4 +1,4 @@
-//! The part of `kevy check` that reads the history.
+//! The part of `kevy check` that verifies the files kept for point-in-time recovery.
 
 use super::Outcome;
 use super::source::{Source, show_ranges};

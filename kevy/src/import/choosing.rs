@@ -60,7 +60,8 @@ pub(crate) fn load_at_start(
     let (keyspaces, mut libraries) =
         block_on(load_with_libraries(&mut FileDisk::new(path), &opener))
             .map_err(|fault| refusal(fault.to_string()))?;
-    // A resync checkpoint refers to this log's files. If there is one, the next save must move both away instead of deleting the log.
+    // An interrupted resync leaves `kevy.checkpoint`, which refers to this log's files. Then the next save must move both away instead of
+    // deleting the log.
     if !path
         .join(CHECKPOINT_FILE)
         .metadata()

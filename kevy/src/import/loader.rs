@@ -33,7 +33,7 @@ const NOT_KEPT: [&[u8]; 5] = [
     b"XIDMPRECORD",
 ];
 
-/// Fills a keyspace.
+/// Loads RDB and AOF files into a keyspace.
 pub(super) struct Loader {
     keyspace: Keyspace,
     effects: Effects,
@@ -44,7 +44,7 @@ pub(super) struct Loader {
     chosen: Option<u64>,
     /// The database that the next keys and requests belong to.
     current: u64,
-    /// See [`newer::limits_entries_read`].
+    /// Whether the Redis version that wrote the file caps the `ENTRIESREAD` of `XGROUP`. See [`newer::limits_entries_read`].
     limits_entries_read: bool,
     report: Report,
     libraries: LibrarySet,
@@ -93,7 +93,8 @@ impl Loader {
         }
     }
 
-    /// Streams keys to `placing` while they are read. That is possible only for an RDB file that no AOF commands follow.
+    /// Streams keys to the data directory through `placing` while they are read. That is possible only for an RDB file that no AOF
+    /// commands follow.
     pub(super) fn place_in(mut self, placing: Placing) -> Self {
         self.placing = Some(placing);
         self
@@ -431,7 +432,7 @@ impl Loader {
     }
 }
 
-/// What was loaded.
+/// The result of loading Redis's files.
 pub(super) struct Loaded {
     /// Keys that were not written yet.
     pub(super) keyspace: Keyspace,

@@ -280,7 +280,7 @@ fn a_request_that_cannot_be_replayed_is_named_in_the_error() {
 }
 
 #[test]
-fn a_skipped_key_stays_tracked_through_later_requests() {
+fn a_key_of_an_unsupported_type_stays_skipped_through_later_aof_commands() {
     let bytes = requests(&[
         "SET replaced 1",
         "ARSET a 0 x",

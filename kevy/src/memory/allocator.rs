@@ -234,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn the_arena_begins_where_a_mapping_does() {
+    fn the_mimalloc_arena_starts_at_the_start_of_a_memory_mapping() {
         let start = format!("{:x}-", arena_start().unwrap().addr());
         let maps = std::fs::read_to_string("/proc/self/maps").unwrap();
         assert!(

@@ -1,4 +1,4 @@
-//! Stores each shard's latest report, and derives the results of the HTTP health checks from them.
+//! Stores each shard's latest status report, and derives the results of the HTTP health checks from them.
 
 use kevy_node::reporting::{Durations, Health, Receiver};
 use kevy_proto::ids::ShardId;
@@ -27,7 +27,7 @@ pub(super) struct ShardReports {
     pub(super) durations: Arc<Vec<Durations>>,
 }
 
-/// The reports at one moment.
+/// A copy of all shards' latest status reports.
 pub(super) struct State {
     pub(super) reports: Reports,
     now: Instant,

@@ -13,7 +13,7 @@ pub(crate) struct Plan {
     /// How many cores the process can use at once. A container's CPU quota makes this less than the usable cores.
     parallelism: usize,
     shards: usize,
-    /// `assumed-cores`; 0 if it is not set.
+    /// The setting `assumed-cores`; 0 if it is not set.
     assumed_cores: usize,
     /// The cores claimed for the first shards, in shard order. Any remaining shards are not pinned.
     cores: Vec<(usize, Claim)>,
@@ -59,7 +59,7 @@ impl Plan {
     /// Claims a free core for each shard, with socket names that begin with `prefix`. Returns false if shards would share cores anyway.
     fn pin(&mut self, offset: usize, prefix: &str) -> bool {
         let count = self.usable.len();
-        // Under a quota many containers share the cores, and they do not see each other's claims.
+        // Do not pin shards under a CPU quota, where many containers share the cores, and they do not see each other's claims.
         if self.shards > count || self.parallelism < count {
             return false;
         }
@@ -79,7 +79,7 @@ impl Plan {
         (&self.usable, self.parallelism)
     }
 
-    /// Whether there are enough cores for shards to poll.
+    /// Whether there are enough cores for shards to busy-poll before they sleep.
     pub(crate) fn may_spin(&self) -> bool {
         self.shards <= self.parallelism
     }
@@ -190,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn under_a_quota_no_shard_is_pinned() {
+    fn under_a_cpu_quota_no_shard_is_pinned_to_a_core() {
         let plan = plan("quota", (&[0, 1, 2, 3], 2), 2, 0);
         assert!(cores(&plan).is_empty() && plan.may_spin());
     }

@@ -38,7 +38,7 @@ impl ServerDirectory {
         let mut lock = self.lock.lock().unwrap_or_else(PoisonError::into_inner);
         if lock.is_none() {
             *lock = Some(data_directory::lock(&self.path)?);
-            // Remove a spool file that a crash may have left. If that fails, the next full sync removes it.
+            // Remove the temporary file of a full sync that a crash may have left. If that fails, the next full sync removes it.
             let _ = fs::remove_file(self.path.join(kevy_node::replication::SPOOL_FILE));
         }
         Ok(())

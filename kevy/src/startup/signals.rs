@@ -84,7 +84,7 @@ fn start_thread() -> io::Result<()> {
     Ok(())
 }
 
-/// Whether a signal's shutdown is in progress. Only shard 0 is checked, because `SHUTDOWN ABORT` clears only its flag.
+/// Whether a shutdown started by a signal is in progress. Only shard 0 is checked, because `SHUTDOWN ABORT` clears only its flag.
 fn is_signalled(doorbells: &[Doorbell]) -> bool {
     doorbells.first().is_some_and(Doorbell::is_signalled)
 }

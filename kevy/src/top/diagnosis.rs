@@ -39,7 +39,7 @@ pub(super) struct Server {
     pub(super) unreplicated_files: Option<String>,
     /// The directory to which the last full sync moved local data that the primary lacked.
     pub(super) copy_set_aside: Option<String>,
-    /// How many damaged files the scrub has found since the start.
+    /// How many damaged files the background checksum scan has found since the start.
     pub(super) damaged_files: Option<u64>,
     /// The earliest time that `kevy restore` can reach, in Unix seconds.
     pub(super) history_oldest_time: Option<u64>,

@@ -36,7 +36,7 @@ pub(super) fn complete_copies(answers: &Answers, group_id: Option<&str>, prefix:
     }
 }
 
-/// Whether an open scope has fewer connected followers and replicas than `min-replicas-to-write`.
+/// Whether a scope with a serving writer has fewer connected followers and replicas than `min-replicas-to-write`.
 pub(super) fn lacks_replicas(answers: &Answers, scope: &Scope) -> bool {
     let lacks = |(sample, details): &(Sample, Details)| {
         let info = sample.info.as_ref().ok()?;
@@ -85,7 +85,7 @@ pub(super) fn problems_of_member((sample, details): &(Sample, Details)) -> Vec<P
     let number = |field| info.number(field).unwrap_or(0.0);
     let (limit, followed) = (number("maxmemory"), number("scopes_standby_memory"));
     let needed = number("used_memory") - number("mem_not_counted_for_evict") + followed;
-    // A server used as a cache is always at `maxmemory`, so warn only if the followed scopes exceed 1 % of the limit.
+    // A server used as a cache is always at `maxmemory`, so warn only if the scopes that it replicates exceed 1 % of the limit.
     if limit > 0.0 && needed > limit && followed > limit / 100.0 {
         let [needed, limit] = [needed, limit].map(|bytes| size(Some(bytes)));
         add(
@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_member_is_reported_only_if_followed_scopes_exceed_one_percent_of_maxmemory() {
+    fn a_member_at_maxmemory_is_reported_only_if_replicated_scopes_exceed_one_percent_of_it() {
         for (followed, count) in [(10, 0), (11, 1)] {
             let info =
                 format!("maxmemory:1000\nused_memory:1000\nscopes_standby_memory:{followed}");

@@ -24,9 +24,9 @@ use kevy_proto::time::Instant;
 pub(super) struct CatchingUp {
     since: Instant,
     step: Step,
-    /// When the step last changed or advanced.
+    /// When the catch-up last made progress. Its timeout counts from then.
     progress_at: Instant,
-    /// The members from which a fetch has made no progress.
+    /// The members that the winner no longer fetches from, because a fetch from them stalled.
     skipped: BTreeSet<usize>,
     /// The `(key prefix, member index)` pairs whose keys have already been fetched and merged.
     merged: BTreeSet<(Stem, usize)>,
@@ -73,8 +73,8 @@ struct Report {
     is_trusted: bool,
 }
 
-/// Whether a member's data may be fetched. An untrusted member may hold another group's data, which can be detected
-/// only by checking its history against an in-sync set.
+/// Whether a member's data may be fetched. An untrusted member (one that may have lost writes) may hold another group's data, which can be
+/// detected only by checking its history against an in-sync set.
 pub(super) fn is_usable(peers: &Peers, status: &Status) -> bool {
     status.ballot.is_trusted || peers.has_in_sync_sets()
 }
@@ -112,7 +112,7 @@ impl Domain {
         self.survey(peers, stem, None).err()
     }
 
-    /// The key regions, split at every prefix that any member knows.
+    /// All key prefixes for which this member or a peer tracks a separate replication state.
     pub fn regions(&self) -> BTreeSet<&Stem> {
         let others = self
             .heard
@@ -132,7 +132,7 @@ impl Domain {
         }
     }
 
-    /// Notes that the keys of the current [`Purpose::Merge`] have arrived.
+    /// Records that the current fetch ([`Purpose::Merge`]) has added another member's keys, so that it is not repeated.
     pub fn note_merged(&mut self) {
         if let Role::CatchingUp(state) = &mut self.role
             && let Step::Fetching(fetch) = core::mem::replace(&mut state.step, Step::Waiting)

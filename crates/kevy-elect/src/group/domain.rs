@@ -26,10 +26,10 @@ pub struct Domain {
     shape: Shape,
     pub(super) role: Role,
     pub(super) ballot: Ballot,
-    /// The term and vote on disk. Only this durable ballot is announced to other members.
+    /// The term and vote on disk. Only these durable values are announced to other members.
     pub(super) durable: Option<Ballot>,
     pub(super) local: Local,
-    /// The last status of each member.
+    /// The election status in each member's last heartbeat.
     pub(super) heard: Vec<Option<Heard>>,
     /// The last known leader, and the promise to vote for nobody else for a time. The promise holds even after the leader's term ends.
     pub(super) leader: Option<Leader>,
@@ -37,7 +37,7 @@ pub struct Domain {
     pub(super) lease: Lease,
     /// This member does not stand for election before this time.
     pub(super) backoff_until: Instant,
-    /// The writer's position that this member must reach to be caught up, and a time before the writer reported it.
+    /// The writer's replication position that this member must reach to be caught up, and a lower bound on when the writer reported it.
     pub(super) goal: Option<(Position, Instant)>,
     /// This member durably has all writes made before this time.
     pub(super) caught_up_at: Option<Instant>,
@@ -58,7 +58,7 @@ pub(super) enum Role {
     },
     Candidate(Candidate),
     CatchingUp(CatchingUp),
-    /// The member has won and caught up, and the host is logging the first record of the new term.
+    /// The member has won and caught up, and the server is logging the first entry of the new term.
     Opening,
     Writer(Writer),
     /// Writes are stopped while the successor receives the last of them.
@@ -71,22 +71,22 @@ impl Role {
     };
 }
 
-/// The local replication state and preferences that the host reports to the election.
+/// The local replication state and preferences that the host (a server or an embedded store) reports to the election.
 #[derive(Clone, Debug, Hash)]
 pub struct Local {
     /// The state of the local data, by key prefix. The positions cover every write that this member has acknowledged.
     pub copies: Regions<Copy>,
-    /// A position that survives a power loss.
+    /// The replication position up to which the local data survives a power loss.
     pub synced: Option<Position>,
-    /// The host's preferences for the election.
+    /// The local settings that affect the election, such as this member's priority as a candidate.
     pub preferences: Preferences,
-    /// This member must not stand for election, not even as a successor.
+    /// This member must not stand for election, not even as the target of a hand-over.
     pub is_withdrawn: bool,
     /// The term whose lease a thread of the host may still rely on. Resigning that term is not announced while this is set.
     pub lease_in_use: Option<u64>,
 }
 
-/// What the host has to do with the keys of a domain.
+/// What the election requires the server to do with the keys that it governs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Duty<'a> {
     /// Do not change the keys, and send them to the election winner if it asks.
@@ -184,7 +184,7 @@ impl Domain {
         }
     }
 
-    /// The value that identifies which keys belong to this domain.
+    /// A checksum of the key prefixes that this election governs. Members vote for each other only if theirs are equal.
     pub fn shape(&self) -> Shape {
         self.shape
     }
@@ -209,14 +209,14 @@ impl Domain {
         self.ballot.in_sync.outer().as_ref()
     }
 
-    /// The ballot, if it has to be stored.
+    /// The term and vote, if they have changed and must be written to disk.
     pub fn unsaved(&self) -> Option<&Ballot> {
         Some(&self.ballot).filter(|ballot| {
             !matches!(self.role, Role::Recovering) && self.durable() != Some(*ballot)
         })
     }
 
-    /// Notes that `ballot` is durable.
+    /// Records that the term and vote in `ballot` have reached the disk.
     ///
     /// # Panics
     /// If its term is older than that of the last stored ballot.
@@ -230,12 +230,12 @@ impl Domain {
         }
     }
 
-    /// The local state that the host last reported.
+    /// The replication state and preferences that the server last reported to the election.
     pub fn local(&self) -> &Local {
         &self.local
     }
 
-    /// The state that the host reports, for the host to update.
+    /// The local replication state and preferences, for the server to update.
     pub fn local_mut(&mut self) -> &mut Local {
         &mut self.local
     }
@@ -260,11 +260,11 @@ impl Domain {
         matches!(self.role(), RoleName::Elected | RoleName::Writer)
     }
 
-    /// What the host has to do now.
+    /// What the server must do with the keys in this member's current role: wait, replicate, fetch or write.
     pub fn duty(&self) -> Duty<'_> {
         match &self.role {
             Role::Recovering | Role::Candidate(_) => Duty::Wait,
-            // Following before the term is durable would let a crash take this member back to an earlier writer.
+            // Replicate only once the term is on disk. Otherwise a crash could take this member back to the writer of an earlier term.
             Role::Follower { .. } => match self.current_leader() {
                 Some(leader) if leader.is_open && self.is_term_durable() => {
                     Duty::Follow(leader.index)
@@ -292,7 +292,7 @@ impl Domain {
         self.caught_up_at
     }
 
-    /// The next event for the log.
+    /// Removes and returns the next election event to log.
     pub fn poll_event(&mut self) -> Option<Event> {
         self.events.pop_front()
     }
@@ -393,7 +393,7 @@ impl Domain {
         } else {
             self.durable()
         };
-        // The role and the lease promise belong to the current term, which must not be announced until it is durable.
+        // The role and the promise to vote for nobody else belong to the current term, which must not be announced until it is durable.
         let is_current = is_hasty || self.is_term_durable();
         Status {
             role: match ballot {

@@ -8,13 +8,13 @@ use kevy_proto::election::Vote;
 use kevy_proto::lease::{Contact, Promise, Quorum};
 use kevy_proto::time::Instant;
 
-/// The last status of another member.
+/// The election status in another member's last heartbeat.
 #[derive(Clone, Debug, Hash)]
 pub(super) struct Heard {
     pub(super) status: Status,
-    /// The status was sent after this time.
+    /// A lower bound on the time at which the heartbeat was sent.
     pub(super) sent_after: Option<Instant>,
-    /// The sender's `scopes` setting assigns the same keys to this domain. Otherwise the status was derived from its overlapping domains.
+    /// The sender's `scopes` setting assigns the same keys to this scope. Otherwise the status was derived from its overlapping scopes.
     pub(super) is_same_shape: bool,
 }
 
@@ -31,7 +31,7 @@ pub(super) struct Leader {
 }
 
 impl Domain {
-    /// The last status of a member, if it is up and assigns the same keys to this domain.
+    /// A member's last election status, if it is up and its `scopes` setting assigns the same keys to this scope.
     pub fn status_of(&self, peers: &Peers, index: usize) -> Option<&Status> {
         let heard = self.heard[index]
             .as_ref()
@@ -64,7 +64,8 @@ impl Domain {
             .filter(|leader| leader.term == self.term() && leader.term > self.resignation.term)
     }
 
-    /// Handles the status of a member whose domain has the same keys. Returns whether it needs an immediate heartbeat in reply.
+    /// Handles the election status of a member that assigns the same keys to this scope. Returns whether it needs an immediate heartbeat
+    /// in reply.
     pub(super) fn hear(
         &mut self,
         peers: &Peers,
@@ -133,7 +134,7 @@ impl Domain {
                 .ballot
                 .in_sync
                 .zip(theirs, |own, other| own.max(other).clone());
-            // An in-sync set proves that its term had a winner, perhaps under another scope table.
+            // Only an election winner creates an in-sync set, so the set's term had a winner, perhaps under another `scopes` setting.
             let newest = self
                 .ballot
                 .in_sync
@@ -223,7 +224,7 @@ impl Domain {
         self.renew_lease(peers);
     }
 
-    /// The newest resignation that this member knows.
+    /// The newest term whose leader is known to have resigned, with its chosen successor.
     pub fn resignation(&self) -> Resignation {
         self.resignation
     }
@@ -240,10 +241,10 @@ impl Domain {
         }
     }
 
-    /// Marks this member as trusted. The caller has verified that its positions cover every write that it has acknowledged.
+    /// Lets elections rely on this member's data again. The caller must have verified that it has every write that it acknowledged.
     pub fn trust(&mut self) {
         if matches!(self.role, Role::Follower { .. }) && !self.ballot.is_trusted {
-            // This member may have voted in this term, on another disk.
+            // This member may have voted in this term before it lost its disk, so it must not vote in it again.
             (self.ballot.is_trusted, self.ballot.vote) = (true, Vote::Unknown);
         }
     }

@@ -9,8 +9,8 @@
 //!
 //! A [`Group`] has the heartbeats and the failure detector, and a [`Domain`] for each set of keys. It knows nothing of sockets,
 //! files or keys. Its host
-//! * reports its copies with [`Domain::local_mut`], and calls [`Group::advance`] after any input and at [`Group::deadline`];
-//! * stores each [`Domain::unsaved`] ballot, but only once it neither writes nor follows in an earlier term;
+//! * reports its replication state with [`Domain::local_mut`], and calls [`Group::advance`] after any input and at [`Group::deadline`];
+//! * stores the term and vote from [`Domain::unsaved`], but only once it neither writes nor follows in an earlier term;
 //! * sends what [`Group::poll_heartbeat`] returns, and does what [`Domain::duty`] says;
 //! * reads the clock and asks [`Domain::may_acknowledge`] before each reply to a write.
 //!
@@ -43,7 +43,7 @@ pub struct Config {
     pub members: Vec<NodeId>,
     /// This member's index in `members`.
     pub own: usize,
-    /// The key prefix of each domain. The empty prefix stands for the keys outside any scope.
+    /// The key prefix of each scope, which has its own election. The empty prefix stands for the keys outside any scope.
     pub stems: Vec<Stem>,
     /// The replication port, set in a group without scopes. Writes then wait for a number of members, and an election winner catches up
     /// with a majority. With scopes, writes wait for an in-sync set, and a winner catches up with any one member of it.
@@ -54,7 +54,7 @@ pub struct Config {
     pub mutation: Mutation,
 }
 
-/// One member's view of its group.
+/// One member's election state: the heartbeats, the failure detector, and one election for each scope.
 #[derive(Clone, Debug, Hash)]
 pub struct Group {
     peers: Peers,
@@ -86,17 +86,17 @@ impl Group {
         }
     }
 
-    /// The state of the other members, which all domains share.
+    /// The state of the other members, which the elections of all scopes share.
     pub fn peers(&self) -> &Peers {
         &self.peers
     }
 
-    /// The domains, in the order of [`Config::stems`].
+    /// The election state of each scope, in the order of [`Config::stems`].
     pub fn domains(&self) -> &[Domain] {
         &self.domains
     }
 
-    /// A domain for the host to update, with the shared state that its methods need.
+    /// One scope's election state for the caller to update, with the state of the peers that its methods need.
     pub fn domain_mut(&mut self, index: usize) -> (&mut Domain, &Peers) {
         (&mut self.domains[index], &self.peers)
     }
@@ -139,7 +139,7 @@ impl Group {
             } else {
                 index_of_shape(&theirs, &stems[index], domain.shape())
             };
-            // Votes count only among members whose domain has the same keys, so that each key has one majority at most.
+            // Votes count only among members that assign the same keys to the scope, so that each key has one majority at most.
             if let Some(same) = same.filter(|_| is_same_mode) {
                 if domain.hear(
                     &self.peers,
@@ -155,8 +155,8 @@ impl Group {
         }
     }
 
-    /// Extends liveness and leases by the keep-alive pings exchanged with member `from`. Before calling any method with
-    /// a clock reading, the host must pass in all contacts from before that reading.
+    /// Extends liveness and leases by the keep-alive pings exchanged with member `from`. Before calling any method with a clock reading,
+    /// the caller must pass in all pings from before that reading.
     pub fn handle_contact(&mut self, from: usize, contact: &Contact) {
         self.peers.extend(from, contact);
         self.domains
@@ -189,12 +189,12 @@ impl Group {
             .fold(self.peers.heartbeats.next_round(), Instant::min)
     }
 
-    /// Sends all members a heartbeat ahead of the next round.
+    /// Sends all members a heartbeat without waiting for the heartbeat interval.
     pub fn notify_all(&mut self) {
         self.peers.notify_all();
     }
 
-    /// Sends all members a heartbeat, in a round that began no earlier than `since`.
+    /// Sends all members a heartbeat whose round began no earlier than `since`, so that a reply proves its sender was alive after that.
     pub fn probe(&mut self, since: Instant, now: Instant) {
         let (rounds, interval) = (
             self.peers.heartbeats.rounds(),
@@ -225,7 +225,7 @@ fn is_well_formed(heartbeat: &Heartbeat) -> bool {
         .all(|status| status.copies.stem() == status.ballot.in_sync.stem())
 }
 
-/// The index in `stems` of the domain that covers exactly the keys identified by `stem` and `shape`.
+/// The index in the prefix list `stems` of the scope with the prefix `stem`, if the checksum of its key set equals `shape`.
 fn index_of_shape(stems: &[Stem], stem: &Stem, shape: Shape) -> Option<usize> {
     stems
         .iter()
@@ -233,7 +233,7 @@ fn index_of_shape(stems: &[Stem], stem: &Stem, shape: Shape) -> Option<usize> {
         .filter(|_| Shape::of(stem, stems) == shape)
 }
 
-/// Derives a status for the local domain at `index` from the statuses of a member with a different `scopes` setting.
+/// Derives an election status for the local scope at `index` from the statuses of a member with a different `scopes` setting.
 fn translate(theirs: &[Status], stems: &[Stem], index: usize) -> Option<Status> {
     let outer = &theirs[enclosing(
         theirs.iter().map(|status| status.copies.stem()),

@@ -28,7 +28,7 @@ pub struct Peers {
 #[derive(Clone, Debug, Hash)]
 struct Peer {
     liveness: Liveness,
-    /// The member's last heartbeat round, which is echoed to it.
+    /// The sequence number of the member's last heartbeat. Heartbeats to that member echo it as an acknowledgement.
     round: Option<u64>,
     stream_port: Option<u16>,
     /// The peer's term, if it is the primary of a group without scopes.
@@ -181,7 +181,8 @@ impl Peers {
         self.config.mutation.is(mutation)
     }
 
-    /// Records a heartbeat. If it echoes a round that this process sent, returns that round's time: the heartbeat was sent later.
+    /// Records a heartbeat. If it acknowledges one that this process sent, returns the send time of ours, which precedes that of the
+    /// peer's.
     pub(super) fn hear(
         &mut self,
         from: usize,
@@ -191,7 +192,7 @@ impl Peers {
         self.now = self.now.max(now);
         let peer = &mut self.all[from];
         peer.liveness.hear(now);
-        // Reply at once to a member that has just started, so that it need not wait a heartbeat interval for its first echo.
+        // Reply at once to a member that has just started, so that it need not wait a heartbeat interval for its first acknowledgement.
         peer.is_heartbeat_due |=
             peer.round.replace(heartbeat.round).is_none() || heartbeat.echo.is_none();
         (peer.stream_port, peer.is_unhealthy) = (heartbeat.stream_port, heartbeat.is_unhealthy);

@@ -25,8 +25,7 @@ impl Domain {
         self.may_vote(peers, self.term().saturating_add(1))
     }
 
-    /// Whether this member may vote in `term`, which requires that no lease still depends on its
-    /// promise.
+    /// Whether this member may vote in `term`, which requires that no lease still depends on its promise to vote for nobody else.
     fn may_vote(&self, peers: &Peers, term: u64) -> bool {
         let resigned = self.resignation.term;
         let is_bound = self
@@ -35,7 +34,8 @@ impl Domain {
         // A restart forgets promises not to vote. They all expire within `down_after`, and are void if the last leader resigned.
         let may_be_bound = peers.heartbeats.is_starting(peers.now)
             && (resigned == 0 || resigned < term.saturating_sub(1));
-        // Without in-sync sets, a winner must catch up with a majority that has lost no data, so an untrusted member's vote is useless.
+        // Without in-sync sets, a winner must catch up with a majority that has lost no data, so the vote of a member that may have lost
+        // data is useless.
         let counts = self.ballot.is_trusted || peers.has_in_sync_sets();
         matches!(self.role, Role::Follower { .. } | Role::Candidate(_))
             && counts
@@ -186,7 +186,8 @@ impl Domain {
         if self.stands_at(peers).is_none_or(|at| peers.now < at) {
             return;
         }
-        // Data may carry a higher term than any ballot, as when a group gets its first scope. The new term must exceed those too.
+        // Data may carry a higher term than any member's election state, as when a group gets its first scope. The new term must exceed
+        // those too.
         let others = peers
             .others()
             .filter_map(|index| self.status_of(peers, index));

@@ -27,7 +27,7 @@ impl Writer {
 }
 
 impl Domain {
-    /// Ends the catch-up.
+    /// Ends an election winner's catch-up. The caller must next log the first entry of the new term.
     ///
     /// # Panics
     /// Unless the duty is [`Duty::Ready`].
@@ -154,7 +154,7 @@ impl Domain {
         }
     }
 
-    /// Begins a hand-over: the host stops writes and waits until the successor has them all. Returns false unless this is the writer.
+    /// Begins a hand-over: the caller must stop writes and wait until the successor has them all. Returns false unless this is the writer.
     pub fn begin_handover(&mut self, successor: Successor) -> bool {
         if let (RoleName::Writer, Role::Writer(writer)) = (self.role(), &self.role) {
             self.role = Role::HandingOver(writer.clone(), successor);

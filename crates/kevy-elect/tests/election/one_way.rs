@@ -1,4 +1,4 @@
-//! A firewall may let a member's heartbeats out, and none in.
+//! Tests elections when a firewall lets a member's heartbeats out, but none in.
 
 use crate::cluster::id;
 use kevy_elect::group::{Config, Duty, Group};

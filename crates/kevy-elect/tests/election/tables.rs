@@ -10,14 +10,14 @@ const ONE: &[&str] = &[""];
 const TWO: &[&str] = &["", "p:"];
 const ALL: &[usize] = &[0, 1, 2];
 
-/// Three members that do not replicate. Only member `i` stands for election in domain `i`.
+/// Three members that do not replicate. Only member `i` stands for election in scope `i`.
 struct Members {
     groups: Vec<Group>,
     now: Instant,
     mutation: Mutation,
     /// Each fetch as `(fetching member, key prefix, source member)`.
     fetches: Vec<(usize, Stem, usize)>,
-    /// Whether a winner that is ready begins to write.
+    /// Whether an election winner starts accepting writes once it has caught up.
     opens: bool,
 }
 
@@ -134,7 +134,7 @@ impl Members {
 }
 
 #[test]
-fn a_new_prefix_is_fetched_from_its_former_writer_in_a_later_term() {
+fn a_new_scope_fetches_its_keys_from_their_former_writer_and_starts_a_later_term() {
     let mut members = Members::formed(ONE, Mutation::None);
     let term = members.domain(0).term();
     members.restart(ALL, TWO);

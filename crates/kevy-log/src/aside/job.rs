@@ -1,4 +1,4 @@
-//! Runs [`set_checkpoint_aside`] without blocking the event loop, by passing each file operation to the host.
+//! Moves the files that a full sync replaced ([`set_checkpoint_aside`]) without blocking the event loop. The caller performs the I/O.
 
 use super::{AsideReason, set_checkpoint_aside};
 use crate::{
@@ -25,7 +25,7 @@ pub struct AsideJob {
     retry_at: Option<Instant>,
 }
 
-/// The `Disk` that the job uses. It passes each operation to the host.
+/// A `Disk` that does no I/O itself, but queues each operation for the job's caller to perform.
 #[derive(Clone, Default)]
 struct Relay(Rc<RefCell<Exchange>>);
 
@@ -48,7 +48,7 @@ impl Disk for Relay {
 }
 
 impl AsideJob {
-    /// Starts moving the old files that the checkpoint lists. No manifest may still list any of them.
+    /// Starts moving the old files that the checkpoint lists to `kevy.replaced.*`. No manifest may still list any of them.
     pub fn new(layout: Layout, reason: AsideReason, unix_ms: i64) -> Self {
         let relay = Relay::default();
         let mut disk = relay.clone();

@@ -16,7 +16,7 @@ use crate::{Disk, DiskAction};
 use kevy_proto::replication::Position;
 
 const TITLE: &str = "kevy backlog 1";
-/// Reads all of the file: the limits on segments and seek points keep it shorter than this.
+/// The operation that reads a whole `.backlog` file. The limits on the size of the index keep the file below this length.
 pub(crate) const READ: DiskAction = DiskAction::Read {
     offset: 0,
     length: 1024 * 1024,

@@ -17,7 +17,7 @@ pub use reader::BacklogReader;
 use kevy_proto::replication::Position;
 use std::collections::VecDeque;
 
-/// The number of intervals into which the seek points divide the backlog. A reader skips at most one to find its first entry.
+/// The backlog's index has about this many evenly spaced seek points. A read scans at most one interval to find its first entry.
 const STRETCHES: u64 = 256;
 /// The maximum number of superseded segments to keep. Every startup and snapshot begins a segment, so segments can be tiny.
 const MOST_SUPERSEDED_SEGMENTS: u64 = 4096;
@@ -84,7 +84,8 @@ impl Index {
         self.state = is_indexed.then(|| position.clone());
     }
 
-    /// Offers `position`, a frame boundary between two entries, as a seek point. Returns whether it was added.
+    /// Adds `position`, a frame boundary between two entries, to the index if it is far enough from the last seek point. Returns whether
+    /// it did.
     #[inline]
     pub(crate) fn note_boundary(&mut self, position: u64) -> bool {
         let Some((state, limit_bytes)) = self.state.as_ref().zip(self.limit_bytes) else {
@@ -151,7 +152,7 @@ impl Index {
         }
     }
 
-    /// Limits the number of segments before `first_live`.
+    /// Shortens the backlog so that it needs a bounded number of segments before `first_live`, the first segment after the snapshot.
     pub(crate) fn limit_superseded(&mut self, first_live: u64) {
         self.forget_before_segment(first_live.saturating_sub(MOST_SUPERSEDED_SEGMENTS));
     }

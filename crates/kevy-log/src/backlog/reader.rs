@@ -20,7 +20,7 @@ pub struct BacklogReader {
     /// The bytes read from `next` on and not decoded yet.
     bytes: BytesMut,
     joiner: Joiner,
-    /// The next entry's position in each scope, from the `Note::Records` logged before it.
+    /// The next entry's replication position in each scope, from the metadata entry (`Note::Records`) logged before it.
     records: Vec<(Shape, Position)>,
     /// The file and the length of the last read.
     asked: (Arc<str>, usize),
@@ -51,7 +51,7 @@ impl BacklogReader {
         let position = self.unread();
         let (segment, end) = index.segment_at(position)?;
         if position == segment.start {
-            // Drop scope positions read from the previous segment: a crash may have lost the entry that they describe.
+            // Drop the scopes' replication positions read from the previous segment: a crash may have lost the entry that they describe.
             self.records.clear();
         }
         self.end = end.unwrap_or(journal.written());
@@ -82,7 +82,7 @@ impl BacklogReader {
         self.handle_noted(result, |offset, _, entry| take(offset, entry))
     }
 
-    /// As [`BacklogReader::handle`], but also passes the scope positions of each entry.
+    /// As [`BacklogReader::handle`], but also passes each entry's replication position in the scopes that it changed.
     ///
     /// # Errors
     /// As for [`BacklogReader::handle`].
@@ -149,7 +149,7 @@ impl BacklogReader {
         Ok(())
     }
 
-    /// The stream payload of a log entry, or of the split entry that it completes.
+    /// The bytes to send to a replica for a log entry. For the last fragment of a split entry, they are the whole reassembled entry.
     fn payload_of(&mut self, entry: &Entry<'_>) -> Result<Option<Bytes>, &'static str> {
         match entry {
             Entry::Effects(requests) => {

@@ -318,7 +318,7 @@ fn a_rollback_removes_the_entries_of_an_unfinished_full_sync_from_the_backlog() 
         node.write(10);
         node.snapshot();
     }
-    // The full sync may move the checkpoint's segment to `kevy.replaced.*`, so the backlog begins after that segment.
+    // The full sync may move the segment written before it to `kevy.replaced.*`, so the backlog begins after that segment.
     assert!(node.verified_range().unwrap().0 > 110);
     let mut node = node.restarted();
     assert_eq!(node.verified_range(), Some((21, 40)));

@@ -16,7 +16,7 @@ use kevy_engine::Keyspace;
 /// After this many keys, read or written, the progress is logged.
 const KEYS_PER_REPORT: usize = 250_000;
 
-/// Rewrites the keys of the layout `old` as a new generation of files, with `opener.shards` logs.
+/// Rewrites the data in the files of `old` as a new set of files, with `opener.shards` logs.
 pub(super) async fn convert(
     disk: &mut impl Disk,
     old: Layout,
@@ -43,7 +43,8 @@ pub(super) async fn convert(
         Ok(keys) => keys,
         Err(fault) => return Err(give_up(disk, old, fault).await),
     };
-    // An earlier release needs the old layout to open the old files. The converted data does not depend on it.
+    // Keep a copy of the old `kevy.layout`, which an earlier release needs to open the old files. The converted data does not depend on
+    // it.
     let name = format!("{LAYOUT_FILE}.premigration.{}", opener.now.unix.0);
     if let Err(fault) = replace(disk, &name, old.to_string()).await {
         tracing::warn!("Cannot keep a copy of the old layout: {fault}");

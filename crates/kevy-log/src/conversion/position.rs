@@ -26,7 +26,8 @@ fn add_up(shards: &[Position]) -> Option<Position> {
         .map(|shard| &shard.history)
         .filter(|history| shards.iter().all(|shard| leads_through(history, shard)))
         .max_by_key(|history| (history.tip().map(|tip| tip.epoch), history.branches().len()))?;
-    // A shard that lacks a branch wrote nothing in it, so on that shard the branch starts where the next one does.
+    // A shard that lacks a history branch (one primary's run of writes) wrote nothing in it, so on that shard the branch starts where the
+    // next one does.
     let mut starts: Vec<u64> = shards.iter().map(|shard| shard.offset).collect();
     let mut branches = Vec::new();
     for branch in newest.branches().iter().rev() {
@@ -64,7 +65,8 @@ fn find(history: &History, id: HistoryId) -> Option<&Branch> {
     history.branches().iter().find(|branch| branch.id == id)
 }
 
-/// Whether `history` contains the branch that wrote the shard's last entry, or any later branch of that shard.
+/// Whether `history` contains the branch (one primary's run of writes) that wrote the shard's last entry, or any later branch of that
+/// shard.
 fn leads_through(history: &History, shard: &Position) -> bool {
     let branches = shard.history.branches();
     let last_written = branches
@@ -151,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn merging_preserves_doubtful_missing_and_empty_positions() {
+    fn merging_preserves_unknown_missing_and_empty_replication_positions() {
         let (known, doubtful) = (at(5, &[(1, 0)]), Position::doubtful());
         assert_eq!(merged([known.clone(), doubtful.clone()]), doubtful);
         assert_eq!(merged([known.clone(), at(5, &[(2, 0)])]), doubtful);

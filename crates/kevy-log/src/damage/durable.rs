@@ -1,4 +1,5 @@
-//! Tests that any corruption of durable data is detected: by the scrub at runtime, and at startup after a clean shutdown.
+//! Tests that any corruption of durable data is detected: by the background checksum scan (scrub) at runtime, and at startup after a clean
+//! shutdown.
 
 use super::sample::{FILES, opener, set};
 use super::{inspect, load};

@@ -181,7 +181,7 @@ impl Logs {
         loader
     }
 
-    /// Simulates a start in which only the first `count` shards log where the logs ended.
+    /// Simulates a recovery that is interrupted after the first `count` shards have recorded the end positions of all logs.
     fn restart(&mut self, count: u16) {
         let surveys = [0, 1, 2].map(|shard| self.surveyed(shard).survey().clone());
         let ends: Option<Ends> = crate::survey::short_ends(&surveys);

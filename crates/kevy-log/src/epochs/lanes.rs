@@ -1,7 +1,8 @@
-//! Per-store buffers (*lanes*) in which commits wait to be written to the log.
+//! Per-store buffers (*lanes*) in which committed writes wait to be logged. A *store* is one shard's share of the keyspace.
 //!
-//! Every commit gets an *epoch*, and none gets a lower one than a commit that it depends on. So the commits up to any epoch are a
-//! prefix of the history. At most two epochs are live: the open one, and the one before while it is being closed.
+//! Every commit gets an *epoch*, the number of the batch in which it is logged, and none gets a lower one than a commit that it depends
+//! on. So the commits up to any epoch are a prefix of the history. At most two epochs are live: the open one, and the one before while it
+//! is being closed.
 //!
 //! * A commit on one store reads the open epoch under its lane's lock, while it still holds the store's latch.
 //! * Commits on several stores *pin* the open epoch, which cannot be collected until all of them are in their lanes.
@@ -18,41 +19,41 @@ use kevy_proto::log::{RequestList, Requests};
 use std::sync::PoisonError;
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 
-/// The commit buffers (lanes) of all stores. `N` is extra data that the caller keeps with each lane's effects.
+/// One buffer (lane) per shard for committed writes that are not logged yet. `N` is extra data that the caller keeps with them.
 #[derive(Debug)]
 pub struct Lanes<N = ()> {
-    /// The open epoch. The first is 1.
+    /// The number of the batch (epoch) that new commits join. The first is 1.
     open: CachePadded<AtomicU64>,
-    /// The epoch before the open one has not been collected.
+    /// The previous batch of commits is closed, but has not been taken for logging yet.
     is_closing: AtomicBool,
-    /// The number of outstanding commits that pin each of the two live epochs, indexed by parity.
+    /// For the open and the previous batch, indexed by parity: how many cross-shard commits must still arrive before it can be logged.
     pins: CachePadded<[AtomicU64; 2]>,
     /// The sequence number of the next barrier, which is an effect on several stores, such as `FLUSHALL`.
     barriers: AtomicU64,
-    /// A bit for each lane that may have records, so that collecting costs nothing for idle stores.
+    /// A bit for each shard whose buffer may hold writes, so that collecting a batch skips idle shards.
     listed: Box<[CachePadded<AtomicU64>]>,
     by_store: Box<[CachePadded<Mutex<Lane<N>>>]>,
 }
 
 #[derive(Debug, Default)]
 struct Lane<N> {
-    /// The effects and the caller's extra data for the two live epochs, indexed by parity.
+    /// The buffered writes and the caller's extra data for the open and the previous batch (epoch), indexed by parity.
     epochs: [(Records, N); 2],
     /// Whether this lane's bit in `listed` is set.
     is_listed: bool,
 }
 
-/// The commits of one closed epoch. It keeps its buffers when it is used again.
+/// A closed batch of commits (an epoch), ready to become one log entry. It keeps its buffers when it is reused.
 #[derive(Debug, Default)]
 pub struct Closed {
     epoch: u64,
-    /// Buffers for the stores' commits. The first `used` have records, and the others are empty.
+    /// Buffers for the stores' commits. The first `used` hold writes, and the others are empty.
     stores: Vec<Records>,
     used: usize,
 }
 
 impl<N: Default> Lanes<N> {
-    /// Empty lanes for the given number of stores.
+    /// Creates an empty commit buffer for each of `stores` shards.
     pub fn new(stores: usize) -> Self {
         let word = |_| CachePadded::new(AtomicU64::new(0));
         let lane = |_| CachePadded::new(Mutex::new(Lane::default()));
@@ -66,19 +67,21 @@ impl<N: Default> Lanes<N> {
         }
     }
 
-    /// The open epoch. No commit so far has a later one.
+    /// The number of the batch (epoch) that new commits join. No commit so far has a higher one.
     #[inline]
     pub fn open(&self) -> u64 {
         self.open.load(SeqCst)
     }
 
-    /// Returns the open epoch, and keeps it from being collected until [`Lanes::unpin`] has been called `count` times.
+    /// Returns the number of the open batch, and keeps it from being logged until [`Lanes::unpin`] has been called `count` times. This
+    /// lets all shards of a transaction commit into the same batch.
     pub fn pin(&self, count: u64) -> u64 {
         loop {
             let epoch = self.open();
             self.pins[parity(epoch)].fetch_add(count, SeqCst);
             order();
-            // The collector reads the pin count after opening the next epoch. If the epoch is unchanged, it will see this increment.
+            // The logging thread reads this count after opening the next batch. If the same batch is still open, it will see the
+            // increment.
             if self.open() == epoch {
                 return epoch;
             }
@@ -86,7 +89,7 @@ impl<N: Default> Lanes<N> {
         }
     }
 
-    /// Releases one pin of `epoch`, after its commit was buffered or abandoned. The caller must call [`Lanes::collect`] afterwards.
+    /// Stops holding back batch `epoch` for one commit, now buffered or abandoned. The caller must call [`Lanes::collect`] afterwards.
     pub fn unpin(&self, epoch: u64) {
         let before = self.pins[parity(epoch)].fetch_sub(1, SeqCst);
         assert!(before > 0, "the epoch is pinned");
@@ -98,10 +101,11 @@ impl<N: Default> Lanes<N> {
         self.barriers.fetch_add(count, Relaxed)
     }
 
-    /// Moves the `staged` effects to the lane of `store`. The caller must hold the store's latch, and call [`Lanes::collect`] later.
+    /// Moves the writes in `staged` to the commit buffer of `store`. The caller must hold the store's latch, and call [`Lanes::collect`]
+    /// later.
     ///
-    /// `choose` gets the open epoch, and returns the commit's epoch: the open one, or a pinned one.
-    /// Returns that epoch, and the length of its records in this lane before the commit.
+    /// `choose` gets the number of the open batch, and returns the batch to join: that one, or one reserved with [`Lanes::pin`]. Returns
+    /// the chosen number, and the length of that batch in this buffer before the commit.
     #[inline]
     pub fn commit(
         &self,
@@ -111,7 +115,8 @@ impl<N: Default> Lanes<N> {
         note: impl FnOnce(&mut N),
     ) -> (u64, usize) {
         let mut lane = self.lock(store);
-        // Set the lane's bit before reading the epoch. A collector that closes this epoch then sees the bit, and waits for the lock.
+        // Mark this buffer as non-empty before reading the batch number. A thread that closes the batch then sees the mark, and waits for
+        // the lock.
         if !lane.is_listed {
             lane.is_listed = true;
             self.listed[store / 64].fetch_or(1 << (store % 64), SeqCst);
@@ -127,20 +132,19 @@ impl<N: Default> Lanes<N> {
         (epoch, before)
     }
 
-    /// Whether some commit has not been collected.
+    /// Whether any buffered commit still waits to be taken for logging.
     #[inline]
     pub fn has_commits(&self) -> bool {
         self.listed.iter().any(|word| word.load(SeqCst) != 0)
     }
 
-    /// Closes an epoch, even an empty one, and moves its commits into `closed`. Returns false if the epoch is still pinned; the next call
-    /// then retries it. `take` is called with the extra data and the byte length of each non-empty lane.
+    /// Closes the open batch of commits, even if it is empty, and moves it into `closed`. Returns false while a cross-shard commit in it
+    /// is unfinished; the next call then retries. `take` gets the extra data and the byte length of each non-empty buffer.
     ///
     /// Only one thread may collect at a time. After two successful calls, every commit made before the first call has been collected.
     pub fn collect(&self, closed: &mut Closed, mut take: impl FnMut(&mut N, usize)) -> bool {
         assert_eq!(closed.used, 0, "the last epoch was cleared");
-        // If the last call found its epoch pinned, this call retries that epoch and opens no new
-        // one.
+        // If an unfinished commit held back the last call's batch, retry that batch instead of closing another.
         if !self.is_closing.load(Relaxed) {
             self.open.fetch_add(1, SeqCst);
         }
@@ -181,22 +185,22 @@ impl<N: Default> Lanes<N> {
 }
 
 impl Closed {
-    /// The epoch.
+    /// The sequence number of this batch of commits.
     pub fn epoch(&self) -> u64 {
         self.epoch
     }
 
-    /// Whether the epoch had no effects.
+    /// Whether the batch has no writes.
     pub fn is_empty(&self) -> bool {
         self.used == 0
     }
 
-    /// The effects of each store.
+    /// The batch's write commands, for each shard that has any.
     pub fn stores(&self) -> impl Iterator<Item = Requests<'_>> {
         self.stores[..self.used].iter().map(Records::requests)
     }
 
-    /// An upper bound on the length of the epoch's log entry.
+    /// An upper bound on the length of the batch's log entry.
     pub fn entry_bytes(&self) -> usize {
         /// Room for the entry's kind byte and the longest encoded count.
         const HEAD_BYTES: usize = 11;
@@ -207,12 +211,12 @@ impl Closed {
                 .sum::<usize>()
     }
 
-    /// Whether [`Closed::take_long`] would succeed.
+    /// Whether all writes are in one large buffer, which [`Closed::take_long`] can return without copying.
     pub fn is_long(&self) -> bool {
         matches!(&self.stores[..self.used], [only] if only.is_long())
     }
 
-    /// Removes and returns the effects if they are all in one large buffer, which can become a log frame without copying.
+    /// Removes and returns the batch's writes if they are all in one large buffer, which can become a log frame without copying.
     pub fn take_long(&mut self) -> Option<RequestList> {
         match &mut self.stores[..self.used] {
             [only] => only.take_long(),
@@ -220,18 +224,18 @@ impl Closed {
         }
     }
 
-    /// Appends all effects as one entry, in an order in which a single thread could have made them.
+    /// Appends the batch's writes to `out` as one log entry, in an order in which a single thread could have made them.
     pub fn push_entry(&self, out: &mut BytesMut) {
         Records::push_entry(&self.stores[..self.used], out);
     }
 
-    /// Forgets the effects.
+    /// Empties the batch, so that it can be reused.
     pub fn clear(&mut self) {
         self.stores[..self.used].iter_mut().for_each(Records::clear);
         self.used = 0;
     }
 
-    /// Swaps a lane's `records` for an empty buffer, and adds them to this epoch.
+    /// Moves one shard's buffered writes from `records` into this batch, and leaves an empty buffer in their place.
     fn exchange(&mut self, records: &mut Records) {
         if self.used == self.stores.len() {
             self.stores.push(Records::default());

@@ -1,4 +1,5 @@
-//! Batches the commits of all stores into epochs, so that no commit is logged before one that it depends on (decision 0021).
+//! Groups the commits of all shards into numbered batches (*epochs*), so that none is logged before one that it depends on (decision
+//! 0021).
 //!
 //! These items are internal to kevy, and may change.
 

@@ -1,4 +1,4 @@
-//! A buffer of one store's effects, with marks at which they must be ordered relative to the effects of other stores.
+//! A buffer of one shard's writes, with marks at which they must be ordered relative to the writes of other shards.
 
 use bytes::BytesMut;
 use kevy_proto::log::{RequestList, Requests, push_request};
@@ -7,38 +7,38 @@ use kevy_proto::resp::Args;
 /// The largest buffer that is kept for reuse.
 const KEPT_BYTES: usize = 1024 * 1024;
 
-/// Encoded effects of one store.
+/// The encoded write commands (*effects*) of one shard's store, waiting to be logged.
 ///
 /// Effects of different stores have different keys, so a log may have them in any order. The exception is a *barrier*: an effect
 /// that concerns several stores, such as `FLUSHALL`. Each of these stores has a mark for it, and the log has it once.
 #[derive(Debug, Default)]
 pub struct Records {
     bytes: BytesMut,
-    /// How many effects there are, including those of `long`.
+    /// The number of buffered commands, including those in `long`.
     count: u64,
-    /// Effects that arrived in their own large buffer. They are copied to `bytes` only if more follow; until then `bytes` is empty.
+    /// Commands that arrived in their own large buffer. They are copied to `bytes` only if more follow; until then `bytes` is empty.
     long: Option<RequestList>,
     marks: Vec<Mark>,
 }
 
-/// The position of a barrier (an effect on several stores) among the effects of one store.
+/// The position of a barrier (a command on several shards, such as `FLUSHALL`) among the writes of one shard.
 #[derive(Clone, Copy, Debug)]
 struct Mark {
     /// The barrier's sequence number. It increases within each store.
     number: u64,
-    /// The byte range of the barrier's effect. It is empty if only another store has the effect.
+    /// The byte range of the barrier's command. It is empty if only another shard's buffer holds that command.
     start: usize,
     end: usize,
 }
 
 impl Records {
-    /// Whether there are neither effects nor marks.
+    /// Whether the buffer has neither commands nor ordering marks.
     #[inline]
     pub fn is_empty(&self) -> bool {
         self.count == 0 && self.marks.is_empty()
     }
 
-    /// All effects.
+    /// All buffered write commands.
     #[inline]
     pub fn requests(&self) -> Requests<'_> {
         match &self.long {
@@ -47,34 +47,34 @@ impl Records {
         }
     }
 
-    /// The length of the encoded effects.
+    /// The length of the encoded commands.
     #[inline]
     pub fn len_bytes(&self) -> usize {
         self.requests().bytes().len()
     }
 
-    /// Adds one effect.
+    /// Appends one write command.
     #[inline]
     pub fn push(&mut self, effect: Args<'_>) {
         push_request(self.buffer(), effect);
         self.count += 1;
     }
 
-    /// Adds encoded effects.
+    /// Appends write commands that are already encoded.
     #[inline]
     pub fn extend(&mut self, effects: Requests<'_>) {
         self.buffer().extend_from_slice(effects.bytes());
         self.count += effects.len();
     }
 
-    /// Takes ownership of a large buffer of effects without copying it. `self` must be empty.
+    /// Takes ownership of a large buffer of commands without copying it. `self` must be empty.
     pub fn push_long(&mut self, effects: RequestList) {
         assert!(self.is_empty());
         self.count = effects.requests().len();
         self.long = Some(effects);
     }
 
-    /// Marks a barrier, which is an effect on several stores. `number` counts from 0 within one command, `EXEC` or
+    /// Marks a barrier, which is a command on several stores, such as `FLUSHALL`. `number` counts from 0 within one command, `EXEC` or
     /// script. At least one of the affected stores must pass the `effect`.
     pub fn push_barrier(&mut self, number: u64, effect: Option<Args<'_>>) {
         assert!(self.marks.last().is_none_or(|last| last.number < number));
@@ -86,7 +86,7 @@ impl Records {
         self.marks.push(Mark { number, start, end });
     }
 
-    /// Forgets everything, and keeps a buffer of moderate size.
+    /// Empties the buffer, and keeps its allocation unless that is large.
     #[inline]
     pub fn clear(&mut self) {
         if self.bytes.capacity() > KEPT_BYTES {
@@ -97,7 +97,8 @@ impl Records {
         (self.count, self.long) = (0, None);
     }
 
-    /// Moves the effects of `unit` to the end of this buffer, and adds `first_barrier` to its barrier numbers to make them process-wide.
+    /// Moves the writes of one command, `EXEC` or script from `unit` to the end of this buffer. Adds `first_barrier` to the numbers of its
+    /// cross-shard ordering marks, to make them unique in the process.
     #[inline]
     pub(super) fn append(&mut self, unit: &mut Self, first_barrier: u64) {
         if unit.long.is_some() && self.is_empty() {
@@ -136,14 +137,14 @@ impl Records {
         self.long.is_some()
     }
 
-    /// Removes and returns the effects if they are in one large buffer, which can become a log frame without copying.
+    /// Removes and returns the commands if they are in one large buffer, which can become a log frame without copying.
     pub(super) fn take_long(&mut self) -> Option<RequestList> {
         let long = self.long.take()?;
         self.count = 0;
         Some(long)
     }
 
-    /// Appends the effects of `stores` as one entry, in an order in which a single thread could have made them.
+    /// Appends the writes of all `stores` as one log entry, in an order in which a single thread could have made them.
     pub(super) fn push_entry(stores: &[Self], out: &mut BytesMut) {
         let count = stores.iter().map(|store| store.count).sum();
         if stores.iter().any(|store| !store.marks.is_empty()) {
@@ -157,7 +158,8 @@ impl Records {
 
     #[cold]
     fn push_merged(stores: &[Self], mut count: u64, out: &mut BytesMut) {
-        // Each slice of effects is sorted by the barrier that ends it. The barrier's own effect comes after all of those slices.
+        // Split each shard's writes at its barriers (cross-shard commands), and sort the slices by the barrier that ends them. A barrier's
+        // own command comes after all of those slices.
         let mut slices: Vec<((u64, bool), &[u8])> = Vec::new();
         for store in stores {
             let (bytes, mut at) = (store.requests().bytes(), 0);
@@ -170,7 +172,7 @@ impl Records {
         }
         slices.retain(|(_, bytes)| !bytes.is_empty());
         slices.sort_by_key(|(order, _)| *order);
-        // Several stores may have recorded the same barrier's effect. Keep only one copy.
+        // Several shards may have recorded the same cross-shard command. Keep only one copy.
         slices.dedup_by(|(order, _), (before, _)| {
             let is_copy = order.1 && order == before;
             count -= u64::from(is_copy);

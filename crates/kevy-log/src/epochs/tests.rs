@@ -1,4 +1,4 @@
-//! Tests the order in which the effects of several stores are merged into one log entry.
+//! Tests the order in which the writes of several shards are merged into one log entry.
 
 use super::Records;
 use bytes::BytesMut;
@@ -6,7 +6,7 @@ use kevy_engine::Effects;
 use kevy_proto::log::{Entries, Entry};
 use kevy_proto::resp::RequestBuffer;
 
-/// Each word is an effect. `1:F` is barrier 1 with the effect `F`, and `1:` only its mark.
+/// Builds a buffer with one command per word. `1:F` is the cross-shard command `F` as barrier number 1, and `1:` only its ordering mark.
 fn records(words: &str) -> Records {
     let mut records = Records::default();
     let request = |name: &str| RequestBuffer::from_slices([name.as_bytes()]);
@@ -33,12 +33,12 @@ fn entry(stores: &[Records]) -> String {
 }
 
 #[test]
-fn commits_without_barriers_are_concatenated_in_store_order() {
+fn independent_commits_are_concatenated_in_shard_order() {
     assert_eq!(entry(&["a b", "", "c"].map(records)), "a b c");
 }
 
 #[test]
-fn an_effect_on_all_stores_is_logged_once_between_earlier_and_later_commits() {
+fn a_command_on_all_shards_is_logged_once_between_earlier_and_later_commits() {
     assert_eq!(
         entry(&["a 0:F b", "0:F", "c 0:F d"].map(records)),
         "a c F b d"
@@ -47,7 +47,7 @@ fn an_effect_on_all_stores_is_logged_once_between_earlier_and_later_commits() {
 }
 
 #[test]
-fn a_barrier_orders_the_commits_of_one_store_around_an_effect_of_another() {
+fn a_barrier_orders_the_commits_of_one_shard_around_a_command_of_another() {
     let stores = ["a 1:S b", "c 0: d 1: e", "f 0:R g"].map(records);
     assert_eq!(entry(&stores), "c f R a d S b e g");
     assert!(!records("0:").is_empty());
@@ -66,7 +66,7 @@ fn appending_commits_preserves_the_position_and_order_of_their_barriers() {
 }
 
 #[test]
-fn a_long_buffer_is_taken_without_copying_only_if_the_lane_holds_nothing_else() {
+fn a_large_commit_is_logged_without_copying_only_if_nothing_else_is_buffered() {
     let lane_with_long = |before| {
         let (mut effects, mut unit, mut lane) = (Effects::on(), records(""), records(before));
         effects.emit(&[b"L", &vec![0; 100_000]]);

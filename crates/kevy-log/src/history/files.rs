@@ -14,7 +14,7 @@ use std::{fmt, io};
 /// The stages of a log file's life, in order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Form {
-    /// The journal or the backlog still needs the file.
+    /// Crash recovery or the replication backlog still needs the file.
     Live,
     /// Only the history for point-in-time recovery needs the file.
     Kept,
@@ -25,13 +25,13 @@ pub enum Form {
 /// The name of a snapshot or a segment. Names sort in the order in which the files are replayed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Name {
-    /// The generation of the directory's layout.
+    /// The generation of the file set, which increases when the directory is converted to another number of logs.
     pub generation: u64,
     /// The number of the snapshot or the segment.
     pub number: u64,
     /// Whether the file is a segment. Otherwise it is a snapshot.
     pub is_segment: bool,
-    /// The file's stage, which its suffix shows.
+    /// Whether the file is in use, retained for point-in-time recovery, or also compressed. Its suffix shows this.
     pub form: Form,
 }
 
@@ -63,7 +63,7 @@ impl Name {
         name.forms().find(|name| name.to_string() == text)
     }
 
-    /// The name of the same file at the stage `form`.
+    /// The name of the same file with the suffix of `form`, such as `.kept`.
     #[must_use]
     pub fn with(self, form: Form) -> Self {
         Self { form, ..self }
@@ -167,7 +167,7 @@ impl Listing {
         (self.stamp_at(disk, 0).await.time, self.complete_until.0)
     }
 
-    /// The stamp of the file at `index`. If the file has no stamp, the time is taken from the next frame with a timestamp.
+    /// The start time and data size of the file at `index`. If it records none, the time comes from the next frame with a timestamp.
     pub(super) async fn stamp_at(&self, disk: &mut impl Disk, index: usize) -> Stamp {
         for (at, name) in self.names.iter().enumerate().skip(index) {
             let Ok(mut reader) = FrameReader::open(disk, *name).await else {
@@ -187,7 +187,7 @@ impl Listing {
     }
 }
 
-/// A snapshot without keys, at the beginning of the log.
+/// Encodes a snapshot without keys, which represents the beginning of the log.
 pub(crate) fn empty_snapshot() -> Bytes {
     let header = SegmentHeader {
         kind: FileKind::Snapshot,
@@ -209,7 +209,8 @@ pub(crate) fn empty_snapshot() -> Bytes {
     file.into()
 }
 
-/// Renames superseded files that the last run left to `*.kept`, for point-in-time recovery. Opening the directory would delete them.
+/// Renames the last run's leftover files from before the newest snapshot to `*.kept`, for point-in-time recovery. Opening the directory
+/// would delete them.
 ///
 /// # Errors
 /// If a file operation fails.

@@ -1,7 +1,7 @@
 //! The history: snapshots and segments that were superseded, and from which an earlier state can be rebuilt (docs/RECOVERY.md).
 //!
-//! Snapshot n is the state at the start of segment n, and every frame has a timestamp. The journal renames superseded
-//! files. The host compresses and [trims](Archive::trim) them on a separate thread. Startup needs none of these files.
+//! Snapshot n is the state at the start of segment n, and every frame has a timestamp. The journal renames superseded files. The server
+//! compresses and [trims](Archive::trim) them on a separate thread. Startup needs none of these files.
 //!
 //! These items are internal to kevy, and may change.
 

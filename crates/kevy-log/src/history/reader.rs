@@ -199,7 +199,7 @@ impl FrameReader {
         );
     }
 
-    /// The next frame. Its `epoch` is its time, or 0 if it has none.
+    /// Reads the next frame. Its `epoch` field holds its timestamp, or 0 if it has none.
     pub(super) async fn next(
         &mut self,
         disk: &mut impl Disk,
@@ -244,7 +244,7 @@ impl FrameReader {
         }
     }
 
-    /// Reads the first frame for the stamp of a snapshot, or for the time of a segment.
+    /// Reads the first frame for the start time and data size of a snapshot, or for the time of a segment.
     pub(super) async fn stamp(&mut self, disk: &mut impl Disk) -> Result<Stamp, DirectoryFault> {
         let Some(frame) = self.next(disk).await? else {
             return Ok(Stamp::default());

@@ -114,7 +114,8 @@ impl State {
             if name.is_segment { before } else { u64::MAX },
         );
         if std::mem::replace(&mut self.run, reader.header.run) != reader.header.run {
-            // The server restarted here. Drop pending scope positions, since a crash may have lost the entry that they describe.
+            // The server restarted here. Drop the scopes' pending replication positions, since a crash may have lost the entry that they
+            // describe.
             self.notes.pending = None;
         }
         while reader.position < before
@@ -145,7 +146,7 @@ impl State {
         }
     }
 
-    /// Applies one log item. Returns whether it had effects.
+    /// Applies one log item. Returns whether it contained writes.
     fn take(&mut self, item: Item<'_>, in_log: bool) -> bool {
         match item {
             Item::Note(note) => self.notes.take_note(note),

@@ -48,7 +48,7 @@ struct Shared {
     summary: Summary,
 }
 
-/// A file, with its size and its stamp if it is a snapshot.
+/// A retained file, with its size and, for a snapshot, its start time and data size.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct File {
     pub(super) name: Name,
@@ -69,7 +69,7 @@ impl Archive {
         self.shared.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Asks the host to trim.
+    /// Wakes the thread that deletes the history files beyond the retention limits.
     pub fn wake(&self) {
         (self.wake)();
     }
@@ -82,7 +82,7 @@ impl Archive {
         }
     }
 
-    /// How far back the history reaches.
+    /// The oldest restorable time and the size of the retained files, as of the last [`Archive::trim`].
     pub fn summary(&self) -> Summary {
         self.lock().summary
     }

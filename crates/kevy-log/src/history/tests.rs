@@ -123,7 +123,7 @@ fn sample() -> Node {
     node
 }
 
-/// Restores each point that matches `moment` and returns its keys, or `!` if the restore fails.
+/// Restores to the time or position `moment`, which may match several points. Returns the keys of each, or `!` if its restore fails.
 fn states(disk: &mut MemoryDisk, moment: Moment) -> Vec<String> {
     let listing = at_once(Listing::read(disk)).unwrap();
     let cuts = at_once(Timeline::scan(disk, &listing, Some(moment), None)).cuts;

@@ -1,6 +1,6 @@
 //! Scans all segments to find the time ranges that can be restored, and the log position of a requested restore point.
 //!
-//! The position of an entry is that of its frame, plus the number of entries with effects before it in that frame.
+//! The position of an entry is that of its frame, plus the number of entries with writes before it in that frame.
 
 use super::reader::FrameReader;
 use super::{Form, Listing, Name};
@@ -11,7 +11,7 @@ use kevy_proto::log::{Entries, Entry, Frame, FrameFault, Requests};
 /// Backward clock steps of up to this many milliseconds are ignored, because threads read the clock at slightly different times.
 const CLOCK_SLACK_MS: u64 = 1000;
 
-/// A point of the history.
+/// The target of a point-in-time restore: a time or a log position.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Moment {
     /// After everything that was logged up to this Unix millisecond.
@@ -33,7 +33,7 @@ pub struct Cut {
     pub may_be_stale: bool,
 }
 
-/// A callback that receives each entry's time, position and effects, and returns whether to continue.
+/// A callback that receives each entry's time, position and write commands, and returns whether to continue.
 pub type Visit<'a> = dyn FnMut(u64, u64, &Requests<'_>) -> bool + 'a;
 
 /// The restorable time ranges and the restore points that a scan found.
@@ -41,9 +41,9 @@ pub type Visit<'a> = dyn FnMut(u64, u64, &Requests<'_>) -> bool + 'a;
 pub struct Timeline {
     /// The first and last time of each continuous range. If the log is still open, its range ends at `u64::MAX`.
     pub ranges: Vec<(u64, u64)>,
-    /// The restore points that match the requested moment. There can be several if the clock was set back.
+    /// The restore points that match the requested time or position. There can be several if the clock was set back.
     pub cuts: Vec<Cut>,
-    /// The faults found. Each ends a continuous range, and the next range begins at the next snapshot.
+    /// The faults found. Each ends a restorable time range, and the next range begins at the next snapshot.
     pub faults: Vec<DirectoryFault>,
     /// The log ends with a frame that cannot be read, as a crash may leave it.
     pub torn_tail: Option<DirectoryFault>,
@@ -53,11 +53,11 @@ pub struct Timeline {
 struct Scan {
     timeline: Timeline,
     moment: Option<Moment>,
-    /// The files of the current continuous range. Segments without an earlier snapshot belong to no range.
+    /// The files of the restorable time range being scanned. Segments without an earlier snapshot belong to no range.
     part: Option<Vec<Name>>,
     /// The number of the next segment, and the position of the next frame.
     next: (u64, u64),
-    /// The latest timestamp in the current continuous range.
+    /// The latest timestamp in the restorable time range being scanned.
     clock: Option<u64>,
     joiner: Joiner,
     is_stopped: bool,
@@ -177,7 +177,7 @@ impl Scan {
     fn pass_frame(&mut self, frame: &Frame<'_>) {
         let earlier_cuts = self.timeline.cuts.len();
         self.pass(frame.epoch);
-        // A startup logs `EarlierRunsSettled` once, and a clean shutdown logs it twice.
+        // A startup logs the marker `EarlierRunsSettled` once, so two of them identify a clean shutdown.
         let entries = || Entries::of(frame.entries).map_while(Result::ok);
         let settled = entries()
             .take_while(|entry| matches!(entry, Entry::EarlierRunsSettled))
@@ -194,7 +194,7 @@ impl Scan {
         }
     }
 
-    /// Advances the scan to `time`, up to which the data has not changed.
+    /// Extends the current restorable time range to `time`, up to which the data has not changed.
     fn pass(&mut self, time: u64) {
         if time == 0 || self.part.is_none() {
             return;
@@ -228,7 +228,7 @@ impl Scan {
             }));
     }
 
-    /// Ends the current continuous range at its last frame.
+    /// Ends the current restorable time range at its last frame.
     fn end_part(&mut self) {
         if let Some(last) = self.clock.take()
             && self.moment == Some(Moment::Until(last))

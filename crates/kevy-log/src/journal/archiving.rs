@@ -8,12 +8,13 @@ use std::sync::Arc;
 
 #[doc(hidden)]
 impl Journal {
-    /// Sets the archive that retains superseded files for point-in-time recovery. The host removes them later.
+    /// Sets the archive that retains superseded files for point-in-time recovery. Another thread removes them later.
     pub fn set_archive(&mut self, archive: Option<Arc<Archive>>) {
         self.archive = archive;
     }
 
-    /// Records the snapshot's start time and the memory used by its keys. Call it before adding keys, unless the stamp is deferred.
+    /// Records the snapshot's start time and the memory used by its keys. Call it before adding keys, unless [`Journal::defer_stamp`] was
+    /// called.
     pub fn stamp_snapshot(&mut self, time: u64, data_bytes: u64) {
         self.keep_empty_beginning();
         let continues = self.is_continuous();
@@ -26,7 +27,7 @@ impl Journal {
         }
     }
 
-    /// Allows [`Journal::stamp_snapshot`] to be called after the keys have been added.
+    /// Reserves space for the snapshot's time and size, so that [`Journal::stamp_snapshot`] can be called after the keys are added.
     pub fn defer_stamp(&mut self) {
         if let Some(snapshot) = &mut self.snapshot {
             snapshot.defer_stamp();
@@ -66,8 +67,8 @@ impl Journal {
         self.unneeded.push_back((file, DiskAction::Remove));
     }
 
-    /// Renames a superseded file to `*.kept` if history is kept, and otherwise removes it. Files of an unfinished full
-    /// sync are always removed, because a rollback would reuse their numbers.
+    /// Renames a file that a snapshot has replaced to `*.kept` if point-in-time recovery is on, and otherwise removes it. Files of an
+    /// unfinished full sync are always removed, because a rollback would reuse their numbers.
     pub(super) fn retire(&mut self, file: Arc<str>) {
         match Name::parse(&file)
             .filter(|name| self.keeps_history() && self.survives_rollback(name.number))
@@ -80,8 +81,8 @@ impl Journal {
         }
     }
 
-    /// Schedules an empty snapshot for a log that began without keys. Without it, the history could not tell that log
-    /// from one whose snapshot is lost.
+    /// Schedules an empty snapshot for a log that began without keys. Without it, point-in-time recovery could not tell that log from one
+    /// whose snapshot is lost.
     fn keep_empty_beginning(&mut self) {
         // A log enabled at runtime has no segment 1, and did not start from an empty keyspace.
         let has_first_segment = self.retention.index.first_segment() == Some((1, 0));
@@ -94,8 +95,8 @@ impl Journal {
         }
     }
 
-    /// Whether the history's initial empty snapshot is still unwritten. The first real snapshot must wait for it, or a
-    /// crash would lose the history.
+    /// Whether the empty snapshot from which point-in-time recovery starts is still unwritten. The first real snapshot must wait for it,
+    /// or a crash would lose the history.
     pub(super) fn awaits_empty_beginning(&self) -> bool {
         self.unneeded
             .iter()

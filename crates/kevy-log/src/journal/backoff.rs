@@ -4,7 +4,8 @@ use super::Journal;
 use kevy_proto::time::Instant;
 use std::time::Duration;
 
-/// When `DERIVE` effects read this many bytes, the rewrite threshold counts that as one byte of log growth.
+/// Replaying a `DERIVE` entry recomputes a key from others. This many bytes that it reads count as one byte of log growth towards a
+/// rewrite.
 const DERIVED_BYTES_PER_LOG_BYTE: u64 = 8;
 
 /// The first and the longest retry delay for an automatic snapshot. The first matches Redis's delay after a failed `BGSAVE`.
@@ -37,7 +38,8 @@ impl Backoff {
 }
 
 impl Journal {
-    /// Whether the log has grown to `percentage` of its snapshot, and to its share of `min_bytes`. Never if `percentage` is 0.
+    /// Whether a rewrite is due: the log has grown to `percentage` of its snapshot's size, and to this shard's share of `min_bytes`. Never
+    /// if `percentage` is 0.
     pub fn needs_rewrite(&self, percentage: u64, min_bytes: u64) -> bool {
         let (log_bytes, base_bytes) = self.sizes();
         let log_bytes = log_bytes + self.derived_bytes / DERIVED_BYTES_PER_LOG_BYTE;
@@ -47,8 +49,8 @@ impl Journal {
         percentage > 0 && (has_grown || self.segments() > SEGMENTS_MAX)
     }
 
-    /// Counts `bytes` read by logged `DERIVE` effects towards the next rewrite. These effects are short but slow to
-    /// replay, so the log's size alone would not bound the recovery time.
+    /// Counts `bytes` read by commands logged in place of their results (`DERIVE`) towards the next rewrite. These entries are short but
+    /// slow to replay, so the log's size alone would not bound the recovery time.
     #[doc(hidden)]
     pub fn count_derived_bytes(&mut self, bytes: u64) {
         self.derived_bytes += bytes;

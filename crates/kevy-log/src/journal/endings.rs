@@ -48,7 +48,7 @@ impl Journal {
         };
         match result {
             Ok(_) if self.writer.is_failing() || self.file_job_retry_at.is_some() => {}
-            // A header in the page cache does not show that the disk works.
+            // Keep any recorded disk error: writing a header to the page cache does not show that the disk works.
             Ok(_) if self.file_job == FileJob::HeaderSync => {}
             Ok(_) => self.note_recovery(),
             // Old files are being deleted to free space. Replies wait for the retry, and writes are refused only if that fails too.

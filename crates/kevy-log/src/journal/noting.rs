@@ -1,4 +1,4 @@
-//! Logs the notes in which a member with scopes records its position in each scope.
+//! Logs the metadata entries (*notes*) in which a member records its replication position in each scope.
 
 use super::Journal;
 use kevy_proto::domain::{Copies, Note};
@@ -7,7 +7,7 @@ use kevy_proto::time::Instant;
 
 #[doc(hidden)]
 impl Journal {
-    /// Logs scope positions. After a [`Note::Records`], the entry that it describes must be
+    /// Logs the scopes' replication positions. After a [`Note::Records`], the entry that it describes must be
     /// [counted](Journal::count_entry) and appended next.
     pub fn append_note(&mut self, now: Instant, epoch: u64, note: &Note) {
         assert!(self.notes.pending.is_none(), "an entry follows its note");
@@ -21,7 +21,8 @@ impl Journal {
         self.notes.copies.as_ref()
     }
 
-    /// Forgets the scope positions after the keys were replaced without logging, so that the next snapshot does not record them.
+    /// Forgets the scopes' replication positions after the keys were replaced without logging, so that the next snapshot does not record
+    /// them.
     pub fn forget_copies(&mut self) {
         self.notes.copies = None;
         self.retain_no_present_segment();

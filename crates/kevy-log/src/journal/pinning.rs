@@ -1,4 +1,4 @@
-//! Pins the files that a checkpoint names, so that the journal does not remove them.
+//! Protects a replica's files from removal during a resync, so that it can roll back to them. The *checkpoint* file lists them.
 
 use super::{FileJob, Journal};
 use crate::checkpoint::{Checkpoint, ShardImage};
@@ -10,14 +10,15 @@ use std::sync::Arc;
 #[derive(Debug, Default)]
 pub(super) struct Pin {
     image: Option<ShardImage>,
-    /// Superseded files that are kept only for the checkpoint.
+    /// Obsolete files that are kept only so that an interrupted resync can roll back to them.
     kept: Vec<Arc<str>>,
     /// The checkpoint text that is waiting to be written.
     due: Option<Bytes>,
 }
 
 impl Journal {
-    /// Protects the currently durable files from removal until [`Journal::unpin`], and returns them. An existing pin is kept instead.
+    /// Protects the currently durable files from removal until [`Journal::unpin`], and returns them. If files are already protected, that
+    /// set is kept instead.
     #[doc(hidden)]
     pub fn pin(&mut self) -> ShardImage {
         debug_assert!(self.is_open);
@@ -46,7 +47,7 @@ impl Journal {
             .is_none_or(|image| number < image.manifest.segments.0)
     }
 
-    /// Whether the manifest still lists a pinned file.
+    /// Whether the manifest still lists any file that [`Journal::pin`] has protected from removal.
     #[doc(hidden)]
     pub fn uses_pinned_files(&self) -> bool {
         let first = self.config.manifest.segments.0;
@@ -82,7 +83,7 @@ impl Journal {
         }
     }
 
-    /// Replaces the checkpoint of the directory. A failed attempt is repeated.
+    /// Schedules a write of `kevy.checkpoint`, which lists the files that an interrupted resync rolls back to. A failed write is retried.
     #[doc(hidden)]
     pub fn write_checkpoint(&mut self, checkpoint: &Checkpoint) {
         debug_assert!(!self.is_writing_checkpoint());

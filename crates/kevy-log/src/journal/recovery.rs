@@ -52,7 +52,7 @@ impl Journal {
         self.request_sync();
     }
 
-    /// Logs that recovery is final, once [`Journal::log_dropped`] is durable on all shards.
+    /// Logs that crash recovery is final. Call it once the rollbacks from [`Journal::log_dropped`] are durable on all shards.
     pub fn settle_earlier_runs(&mut self, now: Instant, epoch: u64) {
         self.append(now, epoch, push_earlier_runs_settled);
         self.note(&Entry::EarlierRunsSettled);

@@ -18,7 +18,7 @@ pub(super) struct Retention {
     pub(super) next_file: Option<u64>,
     /// The replication position of the snapshot that is being written.
     pub(super) snapshot_state: Option<Position>,
-    /// Segments before this one are not kept once they are superseded.
+    /// Segments before this number are not kept for the replication backlog once a snapshot has replaced them.
     first_keepable: u64,
     /// Replaying the segments before this number would miss keys that were created without logging.
     first_complete: u64,
@@ -32,10 +32,10 @@ impl Journal {
         self.retention.index.note_position(position);
     }
 
-    /// Advances the replication offset for the entry with effects that is appended next.
+    /// Advances the replication offset. Call it before appending each entry that contains writes.
     #[inline]
     pub fn count_entry(&mut self) {
-        // A backlog reader must not start between an entry and the scope positions logged just before it.
+        // A backlog reader must not start between an entry and the scopes' replication positions logged just before it.
         if self.notes.pending.is_none() {
             self.offer_seek_point();
         }
@@ -55,7 +55,7 @@ impl Journal {
         self.retention.index.state()
     }
 
-    /// The entries that a [`BacklogReader`](crate::BacklogReader) can get, once they are written.
+    /// The range of replication offsets that a [`BacklogReader`](crate::BacklogReader) can read, once their entries are written.
     #[inline]
     pub fn backlog(&self) -> Option<BacklogRange> {
         self.retention.index.range(self.end())
@@ -84,7 +84,7 @@ impl Journal {
         self.release_segments();
     }
 
-    /// Drops the backlog, and counts no entries until the next position is appended.
+    /// Drops the replication backlog, and stops tracking offsets until a replication position is logged again.
     pub fn end_backlog(&mut self) {
         self.retention.index.note_position(&Position::doubtful());
         self.release_segments();

@@ -49,8 +49,8 @@ impl Journal {
         self.snapshot = Some(snapshot);
     }
 
-    /// Records that all of the snapshot's transactions are durable on all shards. Only then may it replace the log,
-    /// since a snapshot cannot be rolled back.
+    /// Records that all of the snapshot's cross-shard transactions are durable on all shards. Only then may it replace the log, since a
+    /// snapshot cannot be rolled back.
     pub fn settle_snapshot(&mut self, number: u64) {
         if self
             .snapshot
@@ -73,14 +73,14 @@ impl Journal {
             .is_some_and(SnapshotWriter::wants_entries)
     }
 
-    /// Adds the effects that rebuild keys to the snapshot.
+    /// Appends commands that rebuild keys to the snapshot.
     pub fn push_entries<'a>(&mut self, effects: impl Iterator<Item = Args<'a>>) {
         if let Some(snapshot) = &mut self.snapshot {
             snapshot.push(effects);
         }
     }
 
-    /// Appends effects that are already encoded to the snapshot.
+    /// Appends commands that are already encoded to the snapshot.
     #[doc(hidden)]
     pub fn push_encoded_entries(&mut self, effects: &Requests<'_>) {
         if let Some(snapshot) = &mut self.snapshot {

@@ -31,7 +31,7 @@ impl Loader {
             self.reader.keys = Some(*keys);
         }
         match self.pass {
-            // In a snapshot these entries hold replication offsets, not dependencies on other logs.
+            // In a snapshot `Reached` entries hold replication offsets, not dependencies on other logs.
             Pass::Survey if kind == FileKind::Snapshot && matches!(entry, Entry::Reached(_)) => {}
             Pass::Survey => {
                 self.note_what_does_not_count(entry, frame.position);

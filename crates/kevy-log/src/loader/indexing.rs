@@ -27,14 +27,14 @@ impl Loader {
         self.index.limit_bytes = Some(limit_bytes);
     }
 
-    /// The index up to the end of the log.
+    /// The index of the replication backlog, covering the whole loaded log.
     pub(crate) fn backlog_index(&self) -> Index {
         let mut index = self.index.clone();
         index.note_position(self.replicated().unwrap_or(&Position::doubtful()));
         index
     }
 
-    /// Offers the frame at `position` as a seek point of the backlog, unless it continues an entry.
+    /// Lets the backlog's index use the frame at `position` as a starting point for reads, unless the frame continues a split entry.
     pub(super) fn index_frame(&mut self, position: u64) {
         let is_within_entry = self.reader.joiner.is_joining() || self.notes.pending.is_some();
         if !is_within_entry && self.index.note_boundary(position) {
@@ -43,7 +43,7 @@ impl Loader {
     }
 
     pub(super) fn index_entry(&mut self, entry: &Entry<'_>, in_log: bool, is_skipped: bool) {
-        // Only earlier releases wrote transaction parts or rolled-back entries. The backlog begins after the last of them.
+        // Only earlier releases split transactions across logs or left rolled-back entries. The backlog begins after the last of them.
         if is_skipped || matches!(entry, Entry::Part(..)) {
             self.index.note_position(&Position::doubtful());
         } else if let Entry::Position(position) = entry {

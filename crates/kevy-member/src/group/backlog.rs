@@ -16,9 +16,9 @@ use std::collections::{BTreeMap, VecDeque};
 
 /// The maximum bytes of backlog in memory: per scope, and for all scopes together.
 const TAIL_BYTES: (usize, usize) = (4 * 1024 * 1024, 16 * 1024 * 1024);
-/// The records in memory are limited to the backlog size divided by this.
+/// The part of the backlog that is held in memory is limited to the backlog size divided by this.
 const TAIL_PART: usize = 8;
-/// The bytes of records between two index entries, and the maximum number of entries.
+/// The spacing in bytes of the sparse index into the on-disk backlog, and that index's maximum length.
 const INDEX: (usize, usize) = (512 * 1024, 4096);
 /// The length of one read from a segment.
 const READ_BYTES: usize = 512 * 1024;
@@ -32,10 +32,10 @@ pub(super) struct Gone;
 /// The in-memory part of one scope's replication backlog.
 #[derive(Debug, Default)]
 pub(super) struct Tail {
-    /// Consecutive records. The flag is set once a record is known to contain no effects of other scopes.
+    /// The scope's newest log entries, without gaps. The flag is set once an entry is known to contain no writes of other scopes.
     records: VecDeque<(Logged, bool)>,
     bytes: usize,
-    /// A sparse index from a record's offset in the scope to the offset of its entry in the log.
+    /// A sparse index from offsets in the scope's replication stream to offsets in the shared log.
     index: VecDeque<(u64, u64)>,
     unindexed_bytes: usize,
 }
@@ -51,7 +51,7 @@ pub(super) struct Readers {
 struct Reader {
     scope: ScopeIndex,
     inner: BacklogReader,
-    /// The log offset of the next entry to scan, and the scope offset of the next record to find.
+    /// The next offset to scan in the shared log, and the next offset to find in the scope's replication stream.
     next_entry: u64,
     next_record: u64,
     /// The records from the last disk read. The next read starts only after they are consumed.
@@ -63,7 +63,7 @@ fn cost(entry: &Bytes) -> usize {
     entry.len() + size_of::<Logged>()
 }
 
-/// The effects of `entry` that belong to `scope`.
+/// Filters a log entry, keeping only the writes to `scope`.
 fn select(table: &ScopeTable, scope: ScopeIndex, entry: &Bytes) -> Bytes {
     let (mut selected, mut has_others) = (BytesMut::new(), false);
     if let Some(requests) = entries_of(entry).next() {
@@ -86,8 +86,7 @@ fn select(table: &ScopeTable, scope: ScopeIndex, entry: &Bytes) -> Bytes {
     entry.clone()
 }
 
-/// If `effect` flushes or swaps `scope`, restricts it to that scope, because each scope has its own
-/// stream.
+/// If `effect` is a `FLUSH*` or `SWAPDB` that affects `scope`, restricts it to that scope, because each scope has its own stream.
 fn narrow(table: &ScopeTable, scope: ScopeIndex, effect: Args<'_>) -> Option<RequestBuffer> {
     let (scoped, own) = (Scoped::parse(effect)?, stem(table, scope));
     scoped.selects(own).then(|| {
@@ -143,9 +142,8 @@ impl Tail {
 }
 
 impl Context {
-    /// Drops the oldest records of a scope from memory. Each `(offset, bytes)` of `needs` keeps the
-    /// records after `offset`, as long as the tail is within `bytes`. Returns whether `needs` kept
-    /// any record.
+    /// Drops a scope's oldest backlog entries from memory. Each `(offset, bytes)` in `needs` keeps a follower's entries after `offset`, as
+    /// long as memory use is within `bytes`. Returns whether `needs` kept any entry.
     pub(super) fn trim_tail(&mut self, scope: ScopeIndex, needs: &[(u64, usize)]) -> bool {
         let limit = TAIL_BYTES
             .0
@@ -155,7 +153,7 @@ impl Context {
         while tail.bytes > limit
             && let Some((oldest, _)) = tail.records.front()
         {
-            // A single record may be longer than any limit.
+            // Leave the oldest entry out of the total, since a single entry may exceed any limit.
             let rest = tail.bytes - cost(&oldest.entry);
             if needs
                 .iter()
@@ -169,7 +167,7 @@ impl Context {
         false
     }
 
-    /// Returns the next records after `offset` for connection `link`. Empty if there are no more, or a disk read is pending.
+    /// Returns the next backlog entries after `offset` for connection `link`. Empty if there are no more, or a disk read is pending.
     pub(super) fn read_records(
         &mut self,
         scope: ScopeIndex,

@@ -21,7 +21,7 @@ use std::sync::Arc;
 
 /// About how many bytes of keys a step of a full sync handles.
 pub(super) const CHUNK_BYTES: usize = 256 * 1024;
-/// About how many bytes of records a follower applies in one step.
+/// About how many bytes of replicated log entries a follower applies in one step.
 pub(super) const RECORDS_BYTES: usize = 64 * 1024;
 
 #[derive(Debug)]
@@ -32,7 +32,7 @@ pub(super) struct Context {
     pub(super) policy: Policy,
     pub(super) group: Group,
     pub(super) identity: Identity,
-    /// This member's copy of each scope, in the order of the table.
+    /// This member's replication state for each scope, by scope index.
     pub(super) copies: Vec<LocalCopy>,
     pub(super) links: Links,
     pub(super) storage: Storage,
@@ -40,13 +40,13 @@ pub(super) struct Context {
     pub(super) barriers: Barriers,
     pub(super) flushes: Flushes,
     pub(super) actions: VecDeque<Action>,
-    /// The result of a move. It is held back until the view that reflects the move is published.
+    /// The result of `MOVE-SCOPE`. It is held back until the shards have been told the scope's new writer.
     pub(super) move_result: Option<Action>,
-    /// Records that have left the memory can be read from the log.
+    /// Backlog entries that are no longer in memory can be read from the log on disk.
     pub(super) has_backlog: bool,
     /// The member is shutting down.
     pub(super) is_leaving: bool,
-    /// The elections and the published view must be re-evaluated. Ordinary replication traffic does not set this.
+    /// The elections and the routing of commands must be re-evaluated. Ordinary replication traffic does not set this.
     pub(super) has_news: bool,
     pub(super) rng: Rng,
     /// The last reading of the clock.
@@ -60,7 +60,7 @@ pub(super) struct LocalCopy {
     /// `contents` has changed, and the change is not logged yet.
     is_unlogged: bool,
     pub(super) tail: Tail,
-    /// A position that survives a power loss.
+    /// The replication position up to which the local data survives a power loss.
     pub(super) synced: Option<Position>,
 }
 
@@ -95,7 +95,7 @@ impl LocalCopy {
         self.history().map(History::position)
     }
 
-    /// The offset of the last record.
+    /// The replication offset of the scope's last log entry.
     pub(super) fn end(&self) -> u64 {
         self.position().map_or(0, |position| position.offset)
     }
@@ -160,7 +160,7 @@ impl Context {
         self.group.domain_mut(scope.index()).0
     }
 
-    /// The last status of a scope that a member has sent, if that member is up.
+    /// The last election status for a scope that a member has sent, if that member is up.
     pub(super) fn status(&self, scope: ScopeIndex, member: usize) -> Option<&Status> {
         self.domain(scope).status_of(self.peers(), member)
     }
@@ -179,7 +179,8 @@ impl Context {
         &self.copies[scope.index()]
     }
 
-    /// Sets the replication state of the keys in `region`. Call [`Context::log_contents`] before changing any of those keys.
+    /// Sets the replication state of the keys whose prefixes `region` selects. Call [`Context::log_contents`] before changing any of those
+    /// keys.
     pub(super) fn set_contents(
         &mut self,
         scope: ScopeIndex,
@@ -207,7 +208,7 @@ impl Context {
         all.any(|contents| matches!(contents, Contents::Installing(spool) if spool.shape == shape))
     }
 
-    /// Logs a record received from another member, or the first record of a new term.
+    /// Logs an entry replicated from another member, or the empty entry that starts a new term.
     pub(super) fn log_record(
         &mut self,
         scope: ScopeIndex,
@@ -236,7 +237,7 @@ impl Context {
         }
     }
 
-    /// The checksum by which a subscription identifies its sender's group.
+    /// The checksum by which a replication request identifies its sender's group.
     pub(super) fn group_checksum(&self) -> u32 {
         self.identity
             .group()
@@ -251,12 +252,12 @@ impl Context {
             .has_window(link, self.policy.backlog_bytes / 4 + 1)
     }
 
-    /// About how many bytes of keys a frame has.
+    /// The approximate number of bytes of keys to send in one frame of a full sync.
     pub(super) fn frame_bytes(&self) -> usize {
         CHUNK_BYTES.min(self.policy.backlog_bytes / 16 + 1)
     }
 
-    /// About how many bytes of records a frame has.
+    /// The approximate number of bytes of log entries to send in one replication frame.
     pub(super) fn records_bytes(&self) -> usize {
         self.frame_bytes().min(RECORDS_BYTES)
     }

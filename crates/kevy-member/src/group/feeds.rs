@@ -31,14 +31,14 @@ pub struct Feeds {
 struct State {
     by_scope: Vec<Feed>,
     queued_bytes: usize,
-    /// The member is to be woken by the next record.
+    /// The next logged write must wake the member's event loop.
     is_awaited: bool,
 }
 
 #[derive(Debug, Default)]
 struct Feed {
     is_open: bool,
-    /// The position of the scope's last record.
+    /// The replication position of the scope's last log entry.
     end: Position,
     queued: Vec<Logged>,
     /// A client is waiting for followers to acknowledge writes, as with `WAIT`.
@@ -85,7 +85,7 @@ impl Changed {
         self.all & (1 << scope.index()) != 0
     }
 
-    /// One bit for each changed scope, at its index modulo 64.
+    /// The changed scopes as a 64-bit mask, in which each scope sets the bit at its index modulo 64.
     pub fn folded(self) -> u64 {
         (self.all | self.all >> 64) as u64
     }
@@ -106,7 +106,7 @@ impl Changed {
 pub struct Written(Vec<(ScopeIndex, Position)>);
 
 impl Feeds {
-    /// Creates a feed for each scope. A feed queues no writes until this member becomes that scope's writer.
+    /// Creates a replication queue (feed) for each scope. It takes no writes until this member becomes that scope's writer.
     pub fn new(table: ScopeTable) -> Self {
         let by_scope = table.iter().map(|_| Feed::default()).collect();
         Self {
@@ -121,7 +121,7 @@ impl Feeds {
         }
     }
 
-    /// Adds the scopes of an effect to `changed`.
+    /// Adds the scopes that the write command `effect` modifies to `changed`.
     #[inline]
     pub fn note(&self, effect: Args<'_>, changed: &mut Changed) {
         if let Some(scope) = scope_of(&self.table, effect) {
@@ -176,12 +176,13 @@ impl Feeds {
         (Written(records), wakes)
     }
 
-    /// Whether new records require driving the member. The call clears the flag.
+    /// Whether newly logged writes require running the member's state machine. The call clears the flag.
     pub fn take_news(&self) -> bool {
         self.has_news.swap(false, Ordering::AcqRel)
     }
 
-    /// The last logged position of each chosen scope. If none is chosen, uses the scope with the most followers.
+    /// The last logged position of each chosen scope, for a client that will wait for followers to reach it. If none is chosen, uses the
+    /// scope with the most followers.
     pub fn ends(&self, is_chosen: impl Fn(ScopeIndex) -> bool) -> Written {
         let (feeds, all) = (&mut self.state.lock().by_scope, || {
             self.table.iter().map(|(scope, _)| scope)
@@ -248,8 +249,8 @@ impl Feeds {
         })
     }
 
-    /// Opens the feed: later commits become the records after `start`. The caller has locked all
-    /// stores and logged all commits.
+    /// Starts queueing the scope's writes for replication, after position `start`. The caller must have locked all stores and logged all
+    /// commits.
     pub(super) fn open(&self, scope: ScopeIndex, start: Position) {
         self.state.lock().by_scope[scope.index()] = Feed {
             is_open: true,
@@ -258,7 +259,7 @@ impl Feeds {
         };
     }
 
-    /// Closes the feed. The caller has locked all stores and logged all commits.
+    /// Stops queueing the scope's writes for replication. The caller must have locked all stores and logged all commits.
     pub(super) fn close(&self, scope: ScopeIndex) {
         self.state.lock().by_scope[scope.index()].is_open = false;
         self.good[scope.index()].store(0, Ordering::Release);
@@ -308,7 +309,7 @@ impl Feed {
     }
 }
 
-/// The scope of an effect's key. `None` for effects without a key, and for keyspace event labels.
+/// The scope of a logged command's key. `None` for commands without a key, and for entries that only name a keyspace notification.
 #[inline]
 pub(super) fn scope_of(table: &ScopeTable, effect: Args<'_>) -> Option<ScopeIndex> {
     table.lookup(key_of_effect(effect).filter(|_| !is_label(effect))?)

@@ -193,7 +193,8 @@ impl Handover {
         let has_opened = domain
             .in_sync()
             .is_some_and(|set| set.start.term > self.term && set.writer == self.to.id);
-        // A temporary fallback starts its term only at the first client write, so its election already completes the hand-over.
+        // A fallback that stands in temporarily logs the start of its term only at the first client write, so its election alone completes
+        // the hand-over.
         let is_standing_in =
             is_elected && !self.to.is_permanent && cx.row(self.scope).fallback == Some(self.to.id);
         let has_other_winner =
@@ -278,7 +279,7 @@ impl Copying {
         };
         if let Some((_, since)) = self.round.take_if(|(offset, _)| *offset <= applied) {
             let took = cx.now.saturating_since(since);
-            // If the rounds stop getting shorter, waiting longer would not shorten the pause in writes.
+            // If the target's catch-up rounds stop getting shorter, waiting longer would not shorten the pause in writes.
             if took <= CAUGHT_UP_WITHIN || took >= std::mem::replace(&mut self.last_round, took) {
                 return Ok(true);
             }

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 /// The delay before reconnecting to a member after a connection failed or ended.
 const RECONNECT_AFTER: Duration = Duration::from_millis(200);
-/// How long a connection to a silent member is kept: the network may have forgotten it.
+/// How long a connection to a silent member is kept before reconnecting, in case the network has dropped it without notice.
 const RENEW_AFTER: Duration = Duration::from_secs(2);
 
 /// The connections for heartbeats, by member.
@@ -61,7 +61,7 @@ impl Heartbeats {
         })
     }
 
-    /// Makes the connections that are due, and gives up those to silent members.
+    /// Opens the heartbeat connections that are due, and closes those to silent members.
     pub fn drive(&mut self, links: &mut Links, group: &mut Group, now: Instant) {
         for index in group.peers().others() {
             let peer = &mut self.0[index];
@@ -106,7 +106,7 @@ impl Heartbeats {
         }
     }
 
-    /// When `group` or these connections next have to be driven.
+    /// The next time at which a timer of the election `group` or of these connections is due.
     pub fn deadline(&self, group: &Group) -> Instant {
         let resting = group
             .peers()

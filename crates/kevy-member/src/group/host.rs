@@ -4,17 +4,18 @@ use crate::Stores;
 use bytes::Bytes;
 use kevy_proto::domain::{Copies, History, Note};
 
-/// The keys and the log of a host. All stores are locked while the member [works](super::Member::work) with them.
+/// The keys and the log of a server or an embedded store. All shards' stores are locked while the member [works](super::Member::work) with
+/// them.
 pub trait Host: Stores {
-    /// Puts all commits so far into the log and the [`Feeds`](super::Feeds). The stores stay locked until the next
+    /// Puts all commits so far into the log and the replication queues, [`Feeds`](super::Feeds). The stores stay locked until the next
     /// [`Stores::commit`], so that no write can follow. Returns false if that is not possible in this step.
     fn log_commits(&mut self) -> bool;
 
     /// Logs a change of the scopes' replication state, ahead of any commits that are not logged yet.
     fn log_note(&mut self, note: &Note);
 
-    /// Logs `note`, a [`Note::Records`], followed by the unchanged `entry`. The entry replaces any effects recorded
-    /// since the last commit or call. Returns the entry's offset in the log's backlog, if the host keeps one.
+    /// Logs the replication positions in `note`, a [`Note::Records`], followed by the unchanged `entry`. The entry replaces any writes
+    /// recorded since the last commit or call. Returns the entry's offset in the log's backlog, if the host keeps one.
     fn log_record(&mut self, note: &Note, entry: &Bytes) -> Option<u64>;
 }
 
@@ -23,7 +24,7 @@ pub trait Host: Stores {
 pub struct Recovered {
     /// The logged replication state of each scope. `None` if the log has writes that were made without scopes.
     pub copies: Option<Copies>,
-    /// The history of the log, if an elected primary of a group without scopes wrote its last entry.
+    /// The replication history of the log, if an elected primary of a group without scopes wrote its last entry.
     pub elected: Option<History>,
     /// The host keeps a backlog on disk, and passes its journal to [`Member::poll_disk`](super::Member::poll_disk).
     pub has_backlog: bool,

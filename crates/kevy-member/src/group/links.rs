@@ -9,7 +9,7 @@ use kevy_proto::time::Instant;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-/// The most bytes of entries that may be sent and not yet processed; one more frame of any length may follow.
+/// The flow control window: the most bytes of entries that may be sent and not yet processed; one more frame of any length may follow.
 const WINDOW_BYTES: u64 = 4 * 1024 * 1024;
 /// The fixed cost of a frame on top of its entries, so that the window also bounds the number of
 /// frames.
@@ -26,13 +26,13 @@ const KEEPALIVES: u32 = 4;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Role {
-    /// Accepted, and no member has introduced itself yet.
+    /// An accepted connection whose peer has not identified itself yet.
     Unknown,
     /// Heartbeats come from the member at this index.
     From(usize),
-    /// Heartbeats go out.
+    /// The connection carries this member's heartbeats to a peer.
     To,
-    /// The stream of a scope, at either end.
+    /// The connection carries a scope's replication stream, in either direction.
     Stream,
     /// The connection is closed once its output is sent.
     Closing,
@@ -42,7 +42,7 @@ pub(super) enum Role {
 #[expect(clippy::struct_excessive_bools, reason = "independent of each other")]
 struct Link {
     role: Role,
-    /// The preamble has not come yet.
+    /// The protocol preamble, which starts each connection, has not arrived yet.
     is_new: bool,
     is_connected: bool,
     is_announced: bool,
@@ -51,14 +51,14 @@ struct Link {
     /// Frames of a stream that wait to be processed.
     inbox: VecDeque<Frame>,
     inbox_bytes: u64,
-    /// The bytes that were sent, and for which the peer has not returned credit yet.
+    /// The bytes that were sent, and for which the peer has not returned flow control credit yet.
     in_flight: u64,
     /// Frames that wait for flow control credit. Senders check the window before each step, so this holds at most the
     /// rest of one step, and any control frames after it.
     held: VecDeque<Frame>,
     /// `Keys` frames that await compression, and the frames after them. They are encoded in `drive`, when no store is locked.
     unencoded: Vec<Frame>,
-    /// The bytes that were processed, and for which the peer has not got credit yet.
+    /// The bytes that were processed, and for which the peer has not got flow control credit yet.
     owed: u64,
     is_credit_due: bool,
     heard_at: Instant,
@@ -233,8 +233,7 @@ impl Links {
         self.by_id.get(&id)?.fault.as_deref()
     }
 
-    /// Closes a stream that is no longer used. A refused stream stays open until the reason is
-    /// sent.
+    /// Closes a replication stream that is no longer used. If the peer's request was refused, it stays open until the reason is sent.
     pub(super) fn release(&mut self, id: LinkId) {
         if self
             .by_id
@@ -332,7 +331,7 @@ impl Links {
                 continue;
             }
             link.encode_keys();
-            // Credit for records goes out with their acknowledgement, which follows them soon.
+            // Flow control credit for log entries goes out with their acknowledgement, which follows them soon.
             let is_due = link.owed >= WINDOW_BYTES / 8
                 || (link.owed > 0 && (link.is_credit_due || !link.output.is_empty()))
                 || link.credited_at + down_after / KEEPALIVES <= now;
@@ -378,7 +377,7 @@ impl Links {
 }
 
 impl Link {
-    /// Whether the peer is sure to have room for `frame`.
+    /// Whether flow control allows sending `frame` now.
     fn admits(&self, frame: &Frame) -> bool {
         cost(frame) == 0 || self.in_flight < WINDOW_BYTES
     }

@@ -17,7 +17,7 @@ enum Priority {
     Incumbent,
     /// A fallback, or a configured writer that currently replicates from its fallback.
     Standby,
-    /// An incumbent or standby that may have lost data. Writes would have to wait while it fetches that data.
+    /// The last writer or a standby, if it may have lost data. Writes would have to wait while it fetches that data.
     Uncertain,
 }
 
@@ -28,7 +28,7 @@ pub(super) struct Intent {
     pub(super) forced: Option<Regions<bool>>,
     /// This member is the configured writer, and asks to get the scope back after losing its data or its election state.
     pub(super) wants_back: bool,
-    /// The last published view tells clients to retry, because this member is about to become the writer.
+    /// Clients are currently told to retry, because this member is about to become the writer.
     pub(super) is_opening: bool,
 }
 

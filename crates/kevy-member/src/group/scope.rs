@@ -24,9 +24,10 @@ pub(super) struct Scope {
     /// Set while this member is the writer, from the first record of its term until the last.
     pub(super) term: Option<Term>,
     pub(super) handover: Option<Handover>,
-    /// The stream to an election winner that fetches keys from this member.
+    /// The replication stream over which an election winner fetches this member's newer keys.
     supply: Option<Subscriber>,
-    /// The last term in which this member, as the elected fallback, waited for a first write, and the last term in which one arrived.
+    /// The last term in which this member, as the elected fallback, waited for a first client write, and the last term in which one
+    /// arrived.
     stood_in: u64,
     written_in: u64,
     /// The scope has had an election winner since this member started.
@@ -40,9 +41,9 @@ pub(super) struct Term {
     pub(super) changes: Changes,
     /// The member against whose `maxmemory` the scope's keys count.
     pub(super) share: Option<NodeId>,
-    /// The flush that makes the first record durable.
+    /// The number of the log sync that makes the term's first entry durable.
     flush: u64,
-    /// Set when the term is lost: the barrier after which no thread relies on its lease.
+    /// Set when this member stops leading: the number of the barrier that waits until no thread relies on the term's lease.
     closing: Option<u64>,
     /// After a change of `scopes`: the member that the scope will move to next, and until when clients are told to retry.
     pub(super) in_transit: Option<(NodeId, Instant)>,
@@ -51,7 +52,7 @@ pub(super) struct Term {
 /// Whether the keys of a scope may be changed. The states follow each other in a cycle.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Changes {
-    /// Nobody changes the keys, and all earlier changes are logged as records.
+    /// Nobody changes the keys, and all earlier changes are in the log and the replication stream.
     Stopped,
     /// Clients, expiry and eviction change the keys.
     Allowed,
@@ -215,7 +216,8 @@ impl Scope {
         }
         if is_closing {
             term.source.disconnect(cx);
-            // Closing the feed unblocks waiting replies, so every thread must first know that the lease is gone.
+            // Closing the replication queue releases the replies that wait for followers, so every thread must first know that the lease
+            // is gone.
             let barrier = *term.closing.get_or_insert_with(|| cx.barriers.request());
             if term.changes == Changes::Stopped && cx.barriers.has_passed(barrier) {
                 cx.feeds.close(scope);
@@ -366,7 +368,7 @@ impl Scope {
     fn next_writer(&self, cx: &Context) -> Option<NodeId> {
         let (scope, configured) = (self.index, cx.row(self.index).writer);
         if cx.router.table().len() == 1 {
-            // This member restarts as the primary of a group without scopes.
+            // No scopes remain, so this member is the next writer itself: it will restart as the primary of an ordinary group.
             return cx
                 .peers()
                 .others()

@@ -21,7 +21,7 @@ pub(super) struct Storage {
     step: usize,
     /// How many jobs have ended.
     done: u64,
-    /// The job number and the result of each scope's last `attempt`.
+    /// The job number and the result of each scope's last job from [`Storage::attempt`], which is not retried on failure.
     results: BTreeMap<ScopeIndex, (u64, DiskResult)>,
     retry_at: Instant,
     /// The files of unreplicated keys, the oldest first.
@@ -87,7 +87,7 @@ impl Storage {
         &self.saved
     }
 
-    /// Begins another file of unreplicated keys.
+    /// Starts a new file for saving keys with unreplicated writes before a resync overwrites them.
     pub(super) fn new_file(&mut self, now: UnixMillis) -> SavedKeys {
         let file = SavedKeys {
             number: (now.0.max(0) as u64).max(self.last_number.saturating_add(1)),

@@ -8,14 +8,14 @@ use kevy_proto::election::NodeId;
 use kevy_scope::{ScopeRole, ScopeView};
 
 impl Scope {
-    /// How this member answers commands on the scope. `before` is its role in the last published view.
+    /// How this member answers commands on the scope. `before` is the role that was last published to the shards.
     pub(super) fn scope_view(&self, cx: &Context, before: Option<ScopeRole>) -> ScopeView {
         let (holder, domain) = (self.holder(cx), cx.domain(self.index));
         let is_vacant = self.is_vacant(cx, holder);
         let scope_role = match &self.handover {
-            // Clients wait here until the target knows that it is the next writer.
+            // Clients are told to retry on this member until the hand-over's target knows that it is the next writer.
             Some(handover) if handover.has_stopped_writes() => ScopeRole::Moving(handover.to().id),
-            // `Moving` without a lease tells the host to abandon the pending replies of the lost term.
+            // `Moving` without a lease tells the shards to abandon the pending replies, since this member no longer leads.
             _ if self.is_closing(cx) => ScopeRole::Moving(cx.own()),
             _ if domain.leads() => self.role_of_winner(cx, before),
             _ if is_vacant => ScopeRole::Fenced,

@@ -16,9 +16,9 @@ pub const KEEP_ALIVE_MAGIC: [u8; 4] = *b"\xffKA1";
 
 /// A ping that only shows that the connection works.
 const IDLE: u8 = 0;
-/// A ping that is sent because the sender is busy.
+/// A ping that is sent because the sender is blocked by a slow command.
 const BUSY: u8 = 1;
-/// A ping that is sent because the receiver is busy.
+/// A ping that is sent because the receiver is blocked by a slow command.
 const ANSWER: u8 = 2;
 
 /// How many idle pings are sent per `down_after`, the timeout of a silent connection.
@@ -26,7 +26,8 @@ const IDLE_PINGS: u32 = 4;
 /// The maximum number of incoming keep-alive connections per member.
 const ACCEPTED_PER_MEMBER: usize = 4;
 
-/// A keep-alive connection. The host drives it with [`KeepAlive::step`], outside the shard threads.
+/// A connection whose pings keep leases valid while a slow command blocks heartbeats. The server drives it with [`KeepAlive::step`],
+/// outside the shard threads.
 #[derive(Debug)]
 pub struct KeepAlive {
     shared: Arc<KeepAlives>,
@@ -156,7 +157,8 @@ impl KeepAlive {
         (now < self.heard_at + timing.down_after).then_some(wait)
     }
 
-    /// Echoes the received pings. Returns `None` if the peer's tokens are unknown or outdated, or it violates the protocol.
+    /// Echoes the received pings. Returns `None` if the tokens that identify the two processes are unknown or outdated, or it violates the
+    /// protocol.
     fn echo(
         &mut self,
         state: &mut State,

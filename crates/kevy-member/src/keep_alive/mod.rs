@@ -18,7 +18,7 @@ const BUSY_AFTER_HEARTBEATS: u32 = 2;
 /// A shard counts as stuck once its event loop has been blocked for this multiple of `down_after` (30 s).
 const STUCK_AFTER_DOWNS: u32 = 6;
 
-/// What the shards of a member share with its keep-alive connections.
+/// The lease and liveness state that the shards share with the threads that ping other members during slow commands.
 #[derive(Debug)]
 pub struct KeepAlives {
     /// When each shard last began an iteration of its event loop.
@@ -42,7 +42,7 @@ struct State {
     /// Identifies this run of the member. `None` before `start` and after `stop`.
     token: Option<u64>,
     is_yielding: bool,
-    /// The state of each member, in the order of the table. This member's entry is unused.
+    /// The state of each member, by member index. This member's entry is unused.
     peers: Vec<Peer>,
     last_link: u64,
     accepted_links: usize,
@@ -53,13 +53,13 @@ struct State {
 
 #[derive(Clone, Debug, Default)]
 struct Peer {
-    /// The member's token, and when that was first heard.
+    /// The token that identifies the member's current process, and when it was first received.
     run: Option<(u64, Instant)>,
-    /// The member was heard since the last attempt to connect.
+    /// A heartbeat has arrived from the member since the last attempt to connect.
     is_heard: bool,
     connect_at: Instant,
     link: Option<u64>,
-    /// Until this time the member wants pings, because it is busy.
+    /// Until this time the member wants pings, because a slow command blocks its heartbeats.
     busy_until: Instant,
     contact: Contact,
 }
@@ -136,7 +136,7 @@ impl KeepAlives {
         peer.is_heard = token.is_some();
     }
 
-    /// The next member to connect to.
+    /// The index of the next member to which a keep-alive connection should be opened, if any.
     pub fn poll_connect(&self, now: Instant) -> Option<usize> {
         let state = &mut *self.state.lock();
         state.token?;
@@ -161,7 +161,8 @@ impl KeepAlives {
             .collect()
     }
 
-    /// Records all of this member's leases. Call it before publishing them to the shards. `told` is the latest expiry to be published.
+    /// Records all of this member's leases, so that keep-alive pings can extend them. Call it before publishing them to the shards. `told`
+    /// is the latest expiry to be published.
     pub fn hold<'a>(
         &self,
         leases: impl Iterator<Item = ((usize, u64), &'a Lease)>,

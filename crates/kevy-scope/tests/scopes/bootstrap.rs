@@ -63,7 +63,7 @@ fn existing_keys_of_any_member_reach_the_scope_writer_before_it_serves() {
 
 #[test]
 fn every_scope_starts_from_the_newest_copy_when_a_group_gains_scopes() {
-    // `b` is a deposed primary, with writes that the group has dropped.
+    // `b` is a deposed primary: it has the most keys, but the group has discarded its extra writes.
     for best in [A, C] {
         let mut counts = [200, 400, 200];
         counts[best] = 300;

@@ -92,7 +92,7 @@ fn without_faults_writers_accept_writes_and_other_members_redirect_to_them() {
 }
 
 #[test]
-fn a_restarted_writer_needs_a_majority_first() {
+fn a_restarted_writer_accepts_writes_only_after_reaching_a_majority() {
     let mut world = settled(Handback::Manual);
     world.crash(A);
     world.start(A);

@@ -1,4 +1,4 @@
-//! Writers that die, are cut off, and come back.
+//! Tests of failover to a scope's fallback when its writer crashes or is partitioned, and of the writer's return.
 
 use super::cluster::{A, B, C, misdirected, quiesced, settled, world};
 use super::world::id;

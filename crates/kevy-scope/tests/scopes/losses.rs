@@ -39,7 +39,7 @@ fn writes_lost_in_a_crash_are_still_dumped_by_the_follower_after_a_further_clean
 }
 
 #[test]
-fn merging_a_removed_scope_bumps_the_data_generation_only_if_its_writer_crashed() {
+fn merging_a_removed_scope_bumps_the_data_version_only_if_its_writer_crashed() {
     for has_crashed in [true, false] {
         let mut world = written("p:=a|b, p:1=c|b");
         let key = has_crashed.then(|| lose_power(&mut world, C));

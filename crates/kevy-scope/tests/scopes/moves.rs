@@ -11,7 +11,7 @@ fn filled(mut world: World) -> World {
     world
 }
 
-/// Begins a move from `a` to `c`, and runs it until writes have to wait.
+/// Starts moving the scope from `a` to `c`, and runs until `a` answers writes with `-QUIESCED`.
 fn quiesce(world: &mut World) {
     world.move_scope(world.scope(), C);
     world.pass_until(|world| world.answer(A) == quiesced(C));
@@ -116,7 +116,7 @@ fn a_fallback_takes_over_from_whoever_the_scope_was_moved_to() {
 }
 
 #[test]
-fn an_aborted_move_reopens_the_source_and_leaves_no_keys_on_the_target() {
+fn an_aborted_move_resumes_writes_on_the_source_and_leaves_no_keys_on_the_target() {
     let mut world = filled(settled(Handback::Manual));
     let scope = world.scope();
     world.move_scope(scope, C);

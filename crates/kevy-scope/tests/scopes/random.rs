@@ -166,7 +166,7 @@ fn step_with_edits(world: &mut World) {
     }
 }
 
-/// Repartitions the network whenever a member stands, votes or yields its term, so that few others learn of it.
+/// Repartitions the network whenever a member stands for election, votes or gives up its term, so that few others learn of it.
 fn step_with_split_votes(world: &mut World) {
     let scope = world.table.unscoped().expect("a scope");
     let members = world.options.members;
@@ -313,7 +313,7 @@ fn runs(seeds: std::ops::Range<u64>) -> BTreeMap<&'static str, u64> {
     counts
 }
 
-/// A mutant, the invariant that must catch it, and the seed to try first.
+/// Each injected bug, the invariant that must catch it, and the seed to try first.
 const MUTANTS: &[(Mutation, &str, u64)] = &[
     (Mutation::SkipLease, "one_writer_per_prefix", 1),
     (Mutation::LeaseFromArrival, "one_writer_per_prefix", 1),

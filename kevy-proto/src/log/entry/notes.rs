@@ -4,7 +4,7 @@ use super::{Entries, Entry, EntryFault, NOTE};
 use crate::domain::{Note, Wire};
 use bytes::{Bytes, BytesMut};
 
-/// The size of a note's length prefix. It is fixed, so that it can be filled in after the note is encoded in place.
+/// The size of the length prefix of a metadata entry (note). It is fixed, so that it can be filled in after the note is encoded in place.
 const LENGTH_BYTES: usize = 4;
 
 /// One element of a log frame.
@@ -27,7 +27,7 @@ pub fn push_note(out: &mut BytesMut, note: &Note) {
 }
 
 impl<'a> Entries<'a> {
-    /// The entries and the notes, in order.
+    /// Iterates over the ordinary entries and the scopes' replication metadata (notes), in log order.
     #[doc(hidden)]
     pub fn items(mut self) -> impl Iterator<Item = Result<Item<'a>, EntryFault>> {
         core::iter::from_fn(move || self.next_item())
@@ -41,7 +41,7 @@ impl<'a> Entries<'a> {
         Some(self.note().map(Item::Note).ok_or(EntryFault::Malformed))
     }
 
-    /// Reads a note. A malformed one ends the iteration.
+    /// Reads an entry of replication metadata. A malformed one ends the iteration.
     fn note(&mut self) -> Option<Note> {
         let (length, rest) = core::mem::take(&mut self.rest)[1..].split_first_chunk()?;
         let (note, rest) = rest.split_at_checked(u32::from_le_bytes(*length) as usize)?;

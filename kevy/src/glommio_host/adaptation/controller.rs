@@ -19,7 +19,7 @@ const INTERVAL: Duration = Duration::from_millis(20);
 /// The interval is at least this many times as long as a sample takes.
 const INTERVAL_PER_SAMPLING: u32 = 50;
 
-/// The running thread. Dropping this ends it.
+/// A handle to the thread that adjusts the number of active shards. Dropping it stops the thread.
 pub(crate) struct Controller {
     shared: Arc<Shared>,
     thread: Option<JoinHandle<()>>,

@@ -1,4 +1,4 @@
-//! Keeps as few shards active as the load needs (decision 0028).
+//! Concentrates client connections on as few (*active*) shards as the load needs (decision 0028).
 //!
 //! Each shard publishes its load through a [`Gauge`]. The [`controller`] thread samples the gauges, asks the [`policy`], and
 //! publishes the answer. Each shard then moves its own connections.
@@ -19,11 +19,11 @@ use std::sync::{Arc, OnceLock};
 use std::thread::Thread;
 use std::time::Duration;
 
-/// After this much busy time, a shard checks whether its load is high enough to wake the controller.
+/// After this much busy time, a shard checks whether its load is high enough to wake the thread that activates more shards.
 const CALL_AFTER: Duration = Duration::from_millis(5);
 /// How long a shard counts as loaded after a check has found high load.
 const LOADED_FOR: Duration = Duration::from_millis(200);
-/// The fixed-point denominator for the share of traffic in a published [`Transfer`].
+/// The fixed-point denominator for the share of a shard's traffic that a [`Transfer`] moves to another shard.
 const SHARE_PARTS: f64 = 1024.0;
 
 /// The state shared between the shards and the controller thread.
@@ -64,8 +64,8 @@ pub(crate) struct Gauge {
     fixed_by: Option<&'static str>,
 }
 
-/// Creates a gauge for each shard in `bells`, and starts the controller thread if more than one shard can be active. The process may use
-/// `cores`, and `parallelism` of them at once.
+/// Creates a load gauge for each shard, whose wake-up handles are `bells`, and starts the controller thread if more than one shard can be
+/// active. The process may use `cores`, and `parallelism` of them at once.
 ///
 /// # Errors
 /// As `pthread_create(3)`.
@@ -137,7 +137,7 @@ impl Shared {
         }
     }
 
-    /// Publishes the controller's decision. With `wakes_all`, sleeping shards are woken to apply it at once.
+    /// Publishes the number of active shards and the connections to move. With `wakes_all`, sleeping shards are woken to apply it at once.
     fn publish(&self, policy: &Policy, transfers: &[Transfer], wakes_all: bool) {
         let decision = (policy.active() as u32) << 16 | policy.reason() as u32;
         // Every shard reads this in each loop iteration, so skip redundant writes, which would invalidate the cache line.
@@ -176,7 +176,7 @@ impl Gauge {
         self.busy_nanos - self.checked.1 >= CALL_AFTER.as_nanos() as u64
     }
 
-    /// Wakes the controller if the load since the last check calls for it.
+    /// Wakes the thread that adjusts the number of active shards, if this shard's load since the last check is high.
     pub(crate) fn check_load(&mut self, now: Instant) {
         let (then, busy_then) = std::mem::replace(&mut self.checked, (now, self.busy_nanos));
         let busy = Duration::from_nanos(self.busy_nanos - busy_then);

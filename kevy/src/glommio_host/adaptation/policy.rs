@@ -49,7 +49,7 @@ const OTHER_LOAD: f64 = 1.5;
 /// Why the present number of shards is active.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Reason {
-    /// The work fits on the active shards.
+    /// The current load needs no more than the active shards.
     LightLoad,
     /// The load saturated a smaller number of shards.
     HeavyLoad,
@@ -180,7 +180,7 @@ impl Policy {
             return Vec::new();
         };
         if self.active == 1 && whole.client_load < WATCHED {
-            // The workload that caused the backoff has ended.
+            // The workload that caused the backoff has ended, so allow adding shards again at once.
             (self.reason, self.spreading) = (Reason::LightLoad, Backoff::default());
             self.undone_rate = None;
             self.samples.clear();
@@ -304,8 +304,7 @@ impl Policy {
             self.undone_rate = Some(window.commands_per_second);
         }
         self.change_to(from, Reason::NoGain, now, None);
-        // This undo is not recorded as a change, so a later increase does not count it as a
-        // mistake.
+        // Do not record this deactivation as a change, or adding shards again would count as a reversal and trigger a backoff.
         self.change = None;
         true
     }
@@ -388,7 +387,7 @@ impl Backoff {
         (self.until, self.rate) = (now + self.last, None);
     }
 
-    /// Backs off only briefly. The first full backoff is left to the next reversed change.
+    /// Delays the next attempt to add shards only briefly. The full backoff starts if that attempt is reversed too.
     fn note_doubt(&mut self, now: Duration) {
         (self.last, self.until) = (SECOND_TRIAL_DELAY, now + SECOND_TRIAL_DELAY);
     }

@@ -64,8 +64,7 @@ impl Network {
                     }
                     self.admit(accepted, door, is_surplus, events);
                     if is_surplus {
-                        // The shard rejects and closes this connection in this turn, before the
-                        // next one is accepted.
+                        // Stop here, so that the shard rejects and closes this surplus connection before the next one is accepted.
                         break;
                     }
                 }

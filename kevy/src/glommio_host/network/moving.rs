@@ -13,7 +13,7 @@ const CALL_BYTES: usize = 512;
 /// would only reverse the imbalance.
 const OVERSHOOT: f64 = 1.5;
 
-/// Every this many periods, a shard reapplies its active or inactive role to its listeners and connections.
+/// After this many traffic measurement periods, a shard updates its listeners again and, if inactive, retries moving its clients away.
 const PERIODS_PER_RETRY: u32 = 8;
 
 /// A connection on its way to a shard.
@@ -28,7 +28,7 @@ enum Kind {
 /// Where a connection is to move.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Destination {
-    /// The active shard with the fewest clients, if this one is inactive or has more.
+    /// The active shard with the fewest clients. The connection moves only if the current shard is inactive or has more clients.
     Emptiest,
     Shard(usize),
 }
@@ -72,13 +72,13 @@ impl Network {
     #[inline]
     pub(crate) fn set_period(&mut self, period: u32) {
         let before = std::mem::replace(&mut self.period, period);
-        // A connection may have arrived just after this shard became inactive, or have found the other shard's inbox full.
+        // Retry moving clients away: one may have arrived just after this shard became inactive, or found the target's queue full.
         if period / PERIODS_PER_RETRY != before / PERIODS_PER_RETRY {
             self.take_role(false);
         }
     }
 
-    /// Makes the first `count` shards the active ones. With `evens_out`, also moves clients until each has the same number.
+    /// Makes only the first `count` shards serve clients. With `evens_out`, also moves clients until each has the same number.
     pub(crate) fn set_active(&mut self, count: usize, evens_out: bool) {
         if let Some(balancer) = &mut self.balancer {
             balancer.set_targets(count);
@@ -90,7 +90,7 @@ impl Network {
         (self.balancer.as_ref()).is_some_and(|balancer| !balancer.is_target(balancer.own()))
     }
 
-    /// Adjusts this shard's listeners and connections to whether it is active.
+    /// Adjusts this shard's listeners and connections to whether it is among the shards that currently serve clients.
     #[cold]
     fn take_role(&mut self, evens_out: bool) {
         if let Err(error) = self.watch_listeners() {
@@ -124,7 +124,8 @@ impl Network {
         }
     }
 
-    /// As [`Transport::move_connection`](kevy_node::host::Transport::move_connection).
+    /// Migrates a connection, and returns its new shard and slot. Implements
+    /// [`Transport::move_connection`](kevy_node::host::Transport::move_connection).
     pub(crate) fn move_connection(&mut self, slot: Slot) -> Option<(ShardId, Slot)> {
         let (balancer, place) = (
             self.balancer.as_ref()?,
@@ -153,7 +154,8 @@ impl Network {
         moved
     }
 
-    /// Implements [`Transport::pass_on`](kevy_node::host::Transport::pass_on). If the target's inbox is full, the connection is closed.
+    /// Hands a connection to shard `to`. Implements [`Transport::pass_on`](kevy_node::host::Transport::pass_on). If the target's inbox is
+    /// full, the connection is closed.
     pub(crate) fn pass_on(&mut self, slot: Slot, to: ShardId, peer: Peer) {
         if let Some((socket, _)) = self.detach(slot) {
             let counted = None;
@@ -223,7 +225,7 @@ impl Network {
     }
 }
 
-/// The connections whose weights add up to about the `share` of all. Heavy ones go first, so that few have to move.
+/// Chooses connections to migrate that carry about `share` of the total traffic. Heavy ones go first, so that few have to move.
 fn choose(mut weights: Vec<(Slot, f64)>, share: f64) -> Vec<Slot> {
     let mut left = share * weights.iter().map(|(_, weight)| weight).sum::<f64>();
     weights.sort_by(|(_, one), (_, other)| other.total_cmp(one));

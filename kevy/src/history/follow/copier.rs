@@ -14,8 +14,8 @@ use std::path::{Path, PathBuf};
 
 /// The temporary name of a backup subdirectory (*track*) until its snapshot is complete, and again while it is being deleted.
 const UNFINISHED: &str = "unfinished.tmp";
-/// A divisor of `--keep`, and a cap in milliseconds. Once a track is that old, the server's next snapshot
-/// starts a new one, because tracks can only be deleted whole.
+/// The age at which a backup subdirectory is ended at the server's next snapshot: `--keep` divided by the first number, but at most the
+/// second, in milliseconds. Subdirectories can only be deleted whole.
 const TRACK_AGE: (u64, u64) = (4, 6 * 3600 * 1000);
 
 pub(super) struct Copier {

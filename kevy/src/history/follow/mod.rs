@@ -43,7 +43,7 @@ struct Follower<'a> {
     server: &'a Endpoint,
     keep_ms: u64,
     known: Known,
-    /// The group's current epoch, and the last epoch in which a round copied everything.
+    /// The group's current epoch, and the last epoch in which a polling round copied all servers' logs.
     epoch: u64,
     copied_epoch: u64,
     /// The connection to the server whose `INFO` last identified the servers to copy from.
@@ -171,7 +171,7 @@ impl Follower<'_> {
         }
     }
 
-    /// Returns the servers to follow, by their names.
+    /// Returns the servers whose logs to copy, by their names.
     fn discover(&mut self) -> Outcome<BTreeMap<String, Endpoint>> {
         if let Some((server, remote)) = self.informant.take()
             && let Ok(wanted) = self.ask(server, remote)

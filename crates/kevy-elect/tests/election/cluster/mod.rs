@@ -28,7 +28,7 @@ pub(crate) struct Cluster {
     pub(crate) sites: Vec<Site>,
     /// The votes that were sent, by voter and epoch.
     votes: BTreeMap<(usize, Epoch), (NodeId, Positions)>,
-    /// The rank that each candidate announced in each epoch.
+    /// The log position (`Rank`) that each candidate announced when it asked for votes, by candidate and epoch.
     offers: BTreeMap<(NodeId, Epoch), Rank>,
     /// Who won which epoch.
     pub(crate) winners: BTreeMap<Epoch, usize>,
@@ -138,7 +138,7 @@ impl Cluster {
         self.drain(index);
     }
 
-    /// Completes the pending write of a member's ballot.
+    /// Completes the pending write of a member's epoch and vote.
     pub(crate) fn persist(&mut self, index: usize) {
         let site = &mut self.sites[index];
         let Some(ballot) = site.persisting.take() else {
@@ -171,7 +171,7 @@ impl Cluster {
         match &envelope.message {
             Message::Offer(offer) => {
                 let key = (envelope.from, offer.epoch);
-                // Keep the highest rank, because a winner that is catching up asks for more votes with newer positions.
+                // Keep the highest announced log position, because a winner that is catching up asks for more votes with newer positions.
                 let known = self.offers.entry(key).or_default();
                 *known = (*known).max(offer.positions.rank());
                 self.note_vote(from, offer.epoch, envelope.from, &offer.positions);
@@ -179,7 +179,7 @@ impl Cluster {
             Message::Accept(accept) => {
                 let key = (envelope.to, accept.epoch);
                 let voter = accept.positions.rank();
-                // A member may repeat its vote when it follows the winner already.
+                // Do not check a repeated vote from a member that already replicates from the winner: its log has advanced since it voted.
                 let mut shards = accept.positions.shards().iter();
                 let fresh = shards.all(|shard| shard.epoch < accept.epoch);
                 let offered = self.offers.get(&key).copied().unwrap_or_default();
@@ -260,7 +260,7 @@ impl Cluster {
         }
     }
 
-    /// Reports a member's positions to its election.
+    /// Reports a member's log positions to its election state machine.
     pub(crate) fn inform(&mut self, index: usize) {
         let site = &mut self.sites[index];
         let positions = site.positions();

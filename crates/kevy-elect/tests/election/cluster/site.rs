@@ -30,7 +30,7 @@ pub(crate) struct Site {
     pub(crate) election: Option<Election>,
     pub(crate) runs: u64,
     pub(crate) disk: Option<Ballot>,
-    /// The ballot that is being written.
+    /// The epoch and vote that are being written to disk.
     pub(crate) persisting: Option<Ballot>,
     pub(crate) shards: Vec<Shard>,
     /// The primary that the member follows, and its epoch.
@@ -39,9 +39,9 @@ pub(crate) struct Site {
     pub(crate) branch: Option<Epoch>,
     /// The offset acknowledged to this primary, by shard and replica.
     pub(crate) acks: BTreeMap<(u16, usize), u64>,
-    /// What the election has told the member to fetch.
+    /// The log entries that this member must fetch after winning an election.
     pub(crate) fetching: Option<Vec<Missing>>,
-    /// A handover is under way.
+    /// Writes are paused for a hand-over.
     pub(crate) quiesced: bool,
     /// Counts of the member's events.
     pub(crate) marks: Marks,

@@ -117,7 +117,7 @@ fn a_deposed_primary_follows_and_discards_what_was_never_acknowledged() {
 }
 
 #[test]
-fn a_member_in_a_newer_epoch_acknowledges_nothing_of_the_old_one() {
+fn a_member_in_a_newer_epoch_acknowledges_no_writes_of_the_old_primary() {
     let mut table = Table::settled(5, 1);
     // `c` is cut off from the primary `a`, and adopts a higher epoch from a candidate that will not win.
     table.cut.extend([(0, 2), (2, 0)]);

@@ -1,4 +1,4 @@
-//! Members of different shard counts.
+//! Tests of elections among members with different shard counts.
 
 use super::table::Table;
 use crate::cluster::id;

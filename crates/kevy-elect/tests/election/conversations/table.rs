@@ -147,7 +147,7 @@ impl Table {
         self.cluster.start(member, &self.options);
     }
 
-    /// The one member that may acknowledge.
+    /// The one member that may acknowledge writes, if any.
     pub(crate) fn primary(&self) -> Option<usize> {
         let may = |member: &usize| {
             let up = self.cluster.is_up(*member);

@@ -211,7 +211,7 @@ fn a_vote_is_refused_if_the_voter_gets_ahead_of_the_candidate_while_storing_it()
     table.cluster.persist(1);
     let said = table.cluster.messages(1);
     assert_eq!(refusal(&said[0].message), Some((Refusal::Behind, Epoch(2))));
-    // The ballot names the candidate, but a repeated request is still refused.
+    // The stored vote names the candidate, but a repeated request is still refused.
     assert_eq!(
         refusal(&answer(&mut table, &equal)),
         Some((Refusal::Behind, Epoch(2)))
@@ -258,7 +258,7 @@ fn another_member_stands_if_the_best_candidate_is_not_heard() {
     table.stalled.extend([(2, 0), (3, 0), (4, 0)]);
     table.pass(500);
     table.cluster.crash(0);
-    // b has the best copy and hears everybody, but nobody hears b.
+    // `b` has the newest data and receives all messages, but its own are lost.
     table.cut.extend((0..5).map(|other| (1, other)));
     // `b` hears that the others could vote, so they wait for it as a candidate until it counts as down.
     table.until(14_000, |table| table.primary().is_some());
@@ -280,7 +280,7 @@ fn a_quorum_counts_all_configured_members() {
 }
 
 #[test]
-fn a_lower_epoch_changes_nothing_and_is_answered_with_the_higher() {
+fn a_message_from_an_older_epoch_is_ignored_and_answered_with_the_current_epoch() {
     let mut table = Table::settled(3, 1);
     table.isolate(0);
     table.pass(7_000);

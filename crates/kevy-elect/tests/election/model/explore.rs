@@ -56,7 +56,7 @@ pub(super) struct Found {
     pub(super) writers: BTreeSet<usize>,
 }
 
-/// Looks at every state that can be reached over `links`, until one breaks an invariant.
+/// Explores every state that can be reached with the network `links` up, until one breaks an invariant.
 pub(super) fn explore(world: World, bounds: Bounds, links: &str, heals: bool) -> Found {
     let (mut found, links) = (Found::default(), pairs(links));
     // Revisit a state only if it has a larger remaining budget of heartbeats than on the last visit.

@@ -22,7 +22,7 @@ const C: usize = 2;
 pub(super) struct Scene {
     pub(super) name: &'static str,
     members: usize,
-    /// The domain is a scope with the writer a and the fallback b. The others are readers.
+    /// The election is for a scope with the writer `a` and the fallback `b`. The other members only replicate it.
     is_scope: bool,
     has_slow_disks: bool,
     prepare: fn(&mut World),

@@ -60,7 +60,7 @@ pub(super) enum Input {
     Store,
     Write,
     Replace(Vec<Position>),
-    /// The follower at this index acknowledges all of the writer's records.
+    /// The follower at this index acknowledges all of the writer's log entries.
     Ack(usize),
     /// The writer adds this member to its in-sync set, or removes it.
     Toggle(usize),
@@ -75,7 +75,7 @@ pub(super) struct Site {
     runs: u64,
     pub(super) disk: Disk,
     priority: Option<u8>,
-    /// For a writer: how many records each member has acknowledged.
+    /// For a writer: how many log entries each member has acknowledged.
     pub(super) acks: Vec<usize>,
     /// The heartbeat that this member would send to each other one now.
     pub(super) outbox: Vec<Option<Shared<Heartbeat>>>,
@@ -182,7 +182,7 @@ impl Site {
             .copied()
             .or((!has_sets).then(Position::default));
         let domain = group.domain_mut(0).0;
-        // The last writer may stand for election again, even if it only got the scope through a move.
+        // The last writer may stand for election again, even if it only got the scope through `MOVE-SCOPE`.
         let is_incumbent = domain
             .in_sync()
             .is_some_and(|set| set.writer == id(config.own));

@@ -23,7 +23,7 @@ pub(super) enum Violation {
     TwoLeases,
     LostWrite,
     PassedBetterCopy,
-    /// All members are up and connected, and do not agree on a writer and its records.
+    /// All members are up and connected, but do not converge on one writer and its log.
     NoRecovery,
 }
 
@@ -190,7 +190,7 @@ impl World {
         }
     }
 
-    /// Exchanges heartbeats and records over `links` until nothing changes.
+    /// Exchanges heartbeats and log entries over `links` until nothing changes.
     pub(super) fn exchange(&mut self, links: &str) {
         let mut before = None;
         while before.replace(fingerprint(self)) != before && self.violation.is_none() {
@@ -213,7 +213,7 @@ impl World {
         }
     }
 
-    /// Starts and connects all members, which then have `ticks` to agree.
+    /// Starts and connects all members, and checks that they converge on one writer and its log within `ticks`.
     pub(super) fn recover(mut self, ticks: u32) -> Option<Violation> {
         for member in self.members() {
             if self.sites[member].domain().is_none() {

@@ -30,7 +30,7 @@ impl Node {
         node
     }
 
-    /// Logs `note` in a frame of its own, as happens when a long entry follows it.
+    /// Logs the scope metadata `note` in a frame of its own, as happens when a long entry follows it.
     fn note(&mut self, note: &Note) {
         self.journal.append_note(NOW, 1, note);
         self.drain();
@@ -98,7 +98,7 @@ fn the_scope_position_of_a_lost_write_is_not_attached_to_a_write_after_the_resta
 }
 
 #[test]
-fn forgotten_scope_positions_stay_on_disk_until_the_next_snapshot() {
+fn scope_positions_cleared_in_memory_stay_on_disk_until_the_next_snapshot() {
     let mut node = Node::member();
     node.write_record(1);
     node.journal.forget_copies();

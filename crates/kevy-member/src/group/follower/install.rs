@@ -31,12 +31,12 @@ pub(super) struct Install {
     selection: Selection,
     input: Input,
     phase: Phase,
-    /// Once this barrier has passed, no command reads the keys.
+    /// The number of the barrier that waits for running commands. Once it has passed, none reads the keys being replaced.
     barrier: u64,
     resync: Resync,
     /// The entries to apply next, and whether they hold whole keys (`Frame::Keys`) rather than later changes.
     next: Option<(Bytes, bool)>,
-    /// The last flush, and how many bytes were applied since.
+    /// The number of the last requested log sync, and how many bytes were applied since.
     flush: u64,
     unsynced_bytes: usize,
     loaded: (u64, u64),
@@ -54,7 +54,7 @@ enum Phase {
     Applying,
     /// The remaining old keys are being deleted. The scope's replication state then becomes this value.
     Finishing(Contents),
-    /// The install waits for the last flush, which makes the new contents durable.
+    /// All keys are replaced, and the final log sync that makes them durable is pending.
     Flushing,
 }
 
@@ -209,7 +209,7 @@ impl Install {
         self.loaded
     }
 
-    /// Fetches the next frame of the full sync. Returns false once the install is complete.
+    /// Fetches the next frame of the full sync. Returns false once the sync is fully applied.
     pub(super) fn drive(&mut self, cx: &mut Context) -> bool {
         let frame = match (&self.phase, &mut self.input) {
             (Phase::Flushing, _) => return !cx.flushes.is_done(Durability::Forced, self.flush),
@@ -242,7 +242,7 @@ impl Install {
             && (self.next.is_some() || !self.resync.takes_frames())
     }
 
-    /// Takes one step, if the install [has work](Self::has_work). The caller commits.
+    /// Applies a bounded part of the full sync. Call it only if [`Self::has_work`], and commit the changed keys afterwards.
     pub(super) fn work(&mut self, cx: &mut Context, host: &mut dyn Host, now: Now) {
         if self.unsynced_bytes >= SYNC_BYTES {
             (self.flush, self.unsynced_bytes) = (cx.flushes.request(Durability::Forced), 0);
@@ -307,7 +307,7 @@ impl Install {
     }
 }
 
-/// Filters `entries`, keeping only the effects on the scope of `keys`.
+/// Filters `entries`, keeping only the writes to the scope of `keys`.
 fn select(keys: &Keys<'_>, entries: &[u8]) -> Bytes {
     let mut selected = BytesMut::new();
     for requests in entries_of(entries) {

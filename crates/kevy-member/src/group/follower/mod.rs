@@ -30,10 +30,10 @@ pub(super) struct Follower {
     install: Option<Install>,
     /// The upstream that was tried last, and when it may be tried again.
     backoff: Option<(Upstream, Backoff, Instant)>,
-    /// When this member last had all of the writer's records.
+    /// When this member last had all of the writer's log entries.
     current_at: Option<Instant>,
     mark: Option<(Position, Instant)>,
-    /// Why the last session failed. A reason that repeats is logged once.
+    /// Why the last replication connection failed. A reason that repeats is logged once.
     last_fault: Option<String>,
     saved: Vec<SavedKeys>,
 }
@@ -124,7 +124,7 @@ impl Follower {
         self.current_at.is_some()
     }
 
-    /// Whether the copy lags by more than `replica_max_staleness_ms`.
+    /// Whether the local copy of the scope lags behind its writer by more than `replica_max_staleness_ms`.
     pub(super) fn is_stale(&self, cx: &Context) -> bool {
         cx.policy
             .max_staleness
@@ -248,7 +248,7 @@ impl Follower {
         }
     }
 
-    /// Takes one step, if the follower [has work](Self::has_work).
+    /// Applies and commits a bounded amount of replicated data. Call it only if [`Self::has_work`].
     pub(super) fn work(&mut self, cx: &mut Context, host: &mut dyn Host, now: Now) {
         if let Some(install) = &mut self.install {
             install.work(cx, host, now);

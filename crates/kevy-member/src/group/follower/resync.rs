@@ -85,7 +85,7 @@ impl Resync {
         self.is_finished = true;
     }
 
-    /// Whether the resync takes the writer's frames now. Otherwise it needs a [`Resync::step`].
+    /// Whether the resync is ready to apply the writer's next frame. Otherwise it has local work to do in [`Resync::step`].
     pub(super) fn takes_frames(&self) -> bool {
         self.listing.is_none() && self.large.is_none() && !self.is_finished
     }
@@ -297,7 +297,7 @@ impl Resync {
         }
     }
 
-    /// Applies a frame that was [prepared](Self::prepare).
+    /// Applies a frame of the full sync. [`Self::prepare`] must first have saved any unreplicated values that it overwrites.
     ///
     /// # Errors
     /// As for [`Keys::apply`].
@@ -322,7 +322,7 @@ impl Resync {
                     continue;
                 }
             } else {
-                // The key did not exist when the writer's scan passed it, so these effects must start from a missing key.
+                // The key did not exist when the writer's scan passed it, so these writes must start from a missing key.
                 requests.for_each(|effect| {
                     if let Some(key) = Name::of_effect(effect).filter(|key| self.old.remove(key)) {
                         keys.delete(&key);
@@ -334,7 +334,7 @@ impl Resync {
         Ok(())
     }
 
-    /// Writes `dump` to the file. Returns whether there was anything to write.
+    /// Writes `dump` to the file of unreplicated keys. Returns whether there was anything to write.
     fn save(&mut self, cx: &mut Context, dump: Dump, covered: usize, now: Now) -> bool {
         if dump.keys == 0 {
             return false;
@@ -391,7 +391,7 @@ impl Dump {
     }
 }
 
-/// Encodes effects as RESP commands. The output ends with database 0 selected, so that the file can be truncated after it.
+/// Encodes logged writes as RESP commands. The output ends with database 0 selected, so that the file can be truncated after it.
 fn encode_for_replay(database: u32, effects: &Effects, out: &mut BytesMut) {
     let select = |number: u32, out: &mut BytesMut| {
         if database != 0 {

@@ -29,9 +29,10 @@ pub(super) struct Session {
     selection: Selection,
     link: LinkId,
     phase: Phase,
-    /// Pairs of a flush number and the offset to acknowledge after that flush. Flow control bounds the queue's length.
+    /// Pending log flushes by number, each with the replication offset to acknowledge when it completes. Flow control bounds the queue's
+    /// length.
     unflushed: VecDeque<(u64, u64)>,
-    /// A flush, and the position that is durable once it is done.
+    /// The number of a pending log sync, and the replication position that it makes durable.
     unsynced: Option<(u64, Position)>,
     applied: Option<u64>,
     sent_ack: Option<(u64, u64)>,
@@ -42,13 +43,13 @@ enum Phase {
     Waiting,
     /// The full sync is written to a file, so that the old keys stay intact until all new ones have arrived.
     Spooling(SpoolWriter, LostKeys),
-    /// The follower's `Install` is replacing the keys. Holds the time of the next progress report to the sender.
+    /// The full sync is replacing the keys. Holds the time of the next progress report to the sender.
     Installing(Instant),
     Merging,
     Streaming,
 }
 
-/// Why a session is over.
+/// Why a replication connection has ended.
 #[derive(Debug)]
 pub(super) enum End {
     Done,
@@ -366,7 +367,7 @@ impl Session {
         )
     }
 
-    /// Takes one step, if the session [has work](Self::has_work). The caller commits.
+    /// Applies a bounded amount of received data. Call it only if [`Self::has_work`], and commit the changed keys afterwards.
     pub(super) fn work(
         &mut self,
         cx: &mut Context,

@@ -8,7 +8,7 @@ use kevy_proto::election::Announcement;
 use kevy_proto::time::Instant;
 
 impl Member {
-    /// The connections.
+    /// The connections to the other members.
     pub fn links(&self) -> &Links {
         &self.cx.links
     }
@@ -84,7 +84,7 @@ impl Member {
         scope.subscribe(cx, member, link, request)
     }
 
-    /// Records that `count` bytes of a connection's output were sent. Returns whether the member must be driven as a result.
+    /// Records that `count` bytes of a connection's output were sent. Returns whether [`Member::drive`] must be called as a result.
     pub fn handle_sent(&mut self, link: LinkId, count: usize) -> bool {
         let was_draining = self.cx.links.is_draining(link);
         self.cx.links.handle_sent(link, count);

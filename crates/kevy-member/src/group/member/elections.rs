@@ -68,7 +68,7 @@ impl Member {
         self.hand_back();
     }
 
-    /// Persists the election state, publishes the new view, and sends heartbeats.
+    /// Persists the election state, tells the shards who writes each scope, and sends heartbeats.
     pub(super) fn announce(&mut self) {
         self.report_copies();
         self.save();

@@ -45,7 +45,7 @@ impl Member {
         let rank = |index, position| (position, peers.id(index) == set.writer, index);
         let may_leave = statuses.into_iter().any(|(index, status)| {
             let position = status.copies.only().and_then(|copy| copy.position);
-            // Once some members have left scope mode, there may be no majority to reopen the scope.
+            // Once some members have restarted without scopes, the rest may lack the majority to elect a writer.
             let is_due = if status.role == RoleName::Writer {
                 state.follower.is_streaming()
             } else {

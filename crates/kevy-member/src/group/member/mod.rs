@@ -35,19 +35,19 @@ pub struct Member {
     scopes: Vec<Scope>,
     heartbeats: Heartbeats,
     discovery: Discovery,
-    /// The host's keep-alives, if it has any, and the count of their changes that were handled.
+    /// The shared state of the pings that renew leases during slow commands, if enabled, and the count of its changes handled so far.
     keep_alives: Option<(Arc<KeepAlives>, u64)>,
     files: Files,
-    /// The view that was published last.
+    /// The view of who writes each scope that was last published to the shards.
     view: Option<View>,
     /// When the elections must next be driven, even if no event arrives.
     elections_at: Instant,
-    /// The stores were told to log flushes and swaps key by key.
+    /// The keyspace was told to log `FLUSH*` and `SWAPDB` key by key, as an outgoing full sync requires.
     logs_each_key: bool,
     last_move: Option<MoveReport>,
-    /// No automatic hand-back starts before this time.
+    /// No scope is automatically moved back to its configured writer before this time.
     handback_from: Instant,
-    /// For each scope, the last term in which a manual hand-back was suggested.
+    /// For each scope, the last term in which the log advised the operator to move it back to its configured writer.
     suggested: Vec<u64>,
     /// The member that owns the data directory, if it is not this one. Cleared once this member has caught up.
     directory_of: Option<NodeId>,
@@ -61,23 +61,25 @@ enum Phase {
     /// `scopes.meta` is being read.
     Reading(Recovered),
     Surveying(Survey),
-    /// Waiting for this flush to make the logged scope positions durable. An old `scopes.meta` must not be replaced before that.
+    /// Waiting for the log sync with this number to make the scopes' replication positions durable. An old `scopes.meta` must not be
+    /// replaced before that.
     Flushing(u64),
     Running,
 }
 
 impl Member {
-    /// See [`Action::Barrier`].
+    /// Reports that the commands for which [`Action::Barrier`] `number` waited have finished.
     pub fn handle_barrier(&mut self, number: u64) {
         self.cx.barriers.handle_done(number);
     }
 
-    /// See [`Action::Flush`].
+    /// Reports that the log flush requested by [`Action::Flush`] `number` has completed.
     pub fn handle_flushed(&mut self, kind: Durability, number: u64) {
         self.cx.flushes.handle_done(kind, number);
     }
 
-    /// See [`Refusal::FirstWrite`](crate::Refusal::FirstWrite).
+    /// Reports a client's first write to a scope, which makes an elected fallback start its term. See
+    /// [`Refusal::FirstWrite`](crate::Refusal::FirstWrite).
     pub fn handle_first_write(&mut self, scope: ScopeIndex, now: Instant) {
         self.set_now(now);
         self.scopes[scope.index()].note_first_write(&self.cx);
@@ -114,7 +116,7 @@ impl Member {
         }
         let cx = &mut self.cx;
         cx.links.drive(cx.timing().down_after, now);
-        // Barriers, flushes and the result of a move must be queued after the views published above.
+        // Queue these actions last, so that the shards apply the routing changes published above before them.
         cx.actions
             .extend(cx.barriers.poll().into_iter().chain(cx.move_result.take()));
         cx.actions.extend(std::iter::from_fn(|| cx.flushes.poll()));
@@ -177,7 +179,7 @@ impl Member {
 
     /// Does one bounded step of each task that needs access to the keyspace.
     pub fn work(&mut self, host: &mut dyn Host, may_write: bool, now: Now) {
-        // A full sync needs flushes and `SWAPDB` logged key by key. Switch before its first step, which skips all earlier records.
+        // A full sync needs flushes and `SWAPDB` logged key by key. Switch before its first step, which skips all earlier log entries.
         if self.logs_each_key != self.sends_full_sync() {
             self.logs_each_key = !self.logs_each_key;
             for index in 0..host.count() {

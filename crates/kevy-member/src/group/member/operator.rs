@@ -62,7 +62,7 @@ impl Member {
         }
     }
 
-    /// The move from this member that is under way.
+    /// The running hand-over of a scope from this member to another, if any.
     pub(super) fn moving(&self) -> Option<&Handover> {
         self.scopes
             .iter()
@@ -209,7 +209,7 @@ impl Member {
         }
     }
 
-    /// Before a shutdown: hands each scope to a standby. The host has paused writes. Returns whether any hand-over has begun.
+    /// Before a shutdown: hands each scope to a standby. The caller must have paused writes. Returns whether any hand-over has begun.
     pub fn resign(&mut self, now: Instant) -> bool {
         self.set_now(now);
         let (cx, mut has_begun) = (&mut self.cx, false);
@@ -286,7 +286,7 @@ impl Member {
         let cx = &mut self.cx;
         let region = Regions::select(cx.domain(scope).regions().into_iter(), &stem);
         if cx.copy(scope).contents().get(&stem) == &Contents::Partial {
-            // The keys get the lowest possible position, so that an election winner can fetch them.
+            // The keys get the lowest possible replication position, so that an election winner can fetch them.
             let position = Position {
                 branch: cx.rng.next_u64() | 1,
                 ..Position::default()

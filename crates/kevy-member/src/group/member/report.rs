@@ -34,7 +34,8 @@ impl Member {
             .map_or(ScopeRole::Fenced, |view| view.scope_role(scope.index))
     }
 
-    /// See [`Identity::needs_restart`](crate::Identity::needs_restart).
+    /// Whether a restart is needed to reach a group member that is missing from `peers`. See
+    /// [`Identity::needs_restart`](crate::Identity::needs_restart).
     pub fn needs_restart(&self) -> bool {
         self.cx.identity.needs_restart()
     }
@@ -44,17 +45,17 @@ impl Member {
         self.cx.identity.group()
     }
 
-    /// Whether a member of the table has been removed from the group.
+    /// Whether the group has agreed to remove the member `id`.
     pub fn is_removed(&self, id: &NodeId) -> bool {
         self.cx.identity.members().is_removed(id)
     }
 
-    /// What the other members have announced.
+    /// The client addresses and other details that the other members have sent with their heartbeats.
     pub fn discovery(&self) -> &Discovery {
         &self.discovery
     }
 
-    /// The members that are up with other prefixes in `scopes`, or with none.
+    /// The live members whose `scopes` setting has different prefixes from this member's, or is empty.
     pub fn differing_members(&self, _now: Instant) -> impl Iterator<Item = NodeId> {
         let peers = self.cx.peers();
         let differs = |index: &usize| {
@@ -83,7 +84,7 @@ impl Member {
     /// Whether member `id` is a server rather than an embedded store. `None` without a recent heartbeat from it.
     pub fn is_server(&self, id: &NodeId) -> Option<bool> {
         self.cx.status_by_id(self.unscoped().index, id)?;
-        // Only servers have keep-alives.
+        // Only servers announce a token for keep-alive connections, so it tells them from embedded stores.
         Some(
             self.discovery.heard()[self.cx.peers().index_of(id)?]
                 .as_ref()?

@@ -142,7 +142,7 @@ impl Member {
         }
     }
 
-    /// Sets what this member tells the others with each heartbeat.
+    /// Sets the details, such as client addresses, that this member sends with each heartbeat.
     #[must_use]
     pub fn announcing(mut self, own: Announcement) -> Self {
         self.discovery = Discovery::new(own, self.discovery.heard().len());
@@ -210,7 +210,7 @@ impl Member {
         });
     }
 
-    /// Adopts the stored state. Returns the ballots that are valid for this member.
+    /// Adopts the stored state. Returns the terms and votes that are valid for this member.
     fn take_state(&mut self, mut state: State) -> Vec<Ballot> {
         let (cx, owner) = (&mut self.cx, state.node);
         // A file of unreplicated keys with size 0 was being written during a crash. A nonzero size marks it as complete.
@@ -295,7 +295,7 @@ impl Member {
                 return self.begin_running();
             }
             Phase::Reading(_) => {}
-            // Publish a view before the flush completes, so that reads are served even if the disk is full.
+            // Tell the shards how to route commands before the log sync completes, so that reads are served even if the disk is full.
             Phase::Surveying(_) | Phase::Flushing(_) => {
                 self.report_copies();
                 self.publish_view();

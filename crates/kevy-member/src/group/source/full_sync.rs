@@ -64,8 +64,8 @@ impl FullSync {
         (self.keys, self.bytes)
     }
 
-    /// Sends the next part of the full sync. The stores must be locked. `sent` is the offset of the last record that
-    /// was sent or skipped. Returns whether the sync is complete.
+    /// Sends the next part of the full sync. The stores must be locked. `sent` is the offset of the last log entry that was sent or
+    /// skipped. Returns whether the sync is complete.
     pub(super) fn step(
         &mut self,
         cx: &mut Context,
@@ -76,7 +76,7 @@ impl FullSync {
             if !cx.is_mutant(Mutation::KeepStagingsInSync) {
                 keys.cancel_stagings();
             }
-            // No key was sent yet, so the records so far have nothing for the follower.
+            // No key was sent yet, so skip the writes logged so far: the scan will read their results.
             *sent = cx.copy(self.scope).end();
         } else if let Some(transfer) = self.large.transfer.take() {
             self.send_piece(cx, keys, transfer, Effects::on());
@@ -121,7 +121,7 @@ impl FullSync {
         Ok(*sent == cx.copy(self.scope).end() && cx.has_window(self.link))
     }
 
-    /// Appends to `entries` the effects on keys that were already sent, and on the temporary keys of a large `RENAME`.
+    /// Appends to `entries` the writes to keys that were already sent, and to the temporary keys of a large `RENAME`.
     fn select_effects(&self, keys: &mut Keys<'_>, requests: &Requests<'_>, entries: &mut BytesMut) {
         let mut was_sent =
             |key: &Name| self.cursor.has_passed(keys.stores, key) && !self.large.keys.contains(key);
@@ -173,7 +173,7 @@ impl FullSync {
         self.large.pop();
     }
 
-    /// Sends `effects`, followed by the next chunk of a large value.
+    /// Sends the commands in `effects`, followed by the next chunk of a large value.
     fn send_piece(
         &mut self,
         cx: &mut Context,

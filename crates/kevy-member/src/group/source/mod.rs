@@ -23,7 +23,7 @@ const CONNECT_HEARTBEATS: u32 = 3;
 #[derive(Debug)]
 pub(super) struct Source {
     scope: ScopeIndex,
-    /// The position of the term's first record.
+    /// The replication position of the first log entry in this writer's term.
     start: Position,
     /// The end of the grace period in which followers are expected to connect.
     connects_until: Option<Instant>,
@@ -111,7 +111,7 @@ impl Source {
         acks.max().map(|(_, index)| index.0)
     }
 
-    /// How many records the slowest connected follower lacks. A follower in a full sync counts as lacking at least one.
+    /// How many log entries the slowest connected follower lacks. A follower in a full sync counts as lacking at least one.
     pub(super) fn lag(&self, cx: &Context) -> u64 {
         let lag = |subscriber: &Subscriber| {
             cx.copy(self.scope)
@@ -384,7 +384,7 @@ impl Source {
         self.subscribers().any(|subscriber| subscriber.has_work(cx))
     }
 
-    /// One step of each full sync.
+    /// Sends the next chunk of each follower's full sync.
     pub(super) fn work(&mut self, cx: &mut Context, host: &mut dyn Host, now: Now) {
         for (index, follower) in self.followers.iter_mut().enumerate() {
             let result = follower

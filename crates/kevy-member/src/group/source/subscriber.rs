@@ -17,7 +17,7 @@ pub(in crate::group) struct Subscriber {
     scope: ScopeIndex,
     request: Subscription,
     phase: Phase,
-    /// The offset of the last record that was sent, or needed no sending.
+    /// The offset of the last log entry that was sent, or needed no sending.
     sent: u64,
     /// The offset at which the last full sync began.
     synced_at: u64,
@@ -29,7 +29,7 @@ pub(in crate::group) struct Subscriber {
     steps: u64,
     /// The last send reached the end of the stream.
     is_caught_up: bool,
-    /// The records kept for this follower may exceed the backlog size, from the start of its full sync until it has caught up.
+    /// The log entries kept for this follower may exceed the backlog size, from the start of its full sync until it has caught up.
     has_reserve: bool,
 }
 
@@ -88,7 +88,7 @@ impl Subscriber {
         self.ack
     }
 
-    /// The offset up to which the follower needs no more records.
+    /// The offset up to which the follower needs no more backlog entries.
     pub(super) fn reached(&self) -> u64 {
         self.ack.map_or(self.sent, |(applied, _)| applied)
     }
@@ -103,8 +103,7 @@ impl Subscriber {
         (self.steps, self.ack.map(|(applied, _)| applied))
     }
 
-    /// The offset after which records are kept in memory for this follower, and how many bytes of
-    /// them, given the size of the backlog.
+    /// Returns the offset after which this follower needs the backlog in memory, and the most bytes to keep for it.
     pub(super) fn need(&self, backlog_bytes: usize) -> (u64, usize) {
         let reserve = if self.has_reserve {
             backlog_bytes + SYNC_RESERVE_BYTES + self.copied.1 as usize
@@ -226,7 +225,7 @@ impl Subscriber {
             .cloned()
     }
 
-    /// Sends the next records. Returns whether there were any.
+    /// Sends the next backlog entries to the follower. Returns whether there were any.
     fn send_records(&mut self, cx: &mut Context) -> Result<bool, Gone> {
         let records = cx.read_records(self.scope, self.link, self.sent)?;
         let Some((last, _)) = records.last() else {
@@ -246,7 +245,7 @@ impl Subscriber {
         self.is_syncing() && cx.has_window(self.link)
     }
 
-    /// One step of the full sync.
+    /// Sends the next chunk of the full sync.
     pub(in crate::group) fn work(
         &mut self,
         cx: &mut Context,

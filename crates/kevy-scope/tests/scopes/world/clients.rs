@@ -13,7 +13,7 @@ pub(super) struct Write {
 }
 
 impl World {
-    /// Perhaps writes to a random scope. Returns whether the member has to be driven.
+    /// Perhaps writes to a random scope. Returns whether the member's state machine must run.
     pub(super) fn maybe_write(&mut self, member: usize) -> bool {
         if self.rng.below(1000) >= self.writes {
             return false;

@@ -23,7 +23,7 @@ pub(crate) struct Observer {
 }
 
 struct Move {
-    /// The source's term and keys when it quiesced the scope.
+    /// The source's term and keys at the time it stopped writes for the move.
     term: Term,
     keys: BTreeSet<Key>,
     /// The commit is durable at the source.

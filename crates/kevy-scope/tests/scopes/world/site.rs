@@ -37,7 +37,7 @@ pub(crate) struct Process {
     /// The scope table that this process started with.
     pub(crate) table: ScopeTable,
     pub(super) store: Store,
-    /// The last published view.
+    /// The routing state of the scopes that the member last published.
     pub(super) view: View,
     /// The link on which each peer's heartbeats arrive.
     pub(super) heartbeat_links: BTreeMap<usize, LinkId>,

@@ -212,7 +212,7 @@ fn an_added_shard_that_lowered_throughput_during_warm_up_is_retried_afterwards()
 }
 
 #[test]
-fn a_change_of_load_ends_the_backoff() {
+fn a_change_of_load_ends_the_backoff_for_adding_shards() {
     let mut machine = Machine::new(4);
     let slower = Workload {
         efficiency: 0.6,
@@ -236,7 +236,7 @@ fn the_shard_count_is_stable_when_client_cpu_usage_rises_with_throughput() {
 }
 
 #[test]
-fn connections_never_go_to_a_shard_that_does_not_accept() {
+fn connections_never_move_to_a_shard_that_accepts_no_clients() {
     let mut machine = Machine::new(4);
     machine.policy = Policy::new(4, 2);
     machine.run(steady(6.0, 0.1), 2);
