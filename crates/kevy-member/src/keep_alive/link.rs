@@ -157,8 +157,8 @@ impl KeepAlive {
         (now < self.heard_at + timing.down_after).then_some(wait)
     }
 
-    /// Echoes the received pings. Returns `None` if the tokens that identify the two processes are unknown or outdated, or it violates the
-    /// protocol.
+    /// Echoes the received pings. Returns `None` if the tokens that identify the two processes are unknown or outdated, or if the peer
+    /// violates the protocol.
     fn echo(
         &mut self,
         state: &mut State,
