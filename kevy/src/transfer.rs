@@ -183,7 +183,7 @@ pub(crate) struct Pieces {
 }
 
 impl Pieces {
-    /// Opens the file at `path`.
+    /// Opens the file at `path`, or standard input for `-`. Gzip input is decompressed as it is read.
     pub(crate) fn open(path: &Path) -> Result<Self, TransferError> {
         let fault = TransferError::reading(path);
         let mut file: Box<dyn Read> = if path == Path::new(STANDARD_STREAM) {

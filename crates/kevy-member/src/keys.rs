@@ -337,7 +337,8 @@ pub(crate) fn push_entry(out: &mut BytesMut, entry: &Entry, effects: &mut Effect
     push_effects(out, effects.iter());
 }
 
-/// Applies commands replicated from another member, each of which may touch only its own key.
+/// Applies commands replicated from another member. A command that names several different keys is rejected,
+/// except the `RENAME` that moves a large value from its temporary key to its final name.
 #[derive(Default)]
 pub(crate) struct Replayer {
     positions: Vec<usize>,

@@ -89,7 +89,7 @@ mod tests {
     }
 
     #[test]
-    fn candidates_are_compared_by_the_oldest_epoch_and_the_sum() {
+    fn candidates_rank_by_their_lowest_shard_epoch_then_by_the_sum_of_their_offsets() {
         assert!(of(&[(2, 1), (2, 1)]).rank() > of(&[(1, 90), (2, 90)]).rank());
         assert!(of(&[(2, 1), (2, 9)]).rank() > of(&[(2, 5), (2, 4)]).rank());
         assert_eq!(of(&[(2, 4), (2, 5)]).rank(), of(&[(2, 5), (2, 4)]).rank());

@@ -121,7 +121,7 @@ fn unescape(rest: &[u8]) -> (u8, usize) {
         [b'b', ..] => (0x08, 2),
         [b'a', ..] => (0x07, 2),
         [other, ..] => (*other, 2),
-        // A backslash at the line's end; the missing quote is found next.
+        // The line ends after the backslash. The caller then reports unbalanced quotes.
         [] => (b'\\', 1),
     }
 }

@@ -12,7 +12,8 @@ pub(crate) const PAUSE: Duration = Duration::from_micros(100);
 const WORTHWHILE_EVENTS: usize = 6;
 /// How many unproductive pauses are tolerated after a series of productive ones.
 const MOST_CREDIT: u32 = 8;
-/// The first and the largest number of waits without a pause, once pauses have proved unproductive.
+/// The initial and maximum backoff after unproductive pauses: how many times the shard waits for I/O until it tries
+/// pausing again. The backoff doubles with each unproductive try.
 const WAITS_OFF: (u32, u32) = (32, 1024);
 
 /// Decides whether a shard pauses to batch requests, by how many events recent pauses have gathered.

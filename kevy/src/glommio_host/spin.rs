@@ -102,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn an_idle_shard_does_not_poll() {
+    fn an_idle_shard_stops_busy_polling() {
         let mut spin = taught();
         for _ in 0..4 {
             let polled_for = spin.begin();

@@ -232,7 +232,7 @@ mod tests {
     ];
 
     #[test]
-    fn the_usage_of_locally_owned_keys_stays_exact_through_all_changes() {
+    fn the_count_and_memory_of_locally_owned_keys_stay_exact_under_random_commands() {
         let (mut keyspace, mut rng) = (Keyspace::new(1), Rng::from_seed(1));
         let (commands, effects) = (CommandIndex::default(), &mut crate::Effects::off());
         keyspace.set_database_count(2);

@@ -369,7 +369,7 @@ fn a_repair_keeps_the_other_logs_if_a_snapshot_is_newer_than_the_damage() {
 }
 
 #[test]
-fn half_a_transaction_in_a_snapshot_is_reported_and_rolls_nothing_back() {
+fn repair_reports_and_keeps_a_snapshot_that_holds_part_of_a_lost_transaction() {
     let mut logs = Logs::new();
     logs.frame(2, |out| out.extend(entries_of(&["a".into()])));
     logs.group([0, 1], "g", false);

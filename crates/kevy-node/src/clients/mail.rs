@@ -1,10 +1,11 @@
 //! Mail: output that a command produces for other sessions, such as messages, invalidations, `MONITOR` lines and
 //! replies of blocked clients.
 //!
-//! A unit (a command, transaction or script) posts all of its mail at once, before it releases its latches. So every shard receives mail
+//! A unit (a command, transaction or script) posts all of its mail at once, before it releases its locks. So every shard receives mail
 //! in the order in which the units took effect. Queues between pairs of shards could not guarantee that.
 //!
-//! A batch runs on several stores in parallel, so its mail is sorted before it is posted ([`tickets`](super::tickets)).
+//! A batch of requests runs on several partitions of the keyspace in parallel, so its mail is sorted into request order
+//! before it is posted ([`tickets`](super::tickets)).
 
 use super::Clients;
 use super::mailboxes::MAILBOX_BYTES;

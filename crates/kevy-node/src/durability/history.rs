@@ -70,7 +70,7 @@ impl Durability {
                 bytes: settings.history_max_size,
             };
             archive.set_limits(self.has_files().then_some(limits));
-            // A new log has no timestamp until its first frame is written.
+            // The earliest restorable time is unknown until a new log has its first frame. Wake the retention thread to check again.
             if self.has_files() && !self.is_starting() && archive.summary().oldest_time == 0 {
                 archive.wake();
             }

@@ -110,7 +110,8 @@ impl Log {
         // Under `always` replicas must sync too, so that a crash of one cannot undo an acknowledged
         // write.
         let durably = self.is_always();
-        // The lease must be checked after the disk write, so only entries that are already safe on disk are released.
+        // This node's lease (its right to write, checked below) could expire during a disk write. So acknowledge only
+        // the writes that are already as durable as `appendfsync` requires.
         let synced = if env.elects() || env.has_scopes() {
             self.safe()
         } else {

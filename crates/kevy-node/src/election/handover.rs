@@ -267,7 +267,8 @@ impl Elector {
         }
     }
 
-    /// Asks the followers for their replication positions. They reply immediately to a heartbeat that names an invited successor.
+    /// Sends a heartbeat that names `invited` as the proposed next primary. Followers answer such a heartbeat immediately,
+    /// with their replication positions.
     fn probe(&mut self, invited: NodeId, since: Instant, now: Instant) {
         self.domain_mut().local_mut().preferences.invited = Some(invited);
         self.group.probe(since, now);

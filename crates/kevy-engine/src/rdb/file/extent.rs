@@ -144,7 +144,8 @@ impl Extent {
         self.passed
     }
 
-    /// Whether the first list of elements in the record has none.
+    /// Whether the first element count in the record is 0, as for an empty list, set or hash.
+    /// Counts inside a packed encoding, such as a listpack, are not read.
     pub(super) fn has_no_elements(&self) -> bool {
         self.first_count == Some(0)
     }

@@ -107,7 +107,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(128))]
 
     #[test]
-    fn a_set_does_what_an_ordered_set_does(
+    fn a_set_matches_a_btreeset_under_random_operations(
         intset in prop_oneof![Just(0_usize), Just(5), Just(512)],
         listpack in prop_oneof![Just(0_usize), Just(5), Just(128)],
         steps in prop::collection::vec(step(), 1..60),

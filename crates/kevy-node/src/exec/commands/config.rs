@@ -201,7 +201,8 @@ fn reset_stat(shard: &mut Shard, _: &mut Session, _: Args<'_>, _: &mut BytesMut)
 }
 
 impl Shard {
-    /// Applies the settings that `CONFIG SET` changed on any shard, except those that belong to the stores.
+    /// Reloads this shard's settings after a `CONFIG SET`, whichever shard ran it. Keyspace settings, such as the
+    /// eviction policy and encoding limits, are applied separately by `Store::configure`.
     pub(crate) fn configure(&mut self) {
         let mut settings = self.env.shared_settings().lock().clone();
         // `appendonly` changes only when the log actually begins or ends.

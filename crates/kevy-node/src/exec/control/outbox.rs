@@ -109,7 +109,7 @@ impl Shard {
         self.send(to, Message::Answer(id, Box::new(answer.into())));
     }
 
-    /// Queues the wake-ups and the messages about clients that were asked for since the last call.
+    /// Moves pending notifications into the outbox: wake-ups for other shards, and notices that a `MONITOR` session has ended.
     #[inline]
     pub(crate) fn collect_messages(&mut self) {
         if self.env.has_wakes() || self.clients.has_events() {

@@ -346,8 +346,8 @@ impl Shard {
         for rename in &mut waiter.renames {
             let (from, to) = rename.keys();
             let (source, destination) = (map.owner_of_key(from), map.owner_of_key(to));
-            // Latch both stores, so that a chunk is read and committed atomically. Another client's `RENAME` must find
-            // all emitted chunks in the log.
+            // Lock the stores of both keys, so that reading a chunk of the large value and logging it are atomic. Another
+            // client's `RENAME` may use this same copy, and assumes that every chunk read so far is in the log.
             if !self.latch_for_staging(source, destination) {
                 is_ready = false;
                 break;

@@ -102,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn each_replica_acknowledgement_lets_a_rename_log_one_more_chunk() {
+    fn each_chunk_that_the_slowest_replica_acknowledges_lets_a_rename_log_one_more() {
         let (mut window, mut progress) = (ReplicaWindow::new(), StreamProgress::default());
         assert_eq!(admitted(&mut window, &mut progress, 0), 8);
         progress.slowest = 3;
