@@ -256,7 +256,7 @@ impl Durability {
 
     /// Computes the snapshot's time budget for this turn. It grows with the length of turns, so that load cannot starve
     /// the snapshot. `served` changes whenever the shard works for a client.
-    pub(crate) fn begin_stint(&mut self, env: &Env, served: u64) -> WalkBudget {
+    pub(crate) fn walk_budget(&mut self, env: &Env, served: u64) -> WalkBudget {
         let cycle = TIME_PER_TURN * (1 + REST_FACTOR);
         let stretch = (self.walker.last_turn.div_duration_f32(cycle) as u32).clamp(1, STRETCH_MAX);
         WalkBudget {

@@ -41,10 +41,14 @@ impl Shard {
 
     #[inline(never)]
     fn walk_own_store(&mut self) {
-        let stats = self.metrics.read_stats();
+        // Other shards may run their clients' commands on this store, which only the store counts.
+        self.own_store();
+        let (stats, store) = (self.metrics.read_stats(), self.stores.own());
+        let accesses =
+            store.changes() + store.keyspace.stats().hits + store.keyspace.stats().misses;
         let mut walk_budget = self
             .durability
-            .begin_stint(&self.env, stats.reads + stats.foreign_parts);
+            .walk_budget(&self.env, stats.reads + stats.foreign_parts + accesses);
         loop {
             self.own_store();
             if !self
