@@ -14,7 +14,8 @@ pub struct Frame<'a> {
     pub position: u64,
     /// The position up to which the log was durable when this frame was written.
     pub synced: u64,
-    /// The logical time of the frame's entries, shared by all shards: see [`TransactionPart::epoch`](super::TransactionPart).
+    /// When the entries were logged, in Unix milliseconds. Before format 5 it is their logical time: see
+    /// [`TransactionPart::epoch`](super::TransactionPart).
     pub epoch: u64,
     /// Its entries, encoded.
     pub entries: &'a [u8],

@@ -15,7 +15,9 @@ use crate::base::Env;
 /// The file is created only once this much has arrived. Each snapshot starts a new log segment, and a flapping link
 /// must not start one on every attempt.
 const LEAST_BYTES: usize = 256 * 1024;
-/// The file is abandoned if more than this many bytes are waiting for the disk.
+/// Once the file exists, the primary's stream is not read while this many bytes are waiting for the disk.
+const BACKPRESSURE_BYTES: usize = 4 * 1024 * 1024;
+/// The copy is abandoned if more than this many bytes are waiting, as when another snapshot delays its file.
 const QUEUED_BYTES: usize = 32 * 1024 * 1024;
 
 /// Writes a snapshot to disk while it arrives from the primary.
@@ -30,6 +32,11 @@ pub(crate) struct ReceivedSnapshot {
 }
 
 impl ReceivedSnapshot {
+    /// Whether the disk must catch up before more of the snapshot is read.
+    pub(crate) fn is_congested(&self) -> bool {
+        self.file.is_some() && self.queued_bytes >= BACKPRESSURE_BYTES
+    }
+
     pub(crate) fn push(&mut self, effects: &Requests<'_>) {
         self.queued_bytes += queued_size(effects.bytes());
         if self.is_given_up || self.queued_bytes > QUEUED_BYTES {

@@ -94,6 +94,12 @@ impl Replication {
         self.node.begin_sync();
     }
 
+    /// Whether the snapshot arrives faster than it is written to disk.
+    pub(super) fn is_install_congested(&self) -> bool {
+        self.is_hidden_everywhere
+            && matches!(self.install.as_deref(), Some(Install::Loading(incoming)) if incoming.copy.is_congested())
+    }
+
     fn received_snapshot(&mut self) -> Option<&mut ReceivedSnapshot> {
         match self.install.as_deref_mut()? {
             Install::Loading(incoming) | Install::Complete(_, incoming) => Some(&mut incoming.copy),

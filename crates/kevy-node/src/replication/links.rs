@@ -139,7 +139,9 @@ impl Replication {
         if let Some(psync) = self.psync() {
             return psync.wants_bytes();
         }
-        let waits = self.pending.len() >= PENDING_ENTRIES || self.budget.is_behind;
+        let waits = self.pending.len() >= PENDING_ENTRIES
+            || self.budget.is_behind
+            || self.is_install_congested();
         !waits && self.sink().is_some_and(Sink::wants_bytes)
     }
 
