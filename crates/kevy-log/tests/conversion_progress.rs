@@ -36,9 +36,11 @@ impl Subscriber for Lines {
 fn a_conversion_logs_its_progress_every_250_000_keys() {
     let (mut disk, now) = (MemoryDisk::default(), Now::default());
     let (mut writer, mut keys) = (DirectoryWriter::new(2, 1), Keyspace::new(1));
-    // All keys belong to the first log.
+    let mut rng = kevy_proto::rng::Rng::from_seed(1);
+    // All keys belong to the first log. Random values keep its compressed file longer than one read.
     for key in (0..300_000).map(|number| format!("{{b}}{number}").into_bytes()) {
-        keys.set_string(&key, b"v", Expiry::Never, now, &mut Effects::off());
+        let value = rng.next_u64().to_le_bytes();
+        keys.set_string(&key, &value, Expiry::Never, now, &mut Effects::off());
         at_once(writer.put(&mut disk, &keys.take(&key).unwrap())).unwrap();
     }
     at_once(writer.finish(&mut disk)).unwrap();
