@@ -47,6 +47,15 @@ fn a_first_scope_that_only_some_members_have_learned_is_taken_back() {
 }
 
 #[test]
+fn steady_writes_do_not_starve_a_full_sync_with_a_small_backlog() {
+    seeds::sweep(
+        |_| Options::from_seed(7_400_852, None).with_scopes(),
+        1,
+        &[],
+    );
+}
+
+#[test]
 fn a_seed_gives_the_same_trace_every_time() {
     seeds::repeat(operated);
 }

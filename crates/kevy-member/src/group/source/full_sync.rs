@@ -105,7 +105,9 @@ impl FullSync {
         keys: &mut Keys<'_>,
         sent: &mut u64,
     ) -> Result<bool, Gone> {
-        while cx.has_window(self.link)
+        // A small backlog shrinks the window that paces the scan. The writes use the full window, or they would starve the scan.
+        let has_window = |cx: &Context| cx.links.has_window(self.link, usize::MAX);
+        while has_window(cx)
             && let records @ [.., (last, _)] = &cx.read_records(self.scope, self.link, *sent)?[..]
         {
             let mut entries = BytesMut::new();
@@ -118,7 +120,7 @@ impl FullSync {
             }
             *sent = last.offset;
         }
-        Ok(*sent == cx.copy(self.scope).end() && cx.has_window(self.link))
+        Ok(*sent == cx.copy(self.scope).end() && has_window(cx))
     }
 
     /// Appends to `entries` the writes to keys that were already sent, and to the temporary keys of a large `RENAME`.
