@@ -321,7 +321,9 @@ impl Words {
         let theirs = self.tellers[word.to].offered.get(&epoch);
         // A vote may be repeated when the voter follows the elected one already.
         let follows = own.shards().iter().any(|shard| shard.epoch.0 >= epoch);
-        if follows || self.expects_stale_votes {
+        // Heartbeats repeat a vote. By then the voter may have received entries of earlier epochs from the winner.
+        let is_repeated = self.tellers[word.from].votes.contains_key(&epoch);
+        if follows || is_repeated || self.expects_stale_votes {
             return Ok(());
         }
         if theirs.is_some_and(|theirs| *theirs < own.rank()) {

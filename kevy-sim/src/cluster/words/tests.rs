@@ -154,6 +154,14 @@ fn a_vote_for_one_that_is_behind_is_found() {
 }
 
 #[test]
+fn a_repeated_vote_is_judged_by_the_position_at_which_it_was_cast() {
+    let mut room = Room::with_primary();
+    assert_eq!(room.say(6, 2, 1, ballot(2, 2), offer(2, 5)), "");
+    assert_eq!(room.say(6, 1, 2, ballot(2, 2), accept(2, 5)), "");
+    assert_eq!(room.say(7, 1, 2, ballot(2, 2), accept(2, 8)), "");
+}
+
+#[test]
 fn a_broken_promise_is_found_and_a_clock_that_gains_is_excused() {
     let mut room = Room::with_primary();
     assert_eq!(
