@@ -54,13 +54,12 @@ async fn check_rest(play: &Play, worker: &mut Worker) -> Result<(), Violation> {
     check_leftovers(play)?;
     let lost = play.lost.borrow();
     lost.iter()
-        .filter(|(scope, _, ack)| {
-            !play
-                .observer
-                .takeovers(*scope)
-                .has_lost_a_writer_since(ack.sent)
+        .filter(|(scope, _, ack, missed_at)| {
+            let takeovers = play.observer.takeovers(*scope);
+            !takeovers.has_lost_a_writer_since(ack.sent)
+                && !takeovers.has_reinstated(*ack, *missed_at)
         })
-        .try_for_each(|(_, key, ack)| check_saved(play, key, *ack))
+        .try_for_each(|(_, key, ack, _)| check_saved(play, key, *ack))
 }
 
 /// No member is left with a part of a scope, or with the file of a full sync.

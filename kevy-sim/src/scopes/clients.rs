@@ -333,9 +333,11 @@ impl Round {
                     known.check(*kind, seen, &losses)?;
                     if known.check(*kind, seen, play.power_losses()).is_err() {
                         let key = kind.key(&play.prefixes[self.scope], self.client);
-                        play.lost
-                            .borrow_mut()
-                            .extend(known.last_ack().map(|ack| (self.scope, key, ack)));
+                        play.lost.borrow_mut().extend(
+                            known
+                                .last_ack()
+                                .map(|last| (self.scope, key, last, ack.received)),
+                        );
                     }
                 }
                 if let Some(number) = self.new {

@@ -68,8 +68,8 @@ pub(crate) struct Play {
     disks: RefCell<Vec<SimulatedDisk>>,
     /// By client and scope: what it was told.
     ledgers: RefCell<BTreeMap<(u32, usize), Ledger>>,
-    /// The keys whose last acknowledged write a take-over has lost, with their scopes.
-    lost: RefCell<Vec<(usize, String, Ack)>>,
+    /// The keys whose last acknowledged write a take-over has lost, with their scopes and the time at which a client missed it.
+    lost: RefCell<Vec<(usize, String, Ack, Duration)>>,
     values: Cell<u64>,
     /// By scope: the values below this one were written before the operator salvaged a half-loaded copy.
     salvaged: RefCell<BTreeMap<usize, u64>>,

@@ -182,7 +182,7 @@ impl Observer {
                 self.findings
                     .note(member, What::Says(format!("{notice:?}")));
                 if is_full {
-                    takeovers[scope.index()].began_full_sync(member);
+                    takeovers[scope.index()].began_full_sync(member, now);
                 } else {
                     self.marks.meet(Mark::FollowerResumed);
                 }

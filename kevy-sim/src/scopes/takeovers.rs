@@ -29,6 +29,8 @@ pub(super) struct Takeovers {
     received: BTreeMap<usize, Vec<Received>>,
     /// The members in a full sync, which ends with a sync of the log.
     syncing: BTreeSet<usize>,
+    /// When each full sync began, and at which member.
+    full_syncs: Vec<(Duration, usize)>,
     history: Vec<Takeover>,
     /// How often the writer has changed, for whatever reason.
     changes: u64,
@@ -162,7 +164,20 @@ impl Takeovers {
         Some(StreamPosition { stream, offset })
     }
 
-    pub(super) fn began_full_sync(&mut self, member: usize) {
+    /// Whether the member that acknowledged a write became the writer again after `missed_at`, with the copy that has the write.
+    pub(super) fn has_reinstated(&self, ack: Ack, missed_at: Duration) -> bool {
+        let next = |events: &[(Duration, usize)], after| {
+            let mut of_holder = events
+                .iter()
+                .filter(|(_, member)| Some(*member) == ack.holder);
+            of_holder.find_map(|(at, _)| (*at > after).then_some(*at))
+        };
+        let replaced_at = next(&self.full_syncs, ack.sent).unwrap_or(Duration::MAX);
+        next(&self.starts, missed_at).is_some_and(|start| start < replaced_at)
+    }
+
+    pub(super) fn began_full_sync(&mut self, member: usize, now: Duration) {
+        self.full_syncs.push((now, member));
         self.syncing.insert(member);
     }
 
@@ -256,6 +271,24 @@ mod tests {
             takeovers.may_lose(ack(*second), is_synchronous, &PowerLosses::default())
         };
         [1, 2, 3, 4, 5, 10].into_iter().filter(may_lose).collect()
+    }
+
+    #[test]
+    fn a_write_returns_with_its_writer_unless_a_full_sync_came_first() {
+        let (mut takeovers, at) = (Takeovers::default(), Duration::from_secs);
+        let ack = Ack {
+            sent: at(1),
+            received: at(1),
+            holder: Some(0),
+        };
+        takeovers.wrote(0, position(1, 0), at(0));
+        takeovers.wrote(1, position(2, 0), at(2));
+        assert!(!takeovers.has_reinstated(ack, at(3)));
+        takeovers.wrote(0, position(3, 0), at(5));
+        assert!(takeovers.has_reinstated(ack, at(3)));
+        assert!(!takeovers.has_reinstated(ack, at(6)), "it is still missed");
+        takeovers.began_full_sync(0, at(4));
+        assert!(!takeovers.has_reinstated(ack, at(3)));
     }
 
     #[test]
