@@ -56,6 +56,15 @@ fn steady_writes_do_not_starve_a_full_sync_with_a_small_backlog() {
 }
 
 #[test]
+fn the_end_of_a_later_term_is_not_reported_as_a_second_primary() {
+    seeds::sweep(
+        |_| Options::from_seed(7_504_654, None).with_cluster(),
+        1,
+        &[],
+    );
+}
+
+#[test]
 fn a_seed_gives_the_same_trace_every_time() {
     seeds::repeat(operated);
 }

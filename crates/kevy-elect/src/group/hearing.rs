@@ -88,8 +88,11 @@ impl Domain {
         let claims_victory = matches!(status.role, RoleName::Elected | RoleName::Writer);
         if status.ballot.term > self.term() {
             self.adopt(status.ballot.term);
+        } else if self.leads() && status.resignation.term > self.term() {
+            // The sender has heard that a later term is over, and has not stored that term yet.
+            self.adopt(status.resignation.term);
         } else if self.leads()
-            && (status.resignation.term >= self.term()
+            && (status.resignation.term == self.term()
                 || (claims_victory && status.ballot.term == self.term()))
         {
             // A term has two winners only if a member has voted twice, after its disk was restored. A new election settles that.
