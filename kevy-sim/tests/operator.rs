@@ -65,6 +65,15 @@ fn the_end_of_a_later_term_is_not_reported_as_a_second_primary() {
 }
 
 #[test]
+fn a_half_loaded_copy_is_not_merged_with_the_keys_of_a_returning_writer() {
+    seeds::sweep(
+        |_| Options::from_seed(7_502_148, None).with_scopes(),
+        1,
+        &[],
+    );
+}
+
+#[test]
 fn a_seed_gives_the_same_trace_every_time() {
     seeds::repeat(operated);
 }
