@@ -142,7 +142,13 @@ impl Export {
                 continue;
             }
             let length = entry.metadata().map_err(&fault)?.len();
-            bytes += if is_log { 2 * length } else { length };
+            let expanded =
+                || kevy_log::fs::original_length(&File::open(entry.path()).ok()?).ok()?;
+            bytes += if is_log {
+                2 * expanded().unwrap_or(length)
+            } else {
+                length
+            };
         }
         Ok(bytes)
     }

@@ -21,7 +21,7 @@ const ENTRY_BYTES: RangeInclusive<usize> = 256..=512 * 1024;
 /// The maximum compression ratio, enforced by padding. It bounds the memory and time that a reader spends per chunk of input.
 const MOST_RATIO: usize = 16;
 /// Zstandard's fastest level that also encodes the literals.
-const LEVEL: i32 = 1;
+pub(crate) const LEVEL: i32 = 1;
 
 /// Compresses the commands that rebuild one shard's keys into snapshot blocks.
 pub struct Compressor {

@@ -1,6 +1,6 @@
 //! Blocking file I/O on the data directory, and the lock that gives one process exclusive use of it.
 
-use crate::{Disk, DiskAction, DiskFault, DiskResult, TEMPORARY_SUFFIX};
+use crate::{Disk, DiskAction, DiskFault, DiskResult, PIECE_BYTES, TEMPORARY_SUFFIX, compressed};
 use bytes::Bytes;
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::{self, Read, Seek, SeekFrom, Write};
@@ -80,6 +80,7 @@ impl FileDisk {
                 self.sync_parent(name)?;
             }
             DiskAction::Cut { length } => {
+                expand_in_place(&self.directory, name)?;
                 let file = OpenOptions::new().write(true).open(path())?;
                 file.set_len(length)?;
                 file.sync_all()?;
@@ -106,28 +107,25 @@ impl FileDisk {
                 return Ok(listing.into());
             }
             DiskAction::Read { offset, length } => {
-                let mut file = File::open(path())?;
-                file.seek(SeekFrom::Start(offset))?;
-                let mut content = Vec::new();
-                file.take(length as u64).read_to_end(&mut content)?;
-                return Ok(content.into());
+                return read_open(&File::open(path())?, name, offset, length);
             }
         }
         Ok(Bytes::new())
     }
 
     fn opened(&mut self, name: &str, creates: bool) -> io::Result<&mut OpenFile> {
-        let open = match self.open.take().filter(|open| open.name == name) {
-            Some(open) => open,
-            None => OpenFile {
-                name: name.to_owned(),
-                file: OpenOptions::new()
-                    .write(true)
-                    .create(creates)
-                    .truncate(false)
-                    .open(self.directory.join(name))?,
-                is_named: false,
-            },
+        if let Some(open) = self.open.take().filter(|open| open.name == name) {
+            return Ok(self.open.insert(open));
+        }
+        expand_in_place(&self.directory, name)?;
+        let open = OpenFile {
+            name: name.to_owned(),
+            file: OpenOptions::new()
+                .write(true)
+                .create(creates)
+                .truncate(false)
+                .open(self.directory.join(name))?,
+            is_named: false,
         };
         Ok(self.open.insert(open))
     }
@@ -182,6 +180,57 @@ impl Disk for FileDisk {
     async fn list(&mut self) -> Result<Vec<String>, DiskFault> {
         self.names().map_err(DiskFault::from)
     }
+}
+
+/// Reads up to `length` bytes at `offset` of the open file `name`, and expands them if it is a compressed segment.
+#[doc(hidden)]
+pub fn read_open(file: &File, name: &str, offset: u64, length: usize) -> io::Result<Bytes> {
+    compressed::read(name, offset, length, |offset, length| {
+        read_stored(file, offset, length)
+    })
+}
+
+fn read_stored(mut file: &File, offset: u64, length: usize) -> io::Result<Bytes> {
+    let mut content = Vec::new();
+    // A seek past the file system's largest size fails, but a read there only finds the end of the file.
+    if let Some(rest @ 1..) = file.metadata()?.len().checked_sub(offset) {
+        content.reserve(rest.min(length as u64) as usize);
+        file.seek(SeekFrom::Start(offset))?;
+        file.take(length as u64).read_to_end(&mut content)?;
+    }
+    Ok(content.into())
+}
+
+/// The length of the original segment, if `file` is a compressed one.
+#[doc(hidden)]
+pub fn original_length(file: &File) -> io::Result<Option<u64>> {
+    Ok(compressed::original_length(&read_stored(
+        file,
+        0,
+        compressed::HEADER_BYTES,
+    )?))
+}
+
+/// Atomically replaces a compressed segment with its original bytes, and leaves any other file alone. Call it before changing a file:
+/// a repair can make any segment the last one again.
+#[doc(hidden)]
+pub fn expand_in_place(directory: &Path, name: &str) -> io::Result<()> {
+    let path = directory.join(name);
+    if !compressed::applies_to(name) || !path.try_exists()? {
+        return Ok(());
+    }
+    let source = File::open(&path)?;
+    let Some(length) = original_length(&source)? else {
+        return Ok(());
+    };
+    let temporary = directory.join(format!("{name}{TEMPORARY_SUFFIX}"));
+    let mut target = File::create(&temporary)?;
+    for offset in (0..length).step_by(PIECE_BYTES) {
+        target.write_all(&read_open(&source, name, offset, PIECE_BYTES)?)?;
+    }
+    target.sync_all()?;
+    fs::rename(temporary, &path)?;
+    sync_directory(path.parent().unwrap_or(directory))
 }
 
 /// Converts a read error. The result has the kind [`io::ErrorKind::InvalidData`] if the disk has lost the data.
@@ -306,6 +355,20 @@ mod tests {
                 crate::DirectoryFault::Disk(String::new(), fault).is_damage(),
                 is_damage
             );
+        }
+    }
+
+    #[test]
+    fn a_compressed_segment_is_expanded_before_it_is_changed() {
+        let (directory, name) = (tempfile::tempdir().unwrap(), "1.shard-0.2.log");
+        let (path, bytes) = (directory.path().join(name), Bytes::from_static(b"xy"));
+        for (action, expected) in [
+            (DiskAction::Cut { length: 2 }, "ab"),
+            (DiskAction::Write { offset: 3, bytes }, "abcxy"),
+        ] {
+            fs::write(&path, compressed::from_slice(b"abcd")).unwrap();
+            FileDisk::new(directory.path()).act(name, action).unwrap();
+            assert_eq!(fs::read_to_string(&path).unwrap(), expected);
         }
     }
 

@@ -273,6 +273,7 @@ impl Journal {
     /// Returns the next file operation that is due, if any.
     pub fn poll_operation(&mut self, now: Instant) -> Option<DiskOperation> {
         self.roll_if_long();
+        self.install_compressed_copy();
         let operation = self.writer.poll_operation(now);
         operation
             .map(|operation| self.on_segment(operation))

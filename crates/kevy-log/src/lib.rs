@@ -14,6 +14,8 @@ mod backlog;
 mod block;
 mod checkpoint;
 mod compat;
+#[doc(hidden)]
+pub mod compressed;
 mod consistent_cut;
 mod conversion;
 mod counting;

@@ -51,9 +51,16 @@ impl Disk for MemoryDisk {
                 return Ok(listing(file, self.files.keys()));
             }
             let content = self.existing(file)?;
-            let start = content.len().min(offset as usize);
-            let end = content.len().min(start + length);
-            return Ok(Bytes::copy_from_slice(&content[start..end]));
+            return Ok(crate::compressed::read(
+                file,
+                offset,
+                length,
+                |offset, length| {
+                    let start = content.len().min(offset as usize);
+                    let end = content.len().min(start + length);
+                    Ok(Bytes::copy_from_slice(&content[start..end]))
+                },
+            )?);
         }
         self.change()?;
         match action {

@@ -1,9 +1,9 @@
 //! The history's readers take any bytes: as a file in each form, as the entries of frames, and as the data of a block.
 
 use bytes::BytesMut;
-use kevy_log::expand_entries;
 use kevy_log::history::{Head, Listing, Moment, Name, Timeline, Track, restore, verify_snapshots};
 use kevy_log::{at_once, memory_disk::MemoryDisk};
+use kevy_log::{compressed, expand_entries};
 use kevy_proto::log::push_effects;
 use kevy_proto::resp::RequestBuffer;
 
@@ -11,6 +11,18 @@ use kevy_proto::resp::RequestBuffer;
 fn zstandard(kind: u32, bytes: &[u8]) -> Vec<u8> {
     let header = ((bytes.len() as u32) << 3 | kind << 1 | 1).to_le_bytes();
     [&[0x28, 0xb5, 0x2f, 0xfd, 0, 0x40], &header[..3], bytes].concat()
+}
+
+/// A compressed segment with the header of `original` and a valid index, whose only block is `frame`.
+fn damaged(original: &[u8], frame: &[u8]) -> Vec<u8> {
+    let start = compressed::HEADER_BYTES + 16;
+    let index = [start, start + frame.len()].map(|offset| (offset as u64).to_le_bytes());
+    [
+        &compressed::from_slice(original)[..compressed::HEADER_BYTES],
+        index.as_flattened(),
+        frame,
+    ]
+    .concat()
 }
 
 fn entry(words: &[&[u8]]) -> BytesMut {
@@ -55,9 +67,17 @@ pub fn check(data: &[u8]) {
     let segment = super::segment(data.split(|byte| *byte == b'\n').map(BytesMut::from));
     let files = [
         ("1.snapshot.kept", snapshot),
-        ("1.log.zst", zstandard(0, &segment)),
-        ("2.log.zst", zstandard(kind, data)),
-        ("3.log", [&segment, data].concat()),
+        ("1.log.zst", compressed::from_slice(&segment)),
+        ("2.log.zst", damaged(data, &zstandard(kind, data))),
+        (
+            "3.log",
+            [
+                &compressed::from_slice(&segment)[..compressed::HEADER_BYTES],
+                data,
+            ]
+            .concat(),
+        ),
+        ("4.log", [&segment, data].concat()),
     ];
     let disk = &mut MemoryDisk::default();
     disk.files

@@ -9,7 +9,8 @@ use super::uncached;
 use bytes::{Bytes, BytesMut};
 use glommio::executor;
 use glommio::io::{BufferedFile, Directory, remove, rename};
-use kevy_log::fs::FileDisk;
+use kevy_log::compressed;
+use kevy_log::fs::{FileDisk, expand_in_place};
 use kevy_node::host::Event;
 use kevy_node::log::{
     DiskAction, DiskFault, DiskOperation, DiskResult, DiskTask, TEMPORARY_SUFFIX,
@@ -175,7 +176,7 @@ impl Shared {
             DiskAction::Write { offset, bytes } => self.write(name, offset, bytes).await,
             DiskAction::Sync => self.sync(&name).await,
             DiskAction::Replace(bytes) => self.replace(&name, bytes).await,
-            DiskAction::Cut { length } => self.cut(&name, length),
+            DiskAction::Cut { .. } => return FileDisk::new(&self.directory).act(&name, action),
             DiskAction::Remove => self.remove(&name).await,
             DiskAction::Rename { to } => self.rename(&name, &to).await,
             DiskAction::Read { offset, length } => return self.read(&name, offset, length).await,
@@ -193,6 +194,7 @@ impl Shared {
         let file = if is_new {
             BufferedFile::create(&path).await?
         } else {
+            expand_in_place(&self.directory, name)?;
             open_for_writing(&path).await?
         };
         let open = OpenFile {
@@ -247,14 +249,6 @@ impl Shared {
         self.sync_directory().await
     }
 
-    fn cut(&self, name: &str, length: u64) -> io::Result<()> {
-        let file = std::fs::OpenOptions::new()
-            .write(true)
-            .open(self.path(name))?;
-        file.set_len(length)?;
-        file.sync_all()
-    }
-
     /// Closes a file before it is removed or replaced. The last close of an unlinked file frees its pages, which can
     /// take tens of milliseconds, so that is left to the workers of `io_uring`.
     async fn close(&self, name: &str) -> io::Result<()> {
@@ -285,6 +279,20 @@ impl Shared {
         let file = BufferedFile::open(self.path(name))
             .await
             .map_err(io::Error::from)?;
+        if compressed::applies_to(name) {
+            let start = file
+                .read_at(0, compressed::HEADER_BYTES)
+                .await
+                .map_err(io::Error::from)?;
+            if compressed::original_length(&start).is_some() {
+                file.close().await.map_err(io::Error::from)?;
+                // Another thread expands the segment, so that the shard keeps serving clients.
+                let (mut disk, name) = (FileDisk::new(&self.directory), name.to_owned());
+                return executor()
+                    .spawn_blocking(move || disk.act(&name, DiskAction::Read { offset, length }))
+                    .await;
+            }
+        }
         let mut content = BytesMut::new();
         while content.len() < length {
             let wanted = CHUNK_BYTES.min(length - content.len());

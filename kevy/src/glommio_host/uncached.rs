@@ -16,7 +16,15 @@ pub(super) fn perform(directory: &Path, name: &str, action: DiskAction) -> DiskR
     let DiskAction::Read { offset, length } = action else {
         return FileDisk::new(directory).act(name, action);
     };
-    let read = |flags| read(&directory.join(name), flags, offset, length);
+    let read = |flags| {
+        let file = File::options()
+            .read(true)
+            .custom_flags(flags)
+            .open(directory.join(name))?;
+        kevy_log::compressed::read(name, offset, length, |offset, length| {
+            read_unaligned(&file, offset, length)
+        })
+    };
     let result = read(libc::O_DIRECT).or_else(|error| match error.raw_os_error() {
         // The file system has no direct I/O.
         Some(libc::EINVAL) => read(0),
@@ -25,8 +33,17 @@ pub(super) fn perform(directory: &Path, name: &str, action: DiskAction) -> DiskR
     result.map_err(read_fault)
 }
 
-fn read(path: &Path, flags: i32, offset: u64, length: usize) -> io::Result<Bytes> {
-    let file = File::options().read(true).custom_flags(flags).open(path)?;
+fn read_unaligned(file: &File, offset: u64, length: usize) -> io::Result<Bytes> {
+    let skipped = offset as usize % ALIGNMENT_BYTES;
+    let blocks = read(
+        file,
+        offset - skipped as u64,
+        (skipped + length).next_multiple_of(ALIGNMENT_BYTES),
+    )?;
+    Ok(blocks.slice(skipped.min(blocks.len())..(skipped + length).min(blocks.len())))
+}
+
+fn read(file: &File, offset: u64, length: usize) -> io::Result<Bytes> {
     let mut buffer = vec![0; length + ALIGNMENT_BYTES];
     let start = buffer.as_ptr().addr().wrapping_neg() % ALIGNMENT_BYTES;
     let mut filled = 0;

@@ -1,11 +1,12 @@
-//! The threads that delete and compress the old log files kept for `kevy restore`. Compression runs at idle
+//! The threads that delete the old log files kept for `kevy restore`, and compress closed segments. Compression runs at idle
 //! priority, so deletion has its own thread.
 
-use super::compress::compress;
+use super::compress::{compress, replace, write_copy};
 use super::{priority, time};
-use kevy_log::at_once;
 use kevy_log::fs::FileDisk;
-use kevy_log::history::{Archive, Name};
+use kevy_log::history::{Archive, CompressedCopy, Form, Name};
+use kevy_log::{TEMPORARY_SUFFIX, at_once};
+use std::collections::BTreeSet;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -77,7 +78,9 @@ impl Work {
                 .metadata()
                 .map_or(0, |file| file.len())
         };
+        let mut tried = BTreeSet::new();
         while !self.is_stopped.load(SeqCst) {
+            let journals = self.archive.journals();
             let space = rustix::fs::statvfs(&self.directory)
                 .ok()
                 .filter(|space| space.f_blocks > 0);
@@ -90,7 +93,7 @@ impl Work {
             );
             let is_idle = trimmed.is_ok() && self.archive.summary().bytes == 0;
             match trimmed {
-                Ok(segments) => self.begin_compressing(segments),
+                Ok(segments) => self.begin_compressing(segments, journals, &mut tried),
                 Err(fault) if warns_from <= Instant::now() => {
                     warns_from = Instant::now() + RETRY_AFTER;
                     tracing::warn!("Cannot trim the history: {fault}");
@@ -101,29 +104,49 @@ impl Work {
         }
     }
 
-    fn begin_compressing(self: &Arc<Self>, segments: Vec<Name>) {
-        if segments.is_empty() || self.is_compressing.swap(true, SeqCst) {
+    /// Starts compressing, unless that is under way. A segment in use keeps its name, so `tried` remembers those that were handled.
+    fn begin_compressing(
+        self: &Arc<Self>,
+        mut segments: Vec<Name>,
+        journals: u64,
+        tried: &mut BTreeSet<(u64, Name)>,
+    ) {
+        if self.is_compressing.load(SeqCst) {
             return;
         }
+        let live = segments
+            .iter()
+            .copied()
+            .filter(|name| name.form == Form::Live);
+        let earlier = std::mem::replace(tried, live.map(|name| (journals, name)).collect());
+        // While the data is loaded there is no journal that could accept a copy.
+        segments.retain(|name| {
+            name.form != Form::Live || (journals > 0 && !earlier.contains(&(journals, *name)))
+        });
+        if segments.is_empty() {
+            return;
+        }
+        self.is_compressing.store(true, SeqCst);
         let work = Arc::clone(self);
         if Builder::new()
             .name("compress".into())
-            .spawn(move || work.compress_all(&segments))
+            .spawn(move || work.compress_all(&segments, journals))
             .is_err()
         {
             self.is_compressing.store(false, SeqCst);
         }
     }
 
-    /// Compresses segments on several threads, newest first, because those will be retained longest.
-    fn compress_all(&self, segments: &[Name]) {
+    /// Compresses segments on several threads. The newest of the history come first, because they count against its size limit longest.
+    fn compress_all(&self, segments: &[Name], journals: u64) {
         priority::run_only_when_idle();
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
         let taken = AtomicUsize::new(0);
         let work = || {
-            self.compress_each(std::iter::from_fn(|| {
-                segments.iter().nth_back(taken.fetch_add(1, SeqCst))
-            }));
+            self.compress_each(
+                journals,
+                std::iter::from_fn(|| segments.iter().nth_back(taken.fetch_add(1, SeqCst))),
+            );
         };
         std::thread::scope(|scope| {
             // A new thread inherits the scheduling class. If it cannot start, the others do its share.
@@ -138,9 +161,9 @@ impl Work {
         self.archive.wake();
     }
 
-    fn compress_each<'a>(&self, segments: impl Iterator<Item = &'a Name>) {
+    fn compress_each<'a>(&self, journals: u64, segments: impl Iterator<Item = &'a Name>) {
         for name in segments.take_while(|_| !self.is_stopped.load(SeqCst)) {
-            match compress(&self.directory, *name, || !self.is_stopped.load(SeqCst)) {
+            match self.compress_one(*name, journals) {
                 Err(error) if error.kind() != ErrorKind::NotFound => {
                     tracing::warn!(
                         "Cannot compress {name}: {error}. Check the disk and its free space"
@@ -150,5 +173,32 @@ impl Work {
                 Ok(()) | Err(_) => {}
             }
         }
+    }
+
+    fn compress_one(&self, segment: Name, journals: u64) -> io::Result<()> {
+        /// Each copy has a name of its own, because a thread from before a restart within this process may still be writing one.
+        static COPIES: AtomicUsize = AtomicUsize::new(0);
+        let (directory, is_wanted) = (&self.directory, || !self.is_stopped.load(SeqCst));
+        if segment.form != Form::Live {
+            return compress(directory, segment, is_wanted);
+        }
+        let file = format!(
+            "{segment}.{}.zst{TEMPORARY_SUFFIX}",
+            COPIES.fetch_add(1, SeqCst)
+        );
+        if !write_copy(directory, segment, &file, is_wanted)? {
+            return Ok(());
+        }
+        // A snapshot may have superseded the segment meanwhile.
+        let kept = segment.with(Form::Kept);
+        if directory.join(kept.to_string()).exists() && journals == self.archive.journals() {
+            return replace(directory, kept, &file);
+        }
+        self.archive.offer(CompressedCopy {
+            segment,
+            file,
+            journals,
+        });
+        Ok(())
     }
 }

@@ -1,48 +1,69 @@
-//! Turns a complete segment into a Zstandard file, which `zstd -d` reads too.
+//! Compresses the files of closed segments.
 
+use kevy_log::fs::{original_length, sync_directory};
 use kevy_log::history::{Form, Name};
-use kevy_log::{PIECE_BYTES, TEMPORARY_SUFFIX, fs::sync_directory};
+use kevy_log::{TEMPORARY_SUFFIX, compressed};
 use std::fs::{self, File};
-use std::io::{self, BufWriter, ErrorKind, Read, Write};
+use std::io::{self, ErrorKind, Read, Seek};
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
-const LEVEL: i32 = 1;
-
-/// Replaces a log segment with its compressed form. The original stays if that fails, or if `is_wanted` turns false.
+/// Replaces a segment with a `*.zst` file. The original stays if that fails, or if `is_wanted` turns false.
 pub(super) fn compress(
     directory: &Path,
     name: Name,
     is_wanted: impl Fn() -> bool,
 ) -> io::Result<()> {
-    let (source, target) = (
-        directory.join(name.to_string()),
-        name.with(Form::Compressed).to_string(),
-    );
-    let (temporary, target) = (
-        directory.join(format!("{target}{TEMPORARY_SUFFIX}")),
-        directory.join(target),
-    );
-    let written = write(&source, &temporary, || is_wanted() && source.exists());
-    written
-        .and_then(|()| fs::rename(&temporary, &target))
-        .inspect_err(|_| _ = fs::remove_file(&temporary))?;
-    sync_directory(directory)?;
-    // If the original was deleted or moved away meanwhile, delete the compressed file too, so that the segment does not reappear.
-    fs::remove_file(source).or_else(|_| fs::remove_file(target))
+    let target = name.with(Form::Compressed);
+    let copy = format!("{target}{TEMPORARY_SUFFIX}");
+    if write_copy(directory, name, &copy, is_wanted)? {
+        replace(directory, name, &copy)
+    } else {
+        fs::rename(
+            directory.join(name.to_string()),
+            directory.join(target.to_string()),
+        )
+    }
 }
 
-fn write(source: &Path, target: &Path, is_wanted: impl Fn() -> bool) -> io::Result<()> {
-    let (mut source, mut piece) = (File::open(source)?, vec![0; PIECE_BYTES / 8]);
-    let mut encoder = zstd::Encoder::new(
-        BufWriter::with_capacity(piece.len(), File::create(target)?),
-        LEVEL,
-    )?;
-    encoder.include_checksum(true)?;
-    while is_wanted() {
-        match source.read(&mut piece)? {
-            0 => return encoder.finish()?.into_inner()?.sync_all(),
-            count => encoder.write_all(&piece[..count])?,
-        }
+/// Renames the compressed `copy` of a segment to `*.zst`, and removes the segment.
+pub(super) fn replace(directory: &Path, name: Name, copy: &str) -> io::Result<()> {
+    let (copy, target) = (
+        directory.join(copy),
+        directory.join(name.with(Form::Compressed).to_string()),
+    );
+    fs::rename(&copy, &target).inspect_err(|_| _ = fs::remove_file(&copy))?;
+    sync_directory(directory)?;
+    // If the original was deleted or moved away meanwhile, delete the compressed file too, so that the segment does not reappear.
+    fs::remove_file(directory.join(name.to_string())).or_else(|_| fs::remove_file(target))
+}
+
+/// Writes and syncs a compressed copy of a segment. Returns false if the segment is compressed already. Fails with `NotFound` if the
+/// segment is deleted meanwhile, or `is_wanted` turns false.
+pub(super) fn write_copy(
+    directory: &Path,
+    name: Name,
+    copy: &str,
+    is_wanted: impl Fn() -> bool,
+) -> io::Result<bool> {
+    let (mut source, copy) = (
+        File::open(directory.join(name.to_string()))?,
+        directory.join(copy),
+    );
+    if original_length(&source)?.is_some() {
+        return Ok(false);
     }
-    Err(ErrorKind::NotFound.into())
+    source.rewind()?;
+    let (length, mut target) = (source.metadata()?.len(), File::create(&copy)?);
+    let fill = |block: &mut [u8]| {
+        if is_wanted() && source.metadata()?.nlink() > 0 {
+            source.read_exact(block)
+        } else {
+            Err(ErrorKind::NotFound.into())
+        }
+    };
+    let written = compressed::write(length, fill, &mut target).and_then(|()| target.sync_all());
+    written
+        .map(|()| true)
+        .inspect_err(|_| _ = fs::remove_file(&copy))
 }

@@ -132,6 +132,11 @@ impl Restore {
             contents.keyspaces.extend(state.keyspace);
         }
         let keys: usize = contents.keyspaces.iter().map(Keyspace::len).sum();
+        if keys == 0 {
+            eprintln!(
+                "kevy: warning: the result has no keys. Check the time and any --match pattern with `kevy log`"
+            );
+        }
         if self.dir.is_some() {
             write_directory(
                 output,

@@ -4,12 +4,12 @@
 use super::Outcome;
 use super::time::show;
 use crate::transfer::Progress;
-use kevy_log::fs::{FileDisk, read_fault};
+use kevy_log::fs::{FileDisk, read_fault, read_open};
 use kevy_log::history::{Listing, Timeline};
 use kevy_log::{DirectoryFault, Disk, DiskAction, DiskFault, DiskResult, at_once};
 use std::collections::BTreeMap;
 use std::fs::File;
-use std::io::{self, Read, Seek, SeekFrom};
+use std::io;
 use std::path::{Path, PathBuf};
 
 /// The file that marks a directory as a backup, and stores the addresses of its servers.
@@ -124,12 +124,8 @@ impl Disk for Files {
         let DiskAction::Read { offset, length } = action else {
             unreachable!("a source is only read");
         };
-        let bytes = if let Some(mut file) = self.held.get(file) {
-            let mut bytes = Vec::with_capacity(length);
-            file.seek(SeekFrom::Start(offset))
-                .and_then(|_| file.take(length as u64).read_to_end(&mut bytes))
-                .map_err(read_fault)?;
-            bytes.into()
+        let bytes = if let Some(held) = self.held.get(file) {
+            read_open(held, file, offset, length).map_err(read_fault)?
         } else {
             FileDisk::new(&self.path).act(file, action)?
         };

@@ -37,7 +37,7 @@ mod tests {
         let pid = std::process::id();
         assert!(
             refused.ends_with(&format!(
-                "is used by another kevy (pid {pid}); stop it, or give another --dir"
+                "is used by another kevy (pid {pid}); stop it, or use another directory"
             )),
             "{refused}"
         );

@@ -62,7 +62,7 @@ pub(crate) enum StartError {
         last: u32,
     },
     /// Another kevy has the data directory.
-    #[error("data directory {} is used by another kevy (pid {pid}); stop it, or give another --dir", path.display())]
+    #[error("data directory {} is used by another kevy (pid {pid}); stop it, or use another directory", path.display())]
     DirectoryLocked {
         /// The directory.
         path: PathBuf,

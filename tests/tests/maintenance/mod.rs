@@ -2,6 +2,7 @@
 
 mod best_copy;
 mod bootstrap;
+mod compression;
 mod directories;
 mod healing;
 mod history;

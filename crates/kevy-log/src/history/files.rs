@@ -18,7 +18,7 @@ pub enum Form {
     Live,
     /// Only the history for point-in-time recovery needs the file.
     Kept,
-    /// As `Kept`, but compressed as one Zstandard frame. Snapshots are compressed internally, and never reach this stage.
+    /// As `Kept`, but known to be [compressed](crate::compressed). Snapshots are compressed internally, and never reach this stage.
     Compressed,
 }
 

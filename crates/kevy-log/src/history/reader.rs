@@ -1,24 +1,19 @@
 //! Reads the frames of one snapshot or segment, even if the file is renamed or compressed during the read.
 
-use super::{Form, Name, Stamp};
+use super::{Name, Stamp};
 use crate::pieces::Joiner;
-use crate::{
-    DirectoryFault, Disk, DiskAction, DiskFault, FRAME_BYTES, LoadFault, LoadReason, PIECE_BYTES,
-};
-use bytes::{Buf, Bytes, BytesMut};
+use crate::{DirectoryFault, Disk, DiskAction, FRAME_BYTES, LoadFault, LoadReason, PIECE_BYTES};
+use bytes::{Buf, BytesMut};
 use kevy_proto::log::{
     FRAME_HEADER_BYTES, Frame, FrameFault, SEGMENT_HEADER_BYTES, SegmentHeader, Verdict,
     decode_frame, judge_fault,
 };
 use std::io::ErrorKind;
-use zstd::stream::raw::{DParameter, Decoder, Operation};
 
 /// The first read is short, because many callers need only the first frame.
 const FIRST_PIECE_BYTES: usize = 4096;
 /// The maximum number of bytes to buffer while looking for the end of a frame.
 const MOST_BUFFERED_BYTES: usize = 2 * FRAME_BYTES;
-/// A compressed file may ask for a window of 8 MiB.
-const MOST_WINDOW_LOG: u32 = 23;
 /// The first format version whose frames have timestamps, and the offset of the version in the file header.
 const TIMED_FORMAT: (u8, usize) = (5, 8);
 
@@ -36,94 +31,28 @@ pub(super) struct FrameReader {
     pub(super) tear: Option<FrameFault>,
 }
 
-/// The bytes of a file as they were before any compression.
+/// The buffered bytes of a file.
 struct Input {
     name: Name,
     bytes: BytesMut,
-    /// The offset in the uncompressed file at which `bytes` ends.
+    /// The offset in the file at which `bytes` ends.
     end: u64,
     piece_bytes: usize,
-    expansion: Option<Expansion>,
-}
-
-struct Expansion {
-    decoder: Decoder<'static>,
-    unread: Bytes,
-    /// The number of compressed bytes read, and the number of bytes that they decompressed to.
-    read_bytes: u64,
-    expanded_bytes: u64,
-    is_complete: bool,
-}
-
-fn damage(what: impl std::fmt::Display) -> DiskFault {
-    DiskFault {
-        kind: ErrorKind::InvalidData,
-        message: format!("its compressed data is damaged: {what}"),
-    }
-}
-
-impl Expansion {
-    fn new() -> std::io::Result<Self> {
-        let mut decoder = Decoder::new()?;
-        decoder.set_parameter(DParameter::WindowLogMax(MOST_WINDOW_LOG))?;
-        Ok(Self {
-            decoder,
-            unread: Bytes::new(),
-            read_bytes: 0,
-            expanded_bytes: 0,
-            is_complete: false,
-        })
-    }
-
-    /// Reads up to `length` decompressed bytes at `offset`. Returns no bytes at the end of the file.
-    async fn read(
-        &mut self,
-        disk: &mut impl Disk,
-        file: &str,
-        offset: u64,
-        length: usize,
-    ) -> Result<Bytes, DiskFault> {
-        let mut out = vec![0; length];
-        while !self.is_complete {
-            if self.unread.is_empty() {
-                self.unread = disk
-                    .perform(
-                        file,
-                        DiskAction::Read {
-                            offset: self.read_bytes,
-                            length,
-                        },
-                    )
-                    .await?;
-                self.read_bytes += self.unread.len() as u64;
-            }
-            let status = self
-                .decoder
-                .run_on_buffers(&self.unread, &mut out)
-                .map_err(damage)?;
-            if status.bytes_read + status.bytes_written == 0 {
-                return Err(damage("it is truncated"));
-            }
-            self.unread.advance(status.bytes_read);
-            self.expanded_bytes += status.bytes_written as u64;
-            self.is_complete = status.remaining == 0;
-            // A Zstandard stream cannot seek, so the output before `offset` is decompressed and dropped.
-            if self.expanded_bytes > offset {
-                return Ok(Bytes::from(out).slice(
-                    status.bytes_written - (self.expanded_bytes - offset) as usize
-                        ..status.bytes_written,
-                ));
-            }
-        }
-        Ok(Bytes::new())
-    }
 }
 
 impl Input {
     /// Reads the next chunk, trying each name that the file may have by now. Returns false at the end of the file.
     async fn fill(&mut self, disk: &mut impl Disk) -> Result<bool, DirectoryFault> {
+        // An aligned read expands no block of a compressed segment twice.
+        let (offset, length) = (
+            self.end,
+            self.piece_bytes - self.end as usize % self.piece_bytes,
+        );
         for name in self.name.forms() {
-            match self.read(disk, name).await {
+            match disk
+                .perform(&name.to_string(), DiskAction::Read { offset, length })
+                .await
+            {
                 Ok(piece) => {
                     self.bytes.extend_from_slice(&piece);
                     (self.name, self.end, self.piece_bytes) =
@@ -135,20 +64,6 @@ impl Input {
             }
         }
         Err(DirectoryFault::Missing(self.name.to_string()))
-    }
-
-    async fn read(&mut self, disk: &mut impl Disk, name: Name) -> Result<Bytes, DiskFault> {
-        let (file, offset, length) = (name.to_string(), self.end, self.piece_bytes);
-        if name.form != Form::Compressed {
-            return disk
-                .perform(&file, DiskAction::Read { offset, length })
-                .await;
-        }
-        let expansion = match &mut self.expansion {
-            Some(expansion) => expansion,
-            none => none.insert(Expansion::new()?),
-        };
-        expansion.read(disk, &file, offset, length).await
     }
 
     fn fault(&self, reason: LoadReason) -> DirectoryFault {
@@ -167,7 +82,6 @@ impl FrameReader {
             bytes: BytesMut::new(),
             end: 0,
             piece_bytes: FIRST_PIECE_BYTES,
-            expansion: None,
         };
         while input.bytes.len() < SEGMENT_HEADER_BYTES && input.fill(disk).await? {}
         let header = SegmentHeader::decode(&input.bytes)

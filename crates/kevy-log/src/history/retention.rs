@@ -2,15 +2,19 @@
 //! an earlier snapshot.
 
 use super::{Form, Listing, Name, Stamp};
+use crate::compressed::LEAST_LIVE_BYTES;
 use crate::directory::perform;
 use crate::{DirectoryFault, Disk, DiskAction, SEGMENT_BYTES};
 use std::fmt;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 /// The minimum size limit of the history when no size is configured.
 const LEAST_BYTES: u64 = 1 << 30;
 /// The maximum number of files in the history. Every startup and snapshot begins a segment, so files can be tiny.
 const MOST_FILES: usize = 10_000;
+/// A segment that is in use is compressed only while the disk has room for this many copies of it.
+const ROOM_FACTOR: u64 = 8;
 /// Redundant snapshots are deleted until the rest divide the history's time and size limits into about this many intervals.
 const STEPS: u64 = 4;
 
@@ -37,6 +41,8 @@ pub struct Summary {
 /// The state shared between a journal and the thread that deletes old history files.
 pub struct Archive {
     shared: Mutex<Shared>,
+    /// Whether `Shared::copies` has any. The journal asks in every turn, which must not take the lock.
+    has_copies: AtomicBool,
     wake: Box<dyn Fn() + Send + Sync>,
 }
 
@@ -46,6 +52,21 @@ struct Shared {
     limits: Option<Limits>,
     needs_room: bool,
     summary: Summary,
+    journals: u64,
+    /// The copies that the journal has not taken yet, one for each segment at most.
+    copies: Vec<CompressedCopy>,
+}
+
+/// A durable, compressed copy of a segment that is still in use. Only the journal may put it in the segment's place, because
+/// only the journal knows that it is not removing the segment at that moment.
+#[derive(Debug)]
+pub struct CompressedCopy {
+    /// The segment that was compressed.
+    pub segment: Name,
+    /// The temporary name of the copy.
+    pub file: String,
+    /// The value of [`Archive::journals`] before the segment was listed. A later journal may use the same name for other data.
+    pub journals: u64,
 }
 
 /// A retained file, with its size and, for a snapshot, its start time and data size.
@@ -61,6 +82,7 @@ impl Archive {
     pub fn new(wake: impl Fn() + Send + Sync + 'static) -> Self {
         Self {
             shared: Mutex::default(),
+            has_copies: AtomicBool::new(false),
             wake: Box::new(wake),
         }
     }
@@ -87,6 +109,29 @@ impl Archive {
         self.lock().summary
     }
 
+    /// How many journals have used this archive. `CONFIG SET appendonly yes` starts another one.
+    pub fn journals(&self) -> u64 {
+        self.lock().journals
+    }
+
+    pub(crate) fn count_journal(&self) {
+        self.lock().journals += 1;
+        self.wake();
+    }
+
+    /// Passes a copy to the journal, which renames or removes its file.
+    pub fn offer(&self, copy: CompressedCopy) {
+        let mut shared = self.lock();
+        shared.copies.push(copy);
+        self.has_copies.store(true, Relaxed);
+    }
+
+    pub(crate) fn take_copy(&self) -> Option<CompressedCopy> {
+        let mut shared = self.has_copies.load(Relaxed).then(|| self.lock())?;
+        self.has_copies.store(shared.copies.len() > 1, Relaxed);
+        shared.copies.pop()
+    }
+
     pub(crate) fn takes_files(&self) -> bool {
         let shared = self.lock();
         !shared.needs_room && shared.limits.is_some_and(|limits| limits.seconds > 0)
@@ -99,7 +144,7 @@ impl Archive {
         is_news && self.summary().bytes > 0
     }
 
-    /// Removes the files beyond the limits at the Unix millisecond `now`. Returns the segments that are still to be compressed.
+    /// Removes the files beyond the limits at the Unix millisecond `now`. Returns the closed segments that may need compression.
     ///
     /// # Errors
     /// If a file operation fails.
@@ -174,11 +219,15 @@ impl Archive {
                 .map_or(0, |file| file.name.number),
             bytes,
         };
-        Ok(kept
-            .iter()
-            .map(|file| file.name)
-            .filter(|name| awaits_compression(*name))
-            .collect())
+        // The last file is the open segment. Copies of the others must not take the last room that the log has.
+        let live = files.iter().rev().skip(1).filter(|file| {
+            file.name.is_segment
+                && file.name.form == Form::Live
+                && file.bytes >= LEAST_LIVE_BYTES
+                && free_bytes / ROOM_FACTOR > file.bytes
+        });
+        let superseded = kept.iter().filter(|file| awaits_compression(file.name));
+        Ok(live.chain(superseded).map(|file| file.name).collect())
     }
 }
 

@@ -95,7 +95,7 @@ impl Node {
             let bytes = self.disk.files.remove(&name.to_string()).unwrap();
             self.disk.files.insert(
                 name.with(Form::Compressed).to_string(),
-                zstd::bulk::compress(&bytes, 1).unwrap(),
+                crate::compressed::from_slice(&bytes),
             );
         }
     }
@@ -169,6 +169,46 @@ fn a_point_in_time_stays_restorable_until_the_next_snapshot_exceeds_the_age_limi
     assert_eq!(node.archive.summary().oldest_time, 20_000);
     node.trim(5600);
     assert!(!node.disk.files.keys().any(|name| is_kept(name)));
+}
+
+#[test]
+fn a_compressed_copy_replaces_only_a_closed_segment_that_the_same_journal_still_has() {
+    let mut node = Node::start(sample().disk, 3);
+    let (closed, open) = node.journal.config().manifest.segments;
+    let plain = node.disk.files[&Name::segment(1, closed).to_string()].clone();
+    let (copy, mut expected) = (
+        crate::compressed::from_slice(&plain),
+        node.disk.files.clone(),
+    );
+    let offer = |node: &mut Node, segment, journals| {
+        node.disk.files.insert("copy".into(), copy.clone());
+        node.archive.offer(CompressedCopy {
+            segment,
+            file: "copy".into(),
+            journals,
+        });
+        node.drain();
+    };
+    for (generation, number, journals) in [
+        (1, open, 1),
+        (1, closed - 1, 1),
+        (2, closed, 1),
+        (1, closed, 0),
+    ] {
+        offer(&mut node, Name::segment(generation, number), journals);
+        assert_eq!(node.disk.files, expected);
+    }
+    node.journal.pin();
+    offer(&mut node, Name::segment(1, closed), 1);
+    assert!(
+        node.disk.files.contains_key("copy"),
+        "it waits for the full sync"
+    );
+    node.journal.unpin();
+    node.drain();
+    expected.insert(Name::segment(1, closed).to_string(), copy.clone());
+    assert_eq!(node.disk.files, expected);
+    assert_eq!(at(&mut Node::start(node.disk, 4).disk, 3500), "abcde");
 }
 
 #[test]

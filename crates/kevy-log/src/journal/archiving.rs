@@ -1,7 +1,9 @@
-//! Renames superseded files instead of removing them, to keep them for [point-in-time recovery](crate::history).
+//! Renames superseded files instead of removing them, to keep them for [point-in-time recovery](crate::history). Also
+//! replaces closed segments with their compressed copies.
 
 use super::Journal;
-use crate::history::{Archive, Form, Head, Name, Stamp, empty_snapshot};
+use crate::compressed::LEAST_LIVE_BYTES;
+use crate::history::{Archive, CompressedCopy, Form, Head, Name, Stamp, empty_snapshot};
 use crate::{DiskAction, DiskFault};
 use std::io::ErrorKind;
 use std::sync::Arc;
@@ -10,6 +12,7 @@ use std::sync::Arc;
 impl Journal {
     /// Sets the archive that retains superseded files for point-in-time recovery. Another thread removes them later.
     pub fn set_archive(&mut self, archive: Option<Arc<Archive>>) {
+        archive.iter().for_each(|archive| archive.count_journal());
         self.archive = archive;
     }
 
@@ -61,6 +64,47 @@ impl Journal {
         self.archive
             .as_ref()
             .is_some_and(|archive| archive.takes_files())
+    }
+
+    /// Has the segment that was just closed compressed, if it is long enough.
+    pub(super) fn note_closed_segment(&self, bytes: u64) {
+        if let Some(archive) = self.archive.as_ref().filter(|_| bytes >= LEAST_LIVE_BYTES) {
+            archive.wake();
+        }
+    }
+
+    /// Schedules the rename of a compressed copy over its segment. The rename shares the queue of removals, so it cannot bring a removed
+    /// segment back. Copies wait during a full sync, which may truncate or move the old segments.
+    pub(super) fn install_compressed_copy(&mut self) {
+        let Some(archive) = self.archive.as_ref().filter(|_| !self.is_pinned()) else {
+            return;
+        };
+        let Some(CompressedCopy {
+            segment,
+            file,
+            journals,
+        }) = archive.take_copy()
+        else {
+            return;
+        };
+        let (first, last) = self.config.manifest.segments;
+        let first = self
+            .retention
+            .index
+            .first_segment()
+            .map_or(first, |(number, _)| number.min(first));
+        let is_own =
+            journals == archive.journals() && segment.generation == self.config.files.generation;
+        if is_own && (first..last).contains(&segment.number) {
+            self.unneeded.push_back((
+                file.into(),
+                DiskAction::Rename {
+                    to: segment.to_string(),
+                },
+            ));
+        } else {
+            self.remove(file.into());
+        }
     }
 
     pub(super) fn remove(&mut self, file: Arc<str>) {

@@ -111,6 +111,7 @@ impl Journal {
         let old = std::mem::replace(&mut self.config.manifest, manifest);
         if manifest.segments.1 != old.segments.1 {
             let last = manifest.segments.1;
+            self.note_closed_segment(self.writer.synced() - self.writer.segment_start());
             self.writer.begin_segment(last);
             let start = self.writer.segment_start();
             self.retention.index.note_segment(last, start);
