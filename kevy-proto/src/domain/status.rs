@@ -118,6 +118,13 @@ pub struct Copy {
     pub is_forced: bool,
 }
 
+impl Copy {
+    /// Whether the member has only some of the keys, because its first full sync is unfinished or was broken off.
+    pub fn is_partial(&self) -> bool {
+        self.is_installing && self.position.is_none()
+    }
+}
+
 wire_struct!(Copy {
     position,
     is_installing,

@@ -174,8 +174,11 @@ impl Domain {
 
     fn next_step(&self, peers: &Peers, state: &CatchingUp) -> Step {
         let (regions, mut awaited) = (self.regions(), None);
-        let mut is_waiting = !self.lease.is_valid(peers.now)
-            || self.local.copies.values().any(|copy| copy.is_installing);
+        // A partial copy never becomes whole by waiting.
+        let will_be_whole =
+            |copy: &Copy| copy.is_installing && !(peers.has_in_sync_sets() && copy.is_partial());
+        let mut is_waiting =
+            !self.lease.is_valid(peers.now) || self.local.copies.values().any(will_be_whole);
         for stem in regions
             .iter()
             .filter(|_| !peers.is_mutant(Mutation::OpenBeforeCatchUp))
@@ -364,7 +367,10 @@ impl Domain {
                 let writer_has_keys = covered.iter().any(|report| {
                     peers.id(report.index) == set.writer && report.copy.has_unknown_keys
                 });
-                let is_last_copy = best.map_or(writer_has_keys, |best| best >= set.end);
+                // The writer's keys may be unrelated to the scope's history, and a partial copy may be all that is left of it.
+                let is_undisputed =
+                    writer_has_keys && !covered.iter().any(|report| report.copy.is_partial());
+                let is_last_copy = best.map_or(is_undisputed, |best| best >= set.end);
                 trusted.any(|report| self.is_in_sync(set, peers.id(report.index), report.copy))
                     || (missing.is_empty() && is_last_copy)
             }

@@ -132,7 +132,11 @@ impl Intent {
 
 fn describe(contents: &Contents) -> Copy {
     match contents {
-        Contents::Empty | Contents::Partial => Copy::default(),
+        Contents::Empty => Copy::default(),
+        Contents::Partial => Copy {
+            is_installing: true,
+            ..Copy::default()
+        },
         Contents::Unknown => Copy {
             has_unknown_keys: true,
             ..Copy::default()

@@ -14,9 +14,8 @@ use crate::group::table::Selection;
 use crate::keys::{Keys, entries_of};
 use crate::{Durability, LinkId, Notice};
 use bytes::{Bytes, BytesMut};
-use kevy_elect::group::{Duty, Fetch};
 use kevy_log::DiskAction;
-use kevy_proto::domain::{Contents, Frame, Purpose, Regions, SavedKeys, Spool};
+use kevy_proto::domain::{Contents, Frame, Regions, SavedKeys, Spool};
 use kevy_proto::log::push_selected_effects;
 use kevy_proto::resp::ErrorReply;
 use kevy_proto::time::Now;
@@ -156,49 +155,14 @@ impl Install {
             "Deleting this member's copy of scope '{}'",
             cx.prefix(scope)
         );
-        Self::clearing(cx, scope, cx.all_of(scope), LostKeys::None)
-    }
-
-    /// Sets the keys of an interrupted full sync aside, if this election winner is about to merge other members' keys into them. A merge
-    /// keeps the local value of a key, and these may be stale or hold half of a transaction. `SCOPE TAKEOVER` accepts that.
-    pub(super) fn before_merge(cx: &mut Context, scope: ScopeIndex) -> Option<Self> {
-        let Duty::Fetch(Fetch {
-            region,
-            purpose: Purpose::Merge,
-            ..
-        }) = cx.domain(scope).duty()
-        else {
-            return None;
-        };
-        let is_forced = cx
-            .domain(scope)
-            .local()
-            .copies
-            .get(region.selected())
-            .is_forced;
-        let partial = cx
-            .copy(scope)
-            .contents()
-            .zip(region, |contents, is_selected| {
-                *is_selected && *contents == Contents::Partial
-            });
-        let lost = if cx.config.has_disk {
-            LostKeys::Any
-        } else {
-            LostKeys::None
-        };
-        let has_partial = partial.values().any(|is_partial| *is_partial);
-        (has_partial && !is_forced).then(|| Self::clearing(cx, scope, partial, lost))
-    }
-
-    fn clearing(
-        cx: &mut Context,
-        scope: ScopeIndex,
-        region: Regions<bool>,
-        lost: LostKeys,
-    ) -> Self {
-        let selection = Selection::new(cx.router.table(), region);
-        let mut install = Self::new(cx, scope, selection, (Input::None, Contents::Partial), lost);
+        let selection = Selection::new(cx.router.table(), cx.all_of(scope));
+        let mut install = Self::new(
+            cx,
+            scope,
+            selection,
+            (Input::None, Contents::Partial),
+            LostKeys::None,
+        );
         install.finish(Contents::Empty);
         install
     }

@@ -146,8 +146,7 @@ impl Follower {
             self.note_result(cx, result);
         }
         if self.is_idle() {
-            self.install =
-                Install::resume(cx, self.scope).or_else(|| Install::before_merge(cx, self.scope));
+            self.install = Install::resume(cx, self.scope);
         }
         if self.is_idle()
             && let Some(upstream) = Upstream::of(cx, self.scope)
