@@ -156,6 +156,19 @@ fn a_snapshot_is_consistent_despite_concurrent_writes() {
 }
 
 #[test]
+fn a_failed_snapshot_is_not_counted() {
+    let directory = directory();
+    let s = open(directory.path(), 2);
+    s.set(b"a", b"1").unwrap();
+    s.save_snapshot().unwrap();
+    // A directory takes the name of the next snapshot.
+    fs::create_dir(directory.path().join("1.shard-0.4.snapshot")).unwrap();
+    s.set(b"b", b"2").unwrap();
+    assert!(s.save_snapshot().is_err());
+    assert_eq!(s.info().log.unwrap().snapshots, 1);
+}
+
+#[test]
 fn the_log_is_compacted_automatically() {
     let directory = directory();
     let config = Config::default().with_persist(&directory).with_shards(2);

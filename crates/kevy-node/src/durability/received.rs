@@ -127,3 +127,28 @@ impl ReceivedSnapshot {
 fn queued_size(effects: &[u8]) -> usize {
     effects.len() + size_of::<(u64, Bytes)>()
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_full_sync_pauses_for_a_slow_disk_but_not_for_a_file_that_has_not_begun() {
+        let block = vec![0; 1 << 20];
+        for file in [None, Some((2, 0))] {
+            let mut snapshot = ReceivedSnapshot {
+                file,
+                ..ReceivedSnapshot::default()
+            };
+            for _ in 0..=QUEUED_BYTES / block.len() {
+                if !snapshot.is_congested() {
+                    snapshot.push(&Requests::encoded(1, &block));
+                }
+            }
+            assert_eq!(
+                (snapshot.is_congested(), snapshot.is_given_up),
+                (file.is_some(), file.is_none())
+            );
+        }
+    }
+}

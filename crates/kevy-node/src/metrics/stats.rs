@@ -451,6 +451,14 @@ mod tests {
     use super::*;
 
     #[test]
+    fn publishing_the_counters_keeps_the_size_of_the_tracking_table() {
+        let mut published = Stats::new(Now::default());
+        published.tracking_bytes = 7;
+        Stats::new(Now::default()).publish_to(&mut published);
+        assert_eq!(published.tracking_bytes, 7);
+    }
+
+    #[test]
     fn the_sync_lag_grows_until_the_oldest_write_is_durable() {
         let mut stats = Stats::new(Now::default());
         let samples = [
