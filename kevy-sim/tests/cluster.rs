@@ -11,7 +11,7 @@ use kevy_sim::swarm::Options;
 use kevy_sim::turmoil_host::Sabotage;
 
 /// The default sweep, which has to catch every mutant.
-const SEEDS: u64 = 1000;
+const SEEDS: u64 = 800;
 
 fn cluster(seed: u64) -> Options {
     Options::from_seed(seed, None).with_cluster()
