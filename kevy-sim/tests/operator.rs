@@ -65,7 +65,7 @@ fn the_end_of_a_later_term_is_not_reported_as_a_second_primary() {
 }
 
 #[test]
-fn a_half_loaded_copy_is_not_merged_with_the_keys_of_a_returning_writer() {
+fn a_half_loaded_copy_is_neither_served_nor_erased_when_the_writer_returns_with_other_data() {
     seeds::sweep(
         |_| Options::from_seed(7_502_148, None).with_scopes(),
         1,

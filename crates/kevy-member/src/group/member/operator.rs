@@ -323,7 +323,8 @@ impl Member {
                 "ERR '{id}' is up with another [cluster] scopes setting, and may have newer keys; restart it with this one"
             ));
         }
-        let rank = |copy: &Copy| (copy.position, copy.has_unknown_keys);
+        // A winner merges keys of unknown origin into its own, but cannot fetch a partial copy. So that copy survives only if it wins.
+        let rank = |copy: &Copy| (copy.position, copy.is_partial(), copy.has_unknown_keys);
         let ranks = peers
             .others()
             .filter_map(|index| Some((rank(cx.status(scope, index)?.copies.get(stem)), index)));
