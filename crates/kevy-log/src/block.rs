@@ -7,11 +7,13 @@
 use bytes::BytesMut;
 use kevy_engine::Effects;
 use kevy_proto::ids::ShardId;
-use kevy_proto::log::{Entries, Entry, EntryFault, Requests, push_encoded_effects};
+use kevy_proto::log::{Entries, Entry, EntryFault, Requests, push_encoded_effects, split_effect};
 use kevy_proto::resp::Args;
 use std::fmt;
 use std::ops::RangeInclusive;
 use std::str::FromStr;
+use zstd::zstd_safe::zstd_sys::ZSTD_EndDirective::{ZSTD_e_end, ZSTD_e_flush};
+use zstd::zstd_safe::{InBuffer, OutBuffer, ResetDirective};
 
 const BLOCK: &[u8] = b"BLOCK";
 /// The first bytes of an encoded `BLOCK` request.
@@ -20,6 +22,8 @@ const PREFIX: &[u8] = b"\x06\x05BLOCK";
 const ENTRY_BYTES: RangeInclusive<usize> = 256..=512 * 1024;
 /// The maximum compression ratio, enforced by padding. It bounds the memory and time that a reader spends per chunk of input.
 const MOST_RATIO: usize = 16;
+/// A shorter run of keys of one type does not pay for entropy tables of its own.
+const RUN_BYTES: usize = 2048;
 /// Zstandard's fastest level that also encodes the literals.
 pub(crate) const LEVEL: i32 = 1;
 
@@ -51,12 +55,7 @@ impl Compressor {
         self.data
             .reserve(zstd::zstd_safe::compress_bound(self.entry.len()));
         let length = self.entry.len();
-        if !ENTRY_BYTES.contains(&length)
-            || self
-                .context
-                .compress_to_buffer(&self.entry, &mut self.data)
-                .is_err()
-        {
+        if !ENTRY_BYTES.contains(&length) || self.compress_entry(&effects.encoded()).is_none() {
             return;
         }
         let padding = vec![0; length.div_ceil(MOST_RATIO).saturating_sub(self.data.len())];
@@ -73,6 +72,47 @@ impl Compressor {
             &padding,
         ]);
     }
+
+    /// Compresses `entry` into `data`. Each long run of keys of one type gets its own entropy tables, which saves about 4 %.
+    fn compress_entry(&mut self, effects: &Requests<'_>) -> Option<()> {
+        let (context, mut out) = (
+            self.context.context_mut(),
+            OutBuffer::around(&mut self.data),
+        );
+        context.reset(ResetDirective::SessionOnly).ok()?;
+        context
+            .set_pledged_src_size(Some(self.entry.len() as u64))
+            .ok()?;
+        let (head, mut start) = (self.entry.len() - effects.bytes().len(), 0);
+        let runs = ends_of_runs(effects)
+            .into_iter()
+            .map(|end| (head + end, ZSTD_e_flush));
+        for (end, directive) in runs.chain([(self.entry.len(), ZSTD_e_end)]) {
+            let mut input = InBuffer::around(&self.entry[start..end]);
+            let unwritten = context
+                .compress_stream2(&mut out, &mut input, directive)
+                .ok()?;
+            (unwritten == 0 && input.pos() == end - start).then_some(())?;
+            start = end;
+        }
+        Some(())
+    }
+}
+
+/// The offsets in `effects` at which a long run of keys of one type gives way to another type.
+fn ends_of_runs(effects: &Requests<'_>) -> Vec<usize> {
+    let (mut ends, mut command, mut start, mut offset) = (Vec::new(), Vec::new(), 0, 0);
+    effects.walk(|effect, encoded| {
+        let name = split_effect(effect).1.at(0);
+        // Deadlines and access times follow keys of any type.
+        if name != command && !matches!(name, b"PEXPIREAT" | b"ACCESS") {
+            ends.extend((offset - start >= RUN_BYTES).then_some(offset));
+            name.clone_into(&mut command);
+            start = offset;
+        }
+        offset += encoded.len();
+    });
+    ends
 }
 
 /// Compresses `effects`, whose keys may belong to any store, into one block. For callers that keep no [`Compressor`].
@@ -189,6 +229,24 @@ mod tests {
             .unwrap()
             .compress(&mut effects, ShardId(1), 2);
         effects
+    }
+
+    #[test]
+    fn a_block_with_long_runs_of_several_types_expands_to_the_same_commands() {
+        let mut effects = Effects::on();
+        for command in ["SET", "SADD", "RPUSH"] {
+            for key in (0..200).map(|number| format!("{command}:{number}")) {
+                effects.emit(&[command.as_bytes(), key.as_bytes(), b"value"]);
+                effects.emit(&[b"PEXPIREAT", key.as_bytes(), b"1"]);
+            }
+        }
+        let plain = effects.encoded().bytes().to_vec();
+        assert_eq!(ends_of_runs(&effects.encoded()).len(), 2);
+        compress_unsorted(&mut effects);
+        let expanded = Block::read(&effects.encoded(), |block| {
+            block.expand(|requests| requests.bytes().to_vec())
+        });
+        assert_eq!(expanded, Some(Ok(Ok(plain))));
     }
 
     #[test]
