@@ -197,12 +197,23 @@ pub async fn cut_log(
     cut: &Cut,
     run: u64,
 ) -> Result<(), DirectoryFault> {
-    let files = Files {
-        generation: inspection.layout.generation,
-    };
     for copy in &cut.copies {
         copy_aside(disk, copy).await?;
     }
+    cut_copied_log(disk, inspection, cut, run).await
+}
+
+/// As [`cut_log`], once the caller has made all of [`Cut::copies`] durable.
+#[doc(hidden)]
+pub async fn cut_copied_log(
+    disk: &mut impl Disk,
+    inspection: &Inspection,
+    cut: &Cut,
+    run: u64,
+) -> Result<(), DirectoryFault> {
+    let files = Files {
+        generation: inspection.layout.generation,
+    };
     let manifest = cut.manifest;
     if !cut.decisions.is_empty() {
         cut_and_decide(disk, &files.segment(cut.shard, cut.segment), cut).await?;
@@ -288,7 +299,9 @@ fn empty_segment(manifest: &Manifest, run: u64) -> Bytes {
     Bytes::copy_from_slice(&header.encode())
 }
 
-async fn copy_aside(disk: &mut impl Disk, copy: &KeptCopy) -> Result<(), DirectoryFault> {
+/// Makes one backup copy, durably.
+#[doc(hidden)]
+pub async fn copy_aside(disk: &mut impl Disk, copy: &KeptCopy) -> Result<(), DirectoryFault> {
     let mut done = 0;
     loop {
         let piece = DiskAction::Read {

@@ -10,14 +10,15 @@ use crate::glommio_host::entropy::HostEntropy;
 use crate::history;
 use crate::startup::{StartError, data_directory};
 use futures_lite::future::block_on;
-use kevy_log::fs::FileDisk;
-use kevy_log::{forget_position, plan_repair};
+use kevy_log::fs::{FileDisk, original_length, sync_directory};
+use kevy_log::{copy_aside, cut_copied_log, forget_position, plan_repair};
 use kevy_node::healing::mark_incomplete;
 use kevy_node::host::{Clock, Entropy};
 use kevy_node::log::{
-    Cut, DirectoryFault, Files, Inspection, LAYOUT_FILE, check_rollback, cut_log, inspect_directory,
+    Cut, DirectoryFault, Files, Inspection, LAYOUT_FILE, check_rollback, inspect_directory,
 };
 use std::fmt::Write as _;
+use std::fs::File;
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -92,6 +93,18 @@ fn check(directory: &Path, wants_repair: bool) -> Result<(String, bool), CheckEr
 };
     let inspection = inspect(&mut disk)?;
     text.push_str(&report::describe(&inspection));
+    for file in inspection
+        .shards
+        .iter()
+        .flat_map(|shard| &shard.files)
+        .filter(|file| !file.is_whole() && is_compressed(&directory.join(&file.file)))
+    {
+        let _ = writeln!(
+            text,
+            "{} is compressed, and its sizes and offsets above are those of the original. If `zstd -dc` expands it, replace it with that output: nothing is lost then",
+            file.file
+        );
+    }
     // The files kept for `kevy restore` are not needed at startup, so damage to them does not make `--repair` fail.
     if inspection.is_whole()
         && block_on(kevy_log::Disk::list(&mut disk))
@@ -110,7 +123,7 @@ fn check(directory: &Path, wants_repair: bool) -> Result<(String, bool), CheckEr
         text.push_str(report::verdict(&inspection, wants_repair));
         return Ok((text, inspection.is_whole()));
     }
-    repair(&mut disk, &inspection, &mut text)?;
+    repair(directory, &inspection, &mut text)?;
     let again = inspect(&mut disk)?;
     report::describe_transactions(&mut text, &again);
     text.push_str(report::verdict(&again, wants_repair));
@@ -138,13 +151,10 @@ fn has_data(directory: &Path) -> bool {
 }
 
 /// Truncates damaged logs where possible, and appends to `text` which data was lost and which logs could not be repaired.
-fn repair(
-    disk: &mut FileDisk,
-    inspection: &Inspection,
-    text: &mut String,
-) -> Result<(), CheckError> {
+fn repair(directory: &Path, inspection: &Inspection, text: &mut String) -> Result<(), CheckError> {
     let unix_ms = HostClock::start().now().unix.0;
-    let plan = block_on(plan_repair(disk, inspection, unix_ms))?;
+    let disk = &mut FileDisk::new(directory);
+    let mut plan = block_on(plan_repair(disk, inspection, unix_ms))?;
     for (shard, reason) in &plan.refused {
         // Writing to a string does not fail.
         let _ = writeln!(
@@ -160,8 +170,8 @@ fn repair(
     if is_member {
         text.push_str("this is a member of a group: its copy counts as incomplete until it has resynced from the others\n");
     }
-    for cut in &plan.cuts {
-        cut_shard(disk, inspection, cut)?;
+    for cut in &mut plan.cuts {
+        cut_shard(directory, inspection, cut)?;
         let is_damaged = inspection
             .shards
             .iter()
@@ -179,7 +189,33 @@ fn repair(
     Ok(())
 }
 
-fn cut_shard(disk: &mut FileDisk, inspection: &Inspection, cut: &Cut) -> Result<(), CheckError> {
-    block_on(cut_log(disk, inspection, cut, HostEntropy.next_u64()))?;
-    Ok(())
+fn is_compressed(path: &Path) -> bool {
+    File::open(path)
+        .and_then(|file| original_length(&file))
+        .is_ok_and(|length| length.is_some())
+}
+
+fn cut_shard(directory: &Path, inspection: &Inspection, cut: &mut Cut) -> Result<(), CheckError> {
+    let disk = &mut FileDisk::new(directory);
+    for copy in &mut cut.copies {
+        let source = directory.join(&copy.file);
+        if !is_compressed(&source) {
+            block_on(copy_aside(disk, copy))?;
+            continue;
+        }
+        // The file is kept as it is stored. An expanded copy would lack the damaged blocks, and might not fit on the disk.
+        copy.offset = 0;
+        copy.kept_in.push_str(".zstd");
+        let target = directory.join(&copy.kept_in);
+        std::fs::copy(source, &target)
+            .and_then(|_| File::open(&target)?.sync_all())
+            .and_then(|()| sync_directory(directory))
+            .map_err(|error| DirectoryFault::Disk(copy.kept_in.clone(), error.into()))?;
+    }
+    Ok(block_on(cut_copied_log(
+        disk,
+        inspection,
+        cut,
+        HostEntropy.next_u64(),
+    ))?)
 }

@@ -30,13 +30,13 @@ fn digest(server: &Server) -> Reply {
 }
 
 /// Writes the keys, closes their segment by a restart, and waits until it has shrunk.
-fn fill_and_compress(server: Server) -> Server {
+fn fill_and_compress(server: Server, signal: Signal) -> Server {
     let mut client = server.connect();
     for key in (0..KEYS).map(|number| format!("{number:05}")) {
         assert_eq!(client.ask(&["SET", &key, &key.repeat(20_000)]), Reply::ok());
     }
     let expected = digest(&server);
-    let server = primary().start_in(server.stop(Signal::TERM).1);
+    let server = primary().start_in(server.stop(signal).1);
     let length = || {
         server
             .directory()
@@ -64,7 +64,7 @@ fn a_compressed_segment_serves_a_partial_resync_the_scrub_and_the_history() {
     server.connect().run("SET first 1");
     poll(|| (digest(&replica) == digest(&server)).then_some(())).unwrap();
     let (_, directory) = replica.stop(Signal::TERM);
-    let server = fill_and_compress(server);
+    let server = fill_and_compress(server, Signal::TERM);
     let replica = follower(&server).start_in(directory);
     poll(|| (replica.connect().run("DBSIZE") == Reply::Integer(KEYS + 1)).then_some(())).unwrap();
     assert_eq!(
@@ -93,13 +93,14 @@ fn a_compressed_segment_serves_a_partial_resync_the_scrub_and_the_history() {
 
 #[test]
 fn a_repair_keeps_the_writes_before_the_damage_in_a_compressed_segment() {
-    let (_, directory) = fill_and_compress(primary().start()).stop(Signal::KILL);
+    let (_, directory) = fill_and_compress(primary().start(), Signal::KILL).stop(Signal::KILL);
     let file = File::options()
         .write(true)
         .open(directory.path().join(SEGMENT))
         .unwrap();
     file.write_all_at(b"rot", file.metadata().unwrap().len() - 10)
         .unwrap();
+    let damaged = std::fs::read(directory.path().join(SEGMENT)).unwrap();
     let refused = primary().end_in(directory.path());
     assert!(
         refused.code == Some(1) && refused.stderr.contains(SEGMENT),
@@ -111,6 +112,15 @@ fn a_repair_keeps_the_writes_before_the_damage_in_a_compressed_segment() {
     );
     assert_eq!(repaired.code, Some(0), "{repaired:?}");
     let server = primary().start_in(directory);
+    let kept = repaired
+        .stdout
+        .split_whitespace()
+        .find(|word| word.contains(".log.damaged-"))
+        .unwrap();
+    assert!(
+        std::fs::read(server.directory().join(kept)).unwrap() == damaged,
+        "{repaired:?}"
+    );
     // The last block holds only a part of the last value.
     assert_eq!(server.connect().run("DBSIZE"), Reply::Integer(KEYS - 1));
 }

@@ -66,9 +66,13 @@ impl Journal {
             .is_some_and(|archive| archive.takes_files())
     }
 
-    /// Has the segment that was just closed compressed, if it is long enough.
+    /// Has the segment that was just closed compressed, if it is long enough. The length of the previous run's last one is unknown.
     pub(super) fn note_closed_segment(&self, bytes: u64) {
-        if let Some(archive) = self.archive.as_ref().filter(|_| bytes >= LEAST_LIVE_BYTES) {
+        if let Some(archive) = self
+            .archive
+            .as_ref()
+            .filter(|_| bytes >= LEAST_LIVE_BYTES || !self.is_open)
+        {
             archive.wake();
         }
     }
