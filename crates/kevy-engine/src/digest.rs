@@ -10,9 +10,13 @@
 //! A stream consumer's last-seen time is excluded, because it is neither logged nor replicated.
 
 use crate::keyspace::{Entry, HIDDEN, ValueRef};
+use crate::rdb::module::ModuleEncoder;
+use crate::types::Stored;
+use crate::value::capture::Piece;
 use crate::value::stream::{Group, StreamId};
 use crate::value::string::BLOCK_BYTES;
 use crate::value::{Hash, List, Set, SortedSet, Stream};
+use alloc::vec::Vec;
 use core::fmt;
 use core::ops::BitXorAssign;
 use kevy_proto::resp::Args;
@@ -61,6 +65,7 @@ impl Digest {
                 ValueRef::Hash(found) => hash(found, now.unix.0),
                 ValueRef::SortedSet(found) => sorted_set(found),
                 ValueRef::Stream(found) => stream(found),
+                ValueRef::Module(stored) => module(stored),
             },
         };
         if value == Self::default() {
@@ -188,6 +193,20 @@ impl Unordered {
 
 fn string(value: &[u8]) -> Digest {
     Form::default().bytes(value).finish()
+}
+
+/// The digest of a module value's RDB encoding, which is produced in pieces to save memory.
+fn module(stored: &Stored) -> Digest {
+    const PIECE_BYTES: usize = 64 * 1024;
+    let (mut form, mut bytes) = (Form::default(), Vec::new());
+    let mut encoder = ModuleEncoder::begin(stored, &mut bytes);
+    loop {
+        let piece = encoder.advance(PIECE_BYTES, &mut bytes);
+        form.0.update(bytes.drain(..));
+        if piece == Piece::Last {
+            return form.finish();
+        }
+    }
 }
 
 fn list(list: &List) -> Digest {

@@ -5,6 +5,7 @@
 //! events. A disabled event costs one branch.
 
 use crate::keyspace::is_staging_key;
+use crate::types::TYPES;
 use alloc::vec::Vec;
 use core::fmt;
 
@@ -37,7 +38,7 @@ impl EventClasses {
     pub const EVICTED: Self = Self(1 << 9);
     /// `t`: commands for streams.
     pub const STREAM: Self = Self(1 << 10);
-    /// `d`: types of modules; kevy has none.
+    /// `d`: commands for the types that Redis has as modules.
     pub const MODULE: Self = Self(1 << 11);
     /// `n`: a key is new.
     pub const NEW: Self = Self(1 << 12);
@@ -190,13 +191,20 @@ pub(crate) fn labelled(name: &[u8]) -> Option<(EventClasses, Change, &'static st
             ],
         ),
     ];
-    EVENTS.iter().find_map(|(class, change, names)| {
-        Some((
-            *class,
-            *change,
-            *names.iter().find(|known| known.as_bytes() == name)?,
-        ))
-    })
+    let of_modules = TYPES
+        .iter()
+        .map(|known| (EventClasses::MODULE, Change::Edit, known.labels()));
+    EVENTS
+        .iter()
+        .copied()
+        .chain(of_modules)
+        .find_map(|(class, change, names)| {
+            Some((
+                class,
+                change,
+                *names.iter().find(|known| known.as_bytes() == name)?,
+            ))
+        })
 }
 
 /// The queue of keyspace events that have not been published yet.

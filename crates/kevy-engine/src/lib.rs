@@ -40,6 +40,8 @@ pub mod rdb;
 pub mod redis_aof;
 mod segmented;
 mod sorted_map;
+#[doc(hidden)]
+pub mod types;
 pub mod value;
 mod varint;
 mod wait;

@@ -5,7 +5,7 @@ use kevy_proto::command::{Flags, Keys, ONE_KEY, Placement, Spec};
 use kevy_proto::resp::ErrorReply;
 
 /// `subcommand key`.
-pub(super) const KEY_OF_SUBCOMMAND: Keys = Keys::Range {
+pub(crate) const KEY_OF_SUBCOMMAND: Keys = Keys::Range {
     first: 2,
     last: 2,
     step: 1,
@@ -30,7 +30,7 @@ pub(super) const DESTINATION_AND_COUNTED: Keys = Keys::Counted {
 /// shard, and no subcommands.
 ///
 /// The other fields are placeholders that each command overrides.
-pub(super) const fn in_group(group: &'static str) -> CommandSpec {
+pub(crate) const fn in_group(group: &'static str) -> CommandSpec {
     Spec {
         group,
         keys: ONE_KEY,

@@ -2,10 +2,10 @@
 
 use super::columns::in_group;
 use super::is_option;
-use crate::keyspace::{Expiry, ExpiryMode};
+use crate::keyspace::ExpiryMode;
 use crate::number::integer;
-use crate::rdb::{Decoded, payload};
-use crate::{CommandSpec, Context, EventClasses};
+use crate::rdb::payload;
+use crate::{CommandSpec, Context, Effects, EventClasses};
 use kevy_proto::command::{Flags, Kind, Tip};
 use kevy_proto::resp::{Args, ErrorReply};
 use kevy_proto::time::UnixMillis;
@@ -82,24 +82,16 @@ fn restore(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
         remove(cx, key);
     } else {
         let mut access = cx.keyspace.lookup_for_write(key, cx.now, cx.effects);
-        let text = match value {
-            Decoded::String(text) => {
-                if exists {
-                    // Redis treats a replaced key as a new one.
-                    access.note_event(EventClasses::NEW, "new");
-                }
-                access.set_string(&text, deadline.map_or(Expiry::Never, Expiry::At));
-                Some(text)
-            }
-            Decoded::Collection(value) => {
-                access.set_value(value, deadline);
-                None
-            }
-        };
+        let first = cx.effects.len();
+        emit_effects(cx.effects, (key, &logged), value.string(), deadline);
+        if exists && value.string().is_some() {
+            // Redis treats a replaced key as a new one.
+            access.note_event(EventClasses::NEW, "new");
+        }
+        access.set_loaded(value, deadline);
         access.set_access(options.idle_seconds, options.frequency);
         access.note_event(EventClasses::GENERIC, "restore");
-        let first = cx.effects.len();
-        emit_effects(cx, (key, &logged), text.as_deref(), deadline);
+
         cx.effects.label(first, key, "restore");
     }
     cx.reply.ok();
@@ -115,7 +107,7 @@ fn remove(cx: &mut Context<'_>, key: &[u8]) {
 
 /// Logs the restored key: a string as its value, and any other type as its `DUMP` payload.
 fn emit_effects(
-    cx: &mut Context<'_>,
+    effects: &mut Effects,
     (key, payload): (&[u8], &[u8]),
     text: Option<&[u8]>,
     deadline: Option<UnixMillis>,
@@ -123,11 +115,11 @@ fn emit_effects(
     let mut digits = itoa::Buffer::new();
     let at = digits.format(deadline.map_or(0, |at| at.0)).as_bytes();
     match (text, deadline) {
-        (Some(text), Some(_)) => cx.effects.emit(&[b"SET", key, text, b"PXAT", at]),
-        (Some(text), None) => cx.effects.emit(&[b"SET", key, text]),
+        (Some(text), Some(_)) => effects.emit(&[b"SET", key, text, b"PXAT", at]),
+        (Some(text), None) => effects.emit(&[b"SET", key, text]),
         (None, _) => {
             let request = [&b"RESTORE"[..], key, at, payload, b"REPLACE", b"ABSTTL"];
-            cx.effects.emit(&request);
+            effects.emit(&request);
         }
     }
 }

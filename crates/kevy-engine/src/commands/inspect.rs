@@ -5,7 +5,8 @@ use super::columns::{KEY_OF_SUBCOMMAND, in_group};
 use crate::digest::Digest;
 use crate::keyspace::{Encoding, Entry};
 use crate::number::integer;
-use crate::rdb::Encoded;
+use crate::rdb::Serialized;
+use crate::rdb::file::FileVersion;
 use crate::{CommandSpec, Context};
 use alloc::format;
 use alloc::string::{String, ToString};
@@ -155,7 +156,8 @@ fn debug_object(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> 
         .keyspace
         .peek(args.at(2), now, cx.effects)
         .ok_or(NO_SUCH_KEY)?;
-    let payload = Encoded::of(entry, fields_now_ms).map(|encoded| encoded.into_payload().len());
+    let payload = Serialized::of(entry, FileVersion::Redis7_4, fields_now_ms)
+        .map(|value| value.into_payload().len());
     let serialized = payload
         .unwrap_or_default()
         .saturating_sub(PAYLOAD_FRAME_BYTES);

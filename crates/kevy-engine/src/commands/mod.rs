@@ -7,7 +7,7 @@
 
 mod bitfield;
 mod bitmap;
-mod columns;
+pub(crate) mod columns;
 mod dump;
 mod element_scan;
 mod expiry;
@@ -36,6 +36,7 @@ pub use sort::{sort_follows_patterns, sort_prefixes, sort_reach};
 pub(crate) use stream::{awaited_group, group_has_news, stream_blocks};
 pub use stream::{claims_idle_entries, has_idle_entries, request_for_stream};
 
+use crate::types::TYPES;
 use crate::{Command, CommandSpec};
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -102,10 +103,11 @@ pub fn specs() -> impl Iterator<Item = &'static [CommandSpec]> {
         stream::info::COMMANDS,
     ]
     .into_iter()
+    .chain(TYPES.iter().flat_map(|known| known.commands()).copied())
 }
 
 /// Replies the lines of a `HELP` subcommand.
-fn reply_help(reply: &mut Encoder<'_>, lines: &[&str]) {
+pub(crate) fn reply_help(reply: &mut Encoder<'_>, lines: &[&str]) {
     reply.array(lines.len());
     lines.iter().for_each(|line| reply.simple(line));
 }

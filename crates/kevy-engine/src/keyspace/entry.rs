@@ -9,6 +9,7 @@ use crate::Effects;
 use crate::deadline_index::RECORD_BYTES;
 use crate::heap::allocated;
 use crate::mover::Mover;
+use crate::types::Stored;
 use crate::value::capture::Capturable;
 use crate::value::{Collection, Hash, List, Set, SortedSet, Stream};
 use alloc::boxed::Box;
@@ -100,7 +101,7 @@ pub enum Value {
     Stream(Box<Stream>),
 }
 
-/// A borrowed view of a [`Value`], independent of how its object stores it.
+/// A borrowed view of a value, independent of how its object stores it.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum ValueRef<'a> {
     String(&'a Vec<u8>),
@@ -109,6 +110,7 @@ pub(crate) enum ValueRef<'a> {
     Set(&'a Set),
     SortedSet(&'a SortedSet),
     Stream(&'a Stream),
+    Module(&'a Stored),
 }
 
 impl<'a> From<&'a Value> for ValueRef<'a> {
@@ -126,9 +128,9 @@ impl<'a> From<&'a Value> for ValueRef<'a> {
 }
 
 /// Evaluates `$call` on the [`Collection`] in `$value`, which is a [`Value`] or a [`ValueRef`]. For
-/// a string, evaluates `$string`.
+/// a string, evaluates `$string`. Further match arms may follow.
 macro_rules! on_collection {
-    ($kind:ident: $value:expr, $bytes:ident => $string:expr, $found:ident => $call:expr) => {
+    ($kind:ident: $value:expr, $bytes:ident => $string:expr, $found:ident => $call:expr $(, $other:pat => $result:expr)*) => {
         match $value {
             $kind::String($bytes) => $string,
             $kind::List($found) => $call,
@@ -136,6 +138,7 @@ macro_rules! on_collection {
             $kind::Set($found) => $call,
             $kind::SortedSet($found) => $call,
             $kind::Stream($found) => $call,
+            $($other => $result,)*
         }
     };
 }
@@ -149,11 +152,12 @@ impl ValueRef<'_> {
             Self::Set(_) => "set",
             Self::SortedSet(_) => "zset",
             Self::Stream(_) => "stream",
+            Self::Module(stored) => stored.value().module_type().name(),
         }
     }
 
     fn encoding(self) -> Encoding {
-        on_collection!(Self: self, _bytes => Encoding::Raw, found => found.encoding())
+        on_collection!(Self: self, _bytes => Encoding::Raw, found => found.encoding(), Self::Module(_) => Encoding::Raw)
     }
 }
 
@@ -330,7 +334,8 @@ impl Entry {
 
     fn emit_collection(&self, effects: &mut Effects, deadline: Option<&[u8]>) {
         let Self::Object(object) = self else { return };
-        on_collection!(ValueRef: object.contents(), _bytes => {}, found => found.emit_rebuild(object.key(), effects));
+        on_collection!(ValueRef: object.contents(), _bytes => {}, found => found.emit_rebuild(object.key(), effects),
+            ValueRef::Module(stored) => stored.emit_rebuild(object.key(), effects));
         if let Some(at) = deadline {
             effects.emit(&[b"PEXPIREAT", object.key(), at]);
         }
@@ -342,7 +347,7 @@ impl Entry {
         match self {
             Self::String(_) => None,
             Self::Object(object) => {
-                on_collection!(ValueRef: object.contents(), _bytes => None, found => found.next_deadline())
+                on_collection!(ValueRef: object.contents(), _bytes => None, found => found.next_deadline(), ValueRef::Module(_) => None)
             }
         }
     }
@@ -399,6 +404,17 @@ impl Entry {
         match self {
             Self::Object(object) => object.value_mut()?.capturable(),
             Self::String(blob) => Some(blob.as_long_mut()?),
+        }
+    }
+
+    /// The value, if it is of a module type.
+    pub(crate) fn module(&self) -> Option<&Stored> {
+        if let Self::Object(object) = self
+            && let ValueRef::Module(stored) = object.contents()
+        {
+            Some(stored)
+        } else {
+            None
         }
     }
 

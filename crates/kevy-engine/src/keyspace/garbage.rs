@@ -3,6 +3,7 @@
 use super::databases::Database;
 use super::{Entry, Keyspace};
 use crate::segmented::Place;
+use crate::types::Portable;
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 use core::mem::take;
@@ -21,6 +22,7 @@ pub struct Garbage(Content);
 #[derive(Debug)]
 enum Content {
     Value { _entry: Entry },
+    Part { _part: Box<dyn Portable> },
     Keys(Box<Database>),
 }
 
@@ -28,7 +30,7 @@ impl Garbage {
     /// How many values it holds.
     pub fn values(&self) -> usize {
         match &self.0 {
-            Content::Value { .. } => 1,
+            Content::Value { .. } | Content::Part { .. } => 1,
             Content::Keys(keys) => keys.table.len(),
         }
     }
@@ -91,6 +93,22 @@ impl Keyspace {
         // A string is freed at once, since it is a single allocation whatever its size.
         if bytes >= LARGE_VALUE_BYTES && entry.string().is_err() {
             self.collect(Content::Value { _entry: entry }, bytes);
+        }
+    }
+
+    /// Frees a part that a command has removed from a value, or queues it for lazy freeing if it is large.
+    #[cfg_attr(
+        not(feature = "all-types"),
+        allow(dead_code, reason = "only some module types have parts")
+    )]
+    pub(crate) fn free_lazily(&mut self, part: impl Portable + 'static, bytes: usize) {
+        if bytes >= LARGE_VALUE_BYTES {
+            self.collect(
+                Content::Part {
+                    _part: Box::new(part),
+                },
+                bytes,
+            );
         }
     }
 

@@ -1,5 +1,6 @@
 //! A string that changes in place: what `APPEND`, `SETRANGE`, `SETBIT` and `BITFIELD` write to.
 
+use super::StoredValue::Core;
 use super::blob::{Blob, Parts};
 use super::{Encoding, Entry, Value};
 use crate::heap::allocated;
@@ -41,7 +42,7 @@ impl<'a> StringMut<'a> {
                 (bytes, Some(captures))
             }
             Entry::Object(object) => {
-                let Some(Value::String(bytes)) = object.value_mut() else {
+                let Some(Core(Value::String(bytes))) = object.value_mut() else {
                     return Err(ErrorReply::WrongType);
                 };
                 (bytes, None)
@@ -128,7 +129,7 @@ fn make_growable(entry: &mut Entry, length: usize, is_large: bool) {
             bytes
         }
         Entry::Object(object) => {
-            let (Some(Value::String(bytes)), true) = (object.value_mut(), is_large) else {
+            let (Some(Core(Value::String(bytes))), true) = (object.value_mut(), is_large) else {
                 return;
             };
             core::mem::take(bytes)

@@ -1,10 +1,15 @@
 //! A handle for reading and then changing a key with a single lookup.
 
+mod modules;
+
 use super::blob::{Blob, Parts};
 use super::{Access, AccessTracking, Encoding, Entry, Expiry, Keyspace, StringMut, Value};
+use super::{Object, StoredValue};
 use crate::EventClasses;
 use crate::deadline_index::RECORD_BYTES;
+use crate::rdb::Loaded;
 use crate::segmented::Place;
+use alloc::boxed::Box;
 use kevy_proto::resp::ErrorReply;
 use kevy_proto::time::{Now, UnixMillis};
 
@@ -123,9 +128,23 @@ impl<'a> KeyAccess<'a> {
 
     /// Makes the key hold `value`, whatever it held.
     pub fn set_value(&mut self, value: Value, deadline: Option<UnixMillis>) {
+        self.set_stored(StoredValue::Core(value), deadline);
+    }
+
+    /// Makes the key hold a value from an RDB file or a `DUMP` payload, whatever it held.
+    #[doc(hidden)]
+    pub fn set_loaded(&mut self, value: Loaded<'_>, deadline: Option<UnixMillis>) {
+        match value.into_stored() {
+            Ok(value) => self.set_stored(value, deadline),
+            Err(text) => self.set_string(&text, deadline.map_or(Expiry::Never, Expiry::At)),
+        }
+    }
+
+    fn set_stored(&mut self, value: StoredValue, deadline: Option<UnixMillis>) {
         self.remove();
         let keyspace = &mut *self.keyspace;
-        let entry = Entry::of_value(self.key, value, deadline.map(|at| at.0), 0);
+        let object = Object::new(self.key, value, deadline.map(|at| at.0), 0);
+        let entry = Entry::Object(Box::new(object));
         let place = *self.place.insert(keyspace.insert(self.hash, entry));
         keyspace.start_clock(self.hash, place, self.now);
         keyspace.note_event(EventClasses::NEW, "new", self.key);

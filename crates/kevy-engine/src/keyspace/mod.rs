@@ -80,6 +80,7 @@ pub use prefetch::Prefetch;
 pub use rename::RenameByName;
 pub use snapshot::SnapshotProgress;
 pub use staging::{Staging, is_staging_key, key_of_staged_rename};
+pub(crate) use stored_value::StoredValue;
 pub(crate) use transfer::{HIDDEN, HIDDEN_AT};
 pub use transfer::{Transfer, TransferProgress, is_full_piece, is_hidden_piece};
 pub use usage::Usage;

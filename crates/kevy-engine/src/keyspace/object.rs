@@ -129,10 +129,13 @@ impl Object {
     }
 
     /// The value. A list of a few short elements is copied for this, and the copy is kept until the list changes.
+    /// A type that [`Value`] lacks, such as a JSON document, appears as an empty string.
     #[deprecated(note = "use `collection`, or `Entry::string`, which copy nothing")]
     pub fn value(&self) -> &Value {
+        static EMPTY: Value = Value::String(Vec::new());
         match body!(&self.0) {
             Ok(Core(value)) => value,
+            Ok(StoredValue::Module(_)) => &EMPTY,
             Err(tiny) => (tiny.lent).get_or_init(|| Box::new(tiny.list.clone().into_value())),
         }
     }
@@ -163,8 +166,8 @@ impl Object {
 
     /// Mutable access to the value, or `None` for a short list that is stored inline as a [`TinyList`].
     #[inline]
-    pub(super) fn value_mut(&mut self) -> Option<&mut Value> {
-        body!(&mut self.0).ok().map(|Core(value)| value)
+    pub(super) fn value_mut(&mut self) -> Option<&mut StoredValue> {
+        body!(&mut self.0).ok()
     }
 
     /// Switches between the inline and boxed layouts if a list has crossed the size limit of

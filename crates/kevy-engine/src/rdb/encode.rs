@@ -1,6 +1,9 @@
 //! Encodes values in the RDB format.
 
+use super::file::FileVersion;
+use super::module;
 use super::primitive::{put_bytes, put_length, put_string};
+use super::unsupported::MODULE_2;
 use super::{Kind, intset, listpack, payload, stream};
 use crate::keyspace::{Encoding, Entry, Value, ValueRef};
 use crate::number::parse_i64;
@@ -20,7 +23,8 @@ pub struct Encoded {
 
 impl Encoded {
     /// The value of `entry`. Fields of hashes that have expired at `fields_now_ms` (see
-    /// [`Keyspace::fields_now_ms`](crate::Keyspace::fields_now_ms)) are left out; `None` if that leaves none.
+    /// [`Keyspace::fields_now_ms`](crate::Keyspace::fields_now_ms)) are left out; `None` if that leaves none, or if
+    /// the value is of a type that [`Kind`] lacks, such as a JSON document.
     pub fn of(entry: &Entry, fields_now_ms: i64) -> Option<Self> {
         match entry {
             Entry::String(blob) => {
@@ -35,7 +39,7 @@ impl Encoded {
     }
 
     /// As [`Encoded::of`], for Valkey 9.
-    pub(super) fn for_valkey(entry: &Entry, fields_now_ms: i64) -> Option<Self> {
+    fn for_valkey(entry: &Entry, fields_now_ms: i64) -> Option<Self> {
         let hash = match entry {
             Entry::Object(object) => object.collection::<Hash>(),
             Entry::String(_) => None,
@@ -70,6 +74,7 @@ impl Encoded {
             ValueRef::Set(found) => set(&mut bytes, found),
             ValueRef::Hash(found) => hash(&mut bytes, found, fields_now_ms)?,
             ValueRef::SortedSet(found) => sorted_set(&mut bytes, found),
+            ValueRef::Module(_) => return None,
             ValueRef::Stream(found) => {
                 stream::encode(&mut bytes, found, stream_kind);
                 stream_kind
@@ -79,9 +84,52 @@ impl Encoded {
     }
 
     /// The value as `DUMP` replies it.
-    pub fn into_payload(mut self) -> Vec<u8> {
-        self.bytes.insert(0, self.kind.to_byte());
-        payload::seal(self.bytes, self.kind.version())
+    pub fn into_payload(self) -> Vec<u8> {
+        Serialized::from(self).into_payload()
+    }
+}
+
+/// A value of any type in Redis's format. The released [`Encoded`] holds only the core types.
+pub(crate) struct Serialized {
+    pub(super) type_byte: u8,
+    /// The first RDB version that can hold the value.
+    pub(super) version: u16,
+    pub(super) bytes: Vec<u8>,
+}
+
+impl Serialized {
+    /// As [`Encoded::of`], for a server that reads files of `version`.
+    pub(crate) fn of(entry: &Entry, version: FileVersion, fields_now_ms: i64) -> Option<Self> {
+        if let Some(stored) = entry.module() {
+            let mut bytes = Vec::new();
+            module::encode(&mut bytes, stored);
+            return Some(Self {
+                type_byte: MODULE_2,
+                version: FileVersion::Redis7_0 as u16,
+                bytes,
+            });
+        }
+        let encoded = match version {
+            FileVersion::Redis7_0 | FileVersion::Redis7_4 => Encoded::of(entry, fields_now_ms),
+            FileVersion::Valkey9 => Encoded::for_valkey(entry, fields_now_ms),
+        };
+        encoded.map(Self::from)
+    }
+
+    /// The value as `DUMP` replies it.
+    pub(crate) fn into_payload(mut self) -> Vec<u8> {
+        self.bytes.insert(0, self.type_byte);
+        payload::seal(self.bytes, self.version)
+    }
+}
+
+impl From<Encoded> for Serialized {
+    fn from(Encoded { kind, bytes }: Encoded) -> Self {
+        Self {
+            type_byte: kind.to_byte(),
+            version: kind.version(),
+            bytes,
+        }
     }
 }
 

@@ -1,6 +1,6 @@
 //! Redis's format for values: what RDB files hold and `DUMP` payloads carry.
 //!
-//! * [`decode`]: a value from any [`Kind`] that Redis has written up to version 8.8, or Valkey up to 9.1. Modules and arrays are
+//! * [`decode`]: a value from any [`Kind`] that Redis has written up to version 8.8, or Valkey up to 9.1. Arrays and most modules are
 //!   [`UnsupportedType`]s.
 //! * [`encode`]: a value in the kinds that Redis 7.0 reads (RDB version 10); only a hash whose fields have deadlines needs
 //!   Redis 7.4 (version 12).
@@ -18,7 +18,9 @@ pub mod file;
 mod intset;
 mod kind;
 mod listpack;
+mod loaded;
 mod lzf;
+pub(crate) mod module;
 pub mod payload;
 pub(crate) mod pieces;
 mod primitive;
@@ -32,6 +34,9 @@ mod zipmap;
 pub use decode::{Decoded, decode};
 pub use element::Element;
 pub use encode::Encoded;
+pub(crate) use encode::Serialized;
 pub use kind::{Kind, is_newer};
+#[doc(hidden)]
+pub use loaded::Loaded;
 pub use primitive::{Reader, put_length, put_string};
 pub use unsupported::UnsupportedType;

@@ -4,8 +4,11 @@
 //! [kind: 1][value][RDB version: 2, little endian][CRC-64 (Jones) of everything before: 8, little endian]
 //! ```
 
+use super::file::FileVersion;
 use super::kind::is_newer;
+use super::unsupported::MODULE_2;
 use super::{Decoded, Encoded, Kind, Reader, decode};
+use super::{Loaded, Serialized, module};
 use crate::keyspace::Entry;
 use crate::value::EncodingLimits;
 use crate::value::stream::times::{ACTIVE_TIMES, active_times, restore_active_times};
@@ -38,10 +41,10 @@ pub fn seal(mut value: Vec<u8>, version: u16) -> Vec<u8> {
     value
 }
 
-/// The `DUMP` payload of an entry: the output of [`Encoded::of`], followed by any active times of
+/// The `DUMP` payload of an entry: the output of [`Serialized::of`], followed by any active times of
 /// stream consumers.
 pub(crate) fn of(entry: &Entry, fields_now_ms: i64) -> Option<Vec<u8>> {
-    let mut encoded = Encoded::of(entry, fields_now_ms)?;
+    let mut encoded = Serialized::of(entry, FileVersion::Redis7_4, fields_now_ms)?;
     if let Some(times) = active_times(entry) {
         encoded.bytes.extend_from_slice(ACTIVE_TIMES);
         encoded.bytes.extend(times);
@@ -79,8 +82,12 @@ pub(crate) fn restore<'a>(
     payload: &'a [u8],
     limits: &EncodingLimits,
     may_be_newer: bool,
-) -> Result<(Decoded<'a>, Cow<'a, [u8]>), ErrorReply> {
+) -> Result<(Loaded<'a>, Cow<'a, [u8]>), ErrorReply> {
     let (bytes, version) = open_with_version(payload, may_be_newer)?;
+    if let [MODULE_2, value @ ..] = bytes {
+        let stored = module::decode(&mut Reader::new(value)).ok_or(BAD_FORMAT)?;
+        return Ok((Loaded::of_module(stored), payload.into()));
+    }
     let mut reader = Reader::new(bytes);
     let kind = reader
         .byte()
@@ -102,12 +109,15 @@ pub(crate) fn restore<'a>(
             else {
                 return Err(BAD_FORMAT);
             };
-            Ok((Decoded::Collection(value), older.into_payload().into()))
+            Ok((
+                Decoded::Collection(value).into(),
+                older.into_payload().into(),
+            ))
         }
         Decoded::Collection(_) if version > VERSION_LOGGED => {
-            Ok((decoded, seal(bytes.to_vec(), VERSION_LOGGED).into()))
+            Ok((decoded.into(), seal(bytes.to_vec(), VERSION_LOGGED).into()))
         }
-        Decoded::Collection(_) | Decoded::String(_) => Ok((decoded, payload.into())),
+        Decoded::Collection(_) | Decoded::String(_) => Ok((decoded.into(), payload.into())),
     }
 }
 

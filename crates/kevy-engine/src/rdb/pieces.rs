@@ -3,19 +3,67 @@
 //! It uses the RDB types that begin with an element count and allow the elements in any order.
 
 use super::file::FileVersion;
+use super::module::ModuleEncoder;
 use super::primitive::{put_length, put_string};
+use super::unsupported::MODULE_2;
 use super::{Kind, stream};
 use crate::keyspace::{Entry, ValueRef};
 use crate::value::Collection;
 use crate::value::capture::{Piece, Reader};
 use crate::value::hash::Field;
 use crate::{Effects, double};
+use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
-/// The incremental encoder of one value. Dropping it ends the value's copy-on-write for this encoding.
+/// The incremental encoder of one value.
 #[derive(Debug)]
-pub(crate) struct Pieces {
+pub(crate) enum Pieces {
+    Core(Box<CorePieces>),
+    Module(ModuleEncoder),
+}
+
+impl Pieces {
+    /// Starts a point-in-time encoding of `entry`, and appends the value's header to `out`. Returns
+    /// `None` if the value cannot be encoded incrementally, or is a hash whose fields have all
+    /// expired at `now_ms`.
+    pub(crate) fn begin(
+        entry: &mut Entry,
+        version: FileVersion,
+        now_ms: i64,
+        out: &mut Vec<u8>,
+    ) -> Option<Self> {
+        Some(match entry.module() {
+            Some(stored) => Self::Module(ModuleEncoder::begin(stored, out)),
+            None => Self::Core(Box::new(CorePieces::begin(entry, version, now_ms, out)?)),
+        })
+    }
+
+    pub(crate) fn type_byte(&self) -> u8 {
+        match self {
+            Self::Core(pieces) => pieces.kind.to_byte(),
+            Self::Module(_) => MODULE_2,
+        }
+    }
+
+    /// Appends about `bytes` more of the value. Returns `None` if the value of `entry` has been
+    /// replaced.
+    pub(crate) fn advance(
+        &mut self,
+        entry: &mut Entry,
+        bytes: usize,
+        out: &mut Vec<u8>,
+    ) -> Option<Piece> {
+        match self {
+            Self::Core(pieces) => pieces.advance(entry, bytes, out),
+            Self::Module(encoder) => Some(encoder.advance(bytes, out)),
+        }
+    }
+}
+
+/// The encoder of a core type. Dropping it ends the value's copy-on-write for this encoding.
+#[derive(Debug)]
+pub(crate) struct CorePieces {
     reader: Reader,
     kind: Kind,
     /// Hash fields that have expired at this time are omitted.
@@ -29,11 +77,8 @@ pub(crate) struct Pieces {
     effects: Effects,
 }
 
-impl Pieces {
-    /// Starts a point-in-time encoding of `entry`, and appends the value's header to `out`. Returns
-    /// `None` if the value cannot be encoded incrementally, or is a hash whose fields have all
-    /// expired at `now_ms`.
-    pub(crate) fn begin(
+impl CorePieces {
+    fn begin(
         entry: &mut Entry,
         version: FileVersion,
         now_ms: i64,
@@ -56,6 +101,7 @@ impl Pieces {
                     };
                     (kind, Some(hash.len(now_ms)).filter(|count| *count > 0)?)
                 }
+                ValueRef::Module(_) => return None,
                 ValueRef::Stream(found) => {
                     stream::put_trailer(&mut trailer, found, Kind::Stream2);
                     (Kind::Stream2, found.entries().blocks())
@@ -79,18 +125,7 @@ impl Pieces {
         })
     }
 
-    pub(crate) fn kind(&self) -> Kind {
-        self.kind
-    }
-
-    /// Appends about `bytes` more of the value. Returns `None` if the value of `entry` has been
-    /// replaced.
-    pub(crate) fn advance(
-        &mut self,
-        entry: &mut Entry,
-        bytes: usize,
-        out: &mut Vec<u8>,
-    ) -> Option<Piece> {
+    fn advance(&mut self, entry: &mut Entry, bytes: usize, out: &mut Vec<u8>) -> Option<Piece> {
         let piece = if let Some(found) = entry.stream_mut() {
             found.visit_captured(&self.reader, bytes, |base, block| {
                 stream::put_node(out, base, block);

@@ -2,6 +2,7 @@
 
 use super::Reader;
 use super::file::ModuleId;
+use crate::types::ModuleType;
 use core::fmt;
 
 /// The RDB type bytes of module values, before and since Redis 4.
@@ -24,7 +25,12 @@ impl UnsupportedType {
     /// The type of the value in a `DUMP` payload, if kevy does not have it.
     pub fn of_payload(payload: &[u8]) -> Option<Self> {
         let mut reader = Reader::new(payload);
-        Self::read(reader.byte()?, &mut reader)
+        Self::read(reader.byte()?, &mut reader).filter(|kind| !kind.is_module_type())
+    }
+
+    /// Whether this build has the type after all, as one of [`crate::types`].
+    pub(super) fn is_module_type(self) -> bool {
+        matches!(self, Self::Module(id) if ModuleType::of_id(id).is_some())
     }
 
     /// Identifies an unsupported type from its type byte `kind`. `reader` must be at the start of

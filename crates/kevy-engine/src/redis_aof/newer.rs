@@ -4,6 +4,7 @@
 use crate::keyspace::Entry;
 use crate::number::parse_i64;
 use crate::rdb::UnsupportedType;
+use crate::types::ModuleType;
 use crate::value::EncodingLimits;
 use crate::value::stream::{Entries, Group, Stream, StreamId};
 use crate::{Effects, Keyspace};
@@ -42,7 +43,10 @@ pub fn unsupported_type(args: Args<'_>) -> Option<String> {
     if is(name, "RESTORE") {
         return UnsupportedType::of_payload(args.get(3)?).map(|kind| kind.to_string());
     }
-    // The commands of a module have its name before a dot: `JSON.SET`.
+    if ModuleType::of_command(name).is_some() {
+        return None;
+    }
+    // The commands of a module have its name before a dot: `TS.ADD`.
     if let Some(dot) = name.iter().position(|byte| *byte == b'.') {
         return Some(name[..dot].to_ascii_uppercase().escape_ascii().to_string());
     }

@@ -64,7 +64,7 @@ pub(crate) trait AnyCapture {
 }
 
 /// The copy-on-write state that a collection keeps for one snapshot or transfer.
-pub(super) trait CaptureState {
+pub(crate) trait CaptureState {
     /// The commands that rebuild the old versions of changed elements, if the type allows them to be emitted in any order.
     fn replaced(&mut self) -> Option<&mut Effects> {
         None
@@ -96,7 +96,7 @@ impl Value {
 /// A collection's copy-on-write states, one per snapshot or transfer that is reading it. A clone of
 /// the collection has none.
 #[derive(Debug)]
-pub(super) struct Capture<T>(Option<Box<States<T>>>);
+pub(crate) struct Capture<T>(Option<Box<States<T>>>);
 
 #[derive(Debug)]
 struct States<T>(Vec<(Weak<[u8]>, T)>);
@@ -114,7 +114,7 @@ impl<T> Clone for Capture<T> {
 }
 
 impl<T: CaptureState> Capture<T> {
-    pub(super) fn begin(&mut self, reader: &Reader, state: T) {
+    pub(crate) fn begin(&mut self, reader: &Reader, state: T) {
         self.prune();
         let states = self.0.get_or_insert_with(|| Box::new(States(Vec::new())));
         states.0.push((Arc::downgrade(&reader.key), state));
@@ -130,7 +130,7 @@ impl<T: CaptureState> Capture<T> {
     }
 
     #[inline]
-    pub(super) fn is_active(&mut self) -> bool {
+    pub(crate) fn is_active(&mut self) -> bool {
         self.all().next().is_some()
     }
 
@@ -145,13 +145,13 @@ impl<T: CaptureState> Capture<T> {
         }
     }
 
-    pub(super) fn get(&mut self, reader: &Reader) -> Option<&mut T> {
+    pub(crate) fn get(&mut self, reader: &Reader) -> Option<&mut T> {
         let found = self.states().iter_mut().find(|(owner, _)| reader.is(owner));
         found.map(|(_, state)| state)
     }
 
     /// Frees the copy-on-write state of the snapshot or transfer `reader`, if it has just emitted the value's last chunk.
-    pub(super) fn after_piece(&mut self, reader: &Reader, is_last: bool) -> Piece {
+    pub(crate) fn after_piece(&mut self, reader: &Reader, is_last: bool) -> Piece {
         if is_last {
             self.end(reader);
             Piece::Last

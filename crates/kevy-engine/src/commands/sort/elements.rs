@@ -38,7 +38,7 @@ pub(super) fn load<'a>(
             }
             set.iter().map(|member| member.to_vec()).collect()
         }
-        ValueRef::String(_) | ValueRef::Hash(_) | ValueRef::Stream(_) => {
+        ValueRef::String(_) | ValueRef::Hash(_) | ValueRef::Stream(_) | ValueRef::Module(_) => {
             return Err(ErrorReply::WrongType);
         }
     };

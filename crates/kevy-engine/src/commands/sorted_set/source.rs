@@ -27,9 +27,11 @@ impl<'a> Source<'a> {
         match object.contents() {
             ValueRef::SortedSet(set) => Ok(Self::SortedSet(set)),
             ValueRef::Set(set) => Ok(Self::Set(set)),
-            ValueRef::String(_) | ValueRef::List(_) | ValueRef::Hash(_) | ValueRef::Stream(_) => {
-                Err(ErrorReply::WrongType)
-            }
+            ValueRef::String(_)
+            | ValueRef::List(_)
+            | ValueRef::Hash(_)
+            | ValueRef::Stream(_)
+            | ValueRef::Module(_) => Err(ErrorReply::WrongType),
         }
     }
 }

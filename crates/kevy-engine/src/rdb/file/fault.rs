@@ -1,6 +1,7 @@
 //! Errors in reading an RDB file.
 
 use super::super::Kind;
+use crate::types::ModuleType;
 use alloc::vec::Vec;
 use core::fmt;
 
@@ -55,6 +56,20 @@ impl ModuleId {
     const CHARACTERS: &'static [u8; 64] =
         b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
 
+    /// The id of a type. `name` must consist of nine of the allowed characters.
+    pub(crate) fn new(name: &str, version: u16) -> Self {
+        debug_assert!(name.len() == 9 && version < 1 << 10);
+        let index =
+            |byte| memchr::memchr(byte, Self::CHARACTERS).expect("the name is valid") as u64;
+        let name = name.bytes().fold(0, |id, byte| id << 6 | index(byte));
+        Self(name << 10 | u64::from(version))
+    }
+
+    /// The version of the type's encoding.
+    pub(crate) fn version(self) -> u16 {
+        self.0 as u16 & 0x3ff
+    }
+
     pub(in crate::rdb) fn write_name(self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for place in (0..9).rev() {
             let index = self.0 >> (10 + 6 * place) & 0x3f;
@@ -67,7 +82,7 @@ impl ModuleId {
 impl fmt::Display for ModuleId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.write_name(f)?;
-        write!(f, " version {}", self.0 & 0x3ff)
+        write!(f, " version {}", self.version())
     }
 }
 
@@ -102,7 +117,8 @@ impl fmt::Display for FaultKind {
             Self::ModuleValue(None) => {
                 f.write_str("the value of a module, which kevy does not have")
             }
-            Self::ModuleValue(Some(module)) => {
+            Self::ModuleValue(Some(module)) if ModuleType::of_id(*module).is_some() => write!(f, "a value of the module {module} that is damaged, exceeds a limit, or has an encoding that this reader lacks"),
+Self::ModuleValue(Some(module)) => {
                 write!(
                     f,
                     "a value of the module {module}, which kevy does not have"

@@ -1,9 +1,12 @@
 //! An incremental reader of RDB files.
 
+mod keys;
+mod vacant;
+
+pub use keys::{KeyStep, LoadedKey};
+
 use super::super::unsupported::{ARRAY, MODULE_1, MODULE_2};
-use super::super::{
-    Kind, Reader, UnsupportedType, decode, intset, listpack, payload, ziplist, zipmap,
-};
+use super::super::{Kind, Reader, UnsupportedType, decode, payload};
 use super::extent::{self, Extent, Part};
 use super::fault::{Fault, FaultKind, ModuleId};
 use super::item::{Item, KeyItem, Step, UnsupportedKey};
@@ -56,6 +59,15 @@ enum Stage {
     Within(Record, Extent),
     /// After the end.
     Ended,
+}
+
+/// A record that is completely buffered.
+#[derive(Clone, Copy)]
+struct Arrived {
+    record: Record,
+    length: usize,
+    /// See [`Extent::has_no_elements`].
+    empty: bool,
 }
 
 /// The kind of a record.
@@ -177,13 +189,35 @@ impl FileReader {
         reason = "an item borrows from the reader, which no iterator can give"
     )]
     pub fn next(&mut self) -> Result<Step<'_>, Fault> {
+        let arrived = self.advance()?;
+        self.step(arrived)
+    }
+
+    /// Consumes and decodes the record that has `arrived`, or else the header if it is due.
+    fn step(&mut self, arrived: Option<Arrived>) -> Result<Step<'_>, Fault> {
+        match (arrived, &self.stage) {
+            (
+                Some(Arrived {
+                    record,
+                    length,
+                    empty,
+                }),
+                _,
+            ) => self.item(record, length, empty).map(Step::Item),
+            (None, Stage::Header) => self.header(),
+            (None, Stage::Ended) => Ok(Step::Ended),
+            (None, Stage::Between | Stage::Within(..)) => Ok(Step::NeedsMore),
+        }
+    }
+
+    /// Consumes key attributes, and returns the record after them once all of it is buffered.
+    fn advance(&mut self) -> Result<Option<Arrived>, Fault> {
         loop {
             match &mut self.stage {
-                Stage::Ended => return Ok(Step::Ended),
-                Stage::Header => return self.header(),
+                Stage::Header | Stage::Ended => return Ok(None),
                 Stage::Between => {
                     let Some(&first) = self.buffer.get(self.start) else {
-                        return Ok(Step::NeedsMore);
+                        return Ok(None);
                     };
                     let (record, extent) = self.begin(first)?;
                     self.stage = Stage::Within(record, extent);
@@ -196,12 +230,16 @@ impl FileReader {
                         return Err(self.fault(FaultKind::TooLong(at_least)));
                     }
                     let Some(length) = end.map_err(|_| self.damage(record))? else {
-                        return Ok(Step::NeedsMore);
+                        return Ok(None);
                     };
                     if let Record::Attribute(attribute) = record {
                         self.take_attribute(attribute, length)?;
                     } else {
-                        return self.item(record, length, empty).map(Step::Item);
+                        return Ok(Some(Arrived {
+                            record,
+                            length,
+                            empty,
+                        }));
                     }
                 }
             }
@@ -303,7 +341,7 @@ impl FileReader {
                         Some(Item::Key(key))
                     }
                     None if kind.stream_format().is_some() => None,
-                    None if empty || is_vacant(kind, reader.clone()) => {
+                    None if empty || vacant::is_vacant(kind, reader.clone()) => {
                         reader.string().map(Item::EmptyKey)
                     }
                     None => None,
@@ -427,44 +465,6 @@ impl FileReader {
             key: key.map(Cow::into_owned),
             kind,
         }
-    }
-}
-
-/// Whether `reader` holds a key whose packed value has no elements.
-fn is_vacant(kind: Kind, mut reader: Reader<'_>) -> bool {
-    /// The size of an empty ziplist, the largest of the empty packed encodings.
-    const MOST_BYTES: usize = 11;
-    let packed = reader.string().and_then(|_| reader.string());
-    let Some(packed) = packed.filter(|packed| packed.len() <= MOST_BYTES) else {
-        return false;
-    };
-    match kind {
-        Kind::ListZiplist | Kind::HashZiplist | Kind::SortedSetZiplist => {
-            ziplist::open(&packed).is_some_and(|mut all| all.next().is_none())
-        }
-        Kind::SetListpack | Kind::HashListpack | Kind::SortedSetListpack => {
-            listpack::open(&packed).is_some_and(|mut all| all.next().is_none())
-        }
-        Kind::SetIntset => intset::open(&packed).is_some_and(|mut all| all.next().is_none()),
-        Kind::HashZipmap => zipmap::open(&packed).is_some_and(|mut all| all.next().is_none()),
-        Kind::String
-        | Kind::List
-        | Kind::ListZiplists
-        | Kind::ListListpacks
-        | Kind::Set
-        | Kind::SortedSet
-        | Kind::SortedSetText
-        | Kind::Hash
-        | Kind::HashDeadlines
-        | Kind::HashDeadlinesListpack
-        | Kind::Stream1
-        | Kind::Stream2
-        | Kind::HashDeadlinesDraft
-        | Kind::HashDeadlinesListpackDraft
-        | Kind::HashDeadlinesValkey
-        | Kind::Stream3
-        | Kind::Stream4
-        | Kind::Stream5 => false,
     }
 }
 

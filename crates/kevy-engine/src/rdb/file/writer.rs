@@ -1,7 +1,7 @@
 //! An incremental writer of RDB files.
 
 use super::super::pieces::Pieces;
-use super::super::{Encoded, Kind, payload, put_length, put_string};
+use super::super::{Serialized, payload, put_length, put_string};
 use super::opcode;
 use crate::keyspace::{Access, AccessReader, Entry, ValueRef};
 use crate::value::Collection;
@@ -35,7 +35,8 @@ impl FileVersion {
                 | ValueRef::List(_)
                 | ValueRef::Set(_)
                 | ValueRef::SortedSet(_)
-                | ValueRef::Stream(_) => false,
+                | ValueRef::Stream(_)
+                | ValueRef::Module(_) => false,
             },
         };
         if has_deadlines {
@@ -215,7 +216,7 @@ impl Records {
     ) -> Option<Pieces> {
         let mut head = Vec::new();
         let pieces = Pieces::begin(entry, version, now_ms, &mut head)?;
-        put_record(&mut self.bytes, (entry, access), pieces.kind(), &head);
+        put_record(&mut self.bytes, (entry, access), pieces.type_byte(), &head);
         Some(pieces)
     }
 
@@ -249,26 +250,22 @@ fn put_key(
     (entry, access): (&Entry, Option<AccessReader>),
     fields_now_ms: i64,
 ) -> Result<bool, NeedsNewer> {
-    let encoded = match version {
-        FileVersion::Redis7_0 | FileVersion::Redis7_4 => Encoded::of(entry, fields_now_ms),
-        FileVersion::Valkey9 => Encoded::for_valkey(entry, fields_now_ms),
-    };
-    let Some(encoded) = encoded else {
+    let Some(encoded) = Serialized::of(entry, version, fields_now_ms) else {
         return Ok(false);
     };
-    if encoded.kind.version() > version as u16 {
+    if encoded.version > version as u16 {
         return Err(NeedsNewer {
             key: entry.key().to_vec(),
         });
     }
-    put_record(out, (entry, access), encoded.kind, &encoded.bytes);
+    put_record(out, (entry, access), encoded.type_byte, &encoded.bytes);
     Ok(true)
 }
 
 fn put_record(
     out: &mut Vec<u8>,
     (entry, access): (&Entry, Option<AccessReader>),
-    kind: Kind,
+    type_byte: u8,
     value: &[u8],
 ) {
     if let Some(times) = active_times(entry) {
@@ -286,7 +283,7 @@ fn put_record(
         Some(Access::Frequency(count)) => out.extend_from_slice(&[opcode::FREQUENCY, count]),
         None => {}
     }
-    out.push(kind.to_byte());
+    out.push(type_byte);
     put_string(out, entry.key());
     out.extend_from_slice(value);
 }

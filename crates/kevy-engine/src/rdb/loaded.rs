@@ -1,0 +1,47 @@
+//! A decoded value of any type. The released [`Decoded`] holds only the core types.
+
+use super::Decoded;
+use crate::keyspace::StoredValue;
+use crate::types::Stored;
+use alloc::borrow::Cow;
+use alloc::boxed::Box;
+
+/// A value from an RDB file or a `DUMP` payload, for `KeyAccess::set_loaded`.
+#[derive(Debug)]
+pub struct Loaded<'a>(Content<'a>);
+
+#[derive(Debug)]
+enum Content<'a> {
+    Core(Decoded<'a>),
+    Module(Box<Stored>),
+}
+
+impl<'a> Loaded<'a> {
+    pub(super) fn of_module(stored: Box<Stored>) -> Self {
+        Self(Content::Module(stored))
+    }
+
+    /// The bytes, if the value is a string.
+    pub fn string(&self) -> Option<&[u8]> {
+        if let Content::Core(Decoded::String(text)) = &self.0 {
+            Some(text)
+        } else {
+            None
+        }
+    }
+
+    /// The value as an object holds it, or else the bytes of a string, which needs no object.
+    pub(crate) fn into_stored(self) -> Result<StoredValue, Cow<'a, [u8]>> {
+        match self.0 {
+            Content::Core(Decoded::String(text)) => Err(text),
+            Content::Core(Decoded::Collection(value)) => Ok(StoredValue::Core(value)),
+            Content::Module(stored) => Ok(StoredValue::Module(stored)),
+        }
+    }
+}
+
+impl<'a> From<Decoded<'a>> for Loaded<'a> {
+    fn from(decoded: Decoded<'a>) -> Self {
+        Self(Content::Core(decoded))
+    }
+}

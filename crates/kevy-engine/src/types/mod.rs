@@ -1,0 +1,142 @@
+//! The value types that Redis has as modules, such as Bloom filters.
+//!
+//! Each type is a folder here, behind a cargo feature of the same name, and is listed in [`TYPES`].
+//! The rest of kevy knows it only through its [`ModuleType`] and the trait `ModuleValue`.
+#![cfg_attr(
+    not(feature = "all-types"),
+    allow(dead_code, reason = "each type uses only a part of the interface")
+)]
+
+mod stored;
+
+pub(crate) use stored::Stored;
+
+use crate::mover::Mover;
+use crate::rdb::file::ModuleId;
+use crate::rdb::module::{ModuleReader, ModuleWriter};
+use crate::value::capture::Piece;
+use crate::{CommandSpec, Effects};
+use alloc::boxed::Box;
+use core::any::Any;
+use core::fmt::Debug;
+use core::panic::{RefUnwindSafe, UnwindSafe};
+
+/// The types in this build. This is the only place where a type is registered.
+pub static TYPES: &[&ModuleType] = &[];
+
+/// What kevy knows of a type apart from its values.
+#[derive(Debug)]
+pub struct ModuleType {
+    /// The nine characters that `TYPE` replies, which also identify the type in RDB files.
+    name: &'static str,
+    /// The version of the RDB encoding that kevy writes.
+    encoding_version: u16,
+    /// The name and the version that `MODULE LIST` shows.
+    module: (&'static str, i64),
+    /// The group of the commands, which is also their ACL category.
+    group: &'static str,
+    /// What the names of the commands have before their dot, in upper case.
+    prefix: &'static str,
+    /// The commands, file by file.
+    commands: &'static [&'static [CommandSpec]],
+    /// The keyspace events that the commands pass to `Effects::labelled`.
+    labels: &'static [&'static str],
+    /// Decodes a value from RDB data, or returns `None` if it is damaged or of an unknown version.
+    decode: fn(&mut ModuleReader<'_, '_>) -> Option<Box<Stored>>,
+}
+
+/// A value of a [`ModuleType`].
+///
+/// A large value shares its allocations with its copies, and copies a part only to change it.
+/// So a snapshot can take a copy at once, and write it in pieces while commands change the value.
+pub(crate) trait ModuleValue: Any + Portable {
+    fn module_type(&self) -> &'static ModuleType;
+
+    /// The bytes that the value has allocated, without `Self`. Every write calls this twice. The
+    /// result must not depend on whether allocations are shared.
+    fn heap_bytes(&self) -> usize;
+
+    /// A copy that later changes do not affect.
+    fn copy(&self) -> Box<Stored>;
+
+    /// Starts to write the value, as it is now, as commands.
+    fn rebuilder(&self) -> Box<dyn Rebuilder>;
+
+    /// Starts to write the value, as it is now, as RDB data. Equal values must give equal bytes,
+    /// because their digests are computed from them.
+    fn rdb_encoder(&self) -> Box<dyn RdbEncoder>;
+
+    /// Moves allocations off sparsely used pages. This must not change `heap_bytes`.
+    fn relocate(&mut self, mover: &mut Mover<'_>);
+}
+
+/// Writes one value as the commands that rebuild it, for snapshots and replicas. Redis must
+/// understand them too.
+pub(crate) trait Rebuilder: Portable {
+    /// Emits the commands for about `bytes` more of the value, which may be as few as 1. The
+    /// first call creates `key`, which does not exist. Later commands must keep its deadline.
+    fn emit_piece(&mut self, key: &[u8], bytes: usize, effects: &mut Effects) -> Piece;
+}
+
+/// Writes one value as Redis's module does in RDB files and `DUMP` payloads.
+pub(crate) trait RdbEncoder: Portable {
+    /// Does the work for about `bytes` more of the value, which may be `usize::MAX`. A call may
+    /// write nothing, for example while it measures a string.
+    fn write_piece(&mut self, bytes: usize, out: &mut ModuleWriter<'_>) -> Piece;
+}
+
+/// The auto traits of the public type `Keyspace`, which everything in it must therefore have.
+pub(crate) trait Portable: Debug + Send + Sync + UnwindSafe + RefUnwindSafe {}
+
+impl<T: Debug + Send + Sync + UnwindSafe + RefUnwindSafe> Portable for T {}
+
+impl ModuleType {
+    /// The type whose commands begin like `name`, in any case.
+    pub fn of_command(name: &[u8]) -> Option<&'static Self> {
+        let prefix = &name[..name.iter().position(|byte| *byte == b'.')?];
+        let mut types = TYPES.iter().copied();
+        types.find(|known| prefix.eq_ignore_ascii_case(known.prefix.as_bytes()))
+    }
+
+    /// The type with this id, whatever its encoding version.
+    pub(crate) fn of_id(id: ModuleId) -> Option<&'static Self> {
+        let mut types = TYPES.iter().copied();
+        types.find(|known| ModuleId::new(known.name, id.version()) == id)
+    }
+
+    /// The name that `TYPE` replies.
+    pub fn name(&self) -> &'static str {
+        self.name
+    }
+
+    /// The name of the Redis module that has this type.
+    pub fn module_name(&self) -> &'static str {
+        self.module.0
+    }
+
+    /// The version of that module whose behaviour kevy follows.
+    pub fn module_version(&self) -> i64 {
+        self.module.1
+    }
+
+    /// The group of the type's commands, which is also their ACL category.
+    pub fn group(&self) -> &'static str {
+        self.group
+    }
+
+    pub(crate) fn id(&self) -> ModuleId {
+        ModuleId::new(self.name, self.encoding_version)
+    }
+
+    pub(crate) fn commands(&self) -> &'static [&'static [CommandSpec]] {
+        self.commands
+    }
+
+    pub(crate) fn labels(&self) -> &'static [&'static str] {
+        self.labels
+    }
+
+    pub(crate) fn decode(&self, reader: &mut ModuleReader<'_, '_>) -> Option<Box<Stored>> {
+        (self.decode)(reader)
+    }
+}
