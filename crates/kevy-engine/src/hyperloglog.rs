@@ -14,7 +14,6 @@
 
 mod dense;
 mod estimate;
-mod hash;
 mod sparse;
 
 pub(crate) use dense::DenseUnion;
@@ -22,6 +21,8 @@ pub(crate) use dense::DenseUnion;
 use alloc::vec;
 use alloc::vec::Vec;
 
+/// The seed that Redis uses.
+const HASH_SEED: u64 = 0xadc8_3b19;
 /// Bits of a hash that choose the register.
 const INDEX_BITS: u32 = 14;
 /// Number of registers.
@@ -62,7 +63,7 @@ pub struct Observation {
 impl Observation {
     /// Hashes `element` to its register and value.
     pub fn of(element: &[u8]) -> Self {
-        let hash = hash::murmur64a(element);
+        let hash = crate::murmur::murmur64a(element, HASH_SEED);
         let run = hash >> INDEX_BITS | 1 << RUN_BITS;
         Self {
             index: hash as usize % REGISTERS,

@@ -34,6 +34,7 @@ pub mod hyperloglog;
 pub mod keyspace;
 pub mod long_double;
 mod mover;
+mod murmur;
 pub mod number;
 mod raw;
 pub mod rdb;

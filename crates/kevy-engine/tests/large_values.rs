@@ -3,6 +3,7 @@
 
 mod compaction;
 mod dumps;
+mod modules;
 mod pieces;
 
 use crate::runner::{NOW, empty, replay, run_args};

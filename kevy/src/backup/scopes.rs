@@ -10,7 +10,9 @@ use crate::export::Target;
 use crate::glommio_host::clock::HostClock;
 use crate::info::Info;
 use crate::transfer::TransferError;
-use kevy_engine::rdb::file::{FileReader, FileVersion, FileWriter, Item, Step};
+use kevy_engine::rdb::file::{
+    FileReader, FileVersion, FileWriter, Item, KeyItem, Step, UnsupportedKey,
+};
 use kevy_engine::value::EncodingLimits;
 use kevy_node::host::Clock;
 use std::collections::BTreeMap;
@@ -173,7 +175,7 @@ impl Part {
         let mut part = Self {
             server: server.clone(),
             stream,
-            reader: FileReader::new(EncodingLimits::default()),
+            reader: FileReader::new(EncodingLimits::default()).passing_unsupported(),
             bytes: Vec::new(),
             used: 0,
             version: 0,
@@ -236,12 +238,12 @@ impl Part {
                 self.holdings
                     .extend(holding.map(|holding| (value.into_owned(), holding)));
             }
-            Step::Item(Item::Key(item)) => {
+            // The records of module values are copied without being decoded.
+            Step::Item(
+                Item::Key(KeyItem { key, .. }) | Item::Unsupported(UnsupportedKey { key, .. }),
+            ) => {
                 // The map is sorted bytewise, so the last matching prefix is the longest.
-                let scope = self
-                    .holdings
-                    .keys()
-                    .rfind(|prefix| item.key.starts_with(prefix));
+                let scope = self.holdings.keys().rfind(|prefix| key.starts_with(prefix));
                 is_wanted = scope.is_some_and(|scope| self.wanted.binary_search(scope).is_ok());
             }
             Step::Item(_) => {}

@@ -4,6 +4,7 @@
 use super::server::{self, Server, field, is_unknown_command, items, text};
 use crate::endpoint::unexpected;
 use bytes::{Bytes, BytesMut};
+use kevy_engine::rdb::payload::canonical_module_value;
 use kevy_engine::{double, hyperloglog};
 use kevy_proto::resp::Reply;
 use std::hash::{DefaultHasher, Hasher};
@@ -18,7 +19,9 @@ pub(super) const STRING_BYTES: usize = 64 * 1024;
 /// The `SAMPLES` argument of `MEMORY USAGE`. It is large enough to cover all elements or nodes of a small value.
 const SAMPLES: usize = 4096;
 /// Errors that only say that a key has changed since the last request.
-const CHANGED: [&str; 3] = ["WRONGTYPE", "NOGROUP", "ERR no such key"];
+const CHANGED: [&str; 4] = ["WRONGTYPE", "NOGROUP", "ERR no such key", "ERR not found"];
+/// The fields of `BF.INFO` that do not depend on the server.
+const FILTER_COUNTS: &[&str] = &["Capacity", "Number of items inserted", "Expansion rate"];
 
 /// A read request about one key, used to compare it between the two servers.
 #[derive(Clone, Debug)]
@@ -34,6 +37,9 @@ pub(super) enum Probe {
     TimeToLive,
     Cardinality,
     Dump,
+    FilterCounts,
+    /// The bits of a Bloom filter, from this iterator on.
+    FilterChunk(i64),
     /// A part of the value, from this offset or rank on.
     String(usize),
     List(usize),
@@ -66,7 +72,8 @@ pub(super) enum Shape {
     Set,
     Hash,
     Stream,
-    /// A type that kevy does not support, which can occur when neither server is kevy.
+    Filter,
+    /// A type that is compared by its `DUMP` payload, such as a JSON document.
     Other,
 }
 
@@ -117,7 +124,11 @@ impl Probe {
         self.is_paged()
             || matches!(
                 self,
-                Self::Fields(_) | Self::StreamCounters | Self::Groups | Self::Dump
+                Self::Fields(_)
+                    | Self::StreamCounters
+                    | Self::Groups
+                    | Self::Dump
+                    | Self::FilterChunk(_)
             )
     }
 
@@ -146,6 +157,8 @@ impl Probe {
             Self::Size(_) => ("MEMORY USAGE", format!("SAMPLES {SAMPLES}"), &[]),
             Self::Count(shape) => (shape.length_command(), String::new(), &[]),
             Self::Cardinality => ("SCARD", String::new(), &[]),
+            Self::FilterCounts => ("BF.INFO", String::new(), &[]),
+            Self::FilterChunk(from) => ("BF.SCANDUMP", from.to_string(), &[]),
             Self::Dump => ("DUMP", String::new(), &[]),
             Self::Member(name) => ("SISMEMBER", String::new(), std::slice::from_ref(name)),
             Self::String(from) => ("GETRANGE", range(*from, STRING_BYTES), &[]),
@@ -225,6 +238,8 @@ impl Probe {
                 }
             }),
             (Self::String(0), Reply::Bulk(bytes)) => registers(bytes).unwrap_or(reply),
+            (Self::Dump, Reply::Bulk(bytes)) => canonical(bytes).unwrap_or(reply),
+            (Self::FilterCounts, _) => pick(&reply, FILTER_COUNTS),
             (Self::SortedSet(_), _) => each(&|at, item| match double::parse(&text(item)) {
                 // Compare scores as numbers, since servers format them differently. Adding 0.0 turns -0.0 into 0.0.
                 Some(score) if at % 2 == 1 => Reply::Double(score + 0.0),
@@ -270,6 +285,8 @@ impl Probe {
             | Self::Members(_)
             | Self::Member(_)
             | Self::Fields(_)
+            | Self::FilterCounts
+            | Self::FilterChunk(_)
             | Self::Dump => ("the value is", None),
             Self::FieldDeadlines(_) => ("the deadlines of its fields are", None),
             Self::StreamCounters => ("the length or the ids of the stream are", None),
@@ -330,6 +347,12 @@ impl Probe {
             Self::String(from) if text(reply).len() == STRING_BYTES => {
                 vec![Self::String(from + STRING_BYTES)]
             }
+            Self::FilterChunk(from)
+                if let [Reply::Integer(next), _] = all
+                    && next > from =>
+            {
+                vec![Self::FilterChunk(*next)]
+            }
             Self::List(from) if all.len() == page => vec![Self::List(from + page)],
             Self::SortedSet(from) if all.len() == 2 * page => {
                 vec![Self::SortedSet(from + page)]
@@ -350,6 +373,8 @@ impl Probe {
             | Self::Deadline
             | Self::TimeToLive
             | Self::Cardinality
+            | Self::FilterCounts
+            | Self::FilterChunk(_)
             | Self::Dump
             | Self::String(_)
             | Self::List(_)
@@ -391,12 +416,13 @@ impl Shape {
             b"set" => Self::Set,
             b"hash" => Self::Hash,
             b"stream" => Self::Stream,
+            b"MBbloom--" => Self::Filter,
             _ => Self::Other,
         })
     }
 
     pub(super) fn has_elements(self) -> bool {
-        !matches!(self, Self::String | Self::Other)
+        !matches!(self, Self::String | Self::Filter | Self::Other)
     }
 
     fn length_command(self) -> &'static str {
@@ -407,7 +433,7 @@ impl Shape {
             Self::Set => "SCARD",
             Self::Hash => "HLEN",
             Self::Stream => "XLEN",
-            Self::Other => "EXISTS",
+            Self::Filter | Self::Other => "EXISTS",
         }
     }
 
@@ -431,6 +457,7 @@ impl Shape {
                 Probe::Entries("-".into()),
                 Probe::Groups,
             ],
+            Self::Filter => vec![Probe::FilterCounts, Probe::FilterChunk(1)],
             Self::Other => vec![Probe::Dump],
         };
         probes.push(Probe::Deadline);
@@ -447,6 +474,11 @@ fn id_behind(entry: &Reply) -> Option<String> {
         Some(next) => format!("{time}-{next}"),
         None => format!("{}-0", time.checked_add(1)?),
     })
+}
+
+/// Re-encodes the payload of a module value, since servers differ in compression and RDB version.
+fn canonical(payload: &[u8]) -> Option<Reply> {
+    canonical_module_value(payload).map(|bytes| Reply::Bulk(bytes.into()))
 }
 
 /// Decodes a `HyperLogLog` into its registers. The raw bytes are not comparable: they depend on the encoding and the cached cardinality.

@@ -8,10 +8,10 @@ use super::placing::Placing;
 use super::report::Report;
 use crate::transfer::{Pieces, Progress, STANDARD_STREAM, TransferError};
 use kevy_engine::commands::copy_database;
-use kevy_engine::keyspace::{Access, Expiry, ExpiryMode};
+use kevy_engine::keyspace::{Access, ExpiryMode};
 use kevy_engine::number::parse_i64;
-use kevy_engine::rdb::file::{FileReader, Item, KeyItem, Step};
-use kevy_engine::rdb::{Decoded, is_newer};
+use kevy_engine::rdb::file::{FileReader, Item, KeyStep, LoadedKey, Step};
+use kevy_engine::rdb::is_newer;
 use kevy_engine::redis_aof::{AofReader, AofStep};
 use kevy_engine::{Effects, Keyspace};
 use kevy_node::command_table::{CommandTable, Handler};
@@ -155,21 +155,26 @@ impl Loader {
             path: path.clone(),
             fault,
         };
-        let mut reader = FileReader::new(self.keyspace.encoding_limits()).passing_unsupported();
+        let mut reader = FileReader::new(self.keyspace.encoding_limits());
         reader.push(first);
         let mut goes_on = false;
         loop {
-            match reader.next().map_err(fault)? {
+            let step = match reader.next_of_any_type().map_err(fault)? {
+                KeyStep::Key(key) => {
+                    self.take_key(key)?;
+                    self.place_if_many(goes_on || !is_last)?;
+                    continue;
+                }
+                KeyStep::Other(step) => step,
+            };
+            match step {
                 Step::Item(Item::Aux { name, value }) => {
                     let says_so = [&b"aof-base"[..], b"aof-preamble"].contains(&&*name);
                     goes_on |= says_so && *value == *b"1";
                     self.limits_entries_read |=
                         *name == *b"redis-ver" && newer::limits_entries_read(&value);
                 }
-                Step::Item(item) => {
-                    self.take(item, &path)?;
-                    self.place_if_many(goes_on || !is_last)?;
-                }
+                Step::Item(item) => self.take(item, &path)?,
                 Step::NeedsMore => match pieces.next(progress, self.keys())? {
                     Some(piece) => reader.push(piece),
                     None => reader.end().map_err(fault)?,
@@ -199,16 +204,10 @@ impl Loader {
     fn take(&mut self, item: Item<'_>, path: &Path) -> Result<(), TransferError> {
         match item {
             Item::Database(database) => self.select(database, path)?,
-            Item::Key(_) | Item::EmptyKey(_) | Item::Unsupported(_) if !self.is_wanted() => {
+            Item::EmptyKey(_) | Item::Unsupported(_) if !self.is_wanted() => {
                 self.report.elsewhere.entry(self.current).or_default().keys += 1;
             }
-            Item::Key(key) if key.deadline.is_some_and(|at| at <= self.now.unix) => {
-                self.report.expired += 1;
-            }
-            Item::Key(key) if self.keyspace.held(&key.key).is_some() => {
-                return Err(TransferError::KeyTwice);
-            }
-            Item::Key(key) => self.put(key),
+            Item::Key(_) => unreachable!("keys come as `KeyStep::Key`"),
             Item::EmptyKey(_) => self.report.empty += 1,
             Item::Unsupported(found) => {
                 let kind = found.kind.to_string();
@@ -255,16 +254,24 @@ impl Loader {
         Ok(())
     }
 
-    fn put(&mut self, item: KeyItem<'_>) {
+    fn take_key(&mut self, key: LoadedKey<'_>) -> Result<(), TransferError> {
+        if !self.is_wanted() {
+            self.report.elsewhere.entry(self.current).or_default().keys += 1;
+        } else if key.deadline.is_some_and(|at| at <= self.now.unix) {
+            self.report.expired += 1;
+        } else if self.keyspace.held(&key.key).is_some() {
+            return Err(TransferError::KeyTwice);
+        } else {
+            self.put(key);
+        }
+        Ok(())
+    }
+
+    fn put(&mut self, item: LoadedKey<'_>) {
         let mut access = self
             .keyspace
             .lookup_for_write(&item.key, self.now, &mut self.effects);
-        match item.value {
-            Decoded::String(text) => {
-                access.set_string(&text, item.deadline.map_or(Expiry::Never, Expiry::At));
-            }
-            Decoded::Collection(value) => access.set_value(value, item.deadline),
-        }
+        access.set_loaded(item.value, item.deadline);
         let access = Access::of(item.idle_seconds, item.frequency);
         self.keyspace
             .restore_access(&item.key, access, self.now.unix);

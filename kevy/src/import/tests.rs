@@ -286,7 +286,7 @@ fn a_key_of_an_unsupported_type_stays_skipped_through_later_aof_commands() {
         "ARSET a 0 x",
         "RENAME a replaced",
         "COPY replaced copy",
-        "JSON.SET document $ 1",
+        "TS.ADD document 1 1",
         "VADD reused VALUES 1 1 e",
         "VREM reused e",
         "APPEND reused 1",
@@ -305,7 +305,7 @@ fn a_key_of_an_unsupported_type_stays_skipped_through_later_aof_commands() {
     let outcome = loader.finish();
     assert_eq!(keys(&outcome.keyspace), ["reused=1"]);
     let expected = [
-        ("keys of the type JSON".into(), 1),
+        ("keys of the type TS".into(), 1),
         ("keys of the type array".into(), 2),
     ];
     assert_eq!(outcome.report.not_kept, expected.into());

@@ -10,6 +10,7 @@ use super::snapshot::Snapshot;
 use super::{Entry, ExpiryMode, Keyspace};
 use crate::deadline_index::RECORD_BYTES;
 use crate::segmented::SegmentedTable;
+use crate::types::Census;
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -53,6 +54,7 @@ pub(super) struct Database {
     pub(super) table: SegmentedTable<Entry>,
     pub(super) deadlines: Deadlines,
     pub(super) part_deadlines: Deadlines,
+    census: Census,
     pub(super) used_bytes: usize,
     pub(super) snapshot: Option<Box<Snapshot>>,
     /// The id by which running RDB dumps find this database after it is flushed, or 0 if it was not
@@ -91,6 +93,7 @@ impl Database {
             table: SegmentedTable::new(seed),
             deadlines: Deadlines::default(),
             part_deadlines: Deadlines::default(),
+            census: Census::default(),
             used_bytes: 0,
             snapshot: None,
             flush: 0,
@@ -204,6 +207,16 @@ impl Keyspace {
         self.table.len() - self.deadlines.hidden()
     }
 
+    /// The [bits](crate::types::ModuleType::bit) of the module types that have keys in any database.
+    #[doc(hidden)]
+    pub fn module_types(&self) -> u32 {
+        self.others
+            .iter()
+            .fold(self.census.types(), |bits, (_, database)| {
+                bits | database.census.types()
+            })
+    }
+
     /// The databases that have keys, in order.
     pub fn databases(&self) -> Vec<u32> {
         self.tables().map(|(number, ..)| number).collect()
@@ -299,6 +312,7 @@ impl Keyspace {
         swap(&mut self.table, &mut other.table);
         swap(&mut self.deadlines, &mut other.deadlines);
         swap(&mut self.part_deadlines, &mut other.part_deadlines);
+        swap(&mut self.census, &mut other.census);
         swap(&mut self.used_bytes, &mut other.used_bytes);
         swap(&mut self.snapshot, &mut other.snapshot);
     }

@@ -408,6 +408,7 @@ impl Entry {
     }
 
     /// The value, if it is of a module type.
+    #[inline]
     pub(crate) fn module(&self) -> Option<&Stored> {
         if let Self::Object(object) = self
             && let ValueRef::Module(stored) = object.contents()

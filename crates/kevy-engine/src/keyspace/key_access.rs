@@ -122,6 +122,7 @@ impl<'a> KeyAccess<'a> {
         keyspace.deadline_changed(self.hash, deadline, parts.deadline);
         keyspace.part_deadline_changed(self.hash, part_deadline, None);
         if !replaced.is_short_string() {
+            keyspace.census.remove(&replaced);
             keyspace.discard(replaced);
         }
     }

@@ -90,6 +90,7 @@ pub use walk::{Cursor, Partition, ScanStep};
 use crate::Effects;
 use crate::events::Events;
 use crate::segmented::{Keyed, Place, SegmentedTable};
+use crate::types::Census;
 use crate::value::EncodingLimits;
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -138,13 +139,14 @@ impl Keyed for Entry {
 /// The keys of one shard.
 #[derive(Debug)]
 pub struct Keyspace {
-    /// The selected database, to which `table`, both deadline indexes, `used_bytes` and `snapshot` belong.
+    /// The selected database, to which `table`, both deadline indexes, `census`, `used_bytes` and `snapshot` belong.
     database: u32,
     others: databases::Others,
     table: SegmentedTable<Entry>,
     deadlines: Deadlines,
     /// The earliest field deadline of each hash that has expiring fields.
     part_deadlines: Deadlines,
+    census: Census,
     stats: KeyspaceStats,
     rng: Rng,
     seed: u64,
@@ -195,6 +197,7 @@ impl Keyspace {
             table: SegmentedTable::new(seed),
             deadlines: Deadlines::default(),
             part_deadlines: Deadlines::default(),
+            census: Census::default(),
             stats: KeyspaceStats::default(),
             rng: Rng::from_seed(seed),
             seed,
@@ -429,6 +432,7 @@ impl Keyspace {
         self.leave_out(hash, entry.key());
         self.attribute_to(entry.key());
         self.used_bytes += entry.memory_bytes();
+        self.census.add(&entry);
         if let Some(deadline) = entry.deadline_ms() {
             self.deadlines.add(deadline, hash);
         }
@@ -450,6 +454,7 @@ impl Keyspace {
             snapshot.write_removed(hash, &mut entry);
         }
         self.used_bytes -= entry.memory_bytes();
+        self.census.remove(&entry);
         if let Some(deadline) = entry.deadline_ms() {
             self.deadlines.remove(deadline, hash);
         }

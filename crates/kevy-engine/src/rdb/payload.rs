@@ -60,6 +60,19 @@ pub fn open(payload: &[u8]) -> Result<&[u8], ErrorReply> {
     open_with_version(payload, false).map(|(value, _)| value)
 }
 
+/// Re-encodes the module value in a payload, so that equal values from different servers give equal
+/// bytes. Returns `None` for other payloads.
+#[doc(hidden)]
+pub fn canonical_module_value(payload: &[u8]) -> Option<Vec<u8>> {
+    let value = open_with_version(payload, true)
+        .ok()?
+        .0
+        .strip_prefix(&[MODULE_2])?;
+    let (stored, mut bytes) = (module::decode(&mut Reader::new(value))?, Vec::new());
+    module::encode(&mut bytes, &stored);
+    Some(bytes)
+}
+
 fn open_with_version(payload: &[u8], may_be_newer: bool) -> Result<(&[u8], u16), ErrorReply> {
     const BAD: ErrorReply = ErrorReply::text("ERR DUMP payload version or checksum are wrong");
     let (covered, sum) = payload.split_last_chunk::<8>().ok_or(BAD)?;

@@ -7,8 +7,12 @@
     allow(dead_code, reason = "each type uses only a part of the interface")
 )]
 
+#[cfg(feature = "bloom")]
+mod bloom;
+mod census;
 mod stored;
 
+pub(crate) use census::Census;
 pub(crate) use stored::Stored;
 
 use crate::mover::Mover;
@@ -22,7 +26,10 @@ use core::fmt::Debug;
 use core::panic::{RefUnwindSafe, UnwindSafe};
 
 /// The types in this build. This is the only place where a type is registered.
-pub static TYPES: &[&ModuleType] = &[];
+pub static TYPES: &[&ModuleType] = &[
+    #[cfg(feature = "bloom")]
+    &bloom::TYPE,
+];
 
 /// What kevy knows of a type apart from its values.
 #[derive(Debug)]
@@ -37,7 +44,7 @@ pub struct ModuleType {
     group: &'static str,
     /// What the names of the commands have before their dot, in upper case.
     prefix: &'static str,
-    /// The commands, file by file.
+    /// The commands, file by file. A Redis that knows the first one is taken to have the type.
     commands: &'static [&'static [CommandSpec]],
     /// The keyspace events that the commands pass to `Effects::labelled`.
     labels: &'static [&'static str],
@@ -122,6 +129,21 @@ impl ModuleType {
     /// The group of the type's commands, which is also their ACL category.
     pub fn group(&self) -> &'static str {
         self.group
+    }
+
+    /// A command that a Redis knows only if it has this type.
+    pub fn probe_command(&self) -> &'static str {
+        self.commands[0][0].name
+    }
+
+    /// The type's bit in a set of types. It depends on the build, so it is never stored or sent.
+    pub fn bit(&self) -> u32 {
+        1 << self.index()
+    }
+
+    fn index(&self) -> usize {
+        let index = TYPES.iter().position(|known| core::ptr::eq(*known, self));
+        index.expect("every type is registered")
     }
 
     pub(crate) fn id(&self) -> ModuleId {

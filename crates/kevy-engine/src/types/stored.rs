@@ -3,6 +3,7 @@
 use super::{ModuleValue, Rebuilder};
 use crate::Effects;
 use crate::heap::allocated;
+use crate::keyspace::LARGE_VALUE_BYTES;
 use crate::mover::Mover;
 use crate::value::capture::{AnyCapture, Capturable, Capture, CaptureState, Piece, Reader};
 use alloc::boxed::Box;
@@ -54,8 +55,18 @@ impl Stored {
         {}
     }
 
-    pub(crate) fn relocate(&mut self, mover: &mut Mover<'_>) {
+    pub(crate) fn relocate(self: &mut Box<Self>, mover: &mut Mover<'_>) {
         self.value.relocate(mover);
+        // A box of unknown type can be moved only by copying its value, which is cheap if that is small.
+        let bytes = self.heap_bytes();
+        if bytes < LARGE_VALUE_BYTES
+            && !self.captures.is_active()
+            && mover.wants::<Self>(self)
+            && let copy = self.value.copy()
+            && copy.heap_bytes() == bytes
+        {
+            mover.replace(self, copy);
+        }
     }
 }
 

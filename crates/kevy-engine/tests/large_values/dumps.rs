@@ -1,21 +1,20 @@
 //! Large values in the RDB file of a dump.
 
 use super::*;
-use kevy_engine::keyspace::{DumpProgress, DumpReader, Expiry};
-use kevy_engine::rdb::Decoded;
-use kevy_engine::rdb::file::{FileReader, FileVersion, FileWriter, Item, Step};
+use kevy_engine::keyspace::{DumpProgress, DumpReader};
+use kevy_engine::rdb::file::{FileReader, FileVersion, FileWriter, KeyStep, Step};
 use kevy_engine::value::EncodingLimits;
 
 const ELEMENTS: u64 = 600;
 
 /// A dump and its file so far.
-struct Dumping {
+pub(super) struct Dumping {
     reader: DumpReader,
     writer: FileWriter,
 }
 
 impl Dumping {
-    fn begin(keyspace: &mut Keyspace, version: FileVersion, now: Now) -> Self {
+    pub(super) fn begin(keyspace: &mut Keyspace, version: FileVersion, now: Now) -> Self {
         let reader = DumpReader::new(version, now.unix, usize::MAX);
         keyspace.begin_dump(&reader);
         let writer = FileWriter::new(version);
@@ -23,7 +22,7 @@ impl Dumping {
     }
 
     /// Runs one step of the dump. Returns the bytes written, or `None` after the last step.
-    fn advance(&mut self, keyspace: &mut Keyspace) -> Option<usize> {
+    pub(super) fn advance(&mut self, keyspace: &mut Keyspace) -> Option<usize> {
         let before = self.writer.waiting_bytes();
         let (records, progress) = keyspace.advance_dump(&self.reader);
         assert_ne!(progress, DumpProgress::Outrun);
@@ -31,18 +30,19 @@ impl Dumping {
         (progress != DumpProgress::Complete).then(|| self.writer.waiting_bytes() - before)
     }
 
-    fn load(self) -> Keyspace {
+    pub(super) fn load(self) -> Keyspace {
         let (mut keyspace, mut reader) = (empty(), FileReader::new(EncodingLimits::default()));
         reader.push(&self.writer.finish());
-        while let Step::Item(item) = reader.next().expect("it is whole") {
-            if let Item::Key(found) = item {
-                let mut access = keyspace.lookup_for_write(&found.key, NOW, &mut Effects::off());
-                assert!(!access.exists());
-                match found.value {
-                    Decoded::String(bytes) => access.set_string(&bytes, Expiry::Never),
-                    Decoded::Collection(value) => access.set_value(value, None),
+        loop {
+            match reader.next_of_any_type().expect("it is whole") {
+                KeyStep::Key(found) => {
+                    let mut access =
+                        keyspace.lookup_for_write(&found.key, NOW, &mut Effects::off());
+                    assert!(!access.exists());
+                    access.set_loaded(found.value, found.deadline);
                 }
-                access.set_expiry(found.deadline);
+                KeyStep::Other(Step::Item(_)) => {}
+                KeyStep::Other(Step::NeedsMore | Step::Ended) => break,
             }
         }
         reader.end().expect("it is whole");

@@ -157,8 +157,10 @@ pub(crate) struct SyncRequest {
     pub(crate) host: Option<Box<str>>,
     /// Whether the replica supports deadlines of hash fields, if it has said so.
     pub(crate) knows_field_deadlines: Option<bool>,
-    /// The replica's version, found by probing it if the handshake did not reveal it.
+    /// The replica's version, found by probing it.
     pub(crate) version: Option<RedisVersion>,
+    /// The bits of the module types that the replica has, if it has answered the probe.
+    pub(crate) modules: Option<u32>,
 }
 
 /// The version of the server at a replica's address. Address translation may put another server there, so this is no proof.

@@ -1,14 +1,17 @@
-//! Probes the version of a Redis that requests a full sync, and tracks its failed syncs. Redis discards its keys before
+//! Probes the version and the modules of a Redis that requests a full sync, and tracks its failed syncs. Redis discards its keys before
 //! it knows whether it can load the file, and retries at once after a failure.
 //!
-//! Redis 6, 7.0 and 7.4 have the same handshake. So the shard connects to the replica's own port, and sends two
+//! Redis 6, 7.0 and 7.4 have the same handshake. So the shard connects to the replica's own port, and sends
 //! commands without arguments. The errors show which commands the replica knows, and need no password. The probe
 //! connection is a session that executes no commands.
 
 use super::Durability;
 use crate::base::{Env, Slot};
 use crate::clients::{Clients, RedisVersion, Session, State};
+use bytes::BytesMut;
+use kevy_engine::types::TYPES;
 use kevy_proto::ids::ConnectionId;
+use kevy_proto::resp::encode_request;
 use kevy_proto::time::Instant;
 use kevy_replicate::psync::MOST_REPLICAS;
 use std::collections::BTreeMap;
@@ -17,7 +20,7 @@ use std::time::Duration;
 /// The highest bit in the number of a connection that probes a replica's version. The lower bits are a counter.
 const INQUIRY: u64 = 1 << 57;
 /// `PEXPIRETIME` came with Redis 7.0, and `HPERSIST` with 7.4.
-const QUESTIONS: &[u8] = b"*1\r\n$11\r\nPEXPIRETIME\r\n*1\r\n$8\r\nHPERSIST\r\n";
+const VERSION_PROBES: [&str; 2] = ["PEXPIRETIME", "HPERSIST"];
 /// How long `PSYNC` waits for the answers.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 /// The pause after a failed full sync. It doubles with each further failure, up to the longest.
@@ -63,10 +66,7 @@ impl Durability {
     pub(crate) fn awaits_redis_version(&mut self, env: &Env, session: &Session) -> bool {
         let (role_request, inquiries) = (&session.sync, &mut self.inquiries);
         // No probe is made if the answer is known, or if the replica has announced no port to connect to.
-        if role_request.knows_field_deadlines.is_some()
-            || role_request.port == 0
-            || role_request.version.is_some()
-        {
+        if role_request.port == 0 || role_request.version.is_some() {
             return false;
         }
         let is_asked = inquiries
@@ -119,7 +119,14 @@ impl Durability {
         };
         inquiry.connection = Some(session.id);
         session.state = State::Blocked;
-        session.replies.push(QUESTIONS.into());
+        let mut probes = BytesMut::new();
+        for name in VERSION_PROBES
+            .into_iter()
+            .chain(TYPES.iter().map(|known| known.probe_command()))
+        {
+            encode_request([name.as_bytes()], &mut probes);
+        }
+        session.replies.push(probes);
         clients.announce_output(env, slot);
         true
     }
@@ -143,14 +150,18 @@ impl Inquiries {
         self.open.retain(|inquiry| {
             let session = inquiry.connection.and_then(|id| clients.find_session(id));
             let version = session.and_then(|session| version_of(&session.input));
+            let modules = session.and_then(|session| modules_of(&session.input));
             let is_closed = inquiry.connection.is_some()
                 && session.is_none_or(|session| session.is_input_closed);
-            if version.is_none() && !is_closed && now < inquiry.until {
+            if modules.is_none() && !is_closed && now < inquiry.until {
                 return true;
             }
             ended.extend(session.map(|session| session.slot));
             if let Some(replica_hello) = clients.session_of(inquiry.replica_hello) {
                 replica_hello.sync.version = Some(version.unwrap_or_default());
+                // A server that gives one error for every command has shown nothing.
+                replica_hello.sync.modules =
+                    modules.filter(|_| version != Some(RedisVersion::Unknown));
             }
             false
         });
@@ -158,7 +169,7 @@ impl Inquiries {
     }
 }
 
-/// Infers the Redis version from the replies to [`QUESTIONS`]. `None` until both replies are complete.
+/// Infers the Redis version from the replies to [`VERSION_PROBES`]. `None` until both replies are complete.
 fn version_of(answers: &[u8]) -> Option<RedisVersion> {
     let lines = answers.split_inclusive(|byte| *byte == b'\n');
     let mut knows = lines.filter(|line| line.ends_with(b"\n")).map(|line| {
@@ -170,6 +181,22 @@ fn version_of(answers: &[u8]) -> Option<RedisVersion> {
         (Some(false), Some(false)) => RedisVersion::Before7_0,
         (_, Some(false)) => RedisVersion::Before7_4,
         (_, None) => RedisVersion::Unknown,
+    })
+}
+
+/// The bits of the types whose probe commands the replica knows. `None` until all replies are complete.
+fn modules_of(answers: &[u8]) -> Option<u32> {
+    let mut lines = answers
+        .split_inclusive(|byte| *byte == b'\n')
+        .skip(VERSION_PROBES.len());
+    TYPES.iter().try_fold(0, |bits, known| {
+        let line = lines.next().filter(|line| line.ends_with(b"\n"))?;
+        // Redis looks a command up before it checks the password or its own state, so any other error proves the module.
+        Some(if line.starts_with(b"-ERR unknown command") {
+            bits
+        } else {
+            bits | known.bit()
+        })
     })
 }
 
@@ -219,6 +246,17 @@ impl FailedSyncs {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_replica_has_the_modules_whose_commands_it_does_not_call_unknown() {
+        let unknown = "-ERR unknown command\r\n";
+        let answers = unknown.repeat(1 + TYPES.len()) + "-NOAUTH\r\n";
+        assert_eq!(
+            modules_of(answers.as_bytes()),
+            TYPES.last().map(|known| known.bit())
+        );
+        assert_eq!(modules_of(answers.trim_end().as_bytes()), None);
+    }
 
     #[test]
     fn the_redis_version_is_inferred_from_the_errors_of_two_probe_commands() {

@@ -2,7 +2,7 @@
 //! complete and known to be loadable.
 
 use bytes::{Bytes, BytesMut};
-use kevy_engine::rdb::file::{FileReader, Item, Step};
+use kevy_engine::rdb::file::{FileReader, Item, KeyStep, Step};
 use kevy_engine::rdb::is_newer;
 use kevy_engine::value::EncodingLimits;
 use kevy_log::{DiskAction, DiskFault, DiskOperation, DiskResult, DiskTask};
@@ -52,7 +52,7 @@ impl Spool {
         match (work, &mut self.phase) {
             (Work::SnapshotBegin, _) => {
                 self.clear();
-                let reader = FileReader::new(EncodingLimits::default()).passing_unsupported();
+                let reader = FileReader::new(EncodingLimits::default());
                 self.phase = Phase::Receiving(Box::new(reader));
             }
             (Work::Chunk(chunk), Phase::Receiving(reader)) => {
@@ -166,7 +166,10 @@ impl Spool {
 
 fn check(reader: &mut FileReader, databases: u32) -> Result<(), String> {
     loop {
-        match reader.next().map_err(unreadable)? {
+        let KeyStep::Other(step) = reader.next_of_any_type().map_err(unreadable)? else {
+            continue;
+        };
+        match step {
             Step::Item(Item::Version(version)) if is_newer(version) => tracing::warn!(
                 "The snapshot has RDB version {version}, which is newer than this kevy: it is loaded if all of its records are known"
             ),

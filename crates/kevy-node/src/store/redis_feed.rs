@@ -5,6 +5,7 @@ use super::{Store, Stores};
 use crate::base::{Env, Mutation};
 use kevy_config::internal::Settings;
 use kevy_engine::keyspace::ExpiryMode;
+use kevy_engine::types::ModuleType;
 use kevy_engine::value::hash::LATEST_DEADLINE_MS;
 use kevy_engine::{Effects, Keyspace};
 use kevy_log::{Effect, Replayer};
@@ -156,8 +157,15 @@ impl Tap {
         } else if command.at(0) == b"HPERSIST" {
             self.take_persisted(database, command);
         } else if !is_label(command) {
-            self.segment.push(database, command);
+            self.push(database, command);
         }
+    }
+
+    fn push(&mut self, database: u32, command: Args<'_>) {
+        if let Some(needed) = ModuleType::of_command(command.at(0)) {
+            self.segment.need_modules(needed.bit());
+        }
+        self.segment.push(database, command);
     }
 
     /// Sends an `HPEXPIREAT` with the latest possible time before an `HPERSIST`. A Redis replica ignores `HPERSIST` for fields that have
@@ -188,7 +196,7 @@ impl Tap {
         }
         effects
             .iter()
-            .for_each(|command| self.segment.push(database, command));
+            .for_each(|command| self.push(database, command));
     }
 }
 

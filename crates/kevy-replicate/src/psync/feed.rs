@@ -5,6 +5,10 @@
 //! PSYNC -> sending the dump -> waiting for the first ACK -> streaming <-> away
 //! ```
 
+mod hello;
+
+pub use hello::ReplicaHello;
+
 use super::segment::{Segment, transaction};
 use super::{TIMEOUT, request};
 use bytes::{Buf, Bytes, BytesMut};
@@ -12,7 +16,7 @@ use kevy_proto::number::parse_i64;
 use kevy_proto::resp::{Decoded, Decoder};
 use kevy_proto::rng::Rng;
 use kevy_proto::time::Instant;
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 /// How many replicas may be connected.
@@ -42,54 +46,6 @@ impl Lags {
     }
 }
 
-/// What a replica has said in its handshake.
-#[derive(Clone, Debug)]
-pub struct ReplicaHello {
-    /// The unique number of the replica's connection.
-    connection: u64,
-    address: (String, u16),
-    id: Vec<u8>,
-    /// The replica's byte offset in the stream with that replication ID.
-    offset: Option<u64>,
-    knows_field_deadlines: Option<bool>,
-}
-
-impl ReplicaHello {
-    /// Describes the sender of `PSYNC id next`. `address` is its client address.
-    pub fn new(connection: u64, address: (String, u16), id: &[u8], next: i64) -> Self {
-        let has_loaded_them = id
-            .strip_prefix(ID_PREFIX.as_bytes())
-            .and_then(<[u8]>::first)
-            .map(|digit| *digit == b'1');
-        Self {
-            connection,
-            address,
-            id: id.to_vec(),
-            offset: u64::try_from(next.saturating_sub(1)).ok(),
-            knows_field_deadlines: has_loaded_them,
-        }
-    }
-
-    /// Records whether the replica supports hash field expiry, if its version or capabilities show that.
-    #[must_use]
-    pub fn knowing_field_deadlines(mut self, knows: Option<bool>) -> Self {
-        self.knows_field_deadlines = knows.or(self.knows_field_deadlines);
-        self
-    }
-
-    /// Whether the replica has announced support for field deadlines, or has loaded a dump with
-    /// them.
-    #[doc(hidden)]
-    pub fn knows_field_deadlines(&self) -> bool {
-        self.knows_field_deadlines == Some(true)
-    }
-
-    /// Whether the replica must not get a dump with hash field deadlines. It would discard its data, and then might fail to load the dump.
-    pub fn may_lack_field_deadlines(&self) -> bool {
-        self.knows_field_deadlines == Some(false)
-    }
-}
-
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum State {
     Dumping,
@@ -107,7 +63,21 @@ struct Replica {
     sent: u64,
     acknowledged: u64,
     heard_at: Instant,
+    modules: u32,
     knows_field_deadlines: bool,
+}
+
+/// For each set of modules that writes have needed: the stream offset after the last such write.
+#[derive(Debug, Default)]
+struct ModuleEnds(BTreeMap<u32, u64>);
+
+impl ModuleEnds {
+    /// Whether a replica with these modules can apply the stream from `offset` on.
+    fn suffice(&self, modules: u32, offset: u64) -> bool {
+        self.0
+            .iter()
+            .all(|(needed, end)| needed & !modules == 0 || *end <= offset)
+    }
 }
 
 /// A connected replica, as `INFO replication` shows it.
@@ -142,6 +112,7 @@ pub struct Feed {
     writes_end: u64,
     /// The stream offset after the last write that changed a hash field's deadline.
     field_deadlines_end: u64,
+    module_ends: ModuleEnds,
     /// For each store: its batches of commands that still wait for the matching batches of other stores.
     segments: Vec<VecDeque<Segment>>,
     /// For each transaction that is still being assembled: the pub/sub messages to send after it.
@@ -161,6 +132,7 @@ impl Feed {
             end: 0,
             writes_end: 0,
             field_deadlines_end: 0,
+            module_ends: ModuleEnds::default(),
             segments: (0..stores).map(|_| VecDeque::new()).collect(),
             cuts: VecDeque::new(),
             published: BytesMut::new(),
@@ -227,6 +199,9 @@ impl Feed {
         }
         self.append(bytes.into(), now);
         (self.writes_end, self.owes_question) = (self.end, true);
+        for segment in segments.iter().filter(|segment| segment.modules() != 0) {
+            self.module_ends.0.insert(segment.modules(), self.end);
+        }
         if segments.iter().any(Segment::has_field_deadlines) {
             self.field_deadlines_end = self.end;
         }
@@ -253,6 +228,8 @@ impl Feed {
         let knows = replica_hello.knows_field_deadlines == Some(true);
         let is_kept = |offset: &u64| (self.kept().start..=self.end).contains(offset);
         let offset = replica_hello.offset.filter(is_kept);
+        let offset =
+            offset.filter(|offset| self.module_ends.suffice(replica_hello.modules, *offset));
         let offset = offset.filter(|offset| knows || *offset >= self.field_deadlines_end)?;
         self.add(replica_hello, (State::Streaming, offset), knows, now);
         Some(format!("+CONTINUE {id}\r\n"))
@@ -289,6 +266,7 @@ impl Feed {
             sent: offset,
             acknowledged: offset,
             heard_at: now,
+            modules: replica_hello.modules,
             knows_field_deadlines,
         });
     }
@@ -366,6 +344,8 @@ impl Feed {
         if !replica.knows_field_deadlines && replica.sent < self.field_deadlines_end {
             // The replica would refuse the whole transaction, and go on without it.
             return Err("fields of hashes have got deadlines, which it may not know");
+        } else if !self.module_ends.suffice(replica.modules, replica.sent) {
+            return Err("a write needs a module, such as JSON or Bloom, which it may not have");
         } else if replica.state != State::Dumping && replica.heard_at + TIMEOUT <= now {
             return Err("it has been silent for a minute");
         } else if replica.state != State::Streaming || replica.sent == self.end {

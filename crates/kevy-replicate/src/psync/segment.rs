@@ -21,6 +21,7 @@ pub struct Segment {
     /// libraries. Every store has the same ones, in the same order.
     barriers: Vec<Range<usize>>,
     has_field_deadlines: bool,
+    modules: u32,
 }
 
 impl Segment {
@@ -94,6 +95,16 @@ impl Segment {
                 ..Self::default()
             },
         )
+    }
+
+    /// Records that a replica needs these modules, a bit for each, to apply the commands.
+    #[doc(hidden)]
+    pub fn need_modules(&mut self, modules: u32) {
+        self.modules |= modules;
+    }
+
+    pub(super) fn modules(&self) -> u32 {
+        self.modules
     }
 
     pub(super) fn has_field_deadlines(&self) -> bool {

@@ -1,6 +1,6 @@
 //! `COMMAND` and its subcommands, which report the command metadata.
 
-use super::command_tags::{Uses, categories, uses, uses_of};
+use super::command_tags::{Uses, categories, flag_names, module_of, uses, uses_of};
 use super::{
     ALWAYS, Answered, HELP, NodeSpec, Outcome, ROW, command_arguments, command_tips, help, is, text,
 };
@@ -190,14 +190,7 @@ fn describe(shard: &Shard, named: &Named, reply: &mut Encoder<'_>) {
     reply.array(10);
     reply.bulk(named.full_name.as_bytes());
     reply.integer(i64::from(columns.arity));
-    let mut flags: Vec<&str> = columns.flags.names().collect();
-    if columns.flags.contains(Flags::MOVABLEKEYS)
-        || matches!(columns.keys, Keys::None | Keys::Range { .. })
-    {
-        // `movablekeys` is either listed already or does not apply.
-    } else {
-        flags.push("movablekeys");
-    }
+    let flags = flag_names(columns.group, columns.flags, columns.keys);
     reply.set(flags.len());
     flags.iter().for_each(|flag| reply.simple(flag));
     let (first, last, step) = columns.keys.legacy_range();
@@ -346,12 +339,13 @@ fn docs(
 
 fn document(shard: &Shard, named: &Named, reply: &mut Encoder<'_>) {
     let columns = Columns::of(named.handler);
-    let texts = [
+    let mut texts = vec![
         ("summary", columns.summary),
         ("since", columns.since),
         ("group", columns.group),
         ("complexity", columns.complexity),
     ];
+    texts.extend(module_of(columns.group).map(|name| ("module", name)));
     let container = !named.subcommands.is_empty();
     reply.bulk(named.full_name.as_bytes());
     let arguments = command_arguments::of(named);
@@ -384,7 +378,9 @@ fn list(
     let shard = &*shard;
     let filter: Box<dyn Fn(&Named) -> bool> = match args.len() {
         2 => Box::new(|_| true),
-        5 if is(args.at(2), "filterby") && is(args.at(3), "module") => Box::new(|_| false),
+        5 if is(args.at(2), "filterby") && is(args.at(3), "module") => Box::new(|named| {
+            module_of(Columns::of(named.handler).group).is_some_and(|name| is(args.at(4), name))
+        }),
         5 if is(args.at(2), "filterby") && is(args.at(3), "aclcat") => {
             let category = format!("@{}", text(args.at(4)).to_ascii_lowercase());
             Box::new(move |named| categories_of(shard, named).contains(&category))

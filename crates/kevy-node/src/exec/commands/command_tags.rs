@@ -5,7 +5,8 @@
 )]
 
 use super::is;
-use kevy_proto::command::{Flags, Kind};
+use kevy_engine::types::TYPES;
+use kevy_proto::command::{Flags, Keys, Kind};
 use kevy_proto::resp::Args;
 
 /// Flags of one key, by their names.
@@ -64,6 +65,27 @@ pub(super) fn uses_of(flags: Flags, args: Args<'_>) -> [Uses; 2] {
     }
 }
 
+/// The name of the Redis module that has the commands of `group`, if any.
+pub(super) fn module_of(group: &str) -> Option<&'static str> {
+    TYPES
+        .iter()
+        .find(|known| known.group() == group)
+        .map(|known| known.module_name())
+}
+
+/// The flags that `COMMAND INFO` shows, in Redis's order.
+pub(super) fn flag_names(group: &str, flags: Flags, keys: Keys) -> Vec<&'static str> {
+    let mut names: Vec<&str> = flags.names().collect();
+    if module_of(group).is_some() {
+        let at = names.partition_point(|name| ["write", "readonly", "denyoom"].contains(name));
+        names.insert(at, "module");
+    }
+    if !flags.contains(Flags::MOVABLEKEYS) && !matches!(keys, Keys::None | Keys::Range { .. }) {
+        names.push("movablekeys");
+    }
+    names
+}
+
 /// The ACL categories of a command, each with its `@`. `top` holds the parent command's flags for a subcommand, and otherwise its own.
 pub(super) fn categories(group: &str, flags: Flags, top: Flags, is_container: bool) -> Vec<String> {
     let has = |flag| !is_container && flags.contains(flag);
@@ -92,7 +114,10 @@ pub(super) fn categories(group: &str, flags: Flags, top: Flags, is_container: bo
         (!has(Flags::FAST), "slow"),
     ];
     let applies = |name: &&str| of_group.contains(name) || of_flags.contains(&(true, name));
-    let names = CATEGORIES.split(' ').filter(applies);
+    let names = CATEGORIES
+        .split(' ')
+        .chain(TYPES.iter().map(|known| known.group()))
+        .filter(applies);
     names.map(|name| format!("@{name}")).collect()
 }
 

@@ -186,7 +186,7 @@ fn introduce(shard: &Shard, session: &Session, reply: &mut BytesMut) {
         b"master"
     });
     reply.bulk(b"modules");
-    reply.array(0);
+    super::server::list_modules(&mut reply);
 }
 
 fn quit(_: &mut Shard, session: &mut Session, _: Args<'_>, reply: &mut BytesMut) -> Answered {

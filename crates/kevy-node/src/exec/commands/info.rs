@@ -316,7 +316,14 @@ fn clients(shard: &Shard, total: &Total) -> String {
 }
 
 fn modules(_: &Shard, _: &Total) -> String {
-    section("Modules", &[])
+    let lines = kevy_engine::types::TYPES.iter().map(|known| {
+        let (name, version) = (known.module_name(), known.module_version());
+        (
+            "module",
+            format!("name={name},ver={version},api=1,filters=0,usedby=[],using=[],options=[]"),
+        )
+    });
+    section("Modules", &lines.collect::<Vec<_>>())
 }
 
 fn cluster(shard: &Shard, _: &Total) -> String {

@@ -6,6 +6,7 @@ use crate::exec::control::{ControlRequest, DirectoryRequest};
 use crate::exec::scripting::subcommands::busy_error;
 use crate::shard::Shard;
 use bytes::BytesMut;
+use kevy_engine::types::TYPES;
 use kevy_proto::REDIS_VERSION;
 use kevy_proto::command::{Flags, Kind, Tip};
 use kevy_proto::resp::{Args, Encoder, ErrorReply};
@@ -18,7 +19,7 @@ const SERVER: NodeSpec = NodeSpec {
 const MODULE_HELP: &[&str] = &[
     "MODULE <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
     "LIST",
-    "    Returns an empty list: kevy loads no modules.",
+    "    Lists the modules of Redis whose types are built in.",
     "HELP",
     "    Lists the subcommands.",
 ];
@@ -78,9 +79,12 @@ pub(super) const COMMANDS: &[NodeSpec] = &[
                 arity: 2,
                 flags: Flags::ADMIN.with(Flags::NOSCRIPT),
                 since: "4.0.0",
-                summary: "Returns an empty list.",
+                summary: "Lists the modules of Redis whose types are built in.",
                 tips: &[Tip::RandomOrder],
-                run: |_, session, _, reply| help(session, reply, &[]),
+                run: |_, session, _, reply| {
+                    list_modules(&mut Encoder::new(reply, session.client.version));
+                    Ok(Outcome::Replied)
+                },
                 ..SERVER
             },
             NodeSpec {
@@ -225,3 +229,19 @@ const ACL_HELP: &[&str] = &[
     "HELP",
     "    Lists the subcommands.",
 ];
+
+/// Replies with the modules whose types are built in, for `MODULE LIST` and `HELLO`.
+pub(super) fn list_modules(reply: &mut Encoder<'_>) {
+    reply.array(TYPES.len());
+    for known in TYPES {
+        reply.map(4);
+        reply.bulk(b"name");
+        reply.bulk(known.module_name().as_bytes());
+        reply.bulk(b"ver");
+        reply.integer(known.module_version());
+        reply.bulk(b"path");
+        reply.bulk(b"");
+        reply.bulk(b"args");
+        reply.array(0);
+    }
+}

@@ -12,10 +12,9 @@ use crate::shard::Shard;
 use crate::store::Dependencies;
 use bytes::BytesMut;
 use kevy_engine::commands::copy_database;
-use kevy_engine::keyspace::{Expiry, ExpiryMode};
+use kevy_engine::keyspace::ExpiryMode;
 use kevy_engine::number::integer;
-use kevy_engine::rdb::Decoded;
-use kevy_engine::rdb::file::{FileReader, Item, KeyItem, Step};
+use kevy_engine::rdb::file::{FileReader, Item, KeyStep, LoadedKey, Step};
 use kevy_engine::redis_aof::newer;
 use kevy_engine::{Effects, Keyspace};
 use kevy_proto::command::Kind;
@@ -155,14 +154,16 @@ impl Shard {
         } = &mut *snapshot;
         reader.push(chunk.unwrap_or_default());
         loop {
-            match reader.next().map_err(unreadable)? {
-                Step::Item(Item::Database(number)) => *database = self.database_of(number)?,
-                Step::Item(Item::Key(key)) => {
+            match reader.next_of_any_type().map_err(unreadable)? {
+                KeyStep::Key(key) => {
                     self.put_key(*database, key);
                     *keys += 1;
                 }
-                Step::Item(item) => self.take_item(item)?,
-                Step::NeedsMore | Step::Ended => break,
+                KeyStep::Other(Step::Item(Item::Database(number))) => {
+                    *database = self.database_of(number)?
+                }
+                KeyStep::Other(Step::Item(item)) => self.take_item(item)?,
+                KeyStep::Other(Step::NeedsMore | Step::Ended) => break,
             }
         }
         let is_whole = chunk.is_none();
@@ -198,6 +199,9 @@ impl Shard {
                 let load = RequestBuffer::from_slices([&b"FUNCTION"[..], b"LOAD", &code]);
                 self.apply_requests(&[load])?;
             }
+            Item::Unsupported(found) => {
+                return Err(unsupported(&found.key, &found.kind.to_string()));
+            }
             Item::Version(_)
             | Item::Aux { .. }
             | Item::Database(_)
@@ -206,7 +210,6 @@ impl Shard {
             | Item::ModuleAux(_)
             | Item::Key(_)
             | Item::EmptyKey(_)
-            | Item::Unsupported(_)
             | Item::End { .. } => {}
         }
         Ok(())
@@ -220,19 +223,14 @@ impl Shard {
         self.database_of(integer(word).map_err(|error| error.to_string())? as u64)
     }
 
-    fn put_key(&mut self, database: u32, item: KeyItem<'_>) {
+    fn put_key(&mut self, database: u32, item: LoadedKey<'_>) {
         let id = self.env.map().owner_of_key(&item.key);
         let (store, effects) = self.stores.with_effects(id);
         effects.set_database(database);
         effects.want(true);
         let keyspace = store.database(database);
         let mut access = keyspace.lookup_for_write(&item.key, self.env.now(), effects);
-        match item.value {
-            Decoded::String(text) => {
-                access.set_string(&text, item.deadline.map_or(Expiry::Never, Expiry::At));
-            }
-            Decoded::Collection(value) => access.set_value(value, item.deadline),
-        }
+        access.set_loaded(item.value, item.deadline);
         access.set_access(item.idle_seconds, item.frequency);
         if let Some(entry) = keyspace.held(&item.key) {
             entry.emit_effects(effects);

@@ -160,3 +160,18 @@ fn consecutive_plain_set_commands_are_merged_into_one_mset() {
         "MULTI SELECT 0 MSET a 1 b 2 SET c 3 KEEPTTL SET d 4 SELECT 1 MSET e 5 f 6 SELECT 1 FLUSHDB SELECT 1 SET g 7 EXEC"
     );
 }
+
+#[test]
+fn commands_of_modules_go_only_to_replicas_known_to_have_them() {
+    let (mut feed, mut write) = (feed(), segment("0 BF.ADD f x"));
+    write.need_modules(0b10);
+    feed.begin_cut();
+    feed.add_segment(0, write, NOW).unwrap();
+    feed.add_segment(1, Segment::default(), NOW).unwrap();
+    assert!(feed.poll_transmit(1, 100, NOW).is_err());
+    for (modules, continues) in [(0b01, false), (0b11, true)] {
+        let hello = replica_hello(2, &feed.id(false), 0).with_modules(modules);
+        assert_eq!(feed.continue_for(&hello, NOW).is_some(), continues);
+    }
+    assert_eq!(words(&mut feed, 2), "MULTI SELECT 0 BF.ADD f x EXEC");
+}

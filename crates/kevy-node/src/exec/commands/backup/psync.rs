@@ -6,6 +6,7 @@ use crate::durability::DumpOptions;
 use crate::exec::commands::{Answered, Outcome, integer};
 use crate::shard::Shard;
 use bytes::BytesMut;
+use kevy_engine::types::TYPES;
 use kevy_proto::resp::{Args, ErrorReply};
 use kevy_replicate::psync::ReplicaHello;
 
@@ -35,9 +36,10 @@ pub(super) fn psync(
     }
     let replica_hello =
         ReplicaHello::new(session.id.0, session.replica_address(), args.at(1), next)
-            .knowing_field_deadlines(session.sync.knows_field_deadlines);
+            .knowing_field_deadlines(session.sync.knows_field_deadlines)
+            .with_modules(session.sync.modules.unwrap_or(0));
     if !shard.continue_for(session, &replica_hello) {
-        let begun = shard.begin_full_sync_for(session, &replica_hello);
+        let begun = shard.begin_full_sync_for(session, replica_hello);
         begun.map_err(|error| shard.refuse_replica(session, &error))?;
     }
     Ok(Outcome::Later)
@@ -119,7 +121,8 @@ impl Shard {
     ) -> Result<bool, ErrorReply> {
         let (failed, now) = (self.durability.failed_syncs(), self.env.now().monotonic);
         let address = session.replica_address();
-        let is_proven = replica_hello.knows_field_deadlines();
+        let is_proven =
+            replica_hello.knows_field_deadlines() || session.sync.knows_field_deadlines.is_some();
         match session
             .sync
             .version
@@ -139,12 +142,30 @@ impl Shard {
         }
     }
 
+    /// Returns the bits of the module types that have keys, or refuses a replica that is known to lack one.
+    fn needed_modules(&mut self, session: &Session) -> Result<u32, ErrorReply> {
+        let needed = self.env.all_shards().fold(0, |bits, id| {
+            bits | self.stores.get(id).keyspace.module_types()
+        });
+        let lacking = session.sync.modules.map_or(0, |modules| needed & !modules);
+        let Some(lacking) = TYPES.iter().find(|known| known.bit() & lacking != 0) else {
+            return Ok(needed);
+        };
+        let (name, module) = (lacking.name(), lacking.module_name());
+        let text = format!(
+            "ERR keys of the type {name} need the module {module}, which the Redis at this replica's address lacks. Load it there, or delete those keys"
+        );
+        Err(ErrorReply::Other(text.into()))
+    }
+
     fn begin_full_sync_for(
         &mut self,
         session: &mut Session,
-        replica_hello: &ReplicaHello,
+        replica_hello: ReplicaHello,
     ) -> Result<(), ErrorReply> {
         self.refusal_of_backup(false).map_or(Ok(()), Err)?;
+        // A replica gets the stream only after it has loaded the dump, which proves that it has the dump's modules.
+        let replica_hello = &replica_hello.with_modules(self.needed_modules(session)?);
         let has_deadlines = self
             .env
             .all_shards()

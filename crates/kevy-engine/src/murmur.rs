@@ -1,13 +1,12 @@
 //! `MurmurHash64A` (Austin Appleby, public domain, <https://github.com/aappleby/smhasher>), little endian on every machine.
 
-/// The seed that Redis uses.
-const SEED: u64 = 0xadc8_3b19;
-const MULTIPLIER: u64 = 0xc6a4_a793_5bd1_e995;
+pub(crate) const MULTIPLIER: u64 = 0xc6a4_a793_5bd1_e995;
 const SHIFT: u32 = 47;
 
 /// The hash of `bytes`.
-pub(super) fn murmur64a(bytes: &[u8]) -> u64 {
-    let mut hash = SEED ^ (bytes.len() as u64).wrapping_mul(MULTIPLIER);
+#[inline]
+pub(crate) fn murmur64a(bytes: &[u8], seed: u64) -> u64 {
+    let mut hash = seed ^ (bytes.len() as u64).wrapping_mul(MULTIPLIER);
     let (words, rest) = bytes.as_chunks::<8>();
     for word in words {
         let mut mixed = u64::from_le_bytes(*word).wrapping_mul(MULTIPLIER);

@@ -1,0 +1,373 @@
+//! The commands that create and change a filter.
+//!
+//! Only new items are logged. A creation is logged with all of its parameters, because a Redis
+//! replica may have other defaults.
+
+use super::filter::{Filter, Growth, Refusal};
+use super::layer::is_error_rate;
+use super::{NOT_FOUND, encoding};
+use crate::commands::columns::in_group;
+use crate::commands::is_option;
+use crate::keyspace::ExpiryMode;
+use crate::number::parse_i64;
+use crate::{CommandSpec, Context, Effects, EventClasses, double};
+use alloc::format;
+use alloc::vec::Vec;
+use kevy_proto::command::Flags;
+use kevy_proto::resp::{Args, ErrorReply};
+
+pub(super) const COMMANDS: &[CommandSpec] = &[
+    CommandSpec {
+        name: "bf.reserve",
+        arity: -4,
+        flags: WRITE.flags.with(Flags::FAST),
+        complexity: "O(1)",
+        summary: "Creates an empty Bloom filter.",
+        syntax: "@key %error-rate #capacity [EXPANSION=#expansion] [NONSCALING]",
+        run: reserve,
+        ..WRITE
+    },
+    CommandSpec {
+        name: "bf.add",
+        arity: 3,
+        complexity: "O(K) for K hashes in all layers",
+        summary: "Adds an item to a Bloom filter, which is created if needed.",
+        syntax: "@key item",
+        run: add,
+        ..WRITE
+    },
+    CommandSpec {
+        name: "bf.madd",
+        arity: -3,
+        complexity: "O(N * K) for N items, and K hashes in all layers",
+        summary: "Adds items to a Bloom filter, which is created if needed.",
+        syntax: "@key item+",
+        run: |cx, args| add_each(cx, args.at(1), args.skip(2), Some(DEFAULTS)),
+        ..WRITE
+    },
+    CommandSpec {
+        name: "bf.insert",
+        arity: -4,
+        complexity: "O(N * K) for N items, and K hashes in all layers",
+        summary: "Adds items to a Bloom filter, with options for its creation.",
+        syntax: "@key [CAPACITY=#capacity] [ERROR=%error] [EXPANSION=#expansion] [NOCREATE] [NONSCALING] ITEMS item+",
+        run: insert,
+        ..WRITE
+    },
+    CommandSpec {
+        name: "bf.loadchunk",
+        arity: 4,
+        complexity: "O(N) for N bytes of the chunk",
+        summary: "Restores one chunk of a Bloom filter from BF.SCANDUMP.",
+        syntax: "@key #iterator data",
+        run: load_chunk,
+        ..WRITE
+    },
+];
+
+const WRITE: CommandSpec = CommandSpec {
+    flags: Flags::WRITE.with(Flags::DENYOOM).with(Flags::AMPLIFIES),
+    since: "1.0.0",
+    ..in_group("bloom")
+};
+
+/// The parameters of a new filter.
+#[derive(Clone, Copy)]
+struct Parameters {
+    capacity: u64,
+    error_rate: f64,
+    growth: Growth,
+}
+
+const DEFAULTS: Parameters = Parameters {
+    capacity: 100,
+    error_rate: 0.01,
+    growth: Growth {
+        is_scaling: true,
+        expansion: 2,
+    },
+};
+
+impl Parameters {
+    fn create(self) -> Result<Filter, ErrorReply> {
+        Filter::new(self.capacity, self.error_rate, self.growth).map_err(|refusal| match refusal {
+            Refusal::TooLarge => error_of(refusal),
+            Refusal::NotScaling | Refusal::NoPrecision => {
+                ErrorReply::text("ERR could not create filter")
+            }
+        })
+    }
+
+    /// Sets the expansion, or returns `None` if it is out of range. 0 turns scaling off.
+    fn set_expansion(&mut self, expansion: i64) -> Option<()> {
+        match u32::try_from(expansion).ok()? {
+            0 => self.growth.is_scaling = false,
+            factor => self.growth.expansion = factor,
+        }
+        Some(())
+    }
+
+    /// Logs the creation of a filter with its first items, if any.
+    fn emit(self, key: &[u8], items: &[&[u8]], effects: &mut Effects) {
+        let Self {
+            capacity,
+            error_rate,
+            growth: Growth {
+                is_scaling,
+                expansion,
+            },
+        } = self;
+        let (name, options): (&[u8], _) = match (items, is_scaling) {
+            ([], true) => (
+                b"BF.RESERVE",
+                format!("{error_rate:?} {capacity} EXPANSION {expansion}"),
+            ),
+            ([], false) => (
+                b"BF.RESERVE",
+                format!("{error_rate:?} {capacity} NONSCALING"),
+            ),
+            _ => {
+                let last = if is_scaling {
+                    "ITEMS"
+                } else {
+                    "NONSCALING ITEMS"
+                };
+                (
+                    b"BF.INSERT",
+                    format!(
+                        "CAPACITY {capacity} ERROR {error_rate:?} EXPANSION {expansion} {last}"
+                    ),
+                )
+            }
+        };
+        let options = options.split(' ').map(str::as_bytes);
+        effects.emit_with_tail(&[name, key], options.chain(items.iter().copied()));
+    }
+}
+
+fn error_of(refusal: Refusal) -> ErrorReply {
+    ErrorReply::text(match refusal {
+        Refusal::NotScaling => "ERR non scaling filter is full",
+        Refusal::NoPrecision => "ERR problem inserting into filter",
+        Refusal::TooLarge => "ERR the filter would exceed the limit of 4 GiB",
+    })
+}
+
+fn reserve(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
+    let (key, parameters) = (args.at(1), parameters_of_reserve(args)?);
+    let mut access = cx.keyspace.lookup_for_write(key, cx.now, cx.effects);
+    if access.module_value::<Filter>()?.is_some() {
+        return Err(ErrorReply::text("ERR item exists"));
+    }
+    access.set_module_value(parameters.create()?);
+    access.note_event(EventClasses::MODULE, "bf.reserve");
+    parameters.emit(key, &[], cx.effects);
+    cx.reply.ok();
+    Ok(())
+}
+
+fn parameters_of_reserve(args: Args<'_>) -> Result<Parameters, ErrorReply> {
+    let error = ErrorReply::text;
+    if args.len() > 7 {
+        return Err(ErrorReply::WrongArity("bf.reserve".into()));
+    }
+    let error_rate = double::parse(args.at(2)).ok_or(error("ERR bad error rate"))?;
+    if !is_error_rate(error_rate) {
+        return Err(error("ERR (0 < error rate range < 1)"));
+    }
+    let capacity = parse_i64(args.at(3)).ok_or(error("ERR bad capacity"))?;
+    if capacity < 1 {
+        return Err(error("ERR (capacity should be larger than 0)"));
+    }
+    let mut parameters = Parameters {
+        capacity: capacity as u64,
+        error_rate,
+        ..DEFAULTS
+    };
+    // Redis ignores other words, and passes them on to its replicas and its append-only file.
+    let position = |option| (4..args.len()).find(|at| is_option(args, *at, option));
+    parameters.growth.is_scaling = position("nonscaling").is_none();
+    if let Some(at) = position("expansion") {
+        let expansion = args.get(at + 1).ok_or(error("ERR no expansion"))?;
+        if !parameters.growth.is_scaling {
+            return Err(error("Nonscaling filters cannot expand"));
+        }
+        let expansion = parse_i64(expansion).ok_or(error("ERR bad expansion"))?;
+        parameters
+            .set_expansion(expansion)
+            .ok_or(error(if expansion < 0 {
+                "ERR expansion should be greater or equal to 1"
+            } else {
+                "ERR bad expansion"
+            }))?;
+    }
+    Ok(parameters)
+}
+
+fn insert(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
+    let error = ErrorReply::text;
+    let (mut parameters, mut may_create, mut expansion) =
+        (DEFAULTS, true, DEFAULTS.growth.expansion.into());
+    let mut at = 1;
+    let mut next = || {
+        at += 1;
+        args.get(at)
+            .ok_or_else(|| ErrorReply::WrongArity("bf.insert".into()))
+    };
+    loop {
+        let word = next()?;
+        // Redis accepts abbreviated options.
+        let is = |option: &str| {
+            !word.is_empty()
+                && option
+                    .as_bytes()
+                    .get(..word.len())
+                    .is_some_and(|start| start.eq_ignore_ascii_case(word))
+        };
+        if is("items") {
+            next()?;
+            break;
+        } else if is("capacity") {
+            parameters.capacity = parse_i64(next()?).ok_or(error("Bad capacity"))?.max(0) as u64;
+        } else if is("expansion") {
+            expansion = parse_i64(next()?).ok_or(error("Bad expansion"))?;
+        } else if is("error") {
+            parameters.error_rate = double::parse(next()?).ok_or(error("Bad error rate"))?;
+        } else if is("nonscaling") {
+            parameters.growth.is_scaling = false;
+        } else if is("nocreate") {
+            may_create = false;
+        } else {
+            return Err(error("Unknown argument received"));
+        }
+    }
+    if parameters.set_expansion(expansion).is_none()
+        || parameters.capacity == 0
+        || !is_error_rate(parameters.error_rate)
+    {
+        return Err(error("Bad argument received"));
+    }
+    add_each(
+        cx,
+        args.at(1),
+        args.skip(at),
+        may_create.then_some(parameters),
+    )
+}
+
+fn add(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
+    let mut outcome = Ok(false);
+    add_items(cx, (args.at(1), args.skip(2)), Some(DEFAULTS), |added| {
+        outcome = added
+    })?;
+    // Redis also propagates a `BF.ADD` that it has refused, so its replay must not fail.
+    if outcome.is_err() && is_replayed(cx) {
+        outcome = Ok(false);
+    }
+    cx.reply.boolean(outcome.map_err(error_of)?);
+    Ok(())
+}
+
+fn add_each(
+    cx: &mut Context<'_>,
+    key: &[u8],
+    items: Args<'_>,
+    creation: Option<Parameters>,
+) -> Result<(), ErrorReply> {
+    let mut outcomes = Vec::with_capacity(items.len());
+    add_items(cx, (key, items), creation, |added| outcomes.push(added))?;
+    cx.reply.array(outcomes.len());
+    for outcome in outcomes {
+        match outcome {
+            Ok(is_new) => cx.reply.boolean(is_new),
+            Err(refusal) => cx.reply.error(&error_of(refusal)),
+        }
+    }
+    Ok(())
+}
+
+/// Adds items until a filter that does not scale is full, and reports the outcome for each.
+fn add_items(
+    cx: &mut Context<'_>,
+    (key, items): (&[u8], Args<'_>),
+    creation: Option<Parameters>,
+    mut report: impl FnMut(Result<bool, Refusal>),
+) -> Result<(), ErrorReply> {
+    let mut access = cx.keyspace.lookup_for_write(key, cx.now, cx.effects);
+    let creation = creation.filter(|_| !access.exists());
+    if let Some(parameters) = creation {
+        access.set_module_value(parameters.create()?);
+    }
+    let (mut new, mut is_too_large) = (Vec::new(), false);
+    let add = |filter: &mut Filter| {
+        for item in items.iter() {
+            let added = filter.add(item);
+            report(added);
+            match added {
+                Ok(true) => new.push(item),
+                Ok(false) | Err(Refusal::NoPrecision) => {}
+                Err(Refusal::TooLarge) => is_too_large = true,
+                Err(Refusal::NotScaling) => break,
+            }
+        }
+    };
+    access.edit_module_value(add)?.ok_or(NOT_FOUND)?;
+    match (creation, &new[..]) {
+        (Some(parameters), _) => parameters.emit(key, &new, cx.effects),
+        (None, []) => {}
+        (None, [item]) => cx.effects.emit(&[b"BF.ADD", key, item]),
+        (None, _) => cx
+            .effects
+            .emit_with_tail(&[b"BF.MADD", key], new.iter().copied()),
+    }
+    if !new.is_empty() {
+        access.note_event(EventClasses::MODULE, "bf.add");
+    }
+    // A Redis has no such limit and has added the item, so a copy of it must not go on without.
+    if is_too_large && is_replayed(cx) {
+        return Err(error_of(Refusal::TooLarge));
+    }
+    Ok(())
+}
+
+fn is_replayed(cx: &Context<'_>) -> bool {
+    cx.keyspace.expiry_mode() == ExpiryMode::Ignore
+}
+
+fn load_chunk(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
+    let (key, chunk) = (args.at(1), args.at(3));
+    let iterator =
+        parse_i64(args.at(2)).ok_or(ErrorReply::text("ERR Second argument must be numeric"))?;
+    let mut access = cx.keyspace.lookup_for_write(key, cx.now, cx.effects);
+    match access.edit_module_value(|filter| write_chunk(filter, iterator, chunk))? {
+        Some(written) => written?,
+        None if iterator == 1 => {
+            access.set_module_value(encoding::read_header(chunk).ok_or(BAD_DATA)?)
+        }
+        None => return Err(NOT_FOUND),
+    }
+    access.note_event(EventClasses::MODULE, "bf.loadchunk");
+    cx.effects.emit(&[b"BF.LOADCHUNK", key, args.at(2), chunk]);
+    cx.reply.ok();
+    Ok(())
+}
+
+const BAD_DATA: ErrorReply = ErrorReply::text("ERR received bad data");
+
+fn write_chunk(filter: &mut Filter, iterator: i64, chunk: &[u8]) -> Result<(), ErrorReply> {
+    if iterator < chunk.len().max(1) as i64 {
+        return Err(BAD_DATA);
+    }
+    let offset = (iterator as usize - chunk.len()).checked_sub(1);
+    let (index, start) = offset
+        .and_then(|offset| filter.locate(offset))
+        .ok_or(ErrorReply::text("ERR invalid offset - no link found"))?;
+    let bits = filter.layers_mut()[index].bits_mut();
+    if start + chunk.len() > bits.len_bytes() {
+        return Err(ErrorReply::text(
+            "ERR invalid chunk - Too big for current filter",
+        ));
+    }
+    bits.write(start, chunk);
+    Ok(())
+}

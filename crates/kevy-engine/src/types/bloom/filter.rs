@@ -1,0 +1,188 @@
+//! A scalable Bloom filter (Almeida and others, 2007): when a layer is full, a larger one is added.
+//!
+//! Each layer has half the error rate of the one before, starting at half the requested rate. So
+//! their sum stays below the requested rate.
+
+use super::layer::{ItemHash, Layer, MOST_HASHES, Shape};
+use crate::heap::allocated_for;
+use crate::mover::Mover;
+use alloc::boxed::Box;
+use alloc::vec::Vec;
+
+/// The most bytes of all layers together: about three billion items at an error rate of 1 %.
+pub(super) const MOST_BYTES: u64 = 4 << 30;
+/// Each layer needs one more hash than the one before.
+pub(super) const MOST_LAYERS: usize = MOST_HASHES as usize;
+
+/// What happens when the last layer is full.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Growth {
+    pub(super) is_scaling: bool,
+    /// The factor between the capacities of two layers. Redis also stores it if it is unused.
+    pub(super) expansion: u32,
+}
+
+/// Why a layer cannot be added.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Refusal {
+    NotScaling,
+    /// Halving the error rate has reached zero.
+    NoPrecision,
+    /// The filter would exceed [`MOST_BYTES`].
+    TooLarge,
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct Filter {
+    /// Invariant: not empty. Only the last layer takes new items.
+    layers: Box<[Layer]>,
+    growth: Growth,
+}
+
+impl Filter {
+    pub(super) fn new(capacity: u64, error_rate: f64, growth: Growth) -> Result<Self, Refusal> {
+        let mut filter = Self {
+            layers: Box::default(),
+            growth,
+        };
+        filter.push_layer(
+            capacity,
+            if growth.is_scaling {
+                error_rate / 2.0
+            } else {
+                error_rate
+            },
+        )?;
+        Ok(filter)
+    }
+
+    /// A filter whose bits are about to be loaded, from the shape and the item count of each layer.
+    /// Returns `None` if they are invalid or exceed the limits.
+    pub(super) fn with_layers(layers: &[(Shape, u64)], growth: Growth) -> Option<Self> {
+        let bytes = layers
+            .iter()
+            .map(|(shape, _)| shape.bytes())
+            .fold(0, u64::saturating_add);
+        let is_valid = (1..=MOST_LAYERS).contains(&layers.len())
+            && bytes <= MOST_BYTES
+            && layers.iter().all(|(shape, _)| shape.is_valid())
+            && (growth.expansion > 0 || !growth.is_scaling);
+        let layers = layers
+            .iter()
+            .map(|(shape, items)| Layer::new(*shape, *items));
+        is_valid.then(|| Self {
+            layers: layers.collect(),
+            growth,
+        })
+    }
+
+    pub(super) fn contains(&self, item: &[u8]) -> bool {
+        self.contains_hash(ItemHash::of(item))
+    }
+
+    /// Adds an item, and returns whether it is new. Otherwise the filter does not change.
+    pub(super) fn add(&mut self, item: &[u8]) -> Result<bool, Refusal> {
+        let hash = ItemHash::of(item);
+        if self.contains_hash(hash) {
+            return Ok(false);
+        }
+        if self.last_layer().is_full() {
+            if !self.growth.is_scaling {
+                return Err(Refusal::NotScaling);
+            }
+            let shape = self.last_layer().shape();
+            let capacity = shape.capacity.saturating_mul(self.growth.expansion.into());
+            self.push_layer(capacity, shape.error_rate / 2.0)?;
+        }
+        self.last_layer().add(hash);
+        Ok(true)
+    }
+
+    pub(super) fn layers(&self) -> &[Layer] {
+        &self.layers
+    }
+
+    pub(super) fn layers_mut(&mut self) -> &mut [Layer] {
+        &mut self.layers
+    }
+
+    pub(super) fn growth(&self) -> Growth {
+        self.growth
+    }
+
+    pub(super) fn items(&self) -> u64 {
+        self.sum(Layer::items)
+    }
+
+    pub(super) fn capacity(&self) -> u64 {
+        self.sum(|layer| layer.shape().capacity)
+    }
+
+    /// The size of the bit arrays.
+    pub(super) fn bytes(&self) -> u64 {
+        self.sum(|layer| layer.shape().bytes())
+    }
+
+    /// Finds a byte of the concatenated bit arrays: the index of its layer, and its offset there.
+    pub(super) fn locate(&self, mut offset: usize) -> Option<(usize, usize)> {
+        for (index, layer) in self.layers.iter().enumerate() {
+            match offset.checked_sub(layer.bits().len_bytes()) {
+                Some(rest) => offset = rest,
+                None => return Some((index, offset)),
+            }
+        }
+        None
+    }
+
+    /// Appends up to `most_bytes` of the concatenated bit arrays from `offset` on, but stops at the
+    /// end of a layer. Returns how many bytes that is.
+    pub(super) fn read(&self, offset: usize, most_bytes: usize, out: &mut Vec<u8>) -> usize {
+        self.locate(offset).map_or(0, |(index, start)| {
+            let bits = self.layers[index].bits();
+            let length = most_bytes.min(bits.len_bytes() - start);
+            bits.read(start..start + length, out);
+            length
+        })
+    }
+
+    pub(super) fn heap_bytes(&self) -> usize {
+        allocated_for::<Layer>(self.layers.len())
+            + self.sum(|layer| layer.bits().heap_bytes() as u64) as usize
+    }
+
+    pub(super) fn relocate(&mut self, mover: &mut Mover<'_>) {
+        self.layers
+            .iter_mut()
+            .for_each(|layer| layer.bits_mut().relocate(mover));
+    }
+
+    /// The last layer holds the most items, so the search starts there.
+    fn contains_hash(&self, hash: ItemHash) -> bool {
+        self.layers.iter().rev().any(|layer| layer.contains(hash))
+    }
+
+    fn last_layer(&mut self) -> &mut Layer {
+        self.layers.last_mut().expect("a filter has a layer")
+    }
+
+    fn push_layer(&mut self, capacity: u64, error_rate: f64) -> Result<(), Refusal> {
+        let shape = Shape::new(capacity, error_rate);
+        if !shape.is_valid() || self.layers.len() == MOST_LAYERS {
+            return Err(Refusal::NoPrecision);
+        } else if self.bytes() + shape.bytes() > MOST_BYTES {
+            return Err(Refusal::TooLarge);
+        }
+        let older = core::mem::take(&mut self.layers).into_iter();
+        self.layers = older.chain([Layer::new(shape, 0)]).collect();
+        Ok(())
+    }
+
+    /// Sums over the layers, up to the largest integer of a reply. Loaded counts can be arbitrary.
+    fn sum(&self, number: impl Fn(&Layer) -> u64) -> u64 {
+        self.layers
+            .iter()
+            .map(number)
+            .fold(0, u64::saturating_add)
+            .min(i64::MAX as u64)
+    }
+}

@@ -1,0 +1,96 @@
+use super::bits::Bits;
+use super::encoding::{header, read_header};
+use super::filter::{Filter, Growth, Refusal};
+use alloc::vec::Vec;
+use alloc::{format, vec};
+use kevy_proto::rng::Rng;
+
+fn filter(capacity: u64, error_rate: f64, expansion: u32) -> Filter {
+    let growth = Growth {
+        is_scaling: expansion > 0,
+        expansion,
+    };
+    Filter::new(capacity, error_rate, growth).unwrap()
+}
+
+#[test]
+fn no_item_is_lost_and_false_positives_stay_within_the_requested_rate() {
+    const ITEMS: u64 = 30_000;
+    const QUERIES: u32 = 200_000;
+    for rate in [0.1, 0.01, 0.001] {
+        for (capacity, expansion) in [(ITEMS, 0), (ITEMS, 2), (2000, 2), (10_000, 1)] {
+            let mut filter = filter(capacity, rate, expansion);
+            let items = || (0..ITEMS).map(|number| format!("item:{number}"));
+            items().for_each(|item| _ = filter.add(item.as_bytes()).unwrap());
+            assert!(items().all(|item| filter.contains(item.as_bytes())));
+            let found = (0..QUERIES)
+                .filter(|other| filter.contains(&other.to_le_bytes()))
+                .count();
+            // A full filter is built to reach its rate, so allow for three standard errors of the sample.
+            let expected = rate * f64::from(QUERIES);
+            assert!(
+                found as f64 <= expected + 3.0 * libm::sqrt(expected),
+                "{found} at {rate}, {capacity}, {expansion}"
+            );
+        }
+    }
+}
+
+#[test]
+fn a_filter_that_cannot_grow_stays_unchanged() {
+    for (rate, expansion, refusal) in [
+        (0.001, 0, Refusal::NotScaling),
+        (0.001, u32::MAX, Refusal::TooLarge),
+        (1e-323, 2, Refusal::NoPrecision),
+    ] {
+        let mut filter = filter(1, rate, expansion);
+        assert_eq!(filter.add(b"a"), Ok(true));
+        let before = header(&filter);
+        assert_eq!(
+            (filter.add(b"b"), filter.add(b"a")),
+            (Err(refusal), Ok(false))
+        );
+        assert_eq!((header(&filter), filter.contains(b"b")), (before, false));
+    }
+}
+
+#[test]
+fn a_damaged_header_is_refused_or_gives_a_working_filter() {
+    let mut original = filter(1, 0.01, 2);
+    (0..3).for_each(|item| _ = original.add(&[item]));
+    let whole = header(&original);
+    assert!((0..whole.len()).all(|length| read_header(&whole[..length]).is_none()));
+    for bit in 0..whole.len() * 8 {
+        let mut damaged = whole.clone();
+        damaged[bit / 8] ^= 1 << (bit % 8);
+        if let Some(mut filter) = read_header(&damaged) {
+            assert_eq!(header(&filter), damaged);
+            assert_eq!(filter.add(b"new").is_ok(), filter.contains(b"new"));
+            assert!(read_header(&header(&filter)).is_some());
+        }
+    }
+}
+
+#[test]
+fn paged_bits_agree_with_a_plain_array_and_copies_do_not_change() {
+    let mut rng = Rng::from_seed(1);
+    for length in [1, 16_367, 16_368, 16_369, 2 * 16_368, 70_000] {
+        let (mut bits, mut plain) = (Bits::new(length), vec![0_u8; length]);
+        for _ in 0..50 {
+            let before = (bits.clone(), plain.clone());
+            let start = rng.below(length as u64) as usize;
+            let end = start + rng.below((length - start + 1) as u64) as usize;
+            plain[start..end].fill(rng.next_u64() as u8);
+            bits.write(start, &plain[start..end]);
+            let bit = rng.below(8 * length as u64);
+            bits.set(bit);
+            plain[bit as usize / 8] |= 1 << (bit % 8);
+            for (bits, plain) in [(&bits, &plain), (&before.0, &before.1)] {
+                let mut read = Vec::new();
+                bits.read(0..end, &mut read);
+                bits.read(end..bits.len_bytes(), &mut read);
+                assert!(read == *plain);
+            }
+        }
+    }
+}

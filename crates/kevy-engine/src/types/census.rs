@@ -1,0 +1,40 @@
+//! Counts the keys of each module type, so that a server can tell at once which modules a Redis
+//! replica needs.
+
+use super::{Stored, TYPES};
+use crate::keyspace::Entry;
+use alloc::vec::Vec;
+
+/// One database's key counts, in the order of [`TYPES`]. Empty until it has had such a key.
+#[derive(Debug, Default)]
+pub(crate) struct Census(Vec<usize>);
+
+impl Census {
+    #[inline]
+    pub(crate) fn add(&mut self, entry: &Entry) {
+        if let Some(stored) = entry.module() {
+            *self.count_of(stored) += 1;
+        }
+    }
+
+    #[inline]
+    pub(crate) fn remove(&mut self, entry: &Entry) {
+        if !self.0.is_empty()
+            && let Some(stored) = entry.module()
+        {
+            *self.count_of(stored) -= 1;
+        }
+    }
+
+    /// The [bits](super::ModuleType::bit) of the types that have keys.
+    pub(crate) fn types(&self) -> u32 {
+        let present = TYPES.iter().zip(&self.0).filter(|(_, count)| **count > 0);
+        present.fold(0, |bits, (known, _)| bits | known.bit())
+    }
+
+    #[inline(never)]
+    fn count_of(&mut self, stored: &Stored) -> &mut usize {
+        self.0.resize(TYPES.len(), 0);
+        &mut self.0[stored.value().module_type().index()]
+    }
+}
