@@ -4,6 +4,8 @@
 mod derived_effects;
 mod digest;
 mod hash_model;
+#[cfg(feature = "json")]
+mod json_model;
 mod keyspace_model;
 mod keyspace_snapshot;
 mod large_values;

@@ -30,9 +30,17 @@ const LAYERS: &[Layer] = &[
         no_std: true,
     },
     Layer {
+        package: "kevy-json",
+        directory: "crates/kevy-json",
+        may_import: &["kevy-proto"],
+        runtime: &[],
+        pure: true,
+        no_std: true,
+    },
+    Layer {
         package: "kevy-engine",
         directory: "crates/kevy-engine",
-        may_import: &["kevy-proto"],
+        may_import: &["kevy-proto", "kevy-json"],
         runtime: &[],
         pure: true,
         no_std: true,
@@ -206,6 +214,7 @@ const LAYERS: &[Layer] = &[
         package: "kevy-fuzz",
         directory: "fuzz",
         may_import: &[
+            "kevy-json",
             "kevy-config",
             "kevy-log",
             "kevy-lua",

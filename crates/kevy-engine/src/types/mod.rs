@@ -10,6 +10,8 @@
 #[cfg(feature = "bloom")]
 mod bloom;
 mod census;
+#[cfg(feature = "json")]
+mod json;
 mod stored;
 
 pub(crate) use census::Census;
@@ -29,6 +31,8 @@ use core::panic::{RefUnwindSafe, UnwindSafe};
 pub static TYPES: &[&ModuleType] = &[
     #[cfg(feature = "bloom")]
     &bloom::TYPE,
+    #[cfg(feature = "json")]
+    &json::TYPE,
 ];
 
 /// What kevy knows of a type apart from its values.

@@ -1,0 +1,144 @@
+//! JSON documents: the `JSON.*` commands, on the documents and paths of `kevy-json`.
+//!
+//! With a JSONPath a command replies with a list, which has a null for each match of the wrong
+//! type. With a legacy path it replies with one result or an error. The error texts are those of
+//! Redis's module, although many lack a code.
+
+mod arrays;
+mod encoding;
+mod get;
+mod inspect;
+mod scalars;
+mod set;
+mod writer;
+
+use super::ModuleType;
+use crate::commands::columns::in_group;
+use crate::keyspace::{Entry, ExpiryMode};
+use crate::{CommandSpec, Context};
+use alloc::format;
+use alloc::string::ToString;
+use kevy_json::{Document, Parsed, Path, Strictness};
+use kevy_proto::command::Flags;
+use kevy_proto::resp::{Args, Encoder, ErrorReply};
+
+pub(super) static TYPE: ModuleType = ModuleType {
+    name: "ReJSON-RL",
+    encoding_version: 3,
+    module: ("ReJSON", 20803),
+    group: "json",
+    prefix: "JSON",
+    commands: &[
+        get::COMMANDS,
+        set::COMMANDS,
+        inspect::COMMANDS,
+        scalars::COMMANDS,
+        arrays::COMMANDS,
+    ],
+    labels: &[
+        "json.arrappend",
+        "json.arrinsert",
+        "json.arrpop",
+        "json.arrtrim",
+        "json.clear",
+        "json.del",
+        "json.merge",
+        "json.mset",
+        "json.numincrby",
+        "json.nummultby",
+        "json.numpowby",
+        "json.set",
+        "json.strappend",
+        "json.toggle",
+    ],
+    decode: encoding::decode,
+};
+
+/// The default rows of commands that read, change and enlarge a document.
+const READS: CommandSpec = CommandSpec {
+    arity: -2,
+    flags: Flags::READONLY,
+    since: "1.0.0",
+    complexity: "O(N) for N values that the path visits",
+    syntax: "@key [path]",
+    ..in_group("json")
+};
+const CHANGES: CommandSpec = CommandSpec {
+    flags: Flags::WRITE,
+    ..READS
+};
+const ENLARGES: CommandSpec = CommandSpec {
+    arity: -4,
+    // A path with many matches stores many copies of the value.
+    flags: Flags::WRITE.with(Flags::DENYOOM).with(Flags::AMPLIFIES),
+    complexity: "O(N + M) for N values that the path visits and M bytes written",
+    ..READS
+};
+
+const WRONG_TYPE: ErrorReply = ErrorReply::text("Existing key has wrong Redis type");
+const NO_KEY: ErrorReply =
+    ErrorReply::text("ERR could not perform this operation on a key that doesn't exist");
+
+/// The legacy path of the root, which is the default.
+const ROOT: &[u8] = b".";
+
+fn path_at(args: Args<'_>, position: usize) -> &[u8] {
+    args.get(position).unwrap_or(ROOT)
+}
+
+/// Looks a document up for reading. Also returns the reply, which the result keeps the caller from borrowing.
+fn read<'c, 'a>(
+    cx: &'c mut Context<'a>,
+    key: &[u8],
+) -> Result<(Option<&'c Document>, &'c mut Encoder<'a>), ErrorReply> {
+    let entry = cx.keyspace.lookup(key, cx.now, cx.effects);
+    let document = entry
+        .map(Entry::module_value)
+        .transpose()
+        .map_err(|_| WRONG_TYPE)?;
+    Ok((document, &mut cx.reply))
+}
+
+fn strictness(cx: &Context<'_>) -> Strictness {
+    match cx.keyspace.expiry_mode() {
+        ExpiryMode::Ignore => Strictness::Replayed,
+        ExpiryMode::Remove | ExpiryMode::Hide => Strictness::Request,
+    }
+}
+
+/// Parses a value that a command computes with. Unlike for a value to store, Redis's error has a code.
+fn parse_operand(text: &[u8], strictness: Strictness) -> Result<Parsed, ErrorReply> {
+    kevy_json::parse(text, strictness, None).map_err(|error| {
+        if let ErrorReply::Quoting(text) = &error {
+            ErrorReply::quoting("ERR ", text, "")
+        } else {
+            error
+        }
+    })
+}
+
+fn parse_index(text: &[u8]) -> Result<i64, ErrorReply> {
+    kevy_proto::number::parse_i64(text).ok_or(ErrorReply::text("Couldn't parse as integer"))
+}
+
+fn wrong_arity(name: &str) -> ErrorReply {
+    ErrorReply::WrongArity(name.to_string())
+}
+
+/// The error for a legacy path without a suitable match. `or_else` continues the sentence.
+fn no_match(path: &[u8], or_else: &str) -> ErrorReply {
+    no_match_as_given(&Path::modernize(path), or_else)
+}
+
+/// Like [`no_match`], for the commands that quote a legacy path unchanged.
+fn no_match_as_given(path: &[u8], or_else: &str) -> ErrorReply {
+    ErrorReply::quoting("ERR Path '", path, &format!("' does not exist{or_else}"))
+}
+
+fn wrong_kind(expected: &str, found: &[u8]) -> ErrorReply {
+    ErrorReply::quoting(
+        &format!("WRONGTYPE wrong type of path value - expected {expected} but found "),
+        found,
+        "",
+    )
+}

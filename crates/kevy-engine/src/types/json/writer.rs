@@ -1,0 +1,252 @@
+//! What all commands that change a document have in common.
+//!
+//! A command first finds its targets and checks everything that can fail. Only then does it change them.
+
+use super::{NO_KEY, WRONG_TYPE};
+use crate::keyspace::KeyAccess;
+use crate::{Context, Effects, EventClasses};
+use alloc::vec::Vec;
+use kevy_json::{Budget, Document, Path, Removed, Strictness, Target, Targets, Value};
+use kevy_proto::resp::{Encoder, ErrorReply};
+
+/// A command as it is logged: `name key path operands`.
+pub(super) struct Effect<'a> {
+    name: &'static str,
+    event: &'static str,
+    path: &'a [u8],
+    operands: &'a [&'a [u8]],
+    /// The last name of `path`, if the targets are the objects that get this member.
+    new_member: Option<&'a [u8]>,
+}
+
+impl<'a> Effect<'a> {
+    pub(super) fn new(
+        name: &'static str,
+        event: &'static str,
+        path: &'a [u8],
+        operands: &'a [&'a [u8]],
+    ) -> Self {
+        Self {
+            name,
+            event,
+            path,
+            operands,
+            new_member: None,
+        }
+    }
+
+    pub(super) fn adding(self, new_member: Option<&'a [u8]>) -> Self {
+        Self { new_member, ..self }
+    }
+
+    pub(super) fn path(&self) -> &'a [u8] {
+        self.path
+    }
+}
+
+/// Access to one key, which holds a document or nothing.
+pub(super) struct Writer<'a> {
+    access: KeyAccess<'a>,
+    key: &'a [u8],
+    effects: &'a mut Effects,
+    strictness: Strictness,
+    budget: Budget,
+    removed: Removed,
+}
+
+/// Runs `command` on `key`, and then frees the large values that it has removed.
+pub(super) fn write<T>(
+    cx: &mut Context<'_>,
+    key: &[u8],
+    command: impl FnOnce(&mut Writer<'_>) -> Result<T, ErrorReply>,
+) -> Result<T, ErrorReply> {
+    let strictness = super::strictness(cx);
+    let access = cx.keyspace.lookup_for_write(key, cx.now, cx.effects);
+    let document = access.module_value().map_err(|_| WRONG_TYPE)?;
+    let budget = if strictness == Strictness::Replayed {
+        Budget::UNLIMITED
+    } else {
+        Budget::of(document)
+    };
+    let mut writer = Writer {
+        access,
+        key,
+        effects: cx.effects,
+        strictness,
+        budget,
+        removed: Removed::default(),
+    };
+    let result = command(&mut writer);
+    let (bytes, removed) = (writer.removed.heap_bytes(), writer.removed);
+    cx.keyspace.free_lazily(removed, bytes);
+    result
+}
+
+impl Writer<'_> {
+    pub(super) fn exists(&self) -> bool {
+        self.access.entry().is_some()
+    }
+
+    pub(super) fn strictness(&self) -> Strictness {
+        self.strictness
+    }
+
+    pub(super) fn budget(&mut self) -> &mut Budget {
+        &mut self.budget
+    }
+
+    /// The root of the document, and the budget for searching it.
+    pub(super) fn root(&mut self) -> Result<(Value<'_>, &mut Budget), ErrorReply> {
+        match self.access.module_value::<Document>()? {
+            Some(document) => Ok((document.root(), &mut self.budget)),
+            None => Err(NO_KEY),
+        }
+    }
+
+    pub(super) fn find(
+        &mut self,
+        path: &[u8],
+        accepts: fn(Value<'_>) -> bool,
+    ) -> Result<Targets, ErrorReply> {
+        let (root, budget) = self.root()?;
+        Targets::find(&Path::parse(path, budget)?, root, budget, accepts)
+    }
+
+    /// For each target, a path with which `effect` applies to nothing else.
+    pub(super) fn exact_paths(
+        &mut self,
+        effect: &Effect<'_>,
+        targets: &Targets,
+    ) -> Result<Vec<Vec<u8>>, ErrorReply> {
+        // The log will repeat the key and the operands with each path.
+        let repeated_bytes = effect
+            .operands
+            .iter()
+            .fold(self.key.len(), |sum, operand| sum + operand.len());
+        let (root, budget) = self.root()?;
+        budget.spend_bytes((targets.list().len() - 1) * repeated_bytes)?;
+        let paths = targets.list().iter().map(|target| {
+            let mut path = kevy_json::path_to(root, target.location(), budget)?;
+            if let Some(name) = effect.new_member {
+                kevy_json::push_name(&mut path, name);
+            }
+            Ok(path)
+        });
+        paths.collect()
+    }
+
+    /// Calls `change` with the value of each target, logs `effect`, and returns the result for each match.
+    pub(super) fn edit<T>(
+        &mut self,
+        effect: &Effect<'_>,
+        targets: &Targets,
+        mut change: impl FnMut(&mut Document, &mut Removed) -> Option<T>,
+    ) -> Result<Vec<Option<T>>, ErrorReply> {
+        let mut results: Vec<_> = (0..targets.matches()).map(|_| None).collect();
+        self.apply(effect, targets, &mut |document, target, removed| {
+            document.edit(target.location(), &mut |value| {
+                results[target.rank()] = change(value, removed);
+            });
+        })?;
+        Ok(results)
+    }
+
+    /// Calls `change` with the whole document for each target, and logs `effect`.
+    pub(super) fn apply(
+        &mut self,
+        effect: &Effect<'_>,
+        targets: &Targets,
+        change: &mut dyn FnMut(&mut Document, &Target, &mut Removed),
+    ) -> Result<(), ErrorReply> {
+        if targets.list().is_empty() {
+            return Ok(());
+        }
+        // Some targets are logged one by one, so that a Redis replica gets the same result. Redis
+        // misses matches within changed matches, cannot write through a filter on members, and
+        // refuses non-ASCII names after a dot. It also spares every replica the search of a filter.
+        let is_unportable = |byte: &u8| *byte == b'?' || !byte.is_ascii();
+        let needs_exact_paths = targets.overlaps() || effect.path.iter().any(is_unportable);
+        let paths = needs_exact_paths
+            .then(|| self.exact_paths(effect, targets))
+            .transpose()?;
+        self.change(|document, removed| {
+            targets
+                .list()
+                .iter()
+                .for_each(|target| change(document, target, removed));
+        });
+        match paths {
+            Some(paths) => self.log_each(effect, &paths),
+            None => self.log(effect),
+        }
+        Ok(())
+    }
+
+    /// Changes the document, which must exist, without logging.
+    pub(super) fn change(&mut self, change: impl FnOnce(&mut Document, &mut Removed)) {
+        let done = self
+            .access
+            .edit_module_value(|document| change(document, &mut self.removed));
+        debug_assert_eq!(done, Ok(Some(())));
+    }
+
+    /// Creates or replaces the whole document, without logging.
+    pub(super) fn store(&mut self, new: Document) {
+        if self.exists() {
+            self.change(|document, removed| removed.add(core::mem::replace(document, new)));
+        } else {
+            self.access.set_module_value(new);
+        }
+    }
+
+    /// Deletes the key. This is logged as `DEL`, by which staged renames and syncs know that a value is gone.
+    pub(super) fn delete(&mut self) {
+        self.access.remove();
+        self.access.note_event(EventClasses::MODULE, "json.del");
+        self.effects.labelled(self.key, "json.del", |effects| {
+            effects.emit(&[b"DEL", self.key]);
+        });
+    }
+
+    /// Logs `effect`, and notes its event.
+    pub(super) fn log(&mut self, effect: &Effect<'_>) {
+        self.access.note_event(EventClasses::MODULE, effect.event);
+        self.emit(effect, effect.path);
+    }
+
+    /// Logs `effect` once for each of `paths`, and notes one event, which replicas publish too.
+    pub(super) fn log_each(&mut self, effect: &Effect<'_>, paths: &[Vec<u8>]) {
+        self.access.note_event(EventClasses::MODULE, effect.event);
+        let first = self.effects.len();
+        paths.iter().for_each(|path| self.emit(effect, path));
+        self.effects.label(first, self.key, effect.event);
+    }
+
+    fn emit(&mut self, effect: &Effect<'_>, path: &[u8]) {
+        self.effects.emit_with_tail(
+            &[effect.name.as_bytes(), self.key, path],
+            effect.operands.iter().copied(),
+        );
+    }
+}
+
+/// Replies with the result of each match. For a legacy path, replies with the last result, and returns `None` if there is none.
+pub(super) fn reply_results<'a, T>(
+    reply: &mut Encoder<'a>,
+    path: &[u8],
+    results: Vec<Option<T>>,
+    write: impl Fn(&mut Encoder<'a>, T),
+) -> Option<()> {
+    if Path::is_legacy(path) {
+        write(reply, results.into_iter().flatten().next_back()?);
+    } else {
+        reply.array(results.len());
+        for result in results {
+            match result {
+                Some(result) => write(reply, result),
+                None => reply.null(),
+            }
+        }
+    }
+    Some(())
+}

@@ -1,0 +1,52 @@
+//! Keeps each buffer in the size class of its length.
+//!
+//! The memory of a document then follows from lengths alone, so copying a shared chunk does not change it.
+
+use alloc::vec::Vec;
+use core::ops::Range;
+
+/// Rounds `bytes` up to its size class, for an allocator with four classes per doubling.
+#[inline]
+pub(crate) fn allocated(bytes: usize) -> usize {
+    let mask = (1 << ((bytes.saturating_sub(1) | 32).ilog2() - 2)) - 1;
+    (bytes + mask) & !mask
+}
+
+/// The bytes that an `Arc<T>` allocates, with its two counters.
+#[inline]
+pub(crate) fn shared_bytes<T>() -> usize {
+    allocated(size_of::<(usize, usize, T)>())
+}
+
+/// Replaces `items[range]` with `new`.
+pub(crate) fn splice<T: Copy + Default>(items: &mut Vec<T>, range: Range<usize>, new: &[T]) {
+    if range.len() == new.len() {
+        return items[range].copy_from_slice(new);
+    }
+    let (old_len, len) = (items.len(), items.len() - range.len() + new.len());
+    let capacity = allocated(len * size_of::<T>()) / size_of::<T>();
+    if (len..=capacity).contains(&items.capacity()) {
+        items.resize(len.max(old_len), T::default());
+        items.copy_within(range.end..old_len, range.start + new.len());
+        items[range.start..][..new.len()].copy_from_slice(new);
+        items.truncate(len);
+    } else {
+        let mut moved = Vec::with_capacity(capacity);
+        moved.extend_from_slice(&items[..range.start]);
+        moved.extend_from_slice(new);
+        moved.extend_from_slice(&items[range.end..]);
+        *items = moved;
+    }
+}
+
+/// Appends `new` to `items`.
+pub(crate) fn extend<T: Copy + Default>(items: &mut Vec<T>, new: &[T]) {
+    splice(items, items.len()..items.len(), new);
+}
+
+/// Frees the spare capacity of a vector once more than half is unused.
+pub(crate) fn shrink<T>(items: &mut Vec<T>) {
+    if items.capacity() > 2 * items.len() {
+        items.shrink_to_fit();
+    }
+}

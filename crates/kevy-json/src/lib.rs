@@ -1,0 +1,39 @@
+//! JSON documents: a compact representation, paths and edits.
+//!
+//! This crate is for kevy's own crates, and may change in any release.
+//!
+//! A small [`Document`] is one allocation in the encoding of `packed`. A large array or object is
+//! a `container`: a list of chunks that hold its small items in the same encoding, and link to
+//! its large ones. An edit therefore moves only the bytes of one chunk. Copies of a document share
+//! their chunks until one is changed.
+//!
+//! An *item* is an element of an array or a member of an object, and its *position* counts from 0.
+//! A *location* is the list of positions that leads from the root to a value.
+#![no_std]
+#![doc(hidden)]
+
+extern crate alloc;
+
+mod builder;
+mod chunk;
+mod container;
+mod document;
+mod heap;
+mod limits;
+mod name_index;
+mod number;
+mod packed;
+mod parse;
+mod path;
+mod pieces;
+mod print;
+mod value;
+
+pub use document::{Document, Removed};
+pub use limits::{Budget, MAX_DEPTH, MAX_TEXT_DEPTH, is_syntax_error};
+pub use number::{Number, Precision};
+pub use parse::{Parsed, Strictness, parse};
+pub use path::{Ending, Matches, Path, Target, Targets, path_to, push_name};
+pub use pieces::{CommandPieces, TextPieces};
+pub use print::{Layout, Printer};
+pub use value::{Kind, Value};
