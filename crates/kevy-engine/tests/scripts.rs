@@ -151,7 +151,9 @@ impl<'a> Script<'a> {
         self.lines
             .by_ref()
             .map(|(index, line)| (index + 1, line))
-            .find(|(_, line)| !line.trim().is_empty() && !line.starts_with('#'))
+            .find(|(_, line)| {
+                !line.trim().is_empty() && (!line.starts_with('#') || ["#t", "#f"].contains(line))
+            })
     }
 
     fn step(&mut self, line: &str) -> Result<(), String> {

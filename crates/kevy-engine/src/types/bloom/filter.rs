@@ -166,10 +166,11 @@ impl Filter {
     }
 
     fn push_layer(&mut self, capacity: u64, error_rate: f64) -> Result<(), Refusal> {
-        let shape = Shape::new(capacity, error_rate);
-        if !shape.is_valid() || self.layers.len() == MOST_LAYERS {
+        if error_rate == 0.0 || self.layers.len() == MOST_LAYERS {
             return Err(Refusal::NoPrecision);
-        } else if self.bytes() + shape.bytes() > MOST_BYTES {
+        }
+        let shape = Shape::new(capacity, error_rate);
+        if self.bytes() + shape.bytes() > MOST_BYTES {
             return Err(Refusal::TooLarge);
         }
         let older = core::mem::take(&mut self.layers).into_iter();

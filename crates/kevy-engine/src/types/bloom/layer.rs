@@ -24,7 +24,7 @@ pub(super) struct Shape {
 impl Shape {
     /// The optimal dimensions, in whole 64-bit words. They saturate instead of overflowing.
     pub(super) fn new(capacity: u64, error_rate: f64) -> Self {
-        let bits_per_item = -libm::log(error_rate) / LN_2_SQUARED;
+        let bits_per_item = negative_ln(error_rate) / LN_2_SQUARED;
         let bits = (capacity as f64 * bits_per_item) as u64;
         Self {
             capacity,
@@ -54,6 +54,26 @@ impl Shape {
         (0..u64::from(self.hashes))
             .map(move |index| hash.first.wrapping_add(index.wrapping_mul(hash.step)) % self.bits)
     }
+}
+
+/// `-ln(rate)` for a rate below 1, computed with 64 fractional bits. Dumps contain the result, and
+/// `libm::log` differs from Redis's in the last bit for rates as common as 0.01.
+fn negative_ln(rate: f64) -> f64 {
+    const ONE: u128 = 1 << 64;
+    const FIXED_LN_2: u128 = 0xb172_17f7_d1cf_79ac;
+    debug_assert!(is_error_rate(rate));
+    let (fraction, exponent) = libm::frexp(rate);
+    let fraction = (fraction * ONE as f64) as u128;
+    // With s = (1 - f) / (1 + f), -ln(f) is 2 (s + s^3 / 3 + s^5 / 5 + ...). Here s is at most 1/3.
+    let ratio = (ONE - fraction) * ONE / (ONE + fraction);
+    let powers = core::iter::successors(Some(ratio), |power| {
+        Some(power * (ratio * ratio / ONE) / ONE)
+    });
+    let terms = powers.take_while(|power| *power > 0).zip((1..).step_by(2));
+    let series: u128 = terms
+        .map(|(power, divisor): (u128, u128)| power / divisor)
+        .sum();
+    (2 * series + u128::from(exponent.unsigned_abs()) * FIXED_LN_2) as f64 / ONE as f64
 }
 
 pub(super) fn is_error_rate(rate: f64) -> bool {
