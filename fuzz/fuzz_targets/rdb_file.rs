@@ -10,9 +10,10 @@ mod engine;
 mod psync;
 
 use engine::{Engine, LOW_LIMITS};
-use kevy_engine::keyspace::{Expiry, ExpiryMode};
-use kevy_engine::rdb::Decoded;
-use kevy_engine::rdb::file::{Fault, FileReader, FileVersion, FileWriter, Item, KeyItem, Step};
+use kevy_engine::keyspace::ExpiryMode;
+use kevy_engine::rdb::file::{
+    Fault, FileReader, FileVersion, FileWriter, KeyStep, LoadedKey, Step,
+};
 use kevy_engine::{Effects, Keyspace};
 use kevy_proto::time::Now;
 use libfuzzer_sys::fuzz_target;
@@ -45,7 +46,7 @@ fuzz_target!(|data: &[u8]| {
     let mut items_in_pieces = 0;
     let in_pieces = read(&file, usize::from(piece) + 1, |item| {
         items_in_pieces += 1;
-        if let Item::Key(found) = item {
+        if let KeyStep::Key(found) = item {
             put(&mut keyspace, found);
         }
     });
@@ -63,14 +64,14 @@ fn empty() -> Keyspace {
 }
 
 /// Reads `file`, showing each item; what ended it, if it did not end well.
-fn read(file: &[u8], piece: usize, mut see: impl FnMut(Item<'_>)) -> Option<Fault> {
-    let mut reader = FileReader::new(LOW_LIMITS).passing_unsupported();
+fn read(file: &[u8], piece: usize, mut see: impl FnMut(KeyStep<'_>)) -> Option<Fault> {
+    let mut reader = FileReader::new(LOW_LIMITS);
     for piece in file.chunks(piece) {
         reader.push(piece);
         loop {
-            match reader.next() {
-                Ok(Step::Item(item)) => see(item),
-                Ok(Step::NeedsMore | Step::Ended) => break,
+            match reader.next_of_any_type() {
+                Ok(KeyStep::Other(Step::NeedsMore | Step::Ended)) => break,
+                Ok(item) => see(item),
                 Err(fault) => return Some(fault),
             }
         }
@@ -78,15 +79,10 @@ fn read(file: &[u8], piece: usize, mut see: impl FnMut(Item<'_>)) -> Option<Faul
     reader.end().err()
 }
 
-fn put(keyspace: &mut Keyspace, found: KeyItem<'_>) {
+fn put(keyspace: &mut Keyspace, found: LoadedKey<'_>) {
     let mut effects = Effects::off();
     let mut access = keyspace.lookup_for_write(&found.key, Now::default(), &mut effects);
-    match found.value {
-        Decoded::String(text) => {
-            access.set_string(&text, found.deadline.map_or(Expiry::Never, Expiry::At));
-        }
-        Decoded::Collection(value) => access.set_value(value, found.deadline),
-    }
+    access.set_loaded(found.value, found.deadline);
     access.set_access(found.idle_seconds, found.frequency);
 }
 
@@ -100,7 +96,7 @@ fn come_back(keyspace: &Keyspace, version: FileVersion) {
     let file = writer.finish();
     let mut again = empty();
     let fault = read(&file, file.len(), |item| {
-        if let Item::Key(found) = item {
+        if let KeyStep::Key(found) = item {
             put(&mut again, found);
         }
     });

@@ -20,6 +20,9 @@ static ALLOCATOR: &StatsAlloc<System> = &INSTRUMENTED_SYSTEM;
 
 /// Redis's kinds have numbers below this, which stands for Valkey's hash.
 const KINDS: u8 = 28;
+const MODULE: u8 = 7;
+/// No readable kind has this number. It stands for the first chunk of `BF.SCANDUMP`.
+const FILTER_HEADER: u8 = 6;
 /// A compressed byte may become 88, and each two bytes of these an element with a place in a table.
 const GROWTH: usize = 88 * 64;
 const CONSTANT_BYTES: usize = 64 * 1024;
@@ -30,6 +33,8 @@ fuzz_target!(|data: &[u8]| {
     };
     let (kind, version) = match first % (KINDS + 1) {
         KINDS => (Some(Kind::HashDeadlinesValkey), 80),
+        FILTER_HEADER => return check_filter_header(body),
+        MODULE => return check_module(body),
         byte => (Kind::from_byte(byte), 14),
     };
     let Some(kind) = kind else {
@@ -43,6 +48,23 @@ fuzz_target!(|data: &[u8]| {
         check(&payload::seal([&[kind.to_byte()], body].concat(), version));
     }
 });
+
+fn check_module(body: &[u8]) {
+    let payload = payload::seal([&[MODULE], body].concat(), 14);
+    if restore(&mut Engine::new(), &payload) == b"+OK\r\n" {
+        check(&payload);
+    }
+}
+
+fn check_filter_header(header: &[u8]) {
+    let mut engine = Engine::new();
+    // Like `BF.RESERVE`, a header may create a large filter, which would take too long to dump.
+    if engine.run(&[b"BF.LOADCHUNK", b"k", b"1", header]) == b"+OK\r\n"
+        && engine.keyspace.used_bytes() < CONSTANT_BYTES
+    {
+        check(&dump(&mut engine).expect("the filter is there"));
+    }
+}
 
 fn check(payload: &[u8]) {
     let mut first = Engine::new();
@@ -93,6 +115,8 @@ fn seen(engine: &mut Engine) -> Vec<Vec<u8>> {
             &[b"XREVRANGE", b"k", b"+", b"-"],
             &[b"XINFO", b"STREAM", b"k", b"FULL", b"COUNT", b"0"],
         ],
+        b"+MBbloom--\r\n" => &[&[b"BF.DEBUG", b"k"], &[b"BF.INFO", b"k"], &[b"DUMP", b"k"]],
+        b"+ReJSON-RL\r\n" => &[&[b"JSON.GET", b"k"]],
         _ => &[],
     };
     looks.iter().map(|look| engine.run(look)).collect()
@@ -120,6 +144,8 @@ fn change(engine: &mut Engine) {
         &[b"LINSERT", b"k", b"BEFORE", b"a", b"x"],
         &[b"LREM", b"k", b"0", b"a"],
         &[b"RPOP", b"k"],
+        &[b"BF.MADD", b"k", b"x", b"y"],
+        &[b"JSON.DEL", b"k", b"$..a"],
         &[b"SADD", b"k", b"12", b"x"],
         &[b"SPOP", b"k"],
         &[b"HSET", b"k", b"x", b"y"],

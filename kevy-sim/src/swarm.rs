@@ -126,6 +126,12 @@ pub struct Faults {
 const ORDER_VARIANTS: u64 = 13;
 
 impl Options {
+    /// Whether clients also use JSON documents and Bloom filters. The prime keeps this independent of the other choices that
+    /// depend on the seed's remainder.
+    pub(crate) fn has_module_types(&self) -> bool {
+        self.seed % 17 < 4
+    }
+
     /// What `seed` decides, with the workload that belongs to it unless another is given.
     pub fn from_seed(seed: u64, workload: Option<Workload>) -> Self {
         let mut rng = Rng::from_seed(seed);

@@ -162,7 +162,7 @@ pub(super) async fn write(play: Rc<Play>, writer: u32) -> Result<(), Failure> {
             16..=20 => increment(&play, &mut visitor, &mut counter).await?,
             _ => {
                 let requests = (0..=visitor.rng.below(3))
-                    .map(|_| write_anything(&mut visitor.rng))
+                    .map(|_| write_anything(&mut visitor.rng, &visitor.context.options))
                     .collect();
                 visitor.ask(requests).await?;
             }
@@ -278,7 +278,10 @@ fn write_timed(visitor: &mut Visitor, writer: u32, number: u64) -> Request {
 }
 
 /// Whatever depends on what is there, on the time, or on dice: it must be the same on replicas.
-fn write_anything(rng: &mut Rng) -> Request {
+fn write_anything(rng: &mut Rng, options: &crate::swarm::Options) -> Request {
+    if options.has_module_types() && rng.below(2) == 0 {
+        return write_module_value(rng);
+    }
     let n = rng.below(1000).to_string();
     let lives = rng.below(LIVES_MAX.as_millis() as u64).to_string();
     let few = rng.below(4);
@@ -314,6 +317,28 @@ fn write_anything(rng: &mut Rng) -> Request {
         _ => return request(["RPUSH", &key("queue", &b), &n]),
     };
     request(texts)
+}
+
+/// The filters grow by several layers, and the documents beyond one piece.
+fn write_module_value(rng: &mut Rng) -> Request {
+    let (n, member, a, b) = (rng.below(1000), rng.below(12), rng.below(3), rng.below(3));
+    let kind = ["doc", "filter"][rng.below(2) as usize];
+    let line = match rng.below(12) {
+        0..=2 => {
+            format!(r#"JSON.MERGE doc:{a} $ {{"m{member}":{{"n":{n},"list":[{n}.5,"{n:040}"]}}}}"#)
+        }
+        3 => format!("JSON.DEL doc:{a} $[?(@.n>{n})].list[0]"),
+        4 => format!(r#"JSON.MSET doc:{a} $ {{"n":{n}}} doc:{b} $ {{}}"#),
+        5..=7 => format!("BF.INSERT filter:{a} CAPACITY 2 ITEMS {n} {member}"),
+        8 => format!("BF.ADD filter:{a} {n}"),
+        9 => format!("RENAME {kind}:{a} {kind}:{b}"),
+        10 => format!("COPY {kind}:{a} {kind}:{b} REPLACE"),
+        _ => format!(
+            "PEXPIRE {kind}:{a} {}",
+            rng.below(LIVES_MAX.as_millis() as u64)
+        ),
+    };
+    request(line.split(' '))
 }
 
 // ---- others --------------------------------------------------------------------------------------------------------------

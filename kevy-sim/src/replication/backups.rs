@@ -6,8 +6,7 @@ use crate::checks::{Violation, prefix};
 use crate::client::{ANSWER_WITHIN, Failure};
 use crate::turmoil_host::MAIN_PORT;
 use crate::world::timeout;
-use kevy_engine::rdb::Decoded;
-use kevy_engine::rdb::file::{Fault, FileReader, Item, Step};
+use kevy_engine::rdb::file::{Fault, FileReader, Item, KeyStep, Step};
 use kevy_engine::value::EncodingLimits;
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -76,17 +75,21 @@ pub(crate) fn read(file: &[u8]) -> Result<BTreeMap<u64, Keys>, Fault> {
     let (mut reader, mut database) = (FileReader::new(EncodingLimits::default()), 0);
     let mut databases = BTreeMap::<_, Keys>::new();
     reader.push(file);
-    while let Step::Item(item) = reader.next()? {
-        if let Item::Database(number) = item {
-            database = number;
-        } else if let Item::Key(found) = item {
-            let keys = databases.entry(database).or_default();
-            keys.entry(text(&found.key))
-                .or_default()
-                .push(match found.value {
-                    Decoded::String(value) => text(&value),
-                    Decoded::Collection(_) => String::new(),
-                });
+    loop {
+        match reader.next_of_any_type()? {
+            KeyStep::Key(found) => {
+                let values = databases
+                    .entry(database)
+                    .or_default()
+                    .entry(text(&found.key))
+                    .or_default();
+                values.push(text(found.value.string().unwrap_or_default()));
+            }
+            KeyStep::Other(Step::Item(Item::Database(number))) => database = number,
+            KeyStep::Other(Step::Item(item)) => {
+                assert!(!matches!(item, Item::Unsupported(_)), "{item:?}")
+            }
+            KeyStep::Other(Step::NeedsMore | Step::Ended) => break,
         }
     }
     reader.end().map(|()| databases)

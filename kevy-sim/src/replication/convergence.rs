@@ -179,6 +179,8 @@ fn look_at(kind: &str, key: &str) -> crate::reply::Request {
         request(["HGETALL", key])
     } else if named("zset") {
         request(["ZRANGE", key, "0", "-1", "WITHSCORES"])
+    } else if named("ReJSON-RL") || named("MBbloom--") {
+        request(["DUMP", key])
     } else if named("stream") {
         request(["XRANGE", key, "-", "+"])
     } else {

@@ -3,7 +3,6 @@
 
 use super::Play;
 use super::clients::{DATABASES, GROUP, Worker, in_database};
-use super::values::Kind;
 use crate::checks::Violation;
 use crate::checks::durability::{Ack, Losses};
 use crate::marks::Mark;
@@ -109,7 +108,11 @@ async fn check_followers(play: &Play, worker: &mut Worker, scope: usize) -> Resu
 /// Of all keys that clients keep in a scope.
 fn reads(play: &Play, prefix: &str) -> Vec<Request> {
     let clients = || 0..play.options().clients;
-    let values = clients().flat_map(|client| Kind::ALL.map(|kind| kind.read(prefix, client)));
+    let values = clients().flat_map(|client| {
+        play.kinds()
+            .iter()
+            .map(move |kind| kind.read(prefix, client))
+    });
     let counters = clients().map(|client| format!("{prefix}own{client}"));
     let texts = counters.chain(GROUP.map(|part| format!("{prefix}{part}")));
     values

@@ -186,7 +186,7 @@ impl Worker {
         };
         let result = play.with_ledger(place, |ledger| {
             let is_done = round.conclude(&play, ledger, last, ack)?;
-            if is_done && round.kinds.len() == Kind::ALL.len() && ledger.audited < changes {
+            if is_done && round.kinds.len() == play.kinds().len() && ledger.audited < changes {
                 ledger.audited = changes;
                 play.context().marks.meet(Mark::TakeoverAudited);
             }
@@ -209,7 +209,7 @@ impl Worker {
         let round = Round {
             client,
             scope,
-            kinds: Kind::ALL.into(),
+            kinds: self.visitor.play.kinds().into(),
             new: None,
         };
         let until = simulated_time() + within;
@@ -358,9 +358,9 @@ impl Round {
 pub(super) async fn work(play: Rc<Play>, number: u32) {
     let mut worker = Worker::new(&play, number);
     let kinds = if play.has_long_values() {
-        &Kind::ALL[..]
+        play.kinds()
     } else {
-        &Kind::ALL[..Kind::ALL.len() - 1]
+        &play.kinds()[..play.kinds().len() - 1]
     };
     while !play.is_over() {
         let longest = play.options().pause_max.as_millis() as u64;

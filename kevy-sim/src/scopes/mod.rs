@@ -94,6 +94,10 @@ impl Play {
         scopes.is_some_and(|scopes| scopes.long_values)
     }
 
+    fn kinds(&self) -> &'static [values::Kind] {
+        values::Kind::of_run(&self.context().options)
+    }
+
     fn with_ledger<T>(&self, place: (u32, usize), look: impl FnOnce(&mut Ledger) -> T) -> T {
         look(self.ledgers.borrow_mut().entry(place).or_default())
     }

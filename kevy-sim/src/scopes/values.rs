@@ -6,16 +6,21 @@
 use crate::checks::Violation;
 use crate::checks::durability::{Ack, Losses};
 use crate::reply::{Reply, Request, bulk, request};
+use crate::swarm::Options;
 use crate::turmoil_host::UNIX_START_MILLIS;
 
 /// How many bytes a long value has: three of them need more than one frame of a move.
 const LONG_BYTES: usize = 100_000;
+/// No run writes so many values that their numbers need more bits.
+const NUMBER_BITS: u32 = 20;
 /// Deadlines are after the end of every simulation.
 const DEADLINES_FROM: i64 = UNIX_START_MILLIS + 86_400_000;
 
 /// A type of values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
+    Document,
+    Filter,
     Text,
     List,
     Hash,
@@ -26,7 +31,9 @@ pub(super) enum Kind {
 }
 
 impl Kind {
-    pub(super) const ALL: [Self; 7] = [
+    pub(super) const ALL: [Self; 9] = [
+        Self::Document,
+        Self::Filter,
         Self::Text,
         Self::List,
         Self::Hash,
@@ -35,6 +42,16 @@ impl Kind {
         Self::Stream,
         Self::Long,
     ];
+
+    /// The types that a run uses. `Long` is the last.
+    pub(super) fn of_run(options: &Options) -> &'static [Self] {
+        let first = if options.has_module_types() {
+            Self::Document
+        } else {
+            Self::Text
+        };
+        &Self::ALL[first as usize..]
+    }
 
     /// The key for a client.
     pub(super) fn key(self, prefix: &str, client: u32) -> String {
@@ -46,6 +63,12 @@ impl Kind {
         let key = &self.key(prefix, client);
         let (one, next) = (number.to_string(), (number + 1).to_string());
         let made = match self {
+            Self::Document => request(["JSON.SET", key, "$", &document(number)]),
+            Self::Filter => [
+                request(["BF.INSERT", key, "CAPACITY", "300", "ITEMS"]),
+                set_bits(number),
+            ]
+            .concat(),
             Self::Text => request(["SET", key, &one]),
             Self::List => request(["RPUSH", key, &one, "between", &next]),
             Self::Hash => request(["HSET", key, "one", &one, "next", &next]),
@@ -65,6 +88,8 @@ impl Kind {
     pub(super) fn read(self, prefix: &str, client: u32) -> [Request; 2] {
         let key = &self.key(prefix, client);
         let value = match self {
+            Self::Document => request(["JSON.GET", key]),
+            Self::Filter => [request(["BF.MEXISTS", key]), set_bits(u64::MAX)].concat(),
             Self::Text | Self::Long => request(["GET", key]),
             Self::List => request(["LRANGE", key, "0", "-1"]),
             Self::Hash => request(["HGETALL", key]),
@@ -78,9 +103,11 @@ impl Kind {
     /// What [`Kind::read`] is answered if the value is the one made of this number, or none.
     fn shown(self, number: Option<u64>) -> [Reply; 2] {
         let Some(number) = number else {
-            let is_text = matches!(self, Self::Text | Self::Long);
+            let is_text = matches!(self, Self::Document | Self::Text | Self::Long);
             let nothing = if is_text {
                 Reply::Null
+            } else if matches!(self, Self::Filter) {
+                bits(0)
             } else {
                 Reply::Array(Vec::new())
             };
@@ -89,6 +116,8 @@ impl Kind {
         let (one, next) = (number.to_string(), (number + 1).to_string());
         let array = |texts: &[&str]| Reply::Array(texts.iter().map(bulk).collect());
         let value = match self {
+            Self::Document => bulk(document(number)),
+            Self::Filter => bits(number),
             Self::Text => bulk(&one),
             Self::List => array(&[&one, "between", &next]),
             Self::Hash => array(&["one", &one, "next", &next]),
@@ -102,6 +131,26 @@ impl Kind {
         };
         [value, Reply::Integer(deadline(number).unwrap_or(-1))]
     }
+}
+
+fn document(number: u64) -> String {
+    format!(r#"{{"z":{number},"a":[{number}.5,{{"text":"{number:0200}"}}]}}"#)
+}
+
+/// A filter holds a number as the positions of its set bits. At its capacity, none of them is a false positive of the others.
+fn set_bits(number: u64) -> Request {
+    (0..NUMBER_BITS)
+        .filter(|bit| number >> bit & 1 == 1)
+        .map(|bit| bit.to_string().into_bytes())
+        .collect()
+}
+
+fn bits(number: u64) -> Reply {
+    Reply::Array(
+        (0..NUMBER_BITS)
+            .map(|bit| Reply::Integer((number >> bit & 1) as i64))
+            .collect(),
+    )
 }
 
 fn long(number: u64) -> String {

@@ -72,6 +72,9 @@ fn round(server: &Server, seed: u64) -> Vec<Operation> {
     let mut rng = fastrand::Rng::with_seed(seed);
     let simple_clients = (seed % u64::from(CLIENTS)) as u32;
     let mut generator = match simple_clients {
+        0 if seed.is_multiple_of(7) && !kevy_tests::server::redis_stands_in() => {
+            Generator::for_module_types(seed, rng.u32(2..=4))
+        }
         0 => Generator::new(seed, rng.u32(2..=4)),
         _ => Generator::for_pipelines(seed, rng.u32(2..=4)),
     };

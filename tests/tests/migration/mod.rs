@@ -4,6 +4,7 @@ mod compare;
 mod copies;
 mod differential;
 mod groups;
+mod module_types;
 mod round_trip;
 mod sentinel;
 mod serving;

@@ -222,7 +222,8 @@ fn deadlines_of_fields_never_cost_a_replica_a_transaction_or_its_copy() {
     assert_equal(kevy.port(), redis.port());
 }
 
-/// Applies as a replica whose own port answers each of kevy's two questions with one of `errors`. Returns the reply to `PSYNC`.
+/// Applies as a replica whose own port answers kevy's two version probes, and then its two module probes, with `errors`.
+/// Returns the reply to `PSYNC`.
 fn apply_with(kevy: u16, errors: [&str; 2]) -> (Connection, Reply) {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
     let port = listener.local_addr().expect("an address").port();
@@ -234,7 +235,10 @@ fn apply_with(kevy: u16, errors: [&str; 2]) -> (Connection, Reply) {
     );
     replica.send(b"PSYNC ? -1\r\n").expect("it is connected");
     let (mut asked, _) = poll(|| listener.accept().ok()).expect("kevy asks");
-    let answers = errors.map(|error| format!("-{error}\r\n")).concat();
+    let answers = errors
+        .map(|error| format!("-{error}\r\n"))
+        .concat()
+        .repeat(2);
     asked
         .write_all(answers.as_bytes())
         .expect("it is connected");
@@ -325,4 +329,39 @@ fn only_a_primary_with_a_log_and_all_keys_is_followed() {
     run_all(successor, "SET k 2");
     follow(redis.port(), successor);
     assert_equal(successor, redis.port());
+}
+
+#[test]
+fn a_replica_without_a_module_is_told_so_and_loses_no_write() {
+    let answers = ["ERR wrong number of arguments", "ERR unknown command"];
+    let (kevy, redis) = (Spec::threads(2).durable().start(), redis(&[]));
+    run_all(kevy.port(), "SET earlier 1");
+    follow(redis.port(), kevy.port());
+    run_all(kevy.port(), "MULTI; JSON.SET doc $ 1; SET later 1; EXEC");
+    await_field(kevy.port(), "errorstat_NOMASTERLINK", |count| {
+        !count.is_empty()
+    });
+    assert_eq!(
+        redis.connect().run("KEYS *").items(),
+        [Reply::bulk("earlier")]
+    );
+    let (_, refusal) = apply_with(kevy.port(), answers);
+    assert!(
+        refusal
+            .error()
+            .contains("keys of the type ReJSON-RL need the module ReJSON"),
+        "{refusal:?}"
+    );
+    run_all(kevy.port(), "DEL doc");
+    await_redis(kevy.port());
+    assert_equal(kevy.port(), redis.port());
+
+    // This replica has answered the probe for filters, and lacks only the other module.
+    run_all(kevy.port(), "BF.ADD filter x");
+    assert!(
+        apply_with(kevy.port(), answers)
+            .1
+            .text()
+            .starts_with("FULLRESYNC")
+    );
 }

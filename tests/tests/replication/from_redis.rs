@@ -320,6 +320,32 @@ fn forms_that_only_a_primary_sends_are_applied_from_a_newer_snapshot_on() {
     kevy.await_log("RDB version 15", 1);
 }
 
+#[test]
+fn documents_and_filters_of_a_recorded_redis_are_applied_and_logged() {
+    let samples = kevy_tests::binary::repository().join("tests/data/rdb");
+    let digests = [
+        ("modules-before.rdb", Some("modules.aof")),
+        ("modules-after.rdb", None),
+    ]
+    .map(|(snapshot, stream)| {
+        let read = |name| std::fs::read(samples.join(name)).unwrap();
+        let (mut kevy, mut primary, snapshot) =
+            (Node::primary(2, ""), Scripted::listen(), read(snapshot));
+        primary.attach(&kevy);
+        let header = format!("${}\r\n", snapshot.len()).into_bytes();
+        primary.write(&[header, snapshot, stream.map(read).unwrap_or_default()].concat());
+        primary.send("SET done 1");
+        let mut client = kevy.connect();
+        process::poll(|| (client.run("GET done") == Reply::bulk("1")).then_some(())).unwrap();
+        run(&mut client, "REPLICAOF NO ONE");
+        kevy.stop();
+        kevy.start_again();
+        assert_eq!(kevy.connect().run("DBSIZE"), Reply::Integer(10));
+        kevy.connect().run("DEBUG DIGEST")
+    });
+    assert_eq!(digests[0], digests[1]);
+}
+
 /// An RDB file with the keys `x` and `y`.
 const SNAPSHOT: &[u8] = b"REDIS0009\xfe\x00\x00\x01x\x011\x00\x01y\x012\xff\0\0\0\0\0\0\0\0";
 

@@ -93,6 +93,13 @@ const LATER: &[(&[&str], &str)] = &[
     ),
 ];
 
+/// The commands that Redis has in modules.
+const OF_MODULES: [(&str, &str); 2] = [
+("bf", "add card debug exists info insert loadchunk madd mexists reserve scandump"),
+("json", "arrappend arrindex arrinsert arrlen arrpop arrtrim clear debug del forget get merge mget mset
+        numincrby nummultby numpowby objkeys objlen resp set strappend strlen toggle type"),
+];
+
 /// Commands that take more than in redis-server 7.0: WITHSCORE came with 7.2.
 const LATER_ARITY: &[(&str, i64)] = &[("zrank", -3), ("zrevrank", -3)];
 
@@ -141,7 +148,12 @@ fn every_command_of_redis_is_there_but_for_the_lists() {
     assert!(kevy.len() > 200, "{} commands", kevy.len());
     let missing: BTreeSet<_> = redis.difference(&kevy).cloned().collect();
     assert_eq!(missing, lists(LACKING), "Redis has, kevy lacks");
-    let added: BTreeSet<_> = kevy.difference(&redis).cloned().collect();
+    let mut added: BTreeSet<_> = kevy.difference(&redis).cloned().collect();
+    for (prefix, names) in OF_MODULES {
+        for name in names.split_whitespace() {
+            assert!(added.remove(&format!("{prefix}.{name}")), "{prefix}.{name}");
+        }
+    }
     assert_eq!(added, lists(LATER), "kevy has, Redis 7.0 lacks");
 }
 

@@ -151,6 +151,9 @@ impl Reference {
             b"string" => ("SET", ask(&[b"GET", key])),
             b"list" => ("RPUSH", ask(&[b"LRANGE", key, b"0", b"-1"])),
             b"set" => ("SADD", ask(&[b"SORT", key, b"ALPHA"])),
+            b"ReJSON-RL" | b"MBbloom--" => {
+                ("RESTORE", [request(["0"]), ask(&[b"DUMP", key])].concat())
+            }
             other => panic!("snapshots hold no {}", other.escape_ascii()),
         };
         Some([request([verb.as_bytes(), key]), values].concat())

@@ -111,6 +111,24 @@ const CHANNELS: Family = Family {
     )],
 };
 
+/// `$d` is the key of a JSON document, and `$f` that of a Bloom filter.
+const MODULE_TYPES: Family = Family {
+    key: "$d",
+    commands: &[
+        r#"JSON.MERGE $d . {"m$i":$v}"#,
+        r#"JSON.MSET $d . {"n":$v} $d . {"n":$v}"#,
+        "JSON.DEL $d .m$i",
+        "JSON.GET $d",
+        "JSON.MGET d0 d1 d2 d3 .",
+        "RENAME $d $d",
+        "BF.MADD $f $i $v",
+        "BF.CARD $f",
+        "COPY $f $f REPLACE",
+        "DEL $d $f",
+    ],
+    scripts: &[],
+};
+
 /// A round keeps to few families, so that its commands conflict.
 const THEMES: &[&[&Family]] = &[
     &[&REGISTERS],
@@ -218,6 +236,14 @@ impl Generator {
         generator
     }
 
+    /// For a round on JSON documents and Bloom filters.
+    pub fn for_module_types(seed: u64, keys: u32) -> Self {
+        Self {
+            theme: &[&MODULE_TYPES],
+            ..Self::new(seed, keys)
+        }
+    }
+
     /// Whether the round pushes and pops.
     pub fn has_lists(&self) -> bool {
         self.theme.contains(&&LISTS)
@@ -252,6 +278,13 @@ impl Generator {
         }
         if self.theme.contains(&&SETS) {
             reads.extend(self.indices.iter().map(|i| format!("SORT_RO z{i}")));
+        }
+        if self.theme.contains(&&MODULE_TYPES) {
+            reads.extend(
+                self.indices
+                    .iter()
+                    .flat_map(|i| [format!("DUMP d{i}"), format!("DUMP f{i}")]),
+            );
         }
         reads.iter().map(|read| request(read.split(' '))).collect()
     }

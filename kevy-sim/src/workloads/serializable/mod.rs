@@ -78,6 +78,9 @@ async fn round(
 ) -> Result<(), Failure> {
     let options = player.context.options.clone();
     let mut generator = match pipelines {
+        0 if options.has_module_types() && player.rng.below(3) == 0 => {
+            Generator::for_module_types(player.rng.next_u64(), options.keys)
+        }
         0 => Generator::new(player.rng.next_u64(), options.keys),
         _ => Generator::for_pipelines(player.rng.next_u64(), options.keys),
     };
