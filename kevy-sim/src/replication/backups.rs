@@ -87,7 +87,7 @@ pub(crate) fn read(file: &[u8]) -> Result<BTreeMap<u64, Keys>, Fault> {
             }
             KeyStep::Other(Step::Item(Item::Database(number))) => database = number,
             KeyStep::Other(Step::Item(item)) => {
-                assert!(!matches!(item, Item::Unsupported(_)), "{item:?}")
+                assert!(!matches!(item, Item::Unsupported(_)), "{item:?}");
             }
             KeyStep::Other(Step::NeedsMore | Step::Ended) => break,
         }

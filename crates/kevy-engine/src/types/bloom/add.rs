@@ -258,7 +258,7 @@ fn insert(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
 fn add(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
     let mut outcome = Ok(false);
     add_items(cx, (args.at(1), args.skip(2)), Some(DEFAULTS), |added| {
-        outcome = added
+        outcome = added;
     })?;
     // Redis also propagates a `BF.ADD` that it has refused, so its replay must not fail.
     if outcome.is_err() && is_replayed(cx) {
@@ -342,7 +342,7 @@ fn load_chunk(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
     match access.edit_module_value(|filter| write_chunk(filter, iterator, chunk))? {
         Some(written) => written?,
         None if iterator == 1 => {
-            access.set_module_value(encoding::read_header(chunk).ok_or(BAD_DATA)?)
+            access.set_module_value(encoding::read_header(chunk).ok_or(BAD_DATA)?);
         }
         None => return Err(NOT_FOUND),
     }

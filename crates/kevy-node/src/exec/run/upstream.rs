@@ -160,7 +160,7 @@ impl Shard {
                     *keys += 1;
                 }
                 KeyStep::Other(Step::Item(Item::Database(number))) => {
-                    *database = self.database_of(number)?
+                    *database = self.database_of(number)?;
                 }
                 KeyStep::Other(Step::Item(item)) => self.take_item(item)?,
                 KeyStep::Other(Step::NeedsMore | Step::Ended) => break,
