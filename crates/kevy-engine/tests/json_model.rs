@@ -233,12 +233,12 @@ fn run_random_command(engine: &mut Engine, model: &mut Json, random: &mut Rng) {
     let may_replace = !steps.is_empty() || len < 3;
     match random.u8(..12) {
         0..6 if matches!(steps.last(), Some(Step::Between(..))) => {
-            round.increment(random.i64(-70_000..70_000))
+            round.increment(random.i64(-70_000..70_000));
         }
         0 if may_replace => round.store("JSON.SET", &value),
         1 if may_replace => round.store("JSON.MSET", &value),
         2 | 3 if may_replace || (value.is_object() && round.model.is_object()) => {
-            round.store("JSON.MERGE", &value)
+            round.store("JSON.MERGE", &value);
         }
         4 if is_definite => round.add_member(random_name(random), &value),
         5 | 6 if !steps.is_empty() => round.delete(),
@@ -264,7 +264,7 @@ fn check_pieces(text: &str, bytes: usize) {
 
     let (mut pieces, mut effects) = (CommandPieces::new(&document), Effects::on());
     while !pieces.emit(bytes, &mut |name, path, values| {
-        effects.emit(&[&[name.as_bytes(), b"k", path], values].concat())
+        effects.emit(&[&[name.as_bytes(), b"k", path], values].concat());
     }) {}
     // The limits for clients apply here, as on a Redis replica.
     let mut rebuilt = Engine::on(Keyspace::new(2));

@@ -8,6 +8,7 @@ use core::ops::Range;
 
 /// Items are added to a chunk until it has this many bytes.
 pub(crate) const CHUNK_BYTES: usize = 4096;
+const CACHE_LINE_BYTES: usize = 64;
 
 /// A part of a large array or object.
 #[derive(Clone, Debug)]
@@ -38,6 +39,16 @@ impl Chunk {
     #[inline]
     pub(crate) fn items(&self) -> Run<'_> {
         Run::new(self.is_object, &self.bytes, &self.linked)
+    }
+
+    /// The items from `position` on.
+    pub(crate) fn items_from(&self, position: usize) -> Run<'_> {
+        // Skipping reads one length after the other, and would wait for each cache line in turn.
+        // These reads are independent, so their cache misses overlap.
+        let estimated_end = self.bytes.len().min(CHUNK_BYTES) * (position + 1) / self.len();
+        let lines = self.bytes[..estimated_end].iter().step_by(CACHE_LINE_BYTES);
+        core::hint::black_box(lines.fold(0, |all, byte| all | byte));
+        self.items().starting_at(position)
     }
 
     /// The encoded items, unless one of them is large.

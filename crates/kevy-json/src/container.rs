@@ -71,10 +71,7 @@ impl Container {
     /// The items from `position` to the end of their chunk, and the later chunks.
     pub(crate) fn items_from(&self, position: usize) -> (Run<'_>, &[Arc<Chunk>]) {
         let (at, offset) = self.chunk_of(position);
-        (
-            self.chunks[at].items().starting_at(offset),
-            &self.chunks[at + 1..],
-        )
+        (self.chunks[at].items_from(offset), &self.chunks[at + 1..])
     }
 
     pub(crate) fn member(&self, name: &[u8]) -> Option<(usize, Value<'_>)> {

@@ -10,6 +10,7 @@
 //! An *item* is an element of an array or a member of an object, and its *position* counts from 0.
 //! A *location* is the list of positions that leads from the root to a value.
 #![no_std]
+#![forbid(unsafe_code)]
 #![doc(hidden)]
 
 extern crate alloc;

@@ -242,12 +242,7 @@ impl Piece<'_> {
         // A patch cannot create a null member, so such a value gets a command of its own.
         if begun.is_none() && (value.kind() == Kind::Null || has_null_member(value)) {
             let text = self.text.split_off(value_start);
-            if name.contains(&b'\\') || name.contains(&b'"') {
-                // Redis would create this name with the path's escapes, so the patch adds a placeholder.
-                self.text.push(b'0');
-            } else {
-                self.text.truncate(member_start);
-            }
+            self.text.truncate(member_start);
             self.flush_patch(path);
             let mut path = path.to_vec();
             crate::push_name(&mut path, name);

@@ -177,7 +177,7 @@ pub(crate) fn push_step<'v>(path: &mut Vec<u8>, parent: Value<'v>, position: usi
 
 /// Extends the path of an object to its member `name`.
 pub fn push_name(path: &mut Vec<u8>, name: &[u8]) {
-    // Redis misreads some escapes, so the quote is chosen to avoid them.
+    // Redis cannot write through a path with escapes, so the quote is chosen to avoid them.
     let quote = if name.contains(&b'"') { b'\'' } else { b'"' };
     path.extend([b'[', quote]);
     for byte in name {

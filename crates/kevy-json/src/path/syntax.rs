@@ -8,7 +8,7 @@
 //! any       = all ("||" all)*
 //! all       = condition ("&&" condition)*
 //! condition = "(" any ")" | operand (operator operand)?
-//! operand   = ("@" | "$") name? step* | string | number | "true" | "false" | "null"
+//! operand   = ("@" | "$") (name | "*")? step* | string | number | "true" | "false" | "null"
 //! ```
 //!
 //! Spaces may stand between tokens.
@@ -189,7 +189,12 @@ impl<'a> Parser<'a> {
     fn operand(&mut self) -> Result<Operand<'a>, ErrorReply> {
         let is_current = self.eat("@");
         if is_current || self.eat("$") {
-            let mut selectors = Vec::from_iter(self.name());
+            // The first step may omit its dot. A name must then follow at once, so that an operator
+            // of later Redis versions, as in `@ in [1]`, is refused instead of being read as a member.
+            let first = self
+                .name()
+                .or_else(|| self.eat("*").then_some(Selector::Wildcard));
+            let mut selectors = Vec::from_iter(first);
             self.steps(&mut selectors)?;
             return Ok(if is_current {
                 Operand::Current(selectors)
