@@ -46,13 +46,13 @@ class Suite:
             # Native tracebacks: pytest's own parse the whole file for each failure, which takes longer than the tests.
             command = [
                 self.python, "-m", "pytest", "-q", "--tb=native", "-p", "no:cacheprovider", "--timeout", str(TEST_SECONDS),
-                f"--junitxml={report}", *self.options, *self.address(server), unit,
+                f"--junitxml={report}", *self.options, *self.unit_options(unit, server), unit,
             ]
             environment = {**os.environ, "SUITE_PORT": str(server.port), "PYTHONDONTWRITEBYTECODE": "1"}
             words = run_for(command, self.directory, environment)
             return read(unit, report, words)
 
-    def address(self, server):
+    def unit_options(self, unit, server):
         return []
 
 
@@ -60,26 +60,27 @@ class RedisPy(Suite):
     folder = "redis"
     tests = "tests"
     options = (
-        "-m", "not redismod and not onlycluster and not replica and not ssl and not cp_integration",
         # These classes need Sentinels and TLS, but carry no mark that says so.
         "--deselect", "tests/test_cache.py::TestSentinelCache", "--deselect", "tests/test_cache.py::TestSSLCache",
     )
-    # Of modules, clusters, sentinels, TLS, several databases and of redis-py's own parts: no server takes part.
+    # Of other modules, clusters, sentinels, TLS, several databases and of redis-py's own parts: no server takes part.
     left_out = (
-        "bloom", "cluster", "credentials", "entraid", "json", "maint_notifications", "multidb", "search", "sentinel",
+        "cluster", "credentials", "entraid", "maint_notifications", "multidb", "search", "sentinel",
         "ssl", "timeseries", "vsets", "himport", "backoff", "retry", "event", "exceptions", "helpers", "crc",
         "data_structure", "background", "driver_info", "usage_counter", "opentelemetry", "observability", "auth",
         "scenario", "cwe", "test_http", "max_connections", "test_connection_pool", "legacy", "defaults", "policies", "parser", "multiprocessing", "utils", "otel", "metrics",
     )
 
-    def address(self, server):
-        return ["--redis-url", f"redis://127.0.0.1:{server.port}/0", "--redis-mod-url", "redis://127.0.0.1:1"]
+    def unit_options(self, unit, server):
+        url = f"redis://127.0.0.1:{server.port}/0"
+        marks = "not onlycluster and not replica and not ssl and not cp_integration"
+        return ["--redis-url", url, "--redis-mod-url", url, "-m", marks if needs_module(unit) else f"not redismod and {marks}"]
 
     def concerns(self, unit, quick):
         wanted = self.QUICK if quick else (unit,)
         return super().concerns(unit, quick) and unit in wanted
 
-    QUICK = ("tests/test_commands.py", "tests/test_lock.py", "tests/test_pipeline.py", "tests/test_pubsub.py")
+    QUICK = ("tests/test_commands.py", "tests/test_json.py", "tests/test_bloom.py", "tests/test_lock.py", "tests/test_pipeline.py", "tests/test_pubsub.py")
 
 
 class FakeRedis(Suite):
@@ -90,7 +91,13 @@ class FakeRedis(Suite):
     UNITS = ("test/test_async", "test/test_mixins")
 
     def units(self, quick):
-        return list(self.UNITS)
+        stack = sorted(f"test/test_stack/{path.name}" for path in (self.directory / "test/test_stack").glob("test_*.py"))
+        return [*self.UNITS, *filter(needs_module, stack)]
+
+
+def needs_module(unit):
+    """Whether a unit tests JSON or Bloom filters, which the Redis of the control lacks."""
+    return "test_json" in unit or "test_bloom" in unit
 
 
 def run_for(command, directory, environment):
