@@ -11,6 +11,7 @@ mod application;
 pub mod control;
 pub mod cores;
 mod deployed;
+mod documents;
 pub mod error;
 mod eviction;
 mod expiry;

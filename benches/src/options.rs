@@ -204,6 +204,14 @@ pub(crate) struct CommandLine {
     /// Measure instead: kevy's instructions per request in each cell, with valgrind; --gate compares them
     #[arg(long, group = "mode", conflicts_with_all = ["no_kevy", "hop"])]
     pub(crate) instructions: bool,
+
+    /// Measure instead: JSON documents of 1 KB and 1 MB; --max-memory-ratio applies
+    #[arg(long, group = "mode", conflicts_with_all = ["workloads", "commands", "gate", "pipeline", "floor"])]
+    pub(crate) documents: bool,
+
+    /// Exit 1 when a rate of --documents is below this ratio to the baseline's
+    #[arg(long, value_name = "RATIO", requires = "documents")]
+    pub(crate) documents_floor: Option<f64>,
     #[command(flatten)]
     pub(crate) expiry: ExpiryOptions,
     #[command(flatten)]

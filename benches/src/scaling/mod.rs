@@ -2,7 +2,7 @@
 
 mod requests;
 mod selection;
-mod trial;
+pub(crate) mod trial;
 
 use std::path::Path;
 

@@ -43,8 +43,8 @@ impl Layout {
 }
 
 #[derive(Clone, Copy, Debug, Serialize)]
-pub(super) struct Sample {
-    pub(super) ops_per_s: f64,
+pub(crate) struct Sample {
+    pub(crate) ops_per_s: f64,
     pub(super) cpu_us_per_op: f64,
     /// Share of a core that each generator thread used.
     pub(super) generator_load: f64,
@@ -219,7 +219,7 @@ impl<'a> Trial<'a> {
     }
 }
 
-fn window(
+pub(crate) fn window(
     load: &Load,
     servers: &[Running],
     length: Duration,
