@@ -34,12 +34,15 @@ pub mod hyperloglog;
 pub mod keyspace;
 pub mod long_double;
 mod mover;
+mod murmur;
 pub mod number;
 mod raw;
 pub mod rdb;
 pub mod redis_aof;
 mod segmented;
 mod sorted_map;
+#[doc(hidden)]
+pub mod types;
 pub mod value;
 mod varint;
 mod wait;
