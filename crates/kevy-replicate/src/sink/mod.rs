@@ -446,6 +446,10 @@ impl Sink {
         self.installing = None;
         self.end_handed = false;
         self.distrust(SinkReport::SnapshotDamaged, now);
+        // The snapshot arrived intact, so the next one will probably fail too, and each costs the primary a scan of all keys.
+        self.state = State::Resting {
+            until: now + self.config.reconnect_max,
+        };
     }
 
     /// Whether this is the connection that the sink has asked for.
@@ -456,5 +460,19 @@ impl Sink {
     /// The applied position, to be stored with the data; `None` if its history is unknown.
     pub fn position(&self) -> Option<&Position> {
         self.position.as_ref()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_snapshot_that_cannot_be_applied_is_requested_again_only_after_the_longest_backoff() {
+        let (config, now) = (SinkConfig::new("replica", None), Instant::default());
+        let retry_at = now + config.reconnect_max;
+        let mut sink = Sink::new(config, None, Rng::from_seed(1), now);
+        sink.refuse_snapshot(now);
+        assert_eq!(sink.deadline(), Some(retry_at));
     }
 }
