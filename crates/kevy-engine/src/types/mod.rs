@@ -26,6 +26,7 @@ use alloc::boxed::Box;
 use core::any::Any;
 use core::fmt::Debug;
 use core::panic::{RefUnwindSafe, UnwindSafe};
+use kevy_proto::resp::Args;
 
 /// The types in this build. This is the only place where a type is registered.
 pub static TYPES: &[&ModuleType] = &[
@@ -52,6 +53,8 @@ pub struct ModuleType {
     commands: &'static [&'static [CommandSpec]],
     /// The keyspace events that the commands pass to `Effects::labelled`.
     labels: &'static [&'static str],
+    /// Whether a request on one key grows its value only in proportion to its own length, although its command has `Flags::AMPLIFIES`.
+    has_bounded_growth: fn(Args<'_>) -> bool,
     /// Decodes a value from RDB data, or returns `None` if it is damaged or of an unknown version.
     decode: fn(&mut ModuleReader<'_, '_>) -> Option<Box<Stored>>,
 }
@@ -109,6 +112,11 @@ impl ModuleType {
         types.find(|known| prefix.eq_ignore_ascii_case(known.prefix.as_bytes()))
     }
 
+    /// Whether a request on one key is a module command that grows its value only in proportion to the request's length.
+    pub fn has_bounded_growth(args: Args<'_>) -> bool {
+        Self::of_command(args.at(0)).is_some_and(|known| (known.has_bounded_growth)(args))
+    }
+
     /// The type with this id, whatever its encoding version.
     pub(crate) fn of_id(id: ModuleId) -> Option<&'static Self> {
         let mut types = TYPES.iter().copied();
@@ -164,5 +172,36 @@ impl ModuleType {
 
     pub(crate) fn decode(&self, reader: &mut ModuleReader<'_, '_>) -> Option<Box<Stored>> {
         (self.decode)(reader)
+    }
+}
+
+#[cfg(all(test, feature = "all-types"))]
+mod tests {
+    use super::*;
+    use kevy_proto::resp::RequestBuffer;
+
+    #[test]
+    fn growth_is_bounded_unless_a_request_has_many_targets_or_names_a_size() {
+        let is_bounded = |line: &str| {
+            ModuleType::has_bounded_growth(
+                RequestBuffer::from_slices(line.split(' ').map(str::as_bytes)).args(),
+            )
+        };
+        for line in [
+            "JSON.SET k $ [1,2]",
+            "json.arrappend k $.a[0].b 1",
+            "BF.MADD k a b",
+        ] {
+            assert!(is_bounded(line), "{line}");
+        }
+        for line in [
+            "JSON.SET k $..a 1",
+            "JSON.SET k $[*] 1",
+            "JSON.SET k $[1:] 1",
+            "BF.RESERVE k 0.1 9",
+            "SETRANGE k 9 x",
+        ] {
+            assert!(!is_bounded(line), "{line}");
+        }
     }
 }

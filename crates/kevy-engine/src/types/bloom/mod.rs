@@ -26,6 +26,12 @@ pub(super) static TYPE: ModuleType = ModuleType {
     prefix: "BF",
     commands: &[read::COMMANDS, add::COMMANDS],
     labels: &[],
+    // The layers that items add are amortized, like the growth of a hash table.
+    has_bounded_growth: |args| {
+        ["bf.add", "bf.madd"]
+            .iter()
+            .any(|name| crate::commands::is_option(args, 0, name))
+    },
     decode: |reader| encoding::read_rdb(reader).map(Stored::new),
 };
 

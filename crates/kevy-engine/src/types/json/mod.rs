@@ -51,6 +51,7 @@ pub(super) static TYPE: ModuleType = ModuleType {
         "json.strappend",
         "json.toggle",
     ],
+    has_bounded_growth: |args| has_one_match_at_most(args.at(2)),
     decode: encoding::decode,
 };
 
@@ -81,6 +82,11 @@ const NO_KEY: ErrorReply =
 
 /// The legacy path of the root, which is the default.
 const ROOT: &[u8] = b".";
+
+/// Whether a path certainly has no wildcard, filter, slice, union or recursive descent. It is not parsed, so some plain paths fail too.
+fn has_one_match_at_most(path: &[u8]) -> bool {
+    !path.iter().any(|byte| b"*?:,".contains(byte)) && !path.windows(2).any(|pair| pair == b"..")
+}
 
 fn path_at(args: Args<'_>, position: usize) -> &[u8] {
     args.get(position).unwrap_or(ROOT)

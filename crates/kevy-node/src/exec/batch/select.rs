@@ -13,6 +13,7 @@ use crate::scripting::Confinement;
 use crate::shard::Shard;
 use kevy_engine::Command;
 use kevy_engine::executor::is_whole;
+use kevy_engine::types::ModuleType;
 use kevy_proto::ids::ShardId;
 use kevy_proto::resp::{Args, Decoder};
 
@@ -172,7 +173,7 @@ impl Shard {
             let obstacle = match request.traits.class {
                 _ if is_plain(&request) => None,
                 _ if is_long(&request) => Some(Route::Cheaper),
-                _ if is_limited && request.traits.may_amplify => Some(Route::Memory),
+                _ if is_limited && amplifies(&request, args) => Some(Route::Memory),
                 Class::Multi if !session.watched.is_empty() || session.has_failed_watch => {
                     Some(Route::Session)
                 }
@@ -291,4 +292,10 @@ impl Shard {
             && !self.env.is_contended(&[id])
             && self.stores.try_latch(id)
     }
+}
+
+/// Whether a request may allocate far more than its own length.
+fn amplifies(request: &Decoded, args: Args<'_>) -> bool {
+    request.traits.may_amplify
+        && !(request.traits.class == Class::OneKey && ModuleType::has_bounded_growth(args))
 }
