@@ -142,7 +142,6 @@ fn read_frame(
 }
 
 /// Compresses a segment in memory, for tests.
-#[expect(clippy::missing_panics_doc, reason = "memory has no I/O errors")]
 pub fn from_slice(mut segment: &[u8]) -> Vec<u8> {
     let mut out = io::Cursor::new(Vec::new());
     write(

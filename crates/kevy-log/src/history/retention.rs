@@ -219,13 +219,7 @@ impl Archive {
                 .map_or(0, |file| file.name.number),
             bytes,
         };
-        // The last file is the open segment. Copies of the others must not take the last room that the log has.
-        let live = files.iter().rev().skip(1).filter(|file| {
-            file.name.is_segment
-                && file.name.form == Form::Live
-                && file.bytes >= LEAST_LIVE_BYTES
-                && free_bytes / ROOM_FACTOR > file.bytes
-        });
+        let live = worth_compressing(&files, free_bytes);
         let superseded = kept.iter().filter(|file| awaits_compression(file.name));
         Ok(live.chain(superseded).map(|file| file.name).collect())
     }
@@ -238,6 +232,16 @@ impl fmt::Debug for Archive {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.shared.fmt(f)
     }
+}
+
+/// The long, closed segments that are still in use. Their copies must not take the last room that the log has.
+fn worth_compressing(files: &[File], free_bytes: u64) -> impl Iterator<Item = &File> {
+    let sizes = LEAST_LIVE_BYTES..free_bytes / ROOM_FACTOR;
+    // The last file is the open segment.
+    let closed = files.iter().rev().skip(1);
+    closed.filter(move |file| {
+        file.name.is_segment && file.name.form == Form::Live && sizes.contains(&file.bytes)
+    })
 }
 
 fn awaits_compression(name: Name) -> bool {
