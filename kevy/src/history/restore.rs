@@ -7,7 +7,7 @@ use crate::export::{Contents, Target, write_keys, write_new_file};
 use crate::import::{Import, refuse_used, write_directory};
 use crate::transfer::{STANDARD_STREAM, TransferError, say};
 use bytes::BytesMut;
-use kevy_engine::rdb::Encoded;
+use kevy_engine::rdb::payload;
 use kevy_engine::{Keyspace, glob};
 use kevy_proto::resp::encode_request;
 use kevy_proto::time::UnixMillis;
@@ -181,7 +181,7 @@ impl Restore {
                     .map(move |entry| (number, entry))
             }) {
                 // Skip a hash whose fields have all expired, since it has no value to dump.
-                let Some(payload) = Encoded::of(entry, now.0).map(Encoded::into_payload) else {
+                let Some(payload) = payload::for_redis(entry, now.0) else {
                     continue;
                 };
                 out.clear();

@@ -230,3 +230,33 @@ fn clients_find_the_modules_and_their_commands() {
         assert_eq!(words(6), format!("@write @slow @{category}"));
     }
 }
+
+#[test]
+fn the_commands_of_a_restore_rebuild_both_types() {
+    let (server, target) = (Spec::threads(2).durable().start(), Spec::threads(1).start());
+    let (mut client, directory) = (server.connect(), TempDir::new().unwrap());
+    create(&mut client);
+    let file = directory.path().join("commands");
+    let [from, to] = [server.directory(), &file].map(|path| path.to_str().unwrap());
+    let ended = run_kevy(
+        &[
+            "restore",
+            "--from",
+            from,
+            "--until",
+            "latest",
+            "--commands",
+            to,
+        ],
+        &[],
+    );
+    assert_eq!(ended.code, Some(0), "{ended:?}");
+    let mut loader = target.connect();
+    loader.send(&std::fs::read(&file).unwrap()).unwrap();
+    loader.finish_sending().unwrap();
+    loader.read_to_end().unwrap();
+    assert_eq!(
+        target.connect().run("DEBUG DIGEST"),
+        client.run("DEBUG DIGEST")
+    );
+}

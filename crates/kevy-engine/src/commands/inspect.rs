@@ -5,8 +5,7 @@ use super::columns::{KEY_OF_SUBCOMMAND, in_group};
 use crate::digest::Digest;
 use crate::keyspace::{Encoding, Entry};
 use crate::number::integer;
-use crate::rdb::Serialized;
-use crate::rdb::file::FileVersion;
+use crate::rdb::payload;
 use crate::{CommandSpec, Context};
 use alloc::format;
 use alloc::string::{String, ToString};
@@ -156,8 +155,7 @@ fn debug_object(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> 
         .keyspace
         .peek(args.at(2), now, cx.effects)
         .ok_or(NO_SUCH_KEY)?;
-    let payload = Serialized::of(entry, FileVersion::Redis7_4, fields_now_ms)
-        .map(|value| value.into_payload().len());
+    let payload = payload::for_redis(entry, fields_now_ms).map(|payload| payload.len());
     let serialized = payload
         .unwrap_or_default()
         .saturating_sub(PAYLOAD_FRAME_BYTES);

@@ -60,6 +60,12 @@ pub fn open(payload: &[u8]) -> Result<&[u8], ErrorReply> {
     open_with_version(payload, false).map(|(value, _)| value)
 }
 
+/// The `DUMP` payload of an entry of any type, without kevy's extensions. `None` for a hash whose fields have all expired.
+#[doc(hidden)]
+pub fn for_redis(entry: &Entry, fields_now_ms: i64) -> Option<Vec<u8>> {
+    Serialized::of(entry, FileVersion::Redis7_4, fields_now_ms).map(Serialized::into_payload)
+}
+
 /// Re-encodes the module value in a payload, so that equal values from different servers give equal
 /// bytes. Returns `None` for other payloads.
 #[doc(hidden)]
