@@ -178,6 +178,28 @@ impl<'a> Value<'a> {
         }
     }
 
+    /// A copy in which the members of every object are sorted by name.
+    pub fn to_sorted(self) -> Document {
+        if self.is_empty() {
+            return self.to_document();
+        }
+        let is_object = self.kind() == Kind::Object;
+        let (mut sorted, mut items) = (
+            Document::empty(is_object),
+            self.items().collect::<alloc::vec::Vec<_>>(),
+        );
+        // Elements have no names, and the sort is stable.
+        items.sort_by_key(|(name, _)| *name);
+        for (position, (name, item)) in items.into_iter().enumerate() {
+            if is_object {
+                sorted.add_member(name, item.to_sorted().root());
+            } else {
+                sorted.insert(position, item.to_sorted().root());
+            }
+        }
+        sorted
+    }
+
     pub fn to_document(self) -> Document {
         match self.0 {
             Form::Packed(bytes) => Document::of_packed(bytes.to_vec()),

@@ -106,3 +106,17 @@ fn compare_finds_a_changed_number_type_and_a_changed_bit() {
         "{words}"
     );
 }
+
+#[test]
+fn compare_ignores_the_order_of_members_but_not_of_elements() {
+    let [first, second] = [(); 2].map(|()| Spec::threads(1).start());
+    let set = |server: &Server, text| server.connect().ask(&["JSON.SET", "k", "$", text]);
+    set(&first, r#"[{"a":[1,2],"b":{"x":1,"y":2}}]"#);
+    for (text, code) in [
+        (r#"[{"b":{"y":2,"x":1},"a":[1,2]}]"#, 0),
+        (r#"[{"a":[2,1],"b":{"x":1,"y":2}}]"#, 1),
+    ] {
+        assert_eq!(set(&second, text), Reply::ok());
+        assert_eq!(compared(first.port(), second.port(), 0).0, Some(code));
+    }
+}

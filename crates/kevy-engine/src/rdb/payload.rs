@@ -75,7 +75,7 @@ pub fn canonical_module_value(payload: &[u8]) -> Option<Vec<u8>> {
         .0
         .strip_prefix(&[MODULE_2])?;
     let (stored, mut bytes) = (module::decode(&mut Reader::new(value))?, Vec::new());
-    module::encode(&mut bytes, &stored);
+    module::encode(&mut bytes, &stored.value().canonical());
     Some(bytes)
 }
 

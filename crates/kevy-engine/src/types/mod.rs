@@ -73,6 +73,11 @@ pub(crate) trait ModuleValue: Any + Portable {
     /// A copy that later changes do not affect.
     fn copy(&self) -> Box<Stored>;
 
+    /// A copy without the details in which Redis's copy of an equal value may differ, for `kevy compare`.
+    fn canonical(&self) -> Box<Stored> {
+        self.copy()
+    }
+
     /// Starts to write the value, as it is now, as commands.
     fn rebuilder(&self) -> Box<dyn Rebuilder>;
 

@@ -23,6 +23,11 @@ impl ModuleValue for Document {
         Stored::new(self.clone())
     }
 
+    /// Redis reorders the members of an object when it deletes one.
+    fn canonical(&self) -> Box<Stored> {
+        Stored::new(self.root().to_sorted())
+    }
+
     fn rebuilder(&self) -> Box<dyn Rebuilder> {
         Box::new(CommandPieces::new(self))
     }
