@@ -120,3 +120,28 @@ fn compare_ignores_the_order_of_members_but_not_of_elements() {
         assert_eq!(compared(first.port(), second.port(), 0).0, Some(code));
     }
 }
+
+#[test]
+fn an_import_warns_of_writes_through_paths_that_redis_resolves_differently() {
+    let directory = TempDir::new().unwrap();
+    let paths = [
+        "$",
+        "$.a",
+        "$..a",
+        "$..[?(@.a==1)]",
+        r#"$[" a"]"#,
+        r#"$["a\\b"]"#,
+    ];
+    let commands =
+        paths.map(|path| kevy_tests::connection::request(&["JSON.SET", "k", path, r#"{"a":1}"#]));
+    let [file, data] =
+        ["log.aof", "data"].map(|name| directory.path().join(name).display().to_string());
+    fs::write(&file, commands.concat()).unwrap();
+    let ended = run_kevy(&["import", &file, "--dir", &data], &[]);
+    assert!(
+        ended
+            .stdout
+            .contains("warning: 4 commands may have stored another result"),
+        "{ended:?}"
+    );
+}

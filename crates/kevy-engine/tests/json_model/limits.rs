@@ -148,3 +148,10 @@ fn a_replica_accepts_what_a_redis_primary_has_accepted() {
         ":0"
     );
 }
+
+#[test]
+fn a_long_string_can_be_merged_into_many_objects() {
+    let engine = &mut Engine::with(&format!("[{}{{}}]", "{},".repeat(2000)));
+    let patch = format!(r#"{{"d":"{}"}}"#, "x".repeat(4000));
+    assert_eq!(engine.call(&["JSON.MERGE", "k", "$[*]", &patch]), "+OK");
+}

@@ -64,6 +64,9 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
     },
 ];
 
+/// The cost of merging one member, in the steps of a `Budget`.
+const MEMBER_STEPS: usize = 8;
+
 /// What a command may do where its path has a match, and where it has none.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Mode {
@@ -170,6 +173,7 @@ fn find_place<'a>(
         }
         (true, ..) => {}
     }
+    writer.note_path(path);
     let (root, budget) = writer.root()?;
     let path = Path::parse(path, budget)?;
     let mut targets = Targets::find(&path, root, budget, |_| true)?;
@@ -177,7 +181,9 @@ fn find_place<'a>(
         if mode == Mode::MergeOrAdd && value.document.root().kind() == Kind::Object {
             budget.grow(targets.matches(), bytes, 0)?;
             // Each member of a patch is an edit of its own, which costs far more than a copy.
-            budget.spend((targets.matches() - 1) * bytes)?;
+            budget.spend(
+                (targets.matches() - 1) * MEMBER_STEPS * members_of(value.document.root()),
+            )?;
         } else {
             targets.keep_outermost();
             budget.grow(targets.list().len(), bytes, targets.memory_bytes())?;
@@ -198,6 +204,12 @@ fn find_place<'a>(
             Ok((!parents.list().is_empty()).then_some(Place::Within(parents, Some(name))))
         }
     }
+}
+
+/// The number of members in a merge patch, including those of nested objects.
+fn members_of(patch: Value<'_>) -> usize {
+    let members = patch.items().take_while(|_| patch.kind() == Kind::Object);
+    members.map(|(_, member)| 1 + members_of(member)).sum()
 }
 
 fn put(

@@ -103,11 +103,21 @@ impl Writer<'_> {
         }
     }
 
+    /// Flags a write through a path that Redis's module may resolve differently: it skips members in filters, keeps escapes in
+    /// names, and drops their leading spaces. A link to a Redis and an import report such writes.
+    pub(super) fn note_path(&mut self, path: &[u8]) {
+        let is_ambiguous = |pair: &[u8]| matches!(pair, [b'?' | b'\\', _] | [b'"' | b'\'', b' ']);
+        if self.strictness == Strictness::Replayed && path.windows(2).any(is_ambiguous) {
+            self.effects.note_ambiguity();
+        }
+    }
+
     pub(super) fn find(
         &mut self,
         path: &[u8],
         accepts: fn(Value<'_>) -> bool,
     ) -> Result<Targets, ErrorReply> {
+        self.note_path(path);
         let (root, budget) = self.root()?;
         Targets::find(&Path::parse(path, budget)?, root, budget, accepts)
     }
@@ -161,10 +171,13 @@ impl Writer<'_> {
         if targets.list().is_empty() {
             return Ok(());
         }
+        if targets.overlaps() {
+            self.effects.note_ambiguity();
+        }
         // Some targets are logged one by one, so that a Redis replica gets the same result. Redis
-        // misses matches within changed matches, cannot write through a filter on members, and
+        // misses matches within changed matches, cannot write through a filter on members or an escape, and
         // refuses non-ASCII names after a dot. It also spares every replica the search of a filter.
-        let is_unportable = |byte: &u8| *byte == b'?' || !byte.is_ascii();
+        let is_unportable = |byte: &u8| matches!(byte, b'?' | b'\\') || !byte.is_ascii();
         let needs_exact_paths = targets.overlaps() || effect.path.iter().any(is_unportable);
         let paths = needs_exact_paths
             .then(|| self.exact_paths(effect, targets))
