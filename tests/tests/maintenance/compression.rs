@@ -101,7 +101,7 @@ fn a_repair_keeps_the_writes_before_the_damage_in_a_compressed_segment() {
     file.write_all_at(b"rot", file.metadata().unwrap().len() - 10)
         .unwrap();
     let damaged = std::fs::read(directory.path().join(SEGMENT)).unwrap();
-    let refused = primary().end_in(directory.path());
+    let refused = Spec::threads(2).durable().end_in(directory.path());
     assert!(
         refused.code == Some(1) && refused.stderr.contains(SEGMENT),
         "{refused:?}"
