@@ -139,7 +139,8 @@ async fn follow(play: &Play) -> Result<(), Violation> {
                                 &Login {
                                     user: b"",
                                     password: b"",
-                                    port: 1,
+                                    // The stand-in has no port at which it could answer the probe for modules.
+                                    port: 0,
                                 },
                                 now(),
                             );
@@ -152,7 +153,7 @@ async fn follow(play: &Play) -> Result<(), Violation> {
                 Effect::IsKevy(_) | Effect::FullSync | Effect::PartialSync | Effect::Failed(_) => {}
             }
         }
-        let is_cut = !play.healed.get() && (rng.below(150) == 0 || heard_at + TICK * 50 < now());
+        let is_cut = !play.healed.get() && (rng.below(60) == 0 || heard_at + TICK * 50 < now());
         if let Some((id, stream)) = &mut link {
             match exchange(&mut psync, stream).await.filter(|_| !is_cut) {
                 Some(bytes) if bytes.is_empty() => {}
@@ -162,6 +163,10 @@ async fn follow(play: &Play) -> Result<(), Violation> {
                 }
                 None => {
                     psync.handle_closed(*id, "cut", now());
+                    // Half of the cuts stand for a restart of the Redis, so that many dumps are made amid writes.
+                    if rng.below(2) == 0 {
+                        psync.forget_position();
+                    }
                     link = None;
                 }
             }
