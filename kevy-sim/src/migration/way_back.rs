@@ -117,6 +117,13 @@ impl Copy {
     }
 }
 
+/// The stand-in announces no port, because it could not answer the probe for modules there.
+const LOGIN: Login<'static> = Login {
+    user: b"",
+    password: b"",
+    port: 0,
+};
+
 async fn follow(play: &Play) -> Result<(), Violation> {
     let now = || Instant::default() + simulated_time();
     let mut rng = Rng::from_seed(play.context.options.seed ^ 0xbac4);
@@ -135,15 +142,7 @@ async fn follow(play: &Play) -> Result<(), Violation> {
                     match timeout(ANSWER_WITHIN, TcpStream::connect((NODE, MAIN_PORT))).await {
                         Ok(Ok(stream)) => {
                             (link, heard_at) = (Some((id, stream)), now());
-                            psync.handle_connected(
-                                &Login {
-                                    user: b"",
-                                    password: b"",
-                                    // The stand-in has no port at which it could answer the probe for modules.
-                                    port: 0,
-                                },
-                                now(),
-                            );
+                            psync.handle_connected(&LOGIN, now());
                         }
                         Ok(Err(_)) | Err(_) => psync.handle_closed(id, "refused", now()),
                     }
