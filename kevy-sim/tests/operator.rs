@@ -74,6 +74,15 @@ fn a_half_loaded_copy_is_neither_served_nor_erased_when_the_writer_returns_with_
 }
 
 #[test]
+fn a_half_loaded_copy_saves_the_writes_that_a_forced_takeover_lacks() {
+    seeds::sweep(
+        |_| Options::from_seed(7_701_276, None).with_scopes(),
+        1,
+        &[],
+    );
+}
+
+#[test]
 fn a_seed_gives_the_same_trace_every_time() {
     seeds::repeat(operated);
 }

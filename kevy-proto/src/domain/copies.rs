@@ -12,17 +12,26 @@ pub enum Contents {
     Empty,
     /// The member may have keys of unknown origin, which may exist nowhere else.
     Unknown,
-    /// The member has some of a writer's keys: its first full sync, or a deletion, is incomplete.
+    /// The member has some of a writer's keys, which it may drop: their deletion is incomplete, or an earlier release received them.
     Partial,
     /// The copy is complete, and reflects all writes of this history.
     Whole(History),
     /// The keys are being replaced from a full-sync file. The replacement resumes after a restart.
     Installing(Spool),
+    /// The member has some of a writer's keys, because a full sync is incomplete or has failed. They can hold any write of this
+    /// branch ([`Position::branch`]), since a full sync reads the keys while writes go on.
+    Loading(u64),
 }
 
-wire_enum!(Contents { 0 => Empty, 1 => Unknown, 2 => Partial, 3 => Whole(history), 4 => Installing(spool) });
+wire_enum!(Contents { 0 => Empty, 1 => Unknown, 2 => Partial, 3 => Whole(history), 4 => Installing(spool), 5 => Loading(branch) });
 
 impl Contents {
+    /// Whether the copy is incomplete, and only another member can complete it.
+    #[must_use]
+    pub fn is_partial(&self) -> bool {
+        matches!(self, Self::Partial | Self::Loading(_))
+    }
+
     /// The replication history, if the copy is complete.
     pub fn history(&self) -> Option<&History> {
         if let Self::Whole(history) = self {

@@ -230,9 +230,7 @@ impl Operator {
                 .any(|(_, contents)| contents.values().any(is_it))
         };
         let has_new = has(|contents| matches!(contents, Contents::Installing(_)));
-        if has(|contents| *contents == Contents::Partial)
-            || !(has_new || old.iter().all(|key| keys.contains(key)))
-        {
+        if has(Contents::is_partial) || !(has_new || old.iter().all(|key| keys.contains(key))) {
             return Err(Violation::new(
                 "old_copy_is_kept",
                 format!("n{member} has no whole copy"),

@@ -64,7 +64,7 @@ async fn check_rest(play: &Play, worker: &mut Worker) -> Result<(), Violation> {
 /// No member is left with a part of a scope, or with the file of a full sync.
 fn check_leftovers(play: &Play) -> Result<(), Violation> {
     for (member, disk) in play.disks.borrow().iter().enumerate() {
-        let is_partial = |of: &Contents| matches!(of, Contents::Partial | Contents::Installing(_));
+        let is_partial = |of: &Contents| of.is_partial() || matches!(of, Contents::Installing(_));
         let mut copies = copies_on(disk).unwrap_or_default().0.into_iter();
         let part = copies.find(|(_, regions)| regions.values().any(is_partial));
         let file = disk

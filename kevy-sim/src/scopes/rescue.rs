@@ -28,7 +28,9 @@ impl Play {
     pub(super) fn copy_of(&self, member: usize, scope: usize) -> Option<Position> {
         match self.contents_of(member, scope)? {
             Contents::Empty => None,
-            Contents::Unknown | Contents::Partial => Some(Position::default()),
+            Contents::Unknown | Contents::Partial | Contents::Loading(_) => {
+                Some(Position::default())
+            }
             Contents::Whole(history) => Some(history.position()),
             Contents::Installing(spool) => Some(spool.history.position()),
         }
@@ -68,7 +70,10 @@ async fn take_over(visitor: &mut Visitor<Play>, member: usize, scope: usize) -> 
     let name = play.name_of_scope(scope);
     let before = play.observer.force(scope, Some(member));
     let salvaged = play.salvaged.borrow().clone();
-    if play.contents_of(member, scope) == Some(Contents::Partial) {
+    if play
+        .contents_of(member, scope)
+        .is_some_and(|contents| contents.is_partial())
+    {
         play.salvaged.borrow_mut().insert(scope, play.next_value());
     }
     visitor.go_to(member);

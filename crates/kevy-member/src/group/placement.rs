@@ -133,7 +133,7 @@ impl Intent {
 fn describe(contents: &Contents) -> Copy {
     match contents {
         Contents::Empty => Copy::default(),
-        Contents::Partial => Copy {
+        Contents::Partial | Contents::Loading(_) => Copy {
             is_installing: true,
             ..Copy::default()
         },

@@ -15,7 +15,7 @@ use crate::keys::{Keys, entries_of};
 use crate::{Durability, LinkId, Notice};
 use bytes::{Bytes, BytesMut};
 use kevy_log::DiskAction;
-use kevy_proto::domain::{Contents, Frame, Regions, SavedKeys, Spool};
+use kevy_proto::domain::{Contents, Frame, History, Regions, SavedKeys, Spool};
 use kevy_proto::log::push_selected_effects;
 use kevy_proto::resp::ErrorReply;
 use kevy_proto::time::Now;
@@ -89,12 +89,16 @@ impl Install {
         scope: ScopeIndex,
         selection: Selection,
         link: LinkId,
+        history: &History,
     ) -> Self {
         Self::new(
             cx,
             scope,
             selection,
-            (Input::Link(link), Contents::Partial),
+            (
+                Input::Link(link),
+                Contents::Loading(history.position().branch),
+            ),
             LostKeys::None,
         )
     }
@@ -178,7 +182,19 @@ impl Install {
             "The full sync of scope '{}' has failed: {reason}",
             cx.prefix(self.scope)
         );
-        self.finish(Contents::Partial);
+        self.finish(
+            match cx
+                .copy(self.scope)
+                .contents()
+                .within(&self.selection.region)
+            {
+                Some(Contents::Installing(spool)) => {
+                    Contents::Loading(spool.history.position().branch)
+                }
+                Some(Contents::Loading(branch)) => Contents::Loading(*branch),
+                _ => Contents::Partial,
+            },
+        );
     }
 
     pub(super) fn end(self, cx: &mut Context) -> Option<SavedKeys> {

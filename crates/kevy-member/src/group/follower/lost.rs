@@ -4,7 +4,7 @@ use crate::LinkId;
 use crate::group::context::Context;
 use crate::keys::{Name, entries_of};
 use kevy_engine::keyspace::key_of_staged_rename;
-use kevy_proto::domain::{Contents, History};
+use kevy_proto::domain::{Contents, History, Purpose};
 use kevy_scope::{Mutation, ScopeIndex};
 use std::collections::BTreeSet;
 
@@ -27,10 +27,15 @@ impl LostKeys {
         scope: ScopeIndex,
         mut old: impl Iterator<Item = &'a Contents>,
         new: &History,
+        purpose: Purpose,
     ) -> Self {
         let has_diverged = old.any(|contents| match contents {
             Contents::Empty | Contents::Partial | Contents::Installing(_) => false,
             Contents::Unknown => true,
+            // The offset of a half-loaded copy is unknown, so only the writer of its branch is sure to have all its writes.
+            Contents::Loading(branch) => {
+                purpose != Purpose::Follow || new.position().branch != *branch
+            }
             Contents::Whole(history) => {
                 history.position().branch != 0 && !new.includes(history.position())
             }

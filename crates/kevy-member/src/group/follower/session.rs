@@ -275,7 +275,13 @@ impl Session {
         let theirs = theirs
             .filter(is_better)
             .ok_or_else(|| End::Failed(format!("{sender} has no better copy")))?;
-        let lost = LostKeys::find(cx, scope, old.values().flatten(), theirs);
+        let lost = LostKeys::find(
+            cx,
+            scope,
+            old.values().flatten(),
+            theirs,
+            self.upstream.purpose,
+        );
         if self.is_unwanted(cx) && !lost.has_any() {
             return Err(End::Unwanted);
         }
@@ -293,6 +299,7 @@ impl Session {
             scope,
             self.selection.clone(),
             self.link,
+            theirs,
         ));
         Ok(Phase::Installing(cx.now))
     }
@@ -426,7 +433,11 @@ impl Session {
             .keys(host, now)
             .apply(&requests)
             .map_err(|name| {
-                cx.set_contents(self.scope, &self.selection.region, &Contents::Partial);
+                cx.set_contents(
+                    self.scope,
+                    &self.selection.region,
+                    &Contents::Loading(position.branch),
+                );
                 cx.log_contents(self.scope, host);
                 cx.notice(Notice::Diverged(self.scope));
                 End::Failed(format!(

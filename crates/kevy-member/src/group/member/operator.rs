@@ -270,7 +270,7 @@ impl Member {
         self.find_region(prefix).is_ok_and(|(scope, stem)| {
             matches!(
                 self.cx.copy(scope).contents().get(&stem),
-                Contents::Partial | Contents::Unknown
+                Contents::Partial | Contents::Loading(_) | Contents::Unknown
             )
         })
     }
@@ -285,7 +285,7 @@ impl Member {
         self.check_takeover(scope, &stem)?;
         let cx = &mut self.cx;
         let region = Regions::select(cx.domain(scope).regions().into_iter(), &stem);
-        if cx.copy(scope).contents().get(&stem) == &Contents::Partial {
+        if cx.copy(scope).contents().get(&stem).is_partial() {
             // The keys get the lowest possible replication position, so that an election winner can fetch them.
             let position = Position {
                 branch: cx.rng.next_u64() | 1,
