@@ -12,9 +12,11 @@ mod bloom;
 mod census;
 #[cfg(feature = "json")]
 mod json;
+mod stale;
 mod stored;
 
 pub(crate) use census::Census;
+pub use stale::StaleKeys;
 pub(crate) use stored::Stored;
 
 use crate::mover::Mover;
@@ -55,6 +57,8 @@ pub struct ModuleType {
     labels: &'static [&'static str],
     /// Whether a request on one key grows its value only in proportion to its own length, although its command has `Flags::AMPLIFIES`.
     has_bounded_growth: fn(Args<'_>) -> bool,
+    /// Whether Redis's module applies an effect as kevy does. Otherwise a Redis replica gets the whole value ([`StaleKeys`]).
+    is_portable: fn(Args<'_>) -> bool,
     /// Decodes a value from RDB data, or returns `None` if it is damaged or of an unknown version.
     decode: fn(&mut ModuleReader<'_, '_>) -> Option<Box<Stored>>,
 }

@@ -4,7 +4,7 @@ use super::dumps::Dumping;
 use super::*;
 use kevy_engine::keyspace::{Compaction, TransferProgress};
 use kevy_engine::rdb::file::FileVersion;
-use kevy_engine::types::{ModuleType, TYPES};
+use kevy_engine::types::{ModuleType, StaleKeys, TYPES};
 
 /// A keyspace whose key `a` has a deadline and about 70 bytes for each of `elements`.
 fn holding(kind: &ModuleType, elements: u64) -> Keyspace {
@@ -155,4 +155,77 @@ fn a_keyspace_knows_which_module_types_it_holds() {
             );
         }
     }
+}
+
+#[test]
+fn a_redis_replica_gets_whole_values_for_the_effects_that_it_would_misapply() {
+    const LINES: [&str; 14] = [
+        "JSON.SET K $ {\"n\":0}",
+        r#"JSON.SET K $["a\\b"] [1]"#,
+        r#"JSON.ARRAPPEND K $["a\\b"] N"#,
+        "JSON.NUMINCRBY K $..* 1",
+        "BF.INSERT K CAPACITY 1 ERROR 0.001 ITEMS N",
+        "BF.RESERVE K 0.0001 2",
+        "BF.ADD K N",
+        "RENAME K c",
+        "MOVE K 1",
+        "SWAPDB 0 1",
+        "DEL K",
+        "SET K N",
+        "FLUSHDB",
+        "PEXPIREAT K 1800000000000",
+    ];
+    let (mut primary, mut replica, mut stale) = (Keyspace::new(1), empty(), StaleKeys::default());
+    primary.set_database_count(2);
+    primary.set_rename_by_name(RenameByName::WithinPartition);
+    primary.allow_derived_effects(false);
+    let (mut rng, mut restores) = (Rng::from_seed(1), 0);
+    for commit in 0..3000 {
+        let (mut effects, mut whole) = (Effects::on(), Effects::on());
+        for _ in 0..rng.below(8) {
+            let line = LINES[rng.below(14) as usize]
+                .replace(" K", [" a", " b", " c"][rng.below(3) as usize]);
+            run_into(
+                &mut primary,
+                &mut effects,
+                &line.replace(" N", &format!(" {commit}")),
+            );
+        }
+        for (database, command) in effects.iter().map(kevy_proto::log::split_effect) {
+            if stale.admit(database, command) {
+                assert!(
+                    !command.iter().any(|word| word == b"PADDED")
+                        && !command.at(2).contains(&b'\\')
+                );
+                // A Redis replica goes on after an error, such as the rename of a key that it has not received yet.
+                replica.in_database(database, |replica| {
+                    run_args(replica, &mut Effects::off(), command)
+                });
+            }
+        }
+        stale.resend(&mut primary, &mut whole);
+        restores += whole.len();
+        for (database, command) in whole.iter().map(kevy_proto::log::split_effect) {
+            assert!(replica.in_database(database, |replica| run_args(
+                replica,
+                &mut Effects::off(),
+                command
+            )));
+        }
+        assert!(stale.is_empty());
+        for database in 0..2 {
+            let state = |keyspace: &mut Keyspace| {
+                (
+                    state(keyspace),
+                    keyspace.iter().filter_map(Entry::deadline).count(),
+                )
+            };
+            assert_eq!(
+                replica.in_database(database, state),
+                primary.in_database(database, state),
+                "commit {commit}"
+            );
+        }
+    }
+    assert!(restores > 100);
 }

@@ -5,7 +5,7 @@ use super::{Store, Stores};
 use crate::base::{Env, Mutation};
 use kevy_config::internal::Settings;
 use kevy_engine::keyspace::ExpiryMode;
-use kevy_engine::types::ModuleType;
+use kevy_engine::types::{ModuleType, StaleKeys};
 use kevy_engine::value::hash::LATEST_DEADLINE_MS;
 use kevy_engine::{Effects, Keyspace};
 use kevy_log::{Effect, Replayer};
@@ -48,6 +48,7 @@ pub(crate) struct OpenFeed {
 pub(super) struct Tap {
     generation: u64,
     segment: Segment,
+    stale: StaleKeys,
     /// The time passed to replayed commands, whose results do not depend on it.
     now: Now,
 }
@@ -151,6 +152,7 @@ impl Tap {
         let (database, command) = split_effect(effect);
         debug_assert_ne!(command.at(0), DERIVE, "a store with a tap logs values");
         if key_of_effect(effect).is_none() {
+            self.stale.admit(database, command);
             self.segment.push_barrier(database, command);
         } else if command.at(0) == b"RESTORE" {
             self.take_restored(effect);
@@ -165,7 +167,18 @@ impl Tap {
         if let Some(needed) = ModuleType::of_command(command.at(0)) {
             self.segment.need_modules(needed.bit());
         }
-        self.segment.push(database, command);
+        if self.stale.admit(database, command) {
+            self.segment.push(database, command);
+        }
+    }
+
+    #[cold]
+    fn resend_stale(&mut self, keyspace: &mut Keyspace) {
+        let mut effects = Effects::on();
+        self.stale.resend(keyspace, &mut effects);
+        for (database, command) in effects.iter().map(split_effect) {
+            self.segment.push(database, command);
+        }
     }
 
     /// Sends an `HPEXPIREAT` with the latest possible time before an `HPERSIST`. A Redis replica ignores `HPERSIST` for fields that have
@@ -239,6 +252,7 @@ impl Stores {
                 self.get(id).set_tap(Some(Tap {
                     generation,
                     segment,
+                    stale: StaleKeys::default(),
                     now,
                 }));
             }
@@ -269,6 +283,9 @@ impl Stores {
         };
         let effects: Requests<'_> = store.log.staged.requests();
         effects.for_each(|effect| tap.take(effect));
+        if !tap.stale.is_empty() {
+            tap.resend_stale(&mut store.keyspace);
+        }
         if tap.segment.len_bytes() > UNCUT_BYTES {
             store.set_tap(None);
             self.redis_feed().close(TOO_MUCH);

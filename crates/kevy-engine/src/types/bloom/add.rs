@@ -1,9 +1,10 @@
 //! The commands that create and change a filter.
 //!
 //! Only new items are logged. A creation is logged with all of its parameters, because a Redis
-//! replica may have other defaults.
+//! replica may have other defaults. A replayed command may come from a Redis, so it sizes new layers as Redis does, unless it has the
+//! word `PADDED`.
 
-use super::filter::{Filter, Growth, Refusal};
+use super::filter::{Filter, Growth, Refusal, Sizing};
 use super::layer::is_error_rate;
 use super::{NOT_FOUND, encoding};
 use crate::commands::columns::in_group;
@@ -42,7 +43,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         complexity: "O(N * K) for N items, and K hashes in all layers",
         summary: "Adds items to a Bloom filter, which is created if needed.",
         syntax: "@key item+",
-        run: |cx, args| add_each(cx, args.at(1), args.skip(2), Some(DEFAULTS)),
+        run: |cx, args| add_each(cx, args, args.skip(2), Some(DEFAULTS)),
         ..WRITE
     },
     CommandSpec {
@@ -89,11 +90,13 @@ const DEFAULTS: Parameters = Parameters {
 };
 
 impl Parameters {
-    fn create(self) -> Result<Filter, ErrorReply> {
-        Filter::new(self.capacity, self.error_rate, self.growth).map_err(|refusal| match refusal {
-            Refusal::TooLarge => error_of(refusal),
-            Refusal::NotScaling | Refusal::NoPrecision => {
-                ErrorReply::text("ERR could not create filter")
+    fn create(self, sizing: Sizing) -> Result<Filter, ErrorReply> {
+        Filter::new(self.capacity, self.error_rate, self.growth, sizing).map_err(|refusal| {
+            match refusal {
+                Refusal::TooLarge => error_of(refusal),
+                Refusal::NotScaling | Refusal::NoPrecision => {
+                    ErrorReply::text("ERR could not create filter")
+                }
             }
         })
     }
@@ -108,7 +111,7 @@ impl Parameters {
     }
 
     /// Logs the creation of a filter with its first items, if any.
-    fn emit(self, key: &[u8], items: &[&[u8]], effects: &mut Effects) {
+    fn emit(self, key: &[u8], items: &[&[u8]], is_padded: bool, effects: &mut Effects) {
         let Self {
             capacity,
             error_rate,
@@ -117,14 +120,15 @@ impl Parameters {
                 expansion,
             },
         } = self;
+        let mark = if is_padded { "PADDED " } else { "" };
         let (name, options): (&[u8], _) = match (items, is_scaling) {
             ([], true) => (
                 b"BF.RESERVE",
-                format!("{error_rate:?} {capacity} EXPANSION {expansion}"),
+                format!("{error_rate:?} {capacity} {mark}EXPANSION {expansion}"),
             ),
             ([], false) => (
                 b"BF.RESERVE",
-                format!("{error_rate:?} {capacity} NONSCALING"),
+                format!("{error_rate:?} {capacity} {mark}NONSCALING"),
             ),
             _ => {
                 let last = if is_scaling {
@@ -135,7 +139,7 @@ impl Parameters {
                 (
                     b"BF.INSERT",
                     format!(
-                        "CAPACITY {capacity} ERROR {error_rate:?} EXPANSION {expansion} {last}"
+                        "{mark}CAPACITY {capacity} ERROR {error_rate:?} EXPANSION {expansion} {last}"
                     ),
                 )
             }
@@ -155,13 +159,15 @@ fn error_of(refusal: Refusal) -> ErrorReply {
 
 fn reserve(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
     let (key, parameters) = (args.at(1), parameters_of_reserve(args)?);
+    let sizing = sizing(cx, args);
     let mut access = cx.keyspace.lookup_for_write(key, cx.now, cx.effects);
     if access.module_value::<Filter>()?.is_some() {
         return Err(ErrorReply::text("ERR item exists"));
     }
-    access.set_module_value(parameters.create()?);
+    let filter = parameters.create(sizing)?;
+    parameters.emit(key, &[], filter.is_padded_after(0), cx.effects);
+    access.set_module_value(filter);
     access.note_event(EventClasses::MODULE, "bf.reserve");
-    parameters.emit(key, &[], cx.effects);
     cx.reply.ok();
     Ok(())
 }
@@ -208,7 +214,7 @@ fn insert(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
     let error = ErrorReply::text;
     let (mut parameters, mut may_create, mut expansion) =
         (DEFAULTS, true, DEFAULTS.growth.expansion.into());
-    let mut at = 1;
+    let mut at = 1 + usize::from(is_replayed(cx) && is_marked_as_padded(args));
     let mut next = || {
         at += 1;
         args.get(at)
@@ -247,17 +253,12 @@ fn insert(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
     {
         return Err(error("Bad argument received"));
     }
-    add_each(
-        cx,
-        args.at(1),
-        args.skip(at),
-        may_create.then_some(parameters),
-    )
+    add_each(cx, args, args.skip(at), may_create.then_some(parameters))
 }
 
 fn add(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
     let mut outcome = Ok(false);
-    add_items(cx, (args.at(1), args.skip(2)), Some(DEFAULTS), |added| {
+    add_items(cx, (args, args.skip(2)), Some(DEFAULTS), |added| {
         outcome = added;
     })?;
     // Redis also propagates a `BF.ADD` that it has refused, so its replay must not fail.
@@ -270,12 +271,12 @@ fn add(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
 
 fn add_each(
     cx: &mut Context<'_>,
-    key: &[u8],
+    args: Args<'_>,
     items: Args<'_>,
     creation: Option<Parameters>,
 ) -> Result<(), ErrorReply> {
     let mut outcomes = Vec::with_capacity(items.len());
-    add_items(cx, (key, items), creation, |added| outcomes.push(added))?;
+    add_items(cx, (args, items), creation, |added| outcomes.push(added))?;
     cx.reply.array(outcomes.len());
     for outcome in outcomes {
         match outcome {
@@ -289,19 +290,21 @@ fn add_each(
 /// Adds items until a filter that does not scale is full, and reports the outcome for each.
 fn add_items(
     cx: &mut Context<'_>,
-    (key, items): (&[u8], Args<'_>),
+    (args, items): (Args<'_>, Args<'_>),
     creation: Option<Parameters>,
     mut report: impl FnMut(Result<bool, Refusal>),
 ) -> Result<(), ErrorReply> {
+    let (key, sizing) = (args.at(1), sizing(cx, args));
     let mut access = cx.keyspace.lookup_for_write(key, cx.now, cx.effects);
     let creation = creation.filter(|_| !access.exists());
     if let Some(parameters) = creation {
-        access.set_module_value(parameters.create()?);
+        access.set_module_value(parameters.create(sizing)?);
     }
     let (mut new, mut is_too_large) = (Vec::new(), false);
     let add = |filter: &mut Filter| {
+        let old_layers = creation.map_or(filter.layers().len(), |_| 0);
         for item in items.iter() {
-            let added = filter.add(item);
+            let added = filter.add(item, sizing);
             report(added);
             match added {
                 Ok(true) => new.push(item),
@@ -310,11 +313,16 @@ fn add_items(
                 Err(Refusal::NotScaling) => break,
             }
         }
+        filter.is_padded_after(old_layers)
     };
-    access.edit_module_value(add)?.ok_or(NOT_FOUND)?;
+    let is_padded = access.edit_module_value(add)?.ok_or(NOT_FOUND)?;
     match (creation, &new[..]) {
-        (Some(parameters), _) => parameters.emit(key, &new, cx.effects),
+        (Some(parameters), _) => parameters.emit(key, &new, is_padded, cx.effects),
         (None, []) => {}
+        (None, _) if is_padded => cx.effects.emit_with_tail(
+            &[b"BF.INSERT", key, b"PADDED", b"ITEMS"],
+            new.iter().copied(),
+        ),
         (None, [item]) => cx.effects.emit(&[b"BF.ADD", key, item]),
         (None, _) => cx
             .effects
@@ -328,6 +336,24 @@ fn add_items(
         return Err(error_of(Refusal::TooLarge));
     }
     Ok(())
+}
+
+fn sizing(cx: &Context<'_>, args: Args<'_>) -> Sizing {
+    if is_replayed(cx) && !is_marked_as_padded(args) {
+        Sizing::AsRedis
+    } else {
+        Sizing::Padded
+    }
+}
+
+/// Whether a logged command has created a layer with more bits than Redis would give it.
+pub(super) fn is_marked_as_padded(effect: Args<'_>) -> bool {
+    let first_option = match effect.at(0) {
+        b"BF.RESERVE" => effect.get(4),
+        b"BF.INSERT" => effect.get(2),
+        _ => None,
+    };
+    first_option == Some(b"PADDED")
 }
 
 fn is_replayed(cx: &Context<'_>) -> bool {

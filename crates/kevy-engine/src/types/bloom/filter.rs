@@ -22,6 +22,14 @@ pub(super) struct Growth {
     pub(super) expansion: u32,
 }
 
+/// How a new layer's size is chosen.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Sizing {
+    AsRedis,
+    /// The layer gets more bits if the filter would otherwise exceed its error rate.
+    Padded,
+}
+
 /// Why a layer cannot be added.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Refusal {
@@ -40,7 +48,12 @@ pub(super) struct Filter {
 }
 
 impl Filter {
-    pub(super) fn new(capacity: u64, error_rate: f64, growth: Growth) -> Result<Self, Refusal> {
+    pub(super) fn new(
+        capacity: u64,
+        error_rate: f64,
+        growth: Growth,
+        sizing: Sizing,
+    ) -> Result<Self, Refusal> {
         let mut filter = Self {
             layers: Box::default(),
             growth,
@@ -52,6 +65,7 @@ impl Filter {
             } else {
                 error_rate
             },
+            sizing,
         )?;
         Ok(filter)
     }
@@ -81,7 +95,7 @@ impl Filter {
     }
 
     /// Adds an item, and returns whether it is new. Otherwise the filter does not change.
-    pub(super) fn add(&mut self, item: &[u8]) -> Result<bool, Refusal> {
+    pub(super) fn add(&mut self, item: &[u8], sizing: Sizing) -> Result<bool, Refusal> {
         let hash = ItemHash::of(item);
         if self.contains_hash(hash) {
             return Ok(false);
@@ -92,7 +106,7 @@ impl Filter {
             }
             let shape = self.last_layer().shape();
             let capacity = shape.capacity.saturating_mul(self.growth.expansion.into());
-            self.push_layer(capacity, shape.error_rate / 2.0)?;
+            self.push_layer(capacity, shape.error_rate / 2.0, sizing)?;
         }
         self.last_layer().add(hash);
         Ok(true)
@@ -100,6 +114,13 @@ impl Filter {
 
     pub(super) fn layers(&self) -> &[Layer] {
         &self.layers
+    }
+
+    /// Whether a layer after the first `count` is padded.
+    pub(super) fn is_padded_after(&self, count: usize) -> bool {
+        self.layers[count..]
+            .iter()
+            .any(|layer| layer.shape().is_padded())
     }
 
     pub(super) fn layers_mut(&mut self) -> &mut [Layer] {
@@ -165,11 +186,19 @@ impl Filter {
         self.layers.last_mut().expect("a filter has a layer")
     }
 
-    fn push_layer(&mut self, capacity: u64, error_rate: f64) -> Result<(), Refusal> {
+    fn push_layer(
+        &mut self,
+        capacity: u64,
+        error_rate: f64,
+        sizing: Sizing,
+    ) -> Result<(), Refusal> {
         if error_rate == 0.0 || self.layers.len() == MOST_LAYERS {
             return Err(Refusal::NoPrecision);
         }
-        let shape = Shape::new(capacity, error_rate);
+        let mut shape = Shape::new(capacity, error_rate);
+        if sizing == Sizing::Padded && shape.bytes() <= MOST_BYTES {
+            shape = super::padding::pad(shape, &self.layers, self.growth.is_scaling);
+        }
         if self.bytes() + shape.bytes() > MOST_BYTES {
             return Err(Refusal::TooLarge);
         }

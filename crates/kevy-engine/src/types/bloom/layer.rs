@@ -39,6 +39,11 @@ impl Shape {
         self.bits / 8
     }
 
+    /// Whether the layer has more bits than Redis would give it. Redis's sizes are whole 64-bit words, and padded ones never are.
+    pub(super) fn is_padded(self) -> bool {
+        !self.bits.is_multiple_of(64)
+    }
+
     /// Whether dimensions that came from outside are safe to use.
     pub(super) fn is_valid(self) -> bool {
         self.capacity > 0

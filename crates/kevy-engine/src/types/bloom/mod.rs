@@ -1,6 +1,6 @@
 //! Scalable Bloom filters (`BF.*`).
 //!
-//! Sizes, hashing and encodings are those observed in Redis's Bloom module. So a filter moves
+//! Hashing and encodings are those observed in Redis's Bloom module. So a filter moves
 //! between the two servers bit for bit, and both give the same answers.
 
 mod add;
@@ -8,6 +8,7 @@ mod bits;
 mod encoding;
 mod filter;
 mod layer;
+mod padding;
 mod read;
 #[cfg(test)]
 mod tests;
@@ -32,6 +33,7 @@ pub(super) static TYPE: ModuleType = ModuleType {
             .iter()
             .any(|name| crate::commands::is_option(args, 0, name))
     },
+    is_portable: |effect| !add::is_marked_as_padded(effect),
     decode: |reader| encoding::read_rdb(reader).map(Stored::new),
 };
 

@@ -1,5 +1,6 @@
 use super::bits::Bits;
 use super::encoding::{header, read_header};
+use super::filter::Sizing::Padded;
 use super::filter::{Filter, Growth, Refusal};
 use alloc::vec::Vec;
 use alloc::{format, vec};
@@ -10,7 +11,7 @@ fn filter(capacity: u64, error_rate: f64, expansion: u32) -> Filter {
         is_scaling: expansion > 0,
         expansion,
     };
-    Filter::new(capacity, error_rate, growth).unwrap()
+    Filter::new(capacity, error_rate, growth, Padded).unwrap()
 }
 
 #[test]
@@ -21,7 +22,7 @@ fn no_item_is_lost_and_false_positives_stay_within_the_requested_rate() {
         for (capacity, expansion) in [(ITEMS, 0), (ITEMS, 2), (2000, 2), (10_000, 1)] {
             let mut filter = filter(capacity, rate, expansion);
             let items = || (0..ITEMS).map(|number| format!("item:{number}"));
-            items().for_each(|item| _ = filter.add(item.as_bytes()).unwrap());
+            items().for_each(|item| _ = filter.add(item.as_bytes(), Padded).unwrap());
             assert!(items().all(|item| filter.contains(item.as_bytes())));
             let found = (0..QUERIES)
                 .filter(|other| filter.contains(&other.to_le_bytes()))
@@ -37,6 +38,58 @@ fn no_item_is_lost_and_false_positives_stay_within_the_requested_rate() {
 }
 
 #[test]
+fn small_and_grown_filters_keep_their_rate_on_average() {
+    const FILTERS: u32 = 20;
+    let mut rng = Rng::from_seed(1);
+    for (rate, capacity, expansion, items) in [
+        (0.01, 100, 2, 6300),
+        (0.001, 100, 2, 6300),
+        (0.01, 1, 2, 1023),
+        (0.01, 10, 1, 500),
+        (0.001, 10, 4, 850),
+        (0.001, 10, 0, 10),
+        (0.0001, 100, 0, 100),
+        (0.0001, 100, 2, 700),
+    ] {
+        let mut found = 0;
+        for _ in 0..FILTERS {
+            let mut filter = filter(capacity, rate, expansion);
+            let mut item = || rng.next_u64().to_le_bytes();
+            (0..items).for_each(|_| _ = filter.add(&item(), Padded).unwrap());
+            found += (0..(10.0 / rate) as u32)
+                .filter(|_| filter.contains(&item()))
+                .count();
+        }
+        assert!(
+            found <= 10 * FILTERS as usize,
+            "{found} at {rate}, {capacity}, {expansion}"
+        );
+    }
+}
+
+/// A log is replayed with these sizes, so they must never change.
+#[test]
+fn only_small_layers_are_padded() {
+    let sizes = [
+        (100, 0.01),
+        (100, 0.001),
+        (1000, 1e-6),
+        (1000, 1e-9),
+        (20_000, 0.01),
+    ]
+    .map(|(capacity, rate)| {
+        let mut filter = filter(capacity, rate, 2);
+        (0..capacity * 8).for_each(|item| _ = filter.add(&item.to_le_bytes(), Padded));
+        filter
+            .layers()
+            .iter()
+            .map(|layer| layer.shape().bytes())
+            .collect::<Vec<_>>()
+    });
+    assert_eq!(sizes, [[0; 4]; 5]);
+}
+
+#[test]
 fn a_filter_that_cannot_grow_stays_unchanged() {
     for (rate, expansion, refusal) in [
         (0.001, 0, Refusal::NotScaling),
@@ -44,10 +97,10 @@ fn a_filter_that_cannot_grow_stays_unchanged() {
         (1e-323, 2, Refusal::NoPrecision),
     ] {
         let mut filter = filter(1, rate, expansion);
-        assert_eq!(filter.add(b"a"), Ok(true));
+        assert_eq!(filter.add(b"a", Padded), Ok(true));
         let before = header(&filter);
         assert_eq!(
-            (filter.add(b"b"), filter.add(b"a")),
+            (filter.add(b"b", Padded), filter.add(b"a", Padded)),
             (Err(refusal), Ok(false))
         );
         assert_eq!((header(&filter), filter.contains(b"b")), (before, false));
@@ -57,7 +110,7 @@ fn a_filter_that_cannot_grow_stays_unchanged() {
 #[test]
 fn a_damaged_header_is_refused_or_gives_a_working_filter() {
     let mut original = filter(1, 0.01, 2);
-    (0..3).for_each(|item| _ = original.add(&[item]));
+    (0..3).for_each(|item| _ = original.add(&[item], Padded));
     let whole = header(&original);
     assert!((0..whole.len()).all(|length| read_header(&whole[..length]).is_none()));
     for bit in 0..whole.len() * 8 {
@@ -65,7 +118,7 @@ fn a_damaged_header_is_refused_or_gives_a_working_filter() {
         damaged[bit / 8] ^= 1 << (bit % 8);
         if let Some(mut filter) = read_header(&damaged) {
             assert_eq!(header(&filter), damaged);
-            assert_eq!(filter.add(b"new").is_ok(), filter.contains(b"new"));
+            assert_eq!(filter.add(b"new", Padded).is_ok(), filter.contains(b"new"));
             assert!(read_header(&header(&filter)).is_some());
         }
     }

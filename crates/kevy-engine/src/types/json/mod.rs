@@ -52,6 +52,7 @@ pub(super) static TYPE: ModuleType = ModuleType {
         "json.toggle",
     ],
     has_bounded_growth: |args| has_one_match_at_most(args.at(2)),
+    is_portable: |effect| is_portable_path(effect.at(2)),
     decode: encoding::decode,
 };
 
@@ -86,6 +87,14 @@ const ROOT: &[u8] = b".";
 /// Whether a path certainly has no wildcard, filter, slice, union or recursive descent. It is not parsed, so some plain paths fail too.
 fn has_one_match_at_most(path: &[u8]) -> bool {
     !path.iter().any(|byte| b"*?:,".contains(byte)) && !path.windows(2).any(|pair| pair == b"..")
+}
+
+/// Whether Redis's module certainly writes to the same places through a path. It skips members in filters, keeps escapes in names, and
+/// drops their leading spaces.
+fn is_portable_path(path: &[u8]) -> bool {
+    !path
+        .windows(2)
+        .any(|pair| matches!(pair, [b'?' | b'\\', _] | [b'"' | b'\'', b' ']))
 }
 
 fn path_at(args: Args<'_>, position: usize) -> &[u8] {

@@ -103,11 +103,9 @@ impl Writer<'_> {
         }
     }
 
-    /// Flags a write through a path that Redis's module may resolve differently: it skips members in filters, keeps escapes in
-    /// names, and drops their leading spaces. A link to a Redis and an import report such writes.
+    /// Flags a write through a path that Redis's module may resolve differently. A link to a Redis and an import report such writes.
     pub(super) fn note_path(&mut self, path: &[u8]) {
-        let is_ambiguous = |pair: &[u8]| matches!(pair, [b'?' | b'\\', _] | [b'"' | b'\'', b' ']);
-        if self.strictness == Strictness::Replayed && path.windows(2).any(is_ambiguous) {
+        if self.strictness == Strictness::Replayed && !super::is_portable_path(path) {
             self.effects.note_ambiguity();
         }
     }

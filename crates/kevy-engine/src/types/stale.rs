@@ -1,0 +1,95 @@
+//! Keeps a Redis replica exact where its module would apply an effect differently, by sending it the whole value instead.
+
+use super::ModuleType;
+use crate::keyspace::HIDDEN_AT;
+use crate::number::parse_i64;
+use crate::rdb::payload;
+use crate::{Effects, Keyspace};
+use alloc::collections::BTreeSet;
+use alloc::vec::Vec;
+use kevy_proto::resp::Args;
+
+/// The keys, with their databases, whose effects a Redis replica has not received.
+///
+/// A key stays here beyond one commit only while its value is logged in pieces, so the limit on such transfers bounds the set.
+#[derive(Debug, Default)]
+pub struct StaleKeys(BTreeSet<(u32, Vec<u8>)>);
+
+impl StaleKeys {
+    /// Whether the replica has received every effect.
+    #[inline]
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Returns whether the replica should get `command`. It must be called for every effect, in order.
+    #[inline]
+    pub fn admit(&mut self, database: u32, command: Args<'_>) -> bool {
+        let module = ModuleType::of_command(command.at(0));
+        let is_portable = module.is_none_or(|module| (module.is_portable)(command));
+        if is_portable && self.is_empty() {
+            return true;
+        }
+        let key = (database, command.get(1).unwrap_or_default().to_vec());
+        if module.is_none() {
+            self.track(key, command);
+            true
+        } else if is_portable {
+            !self.0.contains(&key)
+        } else {
+            self.0.insert(key);
+            false
+        }
+    }
+
+    /// Follows the stale values through a command that may delete or move them.
+    fn track(&mut self, key: (u32, Vec<u8>), command: Args<'_>) {
+        let database_at = |at| parse_i64(command.at(at)).unwrap_or_default() as u32;
+        match command.at(0) {
+            b"DEL" => _ = self.0.remove(&key),
+            b"RENAME" if self.0.remove(&key) => _ = self.0.insert((key.0, command.at(2).to_vec())),
+            b"MOVE" if self.0.remove(&key) => _ = self.0.insert((database_at(2), key.1)),
+            b"FLUSHALL" => self.0.clear(),
+            b"FLUSHDB" => self.0.retain(|(database, _)| *database != key.0),
+            b"SWAPDB" => {
+                let (one, other) = (database_at(1), database_at(2));
+                let swap = |(database, name)| match database {
+                    _ if database == one => (other, name),
+                    _ if database == other => (one, name),
+                    _ => (database, name),
+                };
+                self.0 = core::mem::take(&mut self.0).into_iter().map(swap).collect();
+            }
+            _ => {}
+        }
+    }
+
+    /// Emits a `RESTORE` for each stale value that is complete. `keyspace` must reflect exactly the effects seen so far.
+    pub fn resend(&mut self, keyspace: &mut Keyspace, effects: &mut Effects) {
+        self.0.retain(|(database, key)| {
+            keyspace.in_database(*database, |keyspace| {
+                // A value that is logged in pieces is absent or hidden until its last piece.
+                let Some(entry) = keyspace
+                    .held(key)
+                    .filter(|entry| entry.deadline() != Some(HIDDEN_AT))
+                else {
+                    return true;
+                };
+                if let Some(payload) = entry.module().and_then(|_| payload::of(entry, i64::MIN)) {
+                    let mut digits = itoa::Buffer::new();
+                    let deadline = digits.format(entry.deadline().map_or(0, |at| at.0));
+                    effects.set_database(*database);
+                    effects.emit(&[
+                        b"RESTORE",
+                        key,
+                        deadline.as_bytes(),
+                        &payload,
+                        b"REPLACE",
+                        b"ABSTTL",
+                    ]);
+                }
+                false
+            })
+        });
+    }
+}
