@@ -149,6 +149,10 @@ impl LogWriter {
         self.retry_at.is_some() || self.has_failed_sync
     }
 
+    pub(super) fn is_rolling(&self) -> bool {
+        self.roll_at.is_some()
+    }
+
     pub(super) fn is_syncing(&self) -> bool {
         self.syncing.is_some()
     }

@@ -16,6 +16,12 @@ impl Journal {
         self.snapshot.is_some()
     }
 
+    /// Whether writes wait for a new segment, on a disk that works.
+    #[doc(hidden)]
+    pub fn is_starting_segment(&self) -> bool {
+        self.writer.is_rolling() && self.fault.is_none()
+    }
+
     /// Whether a snapshot can begin now.
     pub fn may_begin_snapshot(&self) -> bool {
         self.snapshot.is_none()

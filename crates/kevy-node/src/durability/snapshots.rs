@@ -161,6 +161,7 @@ impl Log {
             .stamp_snapshot(Self::time_of_frame(env), walk.data_bytes());
         self.journal
             .push_entries(libraries.iter().map(RequestBuffer::args));
+        walk.set_awaits_segment(self.journal.is_starting_segment());
         self.snapshots.walk = Some(walk);
         self.note_saving(env, kind, changes);
     }
@@ -201,6 +202,9 @@ impl Log {
 
     /// Moves the keys that the shards have serialized into the snapshot file, for as long as it accepts more.
     pub(crate) fn write_entries(&mut self) {
+        if let Some(walk) = &self.snapshots.walk {
+            walk.set_awaits_segment(self.journal.is_starting_segment());
+        }
         while self.journal.wants_entries()
             && let Some(walk) = &self.snapshots.walk
         {

@@ -58,6 +58,8 @@ struct Queue {
     left: usize,
     keys: u64,
     is_gone: bool,
+    /// The log is starting a segment. Writers wait for that, and a scan would delay each of its steps, so the scan pauses.
+    awaits_segment: bool,
     purpose: Purpose,
     /// The memory that the keys used when the snapshot began.
     data_bytes: u64,
@@ -99,9 +101,9 @@ pub(super) struct Walker {
     last_turn: Duration,
     /// The memory that the store's keys used when the snapshot began.
     used_bytes_before: usize,
-    /// The shared queue was full at the last step.
+    /// At the last step, the shared queue was full or the log was starting a segment.
     is_paused: bool,
-    /// The shared queue is full, and so is the store's buffer for the old values of changed keys.
+    /// The scan is paused, and the store's buffer for the old values of changed keys is full.
     is_full: bool,
     /// The compressor is dropped after each snapshot to free its memory.
     compressor: Option<Compressor>,
@@ -143,6 +145,10 @@ impl Walk {
             queue.spare.push(effects);
         }
         Walked::Step
+    }
+
+    pub(crate) fn set_awaits_segment(&self, awaits: bool) {
+        self.0.queue.lock().awaits_segment = awaits;
     }
 
     pub(crate) fn data_bytes(&self) -> u64 {
@@ -287,7 +293,7 @@ impl Durability {
             return false;
         }
         // Even while the snapshot is paused, the old values of keys that clients change are buffered.
-        walker.is_paused = queue.bytes >= QUEUED_BYTES;
+        walker.is_paused = queue.awaits_segment || queue.bytes >= QUEUED_BYTES;
         walker.is_full =
             walker.is_paused && queue.purpose == Purpose::File && is_at_limit(env, store);
         if walker.is_paused {
