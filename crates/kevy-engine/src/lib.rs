@@ -53,6 +53,8 @@ pub use events::{Event, EventClasses};
 pub use keyspace::Keyspace;
 #[doc(hidden)]
 pub use raw::prefetch;
+#[doc(hidden)]
+pub use raw::prefetch_for_write;
 pub use wait::{Awaited, Wait, WaiterKind, may_block};
 
 use kevy_proto::command::Row;

@@ -196,6 +196,22 @@ pub(crate) fn prefetch_address(place: *const u8) {
     let _ = place;
 }
 
+/// Begins to take over the cache lines of `items` from the other cores that have read them, so that later writes need not wait.
+#[inline]
+pub fn prefetch_for_write<T>(items: &[T]) {
+    const LINE_BYTES: usize = 64;
+    for offset in (0..size_of_val(items)).step_by(LINE_BYTES) {
+        let place = items.as_ptr().cast::<u8>().wrapping_add(offset);
+        #[cfg(all(target_arch = "x86_64", not(miri)))]
+        // SAFETY: the instruction has no effect that a program can see, and processors that lack it ignore it.
+        unsafe {
+            core::arch::asm!("prefetchw [{}]", in(reg) place, options(nostack, readonly, preserves_flags));
+        }
+        #[cfg(not(all(target_arch = "x86_64", not(miri))))]
+        prefetch_address(place);
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -323,9 +323,7 @@ impl Collector<'_> {
         let store = request.store.expect("it was located");
         let arguments = &mut self.add_step(store, request, spans.len(), role).arguments;
         let first = arguments.len();
-        for span in spans {
-            arguments.push(Argument::new(*span, request.start));
-        }
+        arguments.extend(spans.iter().map(|span| Argument::new(*span, request.start)));
         for position in keys {
             arguments[first + position].mark_as_key();
         }

@@ -132,7 +132,12 @@ impl Shard {
                 .routing
                 .count_exclusive(Exclusive::Script);
             self.act_for(caller, limit);
-            self.run_step((RUNNER, false), *step, (args, caller.version), replies);
+            self.run_step(
+                (RUNNER, false),
+                *step,
+                (&part.stamp.input, &spans, caller.version),
+                replies,
+            );
             replies.is_abandoned = self.exec.is_stopped;
             if take(&mut self.exec.reply_limit).is_exceeded {
                 replies.overflowed.push(caller.pipeline);

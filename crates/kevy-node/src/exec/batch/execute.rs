@@ -226,6 +226,9 @@ impl Shard {
             }
             if number == at.step {
                 self.record_any_effects(id);
+                if part.stamp.sender != self.env.id() {
+                    replies.prefetch_room();
+                }
                 self.unpack_steps(part, at);
             }
             let spans = &at.spans[at.span..][..step.arguments.into()];
@@ -236,7 +239,7 @@ impl Shard {
                 self.run_step(
                     (id, defers_effects),
                     *step,
-                    (Args::new(input, spans), caller.version),
+                    (input, spans, caller.version),
                     replies,
                 );
             }
@@ -291,7 +294,7 @@ impl Shard {
         &mut self,
         (id, defers_effects): (ShardId, bool),
         step: Step,
-        (args, version): (Args<'_>, RespVersion),
+        (input, spans, version): (&[u8], &[Span], RespVersion),
         replies: &mut Replies,
     ) {
         let index = usize::from(step.index);
@@ -299,17 +302,25 @@ impl Shard {
             self.commands.class(index),
             self.commands.found(index).on_keys(),
         );
-        let call = Call {
+        // Each branch builds its own arguments. Copying them right after they were written would stall the processor.
+        let (args, may_attach) = (|| Args::new(input, spans), self.exec.allows_attachments);
+        let call = || Call {
             command,
-            args,
+            args: args(),
             version,
-            may_attach: self.exec.allows_attachments,
+            may_attach,
         };
-        self.metrics.measure(&self.env, index, args.len());
+        self.metrics.measure(&self.env, index, spans.len());
         if class == Class::Split(Join::ByPosition) {
-            self.reply_strings(id, args.skip(1).iter(), call, &mut replies.bytes, |end| {
-                replies.ends.push(end);
-            });
+            self.reply_strings(
+                id,
+                args().skip(1).iter(),
+                call(),
+                &mut replies.bytes,
+                |end| {
+                    replies.ends.push(end);
+                },
+            );
         } else {
             if class == Class::Script {
                 // Check memory before each script, since a batch's size does not bound what scripts allocate. Within a
@@ -317,7 +328,7 @@ impl Shard {
                 self.exec.unit.is_out_of_memory = step.share == Share::All
                     && self.exec.unit.is_admitted
                     && self.has_run_out_of_memory(id);
-                self.run_script(command, args, version, &mut replies.bytes);
+                self.run_script(command, args(), version, &mut replies.bytes);
                 replies.is_abandoned = self.stores.latched(id).is_abandoned;
                 if self.exec.unit.is_admitted && self.may_run_out_of_memory() {
                     self.stores.report(id);
@@ -325,9 +336,9 @@ impl Shard {
             } else {
                 let out = &mut replies.bytes;
                 let ran = if defers_effects {
-                    self.call_engine(id, call, out)
+                    self.call_engine(id, call(), out)
                 } else {
-                    self.run_and_record(id, call, out)
+                    self.run_and_record(id, call(), out)
                 };
                 if let Err(error) = ran {
                     self.metrics.count_failed(&error);

@@ -40,7 +40,12 @@ impl Shard {
             self.run_key_by_key(id, (call, how), (input, spans), replies);
             self.end_step(step, replies);
         } else {
-            self.run_step((id, false), step, (args, caller.version), replies);
+            self.run_step(
+                (id, false),
+                step,
+                (&part.stamp.input, spans, caller.version),
+                replies,
+            );
         }
         if caller.tracks {
             self.clients.remember_reads(

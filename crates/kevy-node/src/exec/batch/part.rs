@@ -229,6 +229,9 @@ impl Part {
     /// Empties the part, keeping its buffers for reuse.
     pub(super) fn clear(&mut self) {
         self.stamp = Stamp::default();
+        // Another core has read these buffers, and this one is about to fill them again.
+        kevy_engine::prefetch_for_write(&self.arguments);
+        kevy_engine::prefetch_for_write(&self.steps);
         self.arguments.clear();
         self.steps.clear();
         self.callers.clear();
@@ -250,6 +253,24 @@ impl Part {
 }
 
 impl Replies {
+    /// Prepares the buffers for the next few replies. The sending shard's core was the last to read them.
+    pub(super) fn prefetch_room(&mut self) {
+        const AHEAD: usize = 2 * kevy_engine::Keyspace::PREFETCHED_KEYS;
+        const FIRST_GUESS_BYTES: usize = 32;
+        const MOST_BYTES: usize = 8 * 1024;
+        let each = self
+            .bytes
+            .len()
+            .checked_div(self.ends.len())
+            .unwrap_or(FIRST_GUESS_BYTES);
+        let (bytes, ends) = (
+            self.bytes.spare_capacity_mut(),
+            self.ends.spare_capacity_mut(),
+        );
+        kevy_engine::prefetch_for_write(&bytes[..bytes.len().min(AHEAD * each).min(MOST_BYTES)]);
+        kevy_engine::prefetch_for_write(&ends[..ends.len().min(AHEAD)]);
+    }
+
     /// Ends the reply that was appended to `bytes`.
     #[inline]
     pub(super) fn end(&mut self) {

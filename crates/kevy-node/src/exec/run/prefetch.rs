@@ -198,9 +198,9 @@ impl Shard {
                 .iter()
                 .take(COMMAND_KEYS)
                 .filter(|key| key.len() <= LONGEST_KEY_BYTES);
-            prefetcher
-                .keys
-                .extend(keys.map(|key| keyspace.prefetch_segment(key)));
+            for key in keys {
+                prefetcher.keys.push(keyspace.prefetch_segment(key));
+            }
             prefetcher.stores.resize(prefetcher.keys.len(), id);
             prefetcher.finish(&self.stores);
         }
