@@ -65,8 +65,8 @@ fn covering(sources: Vec<Source>, time: u64) -> Outcome<(Vec<Located>, String)> 
     Ok((located, show_ranges(ranges)))
 }
 
-/// The latest time to which any of the `sources` can be restored.
-fn latest(sources: &mut [Source]) -> u64 {
+/// The latest time to which any of the `sources` can be restored. Fails if damage hides later writes.
+fn latest(sources: &mut [Source]) -> Outcome<u64> {
     let end_of = |source: &mut Source| match source.bounds().1 {
         0 | u64::MAX => {
             let timeline = at_once(Timeline::scan(
@@ -75,19 +75,27 @@ fn latest(sources: &mut [Source]) -> u64 {
                 None,
                 None,
             ));
-            timeline
+            let end = timeline
                 .ranges
                 .last()
-                .map_or(0, |&(_, end)| if end == u64::MAX { now() } else { end })
+                .map_or(0, |&(_, end)| if end == u64::MAX { now() } else { end });
+            let fault = timeline
+                .faults
+                .get(timeline.earlier_faults)
+                .filter(|_| end > 0);
+            (end, fault.map(|fault| source.files.describe(fault)))
         }
-        end => end,
+        end => (end, None),
     };
-    sources.iter_mut().map(end_of).max().unwrap_or(0)
+    match sources.iter_mut().map(end_of).max().unwrap_or_default() {
+        (end, Some(fault)) => Err(format!("the latest writes cannot be restored: {fault}. For the keys before the damage, give --until {}", show(end)).into()),
+        (end, None) => Ok(end),
+    }
 }
 
 pub(super) fn at_time(mut sources: Vec<Source>, mut time: u64) -> Outcome<Vec<Located>> {
     if time == LATEST {
-        time = latest(&mut sources);
+        time = latest(&mut sources)?;
         eprintln!("kevy: restoring the keys of {}", show(time));
     }
     match covering(sources, time)? {

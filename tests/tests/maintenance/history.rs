@@ -465,3 +465,26 @@ fn check_fails_on_a_damaged_file_of_the_history() {
         "{ended:?}"
     );
 }
+
+#[test]
+fn the_latest_state_is_refused_if_damage_hides_it() {
+    let server = Spec::threads(2).durable().start();
+    for line in ["SET kept 1", "SET damaged 1", "SET later 1"] {
+        server.connect().run(line);
+        server.connect().run("WAITAOF 1 0 0");
+    }
+    let (_, directory) = server.stop(Signal::TERM);
+    for (path, mut bytes) in files(directory.path(), "log") {
+        if let Some(at) = bytes.windows(7).position(|word| word == b"damaged") {
+            bytes[at] ^= 1;
+            fs::write(path, bytes).unwrap();
+        }
+    }
+    let ended = restore(directory.path(), &["--until", "latest", "--commands", "-"]);
+    assert_eq!(ended.code, Some(1), "{ended:?}");
+    let (_, time) = ended.stderr.trim().rsplit_once("--until ").unwrap();
+    assert_eq!(
+        keys(&restored(directory.path(), &["--until", time])),
+        "kept"
+    );
+}

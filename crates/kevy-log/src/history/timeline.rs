@@ -45,6 +45,8 @@ pub struct Timeline {
     pub cuts: Vec<Cut>,
     /// The faults found. Each ends a restorable time range, and the next range begins at the next snapshot.
     pub faults: Vec<DirectoryFault>,
+    /// How many of the faults lie before the last range. The others hide writes that are newer than any restore point.
+    pub earlier_faults: usize,
     /// The log ends with a frame that cannot be read, as a crash may leave it.
     pub torn_tail: Option<DirectoryFault>,
 }
@@ -201,6 +203,7 @@ impl Scan {
         }
         let (Some(last), Some(range)) = (self.clock, self.timeline.ranges.last_mut()) else {
             self.clock = Some(time);
+            self.timeline.earlier_faults = self.timeline.faults.len();
             return self.timeline.ranges.push((time, time));
         };
         // A small step back is jitter between threads. A larger one means that the clock was set back.
