@@ -229,3 +229,24 @@ fn a_redis_replica_gets_whole_values_for_the_effects_that_it_would_misapply() {
     }
     assert!(restores > 100);
 }
+
+#[test]
+fn a_redis_replica_gets_only_deletions_of_one_value() {
+    for (path, is_sent) in [
+        ("$.a[1]", true),
+        ("$['a:b']", true),
+        ("$[*]", false),
+        ("$[1:]", false),
+        ("$[1,10]", false),
+        ("$['a','ab']", false),
+        ("$..a", false),
+        ("$.*.a", false),
+    ] {
+        let effect = RequestBuffer::from_slices(["JSON.DEL", "k", path].map(str::as_bytes));
+        assert_eq!(
+            StaleKeys::default().admit(0, effect.args()),
+            is_sent,
+            "{path}"
+        );
+    }
+}

@@ -13,6 +13,8 @@ use alloc::vec::Vec;
 pub(super) const MOST_BYTES: u64 = 4 << 30;
 /// Each layer needs one more hash than the one before.
 pub(super) const MOST_LAYERS: usize = MOST_HASHES as usize;
+/// Redis cannot load a dump with more layers, so only its own commands may add them.
+const MOST_PORTABLE_LAYERS: usize = 999;
 
 /// What happens when the last layer is full.
 #[derive(Clone, Copy, Debug)]
@@ -34,7 +36,7 @@ pub(super) enum Sizing {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Refusal {
     NotScaling,
-    /// Halving the error rate has reached zero.
+    /// Halving the error rate has reached zero, or there are too many layers.
     NoPrecision,
     /// The filter would exceed [`MOST_BYTES`].
     TooLarge,
@@ -192,7 +194,11 @@ impl Filter {
         error_rate: f64,
         sizing: Sizing,
     ) -> Result<(), Refusal> {
-        if error_rate == 0.0 || self.layers.len() == MOST_LAYERS {
+        let most_layers = match sizing {
+            Sizing::AsRedis => MOST_LAYERS,
+            Sizing::Padded => MOST_PORTABLE_LAYERS,
+        };
+        if error_rate == 0.0 || self.layers.len() >= most_layers {
             return Err(Refusal::NoPrecision);
         }
         let mut shape = Shape::new(capacity, error_rate);

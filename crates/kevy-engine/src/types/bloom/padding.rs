@@ -52,7 +52,7 @@ pub(super) fn pad(shape: Shape, older: &[Layer], is_scaling: bool) -> Shape {
 fn estimate(shape: Shape) -> f64 {
     let (bits, hashes) = (shape.bits as f64, f64::from(shape.hashes));
     let unset = libm::exp(-hashes * shape.capacity as f64 / bits);
-    let ideal = libm::pow(1.0 - unset, hashes).min(shape.error_rate);
+    let ideal = libm::pow(1.0 - unset, hashes);
     let factor = if shape.is_padded() {
         (3.0 / (hashes * unset * unset)).min(2.5)
     } else {

@@ -18,7 +18,7 @@ fn filter(capacity: u64, error_rate: f64, expansion: u32) -> Filter {
 fn no_item_is_lost_and_false_positives_stay_within_the_requested_rate() {
     const ITEMS: u64 = 30_000;
     const QUERIES: u32 = 200_000;
-    for rate in [0.1, 0.01, 0.001] {
+    for rate in [0.5, 0.1, 0.01, 0.001] {
         for (capacity, expansion) in [(ITEMS, 0), (ITEMS, 2), (2000, 2), (10_000, 1)] {
             let mut filter = filter(capacity, rate, expansion);
             let items = || (0..ITEMS).map(|number| format!("item:{number}"));
@@ -105,6 +105,16 @@ fn a_filter_that_cannot_grow_stays_unchanged() {
         );
         assert_eq!((header(&filter), filter.contains(b"b")), (before, false));
     }
+}
+
+#[test]
+fn a_filter_stops_at_the_most_layers_that_redis_can_load() {
+    let mut filter = filter(1, 0.5, 1);
+    let refusal = (0..5000_u32).find_map(|item| filter.add(&item.to_le_bytes(), Padded).err());
+    assert_eq!(
+        (refusal, filter.layers().len()),
+        (Some(Refusal::NoPrecision), 999)
+    );
 }
 
 #[test]

@@ -18,7 +18,7 @@ use crate::keyspace::{Entry, ExpiryMode};
 use crate::{CommandSpec, Context};
 use alloc::format;
 use alloc::string::ToString;
-use kevy_json::{Document, Parsed, Path, Strictness};
+use kevy_json::{Budget, Document, Ending, Parsed, Path, Strictness};
 use kevy_proto::command::Flags;
 use kevy_proto::resp::{Args, Encoder, ErrorReply};
 
@@ -52,7 +52,7 @@ pub(super) static TYPE: ModuleType = ModuleType {
         "json.toggle",
     ],
     has_bounded_growth: |args| has_one_match_at_most(args.at(2)),
-    is_portable: |effect| is_portable_path(effect.at(2)),
+    is_portable: |effect| is_portable_path(effect.at(2)) && !may_delete_several(effect),
     decode: encoding::decode,
 };
 
@@ -95,6 +95,13 @@ fn is_portable_path(path: &[u8]) -> bool {
     !path
         .windows(2)
         .any(|pair| matches!(pair, [b'?' | b'\\', _] | [b'"' | b'\'', b' ']))
+}
+
+/// Whether an effect may delete several values. Redis's module then spares `a10` if `a1` matches too, taking it for a part of `a1`.
+fn may_delete_several(effect: Args<'_>) -> bool {
+    effect.at(0) == b"JSON.DEL"
+        && Path::parse(effect.at(2), &Budget::UNLIMITED)
+            .is_ok_and(|path| matches!(path.into_ending(), Ending::Indefinite))
 }
 
 fn path_at(args: Args<'_>, position: usize) -> &[u8] {

@@ -169,7 +169,7 @@ impl Writer<'_> {
         if targets.list().is_empty() {
             return Ok(());
         }
-        if targets.overlaps() {
+        if targets.overlaps() || (targets.list().len() > 1 && effect.name == "JSON.DEL") {
             self.effects.note_ambiguity();
         }
         // Some targets are logged one by one, so that a Redis replica gets the same result. Redis
