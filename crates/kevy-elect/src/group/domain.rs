@@ -82,6 +82,8 @@ pub struct Local {
     pub preferences: Preferences,
     /// This member must not stand for election, not even as the target of a hand-over.
     pub is_withdrawn: bool,
+    /// A full sync is loaded and is being made durable. The position is about to jump, so the member waits with its vote.
+    pub is_finishing_sync: bool,
     /// The term whose lease a thread of the host may still rely on. Resigning that term is not announced while this is set.
     pub lease_in_use: Option<u64>,
 }
@@ -166,6 +168,7 @@ impl Domain {
                 synced: None,
                 preferences: Preferences::default(),
                 is_withdrawn: false,
+                is_finishing_sync: false,
                 lease_in_use: None,
             },
             heard: vec![None; members],

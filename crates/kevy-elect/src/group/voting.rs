@@ -45,7 +45,10 @@ impl Domain {
 
     /// Votes for a candidate in the present term, if there is one.
     pub(super) fn vote(&mut self, peers: &Peers) {
-        if self.ballot.vote != Vote::None || !self.may_vote(peers, self.term()) {
+        if self.ballot.vote != Vote::None
+            || self.local.is_finishing_sync
+            || !self.may_vote(peers, self.term())
+        {
             return;
         }
         let candidates = peers.others().filter_map(|index| {

@@ -4,6 +4,7 @@ use super::Elector;
 use super::misplaced::Misplaced;
 use super::report::publish;
 use crate::base::Env;
+use crate::replication::Replication;
 use kevy_elect::group::{Domain, Duty, Peers};
 use kevy_elect::{Effect, Membership, Memory, Report};
 use kevy_proto::domain::{self, Copy, Position, Regions, RoleName, Status};
@@ -135,10 +136,10 @@ impl Elector {
 
     /// Reports this member's log position to the election. During a full sync a follower reports its position from
     /// before the sync. An election winner reports its current one, because catching up completes its data.
-    pub(super) fn report_copy(&mut self, is_consistent: bool) {
+    pub(super) fn report_copy(&mut self, replication: &Replication) {
         let before = self.hidden_at.filter(|_| !self.leads());
         let is_installing = if self.leads() {
-            !(self.has_fetched_all() || is_consistent)
+            !(self.has_fetched_all() || replication.is_consistent())
         } else {
             before.is_some()
         };
@@ -158,6 +159,7 @@ impl Elector {
             position,
             self.is_held || self.hidden_at.is_some() || best.is_some() || !is_voter,
         );
+        local.is_finishing_sync = before.is_some() && !replication.is_replacing_keys();
         (local.preferences.priority, local.preferences.follows) = (Some(0), true);
     }
 }

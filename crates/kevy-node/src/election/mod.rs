@@ -241,7 +241,7 @@ impl Elector {
         self.is_held = self.drive_bootstrap(now);
         self.drive_misplaced(now);
         self.note_followed_redis(cx);
-        self.report_copy(cx.replication.is_consistent());
+        self.report_copy(cx.replication);
         self.group.set_quorum(self.identity.quorum());
         self.group.advance(random, now);
         self.plan_steps(cx, now);

@@ -64,6 +64,11 @@ impl Replication {
         self.node.serves_consistent_state()
     }
 
+    /// Whether a full sync has begun, and is not completely loaded.
+    pub(crate) fn is_replacing_keys(&self) -> bool {
+        self.node.is_syncing
+    }
+
     /// Stops or resumes serving reads. Nothing is acknowledged to the primary in between.
     fn set_serves_reads(&mut self, serves_reads: bool) {
         self.serves_reads = serves_reads;
