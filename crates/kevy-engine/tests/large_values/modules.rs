@@ -214,15 +214,15 @@ fn a_redis_replica_gets_whole_values_for_the_effects_that_it_would_misapply() {
         }
         assert!(stale.is_empty());
         for database in 0..2 {
-            let state = |keyspace: &mut Keyspace| {
+            let contents = |keyspace: &mut Keyspace| {
                 (
                     state(keyspace),
                     keyspace.iter().filter_map(Entry::deadline).count(),
                 )
             };
             assert_eq!(
-                replica.in_database(database, state),
-                primary.in_database(database, state),
+                replica.in_database(database, contents),
+                primary.in_database(database, contents),
                 "commit {commit}"
             );
         }
