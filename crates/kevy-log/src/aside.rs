@@ -76,9 +76,19 @@ pub async fn set_aside(
         None => next_number(disk, unix_ms).await?,
     };
     replace(disk, &path(number, reason.marker()), String::new()).await?;
-    for name in names {
+    let mut names = names.into_iter();
+    while let Some(name) = names.next() {
         let to = path(number, &name);
-        perform(disk, &name, DiskAction::Rename { to }).await?;
+        match perform(disk, &name, DiskAction::Rename { to }).await {
+            // A background thread may have replaced a segment with its compressed copy, which has another name.
+            Err(DirectoryFault::Disk(file, fault)) if fault.kind == ErrorKind::NotFound => {
+                names = names_to_move(disk, first).await?.into_iter();
+                if names.as_slice().contains(&name) {
+                    return Err(DirectoryFault::Disk(file, fault));
+                }
+            }
+            moved => _ = moved?,
+        }
     }
     Ok(Some(format!("{ASIDE_PREFIX}{number}")))
 }
@@ -421,5 +431,31 @@ mod tests {
             assert_eq!(data(&disk, "kevy.replaced.7/"), data(&old, ""));
             assert_eq!(data(&disk, ""), []);
         }
+    }
+
+    #[test]
+    fn a_segment_that_is_compressed_during_the_move_goes_with_the_others() {
+        struct Compressing(MemoryDisk);
+        impl Disk for Compressing {
+            async fn perform(&mut self, file: &str, action: DiskAction) -> crate::DiskResult {
+                if let Some(stem) = file.strip_suffix(".kept") {
+                    let bytes = self.0.files.remove(file).unwrap();
+                    self.0.files.insert(format!("{stem}.zst"), bytes);
+                }
+                self.0.perform(file, action).await
+            }
+
+            async fn list(&mut self) -> Result<Vec<String>, crate::DiskFault> {
+                self.0.list().await
+            }
+        }
+        let mut disk = Compressing(MemoryDisk::default());
+        disk.0.files.insert("1.shard-0.1.log.kept".into(), vec![1]);
+        at_once(set_aside(&mut disk, AsideReason::Damaged, &[], 9)).unwrap();
+        let names: Vec<_> = disk.0.files.into_keys().collect();
+        assert_eq!(
+            names,
+            [path(9, "1.shard-0.1.log.zst"), path(9, "kevy.damaged")]
+        );
     }
 }
