@@ -292,10 +292,7 @@ fn a_start_does_not_guess_between_a_copied_dump_and_a_copied_append_only_file() 
 
 #[test]
 fn a_failed_switch_of_the_log_reverts_only_the_settings_of_its_own_command() {
-    let server = Spec::threads(2)
-        .durable()
-        .arg("--replication-role=primary")
-        .start();
+    let server = Node::primary(2, "");
     let mut client = server.connect();
     client.run("MULTI");
     client.run("CONFIG SET appendonly no hz 20 masterauth secret");
