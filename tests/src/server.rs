@@ -13,7 +13,8 @@ use crate::ports::{self, PortRange};
 use crate::process::{self, Process, Signal};
 use crate::reply::Reply;
 
-const START_TRIES: usize = 5;
+/// The default replication port often lies among the ephemeral ports, most of which the tests can leave in `TIME_WAIT`.
+const START_TRIES: usize = 50;
 
 /// Whether Redis stands in for kevy (`KEVY_TEST_SERVER=redis`), to try tests on the server they imitate.
 pub fn redis_stands_in() -> bool {
