@@ -38,9 +38,17 @@ const LAYERS: &[Layer] = &[
         no_std: true,
     },
     Layer {
+        package: "kevy-search",
+        directory: "crates/kevy-search",
+        may_import: &["kevy-proto", "kevy-json"],
+        runtime: &[],
+        pure: true,
+        no_std: false,
+    },
+    Layer {
         package: "kevy-engine",
         directory: "crates/kevy-engine",
-        may_import: &["kevy-proto", "kevy-json"],
+        may_import: &["kevy-proto", "kevy-json", "kevy-search"],
         runtime: &[],
         pure: true,
         no_std: true,
@@ -215,6 +223,7 @@ const LAYERS: &[Layer] = &[
         directory: "fuzz",
         may_import: &[
             "kevy-json",
+            "kevy-search",
             "kevy-config",
             "kevy-log",
             "kevy-lua",

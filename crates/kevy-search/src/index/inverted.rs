@@ -1,0 +1,208 @@
+//! The index of a text or tag field: the documents of each term, and the terms of each document.
+
+use crate::Result;
+use crate::column::{Column, IdPool, shared_bytes, tree_entry_bytes};
+use crate::definition::Summary;
+use crate::limits::Meter;
+use crate::postings::Postings;
+use crate::query::Matcher;
+use crate::text::{STEM_MARK, is_similar};
+use smallvec::SmallVec;
+use std::collections::BTreeMap;
+use std::ops::Bound;
+use std::sync::Arc;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Occurrence {
+    pub(super) term: u32,
+    pub(super) position: u32,
+}
+
+/// One field of one document.
+#[derive(Debug, Default)]
+pub(super) struct Entry {
+    /// Sorted once the entry is in the index.
+    occurrences: SmallVec<[Occurrence; 2]>,
+    /// The words without stop words and stems.
+    words: u32,
+    /// The position after the last word.
+    end: u32,
+}
+
+impl Entry {
+    /// Moves on to the next position.
+    pub(super) fn end_word(&mut self) {
+        self.words += 1;
+        self.skip(1);
+    }
+
+    pub(super) fn skip(&mut self, positions: u32) {
+        self.end = self.end.saturating_add(positions);
+    }
+
+    pub(super) fn words(&self) -> u32 {
+        self.words
+    }
+
+    pub(super) fn end(&self) -> u32 {
+        self.end
+    }
+
+    pub(super) fn occurrences_of(&self, term: u32) -> &[Occurrence] {
+        let from = &self.occurrences[self.occurrences.partition_point(|other| other.term < term)..];
+        &from[..from.iter().take_while(|other| other.term == term).count()]
+    }
+
+    /// The occurrences of each term.
+    pub(super) fn runs(&self) -> impl Iterator<Item = &[Occurrence]> {
+        self.occurrences.chunk_by(|a, b| a.term == b.term)
+    }
+
+    fn heap_bytes(&self) -> usize {
+        usize::from(self.occurrences.spilled()) * size_of_val(&*self.occurrences)
+    }
+}
+
+#[derive(Debug)]
+struct Term {
+    text: Arc<[u8]>,
+    postings: Postings,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Inverted {
+    dictionary: BTreeMap<Arc<[u8]>, u32>,
+    terms: Column<Term>,
+    term_ids: IdPool,
+    entries: Column<Entry>,
+    words: usize,
+    records: usize,
+    term_bytes: usize,
+    entry_bytes: usize,
+}
+
+impl Inverted {
+    /// Adds a term at the current position of an entry, which must then be passed to [`Self::set`].
+    pub(super) fn push(&mut self, entry: &mut Entry, text: &[u8]) {
+        let term = self.find(text).unwrap_or_else(|| {
+            let (term, text) = (self.term_ids.take(), Arc::<[u8]>::from(text));
+            self.term_bytes += shared_bytes(&text);
+            self.dictionary.insert(text.clone(), term);
+            self.terms.insert(
+                term,
+                Term {
+                    text,
+                    postings: Postings::default(),
+                },
+            );
+            term
+        });
+        entry.occurrences.push(Occurrence {
+            term,
+            position: entry.end,
+        });
+    }
+
+    /// Replaces the entry of a document. Only the terms that come or go are touched.
+    pub(super) fn set(&mut self, id: u32, mut new: Entry) {
+        new.occurrences.sort_unstable();
+        new.occurrences.shrink_to_fit();
+        let old = self.entries.remove(id).unwrap_or_default();
+        for term in new
+            .runs()
+            .map(|run| run[0].term)
+            .filter(|term| old.occurrences_of(*term).is_empty())
+        {
+            self.terms
+                .at_mut(term)
+                .postings
+                .insert(id, &mut self.term_bytes);
+            self.records += 1;
+        }
+        for term in old
+            .runs()
+            .map(|run| run[0].term)
+            .filter(|term| new.occurrences_of(*term).is_empty())
+        {
+            let Term { text, postings } = self.terms.at_mut(term);
+            postings.remove(id, &mut self.term_bytes);
+            self.records -= 1;
+            if postings.len() == 0 {
+                self.term_bytes -= shared_bytes(text);
+                self.dictionary.remove(text);
+                self.terms.remove(term);
+                self.term_ids.release(term);
+            }
+        }
+        self.words = self.words + new.words as usize - old.words as usize;
+        self.entry_bytes = self.entry_bytes + new.heap_bytes() - old.heap_bytes();
+        if !new.occurrences.is_empty() {
+            self.entries.insert(id, new);
+        }
+    }
+
+    pub(super) fn find(&self, text: &[u8]) -> Option<u32> {
+        self.dictionary.get(text).copied()
+    }
+
+    pub(super) fn text(&self, term: u32) -> &Arc<[u8]> {
+        &self.terms.at(term).text
+    }
+
+    pub(super) fn postings(&self, term: u32) -> &Postings {
+        &self.terms.at(term).postings
+    }
+
+    pub(super) fn entry(&self, id: u32) -> Option<&Entry> {
+        self.entries.get(id)
+    }
+
+    /// The words of all documents.
+    pub(super) fn words(&self) -> usize {
+        self.words
+    }
+
+    /// The terms that match. Patterns and fuzzy words do not match the stems of a text field.
+    pub(super) fn matching(
+        &self,
+        matcher: &Matcher,
+        is_text: bool,
+        meter: &Meter<'_>,
+    ) -> Result<SmallVec<[u32; 4]>> {
+        let scan = |prefix: &[u8], matches: &dyn Fn(&[u8]) -> bool| {
+            let start = if is_text {
+                prefix.max(&[STEM_MARK + 1])
+            } else {
+                prefix
+            };
+            let from = self
+                .dictionary
+                .range::<[u8], _>((Bound::Included(start), Bound::Unbounded));
+            let mut found = SmallVec::new();
+            for (text, term) in from.take_while(|(text, _)| text.starts_with(prefix)) {
+                meter.spend(1 + text.len())?;
+                found.extend(matches(text).then_some(*term));
+            }
+            Ok(found)
+        };
+        match matcher {
+            Matcher::Word(word, variants) => Ok(variants
+                .iter()
+                .chain([word])
+                .filter_map(|text| self.find(text))
+                .collect()),
+            Matcher::Pattern(pattern) => scan(pattern.prefix(), &|text| pattern.matches(text)),
+            Matcher::Fuzzy(word, edits) => scan(b"", &|text| is_similar(word, text, *edits)),
+        }
+    }
+
+    pub(super) fn summarize(&self, summary: &mut Summary) {
+        summary.terms += self.dictionary.len();
+        summary.records += self.records;
+        summary.positions += self.words;
+        summary.position_bytes += self.entries.heap_bytes() + self.entry_bytes;
+        summary.inverted_bytes += self.terms.heap_bytes()
+            + self.term_bytes
+            + self.dictionary.len() * tree_entry_bytes::<(Arc<[u8]>, u32)>();
+    }
+}

@@ -1,0 +1,333 @@
+//! The steps of a request that run on each store.
+
+use super::ordered::number_of;
+use super::select::Selector;
+use super::{Index, Scorer, Statistics};
+use crate::Result;
+use crate::content::Env;
+use crate::definition::{FieldKind, Flag};
+use crate::limits::Meter;
+use crate::query::Node;
+use crate::request::{Hit, Part, Rank, Request, SortKey};
+use crate::row::{Measure, Row};
+use crate::value::Value;
+use kevy_proto::resp::ErrorReply;
+use roaring::RoaringBitmap;
+use std::borrow::Cow;
+use std::sync::Arc;
+
+/// Matches are read off an ordered index if that should take this many times fewer steps than there are matches.
+const ORDERED_WALK_GAIN: usize = 2;
+
+impl Index {
+    pub fn add_statistics(
+        &self,
+        request: &Request,
+        env: &Env<'_>,
+        statistics: &mut Statistics,
+    ) -> Result<()> {
+        statistics.add(
+            &self
+                .selector(request, &Meter::new(env.is_late))?
+                .statistics(env.now_ms)?,
+        );
+        Ok(())
+    }
+
+    /// Counts the matches, and finds those that may be in the answer.
+    pub fn search(
+        &self,
+        request: &Request,
+        statistics: &Statistics,
+        env: &Env<'_>,
+    ) -> Result<Part> {
+        let meter = Meter::new(env.is_late);
+        let selector = self.selector(request, &meter)?;
+        if request.is_about_terms() {
+            return Ok(Part {
+                statistics: selector.statistics(env.now_ms)?,
+                ..Part::default()
+            });
+        }
+        let query = request.query();
+        let mut matches = self.documents.live(env.now_ms);
+        if let Some(keys) = request.keys() {
+            let ids = keys.iter().filter_map(|key| self.documents.id(key));
+            matches = Cow::Owned(ids.filter(|id| matches.contains(*id)).collect());
+        }
+        if !matches!(query.root, Node::All) {
+            matches = Cow::Owned(selector.select(&query.root, &matches)?);
+        }
+        let ranker = Ranker {
+            selector: &selector,
+            request,
+            statistics,
+            env,
+        };
+        if let Some((count, clause)) = query.neighbours.zip(query.vectors.last()) {
+            let mut nearest = selector.probe(clause, &matches).nearest(count)?;
+            if nearest.len() > count {
+                nearest.select_nth_unstable_by(count, |a, b| {
+                    a.0.total_cmp(&b.0)
+                        .then_with(|| self.documents.key(a.1).cmp(self.documents.key(b.1)))
+                });
+                nearest.truncate(count);
+            }
+            nearest.sort_unstable_by_key(|(_, id)| *id);
+            let (distances, ids): (Vec<_>, RoaringBitmap) = nearest.into_iter().unzip();
+            return Ok(Part {
+                total: distances.len(),
+                hits: ranker.best(&ids, &distances, count)?,
+                ..Part::default()
+            });
+        }
+        let hits = ranker.best(
+            ranker.shortlist(&matches).as_ref().unwrap_or(&matches),
+            &[],
+            request.wanted(),
+        )?;
+        Ok(Part {
+            total: matches.len() as usize,
+            hits,
+            ..Part::default()
+        })
+    }
+
+    /// Reads the fields of the part's documents.
+    pub fn load(&self, request: &Request, part: &mut Part, env: &Env<'_>) -> Result<()> {
+        let meter = Meter::new(env.is_late);
+        let projection = request.projection();
+        for hit in &mut part.hits {
+            hit.row = projection.row(&hit.key, &|measure| match measure {
+                Measure::Score => Some(hit.rank.score),
+                Measure::Distance(clause) => {
+                    self.distance(request, clause, hit.id, hit.rank.distance)
+                }
+            });
+            meter.allocate(size_of::<Hit>() + hit.row.heap_bytes())?;
+            if projection.reads_content() {
+                let mut outcome = Ok(());
+                env.source.read(&hit.key, &mut |content| {
+                    outcome = projection.read(content, &mut hit.row, &meter)
+                });
+                outcome?;
+            }
+        }
+        request.process_part(part, &meter)
+    }
+
+    fn selector<'a>(&'a self, request: &'a Request, meter: &'a Meter<'a>) -> Result<Selector<'a>> {
+        if !Arc::ptr_eq(&self.definition, request.definition())
+            && self.definition.fields() != request.definition().fields()
+        {
+            return Err(ErrorReply::text(
+                "TRYAGAIN the index was changed during the query",
+            ));
+        }
+        Ok(Selector {
+            index: self,
+            query: request.query(),
+            meter,
+        })
+    }
+
+    /// The distance that a vector clause yields for a document, given the one that `KNN` has found.
+    fn distance(
+        &self,
+        request: &Request,
+        clause: usize,
+        id: u32,
+        knn_distance: f64,
+    ) -> Option<f64> {
+        let clause = &request.query().vectors[clause];
+        if clause.radius.is_infinite() {
+            return Some(knn_distance);
+        }
+        self.fields[clause.field]
+            .vectors()?
+            .distance(id, &clause.target)
+            .filter(|distance| *distance <= clause.radius)
+    }
+}
+
+/// Chooses the best of one store's matches.
+struct Ranker<'a> {
+    selector: &'a Selector<'a>,
+    request: &'a Request,
+    statistics: &'a Statistics,
+    env: &'a Env<'a>,
+}
+
+impl Ranker<'_> {
+    /// A few matches that include the best ones, if an index has them in the wanted order and they are common in it.
+    fn shortlist(&self, matches: &RoaringBitmap) -> Option<RoaringBitmap> {
+        let (index, wanted, count) = (
+            self.selector.index,
+            self.request.wanted(),
+            matches.len() as usize,
+        );
+        if wanted == 0 {
+            return Some(RoaringBitmap::new());
+        }
+        if wanted.saturating_mul(ORDERED_WALK_GAIN * index.len()) >= count * count {
+            return None;
+        }
+        // The matches may all lie at the far end, so a walk stops after as many steps as there are matches.
+        match self.request.order().key {
+            None if !self.request.is_ordered_by_score() => {
+                let ids = index.documents.in_key_order().take(count).map(|(_, id)| id);
+                let first: RoaringBitmap = ids
+                    .filter(|id| matches.contains(*id))
+                    .take(wanted)
+                    .collect();
+                (first.len() == wanted as u64).then_some(first)
+            }
+            Some(SortKey::Field(field)) if self.is_indexed_number(field) => {
+                let ordered = index.fields[field].ordered();
+                let everything = std::slice::from_ref(&(0..=u64::MAX));
+                let mut entries = ordered.entries(everything);
+                let (mut first, mut last_key) = (Vec::new(), 0);
+                for _ in 0..count {
+                    let &(key, id) = if self.request.order().is_descending {
+                        entries.next_back()?
+                    } else {
+                        entries.next()?
+                    };
+                    if first.len() >= wanted && key != last_key {
+                        return Some(first.into_iter().collect());
+                    }
+                    first
+                        .extend((matches.contains(id) && ordered.keys(id)[0] == key).then_some(id));
+                    last_key = key;
+                }
+                None
+            }
+            _ => None,
+        }
+    }
+
+    /// The `wanted` best matches, in no order. After `KNN`, `distances` has an item for each match.
+    fn best(&self, matches: &RoaringBitmap, distances: &[f64], wanted: usize) -> Result<Vec<Hit>> {
+        type Ranked<'k> = (Rank, &'k Arc<[u8]>, u32);
+        let scores = match self.request.scorer() {
+            None => Vec::new(),
+            Some(Scorer::Hamming) => matches
+                .iter()
+                .map(|id| self.hamming_score(id))
+                .collect::<Result<_>>()?,
+            Some(scorer) => self.selector.score(matches, scorer, self.statistics)?,
+        };
+        let compare =
+            |a: &Ranked<'_>, b: &Ranked<'_>| self.request.compare((&a.0, a.1), (&b.0, b.1));
+        let prune = |best: &mut Vec<Ranked<'_>>| {
+            best.select_nth_unstable_by(wanted - 1, compare);
+            best.truncate(wanted);
+        };
+        let mut best = Vec::with_capacity(wanted.saturating_mul(2).min(matches.len() as usize));
+        let mut is_pruned = false;
+        for (position, id) in matches.iter().enumerate() {
+            self.selector.meter.spend(1)?;
+            let [score, distance] = [&scores[..], distances]
+                .map(|numbers| numbers.get(position).copied().unwrap_or_default());
+            let ranked = (
+                Rank {
+                    value: self.sort_value(id, distance)?,
+                    score,
+                    distance,
+                },
+                self.selector.index.documents.key(id),
+                id,
+            );
+            // Pruning leaves the worst of the wanted matches in the last place.
+            if !is_pruned || compare(&ranked, &best[wanted - 1]).is_lt() {
+                best.push(ranked);
+            }
+            if best.len() / 2 >= wanted {
+                prune(&mut best);
+                is_pruned = true;
+            }
+        }
+        if best.len() > wanted {
+            prune(&mut best);
+        }
+        self.selector
+            .meter
+            .allocate(best.len() * size_of::<Hit>())?;
+        Ok(best
+            .into_iter()
+            .map(|(rank, key, id)| Hit {
+                rank,
+                key: key.clone(),
+                id,
+                row: Row::default(),
+            })
+            .collect())
+    }
+
+    fn is_indexed_number(&self, field: usize) -> bool {
+        let field = &self.request.definition().fields()[field];
+        *field.kind() == FieldKind::Numeric && !field.has(Flag::NoIndex)
+    }
+
+    fn sort_value(&self, id: u32, knn_distance: f64) -> Result<Value> {
+        let index = self.selector.index;
+        let number = match self.request.order().key {
+            None => None,
+            Some(SortKey::Distance(clause)) => {
+                index.distance(self.request, clause, id, knn_distance)
+            }
+            Some(SortKey::Field(field)) if self.is_indexed_number(field) => index.fields[field]
+                .ordered()
+                .keys(id)
+                .first()
+                .copied()
+                .map(number_of),
+            Some(SortKey::Field(field)) => {
+                let field = &index.definition.fields()[field];
+                let value = self.read(id, field.path(), *field.kind() == FieldKind::Numeric)?;
+                return Ok(if field.is_normalized() {
+                    value.folded()
+                } else {
+                    value
+                });
+            }
+        };
+        Ok(number.map_or(Value::Missing, Value::Number))
+    }
+
+    fn hamming_score(&self, id: u32) -> Result<f64> {
+        let Some((path, wanted)) = self
+            .request
+            .definition()
+            .payload_field()
+            .zip(self.request.payload())
+        else {
+            return Ok(0.0);
+        };
+        let payload = self.read(id, path, false)?;
+        Ok(payload
+            .text()
+            .filter(|payload| payload.len() == wanted.len())
+            .map_or(0.0, |payload| {
+                1.0 / (1.0
+                    + payload
+                        .iter()
+                        .zip(wanted)
+                        .map(|(a, b)| f64::from((a ^ b).count_ones()))
+                        .sum::<f64>())
+            }))
+    }
+
+    fn read(&self, id: u32, path: &[u8], is_numeric: bool) -> Result<Value> {
+        let mut value = Ok(Value::Missing);
+        self.env
+            .source
+            .read(self.selector.index.documents.key(id), &mut |content| {
+                value = content.value(path, is_numeric)
+            });
+        self.selector
+            .meter
+            .spend(value.as_ref().map_or(0, Value::memory_bytes) / 16)?;
+        value
+    }
+}

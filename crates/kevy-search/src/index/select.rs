@@ -1,0 +1,204 @@
+//! Finds the documents that match a query.
+//!
+//! Each node is evaluated among *candidates*. An intersection starts with its rarest child and hands the matches
+//! on as candidates, so its time follows that child and not the size of the index.
+
+use super::Index;
+use super::inverted::Inverted;
+use super::ordered::range_of;
+use super::proximity::Placement;
+use crate::Result;
+use crate::limits::Meter;
+use crate::query::{Matcher, Node, Proximity, Query, Terms, VectorClause};
+use crate::vector::Probe;
+use roaring::RoaringBitmap;
+use smallvec::SmallVec;
+
+/// The children of an intersection are counted up to this at first, and then up to growing multiples.
+const FIRST_COUNT_LIMIT: usize = 32;
+
+/// One query on one index.
+pub(super) struct Selector<'a> {
+    pub(super) index: &'a Index,
+    pub(super) query: &'a Query,
+    pub(super) meter: &'a Meter<'a>,
+}
+
+impl<'a> Selector<'a> {
+    pub(super) fn select(&self, node: &Node, candidates: &RoaringBitmap) -> Result<RoaringBitmap> {
+        let fields = &self.index.fields;
+        let mut found = RoaringBitmap::new();
+        match node {
+            _ if candidates.is_empty() => {}
+            Node::Nothing => {}
+            Node::All | Node::Optional(_) => found.clone_from(candidates),
+            Node::And(children, proximity) => {
+                found = self.intersect(children, *proximity, candidates)?
+            }
+            Node::Or(children) => {
+                for child in children {
+                    found |= self.select(child, candidates)?;
+                }
+            }
+            Node::Not(child) => found = candidates - self.select(child, candidates)?,
+            Node::Weighted(_, child) => found = self.select(child, candidates)?,
+            Node::Terms(terms) => {
+                for (field, term) in self.expand(terms)? {
+                    self.meter.spend(1)?;
+                    self.inverted(field)
+                        .postings(term)
+                        .select(candidates, &mut found);
+                }
+            }
+            Node::Numeric(field, interval) => {
+                let ranges = [range_of(interval)];
+                found = fields[*field].ordered().select(
+                    &ranges,
+                    &|key| ranges[0].contains(&key),
+                    candidates,
+                    self.meter,
+                )?;
+            }
+            Node::Geo(field, circle) => {
+                found = fields[*field].ordered().select(
+                    &circle.ranges(),
+                    &|key| circle.contains(key),
+                    candidates,
+                    self.meter,
+                )?;
+            }
+            Node::Shape(field, relation, other) => {
+                let relates = &mut |id| {
+                    fields[*field].shape(id).map_or(Ok(false), |shape| {
+                        shape.relates(*relation, other, self.meter)
+                    })
+                };
+                found = self.filter(candidates, relates)?;
+            }
+            Node::Missing(field) => fields[*field].missing().select(candidates, &mut found),
+            Node::VectorRange(clause) => {
+                let clause = &self.query.vectors[*clause];
+                found = self.probe(clause, candidates).within(clause.radius)?;
+            }
+        }
+        self.meter.spend(1 + found.len() as usize / 64)?;
+        Ok(found)
+    }
+
+    fn filter(
+        &self,
+        candidates: &RoaringBitmap,
+        accepts: &mut dyn FnMut(u32) -> Result<bool>,
+    ) -> Result<RoaringBitmap> {
+        let mut found = RoaringBitmap::new();
+        for id in candidates {
+            self.meter.spend(1)?;
+            if accepts(id)? {
+                found.insert(id);
+            }
+        }
+        Ok(found)
+    }
+
+    fn intersect(
+        &self,
+        children: &[Node],
+        proximity: Proximity,
+        candidates: &RoaringBitmap,
+    ) -> Result<RoaringBitmap> {
+        // Counting a range walks it, so no child is counted much further than the rarest one.
+        let mut counted: SmallVec<[_; 4]> =
+            children.iter().map(|child| (usize::MAX, child)).collect();
+        let mut limit = FIRST_COUNT_LIMIT;
+        loop {
+            for (count, child) in &mut counted {
+                *count = self.count(child, limit)?;
+            }
+            counted.sort_by_key(|(count, _)| *count);
+            if counted[0].0 < limit || limit as u64 >= candidates.len() / 8 {
+                break;
+            }
+            limit *= 8;
+        }
+        let mut found = self.select(counted[0].1, candidates)?;
+        for (_, child) in &counted[1..] {
+            found = self.select(child, &found)?;
+        }
+        if proximity.is_free() {
+            return Ok(found);
+        }
+        let mut placement = Placement::new(
+            self,
+            children
+                .iter()
+                .filter(|child| !matches!(child, Node::Optional(_))),
+        )?;
+        self.filter(&found, &mut |id| placement.satisfies(id, proximity))
+    }
+
+    /// An upper bound on the matches if that is below `limit`. Otherwise it is higher for nodes that cost more to evaluate.
+    fn count(&self, node: &Node, limit: usize) -> Result<usize> {
+        let (fields, all) = (&self.index.fields, self.index.len());
+        let walk = |field: usize, ranges: &[_]| {
+            let count = fields[field].ordered().entries(ranges).take(limit).count();
+            self.meter
+                .spend(ranges.len() + count)
+                .map(|()| if count < limit { count } else { all })
+        };
+        let mut children = node.children().iter().map(|child| self.count(child, limit));
+        match node {
+            Node::Nothing => Ok(0),
+            Node::And(..) => children.try_fold(usize::MAX, |least, count| Ok(least.min(count?))),
+            Node::Or(_) | Node::Weighted(..) => children.sum(),
+            Node::Terms(
+                terms @ Terms {
+                    matcher: Matcher::Word(..),
+                    ..
+                },
+            ) => Ok(self
+                .expand(terms)?
+                .iter()
+                .map(|(field, term)| self.inverted(*field).postings(*term).len())
+                .sum()),
+            Node::Terms(_) => Ok(all / 2),
+            Node::Numeric(field, interval) => walk(*field, &[range_of(interval)]),
+            Node::Geo(field, circle) => walk(*field, &circle.ranges()),
+            Node::Missing(field) => Ok(fields[*field].missing().len()),
+            Node::All | Node::Optional(_) | Node::Not(_) => Ok(all + 1),
+            Node::Shape(..) | Node::VectorRange(_) => Ok(all + 2),
+        }
+    }
+
+    /// The field and the id of each term that matches, in the order of the fields.
+    pub(super) fn expand(&self, terms: &Terms) -> Result<SmallVec<[(usize, u32); 4]>> {
+        let mut found = SmallVec::new();
+        for &field in &*terms.fields {
+            self.meter.spend(1)?;
+            let matching =
+                self.inverted(field)
+                    .matching(&terms.matcher, terms.is_text, self.meter)?;
+            found.extend(matching.into_iter().map(|term| (field, term)));
+        }
+        Ok(found)
+    }
+
+    pub(super) fn inverted(&self, field: usize) -> &'a Inverted {
+        self.index.fields[field].inverted()
+    }
+
+    pub(super) fn probe(
+        &self,
+        clause: &'a VectorClause,
+        candidates: &'a RoaringBitmap,
+    ) -> Probe<'a> {
+        Probe {
+            vectors: self.index.fields[clause.field]
+                .vectors()
+                .expect("the parser checks the field's type"),
+            target: &clause.target,
+            tuning: clause.tuning,
+            filter: (candidates.len() < self.index.len() as u64).then_some(candidates),
+            meter: self.meter,
+        }
+    }
+}

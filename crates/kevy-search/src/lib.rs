@@ -1,0 +1,44 @@
+//! Search indexes over hashes and JSON documents: the logic of the `FT.*` commands.
+//!
+//! This crate is for kevy's own crates, and may change in any release.
+//!
+//! All stores share a [`Definition`], and each has an [`Index`] of its own keys. A [`Request`] runs in steps:
+//!
+//! 1. If it [needs statistics](Request::needs_statistics), each index [adds its own](Index::add_statistics).
+//! 2. Each index [finds](Index::search) its best documents, as a [`Part`].
+//! 3. Optionally, [`Request::trim`] drops those that will not be returned.
+//! 4. Each index [loads](Index::load) the fields of its part. The store must not change between steps 2 and 4.
+//! 5. [`Request::merge`] combines the parts into an [`Answer`].
+//!
+//! Scores use the statistics of all stores, and ties are ordered by key. So an answer does not depend on how
+//! the keys are divided, except for the neighbours that an HNSW graph misses.
+#![forbid(unsafe_code)]
+#![doc(hidden)]
+
+mod aggregate;
+mod answer;
+mod column;
+mod content;
+mod cursors;
+mod definition;
+mod geo;
+mod index;
+mod limits;
+mod postings;
+mod query;
+mod request;
+mod row;
+mod shape;
+mod text;
+mod value;
+mod vector;
+mod words;
+
+pub use answer::Answer;
+pub use content::{Content, Env, Hash, Source};
+pub use cursors::Cursors;
+pub use definition::{Definition, INDEX_EXISTS, KeyType, Summary, unknown_index};
+pub use index::{GraphCursor, Index, Scorer, Statistics};
+pub use request::{Defaults, Part, Request};
+
+type Result<T, E = kevy_proto::resp::ErrorReply> = std::result::Result<T, E>;

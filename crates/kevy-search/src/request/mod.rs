@@ -1,0 +1,231 @@
+//! A parsed command that reads an index.
+
+mod merge;
+mod options;
+mod search;
+mod spelling;
+
+pub use merge::Part;
+pub(crate) use merge::{Hit, Rank};
+pub(crate) use search::{Layout, Order, SortKey};
+pub(crate) use spelling::Correction;
+
+use crate::Result;
+use crate::aggregate::{Pipeline, Step};
+use crate::definition::{Definition, FieldKind};
+use crate::index::Scorer;
+use crate::query::{Matcher, Node, Pattern, Query, Terms};
+use crate::row::Projection;
+use crate::words::{Words, keyword, unknown};
+use kevy_proto::resp::{Args, ErrorReply};
+use options::Options;
+use spelling::Spelling;
+use std::ops::Range;
+use std::sync::Arc;
+
+/// The settings that apply where a request has no option of its own.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Defaults {
+    /// Zero means no limit.
+    pub timeout_ms: u64,
+    pub dialect: u8,
+    pub scorer: Scorer,
+}
+
+impl Default for Defaults {
+    fn default() -> Self {
+        Self {
+            timeout_ms: 10_000,
+            dialect: 1,
+            scorer: Scorer::default(),
+        }
+    }
+}
+
+#[derive(Debug)]
+enum Command {
+    Search(Layout),
+    Aggregate(Pipeline),
+    Explain(Query),
+    TagValues,
+    SpellCheck(Spelling),
+    Get { is_multiple: bool },
+}
+
+#[derive(Debug)]
+pub struct Request {
+    definition: Arc<Definition>,
+    command: Command,
+    query: Query,
+    /// The only keys that may match.
+    keys: Option<Vec<Vec<u8>>>,
+    /// `None` if the answer does not depend on scores.
+    scorer: Option<Scorer>,
+    payload: Option<Vec<u8>>,
+    order: Order,
+    /// The positions of the sorted matches that are loaded.
+    page: Range<usize>,
+    projection: Arc<Projection>,
+    timeout_ms: u64,
+}
+
+impl Request {
+    /// Parses `FT.SEARCH`, `FT.AGGREGATE`, `FT.EXPLAIN`, `FT.TAGVALS`, `FT.SPELLCHECK`, `FT.GET` or `FT.MGET`.
+    pub fn parse(
+        definition: &Arc<Definition>,
+        args: Args<'_>,
+        defaults: &Defaults,
+    ) -> Result<Self> {
+        let name = args.get(0).unwrap_or_default();
+        let words = Words::new(args, 2);
+        let options = Options::new(definition, defaults);
+        match &*keyword(name) {
+            b"FT.SEARCH" => search::parse(options, words),
+            b"FT.AGGREGATE" => Self::aggregate(options, words),
+            b"FT.EXPLAIN" => {
+                let search = search::parse(options, words)?;
+                Ok(Self {
+                    command: Command::Explain(search.query),
+                    query: Query::default(),
+                    ..search
+                })
+            }
+            b"FT.TAGVALS" => Self::tag_values(&options, words),
+            b"FT.SPELLCHECK" => spelling::parse(options, words),
+            b"FT.GET" if words.len() == 1 => Ok(Self::get(&options, words, false)),
+            b"FT.MGET" => Ok(Self::get(&options, words, true)),
+            _ => Err(unknown(name)),
+        }
+    }
+
+    fn aggregate<'a>(mut options: Options<'a>, mut words: Words<'a>) -> Result<Self> {
+        let text = words.value("FT.AGGREGATE")?;
+        // The stages may use distances that the query names, and the query needs options that follow the stages.
+        let mut steps = Vec::new();
+        while let Some(word) = words.next() {
+            if !options.parse(word, &mut words)? {
+                steps.push(Step::parse(word, &mut words)?);
+            }
+        }
+        let query = options.query(text)?;
+        let (projection, pipeline) = Pipeline::new(
+            options.definition(),
+            options.distances(&query, &|_| true)?,
+            &steps,
+        )?;
+        Ok(Self {
+            scorer: pipeline.adds_scores().then_some(options.scorer()),
+            page: 0..pipeline.wanted(),
+            projection,
+            ..options.request(Command::Aggregate(pipeline), query)
+        })
+    }
+
+    fn tag_values(options: &Options<'_>, mut words: Words<'_>) -> Result<Self> {
+        let (position, field) = options
+            .definition()
+            .field(words.value("FT.TAGVALS")?)
+            .ok_or(ErrorReply::text("No such field"))?;
+        words.end()?;
+        if *field.kind() != FieldKind::Tag {
+            return Err(ErrorReply::text("Not a tag field"));
+        }
+        let root = Node::Terms(Terms {
+            fields: [position].into(),
+            is_text: false,
+            matcher: Matcher::Pattern(Pattern::parse(b"*")?),
+        });
+        Ok(options.request(
+            Command::TagValues,
+            Query {
+                root,
+                ..Query::default()
+            },
+        ))
+    }
+
+    fn get(options: &Options<'_>, keys: Words<'_>, is_multiple: bool) -> Self {
+        let mut projection = Projection::default();
+        projection.load_all();
+        Self {
+            keys: Some(keys.iter().map(<[u8]>::to_vec).collect()),
+            projection: projection.into(),
+            ..options.request(
+                Command::Get { is_multiple },
+                Query {
+                    root: Node::All,
+                    ..Query::default()
+                },
+            )
+        }
+    }
+
+    /// Gives `FT.SPELLCHECK` the words of the dictionaries that it names.
+    pub fn read_dictionaries(&mut self, words_of: &Dictionaries<'_>) -> Result<()> {
+        if let Command::SpellCheck(spelling) = &mut self.command {
+            spelling.read_dictionaries(words_of)
+        } else {
+            Ok(())
+        }
+    }
+
+    /// Zero means no limit.
+    pub fn timeout_ms(&self) -> u64 {
+        self.timeout_ms
+    }
+
+    pub fn needs_statistics(&self) -> bool {
+        self.scorer.is_some()
+    }
+
+    pub fn definition(&self) -> &Arc<Definition> {
+        &self.definition
+    }
+
+    /// Whether the answer is made of terms instead of documents.
+    pub(crate) fn is_about_terms(&self) -> bool {
+        matches!(self.command, Command::TagValues | Command::SpellCheck(_))
+    }
+
+    pub(crate) fn is_ordered_by_score(&self) -> bool {
+        self.scorer.is_some()
+            && self.order.key.is_none()
+            && matches!(self.command, Command::Search(_))
+    }
+
+    /// The most matches that one store can contribute.
+    pub(crate) fn wanted(&self) -> usize {
+        if self.page.is_empty() {
+            0
+        } else {
+            self.page.end
+        }
+    }
+
+    pub(crate) fn query(&self) -> &Query {
+        &self.query
+    }
+
+    pub(crate) fn keys(&self) -> Option<&[Vec<u8>]> {
+        self.keys.as_deref()
+    }
+
+    pub(crate) fn scorer(&self) -> Option<Scorer> {
+        self.scorer
+    }
+
+    pub(crate) fn payload(&self) -> Option<&[u8]> {
+        self.payload.as_deref()
+    }
+
+    pub(crate) fn order(&self) -> Order {
+        self.order
+    }
+
+    pub(crate) fn projection(&self) -> &Projection {
+        &self.projection
+    }
+}
+
+/// Gives the words of a named dictionary.
+type Dictionaries<'a> = dyn Fn(&[u8]) -> Option<Vec<Vec<u8>>> + 'a;

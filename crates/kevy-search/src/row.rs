@@ -1,0 +1,246 @@
+//! The properties that a request loads for each document.
+
+use crate::Result;
+use crate::content::{Content, select};
+use crate::definition::{Definition, FieldKind};
+use crate::limits::{MAX_FIELDS, Meter, check};
+use crate::value::Value;
+use kevy_proto::resp::Encoder;
+
+#[derive(Debug, Default)]
+pub(crate) struct Row {
+    /// A value for each *slot*, which is the position of a property in its [`Projection`].
+    pub(crate) values: Vec<Value>,
+    /// The document's other fields, if all are loaded.
+    others: Vec<(Box<[u8]>, Value)>,
+}
+
+impl Row {
+    pub(crate) fn new(values: Vec<Value>) -> Self {
+        Self {
+            values,
+            others: Vec::new(),
+        }
+    }
+
+    /// Writes the fields of a whole document as a flat array, also in RESP3.
+    pub(crate) fn write_as_list(&self, out: &mut Encoder<'_>) {
+        out.array(2 * self.others.len());
+        self.write_others(out);
+    }
+
+    fn write_others(&self, out: &mut Encoder<'_>) {
+        for (name, value) in &self.others {
+            out.bulk(name);
+            value.write(out);
+        }
+    }
+
+    pub(crate) fn heap_bytes(&self) -> usize {
+        let others = self
+            .others
+            .iter()
+            .map(|(name, value)| size_of::<Box<[u8]>>() + name.len() + value.memory_bytes());
+        self.values
+            .iter()
+            .map(Value::memory_bytes)
+            .chain(others)
+            .sum()
+    }
+}
+
+/// A number that the search has computed for a document.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Measure {
+    Score,
+    /// From the vector clause at this position.
+    Distance(usize),
+}
+
+#[derive(Clone, Debug)]
+pub(crate) enum Origin {
+    Key,
+    Measure(Measure),
+    Stored {
+        path: Vec<u8>,
+        is_numeric: bool,
+        is_folded: bool,
+    },
+    /// A later stage sets the value.
+    Computed,
+}
+
+impl Origin {
+    /// The key, a field of the schema, or any field or path of the document.
+    pub(crate) fn of(definition: &Definition, source: &[u8]) -> Self {
+        match definition.field(source) {
+            Some((_, field)) => Self::Stored {
+                path: field.path().to_vec(),
+                is_numeric: *field.kind() == FieldKind::Numeric,
+                is_folded: false,
+            },
+            None if source == b"__key" => Self::Key,
+            None => Self::verbatim(source),
+        }
+    }
+
+    pub(crate) fn verbatim(path: &[u8]) -> Self {
+        Self::Stored {
+            path: path.to_vec(),
+            is_numeric: false,
+            is_folded: false,
+        }
+    }
+}
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Projection {
+    properties: Vec<(Vec<u8>, Origin)>,
+    loads_all: bool,
+    /// From dialect 3 on, a JSONPath gives the array of all its matches.
+    lists_matches: bool,
+    /// The slot of the payload, which a reply does not list among the fields.
+    payload: Option<usize>,
+}
+
+impl Projection {
+    pub(crate) fn new(dialect: u8) -> Self {
+        Self {
+            lists_matches: dialect >= 3,
+            ..Self::default()
+        }
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.properties.len()
+    }
+
+    pub(crate) fn slot(&self, name: &[u8]) -> Option<usize> {
+        self.properties.iter().position(|(other, _)| other == name)
+    }
+
+    /// Adds a property unless there is one of that name, and returns its slot.
+    pub(crate) fn add(&mut self, name: &[u8], origin: Origin) -> Result<usize> {
+        if let Some(slot) = self.slot(name) {
+            return Ok(slot);
+        }
+        self.properties.push((name.to_vec(), origin));
+        check("Number of properties", self.len(), MAX_FIELDS)?;
+        Ok(self.len() - 1)
+    }
+
+    pub(crate) fn load(
+        &mut self,
+        definition: &Definition,
+        source: &[u8],
+        name: &[u8],
+    ) -> Result<usize> {
+        self.add(name, Origin::of(definition, source))
+    }
+
+    pub(crate) fn load_all(&mut self) {
+        self.loads_all = true;
+    }
+
+    pub(crate) fn loads_all(&self) -> bool {
+        self.loads_all
+    }
+
+    pub(crate) fn load_payload(&mut self, path: &[u8]) {
+        self.payload = Some(self.len());
+        self.properties
+            .push((path.to_vec(), Origin::verbatim(path)));
+    }
+
+    pub(crate) fn payload<'r>(&self, row: &'r Row) -> &'r Value {
+        self.payload.map_or(&Value::Null, |slot| &row.values[slot])
+    }
+
+    pub(crate) fn reads_content(&self) -> bool {
+        self.loads_all
+            || self
+                .properties
+                .iter()
+                .any(|(_, origin)| matches!(origin, Origin::Stored { .. }))
+    }
+
+    /// A row with the values that do not come from the document.
+    pub(crate) fn row(&self, key: &[u8], measure: &dyn Fn(Measure) -> Option<f64>) -> Row {
+        let values = self.properties.iter().map(|(_, origin)| match origin {
+            Origin::Key => Value::Text(key.into()),
+            Origin::Measure(which) => measure(*which).map_or(Value::Missing, Value::Number),
+            Origin::Stored { .. } | Origin::Computed => Value::Missing,
+        });
+        Row::new(values.collect())
+    }
+
+    /// Fills in the values that come from the document.
+    pub(crate) fn read(
+        &self,
+        content: Content<'_>,
+        row: &mut Row,
+        meter: &Meter<'_>,
+    ) -> Result<()> {
+        for (value, (name, origin)) in row.values.iter_mut().zip(&self.properties) {
+            if let Origin::Stored {
+                path,
+                is_numeric,
+                is_folded,
+            } = origin
+            {
+                let stored = match content {
+                    Content::Json(root) if self.lists_matches => list_matches(root, path, meter)?,
+                    Content::Json(_) | Content::Hash(_) => content.value(path, *is_numeric)?,
+                };
+                *value = if *is_folded { stored.folded() } else { stored };
+            }
+            // The name counts because the reply repeats it for each row.
+            meter.allocate(name.len() + value.memory_bytes() - size_of::<Value>())?;
+        }
+        if !self.loads_all {
+            return Ok(());
+        }
+        let before = row.heap_bytes();
+        let mut add = |name: &[u8], value| {
+            row.others
+                .extend(self.slot(name).is_none().then(|| (name.into(), value)))
+        };
+        match content {
+            Content::Hash(hash) => {
+                hash.for_each(&mut |name, text| add(name, Value::Text(text.into())))
+            }
+            Content::Json(root) if self.lists_matches => {
+                add(b"$", list_matches(root, b"$", meter)?)
+            }
+            Content::Json(root) => add(b"$", Value::Text(root.to_text().into())),
+        }
+        meter.allocate(row.heap_bytes() - before)
+    }
+
+    /// Writes a row as a map.
+    pub(crate) fn write(&self, row: &Row, out: &mut Encoder<'_>) {
+        let slots = (0..self.len()).filter(|slot| {
+            Some(*slot) != self.payload && !matches!(row.values[*slot], Value::Missing)
+        });
+        out.map(slots.clone().count() + row.others.len());
+        for slot in slots {
+            out.bulk(&self.properties[slot].0);
+            row.values[slot].write(out);
+        }
+        row.write_others(out);
+    }
+}
+
+fn list_matches(root: kevy_json::Value<'_>, path: &[u8], meter: &Meter<'_>) -> Result<Value> {
+    let mut text = Vec::new();
+    for value in select(root, path)? {
+        meter.allocate(value.memory_bytes())?;
+        text.push(if text.is_empty() { b'[' } else { b',' });
+        text.extend(value.to_text());
+    }
+    if text.is_empty() {
+        return Ok(Value::Missing);
+    }
+    text.push(b']');
+    Ok(Value::Text(text.into()))
+}
