@@ -70,6 +70,10 @@ impl Stage {
 }
 
 impl Pipeline {
+    pub(crate) fn has_cursor(&self) -> bool {
+        self.cursor.is_some()
+    }
+
     pub(crate) fn adds_scores(&self) -> bool {
         self.adds_scores
     }

@@ -264,6 +264,13 @@ impl Definition {
         self.prefixes.iter().any(|prefix| key.starts_with(prefix))
     }
 
+    /// Whether a field has an HNSW graph.
+    pub fn has_graphs(&self) -> bool {
+        self.fields
+            .iter()
+            .any(|field| matches!(field.kind(), FieldKind::Vector(_, Some(_))))
+    }
+
     pub fn skips_initial_scan(&self) -> bool {
         self.skips_initial_scan
     }

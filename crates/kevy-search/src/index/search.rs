@@ -117,9 +117,7 @@ impl Index {
     }
 
     fn selector<'a>(&'a self, request: &'a Request, meter: &'a Meter<'a>) -> Result<Selector<'a>> {
-        if !Arc::ptr_eq(&self.definition, request.definition())
-            && self.definition.fields() != request.definition().fields()
-        {
+        if self.definition.fields() != request.definition().fields() {
             return Err(ErrorReply::text(
                 "TRYAGAIN the index was changed during the query",
             ));

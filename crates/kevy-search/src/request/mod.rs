@@ -174,6 +174,10 @@ impl Request {
         self.timeout_ms
     }
 
+    pub fn wants_cursor(&self) -> bool {
+        matches!(&self.command, Command::Aggregate(pipeline) if pipeline.has_cursor())
+    }
+
     pub fn needs_statistics(&self) -> bool {
         self.scorer.is_some()
     }

@@ -78,9 +78,11 @@ impl<T: Copy> Rows<T> {
         }
     }
 
+    /// The unused end of the last page is left out, so that eviction sees the effect of each removal.
     pub(super) fn heap_bytes(&self) -> usize {
-        self.pages.last().map_or(0, |page| {
-            self.pages.len() * page.capacity() * size_of::<T>()
-        })
+        let items = self.pages.split_last().map_or(0, |(last, full)| {
+            full.len() * (self.width << self.shift) + last.len()
+        });
+        items * size_of::<T>()
     }
 }

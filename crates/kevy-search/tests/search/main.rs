@@ -1,0 +1,7 @@
+//! Tests the crate through its public interface, with maps in place of stores.
+
+mod limits;
+mod replies;
+mod scan;
+mod stores;
+mod vectors;
