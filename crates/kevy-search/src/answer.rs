@@ -73,7 +73,7 @@ impl Answer {
                 ];
                 let width = 1 + extras.into_iter().map(usize::from).sum::<usize>();
                 write_results(*total, hits.len(), width, out, &|position, out| {
-                    write_hit(&hits[position], *layout, projection, out)
+                    write_hit(&hits[position], *layout, projection, out);
                 });
             }
             Body::Table(table) => table.write(table.rows.len(), out),
@@ -166,7 +166,7 @@ fn write_hit(hit: &Hit, layout: Layout, projection: &Projection, out: &mut Encod
         label("sortkey", out);
         match &hit.rank.value {
             Value::Number(number) | Value::Stored(number, _) => {
-                out.bulk(format!("#{}", DoubleBuffer::new().format(*number)).as_bytes())
+                out.bulk(format!("#{}", DoubleBuffer::new().format(*number)).as_bytes());
             }
             Value::Text(text) => out.bulk(&[b"$", &**text].concat()),
             Value::Missing | Value::Null | Value::List(_) => out.null(),

@@ -115,6 +115,11 @@ impl Projection {
         self.properties.len()
     }
 
+    /// The bytes of the names, which a reply repeats for each row.
+    pub(crate) fn name_bytes(&self) -> usize {
+        self.properties.iter().map(|(name, _)| name.len()).sum()
+    }
+
     pub(crate) fn slot(&self, name: &[u8]) -> Option<usize> {
         self.properties.iter().position(|(other, _)| other == name)
     }
@@ -181,7 +186,7 @@ impl Projection {
         row: &mut Row,
         meter: &Meter<'_>,
     ) -> Result<()> {
-        for (value, (name, origin)) in row.values.iter_mut().zip(&self.properties) {
+        for (value, (_, origin)) in row.values.iter_mut().zip(&self.properties) {
             if let Origin::Stored {
                 path,
                 is_numeric,
@@ -194,8 +199,7 @@ impl Projection {
                 };
                 *value = if *is_folded { stored.folded() } else { stored };
             }
-            // The name counts because the reply repeats it for each row.
-            meter.allocate(name.len() + value.memory_bytes() - size_of::<Value>())?;
+            meter.allocate(value.memory_bytes() - size_of::<Value>())?;
         }
         if !self.loads_all {
             return Ok(());
@@ -203,18 +207,35 @@ impl Projection {
         let before = row.heap_bytes();
         let mut add = |name: &[u8], value| {
             row.others
-                .extend(self.slot(name).is_none().then(|| (name.into(), value)))
+                .extend(self.slot(name).is_none().then(|| (name.into(), value)));
         };
         match content {
             Content::Hash(hash) => {
-                hash.for_each(&mut |name, text| add(name, Value::Text(text.into())))
+                hash.for_each(&mut |name, text| add(name, Value::Text(text.into())));
             }
             Content::Json(root) if self.lists_matches => {
-                add(b"$", list_matches(root, b"$", meter)?)
+                add(b"$", list_matches(root, b"$", meter)?);
             }
             Content::Json(root) => add(b"$", Value::Text(root.to_text().into())),
         }
         meter.allocate(row.heap_bytes() - before)
+    }
+
+    /// The values of a row that were read from one field of a hash.
+    pub(crate) fn values_from<'r>(
+        &self,
+        field: &[u8],
+        row: &'r mut Row,
+    ) -> impl Iterator<Item = &'r mut Value> {
+        let slots = row.values.iter_mut().zip(&self.properties);
+        let listed = slots.filter_map(move |(value, (_, origin))| {
+            matches!(origin, Origin::Stored { path, .. } if path == field).then_some(value)
+        });
+        listed.chain(
+            row.others
+                .iter_mut()
+                .filter_map(move |(name, value)| (**name == *field).then_some(value)),
+        )
     }
 
     /// Writes a row as a map.

@@ -106,7 +106,7 @@ impl Pipeline {
         for stage in self.stages.iter().skip_while(|stage| stage.is_per_row()) {
             match stage {
                 Stage::Apply(..) | Stage::Filter(_) => {
-                    total -= try_retain(&mut rows, |row| stage.admit(row, meter))?
+                    total -= try_retain(&mut rows, |row| stage.admit(row, meter))?;
                 }
                 Stage::Group(grouping) => {
                     rows = grouping.run(&rows, meter)?;
@@ -130,6 +130,7 @@ impl Pipeline {
             }
         }
         rows.shrink_to_fit();
+        meter.allocate(rows.len() * self.output.name_bytes())?;
         Ok(Table {
             total,
             rows: rows.into(),

@@ -190,7 +190,7 @@ fn parse_vector(words: &mut Words<'_>) -> Result<FieldKind> {
             (b"TYPE", _) => {
                 element = Some(
                     named(Element::NAMES, words.value("TYPE")?).ok_or_else(|| invalid("TYPE"))?,
-                )
+                );
             }
             (b"DIM", _) => dimensions = Some(positive(&mut words, "DIM", MAX_DIMENSIONS)?),
             (b"DISTANCE_METRIC", _) => {
@@ -204,13 +204,13 @@ fn parse_vector(words: &mut Words<'_>) -> Result<FieldKind> {
             (b"M", Some(graph)) => graph.degree = positive(&mut words, "M", MAX_DEGREE)?,
             (b"EF_CONSTRUCTION", Some(graph)) => {
                 graph.ef_construction =
-                    positive(&mut words, "EF_CONSTRUCTION", MAX_EF_CONSTRUCTION)?
+                    positive(&mut words, "EF_CONSTRUCTION", MAX_EF_CONSTRUCTION)?;
             }
             (b"EF_RUNTIME", Some(graph)) => {
-                graph.ef_runtime = positive(&mut words, "EF_RUNTIME", MAX_RESULTS)?
+                graph.ef_runtime = positive(&mut words, "EF_RUNTIME", MAX_RESULTS)?;
             }
             (b"EPSILON", Some(graph)) => {
-                graph.epsilon = non_negative(words.value("EPSILON")?, "EPSILON")?
+                graph.epsilon = non_negative(words.value("EPSILON")?, "EPSILON")?;
             }
             _ => return Err(unsupported(word)),
         }

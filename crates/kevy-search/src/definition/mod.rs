@@ -125,7 +125,8 @@ impl Definition {
         let word = words.next().ok_or(ErrorReply::text("No schema found"))?;
         match &*keyword(word) {
             b"ON" => {
-                self.key_type = named(KEY_TYPES, words.value("ON")?).ok_or_else(|| invalid("ON"))?
+                self.key_type =
+                    named(KEY_TYPES, words.value("ON")?).ok_or_else(|| invalid("ON"))?;
             }
             b"PREFIX" => self.prefixes = words.list("PREFIX")?.iter().map(<[u8]>::to_vec).collect(),
             b"FILTER" => self.filter_text = Some(words.value("FILTER")?.to_vec()),
@@ -135,7 +136,7 @@ impl Definition {
                     Language::named(name).ok_or_else(|| quote("Invalid language `", name, "`"))?;
             }
             b"LANGUAGE_FIELD" => {
-                self.language_field = Some(words.value("LANGUAGE_FIELD")?.to_vec())
+                self.language_field = Some(words.value("LANGUAGE_FIELD")?.to_vec());
             }
             b"SCORE" => self.score = non_negative(words.value("SCORE")?, "SCORE")?,
             b"SCORE_FIELD" => self.score_field = Some(words.value("SCORE_FIELD")?.to_vec()),
@@ -147,7 +148,7 @@ impl Definition {
                         .iter()
                         .map(|word| fold(word).into())
                         .collect(),
-                )
+                );
             }
             b"SKIPINITIALSCAN" => self.skips_initial_scan = true,
             b"TEMPORARY" | b"INDEXALL" => return Err(unsupported(word)),

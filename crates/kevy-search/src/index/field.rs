@@ -16,7 +16,7 @@ use xxhash_rust::xxh3::xxh3_128_with_seed;
 /// The positions between the strings of a JSON array, so that a phrase does not span two.
 const POSITIONS_BETWEEN_VALUES: u32 = 100;
 /// Converts the vectors that an insertion compares into units of work.
-const COMPARISONS_PER_MICROSECOND: usize = 16;
+const COMPARISONS_PER_MICROSECOND: usize = 8;
 
 #[derive(Debug)]
 pub(super) enum Structure {
@@ -147,7 +147,7 @@ impl FieldIndex {
             Structure::Tag(inverted) => inverted.set(id, Entry::default()),
             Structure::Numeric(ordered) | Structure::Geo(ordered) => ordered.set(id, Keys::new()),
             Structure::Shape(shapes) => {
-                self.other_bytes -= shapes.remove(id).map_or(0, |old| old.heap_bytes())
+                self.other_bytes -= shapes.remove(id).map_or(0, |old| old.heap_bytes());
             }
             Structure::Vector(vectors) => vectors.remove(id),
         }
@@ -162,7 +162,7 @@ impl FieldIndex {
             }
             Structure::Tag(inverted) => inverted.summarize(summary),
             Structure::Numeric(ordered) | Structure::Geo(ordered) => {
-                summary.inverted_bytes += ordered.heap_bytes()
+                summary.inverted_bytes += ordered.heap_bytes();
             }
             Structure::Shape(shapes) => summary.inverted_bytes += shapes.heap_bytes(),
             Structure::Vector(vectors) => summary.vector_bytes += vectors.heap_bytes(),

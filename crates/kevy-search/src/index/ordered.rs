@@ -12,6 +12,8 @@ use std::ops::RangeInclusive;
 pub(super) type Keys = SmallVec<[u64; 1]>;
 
 const SIGN: u64 = 1 << 63;
+/// Ids are marked in a plain bit array instead of being sorted, if it has fewer bytes than this for each of them.
+const DENSE_BYTES_PER_ID: usize = 16;
 
 /// A key that sorts like the number.
 pub(super) fn key_of(number: f64) -> u64 {
@@ -81,7 +83,7 @@ impl Ordered {
         let mut ids = Vec::new();
         for (key, id) in entries.by_ref().take(candidates.len() as usize) {
             meter.spend(1)?;
-            ids.extend((candidates.contains(*id) && accepts(*key)).then_some(*id));
+            ids.extend(accepts(*key).then_some(*id));
         }
         if entries.next().is_some() {
             // The ranges hold more entries than there are candidates, so it is quicker to test each candidate.
@@ -90,9 +92,7 @@ impl Ordered {
                 .filter(|id| self.keys(*id).iter().any(|key| accepts(*key)))
                 .collect();
         }
-        ids.sort_unstable();
-        ids.dedup();
-        Ok(RoaringBitmap::from_sorted_iter(ids).expect("the ids are sorted"))
+        Ok(bitmap_of(ids) & candidates)
     }
 
     pub(super) fn heap_bytes(&self) -> usize {
@@ -100,4 +100,17 @@ impl Ordered {
             + self.keys.heap_bytes()
             + self.list_bytes
     }
+}
+
+fn bitmap_of(mut ids: Vec<u32>) -> RoaringBitmap {
+    let dense_bytes = ids.iter().max().map_or(0, |id| *id as usize / 8 + 1);
+    if dense_bytes < DENSE_BYTES_PER_ID * ids.len() {
+        let mut bytes = vec![0u8; dense_bytes];
+        ids.iter()
+            .for_each(|id| bytes[*id as usize / 8] |= 1 << (id % 8));
+        return RoaringBitmap::from_lsb0_bytes(0, &bytes);
+    }
+    ids.sort_unstable();
+    ids.dedup();
+    RoaringBitmap::from_sorted_iter(ids).expect("the ids are sorted")
 }

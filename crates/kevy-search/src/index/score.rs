@@ -203,7 +203,7 @@ impl Scoring<'_> {
                 selector
                     .inverted(*field)
                     .postings(*term)
-                    .select(candidates, &mut holders)
+                    .select(candidates, &mut holders);
             });
             let in_field = |id, &(field, term): &(usize, u32)| {
                 let count = selector

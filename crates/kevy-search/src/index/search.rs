@@ -7,7 +7,6 @@ use crate::Result;
 use crate::content::Env;
 use crate::definition::{FieldKind, Flag};
 use crate::limits::Meter;
-use crate::query::Node;
 use crate::request::{Hit, Part, Rank, Request, SortKey};
 use crate::row::{Measure, Row};
 use crate::value::Value;
@@ -18,6 +17,8 @@ use std::sync::Arc;
 
 /// Matches are read off an ordered index if that should take this many times fewer steps than there are matches.
 const ORDERED_WALK_GAIN: usize = 2;
+/// Without scores, most matches are compared by key. So many keys are requested from memory in advance.
+const KEYS_AHEAD: usize = 4;
 
 impl Index {
     pub fn add_statistics(
@@ -55,9 +56,6 @@ impl Index {
             let ids = keys.iter().filter_map(|key| self.documents.id(key));
             matches = Cow::Owned(ids.filter(|id| matches.contains(*id)).collect());
         }
-        if !matches!(query.root, Node::All) {
-            matches = Cow::Owned(selector.select(&query.root, &matches)?);
-        }
         let ranker = Ranker {
             selector: &selector,
             request,
@@ -65,7 +63,7 @@ impl Index {
             env,
         };
         if let Some((count, clause)) = query.neighbours.zip(query.vectors.last()) {
-            let mut nearest = selector.probe(clause, &matches).nearest(count)?;
+            let mut nearest = selector.nearest(clause, count, &matches)?;
             if nearest.len() > count {
                 nearest.select_nth_unstable_by(count, |a, b| {
                     a.0.total_cmp(&b.0)
@@ -81,6 +79,7 @@ impl Index {
                 ..Part::default()
             });
         }
+        let matches = selector.matches(&matches)?;
         let hits = ranker.best(
             ranker.shortlist(&matches).as_ref().unwrap_or(&matches),
             &[],
@@ -108,7 +107,7 @@ impl Index {
             if projection.reads_content() {
                 let mut outcome = Ok(());
                 env.source.read(&hit.key, &mut |content| {
-                    outcome = projection.read(content, &mut hit.row, &meter)
+                    outcome = projection.read(content, &mut hit.row, &meter);
                 });
                 outcome?;
             }
@@ -223,8 +222,12 @@ impl Ranker<'_> {
         };
         let mut best = Vec::with_capacity(wanted.saturating_mul(2).min(matches.len() as usize));
         let mut is_pruned = false;
+        let mut ahead = matches.iter().skip(KEYS_AHEAD);
         for (position, id) in matches.iter().enumerate() {
             self.selector.meter.spend(1)?;
+            if let Some(later) = ahead.next().filter(|_| scores.is_empty()) {
+                prefetch_index::prefetch_index(self.selector.index.documents.key(later), 0);
+            }
             let [score, distance] = [&scores[..], distances]
                 .map(|numbers| numbers.get(position).copied().unwrap_or_default());
             let ranked = (
@@ -321,7 +324,7 @@ impl Ranker<'_> {
         self.env
             .source
             .read(self.selector.index.documents.key(id), &mut |content| {
-                value = content.value(path, is_numeric)
+                value = content.value(path, is_numeric);
             });
         self.selector
             .meter

@@ -11,11 +11,18 @@ use crate::Result;
 use crate::limits::Meter;
 use crate::query::{Matcher, Node, Proximity, Query, Terms, VectorClause};
 use crate::vector::Probe;
+use kevy_proto::rng::Rng;
 use roaring::RoaringBitmap;
 use smallvec::SmallVec;
+use std::borrow::Cow;
 
 /// The children of an intersection are counted up to this at first, and then up to growing multiples.
 const FIRST_COUNT_LIMIT: usize = 32;
+/// The documents on which the filter of `KNN` is tried, to estimate the share that it accepts.
+const SAMPLED_DOCUMENTS: usize = 48;
+const MAX_OVERSAMPLING: usize = 10;
+/// In a smaller index, listing the matches is cheap enough.
+const OVERSAMPLED_DOCUMENTS_PER_NEIGHBOUR: usize = 200;
 
 /// One query on one index.
 pub(super) struct Selector<'a> {
@@ -25,6 +32,65 @@ pub(super) struct Selector<'a> {
 }
 
 impl<'a> Selector<'a> {
+    /// The candidates that match the query, apart from its `KNN` clause.
+    pub(super) fn matches<'c>(
+        &self,
+        candidates: &'c RoaringBitmap,
+    ) -> Result<Cow<'c, RoaringBitmap>> {
+        if matches!(self.query.root, Node::All) {
+            return Ok(Cow::Borrowed(candidates));
+        }
+        self.select(&self.query.root, candidates).map(Cow::Owned)
+    }
+
+    /// At least the `count` nearest matches, with their distances.
+    pub(super) fn nearest(
+        &self,
+        clause: &VectorClause,
+        count: usize,
+        candidates: &RoaringBitmap,
+    ) -> Result<Vec<(f64, u32)>> {
+        // Listing a wide range takes much longer than a graph search. If the filter accepts a good share of the
+        // documents, it is quicker to search for more neighbours and test only those.
+        if let Some(factor) = self.oversampling(count, candidates)? {
+            let mut nearest = self
+                .probe(clause, candidates)
+                .widened(factor)
+                .nearest(count * factor)?;
+            let accepted = self.select(
+                &self.query.root,
+                &nearest.iter().map(|(_, id)| *id).collect(),
+            )?;
+            nearest.retain(|(_, id)| accepted.contains(*id));
+            if nearest.len() >= count {
+                return Ok(nearest);
+            }
+        }
+        self.probe(clause, &*self.matches(candidates)?)
+            .nearest(count)
+    }
+
+    /// If the filter has ranges and accepts many documents: twice the number of documents for each one that it accepts.
+    fn oversampling(&self, count: usize, candidates: &RoaringBitmap) -> Result<Option<usize>> {
+        if !self.query.root.has_ranges()
+            || candidates.len() < (count * OVERSAMPLED_DOCUMENTS_PER_NEIGHBOUR) as u64
+        {
+            return Ok(None);
+        }
+        let (end, mut rng) = (
+            candidates.max().map_or(1, |id| u64::from(id) + 1),
+            Rng::from_seed(0),
+        );
+        let sample = (0..SAMPLED_DOCUMENTS)
+            .map(|_| rng.below(end) as u32)
+            .collect::<RoaringBitmap>()
+            & candidates;
+        let accepted = self.select(&self.query.root, &sample)?.len();
+        Ok((2 * sample.len() as usize)
+            .checked_div(accepted as usize)
+            .filter(|factor| *factor <= MAX_OVERSAMPLING))
+    }
+
     pub(super) fn select(&self, node: &Node, candidates: &RoaringBitmap) -> Result<RoaringBitmap> {
         let fields = &self.index.fields;
         let mut found = RoaringBitmap::new();
@@ -33,7 +99,7 @@ impl<'a> Selector<'a> {
             Node::Nothing => {}
             Node::All | Node::Optional(_) => found.clone_from(candidates),
             Node::And(children, proximity) => {
-                found = self.intersect(children, *proximity, candidates)?
+                found = self.intersect(children, *proximity, candidates)?;
             }
             Node::Or(children) => {
                 for child in children {
@@ -186,11 +252,7 @@ impl<'a> Selector<'a> {
         self.index.fields[field].inverted()
     }
 
-    pub(super) fn probe(
-        &self,
-        clause: &'a VectorClause,
-        candidates: &'a RoaringBitmap,
-    ) -> Probe<'a> {
+    fn probe(&self, clause: &'a VectorClause, candidates: &'a RoaringBitmap) -> Probe<'a> {
         Probe {
             vectors: self.index.fields[clause.field]
                 .vectors()

@@ -14,6 +14,7 @@ pub(crate) use scanner::Scanner;
 
 use crate::geo::Circle;
 use crate::shape::{Relation, Shape};
+use crate::text::is_similar;
 use crate::vector::{Tuning, Vector};
 use crate::words::float;
 use std::sync::Arc;
@@ -72,6 +73,11 @@ impl Node {
         }
     }
 
+    pub(crate) fn has_ranges(&self) -> bool {
+        matches!(self, Self::Numeric(..) | Self::Geo(..))
+            || self.children().iter().any(Self::has_ranges)
+    }
+
     /// Whether the query prefers some of its matches, instead of only filtering.
     pub(crate) fn is_ranking(&self) -> bool {
         matches!(
@@ -115,6 +121,22 @@ pub(crate) enum Matcher {
     Pattern(Pattern),
     /// The words within a number of edits.
     Fuzzy(Vec<u8>, usize),
+}
+
+impl Matcher {
+    /// Whether it matches a word of a text, whose stem is given with its mark.
+    pub(crate) fn matches(&self, word: &[u8], stem: &[u8]) -> bool {
+        match self {
+            Self::Word(own, variants) => {
+                own == word
+                    || variants
+                        .iter()
+                        .any(|variant| variant == word || variant == stem)
+            }
+            Self::Pattern(pattern) => word.starts_with(pattern.prefix()) && pattern.matches(word),
+            Self::Fuzzy(own, edits) => is_similar(own, word, *edits),
+        }
+    }
 }
 
 #[derive(Clone, Copy, Debug)]

@@ -208,7 +208,7 @@ impl<'a> Parser<'a> {
                 b"SLOP" => proximity.slop = Some(integer(value, "$slop")?),
                 b"INORDER" => {
                     proximity.is_ordered =
-                        named(BOOLEANS, value).ok_or_else(|| invalid("$inorder"))?
+                        named(BOOLEANS, value).ok_or_else(|| invalid("$inorder"))?;
                 }
                 b"PHONETIC" if named(BOOLEANS, value) == Some(false) => {}
                 _ => {

@@ -93,14 +93,15 @@ impl Parser<'_> {
         match &*keyword(option) {
             b"AS" | b"YIELD_DISTANCE_AS" => *name = Some(value.to_vec()),
             b"EF_RUNTIME" if has_graph && is_knn => {
-                tuning.ef_runtime = Some(integer(value, "EF_RUNTIME")?)
+                tuning.ef_runtime = Some(integer(value, "EF_RUNTIME")?);
             }
             b"EPSILON" if has_graph && !is_knn => {
-                tuning.epsilon = Some(non_negative(value, "EPSILON")?)
+                tuning.epsilon = Some(non_negative(value, "EPSILON")?);
             }
             b"BATCH_SIZE" if is_knn => tuning.min_width = integer(value, "BATCH_SIZE")?,
             b"HYBRID_POLICY" if is_knn => {
-                tuning.scans = Some(named(POLICIES, value).ok_or_else(|| invalid("HYBRID_POLICY"))?)
+                tuning.scans =
+                    Some(named(POLICIES, value).ok_or_else(|| invalid("HYBRID_POLICY"))?);
             }
             _ => {
                 return Err(quote(

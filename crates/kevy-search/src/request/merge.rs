@@ -102,8 +102,26 @@ impl Request {
         hits
     }
 
-    /// Runs the first stages of an aggregation on one store. After `KNN` they wait until the neighbours are chosen.
+    /// Makes the excerpts of one store, or runs the first stages of an aggregation. After `KNN`, those stages wait until the neighbours are chosen.
     pub(crate) fn process_part(&self, part: &mut Part, meter: &Meter<'_>) -> Result<()> {
+        if let Command::Search(_, excerpts) = &self.command {
+            for field in excerpts.fields() {
+                let mut terms = self.query.root.positive_terms();
+                terms.retain(|terms| terms.fields.contains(&field));
+                let path = self.definition.fields()[field].path();
+                for value in part
+                    .hits
+                    .iter_mut()
+                    .flat_map(|hit| self.projection.values_from(path, &mut hit.row))
+                {
+                    if let Value::Text(text) = value {
+                        *text = excerpts
+                            .rewrite(field, text, &terms, self.definition.language(), meter)?
+                            .into();
+                    }
+                }
+            }
+        }
         if let Command::Aggregate(pipeline) = &self.command
             && self.query.neighbours.is_none()
         {
@@ -129,8 +147,9 @@ impl Request {
             .iter()
             .for_each(|part| statistics.add(&part.statistics));
         let projection = self.projection.clone();
+        meter.allocate(hits.len() * projection.name_bytes())?;
         Ok(Answer::new(match &self.command {
-            Command::Search(layout) => Body::Search {
+            Command::Search(layout, _) => Body::Search {
                 total,
                 hits,
                 layout: *layout,

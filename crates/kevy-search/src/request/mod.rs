@@ -1,5 +1,6 @@
 //! A parsed command that reads an index.
 
+mod excerpts;
 mod merge;
 mod options;
 mod search;
@@ -17,6 +18,7 @@ use crate::index::Scorer;
 use crate::query::{Matcher, Node, Pattern, Query, Terms};
 use crate::row::Projection;
 use crate::words::{Words, keyword, unknown};
+use excerpts::Excerpts;
 use kevy_proto::resp::{Args, ErrorReply};
 use options::Options;
 use spelling::Spelling;
@@ -44,7 +46,7 @@ impl Default for Defaults {
 
 #[derive(Debug)]
 enum Command {
-    Search(Layout),
+    Search(Layout, Excerpts),
     Aggregate(Pipeline),
     Explain(Query),
     TagValues,
@@ -194,7 +196,7 @@ impl Request {
     pub(crate) fn is_ordered_by_score(&self) -> bool {
         self.scorer.is_some()
             && self.order.key.is_none()
-            && matches!(self.command, Command::Search(_))
+            && matches!(self.command, Command::Search(..))
     }
 
     /// The most matches that one store can contribute.

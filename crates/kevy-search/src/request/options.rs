@@ -96,7 +96,7 @@ impl<'a> Options<'a> {
             // The count is always exact, which satisfies both.
             b"WITHCOUNT" | b"WITHOUTCOUNT" => {}
             b"FORMAT" if words.accept("STRING") => {}
-            b"FORMAT" | b"EXPANDER" | b"EXPLAINSCORE" | b"HIGHLIGHT" | b"SUMMARIZE" => {
+            b"FORMAT" | b"EXPANDER" | b"EXPLAINSCORE" => {
                 return Err(unsupported(word));
             }
             _ => return Ok(false),

@@ -1,7 +1,7 @@
 //! Parses `FT.SEARCH`.
 
 use super::options::Options;
-use super::{Command, Request};
+use super::{Command, Excerpts, Request};
 use crate::Result;
 use crate::definition::{Definition, FieldKind};
 use crate::geo::Circle;
@@ -9,6 +9,7 @@ use crate::limits::{MAX_FIELDS, MAX_RESULTS, check};
 use crate::query::{Bound, Interval, Node, Proximity, Query};
 use crate::row::{Measure, Origin, Projection};
 use crate::words::{Words, invalid, keyword, quote, unknown};
+use std::ops::Range;
 
 const DEFAULT_RESULTS: usize = 10;
 
@@ -48,6 +49,7 @@ pub(super) fn parse<'a>(mut options: Options<'a>, mut words: Words<'a>) -> Resul
     };
     let (mut order, mut page) = (Order::default(), 0..DEFAULT_RESULTS);
     let (mut returned, mut sorted_by, mut filters) = (None, None, Vec::new());
+    let mut excerpts = Excerpts::default();
     while let Some(word) = words.next() {
         match &*keyword(word) {
             b"NOCONTENT" => layout.has_fields = false,
@@ -57,14 +59,11 @@ pub(super) fn parse<'a>(mut options: Options<'a>, mut words: Words<'a>) -> Resul
             b"RETURN" => returned = Some(words.list("RETURN")?),
             b"SORTBY" => {
                 (sorted_by, order.is_descending) =
-                    (Some(words.value("SORTBY")?), words.is_descending())
+                    (Some(words.value("SORTBY")?), words.is_descending());
             }
-            b"LIMIT" => {
-                let (offset, count) = (words.integer("LIMIT")?, words.integer("LIMIT")?);
-                check("LIMIT", count, MAX_RESULTS)?;
-                check("OFFSET", offset, MAX_RESULTS)?;
-                page = offset..offset + count;
-            }
+            b"LIMIT" => page = parse_limit(&mut words)?,
+            b"HIGHLIGHT" => excerpts.parse_highlight(definition, &mut words)?,
+            b"SUMMARIZE" => excerpts.parse_summarize(definition, &mut words)?,
             b"FILTER" => filters.push(numeric_filter(definition, &mut words)?),
             b"GEOFILTER" => filters.push(geo_filter(definition, &mut words)?),
             _ if options.parse(word, &mut words)? => {}
@@ -92,7 +91,7 @@ pub(super) fn parse<'a>(mut options: Options<'a>, mut words: Words<'a>) -> Resul
         order,
         page,
         projection: projection.into(),
-        ..options.request(Command::Search(layout), query)
+        ..options.request(Command::Search(layout, excerpts), query)
     };
     let is_ranking = request.query.root.is_ranking()
         || definition.has_score_field()
@@ -101,6 +100,13 @@ pub(super) fn parse<'a>(mut options: Options<'a>, mut words: Words<'a>) -> Resul
         request.scorer = Some(options.scorer());
     }
     Ok(request)
+}
+
+fn parse_limit(words: &mut Words<'_>) -> Result<Range<usize>> {
+    let (offset, count) = (words.integer("LIMIT")?, words.integer("LIMIT")?);
+    check("LIMIT", count, MAX_RESULTS)?;
+    check("OFFSET", offset, MAX_RESULTS)?;
+    Ok(offset..offset + count)
 }
 
 fn project(

@@ -40,6 +40,16 @@ pub(crate) struct Probe<'a> {
 type Found = (f64, u32);
 
 impl Probe<'_> {
+    /// The same query with a beam that is `factor` times as wide.
+    pub(crate) fn widened(mut self, factor: usize) -> Self {
+        let width = self
+            .tuning
+            .ef_runtime
+            .or(self.graph().map(|graph| graph.options().ef_runtime));
+        self.tuning.ef_runtime = width.map(|width| width.saturating_mul(factor));
+        self
+    }
+
     /// The `count` nearest documents and any that tie with them, in no order. There may be a few more.
     pub(crate) fn nearest(&self, count: usize) -> Result<Vec<Found>> {
         let mut wanted = count;

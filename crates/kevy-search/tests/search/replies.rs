@@ -32,12 +32,12 @@ fn perform(stores: &mut Stores, request: &str) -> String {
     };
     match changed {
         Ok(changed) => {
-            let stored =
+            let parsed =
                 Definition::parse(changed.to_command().args()).expect("a definition can be stored");
             stores
                 .indexes
                 .iter_mut()
-                .for_each(|index| index.redefine(stored.clone().into()));
+                .for_each(|index| index.redefine(parsed.clone().into()));
             String::new()
         }
         Err(error) => format!("-{error}"),

@@ -313,7 +313,7 @@ fn queries_equal_a_scan_on_any_number_of_stores() {
                 } else {
                     let document = Document::random(&mut dice, now_ms);
                     hosts.iter_mut().for_each(|host| {
-                        _ = host.put(&key, &document.to_hash(), document.deadline_ms)
+                        _ = host.put(&key, &document.to_hash(), document.deadline_ms);
                     });
                     documents.insert(key, document);
                 }

@@ -147,6 +147,11 @@ fn filters_and_ranges_keep_recall() {
     collection.assert_recall(&KNN.replace('*', "@n<700"), |id| id < 700, 95);
     collection.assert_recall(&KNN.replace('*', "@n<30"), |id| id < 30, 100);
     collection.assert_recall(&KNN.replace('*', "@cluster<5"), |id| id % CLUSTERS < 5, 95);
+    collection.assert_recall(
+        "@n>=1000=>[KNN 10 @v $v HYBRID_POLICY ADHOC_BF]",
+        |id| id >= 1000,
+        100,
+    );
     collection.assert_recall("@v:[VECTOR_RANGE $r $v]", |_| true, 99);
 }
 
@@ -172,7 +177,7 @@ fn copies_of_one_vector_are_all_found_and_hide_no_others() {
     collection.assert_recall(KNN, |_| true, 95);
     assert_eq!(
         collection.search(KNN, &[0.0; DIMENSIONS], 0.0),
-        Vec::from_iter(5000..5010)
+        (5000..5010).collect::<Vec<_>>()
     );
 }
 
