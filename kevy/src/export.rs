@@ -247,6 +247,12 @@ pub(crate) fn write_keys(
     };
     let mut writer = FileWriter::new(version);
     writer.origin(now);
+    let mut indexes = Vec::new();
+    kevy_engine::search::merge(
+        &mut indexes,
+        keyspaces.iter().flat_map(Keyspace::index_definitions),
+    );
+    writer.indexes(&indexes);
     contents
         .libraries
         .codes()

@@ -12,6 +12,7 @@ mod persistence;
 mod replication;
 pub(crate) mod row;
 mod runtime;
+mod search;
 mod server;
 
 pub use crate::compat::{Row, SECTIONS, directives, rows};

@@ -94,8 +94,8 @@ pub mod internal {
     pub use crate::configuration::Configuration;
     pub use crate::directive::row::{Row, rows};
     pub use crate::settings::{
-        Cluster, Encoding, Launch, Memory, Metrics, Monitoring, Persistence, Replication, Server,
-        Settings,
+        Cluster, Encoding, Launch, Memory, Metrics, Monitoring, Persistence, Replication, Search,
+        Server, Settings,
     };
     pub use kevy_engine::keyspace::Policy;
 }

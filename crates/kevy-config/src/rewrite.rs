@@ -275,6 +275,9 @@ mod tests {
             ("adaptive-shards", "no"),
             ("pin-shards", "no"),
             ("assumed-cores", "16"),
+            ("search-timeout", "5"),
+            ("search-default-dialect", "2"),
+            ("search-default-scorer", "TFIDF"),
             ("history-seconds", "60"),
             ("history-max-size", "5mb"),
         ];

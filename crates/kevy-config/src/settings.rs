@@ -10,6 +10,7 @@ use crate::{
 };
 use core::net::{IpAddr, Ipv4Addr, SocketAddr};
 use kevy_engine::EventClasses;
+use kevy_engine::executor::QueryOptions;
 use kevy_engine::keyspace::Policy;
 use kevy_engine::value::EncodingLimits;
 
@@ -32,6 +33,8 @@ pub struct Settings {
     pub replication: Replication,
     /// `[metrics]`.
     pub metrics: Metrics,
+    /// The part of `[server]` about search.
+    pub search: Search,
     /// How the server was started.
     pub launch: Launch,
 }
@@ -155,6 +158,34 @@ impl Default for Server {
             adaptive_shards: true,
             pin_shards: true,
             assumed_cores: 0,
+        }
+    }
+}
+
+/// The part of `[server]` with the defaults of search queries.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[expect(
+    missing_docs,
+    reason = "the row of each field says what it means, and is what users read"
+)]
+pub struct Search {
+    pub timeout_ms: u64,
+    pub dialect: u8,
+    pub scorer: &'static str,
+}
+
+impl Default for Search {
+    fn default() -> Self {
+        let QueryOptions {
+            timeout_ms,
+            dialect,
+            scorer,
+            ..
+        } = QueryOptions::default();
+        Self {
+            timeout_ms,
+            dialect,
+            scorer,
         }
     }
 }

@@ -1,9 +1,12 @@
-//! The thread that removes expired keys. It runs from when the store is opened until its last handle is dropped.
+//! The thread that removes expired keys and builds search indexes. It runs from when the store is opened until its last handle is dropped.
 
 use crate::core::{Core, lock};
 use std::sync::{Arc, Condvar, Mutex, PoisonError};
 use std::thread::{Builder, JoinHandle};
 use std::time::Duration;
+
+/// The pause between the steps of building an index, in which callers get the locks.
+const BUILD_PAUSE: Duration = Duration::from_micros(50);
 
 /// A signal that tells background threads to stop.
 #[derive(Debug, Default)]
@@ -41,8 +44,17 @@ pub(crate) fn reaper(
         .name("kevy-reaper".to_owned())
         .spawn(move || {
             while !stop.wait(interval) {
-                // Expire keys in small batches, so that no caller waits long for a lock.
-                while core.expire(core.config.reaper_samples) && !stop.wait(Duration::ZERO) {}
+                // Work in small steps, so that no caller waits long for a lock.
+                loop {
+                    let (has_expired, has_built) = (
+                        core.expire(core.config.reaper_samples),
+                        core.continue_indexing(),
+                    );
+                    if !(has_expired || has_built) || stop.wait(BUILD_PAUSE * u32::from(has_built))
+                    {
+                        break;
+                    }
+                }
             }
         })
 }

@@ -15,6 +15,11 @@ fn since_boot() -> Duration {
     Duration::new(time.tv_sec.unsigned_abs(), time.tv_nsec as u32)
 }
 
+/// Reads a monotonic clock that needs no state, for the time limits of queries.
+pub(crate) fn read_monotonic() -> Instant {
+    Instant::from_nanos(since_boot().as_nanos() as u64)
+}
+
 /// Reads the clocks. Monotonic time is measured from the creation of this value.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Clock {

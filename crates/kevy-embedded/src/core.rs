@@ -18,7 +18,7 @@ use kevy_engine::keyspace::ExpiryMode;
 use kevy_engine::{Command, may_block};
 use kevy_log::COMMANDS;
 use kevy_log::fs::{DirectoryLock, LockFault};
-use kevy_proto::command::Flags;
+use kevy_proto::command::{Flags, Kind};
 use kevy_proto::resp::{Args, Reply, ReplyDecoder};
 use kevy_proto::slot::SlotMap;
 use std::cell::RefCell;
@@ -98,7 +98,9 @@ impl Core {
         let log = directory.as_deref().zip(lock).map(open);
         let log = log.transpose()?.map(Arc::new);
         let has_libraries = log.as_ref().is_some_and(|log| !log.libraries().is_empty());
-        let has_keys = shards.iter().any(|shard| !shard.keyspace.is_empty());
+        let has_keys = shards
+            .iter()
+            .any(|shard| !shard.keyspace.is_empty() || shard.keyspace.has_indexes());
         let writer = Writer::of(&config, log.as_ref(), !has_libraries && !has_keys)?;
         let join = |scopes| Member::open(&config, scopes, log.as_deref(), clock.monotonic());
         let member = of_member.map(join).transpose()?;
@@ -199,6 +201,9 @@ impl Core {
     /// If the command fails or is refused.
     pub(crate) fn run(&self, command: &'static Command, args: Args<'_>) -> KevyResult<Ran> {
         self.check_use(command.is_write())?;
+        if command.kind() == Kind::Query {
+            self.build_index_for(command, args);
+        }
         let reach = Reach::of(command, args, self.map);
         let (mut held, mut writes) = (self.hold(&reach)?, Writes::default());
         self.check_scopes(command, args, &mut writes)?;

@@ -11,7 +11,7 @@ use bytes::{Bytes, BytesMut};
 use kevy_engine::keyspace::RenameByName;
 use kevy_engine::{Command, Effects};
 use kevy_log::epochs::Records;
-use kevy_proto::command::Flags;
+use kevy_proto::command::{Flags, Kind};
 use kevy_proto::log::{Requests, key_of_effect, push_encoded_effects};
 use kevy_proto::resp::{Args, RequestBuffer};
 use kevy_proto::time::Now;
@@ -186,10 +186,13 @@ impl<'a> Held<'a> {
         self.ordered.push(prefix.expect("the shard is held"));
     }
 
-    /// Clears the changes recorded for the log, after they have been committed or rolled back.
+    /// Clears the changes recorded for the log, after they have been committed or rolled back, and updates the search indexes.
     pub(crate) fn clear_effects(&mut self) {
         self.ordered.clear();
-        self.shards().for_each(|(_, shard)| shard.effects.clear());
+        for (_, shard) in self.shards() {
+            shard.effects.clear();
+            shard.keyspace.update_indexes();
+        }
     }
 
     /// Gathers the uncommitted changes of all locked shards in the first shard's `staged` buffer, to be queued for the log. Returns that
@@ -278,6 +281,9 @@ impl<'a> Held<'a> {
         reach: &Reach,
     ) -> KevyResult<Ran> {
         let now = self.now;
+        if matches!(command.kind(), Kind::Query | Kind::DefineIndex) {
+            return crate::indexes::run(self.core, self, command, args);
+        }
         match reach {
             Reach::One(index) => self.shard(*index)?.run(command, args, now),
             Reach::Owners(_) | Reach::Each => {

@@ -44,6 +44,7 @@ mod error;
 #[cfg(test)]
 mod explored;
 mod held;
+mod indexes;
 mod info;
 mod listener;
 mod log;

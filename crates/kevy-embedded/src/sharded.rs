@@ -90,6 +90,13 @@ impl Shards for Locked<'_, '_> {
         self.keyspace(ShardId(0)).rng()
     }
 
+    fn query_options(&self) -> executor::QueryOptions {
+        executor::QueryOptions {
+            clock: Some(crate::clock::read_monotonic),
+            ..executor::QueryOptions::default()
+        }
+    }
+
     fn run_on(&mut self, id: ShardId, args: Args<'_>, out: &mut BytesMut) -> executor::Ran {
         shard(self.held, id).call_engine(self.request.command, args, self.request.now, out)
     }

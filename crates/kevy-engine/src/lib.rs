@@ -39,6 +39,9 @@ pub mod number;
 mod raw;
 pub mod rdb;
 pub mod redis_aof;
+#[cfg(feature = "search")]
+#[doc(hidden)]
+pub mod search;
 mod segmented;
 mod sorted_map;
 #[doc(hidden)]

@@ -37,6 +37,14 @@ fn every_test_script_gives_its_expected_replies() {
         .unwrap()
         .map(|file| file.unwrap().path())
         .collect();
+    paths.retain(|path| {
+        cfg!(feature = "search")
+            || !path
+                .file_name()
+                .unwrap()
+                .as_encoded_bytes()
+                .starts_with(b"ft.")
+    });
     paths.sort();
     assert!(!paths.is_empty(), "no scripts found");
     let failures: Vec<String> = paths.iter().filter_map(|path| run(path).err()).collect();
@@ -292,7 +300,19 @@ impl Engine {
         if self.digest() != replica.digest() {
             return Err("replayed effects give another digest".to_owned());
         }
+        if self.indexes() != replica.indexes() {
+            return Err("replayed effects give other indexes".to_owned());
+        }
+        self.keyspace.drop_indexes();
         self.empty()
+    }
+
+    fn indexes(&self) -> Vec<String> {
+        let definitions = self.keyspace.index_definitions();
+        definitions
+            .iter()
+            .map(|request| readable::request(request.args().iter()))
+            .collect()
     }
 
     /// A digest of all keys that does not depend on their order.
@@ -360,7 +380,7 @@ impl Engine {
     }
 }
 
-/// Checks that the command metadata finds exactly one key in an effect, or none in a flush. Effects
+/// Checks that the command metadata finds exactly one key in an effect, or none in a flush or a definition. Effects
 /// are routed to shards by that key.
 fn check_keys(effect: Args<'_>) -> Result<(), String> {
     let request = || readable::request(effect.iter());
@@ -372,7 +392,11 @@ fn check_keys(effect: Args<'_>) -> Result<(), String> {
         [first, others @ ..] if others.iter().all(|at| effect.at(*at) == effect.at(*first)) => {
             Ok(())
         }
-        [] if matches!(effect.at(0), b"FLUSHALL" | b"FLUSHDB") => Ok(()),
+        [] if matches!(effect.at(0), b"FLUSHALL" | b"FLUSHDB")
+            || row.kind() == kevy_proto::command::Kind::DefineIndex =>
+        {
+            Ok(())
+        }
         _ => Err(format!("{} has keys at {positions:?}", request())),
     }
 }

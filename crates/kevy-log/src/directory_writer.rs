@@ -93,7 +93,7 @@ impl DirectoryWriter {
         }
     }
 
-    /// Adds `requests`, the commands that load the function libraries, to every shard's snapshot.
+    /// Adds `requests`, which load function libraries or define search indexes, to every shard's snapshot.
     pub fn put_libraries(&mut self, requests: &[RequestBuffer]) {
         for shard in &mut self.shards {
             shard.writer.push(requests.iter().map(RequestBuffer::args));

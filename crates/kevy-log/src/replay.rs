@@ -5,7 +5,7 @@ use bytes::BytesMut;
 use kevy_engine::commands::{CommandIndex, SCOPED_EFFECT};
 use kevy_engine::keyspace::Access;
 use kevy_engine::{Command, Context, Effects, Keyspace};
-use kevy_proto::log::{Requests, SCOPED, derived_request, is_label, split_effect};
+use kevy_proto::log::{GRAPH, Requests, SCOPED, derived_request, is_label, split_effect};
 use kevy_proto::resp::{Args, Encoder, ErrorReply, RespVersion};
 use kevy_proto::time::Now;
 use std::sync::{LazyLock, OnceLock};
@@ -153,8 +153,11 @@ fn replay_within(
             return;
         }
         let apply = |effect| replayer.apply_effect(keyspace, &mut effects, effect, now);
-        if Effect::parse(args).and_then(apply).is_err() && failed.is_none() {
-            failed = Some(describe(request));
+        match Effect::parse(args).and_then(apply) {
+            Ok(()) => {}
+            // Saved graphs are rare, so they are looked for only among the requests that are no commands.
+            Err(_) if request.at(0) == GRAPH => keyspace.restore_graphs(request),
+            Err(_) => _ = failed.get_or_insert_with(|| describe(request)),
         }
     });
     keyspace.select(selected);

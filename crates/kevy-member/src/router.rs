@@ -149,21 +149,43 @@ impl Router {
 
     /// The error for a `SORT` whose `BY` or `GET` patterns may match keys that this member lacks, and would treat as missing.
     fn unreadable_by_pattern(&self, view: &View, args: Args<'_>) -> Option<String> {
-        let prefixes = sort_prefixes(args);
-        let mut reached = prefixes.iter().flat_map(|prefix| {
-            let within = self
-                .table
-                .iter()
-                .filter(|(_, row)| row.prefix.as_bytes().starts_with(prefix));
-            within
-                .map(|(scope, _)| scope)
-                .chain(self.table.lookup(prefix))
-        });
-        let scope = reached.find(|scope| view.answer_read(*scope) != Answer::Here)?;
+        let scope = self.unreadable_under(view, &sort_prefixes(args))?;
         Some(format!(
             "CROSSSCOPE a pattern leads to keys of scope '{}', of which this member has no copy",
             self.table.scope(scope).prefix
         ))
+    }
+
+    /// Refuses a query of a search index over `prefixes` if this member lacks some of its documents.
+    ///
+    /// # Errors
+    /// The error names a scope of which this member has no complete copy.
+    #[doc(hidden)]
+    pub fn check_query(&self, view: &View, prefixes: &[Vec<u8>]) -> Result<(), ErrorReply> {
+        self.unreadable_under(view, prefixes).map_or(Ok(()), |scope| {
+            let prefix = &self.table.scope(scope).prefix;
+            Err(ErrorReply::Other(format!("CROSSSCOPE the index covers keys of scope '{prefix}', of which this member has no copy").into()))
+        })
+    }
+
+    /// One key for each scope that has keys under `prefixes`, perhaps with repetitions.
+    #[doc(hidden)]
+    pub fn sample_keys<'a>(
+        &'a self,
+        prefixes: &'a [impl AsRef<[u8]>],
+    ) -> impl Iterator<Item = &'a [u8]> {
+        prefixes.iter().map(AsRef::as_ref).flat_map(|prefix| {
+            let all = self.table.iter().map(|(_, row)| row.prefix.as_bytes());
+            all.filter(move |inner| inner.starts_with(prefix))
+                .chain([prefix])
+        })
+    }
+
+    fn unreadable_under(&self, view: &View, prefixes: &[impl AsRef<[u8]>]) -> Option<ScopeIndex> {
+        let mut reached = self
+            .sample_keys(prefixes)
+            .filter_map(|key| self.table.lookup(key));
+        reached.find(|scope| view.answer_read(*scope) != Answer::Here)
     }
 
     /// `FLUSHALL` applies to the scopes that this member writes, and is refused unless all of them accept writes.

@@ -115,6 +115,12 @@ pub enum Kind {
     ReplicaOf,
     /// May give up the primary role.
     StepDown,
+    /// Changes the definition of a search index, or an alias.
+    DefineIndex,
+    /// Reads the documents of the search index at argument 1.
+    Query,
+    /// Continues a query of the search index at argument 2.
+    QueryCursor,
 }
 
 impl Kind {

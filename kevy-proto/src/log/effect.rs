@@ -24,11 +24,26 @@ pub fn split_effect(effect: Args<'_>) -> (u32, Args<'_>) {
     (0, effect)
 }
 
-/// The key that a logged command changes. `None` for commands on whole databases, and for `FUNCTION`, which applies to every shard.
+/// `FT._GRAPH index shard/shards piece` in a snapshot holds a piece of one shard's vector graphs. It is no command.
+#[doc(hidden)]
+pub const GRAPH: &[u8] = b"FT._GRAPH";
+
+/// Whether a logged command changes search indexes, and no key.
+#[doc(hidden)]
+pub fn changes_indexes(effect: Args<'_>) -> bool {
+    effect.at(0).starts_with(b"FT.")
+}
+
+/// The key that a logged command changes. `None` for commands on whole databases, libraries or search indexes, which apply to every shard.
 pub fn key_of_effect(request: Args<'_>) -> Option<&[u8]> {
     let (_, request) = split_effect(request);
     match request.at(0) {
-        b"FLUSHALL" | b"FLUSHDB" | b"SWAPDB" | b"FUNCTION" | super::SCOPED => None,
+        b"FLUSHALL"
+        | b"FLUSHDB"
+        | b"SWAPDB"
+        | b"FUNCTION"
+        | super::SCOPED
+        | [b'F', b'T', b'.', ..] => None,
         b"XGROUP" | b"PFDEBUG" => request.get(2),
         _ => request.get(1),
     }

@@ -32,6 +32,8 @@ mod segment;
 
 pub use derived::{DERIVE, derived_request, needs_other_keys};
 pub use effect::{DATABASE_TAG, MAX_DATABASES, key_of_effect, split_effect};
+#[doc(hidden)]
+pub use effect::{GRAPH, changes_indexes};
 pub use entry::{
     Entries, Entry, EntryFault, Piece, RequestList, Requests, SurveyedRun, TransactionPart,
     push_dropped, push_earlier_runs_settled, push_effects, push_encoded_effects, push_encoded_part,

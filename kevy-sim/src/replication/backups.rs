@@ -89,6 +89,7 @@ pub(crate) fn read(file: &[u8]) -> Result<BTreeMap<u64, Keys>, Fault> {
             KeyStep::Other(Step::Item(item)) => {
                 assert!(!matches!(item, Item::Unsupported(_)), "{item:?}");
             }
+            KeyStep::Indexes(_) => {}
             KeyStep::Other(Step::NeedsMore | Step::Ended) => break,
         }
     }

@@ -13,8 +13,10 @@ use crate::transfer::TransferError;
 use kevy_engine::rdb::file::{
     FileReader, FileVersion, FileWriter, Item, KeyItem, Step, UnsupportedKey,
 };
+use kevy_engine::search;
 use kevy_engine::value::EncodingLimits;
 use kevy_node::host::Clock;
+use kevy_proto::resp::RequestBuffer;
 use std::collections::BTreeMap;
 use std::io::{self, BufRead, Read, Write};
 
@@ -44,6 +46,7 @@ struct Part {
     version: u16,
     holdings: Holdings,
     libraries: Vec<Vec<u8>>,
+    indexes: Vec<RequestBuffer>,
     /// The current database. It is `None` while the RDB header is being read.
     database: Option<u32>,
     has_ended: bool,
@@ -61,6 +64,12 @@ pub(super) fn gather(backup: &Backup, out: &mut dyn Write) -> Result<u64, Transf
     };
     let (mut writer, mut size) = (FileWriter::new(version), 0);
     writer.origin(HostClock::start().now().unix);
+    let mut indexes = Vec::new();
+    search::merge(
+        &mut indexes,
+        parts.iter_mut().flat_map(|part| part.indexes.drain(..)),
+    );
+    writer.indexes(&indexes);
     libraries.iter().for_each(|code| writer.function(code));
     let mut write = |bytes: Vec<u8>| {
         size += bytes.len() as u64;
@@ -181,6 +190,7 @@ impl Part {
             version: 0,
             holdings: Holdings::new(),
             libraries: Vec::new(),
+            indexes: Vec::new(),
             database: None,
             has_ended: false,
             wanted: Vec::new(),
@@ -228,6 +238,9 @@ impl Part {
             Step::Item(Item::Function(code)) => self.libraries.push(code.into_owned()),
             Step::Item(Item::Database(number)) => {
                 self.database = Some(u32::try_from(number).map_err(io::Error::other)?);
+            }
+            Step::Item(Item::Aux { name, value }) if *name == *search::RDB_FIELD => {
+                self.indexes.extend(search::decode(&value));
             }
             Step::Item(Item::Aux { name, value }) => {
                 let holding = name.strip_prefix(SCOPE_FIELD).map(|word| match word {

@@ -29,6 +29,9 @@ const REPEATABLE: &[&str] = &[
     "pin-shards",
     "replica-priority",
     "scrub-rate",
+    "search-default-dialect",
+    "search-default-scorer",
+    "search-timeout",
     "shutdown-timeout",
     "stop-writes-on-bgsave-error",
 ];

@@ -6,7 +6,9 @@ use super::{Outcome, fail};
 use kevy_engine::glob;
 use kevy_log::history::Timeline;
 use kevy_log::{at_once, changes_libraries};
-use kevy_proto::log::{Requests, Scoped, derived_request, is_label, key_of_effect, split_effect};
+use kevy_proto::log::{
+    Requests, Scoped, changes_indexes, derived_request, is_label, key_of_effect, split_effect,
+};
 use kevy_proto::resp::Args;
 use serde_json::{Value, json};
 use std::ffi::OsString;
@@ -108,9 +110,10 @@ impl Log {
                 .any(|pattern| glob::matches(pattern.as_encoded_bytes(), key))
         };
         let has_key = || {
-            key_of_effect(effect).map_or(!changes_libraries(effect), |key| {
-                matches(key) || (name == b"RENAME" && matches(words.at(2)))
-            })
+            key_of_effect(effect).map_or(
+                !(changes_libraries(effect) || changes_indexes(effect)),
+                |key| matches(key) || (name == b"RENAME" && matches(words.at(2))),
+            )
         };
         !is_label(effect)
             && (self.commands.is_empty()

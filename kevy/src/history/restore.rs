@@ -29,7 +29,7 @@ pub(crate) struct Restore {
     /// Take all that was logged before this position, as `kevy log` prints it
     #[arg(long, value_name = "POSITION", group = "moment")]
     before: Option<String>,
-    /// Take only the keys that match one of these patterns, as for KEYS, and no functions
+    /// Take only the keys that match one of these patterns, as for KEYS, and no functions or search indexes
     #[arg(long = "match", value_name = "PATTERN")]
     patterns: Vec<OsString>,
     /// The data directory to make; it must be empty or not exist
@@ -128,6 +128,9 @@ impl Restore {
                         error,
                     }
                 })?;
+            }
+            if !self.patterns.is_empty() {
+                state.keyspace.iter_mut().for_each(Keyspace::drop_indexes);
             }
             contents.keyspaces.extend(state.keyspace);
         }

@@ -47,6 +47,10 @@ impl Preload {
             let loaded = shard.preload_library(request.args());
             loaded.map_err(|error| io::Error::other(error.to_string()))?;
         }
+        for request in self.keyspace.index_definitions() {
+            let defined = shard.preload_index(request.args());
+            defined.map_err(|error| io::Error::other(error.to_string()))?;
+        }
         drain(&mut self.keyspace, |entry| {
             shard.preload_key(entry);
             Ok(())

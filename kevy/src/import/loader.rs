@@ -3,6 +3,8 @@
 //! Keys of an RDB file are inserted directly, and the commands of an AOF are executed by the engine. Everything goes into one keyspace, so
 //! that a command may use keys of any shard.
 
+mod indexes;
+
 use super::newer::{self, Skipped};
 use super::placing::Placing;
 use super::report::Report;
@@ -163,6 +165,12 @@ impl Loader {
                 KeyStep::Key(key) => {
                     self.take_key(key)?;
                     self.place_if_many(goes_on || !is_last)?;
+                    continue;
+                }
+                KeyStep::Indexes(requests) => {
+                    requests
+                        .iter()
+                        .for_each(|request| self.define_index(request));
                     continue;
                 }
                 KeyStep::Other(step) => step,
@@ -337,6 +345,10 @@ impl Loader {
         if is(b"FUNCTION") {
             self.report.requests += 1;
             return self.libraries.apply(args).map_err(Refusal::Reply);
+        }
+        if let Some(request) = kevy_engine::search::from_redis(args) {
+            self.define_index(&request);
+            return Ok(());
         }
         // `FLUSHALL` also empties the chosen database, whichever one is selected.
         if !self.is_wanted() && !is(b"FLUSHALL") {

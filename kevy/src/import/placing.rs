@@ -27,6 +27,8 @@ pub(super) struct Placing {
     writer: DirectoryWriter,
     hashes: [FixedState; 2],
     fingerprints: Vec<[u64; 2]>,
+    /// The definitions of the search indexes of the keyspaces that were placed.
+    indexes: Vec<RequestBuffer>,
 }
 
 impl Placing {
@@ -38,6 +40,7 @@ impl Placing {
             writer: DirectoryWriter::at_position(opener.shards, opener.run, position),
             hashes: [opener.seed, opener.run].map(FixedState::with_seed),
             fingerprints: Vec::new(),
+            indexes: Vec::new(),
         }
     }
 
@@ -48,6 +51,7 @@ impl Placing {
 
     /// Writes all keys of `keyspace` and leaves it empty.
     pub(super) fn place(&mut self, keyspace: &mut Keyspace) -> Result<(), TransferError> {
+        kevy_engine::search::merge(&mut self.indexes, keyspace.index_definitions());
         drain(keyspace, |entry| {
             let [one, other] = &self.hashes;
             let name = (entry.database(), entry.key());
@@ -65,7 +69,8 @@ impl Placing {
         if pairs.any(|pair| pair[0] == pair[1]) {
             return Err(TransferError::KeyTwice);
         }
-        self.writer.put_libraries(libraries);
+        self.writer
+            .put_libraries(&[libraries, &self.indexes].concat());
         block_on(self.writer.finish(&mut self.disk))
             .map_err(|fault| TransferError::data(&self.directory, &fault))
     }

@@ -210,6 +210,7 @@ fn clients_find_the_modules_and_their_commands() {
     for (at, name, category, command) in [
         (0, "bf", "bloom", "bf.add"),
         (1, "ReJSON", "json", "json.set"),
+        (2, "search", "search", "ft.create"),
     ] {
         let module = &modules.items()[at];
         assert_eq!(module.at("name").text(), name);

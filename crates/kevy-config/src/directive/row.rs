@@ -2,7 +2,7 @@
 
 use super::{
     Directive, cluster, encoding, memory, metrics, monitoring, persistence, replication, runtime,
-    server,
+    search, server,
 };
 use crate::internal::Settings;
 use crate::kind::{Invalid, Kind, optional_addresses};
@@ -16,6 +16,7 @@ pub fn rows() -> impl Iterator<Item = Row> + Clone {
         server::ROWS,
         memory::ROWS,
         runtime::ROWS,
+        search::ROWS,
         encoding::ROWS,
         monitoring::ROWS,
         cluster::ROWS,

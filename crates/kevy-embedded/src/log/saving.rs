@@ -171,13 +171,17 @@ impl Saver {
             shard.walk = Walk::File;
         }
         (self.left, self.keys) = ((0..shards.len()).collect(), 0);
+        let indexes = shards[0].keyspace.index_definitions();
         let state = &mut *log.lock();
         let divergence = log.divergence.as_ref();
         let position = divergence.map(|divergence| divergence.position(&state.journal));
         state.journal.begin_snapshot(position.as_ref());
-        state
-            .journal
-            .push_entries(log.libraries.iter().map(RequestBuffer::args));
+        state.journal.push_entries(
+            log.libraries
+                .iter()
+                .chain(&indexes)
+                .map(RequestBuffer::args),
+        );
         if let Some(number) = state.journal.snapshot_number() {
             state.journal.settle_snapshot(number);
         }

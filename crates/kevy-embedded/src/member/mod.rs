@@ -239,6 +239,19 @@ impl Member {
         Ok(())
     }
 
+    /// Refuses a query of a search index over `prefixes` if this store lacks some of its documents.
+    pub(crate) fn admit_query(&self, prefixes: &[Vec<u8>]) -> KevyResult<()> {
+        let view_state = self
+            .view_state
+            .read()
+            .unwrap_or_else(PoisonError::into_inner);
+        // Without a view, `admit` has refused the command already.
+        Ok(view_state
+            .view
+            .iter()
+            .try_for_each(|view| self.router.check_query(view, prefixes))?)
+    }
+
     fn error_of(&self, refusal: Refusal) -> KevyError {
         match refusal {
             Refusal::Misdirected(writer) => return KevyError::Misdirected { writer },

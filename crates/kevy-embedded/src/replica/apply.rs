@@ -56,6 +56,8 @@ pub(super) fn apply_entry(
         }
     });
     set_mode(&mut held, ExpiryMode::Hide);
+    held.shards()
+        .for_each(|(_, shard)| shard.keyspace.update_indexes());
     drop(held);
     core.waiters.wake();
     Ok(applied)

@@ -115,9 +115,10 @@ impl Progress {
             shard.keyspace.begin_snapshot();
         }
         let libraries = core.log.as_ref().map_or(&[][..], |log| log.libraries());
+        let indexes = held.shard(0).ok()?.keyspace.index_definitions();
         Some(Self {
             transfer,
-            frames: SnapshotFrames::begin(&[], libraries),
+            frames: SnapshotFrames::begin(&[], &[libraries, &indexes].concat()),
             shard: 0,
             keys: 0,
         })

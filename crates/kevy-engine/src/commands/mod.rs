@@ -101,6 +101,8 @@ pub fn specs() -> impl Iterator<Item = &'static [CommandSpec]> {
         stream::pending::COMMANDS,
         stream::claim::COMMANDS,
         stream::info::COMMANDS,
+        #[cfg(feature = "search")]
+        crate::search::COMMANDS,
     ]
     .into_iter()
     .chain(TYPES.iter().flat_map(|known| known.commands()).copied())

@@ -19,7 +19,7 @@ use kevy_proto::ids::ShardId;
 use kevy_proto::resp::{Args, Encoder, ErrorReply, RequestBuffer, RespVersion};
 use kevy_proto::rng::Rng;
 use kevy_proto::slot::SlotMap;
-use kevy_proto::time::Now;
+use kevy_proto::time::{Instant, Now};
 
 /// The largest reply buffer that is kept for reuse.
 const KEPT_REPLY_BYTES: usize = 64 * 1024;
@@ -38,11 +38,35 @@ pub struct Request<'a> {
     pub now: Now,
 }
 
+/// What a host supplies to the queries of search indexes.
+#[derive(Clone, Copy, Debug)]
+pub struct QueryOptions {
+    /// Without a clock, queries have no time limit.
+    pub clock: Option<fn() -> Instant>,
+    /// The defaults of `TIMEOUT`, `DIALECT` and `SCORER`.
+    pub timeout_ms: u64,
+    pub dialect: u8,
+    pub scorer: &'static str,
+}
+
+impl Default for QueryOptions {
+    fn default() -> Self {
+        Self {
+            clock: None,
+            timeout_ms: 10_000,
+            dialect: 1,
+            scorer: "BM25STD",
+        }
+    }
+}
+
 /// Access to the shards that the server or embedded store has locked for one request.
 pub trait Shards {
     fn keyspace(&mut self, id: ShardId) -> &mut Keyspace;
 
     fn rng(&mut self) -> &mut Rng;
+
+    fn query_options(&self) -> QueryOptions;
 
     /// Runs the command with `args` on a shard's own keys, and records its effects.
     fn run_on(&mut self, id: ShardId, args: Args<'_>, out: &mut BytesMut) -> Ran;
@@ -69,6 +93,10 @@ pub fn execute(
     out: &mut BytesMut,
 ) -> Ran {
     match (plan.reach(), request.command.placement) {
+        #[cfg(feature = "search")]
+        (_, Placement::EveryShard(_)) if request.command.group == crate::search::MODULE.group => {
+            crate::search::execute(shards, request, out)
+        }
         (_, Placement::EveryShard(how)) => run_everywhere(shards, request, how, out),
         (Reach::One(id), _) => shards.run_on(id, request.args, out),
         (Reach::Several, Placement::Split(how)) => run_key_by_key(shards, plan, request, how, out),
@@ -176,7 +204,7 @@ fn run_together(
 }
 
 /// Runs a command on every shard (`DBSIZE`, `KEYS`, `FLUSHALL`).
-fn run_everywhere(
+pub(crate) fn run_everywhere(
     shards: &mut impl Shards,
     request: Request<'_>,
     how: Join,

@@ -33,10 +33,12 @@ impl Keyspace {
             access: self.access_reader(now),
             has_consumer_times: true,
         });
+        self.set_saving_graphs(true);
     }
 
     fn begin_snapshot_with(&mut self, extras: Extras) {
         self.abandon_snapshot();
+        self.set_saving_graphs(false);
         let mut head = Effects::on();
         let entries = self.cancel_incoming_stagings(&mut head);
         for database in self.databases() {
@@ -96,7 +98,10 @@ impl Keyspace {
         }
         if let SnapshotProgress::Complete(entries) = progress {
             capture.entries += entries;
-            if capture.flushed.is_empty() && self.database_to_write().is_none() {
+            if capture.flushed.is_empty()
+                && self.database_to_write().is_none()
+                && !self.emit_graphs(effects)
+            {
                 return SnapshotProgress::Complete(capture.entries);
             }
         }
@@ -158,6 +163,9 @@ impl Keyspace {
 
     /// Removes the selected database's keys. The caller must update any large renames in progress and the per-prefix memory usage.
     pub(super) fn discard_table(&mut self) {
+        if self.database == 0 {
+            self.reset_indexes();
+        }
         let mut database = self.take_database();
         self.note_flush_for_dumps(self.database, &mut database);
         match &mut self.capture {
@@ -169,6 +177,7 @@ impl Keyspace {
     /// Removes all keys of all databases, and cancels any running snapshot.
     pub(super) fn discard_all(&mut self) {
         self.cancel_all_stagings();
+        self.reset_indexes();
         let mut selected = self.take_database();
         self.note_flush_for_dumps(self.database, &mut selected);
         self.throw_away_database(selected);

@@ -292,6 +292,9 @@ impl Keyspace {
     pub(super) fn exchange_databases(&mut self, one: u32, other: u32) {
         debug_assert_ne!(one, other);
         self.note_exchange_for_dumps(one, other);
+        if one == 0 || other == 0 {
+            self.reset_indexes();
+        }
         self.in_database(one, |keyspace| {
             let former = keyspace.take_database();
             if let Some(mut database) = keyspace.others.take(other) {

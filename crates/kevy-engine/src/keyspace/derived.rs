@@ -22,6 +22,13 @@ pub(super) struct Deriving {
     read_bytes: u64,
 }
 
+#[cfg(feature = "search")]
+impl Deriving {
+    pub(super) fn add_read_bytes(&mut self, bytes: u64) {
+        self.read_bytes += bytes;
+    }
+}
+
 /// A request that computes one key's value from other keys.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Derivation<'a> {

@@ -59,6 +59,8 @@ impl Keyspace {
         });
         self.note_event(EventClasses::EVICTED, "evicted", entry.key());
         self.discard(entry);
+        // The caller evicts until enough memory is free, which includes that of the indexes.
+        self.update_indexes();
         true
     }
 }

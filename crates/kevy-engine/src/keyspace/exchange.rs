@@ -25,6 +25,7 @@ impl Keyspace {
         while let Some((number, database)) = twin.others.pop() {
             self.others.put(number, database);
         }
+        self.adopt_indexes(&mut twin);
         self.count_shares();
     }
 }

@@ -114,10 +114,19 @@ impl Deadlines {
         self.hidden
     }
 
+    /// The records whose deadlines lie in a range, parked or not.
+    pub(super) fn within(
+        &self,
+        deadlines_ms: core::ops::Range<i64>,
+    ) -> impl Iterator<Item = Record> {
+        self.order
+            .within(deadlines_ms.clone())
+            .chain(self.parked.within(deadlines_ms))
+    }
+
     /// Counts the hashes with expiring fields that are hidden from clients because they have only partly arrived.
     pub(super) fn hidden_with_part_deadlines(&self, table: &SegmentedTable<Entry>) -> usize {
-        let both = [&self.order, &self.parked].into_iter();
-        let hidden = both.flat_map(|index| index.within(HIDDEN_AT.0..HIDDEN_AT.0 + 1));
+        let hidden = self.within(HIDDEN_AT.0..HIDDEN_AT.0 + 1);
         let places = hidden.filter_map(|record| record.find(table, Entry::deadline_ms));
         places
             .filter_map(|(_, place)| table.get(place)?.part_deadline_ms())

@@ -92,6 +92,7 @@ impl Keyspace {
         if self.spares_foreign() {
             return self.flush_except(&self.foreign.clone(), None, effects);
         }
+        self.drop_indexes();
         self.clear();
         effects.in_database(0, |effects| effects.emit(&[b"FLUSHALL"]));
     }
@@ -101,6 +102,9 @@ impl Keyspace {
         let selected = self.database;
         if self.spares_foreign() {
             return self.flush_except(&self.foreign.clone(), Some(selected), effects);
+        }
+        if selected == 0 {
+            self.drop_indexes();
         }
         self.discard_database();
         effects.in_database(selected, |effects| effects.emit(&[b"FLUSHDB"]));

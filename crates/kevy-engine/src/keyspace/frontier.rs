@@ -40,6 +40,12 @@ impl Frontier {
         self.next == POSITIONS
     }
 
+    /// The fraction of the keys that have been visited.
+    #[cfg(feature = "search")]
+    pub(crate) fn fraction(&self) -> f64 {
+        self.next as f64 / POSITIONS as f64
+    }
+
     /// Makes the scan skip a key that is about to be changed or added. Returns whether the scan would otherwise still have visited it.
     #[cold]
     pub(super) fn skip(&mut self, hash: u64, key: &[u8]) -> bool {

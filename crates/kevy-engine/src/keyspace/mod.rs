@@ -34,6 +34,8 @@ mod foreign;
 mod frontier;
 mod garbage;
 mod growable;
+#[cfg_attr(not(feature = "search"), path = "no_indexing.rs")]
+mod indexing;
 mod key_access;
 mod lending;
 mod lfu;
@@ -157,6 +159,9 @@ pub struct Keyspace {
     foreign: ForeignKeys,
     /// Key counts and memory usage per key prefix. Present only if key prefixes are assigned to nodes (see `foreign`).
     shares: Option<Box<usage::Shares>>,
+    indexing: indexing::Indexing,
+    /// Whether `shares` or `indexing` must hear of each change. One flag spares writes a second test.
+    tracks_changes: bool,
     active_expire: bool,
     /// The sum of the entries' [`Entry::memory_bytes`].
     used_bytes: usize,
@@ -207,6 +212,8 @@ impl Keyspace {
             expiry_mode: ExpiryMode::default(),
             foreign: ForeignKeys::default(),
             shares: None,
+            indexing: indexing::Indexing::default(),
+            tracks_changes: false,
             active_expire: true,
             used_bytes: 0,
             encoding_limits: EncodingLimits {
@@ -371,11 +378,12 @@ impl Keyspace {
         self.stats = KeyspaceStats::default();
     }
 
-    /// An estimate of the memory that the keys take.
+    /// An estimate of the memory that the keys and their search indexes take.
     pub fn used_bytes(&self) -> usize {
         let history = self.tracker.tiny.as_ref();
         self.used_bytes
             + self.others.used_bytes()
+            + self.index_bytes()
             + history.map_or(0, |history| history.memory_bytes())
     }
 
@@ -430,7 +438,7 @@ impl Keyspace {
     /// Inserts an entry. Its key must not exist yet.
     fn insert(&mut self, hash: u64, entry: Entry) -> Place {
         self.leave_out(hash, entry.key());
-        self.attribute_to(entry.key());
+        self.note_addition(&entry);
         self.used_bytes += entry.memory_bytes();
         self.census.add(&entry);
         if let Some(deadline) = entry.deadline_ms() {
@@ -445,7 +453,7 @@ impl Keyspace {
     /// Removes an entry from the table. A snapshot may still need it, so the caller must not drop
     /// it: call `discard`, rename it, or let the snapshot finish writing it.
     fn unlink(&mut self, hash: u64, place: Place) -> Option<Entry> {
-        self.attribute_to_entry(place);
+        self.note_change(place);
         let mut entry = self.table.remove(hash, place)?;
         if !self.dumps.is_empty() {
             self.unlink_from_dumps(hash, &mut entry);

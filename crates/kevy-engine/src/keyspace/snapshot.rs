@@ -207,7 +207,7 @@ impl Keyspace {
     /// Lets snapshots and dumps save an entry. Must be called before the entry is changed.
     #[inline]
     pub(super) fn preserve(&mut self, hash: u64, place: Place) {
-        self.attribute_to_entry(place);
+        self.note_change(place);
         if !self.dumps.is_empty() {
             self.preserve_for_dumps(hash, place);
         }

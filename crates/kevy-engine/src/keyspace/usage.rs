@@ -114,24 +114,33 @@ impl Keyspace {
         }
     }
 
-    /// Charges subsequent changes in usage to the prefix of `key`. Must be called before `key` is
-    /// added.
+    /// Charges subsequent changes in usage to the prefix of `entry`, and tells the search indexes. Must be called before it is added.
     #[inline]
-    pub(super) fn attribute_to(&mut self, key: &[u8]) {
-        if self.shares.is_some() {
-            self.settle_shares(self.foreign.position(key));
+    pub(super) fn note_addition(&mut self, entry: &Entry) {
+        if self.tracks_changes {
+            self.indexing.note_change(self.database, entry);
+            self.settle_shares(self.foreign.position(entry.key()));
         }
     }
 
-    /// Charges subsequent changes in usage to the entry's prefix. Must be called before the entry
-    /// is changed or removed.
+    /// As `note_addition`, before the entry at `place` is changed or removed.
     #[inline]
-    pub(super) fn attribute_to_entry(&mut self, place: Place) {
-        if self.shares.is_some()
-            && let Some(entry) = self.table.get(place)
-        {
+    pub(super) fn note_change(&mut self, place: Place) {
+        if self.tracks_changes {
+            self.track_change(place);
+        }
+    }
+
+    #[inline(never)]
+    fn track_change(&mut self, place: Place) {
+        if let Some(entry) = self.table.get(place) {
+            self.indexing.note_change(self.database, entry);
             self.settle_shares(self.foreign.position(entry.key()));
         }
+    }
+
+    pub(super) fn choose_change_tracking(&mut self) {
+        self.tracks_changes = self.shares.is_some() || self.has_indexes();
     }
 
     /// Before a bulk removal, charges subsequent changes to the only prefix that has keys. Returns
@@ -200,6 +209,7 @@ impl Keyspace {
                 before: self.total_usage(),
             })
         });
+        self.choose_change_tracking();
         self.add_up_foreign_shares();
     }
 }

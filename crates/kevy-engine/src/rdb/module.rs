@@ -19,10 +19,18 @@ const STRING: u8 = 5;
 
 /// Decodes a module value. Returns `None` if it is damaged, or kevy lacks its type.
 pub(super) fn decode(reader: &mut Reader<'_>) -> Option<Box<Stored>> {
+    read_module(reader, |id, data| ModuleType::of_id(id)?.decode(data))
+}
+
+/// Reads a module's id, and calls `read`, which must consume all of the data.
+pub(crate) fn read_module<T>(
+    reader: &mut Reader<'_>,
+    read: impl FnOnce(ModuleId, &mut ModuleReader<'_, '_>) -> Option<T>,
+) -> Option<T> {
     let id = ModuleId(reader.length()?);
     let version = id.version();
     let mut data = ModuleReader { reader, version };
-    let value = ModuleType::of_id(id)?.decode(&mut data)?;
+    let value = read(id, &mut data)?;
     data.after(END).map(|_| value)
 }
 

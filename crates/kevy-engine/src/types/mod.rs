@@ -36,6 +36,29 @@ pub static TYPES: &[&ModuleType] = &[
     &json::TYPE,
 ];
 
+/// A module of Redis whose commands are built in.
+#[derive(Clone, Copy, Debug)]
+pub struct Module {
+    pub name: &'static str,
+    /// The version whose behaviour kevy follows.
+    pub version: i64,
+    /// The group of the commands, which is also their ACL category.
+    pub group: &'static str,
+}
+
+/// The modules in this build: those of the types, and search.
+pub fn modules() -> impl Iterator<Item = Module> {
+    let of_types = TYPES.iter().map(|known| Module {
+        name: known.module.0,
+        version: known.module.1,
+        group: known.group,
+    });
+    of_types.chain([
+        #[cfg(feature = "search")]
+        crate::search::MODULE,
+    ])
+}
+
 /// What kevy knows of a type apart from its values.
 #[derive(Debug)]
 pub struct ModuleType {
@@ -136,16 +159,6 @@ impl ModuleType {
     /// The name of the Redis module that has this type.
     pub fn module_name(&self) -> &'static str {
         self.module.0
-    }
-
-    /// The version of that module whose behaviour kevy follows.
-    pub fn module_version(&self) -> i64 {
-        self.module.1
-    }
-
-    /// The group of the type's commands, which is also their ACL category.
-    pub fn group(&self) -> &'static str {
-        self.group
     }
 
     /// A command that a Redis knows only if it has this type.

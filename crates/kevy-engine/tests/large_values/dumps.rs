@@ -41,7 +41,7 @@ impl Dumping {
                     assert!(!access.exists());
                     access.set_loaded(found.value, found.deadline);
                 }
-                KeyStep::Other(Step::Item(_)) => {}
+                KeyStep::Indexes(_) | KeyStep::Other(Step::Item(_)) => {}
                 KeyStep::Other(Step::NeedsMore | Step::Ended) => break,
             }
         }

@@ -10,9 +10,9 @@ use kevy_engine::types::{ModuleType, TYPES};
 fn holding(kind: &ModuleType, elements: u64) -> Keyspace {
     let mut keyspace = Keyspace::new(1);
     keyspace.set_rename_by_name(RenameByName::WithinPartition);
-    let creation = match kind.group() {
-        "bloom" => format!("BF.INSERT a CAPACITY {} ITEMS x y", 50 * elements),
-        "json" => {
+    let creation = match kind.module_name() {
+        "bf" => format!("BF.INSERT a CAPACITY {} ITEMS x y", 50 * elements),
+        "ReJSON" => {
             let members: Vec<_> = (0..elements)
                 .map(|at| format!(r#""m{at}":["{}"]"#, element(at)))
                 .collect();
@@ -30,8 +30,8 @@ fn holding(kind: &ModuleType, elements: u64) -> Keyspace {
 
 fn small_change(kind: &ModuleType, key: &str, rng: &mut Rng) -> String {
     let number = rng.below(400);
-    match (kind.group(), rng.below(4)) {
-        ("bloom", _) => format!("BF.ADD {key} {number}"),
+    match (kind.module_name(), rng.below(4)) {
+        ("bf", _) => format!("BF.ADD {key} {number}"),
         (_, 0) => format!("JSON.DEL {key} $.in.m{number}"),
         (_, 1) => format!("JSON.ARRAPPEND {key} $.list {number}"),
         _ => format!("JSON.SET {key} $.in.m{number} {number}.5"),

@@ -75,6 +75,9 @@ async fn write(
     let mut writer =
         DirectoryWriter::with_layout(layout, &loaded.libraries, run, position.as_ref());
     writer.is_closed = loaded.is_closed && layout.shards == 1;
+    if let Some(first) = loaded.keyspaces.first().filter(|first| first.has_indexes()) {
+        writer.put_libraries(&first.index_definitions());
+    }
     let total: usize = loaded.keyspaces.iter().map(Keyspace::len).sum();
     let mut written = 0;
     for mut keyspace in loaded.keyspaces {

@@ -95,6 +95,7 @@ impl Dump {
         }
         let mut writer = FileWriter::new(version);
         writer.origin(env.now().unix);
+        writer.indexes(&stores.index_definitions());
         scripts.sync_libraries();
         for (_, library) in scripts.libraries().iter() {
             writer.function(&library.code);

@@ -198,6 +198,10 @@ impl SharedWalk {
                 store.keyspace.begin_file_snapshot(env.now().unix);
             } else {
                 store.keyspace.begin_snapshot();
+                // Only servers and embedded stores read blocks, and other readers expect nothing but commands.
+                store
+                    .keyspace
+                    .set_saving_graphs(purpose == Purpose::Replicas);
             }
             store.walk = number;
             queue.left += 1;

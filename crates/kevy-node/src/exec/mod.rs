@@ -47,6 +47,7 @@ use kevy_proto::resp::Attachment;
 #[derive(Debug, Default)]
 #[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 pub(crate) struct Exec {
+    indexing: run::indexing::Indexing,
     unit: run::unit::Unit,
     reply_limit: reply::reply_limit::ReplyLimit,
     /// Whether the host can send attachments: large values that a reply shares with the keyspace instead of copying.

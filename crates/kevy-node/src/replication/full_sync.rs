@@ -42,7 +42,8 @@ impl Replication {
                 Purpose::PlainReplicas
             };
             let walk = begin(cx, transfer.view().map(|view| view.shard), purpose);
-            let frames = SnapshotFrames::begin(&[], &cx.scripts.library_effects());
+            let head = [cx.scripts.library_effects(), cx.stores.index_definitions()];
+            let frames = SnapshotFrames::begin(&[], &head.concat());
             self.full_sync = Some(Box::new(FullSync {
                 transfer,
                 frames,

@@ -128,6 +128,12 @@ impl Scoping {
         self.router.check(view, command, args, now)
     }
 
+    /// Refuses a query of an index over `prefixes` if this member lacks some of those keys.
+    pub(crate) fn admit_query(&self, prefixes: &[Vec<u8>]) -> Result<(), ErrorReply> {
+        self.router
+            .check_query(self.view.as_ref().ok_or(STARTING)?, prefixes)
+    }
+
     /// The scope of a key, if it may be read or written here at `now`.
     #[inline]
     pub(crate) fn admit_key(&self, key: &[u8], writes: bool, now: Instant) -> Option<ScopeIndex> {

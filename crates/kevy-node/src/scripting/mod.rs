@@ -105,6 +105,8 @@ struct SharedLibraries {
     recent: VecDeque<String>,
     /// With scopes: when each library was last loaded or deleted on any member, in Unix microseconds. It is not persisted.
     changed_at: BTreeMap<String, u64>,
+    /// With scopes: the search indexes, which are shared like libraries.
+    definitions: sharing::Definitions,
 }
 
 impl Scripts {

@@ -54,6 +54,7 @@ impl Shard {
         self.look_after_databases();
         self.own_store().keyspace.end_abandoned_dumps();
         self.own_store().shrink_tables();
+        self.look_after_indexes();
         self.update_figures();
         if self
             .clients

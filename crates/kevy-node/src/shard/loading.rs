@@ -79,6 +79,10 @@ impl Shard {
         self.own_store();
         self.stores.own().adopt_injection(&self.env);
         self.durability.count_changes(self.stores.own());
+        if self.env.has_scopes() {
+            self.scripts
+                .mirror_definitions(&self.stores.own().keyspace, None);
+        }
         let recovered = self.durability.finish_loading(&self.env);
         self.start_replication(recovered);
         self.durability.want_snapshot_if_due(&self.env);

@@ -216,6 +216,7 @@ impl Shard {
             self.continue_expiry();
         }
         self.continue_compaction();
+        self.continue_indexing();
         self.handle_local();
     }
 
@@ -320,6 +321,7 @@ impl Shard {
                     || self.clients.has_outgoing_mail()
                     || self.clients.has_mail(&self.env)))
             || self.has_expiry_backlog()
+            || self.is_indexing()
             || self.env.has_wakes()
             || self.clients.has_events()
             || self.clients.has_arrivals()

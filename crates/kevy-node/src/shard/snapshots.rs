@@ -110,7 +110,9 @@ impl Shard {
 
     /// Begins to write a snapshot of the current keys to disk. All stores must be latched, and all commits must be in the log.
     pub(super) fn begin_saving(&mut self, kind: SaveKind, position: Option<&Position>) {
-        let (changes, libraries) = (self.changes_of_all_stores(), self.scripts.library_effects());
+        let (changes, mut libraries) =
+            (self.changes_of_all_stores(), self.scripts.library_effects());
+        libraries.extend(self.stores.index_definitions());
         let walk =
             self.durability
                 .walks()

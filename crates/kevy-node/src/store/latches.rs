@@ -178,10 +178,18 @@ impl Stores {
         Some(look(&self.shared.table.by_shard[id.index()].lock()))
     }
 
-    /// Whether no store has a key. This waits for the latches that are not held.
+    /// The requests that create all search indexes. This shard's store must be latched.
+    pub(crate) fn index_definitions(&self) -> Vec<kevy_proto::resp::RequestBuffer> {
+        self.latched(self.own).keyspace.index_definitions()
+    }
+
+    /// Whether no store has a key or an index. This waits for the latches that are not held.
     pub(crate) fn are_empty(&self) -> bool {
-        (0..self.latches.len() as u16)
-            .all(|id| self.inspect(ShardId(id), |store| store.keyspace.is_empty()) == Some(true))
+        (0..self.latches.len() as u16).all(|id| {
+            self.inspect(ShardId(id), |store| {
+                store.keyspace.is_empty() && !store.keyspace.has_indexes()
+            }) == Some(true)
+        })
     }
 
     /// Frees every store's replacement keyspace that was loaded for `why`. All stores must be latched.
@@ -317,6 +325,7 @@ impl Stores {
                 !store.log.has_staged(),
                 "effects are committed under their latch"
             );
+            store.keyspace.update_indexes();
             if store.is_limited && self.shared.ranking.report(id, store) {
                 *self.counts[Sharing::CounterWrites as usize].get_mut() += 1;
             }

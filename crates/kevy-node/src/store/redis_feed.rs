@@ -151,7 +151,10 @@ impl Tap {
         let (database, command) = split_effect(effect);
         debug_assert_ne!(command.at(0), DERIVE, "a store with a tap logs values");
         if key_of_effect(effect).is_none() {
-            self.segment.push_barrier(database, command);
+            // The RDB file gives a Redis no indexes, and one without the module would discard the whole transaction.
+            if !kevy_proto::log::changes_indexes(command) {
+                self.segment.push_barrier(database, command);
+            }
         } else if command.at(0) == b"RESTORE" {
             self.take_restored(effect);
         } else if command.at(0) == b"HPERSIST" {

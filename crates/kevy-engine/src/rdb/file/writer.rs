@@ -67,6 +67,17 @@ pub struct FileWriter {
     selected: Option<u32>,
 }
 
+#[cfg(feature = "search")]
+impl FileWriter {
+    /// Writes the definitions of search indexes, in fields that Redis ignores.
+    #[doc(hidden)]
+    pub fn indexes(&mut self, definitions: &[kevy_proto::resp::RequestBuffer]) {
+        for definition in definitions {
+            self.aux(crate::search::RDB_FIELD, &crate::search::encode(definition));
+        }
+    }
+}
+
 impl FileWriter {
     /// Begins a file.
     pub fn new(version: FileVersion) -> Self {

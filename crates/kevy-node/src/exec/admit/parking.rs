@@ -97,7 +97,7 @@ impl Shard {
         self.park_for(session, RETRY_INTERVAL);
     }
 
-    fn park_for(&mut self, session: &mut Session, interval: Duration) {
+    pub(in crate::exec) fn park_for(&mut self, session: &mut Session, interval: Duration) {
         session.state = State::Parked;
         let (parking, at) = (&mut self.exec.parking, self.env.clock() + interval);
         parking.stalled.push(session.slot);

@@ -93,7 +93,9 @@ impl Shard {
                 self.park(session);
                 return Next::Wait;
             }
-            if self.wait_for_staging(session, found, args) {
+            if self.wait_for_index(session, found, args)
+                || self.wait_for_staging(session, found, args)
+            {
                 return Next::Wait;
             }
             self.exec.asker = session.asker();
@@ -183,6 +185,16 @@ impl Shard {
         }
         let version = self.scripts.version();
         if !self.want_planned(reach, command, args) {
+            // A batch of queries can be handed back after it has run, which a tracking client's order of replies does not allow.
+            if command.kind() == Kind::Query
+                && session.tracking.is_none()
+                && self.may_batch(session)
+            {
+                return Ok(Next::Batch(Handoff {
+                    store: self.env.id(),
+                    may_take_long: false,
+                }));
+            }
             if command.flags.contains(Flags::RUNS_SCRIPT) && !self.stores.try_permit() {
                 self.note_contended_script();
             }

@@ -42,6 +42,11 @@ impl Shard {
                 return;
             };
             batch = ran;
+        } else if batch.missing == 0 && !batch.queries.is_empty() {
+            let Some(merged) = self.merge_hits(batch) else {
+                return;
+            };
+            batch = merged;
         }
         for at in 0..batch.part(store).callers.len() {
             let pipeline = batch.part(store).callers[at].pipeline;

@@ -26,16 +26,17 @@ const PIPELINE_BYTES: usize = 128 * 1024;
 /// The extra cost of a script, in key lookups.
 const SCRIPT_COST: usize = 3;
 
-/// Whether a batch runs on the stores of its keys, or consists of scripts delegated to shard 0.
+/// Whether a batch runs on the stores of its keys, or consists of scripts delegated to shard 0, or of search queries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
     Ordered,
     Delegated,
+    Queries,
 }
 
 /// Adds one pipeline to a batch.
-struct Collector<'a> {
-    batch: Batch,
+pub(super) struct Collector<'a> {
+    pub(super) batch: Batch,
     pipeline: Pipeline,
     caller: Caller,
     map: SlotMap,
@@ -70,7 +71,7 @@ impl Shard {
             count = 1;
         }
         let start = window.get(0).start;
-        let mut collector = self.begin_pipeline(session, input, start);
+        let mut collector = self.begin_pipeline(session, input, start, kind);
         let (mut end, most_cost) = (start, collector.batch.cost() + PIPELINE_COST);
         let has_scopes = self.env.has_scopes();
         while count > 0 {
@@ -104,6 +105,7 @@ impl Shard {
             count = match kind {
                 Kind::Ordered => self.select_requests(session, window, input),
                 Kind::Delegated => select_scripts(window, input),
+                Kind::Queries => unreachable!("`collect_queries` collects them"),
             };
         }
         window.clear();
@@ -134,6 +136,13 @@ impl Shard {
             may_take_long,
         }: Handoff,
     ) -> usize {
+        if let Some(first) = window.first().copied()
+            && first.found.handler.kind() == kevy_proto::command::Kind::Query
+        {
+            let end = self.collect_queries(session, window, input);
+            session.may_batch &= end.is_some();
+            return end.map_or(0, |end| end - first.start);
+        }
         if may_take_long {
             // Start a new batch. Sharing one with multi-store writes would hold up the log for as long as this request runs.
             self.submit_batch();
@@ -153,13 +162,16 @@ impl Shard {
         end - start
     }
 
-    fn begin_pipeline<'a>(
+    pub(super) fn begin_pipeline<'a>(
         &mut self,
         session: &mut Session,
         input: &'a [u8],
         start: usize,
+        kind: Kind,
     ) -> Collector<'a> {
-        if self.exec.batches.open.as_ref().is_some_and(Batch::is_full) {
+        let is_closed =
+            |open: &Batch| open.is_full() || open.queries.is_empty() == (kind == Kind::Queries);
+        if self.exec.batches.open.as_ref().is_some_and(is_closed) {
             self.submit_batch();
         }
         let batches = &mut self.exec.batches;
@@ -375,7 +387,7 @@ impl Collector<'_> {
 
     #[expect(clippy::inline_always, reason = "the call costs as much as the body")]
     #[inline(always)]
-    fn add_step(
+    pub(super) fn add_step(
         &mut self,
         store: ShardId,
         request: &Decoded,
@@ -428,7 +440,7 @@ impl Collector<'_> {
     }
 
     #[inline]
-    fn start_of(&self, request: &Decoded) -> u32 {
+    pub(super) fn start_of(&self, request: &Decoded) -> u32 {
         request.start.wrapping_add(self.shift) as u32
     }
 
@@ -455,7 +467,7 @@ impl Collector<'_> {
 
     /// Marks the parts of a multi-store pipeline as inseparable. If one part were refused during a slow script while
     /// the others ran, requests in the middle of the pipeline would be skipped.
-    fn tie_parts(&mut self, needs_pin: bool) {
+    pub(super) fn tie_parts(&mut self, needs_pin: bool) {
         if self.pipeline.cursors.len() > 1 {
             for at in 0..self.pipeline.cursors.len() {
                 let part = self.part(self.pipeline.cursors[at].0);
@@ -465,7 +477,7 @@ impl Collector<'_> {
         }
     }
 
-    fn finish(mut self, requests: &[u8]) -> Batch {
+    pub(super) fn finish(mut self, requests: &[u8]) -> Batch {
         assert!(self.multi.is_none(), "only whole transactions are selected");
         reserve_rounded(&mut self.batch.buffer, requests.len());
         self.batch.buffer.extend_from_slice(requests);

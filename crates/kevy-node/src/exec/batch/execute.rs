@@ -85,6 +85,10 @@ impl Shard {
                 Some(InternalWork::Replay(replay)) => {
                     part.replies.dependencies = self.run_replay(id, replay);
                 }
+                Some(InternalWork::Search(queries)) => {
+                    unix = unix.max(part.stamp.unix);
+                    self.run_queries(&mut part, queries);
+                }
                 None => {
                     unix = unix.max(part.stamp.unix);
                     self.run_part(&mut part);
@@ -100,7 +104,7 @@ impl Shard {
                 ),
                 None => self.post_mail(dependencies),
             }
-            if internal_work.is_none() {
+            if matches!(internal_work, None | Some(InternalWork::Search(_))) {
                 self.return_queued_part(part);
             }
         }

@@ -6,6 +6,7 @@
 //! * `long_work` keeps batches that pin an epoch from queueing behind slow commands;
 //! * `execute` runs the parts of a latched store, and `observed` gives their mail its positions;
 //! * `assemble` puts the replies back in the order of the requests;
+//! * `search` sends queries to all stores, and merges their hits;
 //! * `delegate` leaves scripts that need all stores to one shard, and `cut` marks a place of the order for replicas.
 //!
 //! A session waits while it has requests in a batch. Its shard does not.
@@ -20,6 +21,7 @@ mod observed;
 mod part;
 mod queues;
 mod replay;
+mod search;
 mod select;
 mod submit;
 
@@ -33,6 +35,7 @@ use crate::metrics::Route;
 use crate::shard::Shard;
 use crate::store::ScopeSet;
 use bytes::{Bytes, BytesMut};
+use kevy_engine::search::Query;
 use kevy_proto::command::Join;
 use kevy_proto::ids::{ConnectionId, ShardId};
 use kevy_proto::resp::Span;
@@ -98,6 +101,8 @@ pub(super) struct Batches {
     pub(super) route: Route,
     /// The version of the script cache, read before requests were last selected for batching.
     script_version: u64,
+    /// How long recent search queries took in one store, on average.
+    query_time: std::time::Duration,
     /// Scratch buffers, kept to reuse their allocations.
     positions: Vec<usize>,
     spans: Vec<Span>,
@@ -127,6 +132,8 @@ struct Batch {
     script_version: Option<u64>,
     /// For a batch delegated to shard 0: once this flag is set, no further script of the batch begins.
     recall: Option<Arc<AtomicBool>>,
+    /// The parsed requests of a batch of search queries, which has no other requests.
+    queries: Vec<Arc<Query>>,
 }
 
 /// The requests of one session in a batch.
@@ -235,6 +242,7 @@ impl Batches {
         batch.pipelines.clear();
         batch.requests.clear();
         batch.sources.clear();
+        batch.queries.clear();
 
         (batch.extra_cost, batch.grows) = (0, false);
         (batch.input, batch.script_version, batch.recall) = (Bytes::new(), None, None);
@@ -321,12 +329,13 @@ impl Shard {
     pub(crate) fn advance_batches(&mut self) -> bool {
         let batches = &mut self.exec.batches;
         // Writes gain from waiting for more requests, because they then share a log frame. Reads gain only if
-        // each store would get few requests.
+        // each store would get few requests, as with search queries.
         let is_due = |open: &Batch| {
             open.is_full()
                 || !(batches.is_gathering
                     || (batches.expects_more
                         && (batches.filling_requests.is_some()
+                            || !open.queries.is_empty()
                             || open.parts().any(|part| part.needs_pin))))
         };
         let is_due = batches

@@ -7,8 +7,9 @@ use crate::store::Dependencies;
 use bytes::{Bytes, BytesMut};
 use std::ops::Range;
 
+use kevy_engine::search::{Hits, Query};
 use kevy_proto::ids::{ConnectionId, ShardId};
-use kevy_proto::resp::{Attachment, RespVersion, Span};
+use kevy_proto::resp::{Attachment, ErrorReply, RespVersion, Span};
 use kevy_proto::time::UnixMillis;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize};
@@ -24,7 +25,7 @@ const KEPT_BYTES: usize = 256 * 1024;
 pub(crate) struct Part {
     pub(super) store: ShardId,
     pub(super) stamp: Stamp,
-    /// Set for internal work, such as applying log entries. There are then no client commands and no sending shard.
+    /// Set for other work than commands on keys, such as applying log entries.
     pub(super) internal_work: Option<InternalWork>,
     /// The arguments of all commands in `steps`, in order.
     pub(super) arguments: Vec<Argument>,
@@ -48,12 +49,14 @@ pub(crate) struct Part {
     pub(super) replies: Replies,
 }
 
-/// Internal work that a part does in place of client requests.
+/// Internal work that a part does in place of commands on keys.
 #[derive(Debug)]
 pub(super) enum InternalWork {
     /// Moves the store's buffered commits to the stream for Redis replicas.
     Cut,
     Replay(Box<Replay>),
+    /// Runs one search query for each step. Only with this work does the part go back to its sender.
+    Search(Vec<Arc<Query>>),
 }
 
 /// The data that all parts of a batch have in common.
@@ -179,6 +182,9 @@ pub(super) struct Replies {
     pub(super) slow: Vec<(u32, Duration)>,
     /// The pipelines whose replies were truncated at their output limit.
     pub(super) overflowed: Vec<usize>,
+    /// What each search query has found in the store, and how long they took together.
+    pub(super) hits: Vec<Result<Hits, ErrorReply>>,
+    pub(super) search_time: Duration,
 }
 
 impl Part {
@@ -228,7 +234,7 @@ impl Part {
 
     /// Empties the part, keeping its buffers for reuse.
     pub(super) fn clear(&mut self) {
-        self.stamp = Stamp::default();
+        (self.stamp, self.internal_work) = (Stamp::default(), None);
         self.arguments.clear();
         self.steps.clear();
         self.callers.clear();

@@ -403,7 +403,7 @@ impl Shard {
         store.prepare_for_flush(self.env.now());
         // A flush of scopes need not list each key here: a replica's own effects only serve to notify clients.
         store.keyspace.allow_scoped_effects(true);
-        if id == ShardId(0) {
+        if id == ShardId(0) && !kevy_proto::log::changes_indexes(effect) {
             self.clients.invalidate_all_caches(&self.env);
         }
         !(self.env.is_mutant(Mutation::SkippedSwap) && effect.at(0) == b"SWAPDB")

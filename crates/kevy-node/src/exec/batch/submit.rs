@@ -41,13 +41,24 @@ impl Shard {
         if batch.grows && !self.has_room_for_batch(&batch) {
             return self.hand_back_for(batch, Route::Memory);
         }
-        if self.share_permit().is_err() || !self.admits_batch(&batch) {
+        let has_permit = if batch.queries.is_empty() {
+            self.share_permit().is_ok()
+        } else {
+            self.prepare_queries(&mut batch)
+        };
+        if !has_permit || !self.admits_batch(&batch) {
             self.stores.release();
             return self.hand_back(batch);
         }
         let costs: SmallVec<[_; 8]> = batch
             .parts()
-            .map(|part| (part.store, part.cost(), part.is_slow))
+            .map(|part| {
+                if part.writes && self.exec.indexing.are_writes_slow() {
+                    (part.store, usize::MAX, true)
+                } else {
+                    (part.store, part.cost(), part.is_slow)
+                }
+            })
             .collect();
         let is_queued = self.enqueue(&mut batch);
         self.stores.release();

@@ -5,7 +5,7 @@
 )]
 
 use super::is;
-use kevy_engine::types::TYPES;
+use kevy_engine::types::modules;
 use kevy_proto::command::{Flags, Keys, Kind};
 use kevy_proto::resp::Args;
 
@@ -67,10 +67,9 @@ pub(super) fn uses_of(flags: Flags, args: Args<'_>) -> [Uses; 2] {
 
 /// The name of the Redis module that has the commands of `group`, if any.
 pub(super) fn module_of(group: &str) -> Option<&'static str> {
-    TYPES
-        .iter()
-        .find(|known| known.group() == group)
-        .map(|known| known.module_name())
+    modules()
+        .find(|known| known.group == group)
+        .map(|known| known.name)
 }
 
 /// The flags that `COMMAND INFO` shows, in Redis's order.
@@ -116,7 +115,7 @@ pub(super) fn categories(group: &str, flags: Flags, top: Flags, is_container: bo
     let applies = |name: &&str| of_group.contains(name) || of_flags.contains(&(true, name));
     let names = CATEGORIES
         .split(' ')
-        .chain(TYPES.iter().map(|known| known.group()))
+        .chain(modules().map(|known| known.group))
         .filter(applies);
     names.map(|name| format!("@{name}")).collect()
 }

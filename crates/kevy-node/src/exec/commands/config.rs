@@ -89,7 +89,12 @@ fn get(shard: &mut Shard, session: &mut Session, args: Args<'_>, reply: &mut Byt
     Ok(Outcome::Replied)
 }
 
-fn set(shard: &mut Shard, _: &mut Session, args: Args<'_>, _: &mut BytesMut) -> Answered {
+pub(super) fn set(
+    shard: &mut Shard,
+    _: &mut Session,
+    args: Args<'_>,
+    _: &mut BytesMut,
+) -> Answered {
     let arguments: Vec<&[u8]> = args.skip(2).iter().collect();
     // The lock is held to the end, so that a concurrent change on another shard is not overwritten.
     let mut current = shard.env.shared_settings().lock();

@@ -316,8 +316,8 @@ fn clients(shard: &Shard, total: &Total) -> String {
 }
 
 fn modules(_: &Shard, _: &Total) -> String {
-    let lines = kevy_engine::types::TYPES.iter().map(|known| {
-        let (name, version) = (known.module_name(), known.module_version());
+    let lines = kevy_engine::types::modules().map(|known| {
+        let (name, version) = (known.name, known.version);
         (
             "module",
             format!("name={name},ver={version},api=1,filters=0,usedby=[],using=[],options=[]"),

@@ -27,6 +27,7 @@ mod persistence;
 pub(crate) mod pubsub;
 pub(crate) mod replication;
 mod scope;
+mod search;
 pub(crate) mod sentinel;
 mod server;
 mod slowlog;
@@ -92,6 +93,7 @@ pub(in crate::exec) fn specs() -> impl Iterator<Item = &'static [NodeSpec]> {
         pubsub::COMMANDS,
         replication::COMMANDS,
         scope::COMMANDS,
+        search::COMMANDS,
         super::scripting::NODE_COMMANDS,
         sentinel::COMMANDS,
         server::COMMANDS,

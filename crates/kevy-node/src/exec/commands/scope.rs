@@ -48,7 +48,7 @@ pub(super) const COMMANDS: &[NodeSpec] = &[
                 name: "library",
                 arity: -4,
                 flags: CHANGES.with(Flags::NO_MULTI),
-                summary: "An internal command with which a member passes a function library on.",
+                summary: "An internal command with which a member passes a function library or search index on.",
                 syntax: "name #changed-at [code]",
                 run: library,
                 ..SCOPES

@@ -6,7 +6,7 @@ use crate::exec::control::{ControlRequest, DirectoryRequest};
 use crate::exec::scripting::subcommands::busy_error;
 use crate::shard::Shard;
 use bytes::BytesMut;
-use kevy_engine::types::TYPES;
+use kevy_engine::types::modules;
 use kevy_proto::REDIS_VERSION;
 use kevy_proto::command::{Flags, Kind, Tip};
 use kevy_proto::resp::{Args, Encoder, ErrorReply};
@@ -230,15 +230,15 @@ const ACL_HELP: &[&str] = &[
     "    Lists the subcommands.",
 ];
 
-/// Replies with the modules whose types are built in, for `MODULE LIST` and `HELLO`.
+/// Replies with the modules that are built in, for `MODULE LIST` and `HELLO`.
 pub(super) fn list_modules(reply: &mut Encoder<'_>) {
-    reply.array(TYPES.len());
-    for known in TYPES {
+    reply.array(modules().count());
+    for known in modules() {
         reply.map(4);
         reply.bulk(b"name");
-        reply.bulk(known.module_name().as_bytes());
+        reply.bulk(known.name.as_bytes());
         reply.bulk(b"ver");
-        reply.integer(known.module_version());
+        reply.integer(known.version);
         reply.bulk(b"path");
         reply.bulk(b"");
         reply.bulk(b"args");

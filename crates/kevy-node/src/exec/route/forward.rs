@@ -197,6 +197,7 @@ impl Shard {
         found: Found,
         args: Args<'_>,
     ) -> Option<usize> {
+        let samples;
         let (watch, mut keys) = (session.forwarded.watch, Vec::new());
         match (kind, found.handler, &session.queue) {
             (Kind::Other, ..) => return None,
@@ -207,7 +208,11 @@ impl Shard {
                 return self.is_alive(hop).then_some(hop.member);
             }
             _ if reads_own_copy(session, kind) => return None,
-            (_, Handler::Engine(command), _) => push_keys(command, args, &mut keys),
+            (_, Handler::Engine(command), _) => {
+                samples = self.sample_keys_of_query(command, args);
+                keys.extend(samples.iter().map(Vec::as_slice));
+                push_keys(command, args, &mut keys);
+            }
             (_, Handler::Node(_), Some(queue)) => return self.destination_of_exec(session, queue),
             (_, Handler::Node(_), None) => keys.extend(args.skip(1).iter()),
         }
@@ -292,7 +297,8 @@ impl Shard {
             _ if reads_own_copy(session, kind) => None,
             // A write is left to the scope check, whose error names the writers.
             (_, Handler::Engine(command), _) if !command.is_write() => {
-                let mut keys = Vec::new();
+                let samples = self.sample_keys_of_query(command, args);
+                let mut keys = samples.iter().map(Vec::as_slice).collect();
                 push_keys(command, args, &mut keys);
                 self.is_split(&keys, false).then_some(READ_IS_SPLIT)
             }
@@ -340,15 +346,19 @@ impl Shard {
             .chain([args])
             .filter_map(|request| self.script_of(request))
             .collect();
-        let calls_function = (queued().chain([args]))
-            .any(|request| self.commands.kind_of(request.at(0)) == command::Kind::Function);
+        let needs_libraries = (queued().chain([args])).any(|request| {
+            matches!(
+                self.commands.kind_of(request.at(0)),
+                command::Kind::Function | command::Kind::Query
+            )
+        });
         let (libraries, now) = (&self.scripts, self.env.now().monotonic);
         let (number, version) = (session.begin_reply(), session.client.version);
         let database = session.selection.database;
         let write = |link: &mut Link| {
             link.use_version(version);
             link.use_database(database);
-            if calls_function {
+            if needs_libraries {
                 link.share_libraries(libraries, now);
             }
             for (digest, source) in &scripts {

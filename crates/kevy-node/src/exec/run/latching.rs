@@ -97,7 +97,7 @@ impl Shard {
         Ok(())
     }
 
-    fn wait_for_store(&mut self, id: ShardId) -> Result<(), Unavailable> {
+    pub(in crate::exec) fn wait_for_store(&mut self, id: ShardId) -> Result<(), Unavailable> {
         if self.stores.try_latch(id) {
             return Ok(());
         }

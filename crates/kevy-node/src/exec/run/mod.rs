@@ -3,6 +3,7 @@
 pub(super) mod blocking;
 pub(super) mod expiry;
 pub(super) mod following;
+pub(super) mod indexing;
 pub(super) mod keys;
 pub(super) mod latching;
 pub(super) mod multi;
@@ -13,6 +14,7 @@ pub(super) mod renames;
 pub(super) mod replica_window;
 pub(super) mod scan;
 mod sharded;
+mod shared_indexes;
 pub(super) mod single_key;
 pub(super) mod unit;
 pub(super) mod upstream;

@@ -2,7 +2,9 @@
 //! other shard can access a store.
 
 use crate::shard::Shard;
-use kevy_engine::keyspace::Detached;
+use kevy_engine::Effects;
+use kevy_engine::keyspace::{Detached, ExpiryMode};
+use kevy_log::{Effect, Replayer};
 use kevy_proto::resp::{Args, ErrorReply};
 
 impl Shard {
@@ -12,6 +14,26 @@ impl Shard {
         let owner = self.env.map().owner_of_key(entry.key());
         self.latch_alone(owner).keyspace.put(entry);
         self.stores.release();
+    }
+
+    /// Defines a search index or an alias. Call it on shard 0 of a server without a log, before the event loop starts.
+    ///
+    /// # Errors
+    /// The definition is invalid.
+    #[doc(hidden)]
+    pub fn preload_index(&mut self, request: Args<'_>) -> Result<(), ErrorReply> {
+        let now = self.env.now();
+        let defined = self.env.all_shards().try_for_each(|id| {
+            let (effect, keyspace) = (Effect::parse(request)?, &mut self.latch_alone(id).keyspace);
+            let mode = keyspace.expiry_mode();
+            keyspace.set_expiry_mode(ExpiryMode::Ignore);
+            let applied =
+                Replayer::default().apply_effect(keyspace, &mut Effects::off(), effect, now);
+            keyspace.set_expiry_mode(mode);
+            applied
+        });
+        self.stores.release();
+        defined
     }
 
     /// Loads a function library without logging it. Call it on shard 0, before the event loop starts.

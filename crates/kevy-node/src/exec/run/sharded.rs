@@ -37,6 +37,10 @@ impl Shard {
             Encoder::new(out, version).error(&FLUSH_OF_OTHER_DATABASE);
             return Err(FLUSH_OF_OTHER_DATABASE);
         }
+        if command.kind() == Kind::Query {
+            self.admit_query(args)
+                .inspect_err(|error| Encoder::new(out, version).error(error))?;
+        }
         let mut plan = std::mem::take(&mut self.exec.plan);
         if matches!(command.placement, Placement::Split(_)) {
             self.prefetch_keys(args, plan.keys().iter().copied());
@@ -49,8 +53,10 @@ impl Shard {
             map: self.env.map(),
             now: self.env.now(),
         };
-        let is_flush = command.is_write() && matches!(command.placement, Placement::EveryShard(_));
-        self.stores.set_flushing(&self.env, is_flush);
+        let is_everywhere = matches!(command.placement, Placement::EveryShard(_));
+        let is_flush = is_everywhere && command.is_write() && command.kind() != Kind::DefineIndex;
+        self.stores
+            .set_flushing(&self.env, is_everywhere && command.is_write());
         let mut latched = Latched {
             asker: self.exec.asker,
             shard: self,
@@ -62,6 +68,11 @@ impl Shard {
         self.exec.plan = plan;
         if is_flush && ran.is_ok() {
             self.clients.invalidate_all_caches(&self.env);
+        } else if is_everywhere && command.group == kevy_engine::search::MODULE.group {
+            self.depend_on_all_read(call);
+            if command.is_write() {
+                self.share_definitions();
+            }
         }
         ran
     }
@@ -78,6 +89,10 @@ impl Shards for Latched<'_> {
     }
 
     #[inline]
+    fn query_options(&self) -> executor::QueryOptions {
+        self.shard.query_options()
+    }
+
     fn run_on(&mut self, id: ShardId, args: Args<'_>, out: &mut BytesMut) -> Ran {
         let (shard, call) = (&mut *self.shard, self.call.for_part());
         if self.is_flush {

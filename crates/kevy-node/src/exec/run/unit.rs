@@ -33,6 +33,8 @@ pub(in crate::exec) struct Unit {
     pub(in crate::exec) scanned_store: Option<ShardId>,
     /// Whether the request came through a port that acts as a separate cluster node (`[cluster] node_local`).
     pub(in crate::exec) is_node_local: bool,
+    /// The request applies another member's change of a search index, which must keep that member's timestamp.
+    pub(super) is_adopting: bool,
     /// The time that `TIME` returns. As in Redis, time stands still within a transaction or script.
     pub(in crate::exec) unix_micros: Option<i64>,
     /// Whether this is batch work that the sending shard has already admitted, under the scope assignment `admitted_view`.

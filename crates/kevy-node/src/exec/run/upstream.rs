@@ -16,7 +16,7 @@ use kevy_engine::keyspace::ExpiryMode;
 use kevy_engine::number::integer;
 use kevy_engine::rdb::file::{FileReader, Item, KeyStep, LoadedKey, Step};
 use kevy_engine::redis_aof::newer;
-use kevy_engine::{Effects, Keyspace};
+use kevy_engine::{Effects, Keyspace, search};
 use kevy_proto::command::Kind;
 use kevy_proto::resp::{Args, RequestBuffer, RespVersion};
 use kevy_proto::time::Now;
@@ -55,6 +55,7 @@ enum Action {
     Publish { sharded: bool },
     Nack,
     Nothing,
+    DefineIndex(RequestBuffer),
     Run(Found),
 }
 
@@ -159,6 +160,9 @@ impl Shard {
                     self.put_key(*database, key);
                     *keys += 1;
                 }
+                KeyStep::Indexes(requests) => requests
+                    .iter()
+                    .for_each(|request| self.define_index_of_primary(request)),
                 KeyStep::Other(Step::Item(Item::Database(number))) => {
                     *database = self.database_of(number)?;
                 }
@@ -199,6 +203,11 @@ impl Shard {
                 let load = RequestBuffer::from_slices([&b"FUNCTION"[..], b"LOAD", &code]);
                 self.apply_requests(&[load])?;
             }
+            Item::ModuleAux(module) if search::is_redis_module(module) => {
+                tracing::warn!(
+                    "Cannot read the primary's search indexes ({module}). If it has any, create them here after the cut-over"
+                );
+            }
             Item::Unsupported(found) => {
                 return Err(unsupported(&found.key, &found.kind.to_string()));
             }
@@ -213,6 +222,14 @@ impl Shard {
             | Item::End { .. } => {}
         }
         Ok(())
+    }
+
+    /// An index that kevy cannot define does not stop the link, since no key depends on it.
+    fn define_index_of_primary(&mut self, request: &RequestBuffer) {
+        if let Err(error) = self.define_index(request) {
+            let [command, name] = [0, 1].map(|at| quoted(request.args().at(at)));
+            tracing::warn!("Skipping the primary's {command} \"{name}\": {error}");
+        }
     }
 
     fn database_of(&self, number: u64) -> Result<u32, String> {
@@ -265,6 +282,8 @@ impl Shard {
             return Ok(Action::Nothing);
         } else if is("XNACK") && args.len() > 3 {
             return Ok(Action::Nack);
+        } else if let Some(request) = search::from_redis(args) {
+            return Ok(Action::DefineIndex(request));
         } else if let Some(kind) = newer::unsupported_type(args) {
             return Err(unsupported(args.at(1), &kind));
         }
@@ -308,6 +327,7 @@ impl Shard {
                 self.clients.relay(args.at(1), args.at(2), *sharded, false);
             }
             Action::Nothing => {}
+            Action::DefineIndex(request) => self.define_index_of_primary(request),
             Action::Nack => self
                 .edit_key(args, newer::xnack)
                 .map_err(|error| error.to_string())?,

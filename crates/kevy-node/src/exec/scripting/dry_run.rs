@@ -140,6 +140,8 @@ impl DryRun<'_> {
             Handler::Engine(command)
                 if command.flags.contains(Flags::READONLY)
                     && !command.flags.contains(Flags::RUNS_SCRIPT)
+// A search could take long, or consume the rows of a cursor.
+&& command.group != kevy_engine::search::MODULE.group
                     && let Reach::One(id) = shard.plan(command, args) =>
             {
                 // Reads of one store really run, so that the script takes the branches of the real run.

@@ -223,19 +223,23 @@ impl Shard {
         }
     }
 
-    /// Applies another member's change of a function library. All stores must be latched.
+    /// Applies another member's change of a function library or search index. All stores must be latched.
     pub(in crate::exec) fn adopt_library(
         &mut self,
         change: &LibraryChange,
     ) -> Result<(), ErrorReply> {
         self.refusal(Intent::Write).map_or(Ok(()), Err)?;
         let mut logged = Vec::new();
-        let adopted = self.scripts.adopt_library(change, &mut logged);
+        let adopted = if change.is_definition() {
+            self.adopt_definition(change)
+        } else {
+            self.scripts.adopt_library(change, &mut logged)
+        };
         self.stage_everywhere(&logged);
         if adopted != Ok(true) && self.env.logs_refusal(&change.name) {
             let reason = adopted.as_ref().err().map(ToString::to_string);
             tracing::warn!(
-                "Cannot take another member's function library {:?}: {:?}. If this repeats, load the right code with FUNCTION LOAD REPLACE",
+                "Cannot take another member's function library or search index {:?}: {:?}. If this repeats, load the right code with FUNCTION LOAD REPLACE, or drop and create the index",
                 change.name,
                 reason
                     .as_deref()

@@ -4,7 +4,9 @@ use super::{Arrived, FileReader, Record};
 use crate::rdb::file::{Fault, Item, Step};
 use crate::rdb::{Loaded, UnsupportedType, module};
 use alloc::borrow::Cow;
+use alloc::vec::Vec;
 use core::mem;
+use kevy_proto::resp::RequestBuffer;
 use kevy_proto::time::UnixMillis;
 
 /// The result of [`FileReader::next_of_any_type`].
@@ -12,6 +14,8 @@ use kevy_proto::time::UnixMillis;
 pub enum KeyStep<'a> {
     /// A key of a type that kevy has.
     Key(LoadedKey<'a>),
+    /// The requests that create search indexes, from a file of kevy or of Redis.
+    Indexes(Vec<RequestBuffer>),
     /// Any other step. It is never an [`Item::Key`].
     Other(Step<'a>),
 }
@@ -51,6 +55,13 @@ impl FileReader {
         {
             return self.module_key(length).map(KeyStep::Key);
         }
+        #[cfg(feature = "search")]
+        if let Some(Arrived { record, length, .. }) = arrived
+            && let Some(requests) = self.indexes_in(record, length)
+        {
+            self.pass(length);
+            return Ok(KeyStep::Indexes(requests));
+        }
         Ok(match self.step(arrived)? {
             Step::Item(Item::Key(item)) => KeyStep::Key(LoadedKey {
                 key: item.key,
@@ -61,6 +72,21 @@ impl FileReader {
             }),
             step @ (Step::Item(_) | Step::NeedsMore | Step::Ended) => KeyStep::Other(step),
         })
+    }
+
+    #[cfg(feature = "search")]
+    fn indexes_in(&self, record: Record, length: usize) -> Option<Vec<RequestBuffer>> {
+        use super::Plain;
+        use crate::search::{RDB_FIELD, decode, definitions_in};
+
+        let mut reader = self.reader(self.start..self.start + length);
+        if matches!(record, Record::Plain(Plain::ModuleAux)) {
+            definitions_in(reader)
+        } else if matches!(record, Record::Plain(Plain::Aux)) && *reader.string()? == *RDB_FIELD {
+            decode(&reader.string()?).map(|request| Vec::from([request]))
+        } else {
+            None
+        }
     }
 
     fn is_at_module_type(&self, length: usize) -> bool {

@@ -1,0 +1,62 @@
+//! The part of `[server]` with the defaults of search queries.
+
+use super::fields::number;
+use super::{Directive, ROW};
+use crate::internal::Settings;
+use crate::kind::{Field, Kind};
+
+const SCORERS: &[&str] = &[
+    "BM25STD",
+    "BM25",
+    "TFIDF",
+    "TFIDF.DOCNORM",
+    "DISMAX",
+    "DOCSCORE",
+];
+
+pub(super) static ROWS: &[Directive<Settings>] = &[
+    Directive {
+        section: "server",
+        key: "search_timeout",
+        name: "search-timeout",
+        kind: Kind::Integer {
+            min: 0,
+            max: i32::MAX as i64,
+            unit: "milliseconds",
+            field: number!(search.timeout_ms: u64),
+        },
+        about: "A search query without TIMEOUT fails after this time. 0: never.",
+        ..ROW
+    },
+    Directive {
+        section: "server",
+        key: "search_default_dialect",
+        name: "search-default-dialect",
+        kind: Kind::Integer {
+            min: 1,
+            max: 4,
+            unit: "",
+            field: number!(search.dialect: u8),
+        },
+        about: "The syntax of a search query without DIALECT.",
+        ..ROW
+    },
+    Directive {
+        section: "server",
+        key: "search_default_scorer",
+        name: "search-default-scorer",
+        kind: Kind::Choice {
+            names: SCORERS,
+            field: Field {
+                read: |settings| {
+                    SCORERS
+                        .iter()
+                        .position(|name| *name == settings.search.scorer)
+                },
+                write: |settings, position| settings.search.scorer = SCORERS[position],
+            },
+        },
+        about: "How a search query without SCORER ranks text.",
+        ..ROW
+    },
+];

@@ -1,0 +1,200 @@
+//! Connects a keyspace to its [search indexes](crate::search).
+//!
+//! A change only notes its key. The host calls [`Keyspace::update_indexes`] at the end of each unit, and a query does so before it reads.
+
+use super::{Entry, Keyspace};
+use crate::search::{Catalog, needed_index};
+use crate::{Command, Effects};
+use alloc::boxed::Box;
+use alloc::collections::BTreeSet;
+use alloc::string::ToString;
+use alloc::vec::Vec;
+use core::cell::RefCell;
+use core::mem::take;
+use kevy_proto::log::GRAPH;
+use kevy_proto::resp::{Args, RequestBuffer};
+
+/// A start must repeat the work on graphs that no snapshot holds. One microsecond of it brings the next snapshot as much closer
+/// as a derived effect that reads this many bytes.
+const READ_BYTES_PER_GRAPH_WORK: u64 = 128;
+
+#[derive(Debug, Default)]
+pub(super) struct Indexing {
+    /// Invariant: `None` if there is no index and no dictionary.
+    catalog: Option<Box<Catalog>>,
+    bytes: usize,
+    graph_work: usize,
+}
+
+#[doc(hidden)]
+impl Keyspace {
+    #[inline]
+    pub fn has_indexes(&self) -> bool {
+        self.indexing.catalog.is_some()
+    }
+
+    /// The part of [`Keyspace::used_bytes`] that indexes take.
+    #[inline]
+    pub fn index_bytes(&self) -> usize {
+        self.indexing.bytes
+    }
+
+    /// The requests that create all indexes and aliases. They are the same in all shards.
+    pub fn index_definitions(&self) -> Vec<RequestBuffer> {
+        self.catalog().map(Catalog::definitions).unwrap_or_default()
+    }
+
+    /// The prefixes of the keys that the index with this name or alias covers.
+    pub fn index_prefixes(&self, name: &[u8]) -> Option<&[Vec<u8>]> {
+        self.catalog()?.prefixes(name)
+    }
+
+    /// Indexes the documents that have changed since the last call.
+    #[inline]
+    pub fn update_indexes(&mut self) {
+        if self.catalog().is_some_and(Catalog::has_changes) {
+            self.with_catalog(Catalog::update);
+        }
+    }
+
+    /// Takes one bounded step of building an index. Returns false if all were built.
+    pub fn continue_indexing(&mut self) -> bool {
+        self.has_indexes() && self.with_catalog(Catalog::advance_any)
+    }
+
+    /// Whether a request would fail because its index is still being built.
+    pub fn awaits_index(&self, command: &Command, args: Args<'_>) -> bool {
+        self.catalog().is_some_and(|catalog| {
+            needed_index(command, args).is_some_and(|name| catalog.is_building(name))
+        })
+    }
+
+    /// Takes one step of the build that a request waits for. Returns whether it must still wait.
+    pub fn build_index_for(&mut self, command: &Command, args: Args<'_>) -> bool {
+        self.awaits_index(command, args) && {
+            self.with_catalog(|catalog, keyspace| catalog.advance(args.at(1), keyspace));
+            self.awaits_index(command, args)
+        }
+    }
+
+    /// Returns and resets the estimated microseconds that indexes with graphs have worked.
+    pub fn take_graph_work(&mut self) -> usize {
+        take(&mut self.indexing.graph_work)
+    }
+
+    /// Frees the cursors that have been idle for too long.
+    pub fn expire_cursors(&mut self, now: kevy_proto::time::UnixMillis) {
+        if self.has_indexes() {
+            self.with_catalog(|catalog, _| catalog.cursors().expire(now.0.unsigned_abs()));
+        }
+    }
+
+    /// Removes all indexes, aliases and dictionaries.
+    pub fn drop_indexes(&mut self) {
+        self.replace_catalog(None);
+    }
+
+    /// Sets whether the snapshot that has just begun ends with the graphs of the indexes.
+    pub fn set_saving_graphs(&mut self, is_saving: bool) {
+        if let Some(catalog) = &mut self.indexing.catalog {
+            catalog.set_saving(is_saving);
+        }
+    }
+
+    /// Takes a [`GRAPH`] record of a snapshot, if a shard with the same keys wrote it.
+    pub fn restore_graphs(&mut self, record: Args<'_>) {
+        if record.at(2) == self.partition_name().as_slice() {
+            self.with_catalog(|catalog, _| catalog.load_graphs(record.at(1), record.at(3)));
+        }
+    }
+}
+
+impl Keyspace {
+    #[inline]
+    pub(crate) fn catalog(&self) -> Option<&Catalog> {
+        self.indexing.catalog.as_deref()
+    }
+
+    /// Runs `work` on the catalog with database 0 selected, and accounts for what it has changed.
+    #[inline(never)]
+    pub(crate) fn with_catalog<R>(&mut self, work: impl FnOnce(&mut Catalog, &Self) -> R) -> R {
+        let mut catalog = self.indexing.catalog.take().unwrap_or_default();
+        let result = self.in_database(0, |keyspace| work(&mut catalog, keyspace));
+        self.put_catalog(Some(catalog));
+        result
+    }
+
+    fn put_catalog(&mut self, mut catalog: Option<Box<Catalog>>) {
+        catalog.take_if(|catalog| catalog.is_empty());
+        let work = catalog.as_deref_mut().map_or(0, Catalog::take_graph_work);
+        self.deriving
+            .add_read_bytes(work as u64 * READ_BYTES_PER_GRAPH_WORK);
+        self.indexing = Indexing {
+            bytes: catalog.as_deref().map_or(0, Catalog::bytes),
+            graph_work: self.indexing.graph_work.saturating_add(work),
+            catalog,
+        };
+        self.choose_change_tracking();
+    }
+
+    fn replace_catalog(&mut self, catalog: Option<Box<Catalog>>) {
+        if let Some(former) = self.indexing.catalog.take() {
+            self.free_lazily(former, self.indexing.bytes);
+        }
+        self.put_catalog(catalog);
+    }
+
+    /// Builds all indexes anew, because all keys of database 0 were replaced.
+    pub(super) fn reset_indexes(&mut self) {
+        self.replace_catalog(self.catalog().map(|catalog| Box::new(catalog.unbuilt())));
+    }
+
+    /// Takes over the indexes of `twin`, whose keys this keyspace has taken.
+    pub(super) fn adopt_indexes(&mut self, twin: &mut Self) {
+        self.replace_catalog(twin.indexing.catalog.take());
+    }
+
+    /// Takes one step of saving the graphs for the running snapshot. Returns false if none is left.
+    pub(super) fn emit_graphs(&mut self, effects: &mut Effects) -> bool {
+        let next = self
+            .has_indexes()
+            .then(|| self.with_catalog(Catalog::save_graphs))
+            .flatten();
+        if let Some((index, piece)) = next.as_ref().filter(|(_, piece)| !piece.is_empty()) {
+            effects.emit(&[GRAPH, index, &self.partition_name(), piece]);
+        }
+        next.is_some()
+    }
+
+    fn partition_name(&self) -> Vec<u8> {
+        [self.partition.index, self.partition.count]
+            .map(|number| number.to_string())
+            .join("/")
+            .into_bytes()
+    }
+
+    /// The keys of the selected database's hashes that still hold a field whose deadline has passed.
+    pub(crate) fn hashes_with_expired_fields(&self, now_ms: i64) -> BTreeSet<Vec<u8>> {
+        let keys = RefCell::new(BTreeSet::new());
+        for record in self.part_deadlines.within(0..now_ms) {
+            // Several entries can match one record, so the search is never told that it has found its entry.
+            record.find(&self.table, |entry| {
+                if entry.part_deadline_ms().is_some_and(|at| at < now_ms) {
+                    keys.borrow_mut().insert(entry.key().to_vec());
+                }
+                None
+            });
+        }
+        keys.into_inner()
+    }
+}
+
+impl Indexing {
+    /// Notes that an entry of `database` is about to be added, changed or removed.
+    #[inline]
+    pub(super) fn note_change(&mut self, database: u32, entry: &Entry) {
+        if let Some(catalog) = self.catalog.as_mut().filter(|_| database == 0) {
+            catalog.note_change(entry);
+        }
+    }
+}

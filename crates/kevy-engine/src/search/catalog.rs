@@ -1,0 +1,235 @@
+//! The indexes and aliases of one keyspace.
+
+use super::dictionaries::Dictionaries;
+use super::documents::{Documents, is_document};
+use super::maintained::Maintained;
+use crate::Keyspace;
+use crate::keyspace::Entry;
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+use core::mem::{replace, take};
+use kevy_proto::resp::RequestBuffer;
+use kevy_search::{Cursors, Definition};
+
+/// The methods that take a keyspace need its database 0 selected.
+#[derive(Debug, Default)]
+pub(crate) struct Catalog {
+    indexes: BTreeMap<Vec<u8>, Maintained>,
+    /// The index of each alias. Invariant: that index exists.
+    aliases: BTreeMap<Vec<u8>, Vec<u8>>,
+    dictionaries: Dictionaries,
+    /// The documents that the running unit may have changed. Each is indexed once, however often it changes.
+    changed: BTreeSet<Vec<u8>>,
+    /// The hashes that the last query indexed without their expired fields.
+    with_expired_fields: BTreeSet<Vec<u8>>,
+    /// Counts the steps of builds, which take turns so that a large index does not hold up a small one.
+    steps: usize,
+    /// The cursors of all shards are in the first shard's catalog.
+    cursors: Cursors,
+}
+
+impl Catalog {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.indexes.is_empty() && self.dictionaries.bytes() == 0
+    }
+
+    pub(super) fn names(&self) -> impl ExactSizeIterator<Item = &[u8]> {
+        self.indexes.keys().map(Vec::as_slice)
+    }
+
+    pub(super) fn has_index(&self, name: &[u8]) -> bool {
+        self.indexes.contains_key(name)
+    }
+
+    /// The index with this name, or else with this alias.
+    pub(super) fn get(&self, name: &[u8]) -> Option<&Maintained> {
+        self.indexes
+            .get(name)
+            .or_else(|| self.indexes.get(self.aliases.get(name)?))
+    }
+
+    pub(super) fn get_mut(&mut self, name: &[u8]) -> Option<&mut Maintained> {
+        let name = if self.has_index(name) {
+            name
+        } else {
+            self.aliases.get(name)?
+        };
+        self.indexes.get_mut(name)
+    }
+
+    pub(super) fn add(&mut self, definition: Definition) -> &mut Maintained {
+        debug_assert!(!self.has_index(definition.name()));
+        self.indexes
+            .entry(definition.name().to_vec())
+            .or_insert(Maintained::new(Arc::new(definition)))
+    }
+
+    /// Removes an index and its aliases.
+    pub(super) fn remove(&mut self, name: &[u8]) -> Option<Maintained> {
+        self.aliases.retain(|_, index| index != name);
+        self.indexes.remove(name)
+    }
+
+    pub(super) fn aliases(&self) -> &BTreeMap<Vec<u8>, Vec<u8>> {
+        &self.aliases
+    }
+
+    pub(super) fn set_alias(&mut self, alias: &[u8], index: &[u8]) {
+        debug_assert!(self.has_index(index));
+        self.aliases.insert(alias.to_vec(), index.to_vec());
+    }
+
+    pub(super) fn remove_alias(&mut self, alias: &[u8]) -> bool {
+        self.aliases.remove(alias).is_some()
+    }
+
+    pub(super) fn dictionary(&self, name: &[u8]) -> Option<Vec<Vec<u8>>> {
+        self.dictionaries.words(name)
+    }
+
+    pub(super) fn dictionaries(&mut self) -> &mut Dictionaries {
+        &mut self.dictionaries
+    }
+
+    pub(crate) fn cursors(&mut self) -> &mut Cursors {
+        &mut self.cursors
+    }
+
+    /// The requests that create all indexes, and then all aliases and dictionaries.
+    pub(crate) fn definitions(&self) -> Vec<RequestBuffer> {
+        let indexes = self
+            .indexes
+            .values()
+            .map(|index| index.definition().to_command());
+        let aliases = self.aliases.iter().map(|(alias, index)| {
+            RequestBuffer::from_slices([&b"FT.ALIASUPDATE"[..], alias, index])
+        });
+        indexes
+            .chain(aliases)
+            .chain(self.dictionaries.definitions())
+            .collect()
+    }
+
+    pub(crate) fn prefixes(&self, name: &[u8]) -> Option<&[Vec<u8>]> {
+        Some(self.get(name)?.definition().prefixes())
+    }
+
+    /// A catalog with the same definitions and aliases, whose indexes wait to be built.
+    pub(crate) fn unbuilt(&self) -> Self {
+        let fresh = self.indexes.iter().map(|(name, index)| {
+            (
+                name.clone(),
+                Maintained::new(Arc::clone(index.definition())),
+            )
+        });
+        Self {
+            indexes: fresh.collect(),
+            aliases: self.aliases.clone(),
+            dictionaries: self.dictionaries.clone(),
+            ..Self::default()
+        }
+    }
+
+    pub(crate) fn bytes(&self) -> usize {
+        self.indexes.values().map(Maintained::bytes).sum::<usize>()
+            + self.dictionaries.bytes()
+            + self.cursors.heap_bytes()
+    }
+
+    /// Returns and resets the work that the indexes with graphs have done, in estimated microseconds.
+    pub(crate) fn take_graph_work(&mut self) -> usize {
+        self.indexes
+            .values_mut()
+            .map(Maintained::take_graph_work)
+            .sum()
+    }
+
+    /// Notes that `entry` is about to be added, changed or removed.
+    pub(crate) fn note_change(&mut self, entry: &Entry) {
+        let key = entry.key();
+        if is_document(entry)
+            && !self.changed.contains(key)
+            && self.indexes.values().any(|index| index.follows(key))
+        {
+            self.changed.insert(key.to_vec());
+        }
+    }
+
+    pub(crate) fn has_changes(&self) -> bool {
+        !self.changed.is_empty()
+    }
+
+    /// Indexes the documents that have changed.
+    pub(crate) fn update(&mut self, keyspace: &Keyspace) {
+        while let Some(key) = self.changed.pop_first() {
+            self.update_key(&key, Documents::timeless(keyspace));
+        }
+    }
+
+    /// Makes the indexes exact for a query at `now_ms`.
+    pub(super) fn update_at(&mut self, keyspace: &Keyspace, now_ms: i64) {
+        self.update(keyspace);
+        // An expired field stays in its hash until expiry reaches it, or the primary deletes it. The hashes of the last query
+        // are indexed again too, in case the clock was set back.
+        let (before, now) = (
+            take(&mut self.with_expired_fields),
+            keyspace.hashes_with_expired_fields(now_ms),
+        );
+        for key in now.union(&before) {
+            self.update_key(key, Documents { keyspace, now_ms });
+        }
+        self.with_expired_fields = now;
+    }
+
+    fn update_key(&mut self, key: &[u8], documents: Documents<'_>) {
+        for index in self.indexes.values_mut().filter(|index| index.follows(key)) {
+            index.update(key, documents);
+        }
+    }
+
+    pub(crate) fn is_building(&self, name: &[u8]) -> bool {
+        self.get(name).is_some_and(|index| !index.is_built())
+    }
+
+    /// Takes one step of the build of the index `name`.
+    pub(crate) fn advance(&mut self, name: &[u8], keyspace: &Keyspace) {
+        if let Some(index) = self.get_mut(name) {
+            index.advance(keyspace);
+        }
+    }
+
+    /// Takes one step of some build. Returns false if there was none to take.
+    pub(crate) fn advance_any(&mut self, keyspace: &Keyspace) -> bool {
+        let mut building: Vec<_> = self
+            .indexes
+            .values_mut()
+            .filter(|index| !index.is_built())
+            .collect();
+        let next = self.steps.wrapping_add(1);
+        let turn = replace(&mut self.steps, next).checked_rem(building.len());
+        turn.inspect(|turn| building[*turn].advance(keyspace))
+            .is_some()
+    }
+
+    pub(crate) fn set_saving(&mut self, is_saving: bool) {
+        self.indexes
+            .values_mut()
+            .for_each(|index| index.set_saving(is_saving));
+    }
+
+    /// The name of an index and the next piece of its graphs, while the running snapshot needs any.
+    pub(crate) fn save_graphs(&mut self, keyspace: &Keyspace) -> Option<(Vec<u8>, Vec<u8>)> {
+        self.indexes.iter_mut().find_map(|(name, index)| {
+            index
+                .save_graphs(keyspace)
+                .map(|piece| (name.clone(), piece))
+        })
+    }
+
+    pub(crate) fn load_graphs(&mut self, name: &[u8], piece: &[u8]) {
+        if let Some(index) = self.indexes.get_mut(name) {
+            index.load_graphs(piece);
+        }
+    }
+}

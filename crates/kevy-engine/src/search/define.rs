@@ -1,0 +1,219 @@
+//! The commands that change definitions. Each runs in every shard, with the same result, and emits one effect without a key.
+
+use super::catalog::Catalog;
+use crate::commands::is_option;
+use crate::keyspace::ExpiryMode;
+use crate::{Context, EventClasses};
+use alloc::vec::Vec;
+use kevy_proto::resp::{Args, ErrorReply};
+use kevy_search::{Definition, INDEX_EXISTS};
+
+/// Every write of a document is compared with the prefixes of every index.
+const MOST_INDEXES: usize = 1024;
+const MOST_ALIASES: usize = 4096;
+const LONGEST_ALIAS_BYTES: usize = 1024;
+
+pub(super) const UNKNOWN_INDEX: ErrorReply = ErrorReply::text("Unknown index name");
+/// Redis spells the error differently for the commands that delete.
+const UNKNOWN_TO_DELETION: ErrorReply = ErrorReply::text("Unknown Index name");
+
+pub(super) fn create(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
+    if cx.keyspace.database() != 0 {
+        return Err(ErrorReply::text("Cannot create index on db != 0"));
+    }
+    let is_replayed = is_replayed(cx);
+    let effect = cx.keyspace.with_catalog(|catalog, keyspace| {
+        if catalog.has_index(args.at(1)) {
+            return Err(INDEX_EXISTS);
+        } else if catalog.names().len() >= MOST_INDEXES && !is_replayed {
+            return Err(ErrorReply::text("ERR a server has at most 1024 indexes"));
+        }
+        let index = catalog.add(Definition::parse(args)?);
+        // A replayed index is built later, from all keys: a snapshot does not say which of them were skipped.
+        match (is_replayed, index.definition().skips_initial_scan()) {
+            (true, _) => {}
+            (false, true) => index.skip_build(),
+            (false, false) => index.advance(keyspace),
+        }
+        Ok(index.definition().to_command())
+    })?;
+    emit(cx, "FT.CREATE", effect.args().skip(1).iter());
+    cx.reply.ok();
+    Ok(())
+}
+
+pub(super) fn alter(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
+    let is_replayed = is_replayed(cx);
+    cx.keyspace.with_catalog(|catalog, keyspace| {
+        let index = catalog.get_mut(args.at(1)).ok_or(UNKNOWN_INDEX)?;
+        index.redefine(index.definition().altered(args)?);
+        index.restart_walk(keyspace);
+        if !is_replayed {
+            index.advance(keyspace);
+        }
+        Ok::<_, ErrorReply>(())
+    })?;
+    emit(cx, "FT.ALTER", args.skip(1).iter());
+    cx.reply.ok();
+    Ok(())
+}
+
+pub(super) fn update_synonyms(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
+    cx.keyspace.with_catalog(|catalog, _| {
+        let index = catalog.get_mut(args.at(1)).ok_or(UNKNOWN_INDEX)?;
+        index
+            .definition()
+            .with_synonyms(args)
+            .map(|definition| index.redefine(definition))
+    })?;
+    emit(cx, "FT.SYNUPDATE", args.skip(1).iter());
+    cx.reply.ok();
+    Ok(())
+}
+
+/// Whether a request is an `FT.DROPINDEX` or `FT.DROP` that also deletes the documents.
+pub(super) fn deletes_documents(args: Args<'_>) -> bool {
+    (is_option(args, 0, "FT.DROPINDEX") && is_option(args, 2, "DD"))
+        || (is_option(args, 0, "FT.DROP") && args.at(2).is_empty())
+}
+
+pub(super) fn drop_index(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
+    let deletes = deletes_documents(args);
+    // Some clients send an empty argument in place of no option.
+    if args.len() > 3 || !(deletes || args.at(2).is_empty() || is_option(args, 2, "KEEPDOCS")) {
+        return Err(ErrorReply::quoting(
+            "Unknown argument `",
+            args.at(args.len() - 1),
+            "`",
+        ));
+    }
+    let dropped = cx.keyspace.with_catalog(|catalog, keyspace| {
+        catalog.update(keyspace);
+        let name = catalog.get(args.at(1))?.definition().name().to_vec();
+        catalog.remove(&name)
+    });
+    let dropped = dropped.ok_or(UNKNOWN_TO_DELETION)?;
+    if deletes {
+        delete_documents(cx, dropped.index().keys().collect());
+    }
+    emit(cx, "FT.DROPINDEX", [dropped.definition().name()]);
+    cx.reply.ok();
+    let bytes = dropped.bytes();
+    cx.keyspace.free_lazily(dropped, bytes);
+    Ok(())
+}
+
+/// Deletes the documents that this node writes.
+fn delete_documents(cx: &mut Context<'_>, keys: Vec<&[u8]>) {
+    cx.keyspace.in_database(0, |keyspace| {
+        for key in keys {
+            if !keyspace.is_foreign(key) && keyspace.remove(key, cx.now, cx.effects) {
+                keyspace.note_event(EventClasses::GENERIC, "del", key);
+                cx.effects
+                    .in_database(0, |effects| effects.emit(&[b"DEL", key]));
+            }
+        }
+    });
+}
+
+/// `FT.DEL`, which changes no definition, and runs only in the shard of its key.
+pub(super) fn delete_document(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
+    if args.len() > 4 || (args.len() == 4 && !is_option(args, 3, "DD")) {
+        return Err(ErrorReply::Syntax);
+    }
+    cx.keyspace
+        .catalog()
+        .and_then(|catalog| catalog.get(args.at(1)))
+        .ok_or(UNKNOWN_TO_DELETION)?;
+    let key = args.at(2);
+    let existed = cx.keyspace.remove(key, cx.now, cx.effects);
+    if existed {
+        cx.keyspace.note_event(EventClasses::GENERIC, "del", key);
+        cx.effects.emit(&[b"DEL", key]);
+    }
+    cx.reply.integer(existed.into());
+    Ok(())
+}
+
+pub(super) fn add_alias(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
+    let is_taken = |catalog: &Catalog| {
+        catalog.has_index(args.at(2)) && catalog.aliases().contains_key(args.at(1))
+    };
+    if cx.keyspace.catalog().is_some_and(is_taken) {
+        return Err(ErrorReply::text("Alias already exists"));
+    }
+    update_alias(cx, args)
+}
+
+pub(super) fn update_alias(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
+    let (alias, index, is_replayed) = (args.at(1), args.at(2), is_replayed(cx));
+    cx.keyspace.with_catalog(|catalog, _| {
+        let is_full =
+            catalog.aliases().len() >= MOST_ALIASES && !catalog.aliases().contains_key(alias);
+        if !catalog.has_index(index) {
+            return Err(ErrorReply::text(
+                "Unknown index name (or name is an alias itself)",
+            ));
+        } else if (is_full || alias.len() > LONGEST_ALIAS_BYTES) && !is_replayed {
+            return Err(ErrorReply::text(
+                "ERR a server has at most 4096 aliases, of at most 1024 bytes",
+            ));
+        }
+        catalog.set_alias(alias, index);
+        Ok(())
+    })?;
+    emit(cx, "FT.ALIASUPDATE", [alias, index]);
+    cx.reply.ok();
+    Ok(())
+}
+
+pub(super) fn delete_alias(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
+    if !cx
+        .keyspace
+        .with_catalog(|catalog, _| catalog.remove_alias(args.at(1)))
+    {
+        return Err(ErrorReply::text("Alias does not exist"));
+    }
+    emit(cx, "FT.ALIASDEL", [args.at(1)]);
+    cx.reply.ok();
+    Ok(())
+}
+
+pub(super) fn add_words(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
+    let (name, words) = (args.at(1), args.skip(2));
+    if !is_replayed(cx) {
+        cx.keyspace
+            .with_catalog(|catalog, _| catalog.dictionaries().check_room(name, words))?;
+    }
+    let count = cx
+        .keyspace
+        .with_catalog(|catalog, _| catalog.dictionaries().add(name, words));
+    if count > 0 {
+        emit(cx, "FT.DICTADD", args.skip(1).iter());
+    }
+    cx.reply.length(count);
+    Ok(())
+}
+
+#[expect(clippy::unnecessary_wraps, reason = "all commands have one signature")]
+pub(super) fn delete_words(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
+    let count = cx
+        .keyspace
+        .with_catalog(|catalog, _| catalog.dictionaries().remove(args.at(1), args.skip(2)));
+    if count > 0 {
+        emit(cx, "FT.DICTDEL", args.skip(1).iter());
+    }
+    cx.reply.length(count);
+    Ok(())
+}
+
+fn is_replayed(cx: &Context<'_>) -> bool {
+    cx.keyspace.expiry_mode() == ExpiryMode::Ignore
+}
+
+/// Emits the command's effect, which concerns no client that watches or caches keys.
+fn emit<'a>(cx: &mut Context<'_>, name: &'a str, arguments: impl IntoIterator<Item = &'a [u8]>) {
+    cx.effects.in_database(0, |effects| {
+        effects.unnoticed(|effects| effects.emit_with_tail(&[name.as_bytes()], arguments))
+    });
+}

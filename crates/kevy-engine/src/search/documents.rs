@@ -1,0 +1,79 @@
+//! Shows hashes and JSON documents to an index.
+
+use crate::Keyspace;
+use crate::keyspace::{Entry, HIDDEN_AT};
+use crate::value::Hash;
+use alloc::borrow::Cow;
+use kevy_json::Document;
+use kevy_search::{Content, Source};
+
+/// The keys of the selected database, as they are at one time.
+#[derive(Clone, Copy)]
+pub(super) struct Documents<'a> {
+    pub(super) keyspace: &'a Keyspace,
+    /// Hash fields whose deadline lies before this time are left out.
+    pub(super) now_ms: i64,
+}
+
+struct Fields<'a> {
+    hash: &'a Hash,
+    now_ms: i64,
+}
+
+impl<'a> Documents<'a> {
+    /// The keys with all their hash fields, expired or not.
+    pub(super) fn timeless(keyspace: &'a Keyspace) -> Self {
+        Self {
+            keyspace,
+            now_ms: i64::MIN,
+        }
+    }
+
+    /// Calls `visit` with the contents of `entry`, if that is a document.
+    pub(super) fn visit<R>(self, entry: &Entry, visit: impl FnOnce(Content<'_>) -> R) -> Option<R> {
+        // A large value that arrives in pieces is indexed once, when it is whole.
+        if entry.deadline() == Some(HIDDEN_AT) {
+            return None;
+        }
+        if let Some(hash) = hash_of(entry) {
+            let now_ms = self.now_ms;
+            return (hash.len(now_ms) > 0).then(|| visit(Content::Hash(&Fields { hash, now_ms })));
+        }
+        let document = entry.module_value::<Document>().ok()?;
+        Some(visit(Content::Json(document.root())))
+    }
+}
+
+/// Whether `entry` has a type that indexes take.
+pub(super) fn is_document(entry: &Entry) -> bool {
+    hash_of(entry).is_some() || entry.module_value::<Document>().is_ok()
+}
+
+fn hash_of(entry: &Entry) -> Option<&Hash> {
+    match entry {
+        Entry::Object(object) => object.collection(),
+        Entry::String(_) => None,
+    }
+}
+
+impl Source for Documents<'_> {
+    fn read(&self, key: &[u8], visit: &mut dyn FnMut(Content<'_>)) {
+        if let Some(entry) = self.keyspace.held(key) {
+            self.visit(entry, visit);
+        }
+    }
+}
+
+impl kevy_search::Hash for Fields<'_> {
+    fn get(&self, name: &[u8]) -> Option<Cow<'_, [u8]>> {
+        self.hash
+            .get(name, self.now_ms)
+            .map(|field| field.value.into())
+    }
+
+    fn for_each(&self, visit: &mut dyn FnMut(&[u8], &[u8])) {
+        self.hash
+            .fields(self.now_ms)
+            .for_each(|field| visit(field.name, field.value));
+    }
+}

@@ -1,0 +1,197 @@
+//! One index of one keyspace, with the state of its build and of saving its graphs.
+
+use super::documents::Documents;
+use crate::Keyspace;
+use crate::keyspace::{Entry, Frontier};
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+use core::mem::{replace, take};
+use core::ops::ControlFlow;
+use kevy_search::{Definition, GraphCursor, Index};
+
+/// The work of one step of a build, in the microseconds that `Index::put` estimates.
+const STEP_WORK: usize = 1000;
+/// The most keys that one step looks at.
+const STEP_KEYS: usize = 256;
+/// About how much of its graphs an index writes in one step of a snapshot.
+const GRAPH_PIECE_BYTES: usize = 64 * 1024;
+
+#[derive(Debug)]
+pub(super) struct Maintained {
+    index: Index,
+    build: Build,
+    /// The index's `heap_bytes`, which is too slow to ask of every index at every write.
+    bytes: usize,
+    /// Whether the build has saved graphs to take links from.
+    has_loaded_graphs: bool,
+    /// Set while the running snapshot still needs some of the graphs.
+    saving: Option<GraphCursor>,
+    /// The work on graphs since the last `take_graph_work`.
+    graph_work: usize,
+}
+
+#[derive(Debug)]
+enum Build {
+    /// The index is empty and ignores writes, so that loading a log indexes no key twice.
+    Waiting,
+    Walking(Frontier),
+    /// All keys are indexed, and the vectors are getting their saved links, or new ones.
+    Linking,
+    Done,
+}
+
+impl Maintained {
+    pub(super) fn new(definition: Arc<Definition>) -> Self {
+        let index = Index::new(definition);
+        Self {
+            bytes: index.heap_bytes(),
+            index,
+            build: Build::Waiting,
+            has_loaded_graphs: false,
+            saving: None,
+            graph_work: 0,
+        }
+    }
+
+    pub(super) fn index(&self) -> &Index {
+        &self.index
+    }
+
+    pub(super) fn definition(&self) -> &Arc<Definition> {
+        self.index.definition()
+    }
+
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    pub(super) fn is_built(&self) -> bool {
+        matches!(self.build, Build::Done)
+    }
+
+    /// The fraction of the keys that the build has passed.
+    pub(super) fn progress(&self) -> f64 {
+        match &self.build {
+            Build::Waiting => 0.0,
+            Build::Walking(walk) => walk.fraction(),
+            Build::Linking | Build::Done => 1.0,
+        }
+    }
+
+    /// Leaves the existing keys out of a new index.
+    pub(super) fn skip_build(&mut self) {
+        debug_assert!(matches!(self.build, Build::Waiting));
+        self.build = Build::Done;
+    }
+
+    pub(super) fn redefine(&mut self, definition: Definition) {
+        self.index.redefine(Arc::new(definition));
+        self.bytes = self.index.heap_bytes();
+    }
+
+    /// Visits all keys again, for fields that were added.
+    pub(super) fn restart_walk(&mut self, keyspace: &Keyspace) {
+        if !matches!(self.build, Build::Waiting) {
+            self.build = Build::Walking(keyspace.begin_walk());
+        }
+    }
+
+    /// Whether a change of `key` must reach the index.
+    pub(super) fn follows(&self, key: &[u8]) -> bool {
+        !matches!(self.build, Build::Waiting) && self.definition().covers(key)
+    }
+
+    /// Makes the index agree with what `key` holds now.
+    pub(super) fn update(&mut self, key: &[u8], documents: Documents<'_>) {
+        let entry = documents.keyspace.held(key);
+        if entry.and_then(|entry| self.put(entry, documents)).is_none() {
+            self.index.remove(key);
+        }
+        self.bytes = self.index.heap_bytes();
+    }
+
+    /// Indexes `entry` if it is a document, and returns the work that took.
+    fn put(&mut self, entry: &Entry, documents: Documents<'_>) -> Option<usize> {
+        let deadline_ms = entry.deadline().map(|at| at.0.max(0).unsigned_abs());
+        let work = documents.visit(entry, |content| {
+            self.index.put(entry.key(), content, deadline_ms)
+        })?;
+        if self.definition().has_graphs() {
+            self.graph_work += work;
+        }
+        Some(work)
+    }
+
+    pub(super) fn take_graph_work(&mut self) -> usize {
+        take(&mut self.graph_work)
+    }
+
+    /// Takes one step of the build, if it is not done.
+    pub(super) fn advance(&mut self, keyspace: &Keyspace) {
+        self.build = match replace(&mut self.build, Build::Done) {
+            Build::Waiting => self.walk(keyspace.begin_walk(), keyspace),
+            Build::Walking(walk) => self.walk(walk, keyspace),
+            Build::Linking => self.link(),
+            Build::Done => return,
+        };
+        self.bytes = self.index.heap_bytes();
+    }
+
+    fn walk(&mut self, mut walk: Frontier, keyspace: &Keyspace) -> Build {
+        let mut work = 0;
+        keyspace.advance_walk(&mut walk, STEP_KEYS, |entry| {
+            if self.definition().covers(entry.key()) {
+                work += self.put(entry, Documents::timeless(keyspace)).unwrap_or(0);
+            }
+            if work < STEP_WORK {
+                ControlFlow::Continue(())
+            } else {
+                ControlFlow::Break(())
+            }
+        });
+        if walk.is_at_end() {
+            self.link()
+        } else {
+            Build::Walking(walk)
+        }
+    }
+
+    fn link(&mut self) -> Build {
+        self.has_loaded_graphs = self.has_loaded_graphs && !self.index.finish_loading();
+        if self.has_loaded_graphs {
+            Build::Linking
+        } else {
+            Build::Done
+        }
+    }
+
+    /// Takes a piece of saved graphs, before the build. They only save time, so the index starts afresh if it cannot use them.
+    pub(super) fn load_graphs(&mut self, piece: &[u8]) {
+        if matches!(self.build, Build::Waiting) {
+            self.has_loaded_graphs = true;
+            if self.index.load_graphs(piece).is_err() {
+                *self = Self::new(Arc::clone(self.definition()));
+            }
+            self.bytes = self.index.heap_bytes();
+        }
+    }
+
+    pub(super) fn set_saving(&mut self, is_saving: bool) {
+        self.saving = (is_saving && self.definition().has_graphs()).then(GraphCursor::default);
+    }
+
+    /// The next piece of the graphs for the running snapshot, which may be empty. Returns `None` after the last.
+    pub(super) fn save_graphs(&mut self, keyspace: &Keyspace) -> Option<Vec<u8>> {
+        let (cursor, mut piece) = (self.saving.as_mut()?, Vec::new());
+        if self.has_loaded_graphs {
+            // The snapshot replaces the one that the graphs came from, so it waits until the index has taken all their links.
+            self.advance(keyspace);
+        } else if self
+            .index
+            .save_graphs(cursor, GRAPH_PIECE_BYTES, &mut piece)
+        {
+            self.saving = None;
+        }
+        Some(piece)
+    }
+}

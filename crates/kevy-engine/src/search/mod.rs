@@ -1,0 +1,36 @@
+//! Search indexes: the `FT.*` commands, on the indexes and queries of `kevy-search` (decision 0032).
+//!
+//! Every keyspace has all definitions and aliases, and indexes its own keys of database 0.
+//!
+//! * `rows` declares the commands, `define` has those that change definitions, and `read` the others;
+//! * `catalog` holds one keyspace's indexes and `dictionaries`, and `maintained` builds one index and keeps it current;
+//! * `documents` shows keys to an index, and `query` runs a query in phases that the server can spread over cores;
+//! * `transfer` carries definitions outside of the log, and `redis_rdb` reads those of Redis.
+
+mod catalog;
+mod define;
+mod dictionaries;
+mod documents;
+mod maintained;
+mod query;
+mod read;
+mod redis_rdb;
+mod rows;
+mod transfer;
+
+pub(crate) use catalog::Catalog;
+pub use kevy_search::Part as Hits;
+pub use query::Query;
+pub(crate) use read::{execute, needed_index};
+pub(crate) use redis_rdb::definitions_in;
+pub(crate) use rows::COMMANDS;
+pub use transfer::{
+    RDB_FIELD, decode, encode, from_redis, is_alias_of, is_redis_module, merge, removal_of,
+};
+
+/// The module whose behaviour kevy follows.
+pub const MODULE: crate::types::Module = crate::types::Module {
+    name: "search",
+    version: 21005,
+    group: "search",
+};

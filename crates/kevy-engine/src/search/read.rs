@@ -1,0 +1,182 @@
+//! Runs search commands on shards that are all locked, one shard after the other.
+
+use super::catalog::Catalog;
+use super::define::{UNKNOWN_INDEX, deletes_documents};
+use super::query::Query;
+use crate::commands::is_option;
+use crate::executor::{QueryOptions, Ran, Request, Shards, run_everywhere};
+use crate::{Command, Context, Keyspace};
+use alloc::vec::Vec;
+use bytes::BytesMut;
+use kevy_proto::command::{Join, Kind};
+use kevy_proto::ids::ShardId;
+use kevy_proto::resp::{Args, Encoder, ErrorReply};
+use kevy_proto::time::UnixMillis;
+use kevy_search::Summary;
+
+/// The most that `percent_indexed` shows before the build is done, since clients wait for 1.
+const ALMOST_DONE: f64 = 0.99;
+
+/// The keyspaces that a command reads.
+enum Locked<'a> {
+    One(&'a mut Keyspace),
+    All(&'a mut dyn Shards, u16),
+}
+
+/// Runs any search command, and appends its reply or its error.
+pub(crate) fn execute(shards: &mut impl Shards, request: Request<'_>, out: &mut BytesMut) -> Ran {
+    let Request { command, args, .. } = request;
+    let (options, mut reply) = (shards.query_options(), Encoder::new(out, request.version));
+    let mut locked = Locked::All(shards, request.map.shards());
+    if command.is_write() {
+        // A command that failed in a later shard could not be undone in the earlier ones.
+        let built = needed_index(command, args).map_or(Ok(()), |name| locked.check_built(name));
+        built.inspect_err(|error| reply.error(error))?;
+        return run_everywhere(shards, request, Join::Same, out);
+    }
+    let read = locked.read(args, (options, request.now.unix), &mut reply);
+    read.map(|()| None).inspect_err(|error| reply.error(error))
+}
+
+/// Runs a command that only reads, on a keyspace that has all keys. It has no clock, and so no time limit.
+pub(super) fn read_unsharded(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
+    Locked::One(cx.keyspace).read(args, (QueryOptions::default(), cx.now.unix), &mut cx.reply)
+}
+
+/// The name of the index that must be built before a request can run.
+pub(crate) fn needed_index<'a>(command: &Command, args: Args<'a>) -> Option<&'a [u8]> {
+    let is_needed = command.kind() == Kind::Query
+        || (command.kind() == Kind::DefineIndex && deletes_documents(args));
+    is_needed.then(|| args.at(1))
+}
+
+impl Locked<'_> {
+    fn count(&self) -> u16 {
+        match self {
+            Self::One(_) => 1,
+            Self::All(_, count) => *count,
+        }
+    }
+
+    fn keyspace(&mut self, shard: u16) -> &mut Keyspace {
+        match self {
+            Self::One(keyspace) => keyspace,
+            Self::All(shards, _) => shards.keyspace(ShardId(shard)),
+        }
+    }
+
+    /// Writes a reply, or nothing if it fails.
+    fn read(
+        &mut self,
+        args: Args<'_>,
+        (options, now): (QueryOptions, UnixMillis),
+        reply: &mut Encoder<'_>,
+    ) -> Result<(), ErrorReply> {
+        if is_option(args, 0, "FT.INFO") {
+            self.describe(args.at(1), now, reply)
+        } else if is_option(args, 0, "FT._LIST") {
+            let names: Vec<_> = self
+                .keyspace(0)
+                .catalog()
+                .into_iter()
+                .flat_map(Catalog::names)
+                .collect();
+            reply.set(names.len());
+            names.iter().for_each(|name| reply.bulk(name));
+            Ok(())
+        } else if is_option(args, 0, "FT.SYNDUMP") {
+            let index = self
+                .keyspace(0)
+                .catalog()
+                .and_then(|catalog| catalog.get(args.at(1)));
+            index
+                .map(|index| index.definition().write_synonyms(reply))
+                .ok_or(UNKNOWN_INDEX)
+        } else if is_option(args, 0, "FT.DICTDUMP") {
+            let words = self
+                .keyspace(0)
+                .catalog()
+                .and_then(|catalog| catalog.dictionary(args.at(1)))
+                .unwrap_or_default();
+            reply.set(words.len());
+            words.iter().for_each(|word| reply.bulk(word));
+            Ok(())
+        } else if is_option(args, 0, "FT.CURSOR") {
+            self.keyspace(0).with_catalog(|catalog, _| {
+                catalog.cursors().command(args, now.0.unsigned_abs(), reply)
+            })
+        } else {
+            let query = Query::parse(self.keyspace(0), args, options)?;
+            self.check_built(args.at(1))?;
+            self.answer(query, now, reply)
+        }
+    }
+
+    fn answer(
+        &mut self,
+        mut query: Query,
+        now: UnixMillis,
+        reply: &mut Encoder<'_>,
+    ) -> Result<(), ErrorReply> {
+        if query.needs_statistics() {
+            (0..self.count())
+                .try_for_each(|shard| query.add_statistics(self.keyspace(shard), now))?;
+        }
+        let hits = (0..self.count()).map(|shard| query.search(self.keyspace(shard), now));
+        let hits = hits.collect::<Result<_, _>>()?;
+        if !query.wants_cursor() {
+            return query.reply(hits, reply);
+        }
+        let answer = query.merge(hits)?;
+        self.keyspace(0)
+            .with_catalog(|catalog, _| catalog.cursors().open(answer, now.0.unsigned_abs(), reply))
+    }
+
+    /// Fails if the index is still being built. Each shard first takes one step, which completes a small index.
+    fn check_built(&mut self, name: &[u8]) -> Result<(), ErrorReply> {
+        for shard in 0..self.count() {
+            let is_building = self.keyspace(shard).with_catalog(|catalog, keyspace| {
+                catalog.advance(name, keyspace);
+                catalog.is_building(name)
+            });
+            if is_building {
+                return Err(ErrorReply::quoting(
+                    "LOADING the index '",
+                    name,
+                    "' is still being built; FT.INFO shows the progress",
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    fn describe(
+        &mut self,
+        name: &[u8],
+        now: UnixMillis,
+        reply: &mut Encoder<'_>,
+    ) -> Result<(), ErrorReply> {
+        let is_building = self.check_built(name).is_err();
+        let (mut summary, mut progress, count) = (Summary::default(), 0.0, self.count());
+        for shard in 0..count {
+            self.keyspace(shard).with_catalog(|catalog, keyspace| {
+                catalog.update_at(keyspace, now.0);
+                if let Some(index) = catalog.get(name) {
+                    summary.add(&index.index().summary(now.0.unsigned_abs()));
+                    progress += index.progress() / f64::from(count);
+                }
+            });
+        }
+        let index = self
+            .keyspace(0)
+            .catalog()
+            .and_then(|catalog| catalog.get(name))
+            .ok_or(UNKNOWN_INDEX)?;
+        index.definition().write_info(
+            &summary,
+            is_building.then_some(ALMOST_DONE.min(progress)),
+            reply,
+        );
+        Ok(())
+    }
+}

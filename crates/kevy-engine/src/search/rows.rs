@@ -1,0 +1,240 @@
+//! The rows of the search commands. Except for `FT.DEL`, they name no keys, and need all shards.
+
+use super::{MODULE, define, read};
+use crate::CommandSpec;
+use crate::commands::columns::{KEY_OF_SUBCOMMAND, in_group};
+use kevy_proto::command::{Flags, Join, Keys, Kind, Placement};
+
+const READS: CommandSpec = CommandSpec {
+    flags: Flags::READONLY,
+    keys: Keys::None,
+    placement: Placement::EveryShard(Join::Same),
+    since: "1.0.0",
+    complexity: "O(1)",
+    run: read::read_unsharded,
+    ..in_group(MODULE.group)
+};
+const QUERIES: CommandSpec = CommandSpec {
+    complexity: "O(N) for N matches",
+    ..READS
+}
+.of(Kind::Query);
+const DEFINES: CommandSpec = CommandSpec {
+    flags: Flags::WRITE,
+    ..READS
+}
+.of(Kind::DefineIndex);
+
+pub(crate) const COMMANDS: &[CommandSpec] = &[
+    CommandSpec {
+        name: "ft.create",
+        arity: -5,
+        complexity: "O(N) in the background, for N keys",
+        summary: "Creates an index over hashes or JSON documents.",
+        syntax: "index [option]+ SCHEMA (field type [attribute]+)+",
+        run: define::create,
+        ..DEFINES
+    }
+    .with(Flags::DENYOOM),
+    CommandSpec {
+        name: "ft.alter",
+        arity: -6,
+        complexity: "O(N) in the background, for N keys",
+        summary: "Adds fields to an index.",
+        syntax: "index SCHEMA ADD (field type [attribute]+)+",
+        run: define::alter,
+        ..DEFINES
+    }
+    .with(Flags::DENYOOM),
+    CommandSpec {
+        name: "ft.dropindex",
+        arity: -2,
+        since: "2.0.0",
+        complexity: "O(1), or O(N) to delete N documents",
+        summary: "Removes an index, and with DD its documents.",
+        syntax: "index [DD]",
+        run: define::drop_index,
+        ..DEFINES
+    },
+    CommandSpec {
+        name: "ft.drop",
+        arity: -2,
+        complexity: "O(1), or O(N) to delete N documents",
+        summary: "Removes an index, and without KEEPDOCS its documents.",
+        syntax: "index [KEEPDOCS]",
+        run: define::drop_index,
+        ..DEFINES
+    },
+    CommandSpec {
+        name: "ft.aliasadd",
+        arity: 3,
+        summary: "Gives an index another name.",
+        syntax: "alias index",
+        run: define::add_alias,
+        ..DEFINES
+    }
+    .with(Flags::DENYOOM),
+    CommandSpec {
+        name: "ft.aliasupdate",
+        arity: 3,
+        summary: "Points a new or existing alias at an index.",
+        syntax: "alias index",
+        run: define::update_alias,
+        ..DEFINES
+    }
+    .with(Flags::DENYOOM),
+    CommandSpec {
+        name: "ft.aliasdel",
+        arity: 2,
+        summary: "Removes an alias.",
+        syntax: "alias",
+        run: define::delete_alias,
+        ..DEFINES
+    },
+    CommandSpec {
+        name: "ft.synupdate",
+        arity: -4,
+        since: "1.2.0",
+        complexity: "O(N) for N synonyms",
+        summary: "Adds words to a group of synonyms.",
+        syntax: "index group [SKIPINITIALSCAN] word+",
+        run: define::update_synonyms,
+        ..DEFINES
+    }
+    .with(Flags::DENYOOM),
+    CommandSpec {
+        name: "ft.syndump",
+        arity: 2,
+        since: "1.2.0",
+        complexity: "O(N) for N synonyms",
+        summary: "Lists the synonyms of an index.",
+        syntax: "index",
+        ..READS
+    },
+    CommandSpec {
+        name: "ft._list",
+        arity: 1,
+        since: "2.0.0",
+        complexity: "O(N) for N indexes",
+        summary: "Lists the indexes.",
+        syntax: "",
+        ..READS
+    },
+    CommandSpec {
+        name: "ft.info",
+        arity: 2,
+        complexity: "O(N) for N fields",
+        summary: "Describes an index, and the progress of its build.",
+        syntax: "index",
+        ..READS
+    },
+    CommandSpec {
+        name: "ft.search",
+        arity: -3,
+        summary: "Finds the documents that match a query.",
+        syntax: "index query [option]+",
+        ..QUERIES
+    },
+    CommandSpec {
+        name: "ft.aggregate",
+        arity: -3,
+        since: "1.1.0",
+        summary: "Filters, groups and sorts the matches of a query.",
+        syntax: "index query [step]+",
+        ..QUERIES
+    },
+    CommandSpec {
+        name: "ft.cursor",
+        arity: -4,
+        since: "1.1.0",
+        complexity: "O(N) for N rows",
+        summary: "Reads or closes a cursor of FT.AGGREGATE.",
+        syntax: "(READ | DEL) index #cursor [COUNT=#count]",
+        ..READS
+    }
+    .of(Kind::QueryCursor),
+    CommandSpec {
+        name: "ft.explain",
+        arity: -3,
+        complexity: "O(N) for a query of N bytes",
+        summary: "Shows how a query is parsed.",
+        syntax: "index query [option]+",
+        ..QUERIES
+    },
+    CommandSpec {
+        name: "ft.tagvals",
+        arity: 3,
+        complexity: "O(N) for N tags",
+        summary: "Lists the distinct tags of a field.",
+        syntax: "index field",
+        ..QUERIES
+    },
+    CommandSpec {
+        name: "ft.spellcheck",
+        arity: -3,
+        since: "1.4.0",
+        complexity: "O(N) for N indexed words",
+        summary: "Suggests indexed words for the unknown words of a query.",
+        syntax: "index query [option]+",
+        ..QUERIES
+    },
+    CommandSpec {
+        name: "ft.dictadd",
+        arity: -3,
+        since: "1.4.0",
+        complexity: "O(N) for N words",
+        summary: "Adds words to a dictionary of FT.SPELLCHECK.",
+        syntax: "dictionary word+",
+        run: define::add_words,
+        ..DEFINES
+    }
+    .with(Flags::DENYOOM),
+    CommandSpec {
+        name: "ft.dictdel",
+        arity: -3,
+        since: "1.4.0",
+        complexity: "O(N) for N words",
+        summary: "Removes words from a dictionary.",
+        syntax: "dictionary word+",
+        run: define::delete_words,
+        ..DEFINES
+    },
+    CommandSpec {
+        name: "ft.dictdump",
+        arity: 2,
+        since: "1.4.0",
+        complexity: "O(N) for N words",
+        summary: "Lists the words of a dictionary.",
+        syntax: "dictionary",
+        ..READS
+    },
+    CommandSpec {
+        name: "ft.get",
+        arity: 3,
+        complexity: "O(N) for N fields",
+        summary: "Reads an indexed document.",
+        syntax: "index document",
+        ..QUERIES
+    },
+    CommandSpec {
+        name: "ft.mget",
+        arity: -3,
+        complexity: "O(N) for N fields",
+        summary: "Reads indexed documents.",
+        syntax: "index document+",
+        ..QUERIES
+    },
+    CommandSpec {
+        name: "ft.del",
+        arity: -3,
+        flags: Flags::WRITE,
+        keys: KEY_OF_SUBCOMMAND,
+        since: "1.0.0",
+        complexity: "O(N) for N fields",
+        summary: "Deletes a key, as DEL does, if the index exists.",
+        syntax: "index @key [DD]",
+        run: define::delete_document,
+        ..in_group(MODULE.group)
+    }
+    .of(Kind::Delete),
+];

@@ -1,0 +1,102 @@
+//! Definitions outside of the log: in RDB files, between members with scopes, and in the stream of a Redis.
+//!
+//! A definition is the `FT.CREATE` of an index, the `FT.ALIASUPDATE` of an alias or the `FT.DICTADD` of a dictionary,
+//! as [`Keyspace::index_definitions`](crate::Keyspace::index_definitions) gives it.
+
+use crate::rdb::file::ModuleId;
+use alloc::vec::Vec;
+use bytes::{Bytes, BytesMut};
+use kevy_proto::resp::{Args, Decoded, Decoder, RequestBuffer, encode_request};
+
+/// The auxiliary field of an RDB file that holds one [encoded](encode) definition. Redis ignores it.
+pub const RDB_FIELD: &[u8] = b"kevy-index";
+
+/// The commands in Redis's stream and append-only files, after `FT.`, each with the command that has its effect.
+const PROPAGATED: [(&str, &str); 10] = [
+    ("_CREATEIFNX", "FT.CREATE"),
+    ("_ALTERIFNX", "FT.ALTER"),
+    ("_DROPINDEXIFX", "FT.DROPINDEX"),
+    ("_DROPIFX", "FT.DROPINDEX"),
+    ("_ALIASADDIFNX", "FT.ALIASUPDATE"),
+    ("_ALIASDELIFX", "FT.ALIASDEL"),
+    ("ALIASUPDATE", "FT.ALIASUPDATE"),
+    ("SYNUPDATE", "FT.SYNUPDATE"),
+    ("DICTADD", "FT.DICTADD"),
+    ("DICTDEL", "FT.DICTDEL"),
+];
+
+/// Encodes a definition as a RESP request.
+pub fn encode(definition: &RequestBuffer) -> Bytes {
+    let mut bytes = BytesMut::new();
+    encode_request(definition.args().iter(), &mut bytes);
+    bytes.freeze()
+}
+
+/// Reverses [`encode`]. Returns `None` for any request that is no definition.
+pub fn decode(bytes: &[u8]) -> Option<RequestBuffer> {
+    let mut decoder = Decoder::new();
+    let is_whole = matches!(decoder.decode(bytes), Ok(Decoded::Request { consumed }) if consumed == bytes.len());
+    let args = is_whole.then(|| decoder.args(bytes))?;
+    matches!(args.at(0), b"FT.CREATE" | b"FT.ALIASUPDATE" | b"FT.DICTADD")
+        .then(|| RequestBuffer::from_args(args))
+}
+
+/// The request that removes what `definition` has created.
+pub fn removal_of(definition: Args<'_>) -> RequestBuffer {
+    let (name, count) = match definition.at(0) {
+        b"FT.CREATE" => ("FT.DROPINDEX", 1),
+        b"FT.DICTADD" => ("FT.DICTDEL", definition.len()),
+        _ => ("FT.ALIASDEL", 1),
+    };
+    renamed(definition, name, count)
+}
+
+/// The command `name` with the first `count` arguments of `request`.
+fn renamed(request: Args<'_>, name: &str, count: usize) -> RequestBuffer {
+    RequestBuffer::from_slices(
+        [name.as_bytes()]
+            .into_iter()
+            .chain(request.skip(1).iter().take(count)),
+    )
+}
+
+/// Whether the first definition is that of an alias for the index that the second creates.
+pub fn is_alias_of(alias: Args<'_>, index: Args<'_>) -> bool {
+    alias.at(0) == b"FT.ALIASUPDATE" && index.at(0) == b"FT.CREATE" && alias.at(2) == index.at(1)
+}
+
+/// Appends the definitions of `more` whose names `all` lacks.
+pub fn merge(all: &mut Vec<RequestBuffer>, more: impl IntoIterator<Item = RequestBuffer>) {
+    for definition in more {
+        if !all.iter().any(|known| {
+            known
+                .args()
+                .first(2)
+                .iter()
+                .eq(definition.args().first(2).iter())
+        }) {
+            all.push(definition);
+        }
+    }
+}
+
+/// Translates a command that Redis has propagated, if it changes the state of its search module and no key.
+pub fn from_redis(args: Args<'_>) -> Option<RequestBuffer> {
+    let (family, given) = args.at(0).split_at_checked(3)?;
+    let mut known = PROPAGATED
+        .into_iter()
+        .take_while(|_| family.eq_ignore_ascii_case(b"FT."));
+    let (_, name) = known.find(|(sent, _)| given.eq_ignore_ascii_case(sent.as_bytes()))?;
+    // Redis sends a `DEL` for each document of a dropped index, so the options of the drop do not matter.
+    let count = if name == "FT.DROPINDEX" {
+        1
+    } else {
+        args.len()
+    };
+    Some(renamed(args, name, count))
+}
+
+/// Whether the auxiliary RDB records with this id hold Redis's definitions.
+pub fn is_redis_module(id: ModuleId) -> bool {
+    id == ModuleId::new("ft_index0", id.version())
+}

@@ -1,0 +1,214 @@
+//! Runs search queries on all cores (decision 0032).
+//!
+//! A batch of queries has a part for every store, so they see one point in the order of all writes. Each store finds its hits,
+//! and the sending shard merges them. A query that cannot run this way runs under all latches instead.
+
+use super::collect::Kind;
+use super::part::{InternalWork, Part, Share};
+use super::{Batch, FULL_COST, Reply, Request};
+use crate::clients::{Session, State};
+use crate::exec::parse::lookahead::Window;
+use crate::shard::Shard;
+use kevy_engine::search::Query;
+use kevy_proto::command;
+use kevy_proto::ids::ShardId;
+use kevy_proto::resp::Encoder;
+use std::mem::take;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The store whose reply buffer takes the merged replies.
+const MERGED: ShardId = ShardId(0);
+/// A batch takes no further connection once it has this many queries, since all of them are answered together.
+const QUERIES_PER_BATCH: usize = 8;
+/// A part that is expected to take this long is worth waking an inactive shard for.
+const SLOW: Duration = Duration::from_micros(40);
+/// A part that is expected to take this long must not hold up the log.
+const LONG: Duration = Duration::from_millis(2);
+/// The time of one key lookup, which is the unit of a part's cost.
+const LOOKUP: Duration = Duration::from_nanos(125);
+
+impl Shard {
+    /// Batches the leading queries among the decoded requests. Returns the offset in `input` where they end, if there are any.
+    pub(super) fn collect_queries(
+        &mut self,
+        session: &mut Session,
+        window: &mut Window,
+        input: &[u8],
+    ) -> Option<usize> {
+        self.metrics.settle_stopwatch(&self.env);
+        let queries = self.parse_queries(window, input);
+        self.stores.release();
+        let (start, end) = (
+            window.get(0).start,
+            window.get(queries.len().checked_sub(1)?).end,
+        );
+        let mut collector = self.begin_pipeline(session, input, start, Kind::Queries);
+        for (request, _) in window.iter().take(queries.len()) {
+            for store in self.env.all_shards() {
+                let share = if store == MERGED {
+                    Share::First
+                } else {
+                    Share::Further
+                };
+                collector.add_step(store, request, 0, (share, true));
+            }
+            collector.batch.requests.push(Request {
+                start: collector.start_of(request),
+                index: request.found.index as u16,
+                reply: Reply::Whole(MERGED),
+            });
+            collector.batch.extra_cost +=
+                FULL_COST * usize::from(self.shards()) / QUERIES_PER_BATCH;
+        }
+        window.clear();
+        collector
+            .batch
+            .queries
+            .extend(queries.into_iter().map(Arc::new));
+        collector.tie_parts(false);
+        self.exec.batches.open = Some(collector.finish(&input[start..end]));
+        session.state = State::Blocked;
+        Some(end)
+    }
+
+    /// Parses requests with the definitions of this shard's store, up to the first that is no query for a batch.
+    fn parse_queries(&mut self, window: &Window, input: &[u8]) -> Vec<Query> {
+        self.stores.release();
+        if !self.allowed().includes(false) || self.wait_for_store(self.env.id()).is_err() {
+            return Vec::new();
+        }
+        let (keyspace, options) = (
+            &self.stores.latched(self.env.id()).keyspace,
+            self.query_options(),
+        );
+        let parse = |at| {
+            let args = (window.get(at).found.handler.kind() == command::Kind::Query)
+                .then(|| window.args(at, input))?;
+            self.admit_query(args).ok()?;
+            Query::parse(keyspace, args, options)
+                .ok()
+                .filter(|query| query.suits(keyspace) && !query.wants_cursor())
+        };
+        // With scopes, a later query may have to be forwarded, which is decided for one request at a time.
+        let most = if self.env.has_scopes() {
+            1
+        } else {
+            QUERIES_PER_BATCH
+        };
+        (0..window.len().min(most)).map_while(parse).collect()
+    }
+
+    /// Takes the global lock for a batch of queries, and gives them to its parts. Returns false if the batch cannot be queued.
+    #[inline(never)]
+    pub(super) fn prepare_queries(&mut self, batch: &mut Batch) -> bool {
+        let is_ready = if batch.queries.iter().any(|query| query.needs_statistics()) {
+            self.count_words(batch)
+        } else {
+            self.share_permit().is_ok()
+        };
+        let expected = self.exec.batches.query_time * batch.queries.len() as u32;
+        for part in batch.parts.iter_mut().flatten() {
+            part.internal_work = Some(InternalWork::Search(batch.queries.clone()));
+            part.extra_cost = expected.div_duration_f32(LOOKUP) as usize;
+            (part.is_slow, part.may_take_long) = (expected >= SLOW, expected >= LONG);
+        }
+        is_ready
+    }
+
+    /// Gathers the statistics for scores. All stores stay latched until the batch is queued, so no write comes in between.
+    fn count_words(&mut self, batch: &mut Batch) -> bool {
+        self.exec.unit.wanted.clear();
+        if self.acquire_all().is_err() || !self.begin_unit() {
+            return false;
+        }
+        let mut scored = batch
+            .queries
+            .iter_mut()
+            .filter(|query| query.needs_statistics());
+        scored.all(|query| {
+            let query = Arc::get_mut(query).expect("no part has the query yet");
+            self.env.all_shards().all(|id| {
+                let keyspace = &mut self.stores.get(id).keyspace;
+                query.suits(keyspace) && query.add_statistics(keyspace, self.env.now().unix).is_ok()
+            })
+        })
+    }
+
+    /// Finds the hits of a latched store. It stops at a query whose index has changed, or is not built here.
+    pub(super) fn run_queries(&mut self, part: &mut Part, queries: &[Arc<Query>]) {
+        let (id, replies) = (part.store, &mut part.replies);
+        (self.exec.unit.is_admitted, self.exec.unit.admitted_view) = (true, part.stamp.view);
+        if self.durability.has_log() {
+            self.depend_on(id);
+        }
+        self.metrics.start_stopwatch(&self.env);
+        let began = self.metrics.last_reading();
+        for (step, query) in part.steps.iter().zip(queries) {
+            let store = self.stores.get(id);
+            if store.is_abandoned || !query.suits(&store.keyspace) {
+                break;
+            }
+            self.metrics.measure(&self.env, step.index.into(), 0);
+            replies
+                .hits
+                .push(query.search(&mut store.keyspace, part.stamp.unix));
+            replies.end();
+            self.end_step(*step, replies);
+        }
+        replies.search_time = self.metrics.last_reading().saturating_since(began);
+        replies.dependencies = self.end_part(id, None);
+    }
+
+    /// Turns the hits of all stores into replies. If a store has not run every query, the requests go back to their sessions.
+    #[inline(never)]
+    pub(super) fn merge_hits(&mut self, mut batch: Batch) -> Option<Batch> {
+        if batch
+            .parts()
+            .any(|part| part.replies.hits.len() < batch.queries.len())
+        {
+            self.hand_back(batch);
+            return None;
+        }
+        let mut by_store: Vec<_> = batch
+            .parts
+            .iter_mut()
+            .flatten()
+            .map(|part| take(&mut part.replies.hits).into_iter())
+            .collect();
+        let Part {
+            callers, replies, ..
+        } = &mut **batch.parts[MERGED.index()]
+            .as_mut()
+            .expect("all parts are back");
+        let average = &mut self.exec.batches.query_time;
+        *average = (*average * 3 + replies.search_time / batch.queries.len() as u32) / 4;
+        replies.ends.clear();
+        self.metrics.start_stopwatch(&self.env);
+        for caller in callers {
+            let limit = caller
+                .longest_reply_bytes
+                .saturating_add(replies.bytes.len());
+            for at in batch.pipelines[caller.pipeline].requests.clone() {
+                // Every store's result is taken before any error is looked at, so that the next query gets its own.
+                let hits: Vec<_> = by_store.iter_mut().filter_map(Iterator::next).collect();
+                let hits: Result<_, _> = hits.into_iter().collect();
+                let mut reply = Encoder::new(&mut replies.bytes, caller.version).with_limit(limit);
+                self.metrics
+                    .measure(&self.env, batch.requests[at].index.into(), 0);
+                if let Err(error) = hits.and_then(|hits| batch.queries[at].reply(hits, &mut reply))
+                {
+                    self.metrics.count_failed(&error);
+                    reply.error(&error);
+                }
+                replies
+                    .overflowed
+                    .extend(reply.is_over_limit().then_some(caller.pipeline));
+                replies.end();
+                self.metrics.note_further_share();
+            }
+        }
+        self.metrics.settle_stopwatch(&self.env);
+        Some(batch)
+    }
+}

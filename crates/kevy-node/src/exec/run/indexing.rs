@@ -1,0 +1,123 @@
+//! Builds search indexes between other work, and lets queries wait for them.
+
+use crate::clients::Session;
+use crate::exec::parse::command_table::{Found, Handler};
+use crate::shard::Shard;
+use kevy_engine::executor::QueryOptions;
+use kevy_proto::command::Kind;
+use kevy_proto::ids::{ConnectionId, ShardId};
+use kevy_proto::resp::Args;
+use kevy_proto::time::Instant;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// How long a request waits for an index before it is refused. Common clients give up after five seconds.
+const LONGEST_WAIT: Duration = Duration::from_secs(3);
+const RETRY_INTERVAL: Duration = Duration::from_millis(20);
+/// With this many microseconds of work on vector graphs between two crons, writes are worth spreading over all cores.
+const SLOW_WRITES_WORK: usize = 10_000;
+
+/// One shard's state for search indexes.
+#[derive(Debug, Default)]
+pub(in crate::exec) struct Indexing {
+    is_building: bool,
+    are_writes_slow: bool,
+    /// The sessions that wait for an index, and until when.
+    waiting: BTreeMap<ConnectionId, Instant>,
+}
+
+impl Indexing {
+    pub(in crate::exec) fn are_writes_slow(&self) -> bool {
+        self.are_writes_slow
+    }
+}
+
+impl Shard {
+    pub(in crate::exec) fn query_options(&self) -> QueryOptions {
+        let defaults = &self.env.settings().search;
+        QueryOptions {
+            clock: self.env.config().process.fine_clock,
+            timeout_ms: defaults.timeout_ms,
+            dialect: defaults.dialect,
+            scorer: defaults.scorer,
+        }
+    }
+
+    /// Starts the builds that this shard's store needs. The cron calls this.
+    pub(crate) fn look_after_indexes(&mut self) {
+        let (is_loaded, now) = (!self.durability.is_starting(), self.env.now().monotonic);
+        let (keyspace, indexing) = (&mut self.stores.own().keyspace, &mut self.exec.indexing);
+        indexing.is_building = is_loaded && keyspace.continue_indexing();
+        keyspace.expire_cursors(self.env.now().unix);
+        indexing.are_writes_slow = keyspace.take_graph_work() >= SLOW_WRITES_WORK;
+        // A session that is still there has been refused by now.
+        indexing
+            .waiting
+            .retain(|_, until| now < *until + LONGEST_WAIT);
+    }
+
+    pub(crate) fn is_indexing(&self) -> bool {
+        self.exec.indexing.is_building
+    }
+
+    /// Takes one step of a build. Called once per turn.
+    #[inline]
+    pub(crate) fn continue_indexing(&mut self) {
+        if self.is_indexing() {
+            self.exec.indexing.is_building = self.own_store().keyspace.continue_indexing();
+            self.stores.release();
+        }
+    }
+
+    /// Parks the session if its request, whose stores are latched, needs an index that is being built. Returns whether it did.
+    #[inline]
+    pub(in crate::exec) fn wait_for_index(
+        &mut self,
+        session: &mut Session,
+        found: Found,
+        args: Args<'_>,
+    ) -> bool {
+        matches!(
+            found.handler.kind(),
+            Kind::Query | Kind::DefineIndex | Kind::Exec
+        ) && self.stores.reaches(ShardId(0))
+            && self.stores.latched(ShardId(0)).keyspace.has_indexes()
+            && self.park_until_built(session, found, args)
+    }
+
+    #[inline(never)]
+    fn park_until_built(&mut self, session: &mut Session, found: Found, args: Args<'_>) -> bool {
+        let (now, known) = (
+            self.env.now().monotonic,
+            self.exec.indexing.waiting.remove(&session.id),
+        );
+        let queued = session.queue.iter().flat_map(|queue| queue.iter());
+        let requests =
+            queued.map(|queued| (self.commands.found(queued.index), queued.request.args()));
+        let mut must_wait = false;
+        for (found, args) in requests.chain([(found, args)]) {
+            let (Handler::Engine(command), Kind::Query | Kind::DefineIndex) =
+                (found.handler, found.handler.kind())
+            else {
+                continue;
+            };
+            for id in self.env.all_shards() {
+                let keyspace = &mut self.stores.get(id).keyspace;
+                // The first attempt takes a step, which completes a small index. The rest is left to the stores' own shards.
+                must_wait |= if known.is_none() {
+                    keyspace.build_index_for(command, args)
+                } else {
+                    keyspace.awaits_index(command, args)
+                };
+            }
+        }
+        let until = known.unwrap_or(now + LONGEST_WAIT);
+        if !must_wait || now >= until {
+            return false;
+        }
+        self.stores.release();
+        self.exec.indexing.waiting.insert(session.id, until);
+        self.park_for(session, RETRY_INTERVAL);
+        true
+    }
+}
