@@ -19,6 +19,7 @@ mod rdb_files;
 mod replication;
 mod rust_client;
 mod scopes;
+mod search;
 mod server;
 mod tidy;
 mod upgrade;

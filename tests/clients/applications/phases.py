@@ -15,6 +15,11 @@ def expect(actual, expected):
         raise AssertionError(f"expected {expected!r}, got {actual!r}")
 
 
+def embed(text):
+    """Stands in for a language model."""
+    return [text.count(word) + 0.01 for word in ("pizza", "rust", "paris")]
+
+
 def run(produce, consume):
     """Runs the steps of this phase. They share no memory, so a restart fits between them."""
     steps = {"fresh": [produce, consume], "before-restart": [produce], "after-restart": [consume]}

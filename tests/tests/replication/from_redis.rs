@@ -346,6 +346,38 @@ fn documents_and_filters_of_a_recorded_redis_are_applied_and_logged() {
     assert_eq!(digests[0], digests[1]);
 }
 
+#[test]
+fn search_indexes_of_a_recorded_redis_are_applied_and_logged() {
+    let samples = kevy_tests::binary::repository().join("tests/data/rdb");
+    let read = |name| std::fs::read(samples.join(name)).unwrap();
+    for (snapshot, stream) in [
+        (read("search.rdb"), Vec::new()),
+        (SNAPSHOT.to_vec(), read("search.aof")),
+    ] {
+        let (mut kevy, mut primary) = (Node::primary(2, ""), Scripted::listen());
+        primary.attach(&kevy);
+        let header = format!("${}\r\n", snapshot.len()).into_bytes();
+        primary.write(&[header, snapshot, stream].concat());
+        primary.send("SET done 1");
+        let mut client = kevy.connect();
+        process::poll(|| (client.run("GET done") == Reply::bulk("1")).then_some(())).unwrap();
+        kevy.await_log("Skipping the primary's FT.CREATE \"unsupported\"", 1);
+        let (query, found) = (
+            "FT.SEARCH library @genre:{Sea} NOCONTENT",
+            [Reply::Integer(1), Reply::bulk("book:1")],
+        );
+        assert_eq!(client.run(query).items(), found);
+        run(&mut client, "REPLICAOF NO ONE");
+        kevy.stop();
+        kevy.start_again();
+        assert_eq!(kevy.connect().run(query).items(), found);
+        assert_eq!(
+            kevy.connect().run("FT._LIST").items(),
+            ["books", "shops"].map(Reply::bulk)
+        );
+    }
+}
+
 /// An RDB file with the keys `x` and `y`.
 const SNAPSHOT: &[u8] = b"REDIS0009\xfe\x00\x00\x01x\x011\x00\x01y\x012\xff\0\0\0\0\0\0\0\0";
 

@@ -1,0 +1,211 @@
+//! Queries among transactions, scripts and other clients.
+
+use super::{found, info_number, keys_in, pipeline, run_all};
+use kevy_tests::reply::Reply;
+use kevy_tests::server::Spec;
+
+#[test]
+fn a_query_sees_all_of_a_transaction_or_none_and_scores_that_state() {
+    let server = Spec::spread(4).durable().start();
+    // A transaction makes all documents short or all long, which changes the mean length that their scores depend on.
+    let transaction = |round: usize| {
+        let text = ["tea", "tea~tea~pot~cup~lid"][round % 2];
+        let writes = (0..8).map(|key| format!("HSET d:{key} parity {} text {text}", round % 2));
+        [vec!["MULTI".into()], writes.collect(), vec!["EXEC".into()]].concat()
+    };
+    let queries = [
+        "FT.SEARCH i @parity:[1~1] SORTBY parity",
+        "FT.SEARCH i tea WITHSCORES",
+    ];
+    let mut writer = server.connect();
+    run_all(
+        &mut writer,
+        &["FT.CREATE i SCHEMA parity NUMERIC text TEXT"],
+    );
+    let states = [0, 1].map(|round| {
+        run_all(&mut writer, &transaction(round));
+        queries.map(|query| run_all(&mut writer, &[query]))
+    });
+    assert_eq!(states[1][0].items()[0], Reply::Integer(8));
+    std::thread::scope(|scope| {
+        let readers = [0, 0, 1, 1].map(|at| {
+            let (mut reader, states) = (server.connect(), &states);
+            scope.spawn(move || {
+                for _ in 0..200 {
+                    let reply = run_all(&mut reader, &[queries[at]]);
+                    assert!(states.iter().any(|state| state[at] == reply), "{reply:?}");
+                }
+            })
+        });
+        for round in
+            (0..usize::MAX).take_while(|_| readers.iter().any(|reader| !reader.is_finished()))
+        {
+            run_all(&mut writer, &transaction(round));
+            if round % 16 == 0 {
+                // The index is replaced under the queries that are already parsed.
+                let create =
+                    format!("FT.CREATE i SCHEMA unused{round} TAG parity NUMERIC text TEXT");
+                run_all(&mut writer, &["MULTI", "FT.DROPINDEX i", &create, "EXEC"]);
+            }
+        }
+    });
+}
+
+#[test]
+fn replies_do_not_depend_on_the_shard_count() {
+    let replies = [1, 4].map(|shards| {
+        let server = Spec::threads(shards).start();
+        let mut client = server.connect();
+        let write = |key: usize| {
+            format!(
+                "HSET d:{key} kind k{} text {}{}",
+                key % 3,
+                "tea~".repeat(key % 4),
+                "pot~".repeat(key % 7)
+            )
+        };
+        run_all(&mut client, &(0..100).map(write).collect::<Vec<_>>());
+        let lines = [
+            "FT.CREATE i SCHEMA kind TAG text TEXT",
+            "FT.SEARCH i tea|pot WITHSCORES LIMIT 5 20",
+            "FT.SEARCH i ((",
+            "FT.AGGREGATE i tea GROUPBY 1 @kind REDUCE COUNT 0 SORTBY 1 @kind",
+            "FT.AGGREGATE i * LOAD 1 @kind APPLY @kind+1 AS failure",
+            "FT.TAGVALS i kind",
+        ];
+        pipeline(&mut client, &lines)
+    });
+    assert_eq!(replies[0][1].items()[0], Reply::Integer(96));
+    assert_eq!(replies[0], replies[1]);
+}
+
+#[test]
+fn transactions_and_scripts_find_their_own_writes() {
+    let server = Spec::threads(4).start();
+    let client = &mut server.connect();
+    let search = "FT.SEARCH i @t:{x} NOCONTENT";
+    let replies = run_all(
+        client,
+        &[
+            "MULTI",
+            "HSET a t x",
+            "FT.CREATE i SCHEMA t TAG",
+            "HSET b t x",
+            search,
+            "DEL a",
+            search,
+            "EXEC",
+        ],
+    );
+    assert_eq!(keys_in(&replies.items()[3]), ["a", "b"]);
+    assert_eq!(keys_in(&replies.items()[5]), ["b"]);
+    let script = "EVAL redis.call('HSET',KEYS[1],'t','x');return~redis.call('FT.SEARCH','i','@t:{x}','NOCONTENT') 1 c";
+    for reply in pipeline(client, &[script; 20]) {
+        assert_eq!(keys_in(&reply), ["b", "c"]);
+    }
+}
+
+#[test]
+fn a_definition_fails_no_watch_unless_it_deletes_the_key() {
+    let server = Spec::threads(4).start();
+    let client = &mut server.connect();
+    let reply = run_all(
+        client,
+        &[
+            "HSET a t x",
+            "WATCH a",
+            "FT.CREATE i SCHEMA t TAG",
+            "MULTI",
+            "EXEC",
+        ],
+    );
+    assert_eq!(reply, Reply::Array(Vec::new()));
+    assert_eq!(
+        run_all(client, &["WATCH a", "FT.DROPINDEX i DD", "MULTI", "EXEC"]),
+        Reply::Null
+    );
+}
+
+#[test]
+fn an_index_counts_towards_maxmemory_and_eviction_frees_its_share() {
+    let server = Spec::threads(2).start();
+    let client = &mut server.connect();
+    let writes: Vec<_> = (0..3000)
+        .map(|key| format!("HSET d:{key} t a{key},b{key},c{key}"))
+        .collect();
+    run_all(client, &writes);
+    let without = info_number(client, "used_memory_dataset");
+    run_all(client, &["FT.CREATE i SCHEMA t TAG"]);
+    assert_eq!(found(client, "i *").len(), 3000);
+    let limit = info_number(client, "used_memory_dataset") * 3 / 4;
+    assert!(limit > without * 3 / 2, "{limit} {without}");
+
+    run_all(client, &[format!("CONFIG SET maxmemory {limit}")]);
+    assert!(client.run("HSET new t x").error().starts_with("OOM"));
+    run_all(
+        client,
+        &[
+            "CONFIG SET maxmemory-policy allkeys-lru maxmemory-eviction-tenacity 100",
+            "HSET new t x",
+            "CONFIG SET maxmemory 0",
+        ],
+    );
+    let left = found(client, "i *").len();
+    assert_eq!(client.run("DBSIZE").integer(), left as i64);
+    assert!((1000..2500).contains(&left), "{left}");
+    run_all(client, &["FT.DROPINDEX i"]);
+    assert!(info_number(client, "used_memory_dataset") < without);
+}
+
+#[test]
+fn settings_give_queries_their_defaults() {
+    let server = Spec::threads(2).start();
+    let client = &mut server.connect();
+    run_all(
+        client,
+        &[
+            "FT.CREATE i SCHEMA text TEXT",
+            "HSET a text tea",
+            "HSET b text pot",
+        ],
+    );
+    // In dialect 1 a negation covers all the words after it.
+    assert_eq!(found(client, "i -tea~pot"), ["a", "b"]);
+    let reply = run_all(
+        client,
+        &[
+            "FT.CONFIG SET DEFAULT_DIALECT 2",
+            "CONFIG GET search-default-dialect",
+        ],
+    );
+    assert_eq!(reply.at("search-default-dialect").text(), "2");
+    assert_eq!(found(client, "i -tea~pot"), ["b"]);
+    for scorer in [
+        "BM25STD",
+        "BM25",
+        "TFIDF",
+        "TFIDF.DOCNORM",
+        "DISMAX",
+        "DOCSCORE",
+    ] {
+        let expected = run_all(
+            client,
+            &[format!("FT.SEARCH i tea WITHSCORES SCORER {scorer}")],
+        );
+        run_all(
+            client,
+            &[format!("CONFIG SET search-default-scorer {scorer}")],
+        );
+        assert_eq!(client.run("FT.SEARCH i tea WITHSCORES"), expected);
+    }
+    assert_eq!(
+        client.run("FT.CONFIG GET timeout").items()[0]
+            .at("TIMEOUT")
+            .text(),
+        "10000"
+    );
+    assert_eq!(
+        client.run("FT.CONFIG SET NOGC 1").error(),
+        "Invalid option 'NOGC'"
+    );
+}

@@ -1,0 +1,257 @@
+//! Random queries give what a scan of the keys gives, amid random writes, expiry and eviction.
+//!
+//! `KEVY_SEARCH_SEED` chooses another seed.
+
+use super::{info_number, keys_in, pipeline, run_all};
+use fastrand::Rng;
+use kevy_tests::connection::Connection;
+use kevy_tests::replicas::{Node, await_same};
+use kevy_tests::reply::Reply;
+
+const ROUNDS: usize = 240;
+const KEYS: u32 = 60;
+const WORDS: [&str; 5] = ["red", "green", "blue", "black", "pink"];
+
+/// A vector has one element: a letter and three fixed bytes in a hash, or the same number in a JSON document.
+const DEFINITIONS: [&str; 2] = [
+    "FT.CREATE hash PREFIX 1 d: SCHEMA tag TAG number NUMERIC text TEXT vector VECTOR FLAT 6 TYPE FLOAT32 DIM 1 DISTANCE_METRIC L2",
+    "FT.CREATE ReJSON-RL ON JSON PREFIX 1 d: SCHEMA $.tag AS tag TAG $.number AS number NUMERIC $.text AS text TEXT \
+     $.vector AS vector VECTOR HNSW 8 TYPE FLOAT32 DIM 1 DISTANCE_METRIC L2 EF_RUNTIME 100",
+];
+
+/// Replies with the key, tag, number, text and vector of each document of a type. The indexes are named after the types.
+const SCAN: &str = "local rows = {}
+for _, key in ipairs(redis.call('KEYS', 'd:*')) do
+  if redis.call('TYPE', key).ok == ARGV[1] then
+    local d = {}
+    if ARGV[1] == 'hash' then
+      local all = redis.call('HGETALL', key)
+      for at = 1, #all, 2 do d[all[at]] = all[at + 1] end
+      d.vector = d.vector and {(struct.unpack('<f', d.vector))}
+    else d = cjson.decode(redis.call('JSON.GET', key)) end
+    if next(d) or ARGV[1] == 'ReJSON-RL' then
+      rows[#rows + 1] = {key, d.tag or '', tonumber(d.number) or false, d.text or '', d.vector and d.vector[1] or false}
+    end
+  end
+end
+table.sort(rows, function(a, b) return a[1] < b[1] end)
+return rows";
+
+/// A vector as bytes, and its element. Neighbouring letters give neighbouring integers.
+fn vector(rng: &mut Rng) -> (String, i64) {
+    let bytes = [rng.u8(b'a'..=b'z'), b'A', b'A', b'K'];
+    (
+        String::from_utf8_lossy(&bytes).into(),
+        f32::from_le_bytes(bytes) as i64,
+    )
+}
+
+fn word(rng: &mut Rng) -> &'static str {
+    WORDS[rng.usize(..WORDS.len())]
+}
+
+fn random_write(rng: &mut Rng) -> String {
+    let [key, other] = [(); 2].map(|()| {
+        format!(
+            "{}:{}",
+            if rng.u8(..8) == 0 { 'x' } else { 'd' },
+            rng.u32(..KEYS)
+        )
+    });
+    let (tag, number, text) = (
+        word(rng),
+        rng.i64(0..20),
+        format!("{}~{}", word(rng), word(rng)),
+    );
+    let ((bytes, element), ms) = (vector(rng), rng.u32(1..40));
+    let field = ["tag", "number", "text", "vector"][rng.usize(..4)];
+    match rng.u8(..32) {
+        0..=5 => format!("HSET {key} tag {tag} number {number} text {text} vector {bytes}"),
+        6..=11 => format!(
+            r#"JSON.SET {key} $ {{"tag":"{tag}","number":{number},"text":"{text}","vector":[{element}]}}"#
+        ),
+        12 => format!("HSET {key} tag {tag}"),
+        13 => format!("HINCRBY {key} number 1"),
+        14 => format!("HDEL {key} {field}"),
+        15 | 16 => format!("HPEXPIRE {key} {ms} FIELDS 1 {field}"),
+        17 => format!("HPEXPIRE {key} {ms} FIELDS 4 tag number text vector"),
+        18 => format!("JSON.NUMINCRBY {key} $.number 2"),
+        19 => format!("JSON.DEL {key} $.{field}"),
+        20 => format!(r#"JSON.MSET {key} $.tag "{tag}" {other} $.number {number}"#),
+        21 => format!("PEXPIRE {key} {ms}"),
+        22 => format!("PERSIST {key}"),
+        23 => format!("DEL {key} {other}"),
+        24 | 25 => format!("RENAME {key} {other}"),
+        26 => format!("COPY {key} {other} REPLACE"),
+        27 => format!("MOVE {key} 1"),
+        28 => format!("SET {key} text PX {ms}"),
+        29 => format!("SUNIONSTORE {key} nothing"),
+        30 => format!(
+            "EVAL redis.call('RESTORE',KEYS[2],0,redis.call('DUMP',KEYS[1]),'REPLACE') 2 {key} {other}"
+        ),
+        _ if rng.u8(..4) == 0 => "SWAPDB 0 1".into(),
+        _ => format!("DEBUG SET-ACTIVE-EXPIRE {}", rng.u8(..2)),
+    }
+}
+
+/// Tells whether a row of the scan matches.
+type Test = Box<dyn Fn(&[Reply]) -> bool>;
+
+fn random_filter(rng: &mut Rng, depth: u8) -> (String, Test) {
+    let (word, other, least) = (word(rng), word(rng), rng.i64(0..20));
+    match rng.u8(..if depth == 0 { 5 } else { 9 }) {
+        0 => (
+            format!("@tag:{{{word}|{other}}}"),
+            Box::new(move |row| [word, other].contains(&&*row[1].text())),
+        ),
+        1 => (
+            format!("@number:[{least}~({}]", least + 8),
+            Box::new(move |row| {
+                row[2]
+                    .as_integer()
+                    .is_some_and(|number| (least..least + 8).contains(&number))
+            }),
+        ),
+        2 => (
+            format!("@text:{word}"),
+            Box::new(move |row| row[3].text().contains(word)),
+        ),
+        3 => (
+            format!("@text:\"{word}~{other}\""),
+            Box::new(move |row| row[3].text() == format!("{word} {other}")),
+        ),
+        4 => (
+            "@text:bl*".into(),
+            Box::new(|row| row[3].text().contains("bl")),
+        ),
+        operator => {
+            let ((left, is_left), (right, is_right)) =
+                (random_filter(rng, depth - 1), random_filter(rng, depth - 1));
+            match operator {
+                5 => (format!("(-({left}))"), Box::new(move |row| !is_left(row))),
+                6 => (
+                    format!("(({left})~({right}))"),
+                    Box::new(move |row| is_left(row) && is_right(row)),
+                ),
+                _ => (
+                    format!("(({left})|({right}))"),
+                    Box::new(move |row| is_left(row) || is_right(row)),
+                ),
+            }
+        }
+    }
+}
+
+/// Compares four queries with a scan, and returns how many documents matched their filter.
+fn compare(client: &mut Connection, rng: &mut Rng) -> usize {
+    let index = if rng.bool() { "hash" } else { "ReJSON-RL" };
+    let ((filter, matches), (bytes, element)) = (random_filter(rng, 2), vector(rng));
+    let scan = format!("EVAL_RO {} 0 {index}", SCAN.replace(' ', "~"));
+    let lines = [
+        "MULTI".into(),
+        scan.clone(),
+        format!("FT.SEARCH {index} * NOCONTENT LIMIT 0 100"),
+        format!("FT.SEARCH {index} {filter} NOCONTENT LIMIT 0 100 DIALECT 2"),
+        format!(
+            "FT.SEARCH {index} ({filter})=>[KNN~3~@vector~$v] NOCONTENT PARAMS 2 v {bytes} DIALECT 2"
+        ),
+        format!("FT.AGGREGATE {index} {filter} GROUPBY 0 REDUCE SUM 1 @number AS sum DIALECT 2"),
+        scan,
+        "EXEC".into(),
+    ];
+    let is_atomic = rng.u8(..4) == 0;
+    // Outside of a transaction, the queries are repeated until no key has expired or been evicted between the two scans.
+    let replies = loop {
+        let replies = if is_atomic {
+            run_all(client, &lines).items().to_vec()
+        } else {
+            pipeline(client, &lines[1..7])
+        };
+        if is_atomic || replies[0] == replies[5] {
+            break replies;
+        }
+    };
+    let mut rows: Vec<_> = replies[0].items().iter().map(Reply::items).collect();
+    rows.sort_by_key(|row| row[0].text());
+    let keys = |rows: &[&[Reply]]| rows.iter().map(|row| row[0].text()).collect::<Vec<_>>();
+    assert_eq!(keys_in(&replies[1]), keys(&rows), "{}", lines[2]);
+    rows.retain(|row| matches(row));
+    assert_eq!(keys_in(&replies[2]), keys(&rows), "{}", lines[3]);
+
+    let distance = |row: &&[Reply]| Some((row[4].as_integer()? - element).abs());
+    let mut nearest: Vec<_> = rows.iter().map(distance).filter(Option::is_some).collect();
+    let distance_of = |key: &String| {
+        rows.iter()
+            .find(|row| row[0].text() == *key)
+            .and_then(distance)
+    };
+    let mut chosen: Vec<_> = keys_in(&replies[3]).iter().map(distance_of).collect();
+    nearest.sort_unstable();
+    chosen.sort_unstable();
+    assert_eq!(chosen, nearest[..nearest.len().min(3)], "{}", lines[4]);
+
+    if let Some(sum) = rows
+        .iter()
+        .filter_map(|row| row[2].as_integer())
+        .reduce(|sum, number| sum + number)
+    {
+        assert_eq!(
+            replies[4].items()[1].at("sum").text(),
+            sum.to_string(),
+            "{}",
+            lines[5]
+        );
+    }
+    rows.len()
+}
+
+fn agrees_with_a_scan(shards: u16) {
+    let seed = std::env::var("KEVY_SEARCH_SEED").map_or(1, |seed| seed.parse().unwrap());
+    let (rng, mut primary) = (&mut Rng::with_seed(seed), Node::primary(shards, ""));
+    let replica = Node::replica_of(&primary, "");
+    let (mut client, mut reader, mut matches) = (primary.connect(), replica.connect(), 0);
+    run_all(&mut client, &DEFINITIONS);
+    for round in 1..=ROUNDS {
+        let mut writes: Vec<_> = (0..rng.usize(1..30)).map(|_| random_write(rng)).collect();
+        if rng.u8(..4) == 0 {
+            writes = [vec!["MULTI".into()], writes, vec!["EXEC".into()]].concat();
+        }
+        // Writes to keys of the wrong type fail, and must then leave the indexes alone.
+        pipeline(&mut client, &writes);
+        matches += compare(&mut client, rng);
+        if round % 20 == 0 {
+            await_same(&primary, &replica);
+            compare(&mut reader, rng);
+        }
+        if round == ROUNDS / 2 {
+            let counted = info_number(&mut client, "used_memory")
+                - info_number(&mut client, "mem_not_counted_for_evict");
+            run_all(
+                &mut client,
+                &[format!(
+                    "CONFIG SET maxmemory-policy allkeys-random maxmemory {}",
+                    counted * 9 / 10
+                )],
+            );
+        }
+    }
+    assert!(matches > 2 * ROUNDS, "{matches}");
+    for field in ["expired_keys", "expired_subkeys", "evicted_keys"] {
+        assert!(info_number(&mut client, field) > 0, "{field}");
+    }
+    primary.kill();
+    primary.start_again();
+    for _ in 0..8 {
+        compare(&mut primary.connect(), rng);
+    }
+}
+
+#[test]
+fn queries_agree_with_a_scan_on_one_shard() {
+    agrees_with_a_scan(1);
+}
+
+#[test]
+fn queries_agree_with_a_scan_on_four_shards() {
+    agrees_with_a_scan(4);
+}
