@@ -65,7 +65,7 @@ class RedisPy(Suite):
     )
     # Of other modules, clusters, sentinels, TLS, several databases and of redis-py's own parts: no server takes part.
     left_out = (
-        "cluster", "credentials", "entraid", "maint_notifications", "multidb", "search", "sentinel",
+        "cluster", "credentials", "entraid", "maint_notifications", "multidb", "test_search_", "sentinel",
         "ssl", "timeseries", "vsets", "himport", "backoff", "retry", "event", "exceptions", "helpers", "crc",
         "data_structure", "background", "driver_info", "usage_counter", "opentelemetry", "observability", "auth",
         "scenario", "cwe", "test_http", "max_connections", "test_connection_pool", "legacy", "defaults", "policies", "parser", "multiprocessing", "utils", "otel", "metrics",
@@ -95,9 +95,26 @@ class FakeRedis(Suite):
         return [*self.UNITS, *filter(needs_module, stack)]
 
 
+class RedisVl(Suite):
+    folder = "redisvl"
+    # These test other services: model providers, rerankers, LangCache and MCP.
+    left_out = ("vectorizer", "reranker", "langcache", "test_mcp")
+    options = (
+        *(f"--ignore-glob=*{word}*" for word in left_out),
+        # These download models from Hugging Face, and run them with PyTorch.
+        "-m", "not requires_hf",
+        # These connect to addresses other than the server's.
+        "-k", "not bad_connection_info and not test_unknown_redis",
+        "-o", "log_cli=false",
+    )
+
+    def units(self, quick):
+        return ["tests/integration"]
+
+
 def needs_module(unit):
-    """Whether a unit tests JSON or Bloom filters, which the Redis of the control lacks."""
-    return "test_json" in unit or "test_bloom" in unit
+    """Whether a unit tests JSON, Bloom filters or search, which the Redis of the control lacks."""
+    return any(word in unit for word in ("test_json", "test_bloom", "test_search", "tests/integration"))
 
 
 def run_for(command, directory, environment):
