@@ -175,29 +175,47 @@ fn measure(
     let server = launch::start(target, setup.server_cores.as_ref())?;
     let mut figures = vec![fill(&server, texts)? as f64 / texts.len() as f64];
     for batches in loads {
-        let connect = |number| {
-            let stream = Control::connect(server.addr)?.into_stream();
-            Replay::new(
-                stream,
-                Arc::clone(batches),
-                number * batches.len() / CONNECTIONS,
-            )
-            .doing(|| "prepare a connection".to_owned())
-        };
-        let clients = (0..CONNECTIONS).map(connect).collect::<Result<_, _>>()?;
-        let load = Load::with_clients(clients, setup.load_cores.as_ref())?;
-        interrupt::pause(setup.warm_up)?;
-        let sample = window(
-            &load,
-            std::slice::from_ref(&server),
-            setup.window,
-            (CONNECTIONS * PIPELINE) as u64,
-        );
-        load.finish()?;
-        check_errors(&server)?;
-        figures.push(sample?.ops_per_s);
+        figures.push(replay_rate(
+            harness,
+            &server,
+            batches,
+            CONNECTIONS,
+            PIPELINE,
+        )?);
     }
     Ok(figures)
+}
+
+/// The requests per second while some connections repeat `batches`, each from a different place.
+pub(crate) fn replay_rate(
+    harness: &Harness<'_>,
+    server: &Running,
+    batches: &Arc<[PreparedBatch]>,
+    connections: usize,
+    pipeline: usize,
+) -> Result<f64, Error> {
+    let setup = &harness.setup;
+    let connect = |number| {
+        let stream = Control::connect(server.addr)?.into_stream();
+        Replay::new(
+            stream,
+            Arc::clone(batches),
+            number * batches.len() / connections,
+        )
+        .doing(|| "prepare a connection".to_owned())
+    };
+    let clients = (0..connections).map(connect).collect::<Result<_, _>>()?;
+    let load = Load::with_clients(clients, setup.load_cores.as_ref())?;
+    interrupt::pause(setup.warm_up)?;
+    let sample = window(
+        &load,
+        std::slice::from_ref(server),
+        setup.window,
+        (connections * pipeline) as u64,
+    );
+    load.finish()?;
+    check_errors(server)?;
+    Ok(sample?.ops_per_s)
 }
 
 /// Stores the documents, and returns the growth of the server's resident memory.

@@ -44,6 +44,7 @@ pub mod report;
 pub mod run;
 mod scaling;
 mod scope_move;
+mod search;
 mod shard_costs;
 pub mod stats;
 pub mod table;

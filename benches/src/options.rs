@@ -26,6 +26,7 @@ use crate::plan::Accept;
 use crate::replication::ReplicationOptions;
 use crate::scaling::ScalingOptions;
 use crate::scope_move::ScopeMoveOptions;
+use crate::search::SearchOptions;
 use crate::shard_costs::ShardCostOptions;
 use crate::workload::{Command, Fsync, Workload};
 
@@ -212,6 +213,8 @@ pub(crate) struct CommandLine {
     /// Exit 1 when a rate of --documents is below this ratio to the baseline's
     #[arg(long, value_name = "RATIO", requires = "documents")]
     pub(crate) documents_floor: Option<f64>,
+    #[command(flatten)]
+    pub(crate) search: SearchOptions,
     #[command(flatten)]
     pub(crate) expiry: ExpiryOptions,
     #[command(flatten)]

@@ -27,6 +27,8 @@ pub(crate) fn dispatch(mut line: CommandLine) -> Result<Findings, Error> {
         deployed::run(harness, &line.deployed)
     } else if line.documents {
         crate::documents::run(harness, line.documents_floor)
+    } else if let Some(path) = &line.search.vectors {
+        crate::search::run(harness, path, &line.search)
     } else if line.eviction.is_on {
         eviction::run(harness, &line.eviction)
     } else if line.expiry.is_on {

@@ -47,6 +47,15 @@ impl PreparedBatch {
         }
     }
 
+    /// A batch of one encoded command.
+    pub(crate) fn single(bytes: Vec<u8>) -> Self {
+        Self {
+            bytes,
+            requests: 1,
+            commands: 1,
+        }
+    }
+
     fn end(&self) -> End {
         if self.requests >= DEEP_PIPELINE {
             End::Marker([0; 3])
