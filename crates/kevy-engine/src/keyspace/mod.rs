@@ -140,6 +140,7 @@ impl Keyed for Entry {
 
 /// The keys of one shard.
 #[derive(Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 pub struct Keyspace {
     /// The selected database, to which `table`, both deadline indexes, `census`, `used_bytes` and `snapshot` belong.
     database: u32,

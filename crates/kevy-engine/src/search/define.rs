@@ -214,6 +214,6 @@ fn is_replayed(cx: &Context<'_>) -> bool {
 /// Emits the command's effect, which concerns no client that watches or caches keys.
 fn emit<'a>(cx: &mut Context<'_>, name: &'a str, arguments: impl IntoIterator<Item = &'a [u8]>) {
     cx.effects.in_database(0, |effects| {
-        effects.unnoticed(|effects| effects.emit_with_tail(&[name.as_bytes()], arguments))
+        effects.unnoticed(|effects| effects.emit_with_tail(&[name.as_bytes()], arguments));
     });
 }
