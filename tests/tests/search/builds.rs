@@ -8,7 +8,7 @@ use kevy_tests::reply::Reply;
 use kevy_tests::server::Spec;
 
 fn progress(info: &Reply) -> f64 {
-    info.at("percent_indexed").text().parse().unwrap()
+    info.at("percent_indexed").text().parse().expect("a number")
 }
 
 fn await_built(client: &mut Connection) {

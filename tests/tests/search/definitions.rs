@@ -14,7 +14,8 @@ use tempfile::TempDir;
 
 /// Runs the requests from which Redis has made the sample files.
 fn define(client: &mut Connection) {
-    let text = std::fs::read_to_string(repository().join("tests/data/rdb/search.txt")).unwrap();
+    let text = std::fs::read_to_string(repository().join("tests/data/rdb/search.txt"))
+        .expect("the sample is there");
     run_all(client, &text.lines().collect::<Vec<_>>());
 }
 
@@ -50,7 +51,7 @@ fn kevy(line: &str) -> String {
 }
 
 fn check_import(file: &Path) -> (Vec<Reply>, String) {
-    let data = TempDir::new().unwrap();
+    let data = TempDir::new().expect("a temporary directory");
     let report = kevy(&format!(
         "import {} --dir {}",
         file.display(),
@@ -177,7 +178,7 @@ fn a_redis_without_the_module_follows_a_server_with_indexes() {
     let (server, redis) = (Spec::threads(2).durable().start(), Redis::start());
     let await_keys = |count| {
         poll(|| (redis.connect().run("DBSIZE") == Reply::Integer(count)).then_some(()))
-            .expect("the keys arrive")
+            .expect("the keys arrive");
     };
     run_all(
         &mut server.connect(),

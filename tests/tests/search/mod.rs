@@ -19,8 +19,11 @@ fn pipeline(client: &mut Connection, lines: &[impl AsRef<str>]) -> Vec<Reply> {
         .iter()
         .flat_map(|line| request(&words(line.as_ref())))
         .collect();
-    client.send(&bytes).unwrap();
-    lines.iter().map(|_| client.read().unwrap()).collect()
+    client.send(&bytes).expect("the server reads");
+    lines
+        .iter()
+        .map(|_| client.read().expect("the server replies"))
+        .collect()
 }
 
 /// As [`pipeline`], for requests that must succeed. Returns the last reply.
@@ -34,7 +37,7 @@ fn run_all(client: &mut Connection, lines: &[impl AsRef<str>]) -> Reply {
             line.as_ref()
         );
     }
-    replies.pop().unwrap()
+    replies.pop().expect("there is a request")
 }
 
 /// The sorted keys in the reply to a search with `NOCONTENT`, which must have all matches.
@@ -61,5 +64,8 @@ fn info_number(client: &mut Connection, field: &str) -> u64 {
     let value = text
         .lines()
         .find_map(|line| line.strip_prefix(field)?.strip_prefix(':'));
-    value.unwrap().parse().unwrap()
+    value
+        .expect("INFO has the field")
+        .parse()
+        .expect("a number")
 }

@@ -179,7 +179,7 @@ fn compare(client: &mut Connection, rng: &mut Rng) -> usize {
     assert_eq!(keys_in(&replies[2]), keys(&rows), "{}", lines[3]);
 
     let distance = |row: &&[Reply]| Some((row[4].as_integer()? - element).abs());
-    let mut nearest: Vec<_> = rows.iter().map(distance).filter(Option::is_some).collect();
+    let mut nearest: Vec<_> = rows.iter().filter_map(distance).map(Some).collect();
     let distance_of = |key: &String| {
         rows.iter()
             .find(|row| row[0].text() == *key)
@@ -206,7 +206,7 @@ fn compare(client: &mut Connection, rng: &mut Rng) -> usize {
 }
 
 fn agrees_with_a_scan(shards: u16) {
-    let seed = std::env::var("KEVY_SEARCH_SEED").map_or(1, |seed| seed.parse().unwrap());
+    let seed = std::env::var("KEVY_SEARCH_SEED").map_or(1, |seed| seed.parse().expect("a number"));
     let (rng, mut primary) = (&mut Rng::with_seed(seed), Node::primary(shards, ""));
     let replica = Node::replica_of(&primary, "");
     let (mut client, mut reader, mut matches) = (primary.connect(), replica.connect(), 0);
