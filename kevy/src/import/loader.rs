@@ -4,6 +4,7 @@
 //! that a command may use keys of any shard.
 
 mod indexes;
+mod refusal;
 
 use super::newer::{self, Skipped};
 use super::placing::Placing;
@@ -20,8 +21,9 @@ use kevy_node::command_table::{CommandTable, Handler};
 use kevy_node::log::{Effect, Replayer};
 use kevy_node::scripting::LibrarySet;
 use kevy_proto::log::MAX_DATABASES;
-use kevy_proto::resp::{Args, ErrorReply, RequestBuffer};
+use kevy_proto::resp::{Args, RequestBuffer};
 use kevy_proto::time::Now;
+use refusal::Refusal;
 use std::path::Path;
 
 /// Loaded keys are flushed to disk when they reach this estimated size, unless AOF commands that could change them follow.
@@ -57,18 +59,6 @@ pub(super) struct Loader {
     placing: Option<Placing>,
     /// The memory usage at which loaded keys are flushed to disk.
     pub(super) memory_bytes: usize,
-}
-
-/// Why an AOF command cannot be replayed.
-enum Refusal {
-    /// The command replied with this error.
-    Reply(ErrorReply),
-    /// The command moves keys between databases, but `--database` imports only one.
-    BetweenDatabases,
-    /// It is a command that does not belong into an append-only file.
-    Misplaced,
-    /// The command writes a key of this type, which kevy does not support.
-    Unsupported(String),
 }
 
 impl Loader {
@@ -405,6 +395,9 @@ impl Loader {
             .apply_effect(&mut self.keyspace, &mut self.effects, effect, self.now)
             .map_err(Refusal::Reply)?;
         if self.effects.take_ambiguity() {
+            if command.group == "json" && self.skipped.is_none() {
+                return Err(Refusal::Ambiguous);
+            }
             let first = || {
                 (
                     0,
@@ -461,31 +454,4 @@ pub(super) struct Loaded {
     pub(super) placing: Option<Placing>,
     /// The statistics of the import.
     pub(super) report: Report,
-}
-
-impl Refusal {
-    fn into_error(self, path: &Path, offset: u64, args: Args<'_>) -> TransferError {
-        let name = args.at(0).escape_ascii().to_string();
-        let reason = match self {
-            Self::Reply(error) => error.to_string(),
-            Self::BetweenDatabases => {
-                "it moves keys between databases; import all of them, without --database".into()
-            }
-            Self::Unsupported(kind) => {
-                return TransferError::Unsupported {
-                    path: path.to_owned(),
-                    offset,
-                    key: args.at(1).to_vec(),
-                    kind,
-                };
-            }
-            Self::Misplaced => "it is not valid in an append-only file".into(),
-        };
-        TransferError::Request {
-            path: path.to_owned(),
-            offset,
-            name,
-            reason,
-        }
-    }
 }

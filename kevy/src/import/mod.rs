@@ -57,7 +57,7 @@ pub(crate) struct Import {
     /// Take the keys of this database only, as database 0 [default: all databases, under their numbers]
     #[arg(long, value_name = "N")]
     database: Option<u64>,
-    /// Leave out keys of types that kevy does not have (time series, vector sets, arrays) instead of failing
+    /// Leave out keys of types that kevy does not have (time series, vector sets, arrays), and accept JSON commands that Redis may have applied differently, instead of failing
     #[arg(long)]
     skip_unsupported: bool,
 }

@@ -2,6 +2,7 @@
 
 use super::*;
 use kevy_tests::binary::repository;
+use kevy_tests::connection::request;
 use kevy_tests::process::Signal;
 use kevy_tests::reply::Reply;
 use kevy_tests::server::{Server, Spec, run_kevy};
@@ -122,26 +123,43 @@ fn compare_ignores_the_order_of_members_but_not_of_elements() {
 }
 
 #[test]
-fn an_import_warns_of_writes_through_paths_that_redis_resolves_differently() {
-    let directory = TempDir::new().unwrap();
-    let paths = [
-        "$",
-        "$.a",
-        "$..a",
-        "$..[?(@.a==1)]",
-        r#"$[" a"]"#,
-        r#"$["a\\b"]"#,
-    ];
-    let commands =
-        paths.map(|path| kevy_tests::connection::request(&["JSON.SET", "k", path, r#"{"a":1}"#]));
-    let [file, data] =
-        ["log.aof", "data"].map(|name| directory.path().join(name).display().to_string());
-    fs::write(&file, commands.concat()).unwrap();
-    let ended = run_kevy(&["import", &file, "--dir", &data], &[]);
-    assert!(
-        ended
-            .stdout
-            .contains("warning: 4 commands may have stored another result"),
-        "{ended:?}"
-    );
+fn an_import_refuses_json_commands_whose_result_depends_on_the_module_version() {
+    let document = r#"{"a":{"a":1},"a1":2," b":3,"list":["x",1,2,3,4,5,6,7,8,9,10]}"#;
+    for (path, is_ambiguous) in [
+        ("$.a", false),
+        (r#"$.list[?(@=="x" || @>1)]"#, false),
+        ("$.list[1,10]", true),
+        (r#"$["a","a1"]"#, true),
+        ("$..a", true),
+        ("$[?(@.a==1)]", true),
+        (r#"$[" b"]"#, true),
+        (r#"$["a\\b"]"#, true),
+    ] {
+        let directory = TempDir::new().unwrap();
+        let [file, data] =
+            ["log.aof", "data"].map(|name| directory.path().join(name).display().to_string());
+        let commands = [
+            request(&["JSON.SET", "k", "$", document]),
+            request(&["JSON.DEL", "k", path]),
+        ];
+        fs::write(&file, commands.concat()).unwrap();
+        let ended = run_kevy(&["import", &file, "--dir", &data], &[]);
+        assert_eq!(ended.code != Some(0), is_ambiguous, "{path}: {ended:?}");
+        if is_ambiguous {
+            assert!(
+                ended.stderr.contains("Run BGREWRITEAOF or SAVE"),
+                "{ended:?}"
+            );
+            let ended = run_kevy(
+                &["import", &file, "--dir", &data, "--skip-unsupported"],
+                &[],
+            );
+            assert!(
+                ended
+                    .stdout
+                    .contains("warning: 1 commands may have stored another result"),
+                "{ended:?}"
+            );
+        }
+    }
 }

@@ -1,5 +1,6 @@
 //! kevy follows a redis-server, or a scripted primary where the moment or the bytes matter, and cuts over.
 
+mod documents;
 mod late_fields;
 
 use kevy_tests::connection::{Connection, request};

@@ -1,9 +1,10 @@
 //! The values that a command is about to change.
 
-use super::Path;
 use super::walk::{Location, walk};
+use super::{Path, push_step};
 use crate::limits::TOO_DEEP;
 use crate::{Budget, MAX_DEPTH, Value};
+use alloc::vec::Vec;
 use kevy_proto::resp::ErrorReply;
 use smallvec::SmallVec;
 
@@ -14,6 +15,7 @@ pub struct Targets {
     list: SmallVec<[Target; 1]>,
     matches: usize,
     overlaps: bool,
+    filters_non_array: bool,
 }
 
 /// One value to change.
@@ -57,7 +59,7 @@ impl Targets {
         accepts: fn(Value<'_>) -> bool,
     ) -> Result<Self, ErrorReply> {
         let (mut list, mut matches) = (SmallVec::<[Target; 1]>::new(), 0);
-        walk(&path.selectors, root, budget, &mut |value, location| {
+        let filters_non_array = walk(&path.selectors, root, budget, &mut |value, location| {
             if accepts(value) {
                 list.push(Target {
                     location: Location::from_slice(location),
@@ -85,6 +87,7 @@ impl Targets {
             list,
             matches,
             overlaps,
+            filters_non_array,
         })
     }
 
@@ -104,6 +107,27 @@ impl Targets {
     #[inline]
     pub fn overlaps(&self) -> bool {
         self.overlaps
+    }
+
+    /// Whether the path applied a filter to an object or a scalar.
+    #[inline]
+    pub fn filters_non_array(&self) -> bool {
+        self.filters_non_array
+    }
+
+    /// Whether the names and indexes that lead to one target, joined as text, are a prefix of another's, as with `a1` and `a10`.
+    pub fn has_textual_prefix(&self, root: Value<'_>) -> bool {
+        let text = |target: &Target| {
+            let (mut text, mut value) = (Vec::new(), root);
+            for position in &target.location {
+                value = push_step(&mut text, value, *position as usize);
+            }
+            text.retain(u8::is_ascii_alphanumeric);
+            text
+        };
+        let mut texts: Vec<_> = self.list.iter().map(text).collect();
+        texts.sort_unstable();
+        texts.windows(2).any(|pair| pair[1].starts_with(&pair[0]))
     }
 
     /// Drops the targets that repeat another or lie within another.

@@ -19,20 +19,23 @@ pub(super) type Location = SmallVec<[u32; 6]>;
 /// Receives a matching value and its location.
 type Found<'f, 'v> = &'f mut dyn FnMut(Value<'v>, &[u32]);
 
+/// Passes each match to `found`. Returns whether a filter was applied to anything but an array.
 pub(super) fn walk<'v>(
     selectors: &[Selector<'_>],
     root: Value<'v>,
     budget: &mut Budget,
     found: Found<'_, 'v>,
-) -> Result<(), ErrorReply> {
+) -> Result<bool, ErrorReply> {
     let mut walk = Walk {
         root,
         budget,
         location: Location::new(),
         recursion: 0,
         patterns: Patterns::default(),
+        filters_non_array: false,
     };
-    walk.follow(root, selectors, found)
+    walk.follow(root, selectors, found)?;
+    Ok(walk.filters_non_array)
 }
 
 struct Walk<'b, 'v> {
@@ -41,6 +44,7 @@ struct Walk<'b, 'v> {
     location: Location,
     recursion: usize,
     patterns: Patterns,
+    filters_non_array: bool,
 }
 
 impl<'v> Walk<'_, 'v> {
@@ -87,10 +91,12 @@ impl<'v> Walk<'_, 'v> {
                 }
             }
             Selector::Filter(condition) if value.kind().has_items() => {
+                self.filters_non_array |= value.kind() == Kind::Object;
                 self.enter_all(value, Some(condition), rest, found)?;
             }
             // Redis applies a filter to a scalar itself.
             Selector::Filter(condition) => {
+                self.filters_non_array = true;
                 if self.holds(condition, value)? {
                     self.follow(value, rest, found)?;
                 }

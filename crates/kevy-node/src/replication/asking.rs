@@ -4,9 +4,10 @@ use super::Replication;
 use super::links::REDIS_LINK;
 use crate::base::Env;
 use bytes::{Bytes, BytesMut};
-use kevy_proto::resp::encode_request;
+use kevy_proto::resp::{encode_request, reply_length};
+use kevy_replicate::psync::LONGEST_STEP_BYTES;
 
-/// The size limit of a reply.
+/// The size limit of a reply without documents.
 const MAX_REPLY_BYTES: usize = 64 * 1024;
 /// The bit that distinguishes the number of a query connection from that of a replication connection.
 pub(super) const QUESTION: u64 = 1 << 63;
@@ -18,6 +19,8 @@ pub(super) enum Subject {
     Change,
     /// The upstream Redis is asked whether hash fields exist.
     Fields,
+    /// The upstream Redis is asked for the values of JSON documents.
+    Documents,
 }
 
 /// A query to another server that awaits its replies.
@@ -40,7 +43,7 @@ impl Replication {
         self.ask(env, Subject::Change, address.into(), encoded.freeze(), 1);
     }
 
-    /// Sends `count` requests, each of which has a line or a string as its reply. Returns the number of the connection.
+    /// Sends `count` requests to the client port at `address`.
     pub(super) fn ask(
         &mut self,
         env: &mut Env,
@@ -48,11 +51,11 @@ impl Replication {
         address: String,
         requests: Bytes,
         count: usize,
-    ) -> u64 {
+    ) {
         self.forget_question(subject);
         let kind = match subject {
             Subject::Change => QUESTION,
-            Subject::Fields => QUESTION | REDIS_LINK,
+            Subject::Fields | Subject::Documents => QUESTION | REDIS_LINK,
         };
         let number = kind | (env.rng().next_u64() % REDIS_LINK);
         self.questions.push(Question {
@@ -64,7 +67,6 @@ impl Replication {
             missing_replies: count,
         });
         self.ask_to_connect(number, address);
-        number
     }
 
     /// The requests to send, if this connection was made for a pending question.
@@ -78,6 +80,16 @@ impl Replication {
         self.end_question(env, number, Some(reason));
     }
 
+    /// Fails the pending query about `subject`, and closes its connection.
+    pub(super) fn time_question_out(&mut self, env: &mut Env, subject: Subject) {
+        if let Some(&Question { number, .. }) =
+            self.questions.iter().find(|it| it.subject == subject)
+        {
+            self.question_failed(env, number, "it does not answer");
+            self.close_question(env, number);
+        }
+    }
+
     /// Handles reply bytes. Returns whether the query has ended, so that the connection can be closed.
     pub(super) fn answer_bytes(&mut self, env: &Env, number: u64, bytes: &[u8]) -> bool {
         let Some(question) = self.questions.iter_mut().find(|it| it.number == number) else {
@@ -88,15 +100,24 @@ impl Replication {
             "only received bytes count as complete replies"
         );
         question.answer.extend_from_slice(bytes);
-        while question.missing_replies > 0
-            && let Some(length) = reply_length(&question.answer[question.complete_bytes..])
-        {
-            question.complete_bytes += length;
-            question.missing_replies -= 1;
+        while question.missing_replies > 0 {
+            match reply_length(&question.answer[question.complete_bytes..]) {
+                Ok(Some(length)) => {
+                    question.complete_bytes += length;
+                    question.missing_replies -= 1;
+                }
+                Ok(None) => break,
+                // The server does not speak RESP, which the handler of the answer reports.
+                Err(_) => question.missing_replies = 0,
+            }
         }
+        let max_bytes = match question.subject {
+            Subject::Change | Subject::Fields => MAX_REPLY_BYTES,
+            Subject::Documents => LONGEST_STEP_BYTES as usize,
+        };
         if question.missing_replies == 0 {
             self.end_question(env, number, None);
-        } else if question.answer.len() - question.complete_bytes > MAX_REPLY_BYTES {
+        } else if question.answer.len() - question.complete_bytes > max_bytes {
             self.question_failed(env, number, "its answer is too long");
         } else {
             return false;
@@ -113,6 +134,7 @@ impl Replication {
         match question.subject {
             Subject::Change => self.take_node_answer(env, answer),
             Subject::Fields => self.take_field_answer(answer),
+            Subject::Documents => self.take_document_answer(env, answer),
         }
     }
 
@@ -126,41 +148,9 @@ impl Replication {
     }
 }
 
-/// The length of the first reply, a line or a string, if it is all there.
-fn reply_length(replies: &[u8]) -> Option<usize> {
-    let end = replies.windows(2).position(|two| two == b"\r\n")?;
-    let body = match replies.split_first() {
-        Some((b'$' | b'=', rest)) => {
-            let length = std::str::from_utf8(&rest[..end - 1]).ok();
-            let length = length.and_then(|length| length.parse::<usize>().ok());
-            length.map_or(0, |length| length.saturating_add(2))
-        }
-        Some(_) | None => 0,
-    };
-    Some(body.saturating_add(end + 2)).filter(|length| *length <= replies.len())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::reply_length;
-
-    #[test]
-    fn a_reply_is_complete_with_its_last_byte() {
-        for reply in [
-            &b"+OK\r\n"[..],
-            b"-ERR no\r\n",
-            b"$5\r\nab\r\nc\r\n",
-            b"=0\r\n\r\n",
-        ] {
-            for length in 0..reply.len() {
-                assert_eq!(
-                    reply_length(&reply[..length]),
-                    None,
-                    "{length} of {reply:?}"
-                );
-            }
-            assert_eq!(reply_length(reply), Some(reply.len()));
-            assert_eq!(reply_length(&reply.repeat(2)), Some(reply.len()));
-        }
-    }
+/// A field of an `INFO` text.
+pub(super) fn field<'a>(text: &'a [u8], name: &str) -> Option<&'a str> {
+    let text = std::str::from_utf8(text).ok()?;
+    let mut lines = text.lines();
+    lines.find_map(|line| line.strip_prefix(name)?.strip_prefix(':'))
 }

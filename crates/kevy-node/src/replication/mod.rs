@@ -397,6 +397,7 @@ impl Replication {
             self.sink().and_then(Sink::deadline),
             self.psync().and_then(Psync::deadline),
             self.field_lookup_deadline(),
+            self.refetch_deadline(),
             self.has_snapshot_to_spool().then_some(env.now().monotonic),
         ])
     }

@@ -7,8 +7,10 @@
 //! An elected primary stays primary. The applied commands count as its own writes and are replicated to its group, but
 //! client writes are refused.
 
+mod documents;
 mod fields;
 mod group;
+mod refetch;
 mod work;
 
 use super::backlog::tail_bytes;
@@ -21,6 +23,7 @@ use super::upstream::Upstream;
 use super::{Context, Following, Replication, Role};
 use crate::base::Env;
 use crate::store::{Dependencies, Stores};
+use bytes::BytesMut;
 use kevy_config::credentials::Credentials;
 use kevy_config::replication::{CLIENT_PORT_SCHEME, OFFSET_FROM_PORT};
 use kevy_proto::ids::ShardId;
@@ -62,6 +65,8 @@ pub(crate) struct RedisReport {
     pub(crate) loaded_keys: u64,
     /// How many commands since the last snapshot may have given a different result than on the Redis.
     pub(crate) ambiguous_commands: u64,
+    /// How many JSON documents are waiting to be fetched from the Redis.
+    pub(crate) pending_documents: usize,
 }
 
 impl SharedRedis {
@@ -84,6 +89,7 @@ pub(super) struct Redis {
     /// The shard has deferred part of a received command. A promotion waits for it.
     has_deferred_work: bool,
     field_lookup: Option<fields::Lookup>,
+    refetch: refetch::Refetch,
     /// On an elected primary: the progress of loading the last snapshot.
     load: Load,
     /// The node was promoted from a replica of this Redis before it restarted, and is about to become primary again.
@@ -127,6 +133,7 @@ impl Redis {
             unlogged: VecDeque::new(),
             has_deferred_work: false,
             field_lookup: None,
+            refetch: refetch::Refetch::default(),
             load: Load::Whole,
             is_cut_over: false,
         }
@@ -430,6 +437,7 @@ impl Replication {
                 status,
                 loaded_keys: redis.loaded_keys,
                 ambiguous_commands: redis.ambiguous_commands,
+                pending_documents: redis.refetch.suspects().len(),
             });
         }
         Some(link)
@@ -442,4 +450,10 @@ fn login<'a>(env: &Env, credentials: &'a Credentials) -> Login<'a> {
         password: credentials.password(),
         port: env.settings().server.port,
     }
+}
+
+/// The `AUTH` request that starts a query to the Redis. It is empty without a password.
+fn auth_request(env: &Env) -> BytesMut {
+    let credentials = env.settings().replication.credentials.clone();
+    BytesMut::from(&login(env, &credentials).auth_request().unwrap_or_default()[..])
 }

@@ -89,12 +89,24 @@ fn has_one_match_at_most(path: &[u8]) -> bool {
     !path.iter().any(|byte| b"*?:,".contains(byte)) && !path.windows(2).any(|pair| pair == b"..")
 }
 
-/// Whether Redis's module certainly writes to the same places through a path. It skips members in filters, keeps escapes in names, and
-/// drops their leading spaces.
+/// Whether Redis's module reads the names in a path as kevy does. It keeps their escapes, and drops their leading spaces.
+fn has_portable_names(path: &[u8]) -> bool {
+    let mut open_quote = None;
+    for (at, byte) in path.iter().enumerate() {
+        match (byte, open_quote) {
+            (b'\\', _) => return false,
+            (b'"' | b'\'', None) if path.get(at + 1) == Some(&b' ') => return false,
+            (b'"' | b'\'', None) => open_quote = Some(byte),
+            _ if open_quote == Some(byte) => open_quote = None,
+            _ => {}
+        }
+    }
+    true
+}
+
+/// Whether Redis's module certainly writes to the same places through a path, in any document. It skips members in filters.
 fn is_portable_path(path: &[u8]) -> bool {
-    !path
-        .windows(2)
-        .any(|pair| matches!(pair, [b'?' | b'\\', _] | [b'"' | b'\'', b' ']))
+    !path.contains(&b'?') && has_portable_names(path)
 }
 
 /// Whether an effect may delete several values. Redis's module then spares `a10` if `a1` matches too, taking it for a part of `a1`.

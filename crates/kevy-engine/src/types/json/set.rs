@@ -173,10 +173,11 @@ fn find_place<'a>(
         }
         (true, ..) => {}
     }
-    writer.note_path(path);
     let (root, budget) = writer.root()?;
-    let path = Path::parse(path, budget)?;
+    let (text, path) = (path, Path::parse(path, budget)?);
     let mut targets = Targets::find(&path, root, budget, |_| true)?;
+    writer.note_targets(text, &targets);
+    let (root, budget) = writer.root()?;
     if targets.matches() > 0 && mode != Mode::Add {
         if mode == Mode::MergeOrAdd && value.document.root().kind() == Kind::Object {
             budget.grow(targets.matches(), bytes, 0)?;

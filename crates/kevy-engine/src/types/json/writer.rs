@@ -103,9 +103,13 @@ impl Writer<'_> {
         }
     }
 
-    /// Flags a write through a path that Redis's module may resolve differently. A link to a Redis and an import report such writes.
-    pub(super) fn note_path(&mut self, path: &[u8]) {
-        if self.strictness == Strictness::Replayed && !super::is_portable_path(path) {
+    /// Flags a write whose targets Redis's module may resolve differently. A link to a Redis then fetches the document, and an import stops.
+    pub(super) fn note_targets(&mut self, path: &[u8], targets: &Targets) {
+        if self.strictness == Strictness::Replayed
+            && (targets.overlaps()
+                || targets.filters_non_array()
+                || !super::has_portable_names(path))
+        {
             self.effects.note_ambiguity();
         }
     }
@@ -115,9 +119,10 @@ impl Writer<'_> {
         path: &[u8],
         accepts: fn(Value<'_>) -> bool,
     ) -> Result<Targets, ErrorReply> {
-        self.note_path(path);
         let (root, budget) = self.root()?;
-        Targets::find(&Path::parse(path, budget)?, root, budget, accepts)
+        let targets = Targets::find(&Path::parse(path, budget)?, root, budget, accepts)?;
+        self.note_targets(path, &targets);
+        Ok(targets)
     }
 
     /// For each target, a path with which `effect` applies to nothing else.
@@ -169,7 +174,12 @@ impl Writer<'_> {
         if targets.list().is_empty() {
             return Ok(());
         }
-        if targets.overlaps() || (targets.list().len() > 1 && effect.name == "JSON.DEL") {
+        // Redis's module spares `a10` if `a1` is deleted too.
+        if targets.list().len() > 1
+            && self.strictness == Strictness::Replayed
+            && effect.name == "JSON.DEL"
+            && targets.has_textual_prefix(self.root()?.0)
+        {
             self.effects.note_ambiguity();
         }
         // Some targets are logged one by one, so that a Redis replica gets the same result. Redis

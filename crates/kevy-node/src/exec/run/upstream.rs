@@ -1,6 +1,7 @@
 //! Applies the replication stream of a Redis or Valkey primary. Shard 0 does it with all stores latched, so that
 //! readers and a restart see only states that the primary had.
 
+mod documents;
 mod expired_hashes;
 mod late_fields;
 
@@ -115,12 +116,19 @@ impl Shard {
                 Work::SnapshotEnd => self.load_snapshot(None),
                 Work::Requests(requests) => {
                     spent_bytes += requests.iter().map(RequestBuffer::len_bytes).sum::<usize>();
-                    self.apply_requests(&requests)
+                    // The poll may have skipped heartbeats, and so reached the offset of fetched documents.
+                    self.store_fetched_documents()
+                        .and_then(|()| self.apply_requests(&requests))
                 }
             };
             if let Some(replication) = &mut self.replication {
                 replication.end_redis_work(&self.env, result);
             }
+        }
+        if let (Err(reason), Some(replication)) =
+            (self.store_fetched_documents(), &mut self.replication)
+        {
+            replication.end_redis_work(&self.env, Err(reason));
         }
     }
 
@@ -238,6 +246,17 @@ impl Shard {
 
     fn database_in(&self, word: &[u8]) -> Result<u32, String> {
         self.database_of(integer(word).map_err(|error| error.to_string())? as u64)
+    }
+
+    /// The database and key to which a command moves or copies its first key.
+    fn destination_of<'a>(&self, name: &str, args: Args<'a>) -> Option<(u32, &'a [u8])> {
+        let database = self.exec.upstream.database;
+        match name {
+            "rename" | "renamenx" => Some((database, args.at(2))),
+            "copy" => Some((copy_database(args).unwrap_or(database), args.at(2))),
+            "move" => Some((self.database_in(args.at(2)).ok()?, args.at(1))),
+            _ => None,
+        }
     }
 
     fn put_key(&mut self, database: u32, item: LoadedKey<'_>) {
@@ -383,12 +402,21 @@ impl Shard {
         let mut reply = BytesMut::new();
         self.stores.effects().take_ambiguity();
         self.run_command(command, args, RespVersion::V2, &mut reply);
-        if self.stores.effects().take_ambiguity() {
+        let (is_ambiguous, error) = (
+            self.stores.effects().take_ambiguity(),
+            reply.strip_prefix(b"-"),
+        );
+        // A JSON command fails here if its document awaits a fetch, or if its path has the syntax of a later Redis.
+        let is_refetched = (is_ambiguous || error.is_some())
+            && command.group == "json"
+            && self.refetch_documents(command.keys, args);
+        if is_ambiguous && !is_refetched {
             self.report_ambiguity(command.name, args.at(1));
         }
         self.track_late_fields(command.name, args);
+        self.track_documents(command.name, args);
         self.show((self.exec.upstream.database, "primary"), found, args);
-        match reply.strip_prefix(b"-") {
+        match error.filter(|_| !is_refetched) {
             Some(error) => Err(quoted(error.trim_ascii_end())),
             None => Ok(()),
         }

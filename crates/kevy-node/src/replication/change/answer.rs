@@ -3,6 +3,7 @@
 use super::{ELECTED, Fence, Next, Step, address};
 use crate::base::Env;
 use crate::replication::Replication;
+use crate::replication::asking::field;
 use crate::replication::events::{Event, Notice};
 use crate::replication::requests::RoleRequest;
 use crate::replication::upstream::Upstream;
@@ -115,11 +116,4 @@ impl Replication {
             change.until = change.until.filter(|_| is_target);
         }
     }
-}
-
-/// A field of an `INFO` text.
-fn field<'a>(text: &'a [u8], name: &str) -> Option<&'a str> {
-    let text = std::str::from_utf8(text).ok()?;
-    let mut lines = text.lines();
-    lines.find_map(|line| line.strip_prefix(name)?.strip_prefix(':'))
 }

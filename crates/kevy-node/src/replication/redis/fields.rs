@@ -4,7 +4,6 @@ use crate::base::Env;
 use crate::replication::Replication;
 use crate::replication::asking::Subject;
 use crate::replication::spool::quoted;
-use bytes::BytesMut;
 use kevy_engine::redis_aof::late_fields::FieldId;
 use kevy_proto::resp::encode_request;
 use kevy_proto::time::Instant;
@@ -17,7 +16,6 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 #[derive(Debug)]
 pub(super) enum Lookup {
     Asked {
-        connection: u64,
         until: Instant,
     },
     /// For each field, whether the Redis has it.
@@ -31,9 +29,7 @@ impl Replication {
         let Some(address) = self.redis_upstream().map(ToString::to_string) else {
             return;
         };
-        let credentials = env.settings().replication.credentials.clone();
-        let login = super::login(env, &credentials);
-        let mut requests = BytesMut::from(&login.auth_request().unwrap_or_default()[..]);
+        let mut requests = super::auth_request(env);
         let (mut count, mut selected) = (usize::from(!requests.is_empty()), 0);
         for field in fields {
             if field.database != selected {
@@ -44,10 +40,10 @@ impl Replication {
             encode_request([&b"HEXISTS"[..], &field.key, &field.name], &mut requests);
             count += 1;
         }
-        let connection = self.ask(env, Subject::Fields, address, requests.freeze(), count);
+        self.ask(env, Subject::Fields, address, requests.freeze(), count);
         if let Some(redis) = &mut self.redis {
             let until = env.now().monotonic + ANSWER_TIMEOUT;
-            redis.field_lookup = Some(Lookup::Asked { connection, until });
+            redis.field_lookup = Some(Lookup::Asked { until });
         }
     }
 
@@ -67,18 +63,17 @@ impl Replication {
 
     pub(in crate::replication) fn field_lookup_deadline(&self) -> Option<Instant> {
         match self.redis.as_ref()?.field_lookup.as_ref()? {
-            Lookup::Asked { until, .. } => Some(*until),
+            Lookup::Asked { until } => Some(*until),
             Lookup::Answered(_) | Lookup::Failed(_) => None,
         }
     }
 
     pub(super) fn end_late_field_lookup(&mut self, env: &mut Env) {
-        let lookup = self.redis.as_ref().and_then(|it| it.field_lookup.as_ref());
-        if let Some(&Lookup::Asked { connection, until }) = lookup
-            && until <= env.now().monotonic
+        if self
+            .field_lookup_deadline()
+            .is_some_and(|until| until <= env.now().monotonic)
         {
-            self.question_failed(env, connection, "it does not answer");
-            self.close_question(env, connection);
+            self.time_question_out(env, Subject::Fields);
         }
     }
 
@@ -102,14 +97,19 @@ fn existence(replies: &[u8]) -> Result<Vec<bool>, String> {
             b":1" => fields.push(true),
             b":0" => fields.push(false),
             other if other.starts_with(b"-WRONGTYPE") => fields.push(false),
-            other => {
-                // The rest of an error is not quoted, because it may repeat the password.
-                let code = other.split(|byte| *byte == b' ').next().unwrap_or_default();
-                return Err(format!("it answers {}", quoted(code)));
-            }
+            other => return Err(refusal(other)),
         }
     }
     Ok(fields)
+}
+
+/// Describes an error reply by its code. The rest is not quoted, because it may repeat the password.
+pub(super) fn refusal(reply: &[u8]) -> String {
+    let code = reply
+        .split(u8::is_ascii_whitespace)
+        .next()
+        .unwrap_or_default();
+    format!("it answers {}", quoted(code))
 }
 
 #[cfg(test)]

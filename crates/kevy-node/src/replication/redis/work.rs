@@ -1,6 +1,7 @@
 //! Handles the data from an upstream Redis. A snapshot is first spooled to a file. Its chunks, and then the stream's
 //! commands, are handed to the shard to apply.
 
+use super::refetch::Refetch;
 use super::{Load, Redis, RedisStep};
 use crate::base::Env;
 use crate::replication::change::{Next, Step};
@@ -22,6 +23,7 @@ impl Replication {
     pub(crate) fn drive_redis(&mut self, cx: &mut Context<'_>) {
         let now = cx.env.now().monotonic;
         self.end_late_field_lookup(cx.env);
+        self.drive_refetch(cx.env);
         let Some(redis) = &mut self.redis else {
             return;
         };
@@ -124,11 +126,16 @@ impl Replication {
                 matches!(change.step, Step::Holding { .. } | Step::Fencing { .. })
             });
         let may_load = self.is_hidden_everywhere && self.is_partially_synced || !self.is_replica();
+        let awaits_documents = self
+            .redis
+            .as_ref()
+            .is_some_and(|redis| redis.refetch.answer_deadline().is_some());
         !is_fenced
             && if psync.is_installing() {
                 self.spool.has_work() && may_load
             } else {
-                (has_own || psync.has_work()) && !psync.is_loading()
+                (has_own || self.has_due_documents() || psync.has_work() && !awaits_documents)
+                    && !psync.is_loading()
             }
     }
 
@@ -142,7 +149,7 @@ impl Replication {
         let has_deferred_work = self
             .redis
             .as_ref()
-            .is_some_and(|redis| redis.has_deferred_work);
+            .is_some_and(|redis| redis.has_deferred_work || redis.refetch.is_pending());
         self.psync().is_none_or(Psync::is_at_rest) && !self.has_redis_work(has_deferred_work)
     }
 
@@ -157,7 +164,7 @@ impl Replication {
         if env.elects() {
             redis.load = Load::Partial;
         }
-        redis.ambiguous_commands = 0;
+        (redis.ambiguous_commands, redis.refetch) = (0, Refetch::default());
         self.spool
             .poll_work(env.large_value_bytes().unwrap_or(SNAPSHOT_BYTES_PER_TURN))
     }

@@ -34,6 +34,10 @@ pub(super) fn progress(report: &RedisReport) -> Vec<(&'static str, String)> {
         report.ambiguous_commands.to_string(),
     ));
     fields.push((
+        "master_link_pending_documents",
+        report.pending_documents.to_string(),
+    ));
+    fields.push((
         "master_link_stopped",
         u8::from(status.is_halted).to_string(),
     ));

@@ -3,7 +3,6 @@
 
 use crate::replication::Replication;
 use crate::shard::Shard;
-use kevy_engine::commands::copy_database;
 use kevy_engine::redis_aof::late_fields::{FieldId, LateFields, Screened};
 use kevy_proto::resp::{Args, RequestBuffer};
 use kevy_proto::time::{Instant, UnixMillis};
@@ -72,22 +71,19 @@ impl Shard {
             return;
         }
         let database = self.exec.upstream.database;
-        let number = |at| self.database_in(args.at(at)).unwrap_or(database);
-        let to = match name {
-            "rename" | "renamenx" => (database, args.at(2)),
-            "copy" => (copy_database(args).unwrap_or(database), args.at(2)),
-            "move" => (number(2), args.at(1)),
-            "hsetex" => return (self.exec.upstream.late.fields).overwrite_fields(database, args),
-            "restore" => {
-                return (self.exec.upstream.late.fields).overwrite_key((database, args.at(1)));
-            }
+        if let Some(to) = self.destination_of(name, args) {
+            (self.exec.upstream.late.fields).copy_key((database, args.at(1)), to);
+        }
+        match name {
+            "hsetex" => (self.exec.upstream.late.fields).overwrite_fields(database, args),
+            "restore" => (self.exec.upstream.late.fields).overwrite_key((database, args.at(1))),
             "swapdb" => {
-                let (one, other) = (number(1), number(2));
-                return self.exec.upstream.late.fields.swap_databases(one, other);
+                let [one, other] =
+                    [1, 2].map(|at| self.database_in(args.at(at)).unwrap_or(database));
+                self.exec.upstream.late.fields.swap_databases(one, other);
             }
-            _ => return,
-        };
-        (self.exec.upstream.late.fields).copy_key((database, args.at(1)), to);
+            _ => {}
+        }
     }
 
     /// Whether it is time to ask the primary about hash fields with deferred TTL changes, or to apply its answer.

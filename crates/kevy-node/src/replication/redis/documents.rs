@@ -1,0 +1,102 @@
+//! Connects [`Refetch`] to the link: sends its requests to the upstream Redis, and hands the fetched documents to the shard.
+
+use super::refetch::{KeyId, Refetch};
+use crate::base::Env;
+use crate::replication::Replication;
+use crate::replication::asking::Subject;
+use crate::replication::spool::quoted;
+use bytes::Bytes;
+use kevy_proto::time::Instant;
+use kevy_replicate::psync::Psync;
+
+impl Replication {
+    pub(crate) fn refetch_mut(&mut self) -> Option<&mut Refetch> {
+        Some(&mut self.redis.as_mut()?.refetch)
+    }
+
+    /// When a fetch of documents is due to start or to time out.
+    pub(in crate::replication) fn refetch_deadline(&self) -> Option<Instant> {
+        let refetch = &self.redis.as_ref()?.refetch;
+        let may_ask = self.psync()?.is_streaming() || self.has_drained_redis_stream();
+        refetch
+            .answer_deadline()
+            .or(refetch.next_fetch().filter(|_| may_ask))
+    }
+
+    pub(super) fn drive_refetch(&mut self, env: &mut Env) {
+        let (now, is_cutting_over) = (env.now().monotonic, self.has_drained_redis_stream());
+        let is_due = self.refetch_deadline().is_some_and(|at| at <= now);
+        let Some(redis) = self
+            .redis
+            .as_deref_mut()
+            .filter(|redis| redis.refetch.is_pending())
+        else {
+            return;
+        };
+        if let Some(reason) = redis.refetch.failure(is_cutting_over) {
+            let (count, first) = (
+                redis.refetch.suspects().len(),
+                redis.refetch.suspects().next(),
+            );
+            let first = first.map(|(_, key)| quoted(key)).unwrap_or_default();
+            let reason = format!(
+                "cannot fetch {count} JSON documents that may differ from the primary's, such as \"{first}\": {reason}"
+            );
+            redis.refetch = Refetch::default();
+            match redis.psync_mut() {
+                Some(psync) if !is_cutting_over => {
+                    psync.halt(
+                        format!(
+                            "kevy {reason}. Its user needs +multi +exec +info +select +dump ~*"
+                        ),
+                        now,
+                    );
+                }
+                Some(_) | None => tracing::warn!("The cut-over {reason}. Check with kevy compare"),
+            }
+        } else if is_due && redis.refetch.answer_deadline().is_some() {
+            self.time_question_out(env, Subject::Documents);
+        } else if is_due {
+            let mut requests = super::auth_request(env);
+            let count = usize::from(!requests.is_empty()) + redis.refetch.begin(now, &mut requests);
+            let address = redis.upstream.to_string();
+            self.ask(env, Subject::Documents, address, requests.freeze(), count);
+        }
+    }
+
+    pub(in crate::replication) fn take_document_answer(
+        &mut self,
+        env: &Env,
+        answer: Result<&[u8], &str>,
+    ) {
+        let now = env.now().monotonic;
+        let applied = self.psync().and_then(|psync| psync.status(now).position);
+        if let Some(refetch) = self.refetch_mut() {
+            refetch.handle_answer(answer, applied.as_ref(), now);
+        }
+    }
+
+    /// Whether the stream has reached the offset of the fetched documents. A cut-over ends the stream, so it takes them as they are.
+    pub(super) fn has_due_documents(&self) -> bool {
+        let fetched_at = self
+            .redis
+            .as_ref()
+            .and_then(|redis| redis.refetch.fetched_at());
+        fetched_at.is_some_and(|at| {
+            self.psync().and_then(Psync::applied_bytes) >= Some(at)
+                || self.has_drained_redis_stream()
+        })
+    }
+
+    /// The `DUMP` payloads that must replace local documents before the next command of the stream is applied.
+    pub(crate) fn take_due_documents(&mut self, env: &Env) -> Vec<(KeyId, Bytes)> {
+        if !self.has_due_documents() {
+            return Vec::new();
+        }
+        let applied = self
+            .psync()
+            .and_then(|psync| psync.status(env.now().monotonic).position);
+        self.refetch_mut()
+            .map_or(Vec::new(), |refetch| refetch.take_fetched(applied.as_ref()))
+    }
+}

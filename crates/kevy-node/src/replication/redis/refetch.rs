@@ -1,0 +1,292 @@
+//! Decides which JSON documents to fetch again from the upstream Redis, and when the fetched values apply.
+//!
+//! Redis replicates JSON commands instead of their results, and its module resolves some paths differently from kevy and from its own other
+//! versions. A document is *suspect* after such a command. One transaction on the Redis reads suspect documents together with the
+//! replication offset. The values replace the local ones when the stream reaches that offset, so no command is lost or applied twice.
+
+use super::fields::refusal;
+use bytes::{Bytes, BytesMut};
+use kevy_proto::resp::{Reply, ReplyDecoder, encode_request};
+use kevy_proto::time::Instant;
+use kevy_replicate::psync::Offset;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// The link stops if more documents are suspect at once.
+const MAX_SUSPECTS: usize = 4 << 20;
+/// The link stops after this many failed fetches in a row.
+const MAX_FAILURES: u32 = 5;
+/// A fetch takes documents until they reach this size, since the Redis serves nobody else during the transaction.
+const BATCH_BYTES: usize = 1 << 20;
+/// The least size with which a document counts towards [`BATCH_BYTES`].
+const MIN_DOCUMENT_BYTES: usize = 256;
+/// The pause between fetches, which bounds the load that a frequently changed document puts on the Redis.
+const INTERVAL: Duration = Duration::from_millis(100);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
+/// How long the Redis may take to answer. Each [`BATCH_BYTES`] of documents add [`INTERVAL`].
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// A database number and a key.
+pub(crate) type KeyId = (u32, Vec<u8>);
+
+/// The suspect documents, and the one fetch that may be under way.
+#[derive(Debug, Default)]
+pub(crate) struct Refetch {
+    /// The memory of each suspect document.
+    suspects: BTreeMap<KeyId, usize>,
+    /// The keys of the current or last fetch.
+    batch: Vec<KeyId>,
+    /// The first suspect key that did not fit into `batch`. The next fetch starts there, so that every key gets its turn.
+    cursor: Option<KeyId>,
+    phase: Phase,
+    next_at: Instant,
+    failures: u32,
+    last_error: String,
+}
+
+#[derive(Debug, Default)]
+enum Phase {
+    #[default]
+    Idle,
+    /// The answer is awaited until this time. Meanwhile the stream is not applied, or it could pass the answer's offset.
+    Asking(Instant),
+    /// The `DUMP` payloads of `batch` at an offset. A key that has expired or was removed has none.
+    Fetched(Offset, Vec<Option<Bytes>>),
+}
+
+impl Refetch {
+    pub(crate) fn add(&mut self, key: KeyId, memory_bytes: usize) {
+        self.suspects
+            .insert(key, memory_bytes.max(MIN_DOCUMENT_BYTES));
+    }
+
+    /// Makes the destination of a `RENAME`, `COPY` or `MOVE` suspect if its source is.
+    pub(crate) fn copy_key(&mut self, from: (u32, &[u8]), to: (u32, &[u8])) {
+        if let Some(bytes) = self.suspects.get(&(from.0, from.1.to_vec())) {
+            self.add((to.0, to.1.to_vec()), *bytes);
+        }
+    }
+
+    /// Makes each suspect key of one database suspect in the other too.
+    pub(crate) fn swap_databases(&mut self, one: u32, other: u32) {
+        for ((database, key), bytes) in self.suspects.clone() {
+            if database == one || database == other {
+                self.add((one + other - database, key), bytes);
+            }
+        }
+    }
+
+    pub(crate) fn suspects(&self) -> impl ExactSizeIterator<Item = &KeyId> {
+        self.suspects.keys()
+    }
+
+    pub(crate) fn is_pending(&self) -> bool {
+        !self.suspects.is_empty()
+    }
+
+    /// When the awaited answer is overdue; `None` if none is awaited.
+    pub(super) fn answer_deadline(&self) -> Option<Instant> {
+        if let Phase::Asking(until) = self.phase {
+            Some(until)
+        } else {
+            None
+        }
+    }
+
+    /// When [`Self::begin`] should be called next.
+    pub(super) fn next_fetch(&self) -> Option<Instant> {
+        (self.is_pending() && matches!(self.phase, Phase::Idle)).then_some(self.next_at)
+    }
+
+    /// Appends the transaction of the next fetch to `out`, and returns its number of requests.
+    pub(super) fn begin(&mut self, now: Instant, out: &mut BytesMut) -> usize {
+        assert!(self.next_fetch().is_some(), "only one fetch runs at a time");
+        let (start, mut total_bytes) = (self.cursor.take().unwrap_or_default(), 0);
+        let (mut count, mut selected) = (0, 0);
+        let mut send = |words: &[&[u8]]| {
+            encode_request(words.iter().copied(), out);
+            count += 1;
+        };
+        self.batch.clear();
+        send(&[b"MULTI"]);
+        send(&[b"INFO", b"replication"]);
+        for (id, bytes) in self
+            .suspects
+            .range(&start..)
+            .chain(self.suspects.range(..&start))
+        {
+            if total_bytes >= BATCH_BYTES {
+                self.cursor = Some(id.clone());
+                break;
+            }
+            if id.0 != selected {
+                selected = id.0;
+                send(&[b"SELECT", selected.to_string().as_bytes()]);
+            }
+            send(&[b"DUMP", &id.1]);
+            total_bytes += bytes;
+            self.batch.push(id.clone());
+        }
+        send(&[b"EXEC"]);
+        self.phase =
+            Phase::Asking(now + ANSWER_TIMEOUT + INTERVAL * (total_bytes / BATCH_BYTES) as u32);
+        count
+    }
+
+    /// Takes the replies to the requests of [`Self::begin`], or the reason why there are none. `applied` is the link's position.
+    pub(super) fn handle_answer(
+        &mut self,
+        answer: Result<&[u8], &str>,
+        applied: Option<&Offset>,
+        now: Instant,
+    ) {
+        if self.answer_deadline().is_none() {
+            return;
+        }
+        match answer.map_err(str::to_owned).and_then(parse) {
+            Ok((offset, payloads))
+                if payloads.len() == self.batch.len()
+                    && applied.is_some_and(|applied| {
+                        applied.id == offset.id && applied.bytes <= offset.bytes
+                    }) =>
+            {
+                self.next_at = if self.cursor.is_some() {
+                    now
+                } else {
+                    now + INTERVAL
+                };
+                (self.phase, self.failures) = (Phase::Fetched(offset, payloads), 0);
+            }
+            other => {
+                self.last_error = other
+                    .err()
+                    .unwrap_or("its answer does not match its stream".into());
+                (self.phase, self.next_at) = (Phase::Idle, now + RETRY_DELAY);
+                self.failures += 1;
+            }
+        }
+    }
+
+    /// Why the documents cannot be fetched, once no attempt is left. A cut-over does not wait for retries.
+    pub(super) fn failure(&self, is_cutting_over: bool) -> Option<String> {
+        if self.suspects.len() > MAX_SUSPECTS {
+            return Some(format!("more than {MAX_SUSPECTS} are waiting"));
+        }
+        let attempts = if is_cutting_over { 1 } else { MAX_FAILURES };
+        (self.failures >= attempts).then(|| self.last_error.clone())
+    }
+
+    /// The offset at which the fetched values apply.
+    pub(super) fn fetched_at(&self) -> Option<u64> {
+        if let Phase::Fetched(offset, _) = &self.phase {
+            Some(offset.bytes)
+        } else {
+            None
+        }
+    }
+
+    /// Returns the fetched values, whose keys are no longer suspect.
+    pub(super) fn take_fetched(&mut self, applied: Option<&Offset>) -> Vec<(KeyId, Bytes)> {
+        match std::mem::take(&mut self.phase) {
+            Phase::Fetched(offset, payloads)
+                if applied.is_some_and(|applied| applied.id == offset.id) =>
+            {
+                for key in &self.batch {
+                    self.suspects.remove(key);
+                }
+                let fetched = self.batch.drain(..).zip(payloads);
+                fetched
+                    .filter_map(|(key, payload)| Some((key, payload?)))
+                    .collect()
+            }
+            // After a failover of the Redis the offset may stand for other writes, so the keys are fetched again.
+            Phase::Fetched(..) => Vec::new(),
+            Phase::Idle | Phase::Asking(_) => unreachable!("the caller has checked `fetched_at`"),
+        }
+    }
+}
+
+/// Extracts the offset and the payloads from the reply to `EXEC`.
+fn parse(mut replies: &[u8]) -> Result<(Offset, Vec<Option<Bytes>>), String> {
+    const MALFORMED: &str = "its answer is malformed";
+    let results = loop {
+        match ReplyDecoder::new().decode(replies) {
+            Ok(Some((Reply::Simple(_), length))) => replies = &replies[length..],
+            Ok(Some((Reply::Array(results), _))) => break results,
+            _ => return Err(refusal(replies)),
+        }
+    };
+    let mut values = Vec::new();
+    for result in results {
+        if let Reply::Error(error) = result {
+            return Err(refusal(&error));
+        } else if result != Reply::OK {
+            values.push(result.as_bytes().cloned());
+        }
+    }
+    let mut values = values.into_iter();
+    let info = values.next().flatten().ok_or(MALFORMED)?;
+    let field = |name| crate::replication::asking::field(&info, name).ok_or(MALFORMED);
+    let offset = Offset {
+        id: field("master_replid")?.into(),
+        bytes: field("master_repl_offset")?
+            .parse()
+            .map_err(|_| MALFORMED)?,
+    };
+    Ok((offset, values.collect()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const ANSWER: &[u8] =
+        b"+OK\r\n+QUEUED\r\n*2\r\n$37\r\nmaster_replid:a\r\nmaster_repl_offset:7\r\n$1\r\nv\r\n";
+
+    fn offset(id: &str, bytes: u64) -> Offset {
+        Offset {
+            id: id.into(),
+            bytes,
+        }
+    }
+
+    fn fetch(refetch: &mut Refetch, answer: &[u8], applied: &Offset) {
+        refetch.add((0, b"hot".into()), BATCH_BYTES);
+        refetch.begin(Instant::default(), &mut BytesMut::new());
+        refetch.handle_answer(Ok(answer), Some(applied), Instant::default());
+    }
+
+    #[test]
+    fn a_document_that_is_always_suspect_does_not_starve_the_others() {
+        let mut refetch = Refetch::default();
+        refetch.add((0, b"rare".into()), BATCH_BYTES);
+        for key in ["hot", "rare", "hot"] {
+            fetch(&mut refetch, ANSWER, &offset("a", 5));
+            assert_eq!(
+                refetch.take_fetched(Some(&offset("a", 7))),
+                [((0, key.into()), "v".into())]
+            );
+        }
+        assert!(!refetch.is_pending());
+    }
+
+    #[test]
+    fn values_from_before_a_failover_of_the_redis_are_discarded() {
+        let mut refetch = Refetch::default();
+        fetch(&mut refetch, ANSWER, &offset("a", 5));
+        assert_eq!(refetch.take_fetched(Some(&offset("b", 7))), []);
+        assert!(refetch.next_fetch().is_some());
+    }
+
+    #[test]
+    fn an_answer_that_is_truncated_outdated_or_from_another_server_fails_the_fetch() {
+        let truncated = (0..ANSWER.len()).map(|length| (&ANSWER[..length], offset("a", 7)));
+        for (answer, applied) in
+            truncated.chain([(ANSWER, offset("a", 8)), (ANSWER, offset("b", 7))])
+        {
+            let mut refetch = Refetch::default();
+            fetch(&mut refetch, answer, &applied);
+            assert!(refetch.fetched_at().is_none() && refetch.failure(true).is_some());
+        }
+    }
+}
