@@ -16,7 +16,7 @@ pub struct Context<'a> {
     pub effects: &'a mut Effects,
     /// The current time, read once so that it stays the same throughout the command.
     pub now: Now,
-    /// Set by a blocking command that found nothing. `None` to begin with.
+    /// The keys and timeout to block on. Initially `None`, and set by a command such as `BLPOP` if it must block.
     pub wait: Option<Box<Wait>>,
 }
 

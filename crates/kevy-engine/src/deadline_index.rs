@@ -36,7 +36,7 @@ impl Record {
         (self.word >> Fingerprint::HIGH_BITS) as i64
     }
 
-    /// A pseudo-random number for sampling, which is uniform over the records whatever their deadlines.
+    /// Bits of the key's hash that serve as a pseudo-random number, so that records can be sampled independently of their deadlines.
     pub(crate) fn lot(self) -> u32 {
         u32::from(self.low) << u16::BITS | u32::from(self.word as u16)
     }
@@ -134,7 +134,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_record_that_two_entries_share_stays_until_both_are_gone() {
+    fn a_deadline_record_inserted_twice_must_be_removed_twice() {
         let (mut index, record) = (DeadlineIndex::default(), Record::new(5, 77));
         (0..3).for_each(|_| index.add(record));
         for left in [3, 2, 1] {

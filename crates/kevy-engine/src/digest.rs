@@ -86,18 +86,18 @@ impl Digest {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct TransferDigest {
     digest: Digest,
-    /// How many order-dependent elements and effects have been added.
+    /// The number of items hashed so far whose order matters, such as list elements.
     ordered: u64,
 }
 
 impl TransferDigest {
-    /// Adds the next effect to the digest.
+    /// Adds the next of the commands that rebuild the value to the digest.
     pub fn add(&mut self, effect: Args<'_>) {
         let name = effect.get(0).unwrap_or_default();
         let (words, is_ordered) = match name {
             b"DEL" => return *self = Self::default(),
             b"PEXPIREAT" if effect.get(2) == Some(HIDDEN) => return,
-            // The digest uses fixed blocks, so it does not depend on how a string is split.
+            // Hash a string in fixed-size blocks, so that the digest does not depend on how it was split into `APPEND`s.
             b"APPEND" => {
                 for block in effect.get(2).unwrap_or_default().chunks(BLOCK_BYTES) {
                     self.ordered += 1;
@@ -110,7 +110,7 @@ impl TransferDigest {
             b"RPUSH" => (1, true),
             _ => (effect.len().max(1), name != b"HPEXPIREAT"),
         };
-        // An effect with no arguments after its key is still hashed once.
+        // A command with no arguments after its key is still hashed once.
         for start in (2..effect.len().max(3)).step_by(words) {
             self.ordered += u64::from(is_ordered);
             let form = Form::default()
@@ -298,7 +298,7 @@ mod tests {
     }
 
     #[test]
-    fn digest_depends_on_the_boundaries_between_parts() {
+    fn the_same_bytes_split_into_different_items_have_different_digests() {
         let of = |parts: [&[u8]; 2]| {
             parts
                 .into_iter()

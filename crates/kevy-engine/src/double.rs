@@ -5,7 +5,7 @@
 /// Parses a double as strictly as Redis parses scores and coordinates. Rejects spaces, empty text,
 /// overflow and underflow to zero.
 pub fn parse(text: &[u8]) -> Option<f64> {
-    // Most scores are counts or times. A double holds any number of 15 digits exactly.
+    // Fast path for short integers, since most scores are counts or timestamps. A double holds any 15-digit integer exactly.
     if (1..=15).contains(&text.len()) && text.iter().all(u8::is_ascii_digit) {
         return Some(
             text.iter()

@@ -4,7 +4,7 @@ use alloc::vec::Vec;
 use kevy_proto::log::{DATABASE_TAG, LABEL, RequestList, Requests};
 use kevy_proto::resp::{Args, Span};
 
-/// Collects the effects of commands as canonical requests, in order.
+/// Collects *effects*, in order: the deterministic commands that are written to the log and sent to replicas for each write.
 ///
 /// Each effect changes only the key at argument 1 (`FLUSHALL` has none), so the shard that owns the
 /// key can log it. `RENAME` also writes argument 2, so it follows a `DEL` of that key and needs
@@ -23,9 +23,9 @@ pub struct Effects {
     spans: Vec<Span>,
     /// For each logged command, the index in `spans` of the byte range of its first word.
     starts: Vec<usize>,
-    /// The indexes of the effects that must not notify clients, for example through `WATCH`.
+    /// The indexes of the logged commands that must not notify clients, for example through `WATCH`.
     unnoticed: Vec<usize>,
-    /// Changes since the start, also counted when effects are not wanted (`rdb_changes_since_last_save`).
+    /// The number of changes, for `rdb_changes_since_last_save`. They are counted even while no commands are collected for the log.
     changes: u64,
     is_ambiguous: bool,
 }
@@ -44,8 +44,7 @@ impl Effects {
         }
     }
 
-    /// Whether effects are being collected. Commands check this before building an expensive
-    /// effect.
+    /// Whether commands are being collected for the log. Check this before building a log command that is expensive.
     pub fn wanted(&self) -> bool {
         self.wanted
     }
@@ -55,13 +54,13 @@ impl Effects {
         self.wanted = wanted;
     }
 
-    /// Chooses the database of the effects that follow.
+    /// Selects the database that subsequently logged commands apply to.
     #[inline]
     pub fn set_database(&mut self, database: u32) {
         self.database = database;
     }
 
-    /// The database of the effects that follow.
+    /// The database that subsequently logged commands apply to.
     pub fn database(&self) -> u32 {
         self.database
     }
@@ -74,18 +73,18 @@ impl Effects {
         result
     }
 
-    /// Adds an effect from another collector unchanged, so that it keeps its original database tag.
+    /// Logs a command taken from another `Effects`. It already names its database, so the one selected here is not added.
     pub fn emit_again(&mut self, effect: Args<'_>) {
         self.in_database(0, |effects| effects.emit_with_tail(&[], effect.iter()));
     }
 
-    /// Adds one effect.
+    /// Records one command for the log and for replicas, and counts it as a change.
     pub fn emit(&mut self, request: &[&[u8]]) {
         self.changes += 1;
         self.keep(request.iter().copied());
     }
 
-    /// Adds one effect: `head` and then `tail`, which is read only if effects are wanted.
+    /// Logs one command made of the words of `head` and then `tail`. `tail` is not iterated while collection is off.
     pub(crate) fn emit_with_tail<'a>(
         &mut self,
         head: &[&'a [u8]],
@@ -95,7 +94,7 @@ impl Effects {
         self.keep(head.iter().copied().chain(tail));
     }
 
-    /// Adds an effect that notifies no client, because it changes only how a value is stored.
+    /// Logs a command that changes only how a value is stored, and so must not notify clients, for example through `WATCH`.
     pub fn emit_unnoticed(&mut self, request: &[&[u8]]) {
         if self.wanted {
             self.unnoticed.push(self.starts.len());
@@ -103,7 +102,7 @@ impl Effects {
         self.keep(request.iter().copied());
     }
 
-    /// Runs `emit` and marks the effects that it adds as not notifying clients.
+    /// Runs `emit`, and marks the commands that it logs so that they do not notify clients, for example through `WATCH`.
     pub(crate) fn unnoticed(&mut self, emit: impl FnOnce(&mut Self)) {
         let first = self.len();
         emit(self);
@@ -116,8 +115,8 @@ impl Effects {
         self.wants_labels = true;
     }
 
-    /// Runs `emit` and labels its effects on `key`, so that replicas publish `event` for them (no
-    /// event if it is empty).
+    /// Runs `emit`, and tells replicas to publish the keyspace event `event` for the commands that it logs on `key`. An empty `event`
+    /// suppresses their events.
     #[inline]
     pub(crate) fn labelled(&mut self, key: &[u8], event: &str, emit: impl FnOnce(&mut Self)) {
         let first = self.len();
@@ -125,7 +124,7 @@ impl Effects {
         self.label(first, key, event);
     }
 
-    /// Like `labelled`, for the effects already emitted from index `first` on.
+    /// Sets the keyspace event that replicas publish for the commands already logged on `key`, from index `first` on.
     #[inline]
     pub(crate) fn label(&mut self, first: usize, key: &[u8], event: &str) {
         if self.wants_labels {
@@ -144,7 +143,7 @@ impl Effects {
         ]);
     }
 
-    /// Appends the effects of `other`. They must have no database tags unless database 0 is selected here.
+    /// Appends the logged commands of `other`. If they carry their own database numbers, database 0 must be selected here.
     pub(crate) fn append(&mut self, other: &mut Self) {
         other.iter().for_each(|effect| self.keep(effect.iter()));
         other.clear();
@@ -193,12 +192,12 @@ impl Effects {
         self.spans.push(self.list.push_word(&tag[..=digits.len()]));
     }
 
-    /// Number of effects kept.
+    /// The number of commands collected for the log.
     pub fn len(&self) -> usize {
         self.starts.len()
     }
 
-    /// Whether no effect is kept.
+    /// Whether no commands have been collected for the log.
     pub fn is_empty(&self) -> bool {
         self.starts.is_empty()
     }
@@ -225,7 +224,7 @@ impl Effects {
         core::mem::take(&mut self.is_ambiguous)
     }
 
-    /// The effects kept, in order.
+    /// Iterates over the commands collected for the log, in order.
     pub fn iter(&self) -> impl ExactSizeIterator<Item = Args<'_>> {
         self.starts.iter().enumerate().map(|(i, &start)| {
             let end = self.starts.get(i + 1).copied().unwrap_or(self.spans.len());
@@ -283,7 +282,7 @@ mod tests {
     }
 
     #[test]
-    fn silent_effects_are_logged_but_not_counted_as_changes() {
+    fn a_command_that_notifies_no_client_is_logged_but_not_counted_as_a_change() {
         let mut effects = Effects::on();
         effects.emit(&[b"SET", b"k", b"v"]);
         effects.emit_unnoticed(&[b"SETBIT", b"k", b"1", b"1"]);
@@ -297,7 +296,7 @@ mod tests {
     }
 
     #[test]
-    fn effects_are_not_kept_when_switched_off() {
+    fn no_commands_are_collected_for_the_log_while_collection_is_off() {
         let mut effects = Effects::off();
         effects.emit(&[b"SET", b"k", b"v"]);
         assert!(effects.is_empty());

@@ -128,8 +128,7 @@ pub struct Event {
     pub key: Vec<u8>,
 }
 
-/// How a command on the primary changed its key. This decides which events a replica publishes for
-/// the command's effects.
+/// How a command on the primary changed its key. This decides which events a replica publishes when it applies the change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Change {
     /// The command changed the key in place. The replica keeps the `new` and `del` events that applying the change caused.
@@ -211,7 +210,7 @@ pub(crate) fn labelled(name: &[u8]) -> Option<(EventClasses, Change, &'static st
 #[derive(Debug, Default)]
 pub(crate) struct Events {
     wanted: EventClasses,
-    /// The database of the next events.
+    /// The database in which subsequently queued events occur.
     database: u32,
     noted: Vec<(u32, Event)>,
     /// A key that was deleted because it became empty. Its `del` event is deferred until after the
@@ -334,7 +333,7 @@ mod tests {
     use alloc::string::ToString;
 
     #[test]
-    fn classes_are_written_as_redis_writes_them() {
+    fn notify_keyspace_events_flags_are_formatted_as_in_redis() {
         let cases = [
             ("KEA", "AKE"),
             ("KEmn", "nKEm"),

@@ -35,7 +35,7 @@ pub fn matches(pattern: &[u8], text: &[u8]) -> bool {
     }
 }
 
-/// What is left of `pattern` after its first element matched `byte`; `None` if it does not match.
+/// Matches `byte` against the first element of `pattern`. Returns the rest of the pattern, or `None` on a mismatch.
 fn step(pattern: &[u8], byte: u8) -> Option<&[u8]> {
     match pattern {
         [] => None,

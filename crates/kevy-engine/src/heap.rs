@@ -6,7 +6,7 @@ use alloc::vec::Vec;
 /// Rounds `bytes` up to its size class, for an allocator with four classes per doubling (mimalloc).
 #[inline]
 pub(crate) fn allocated(bytes: usize) -> usize {
-    // A step is a quarter of the highest power of two below the size, and at least 8.
+    // Adjacent size classes differ by a quarter of the highest power of two below `bytes`, and by at least 8.
     let mask = (1 << ((bytes.saturating_sub(1) | 32).ilog2() - 2)) - 1;
     (bytes + mask) & !mask
 }
@@ -56,7 +56,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn size_classes_are_a_quarter_apart() {
+    fn allocation_size_classes_are_a_quarter_of_a_power_of_two_apart() {
         let sizes = [0, 17, 85, 1000, 1025, 4096];
         assert_eq!(sizes.map(allocated), [0, 24, 96, 1024, 1280, 4096]);
     }

@@ -204,7 +204,7 @@ fn divide_short(digits: impl Iterator<Item = u8>, scale: usize) -> Magnitude {
 }
 
 fn divide_long(mut number: Natural, scale: usize) -> Magnitude {
-    // Two bits more than a mantissa, so that rounding sees the first bit it drops.
+    // The quotient has two bits more than the 64-bit mantissa, so that it includes the bit that decides the rounding.
     const QUOTIENT_BITS: usize = 66;
     let mut divisor = Natural::from(1);
     divisor.multiply_power_of_ten(scale);
@@ -313,7 +313,7 @@ fn add(one: (bool, Magnitude), other: (bool, Magnitude)) -> Option<LongDouble> {
     if (one_exponent, one_mantissa) < (other_exponent, other_mantissa) {
         return add(other, one);
     }
-    // One bit is left above for the carry, 63 below for what alignment shifts out.
+    // Place the mantissas in 128 bits: one spare bit above for the carry, and 63 below for bits shifted out to align the exponents.
     let large = u128::from(one_mantissa) << 63;
     let shift = u32::try_from(one_exponent - other_exponent).unwrap_or(u32::MAX);
     let unaligned = u128::from(other_mantissa) << 63;
@@ -373,8 +373,8 @@ mod tests {
     }
 
     #[test]
-    fn sums_are_those_of_redis() {
-        // Each observed on redis-server 7.0.15 (x86-64).
+    fn long_double_sums_match_redis() {
+        // The expected results were observed on redis-server 7.0.15 (x86-64).
         let cases = [
             ("0", "1.5", "1.5"),
             ("1", "0.1", "1.1"),
@@ -475,7 +475,7 @@ mod tests {
         }
 
         #[test]
-        fn binary_fractions_add_up(one in -10_i64.pow(12)..10_i64.pow(12), other in -10_i64.pow(12)..10_i64.pow(12)) {
+        fn sums_of_multiples_of_one_eighth_are_exact(one in -10_i64.pow(12)..10_i64.pow(12), other in -10_i64.pow(12)..10_i64.pow(12)) {
             let decimal = |eighths: i64| {
                 let sign = if eighths < 0 { "-" } else { "" };
                 format!("{sign}{}.{:03}", eighths.abs() / 8, eighths.abs() % 8 * 125)

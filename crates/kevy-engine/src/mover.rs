@@ -15,7 +15,7 @@ const STEP_BYTES: usize = 1024 * 1024;
 /// A hard limit on the bytes moved per step, needed because a step cannot pause within
 /// [`Mover::part`]. Further allocations are left to the next pass.
 const MOST_STEP_BYTES: usize = 4 * STEP_BYTES;
-/// Larger allocations have pages of their own.
+/// Defragmentation skips allocations above this size, because they have pages of their own.
 const LARGEST_MOVED_BYTES: usize = 512 * 1024;
 
 /// The state of one defragmentation step.
@@ -27,8 +27,8 @@ pub(crate) struct Mover<'a> {
     visits: usize,
     stayed: usize,
     moved_bytes: usize,
-    /// Where defragmentation stands in the current data structure, counted in calls of `part`: how many earlier steps completed, how many
-    /// this step has passed, and whether any was left for a later step.
+    /// The progress within the data structure being defragmented, in chunks (calls of `part`). `parts_done` were finished by earlier
+    /// steps, and this step has reached `parts_passed`. `is_unfinished` is set if a chunk was left for a later step.
     parts_done: usize,
     parts_passed: usize,
     is_unfinished: bool,

@@ -14,7 +14,7 @@ pub fn integer(text: &[u8]) -> Result<i64, ErrorReply> {
 /// Validates a database index for a server that has only database 0.
 ///
 /// # Errors
-/// [`ErrorReply::NotInteger`], or that it is outside of 32 bits, or that there is no such database.
+/// [`ErrorReply::NotInteger`], or an error if the index exceeds 32 bits or is not 0.
 pub fn database(text: &[u8]) -> Result<(), ErrorReply> {
     database_below(text, 1).map(drop)
 }

@@ -196,7 +196,7 @@ pub(crate) fn prefetch_address(place: *const u8) {
     let _ = place;
 }
 
-/// Begins to take over the cache lines of `items` from the other cores that have read them, so that later writes need not wait.
+/// Prefetches the cache lines of `items` for writing, so that later writes need not wait for other cores to give them up.
 #[inline]
 pub fn prefetch_for_write<T>(items: &[T]) {
     const LINE_BYTES: usize = 64;

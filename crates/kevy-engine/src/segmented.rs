@@ -103,7 +103,7 @@ pub(crate) struct SegmentedTable<E> {
     /// Maps each hash prefix to an index in `segments`. Invariant: its length is `2^depth`.
     directory: Vec<u32>,
     segments: Vec<Segment<E>>,
-    /// Invariant: how many segments there are of each depth up to the directory's.
+    /// Invariant: `of_depth[d]` is the number of segments whose entries share `d` hash bits, for each `d` up to `depth`.
     of_depth: Vec<u32>,
     len: usize,
     /// Entries moved by splits, merges and rebuilds since the start.
@@ -158,7 +158,7 @@ impl<E: Keyed> SegmentedTable<E> {
         fingerprint: Fingerprint,
         mut is_it: impl FnMut(&E) -> bool,
     ) -> Option<Place> {
-        // A deeper directory reads more bits than a fingerprint has, so each of their values is tried.
+        // The directory may be indexed by more hash bits than the fingerprint stores, so try every value of the missing bits.
         let unknown_bits = self.depth.saturating_sub(Fingerprint::HIGH_BITS);
         let mut hashes = (0..1 << unknown_bits)
             .map(|bits: u64| fingerprint.lowest_hash() | bits << (64 - self.depth));
@@ -505,7 +505,7 @@ mod tests {
     }
 
     #[test]
-    fn no_insertion_moves_more_than_a_segment() {
+    fn an_insertion_rehashes_at_most_one_table_segment() {
         let mut table = Table::new(7);
         let mut worst = 0;
         for number in 0..1_100_000 {
@@ -598,7 +598,7 @@ mod tests {
     }
 
     #[test]
-    fn all_entries_are_drawn_equally_often() {
+    fn random_picks_are_uniform_over_all_entries() {
         let mut rng = Rng::from_seed(5);
         for (added, removed) in [(1_u32, 0_u32), (40, 30), (1_000, 0), (20_000, 19_000)] {
             let mut table = Table::new(9);

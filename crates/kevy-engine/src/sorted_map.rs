@@ -62,7 +62,7 @@ impl<K: Ord + Clone, V> SortedMap<K, V> {
         let Some(rest) = &self.rest else {
             return allocated_for::<(K, V)>(self.first.len());
         };
-        // The nodes of the tree are about half full, and the first has room for eleven chunks.
+        // Estimate the `BTreeMap`'s size: its nodes are about half full, and even a single node has room for eleven entries.
         let places = (2 * rest.chunks.len()).max(11);
         let items = rest.len * size_of::<(K, V)>();
         items + items / 16 + places * size_of::<(K, Chunk<K, V>)>() + size_of::<Rest<K, V>>()
@@ -283,7 +283,7 @@ impl<K: Ord + Copy, V> SortedMap<K, V> {
 
 #[inline]
 fn search<K: Borrow<Q>, V, Q: Ord + ?Sized>(chunk: &[(K, V)], key: &Q) -> Result<usize, usize> {
-    // New items usually go to the end, and old ones leave from the start.
+    // Check both ends before searching, since items are usually appended at the end and removed from the start.
     match chunk {
         [.., (last, _)] if last.borrow() < key => Err(chunk.len()),
         [(first, _), ..] if first.borrow() == key => Ok(0),

@@ -188,7 +188,7 @@ fn parse_overflow(text: &[u8]) -> Result<Overflow, ErrorReply> {
         .ok_or(ErrorReply::text("ERR Invalid OVERFLOW type specified"))
 }
 
-/// The field that a type and an offset describe.
+/// Parses the type and offset arguments of a `BITFIELD` operation, such as `u8 #2`.
 fn parse_field(args: Args<'_>, longest_bytes: usize) -> Result<Field, ErrorReply> {
     let (signed, bits) = match args.at(0) {
         [b'i', bits @ ..] => (true, bits),

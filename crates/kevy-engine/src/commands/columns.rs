@@ -4,23 +4,23 @@ use crate::CommandSpec;
 use kevy_proto::command::{Flags, Keys, ONE_KEY, Placement, Spec};
 use kevy_proto::resp::ErrorReply;
 
-/// `subcommand key`.
+/// The key positions of a command whose arguments are `subcommand key`.
 pub(crate) const KEY_OF_SUBCOMMAND: Keys = Keys::Range {
     first: 2,
     last: 2,
     step: 1,
 };
-/// `numkeys key ...`.
+/// The key positions of a command whose arguments are `numkeys key ...`.
 pub(super) const COUNTED_KEYS: Keys = Keys::Counted {
     count_at: 1,
     extra_first: 0,
 };
-/// `timeout numkeys key ...`.
+/// The key positions of a command whose arguments are `timeout numkeys key ...`.
 pub(super) const COUNTED_AFTER_TIMEOUT: Keys = Keys::Counted {
     count_at: 2,
     extra_first: 0,
 };
-/// `destination numkeys key ...`.
+/// The key positions of a command whose arguments are `destination numkeys key ...`.
 pub(super) const DESTINATION_AND_COUNTED: Keys = Keys::Counted {
     count_at: 2,
     extra_first: 1,

@@ -85,7 +85,7 @@ fn restore(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
         let first = cx.effects.len();
         emit_effects(cx.effects, (key, &logged), value.string(), deadline);
         if exists && value.string().is_some() {
-            // Redis treats a replaced key as a new one.
+            // Redis publishes the `new` keyspace event even if `RESTORE` replaced an existing key.
             access.note_event(EventClasses::NEW, "new");
         }
         access.set_loaded(value, deadline);

@@ -279,8 +279,8 @@ fn persist(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
     Ok(())
 }
 
-/// Sets the key's deadline and queues the keyspace event `event`. A large value that is replicated incrementally has the past deadline
-/// `HIDDEN_AT` until it is complete. Replacing that internal deadline causes no event.
+/// Sets the key's deadline and queues the keyspace event `event`. While a large value is replicated in chunks, its key has the past
+/// deadline `HIDDEN_AT` so that clients cannot see it. Replacing that internal deadline causes no event.
 fn change_deadline(access: &mut KeyAccess<'_>, deadline: Option<UnixMillis>, event: &'static str) {
     let was_hidden = access.expiry() == Some(HIDDEN_AT);
     access.set_expiry(deadline);
@@ -317,7 +317,7 @@ mod tests {
     }
 
     #[test]
-    fn seconds_are_rounded_to_the_nearest() {
+    fn a_ttl_in_seconds_is_rounded_to_the_nearest_second() {
         let now = UnixMillis(0);
         let shown = |ms| Given::SECONDS_FROM_NOW.show(UnixMillis(ms), now);
         assert_eq!([shown(499), shown(500), shown(1499)], [0, 1, 1]);

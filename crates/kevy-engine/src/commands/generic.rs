@@ -243,8 +243,8 @@ fn move_key(cx: &mut Context<'_>, from: &[u8], to: &[u8]) {
         .note_event(EventClasses::GENERIC, "rename_to", to);
 }
 
-/// Stores the result of `COPY` in the selected database, replacing any existing value. `request`
-/// holds the source database and the command if that is logged instead of the value.
+/// Stores the result of `COPY` in the selected database, replacing any existing value. If `request` (the source database and the `COPY`
+/// command) is given, that command is logged. Otherwise the whole value is.
 fn place(cx: &mut Context<'_>, entry: Detached, request: Option<(u32, Derivation<'_>)>) {
     let (key, database) = (entry.key(), cx.keyspace.database());
     // Remove an expired destination first, so that its expiry is logged and counted.

@@ -177,7 +177,7 @@ fn circle(args: Args<'_>, at: usize) -> Result<(Shape, f64), ErrorReply> {
     Ok((Shape::Circle { radius }, unit(args.at(at + 1))?))
 }
 
-/// `width height unit`
+/// Parses the `width height unit` of `BYBOX`. Returns the box and the metres per unit.
 fn rectangle(args: Args<'_>, at: usize) -> Result<(Shape, f64), ErrorReply> {
     let width = length(args.at(at), "ERR need numeric width")?;
     let height = length(args.at(at + 1), "ERR need numeric height")?;

@@ -34,7 +34,7 @@ const READ_ALL: Flags = Flags::READONLY;
 const PER_PAIR: &str = "O(N) for N fields named";
 const OF_HASH: &str = "O(N) for a hash of N fields";
 
-/// The commands of this family but those about field expiry.
+/// The hash commands, except those for field expiry.
 #[rustfmt::skip]
 pub(super) const COMMANDS: &[CommandSpec] = &[
     row("hset", -4, GROW, "2.0.0", PER_PAIR, "Sets fields of a hash and counts the new ones.", change::hset).of(Kind::Update).syntax("@key (field value)+"),

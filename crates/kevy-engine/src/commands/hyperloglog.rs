@@ -1,4 +1,4 @@
-//! `PFADD PFCOUNT PFMERGE PFDEBUG`: counting different elements in strings.
+//! The `HyperLogLog` commands: `PFADD PFCOUNT PFMERGE PFDEBUG`.
 
 use super::columns::{KEY_OF_SUBCOMMAND, in_group};
 use super::expiry::is;
@@ -167,7 +167,7 @@ fn pfcount(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
     Ok(())
 }
 
-/// The count of one key, cached in its value for the next time.
+/// `PFCOUNT` of a single key. The estimate is cached in the `HyperLogLog` header for the next call.
 fn count_one(cx: &mut Context<'_>, key: &[u8]) -> Result<i64, ErrorReply> {
     let Some(bytes) = cx.keyspace.string(key, cx.now, cx.effects)? else {
         return Ok(0);

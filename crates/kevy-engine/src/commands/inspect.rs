@@ -12,7 +12,7 @@ use alloc::string::{String, ToString};
 use kevy_proto::command::{Flags, Join, Keys, Kind, Placement};
 use kevy_proto::resp::{Args, ErrorReply};
 
-/// Bytes of a payload that are not the value: its type, the version and the checksum.
+/// The overhead of a `DUMP` payload: the type byte, the RDB version and the checksum.
 const PAYLOAD_FRAME_BYTES: usize = 1 + 2 + 8;
 const ADMIN: Flags = Flags::ADMIN
     .with(Flags::NOSCRIPT)
@@ -147,7 +147,7 @@ fn usage(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
     Ok(())
 }
 
-/// `DEBUG OBJECT`. It shows no real address, because values move.
+/// `DEBUG OBJECT`. Unlike Redis, it reports no real memory address, because values do not stay at a fixed address.
 fn debug_object(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
     let fields_now_ms = cx.keyspace.fields_now_ms(cx.now);
     let (now, limits) = (cx.now, cx.keyspace.encoding_limits());

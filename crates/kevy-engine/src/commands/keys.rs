@@ -14,7 +14,7 @@ use kevy_proto::time::Now;
 
 /// How many entries a step of `SCAN` looks at unless told otherwise (Redis's default).
 pub(super) const SCAN_COUNT: usize = 10;
-/// How often `RANDOMKEY` draws again after an expired key (Redis's limit).
+/// How many times `RANDOMKEY` retries after picking an expired key (Redis's limit).
 const RANDOM_KEY_TRIES: usize = 100;
 
 /// The commands of this family.

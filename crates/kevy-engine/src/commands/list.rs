@@ -22,7 +22,7 @@ fn end_at(args: Args<'_>, position: usize) -> Result<End, ErrorReply> {
     }
 }
 
-/// The name of an end in requests.
+/// The argument that names this end of a list: `LEFT` or `RIGHT`.
 fn end_name(end: End) -> &'static [u8] {
     match end {
         End::Left => b"LEFT",

@@ -19,7 +19,7 @@ pub(super) struct BatchPop<'a, End> {
 }
 
 impl<'a, End> BatchPop<'a, End> {
-    /// Reads the arguments from `numkeys` on; `end_at` reads the name of an end at a position.
+    /// Parses the arguments from `numkeys` on. `end_at` parses the side to pop from: `LEFT|RIGHT` or `MIN|MAX`.
     ///
     /// # Errors
     /// If the arguments are invalid. The error text is the same as in Redis.

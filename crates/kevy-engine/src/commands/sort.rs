@@ -155,7 +155,7 @@ enum Order<'a> {
     /// Sort by the elements themselves, or by the values that `pattern` looks up.
     By {
         pattern: Option<&'a [u8]>,
-        /// As text, not as numbers.
+        /// `ALPHA`: compare as text instead of as numbers.
         alphabetic: bool,
     },
 }
@@ -165,7 +165,7 @@ struct Options<'a> {
     order: Order<'a>,
     descending: bool,
     offset: i64,
-    /// Negative for all.
+    /// The count of `LIMIT`. A negative count selects all remaining elements.
     count: i64,
     gets: Vec<&'a [u8]>,
     destination: Option<&'a [u8]>,

@@ -142,7 +142,7 @@ impl GroupChange {
     }
 }
 
-/// Emits an `XGROUP SETID` with the group's last id and entries-read counter.
+/// Logs an `XGROUP SETID` with the group's last id and entries-read counter.
 fn emit_progress(
     group: GroupName<'_>,
     last_id: StreamId,

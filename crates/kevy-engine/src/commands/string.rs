@@ -35,7 +35,7 @@ fn is_past(deadline: UnixMillis, now: Now, mode: ExpiryMode) -> bool {
     deadline <= now.unix && mode != ExpiryMode::Ignore
 }
 
-/// Emits a `SET` effect, with `PXAT` if there is a deadline.
+/// Logs a `SET`, with `PXAT` if there is a deadline.
 fn emit_set(effects: &mut Effects, key: &[u8], value: &[u8], deadline: Option<UnixMillis>) {
     match deadline {
         None => effects.emit(&[b"SET", key, value]),
@@ -75,8 +75,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ranges_are_those_of_redis() {
-        // Each observed on redis-server 7.0.15.
+    fn string_ranges_are_clamped_as_in_redis() {
+        // The expected results were observed on redis-server 7.0.15.
         let cases = [
             (0, -1, 3, 0..3),
             (-2, -1, 3, 1..3),
@@ -101,7 +101,7 @@ mod tests {
     }
 
     #[test]
-    fn the_longest_string_is_allowed_and_no_byte_more() {
+    fn a_string_may_reach_the_maximum_length_but_not_exceed_it() {
         assert_eq!(check_length(99, 1, 100), Ok(()));
         for (length, more) in [(100, 1), (1, usize::MAX)] {
             assert_eq!(

@@ -38,7 +38,7 @@ pub struct Request<'a> {
     pub now: Now,
 }
 
-/// What a host supplies to the queries of search indexes.
+/// The clock and default settings that the server or embedded store supplies for search queries such as `FT.SEARCH`.
 #[derive(Clone, Copy, Debug)]
 pub struct QueryOptions {
     /// Without a clock, queries have no time limit.
@@ -68,11 +68,11 @@ pub trait Shards {
 
     fn query_options(&self) -> QueryOptions;
 
-    /// Runs the command with `args` on a shard's own keys, and records its effects.
+    /// Runs the command with `args` on shard `id`, which must own its keys, and logs its changes.
     fn run_on(&mut self, id: ShardId, args: Args<'_>, out: &mut BytesMut) -> Ran;
 
-    /// Runs the command on the first key's shard, which temporarily holds the other keys too.
-    /// `keys` are positions in `names`.
+    /// Runs the command on the first key's shard, after temporarily moving the other keys there. `keys` holds each key's index in `names`
+    /// and its owning shard.
     fn run_with_loans(
         &mut self,
         names: Args<'_>,

@@ -22,10 +22,10 @@ pub(super) const TICKS_PER_SECOND: u32 = 4;
 const MOST_IDLE_SECONDS: u32 = CLOCK_MASK / TICKS_PER_SECOND;
 /// The counter of a new key under LFU, so that it is not evicted at once.
 pub(super) const FIRST_COUNT: u8 = 5;
-/// An access time up to this many minutes after `AccessReader::now` counts as recent, not as a very old time that wrapped around.
+/// The stored access time wraps around. One that is up to this many minutes in the future counts as recent instead of very old.
 pub(super) const READING_MINUTES: u32 = 24 * 60;
-/// Eviction ignores the size of keys used within this many ticks. There are so many of them that
-/// ranking by size would make the mix of sizes oscillate and fragment the heap.
+/// Eviction prefers large keys, except among those used within this many LRU clock ticks. There are so many such keys that ranking them
+/// by size would make the mix of sizes oscillate and fragment the heap.
 const RECENT_TICKS: u32 = TICKS_PER_SECOND;
 /// Breaks ties in LFU eviction: a key that was used only once has its idle time multiplied by this factor, so it is evicted sooner than an
 /// older key whose counter has decayed to the same value.
@@ -219,8 +219,8 @@ impl AccessReader {
             Meaning::Lfu { decay_minutes } => {
                 let read = lfu::read(clock, self.now, decay_minutes);
                 let is_new = read.count == FIRST_COUNT && read.idle_minutes == 0;
-                // A key that has decayed to a new key's counter was used at least twice, so it must not be evicted
-                // before a new key.
+                // Count a new key as idle for a minute. An older key whose LFU counter has decayed to the same value was used at least
+                // twice, and must not be evicted before the new key.
                 let idle = i64::from(read.idle_minutes + u32::from(is_new));
                 let score = idle - self.now.0 / 60_000 - (i64::from(read.count) << 32);
                 let bytes = if is_new {
@@ -459,7 +459,7 @@ mod tests {
     }
 
     #[test]
-    fn the_log_factor_slows_the_counter() {
+    fn a_higher_lfu_log_factor_makes_the_access_counter_grow_more_slowly() {
         let count = |factor| match read(&used(Policy::AllKeysLfu, (factor, 1), 200), b"k", 0) {
             Frequency(count) => count,
             Idle(_) => panic!("it counts"),
@@ -470,7 +470,7 @@ mod tests {
     }
 
     #[test]
-    fn the_counter_falls_by_one_for_each_decay_time() {
+    fn the_lfu_counter_falls_by_one_per_lfu_decay_time() {
         for (decay, left) in [(0, 25), (1, 19), (3, 23), (7, 25)] {
             let keyspace = used(Policy::AllKeysLfu, (0, decay), 20);
             assert_eq!(read(&keyspace, b"k", 360), Frequency(left));
@@ -479,7 +479,7 @@ mod tests {
     }
 
     #[test]
-    fn imported_access_data_is_kept_without_an_eviction_policy() {
+    fn imported_idle_times_and_frequencies_are_kept_without_an_eviction_policy() {
         let mut keyspace = Keyspace::new(1);
         for key in [b"a", b"b"] {
             keyspace.set_string(key, b"v", Expiry::Never, at(0), &mut Effects::off());

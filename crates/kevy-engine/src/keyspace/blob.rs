@@ -44,7 +44,7 @@ struct Long {
     value: LongString,
 }
 
-/// What a blob is made of.
+/// The decoded fields of a string entry (a `Blob`).
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Parts<'a> {
     pub(super) key: &'a [u8],
@@ -350,7 +350,7 @@ mod tests {
     }
 
     #[test]
-    fn parts_round_trip_for_every_key_length() {
+    fn a_string_entry_round_trips_for_every_key_length() {
         for key_len in [0, 1, 30, 31, 32, 127, 128, 16_383, 16_384, 3_000_000] {
             for deadline in [None, Some(i64::MAX), Some(-1)] {
                 let key = vec![b'k'; key_len];
@@ -368,7 +368,7 @@ mod tests {
     }
 
     #[test]
-    fn an_equal_size_is_overwritten_in_place() {
+    fn a_string_of_the_same_size_is_overwritten_in_place() {
         for large_bytes in [5, 6] {
             let mut blob = Blob::new(parts(b"key", b"value", Some(5)), large_bytes);
             let before = blob.value().as_ptr();

@@ -14,7 +14,8 @@ use kevy_proto::time::UnixMillis;
 pub(super) struct Capture {
     /// The number of entries that have been written completely.
     entries: u64,
-    /// Commands to write before all keys in the snapshot. They create the temporary keys of large renames that the snapshot cancelled.
+    /// Commands to write before all keys in the snapshot. A `RENAME` of a large value first logs it under a temporary key. These commands
+    /// recreate the temporary keys of the renames that this snapshot cancelled, so that replicas still get a `DEL` for them.
     head: Effects,
     /// Databases that were flushed before the snapshot finished them. Their keys are kept here until they are written.
     pub(super) flushed: Vec<Database>,
@@ -80,8 +81,8 @@ impl Keyspace {
         }
     }
 
-    /// Fills the empty `effects` with the next part of the snapshot: about `count` entries or a piece of a large one,
-    /// plus entries that were saved before a change.
+    /// Fills `effects`, which must be empty, with the commands that rebuild the next keys of the snapshot: about `count` keys or one
+    /// chunk of a large value, plus any keys that were saved early because a write was about to change them.
     pub fn advance_snapshot(&mut self, count: usize, effects: &mut Effects) -> SnapshotProgress {
         let Some(mut capture) = self.capture.take() else {
             return SnapshotProgress::Gone;

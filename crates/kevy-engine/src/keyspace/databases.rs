@@ -202,12 +202,12 @@ impl Keyspace {
         }
     }
 
-    /// Number of keys in the selected database, without the [hidden](Keyspace::hidden_len) ones.
+    /// The number of keys in the selected database, excluding large values that are [still arriving in chunks](Keyspace::hidden_len).
     pub fn database_len(&self) -> usize {
         self.table.len() - self.deadlines.hidden()
     }
 
-    /// The [bits](crate::types::ModuleType::bit) of the module types that have keys in any database.
+    /// A bit set of the module types, such as JSON, that have keys in any database. See [`bit`](crate::types::ModuleType::bit).
     #[doc(hidden)]
     pub fn module_types(&self) -> u32 {
         self.others

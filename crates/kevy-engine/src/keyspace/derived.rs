@@ -14,11 +14,12 @@ use kevy_proto::resp::Args;
 /// recomputing them.
 const LEAST_RESULT_BYTES: usize = 512;
 
-/// A keyspace's state for logging requests in place of their results.
+/// A keyspace's state for logging a command such as `SUNIONSTORE` itself, instead of the large value that it stores.
 #[derive(Debug, Default)]
 pub(super) struct Deriving {
     is_allowed: bool,
-    /// How many input bytes a replay must read to recompute the results that were logged as requests since the last `take_derived_bytes`.
+    /// The input bytes that a log replay must read to rerun commands such as `SUNIONSTORE`, which were logged instead of their results.
+    /// `take_derived_bytes` resets it.
     read_bytes: u64,
 }
 
@@ -46,7 +47,7 @@ pub(crate) enum Reads {
     Smallest,
     /// The command looks the elements of the first input up in the others.
     First,
-    /// The command reads only what it stores.
+    /// The command reads only as much of its input as it stores in its result.
     Result,
 }
 
@@ -65,7 +66,7 @@ impl Keyspace {
         core::mem::take(&mut self.deriving.read_bytes)
     }
 
-    /// Whether a result of size `bytes` may be logged as the request that computes it.
+    /// Whether a command such as `SUNIONSTORE` may be logged itself, instead of its result of size `bytes`.
     pub(super) fn may_derive(&self, bytes: usize) -> bool {
         // In `Hide` mode (on a replica), an expired input key is ignored but not deleted, so a replay would include it in the result.
         self.deriving.is_allowed

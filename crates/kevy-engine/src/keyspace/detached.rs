@@ -11,7 +11,8 @@ use kevy_proto::time::UnixMillis;
 pub struct Detached {
     database: u32,
     entry: Entry,
-    /// A decoded idle time or frequency that overrides the entry's own, since the target keyspace may use another eviction policy.
+    /// The key's idle time or access frequency, in a form independent of the eviction policy. It overrides the LRU or LFU bits in
+    /// `entry`, since the target keyspace may use another policy.
     access: Option<(Access, UnixMillis)>,
 }
 

@@ -20,7 +20,7 @@ use large::Large;
 
 /// The most entries that one step of an incremental RDB dump visits.
 const ENTRIES_PER_STEP: usize = 128;
-/// A step ends once it has written this many bytes.
+/// One step of an incremental RDB dump ends once it has written this many bytes.
 const BYTES_PER_STEP: usize = 256 * 1024;
 
 /// A handle to one RDB dump, which may span several keyspaces. Dropping it cancels the dump.
@@ -55,8 +55,7 @@ pub enum DumpProgress {
     InRecord,
     /// All records have been returned.
     Complete,
-    /// The dump was cancelled, because writes buffered old values faster than the caller consumed
-    /// them.
+    /// The dump was cancelled because its buffer overflowed: writes made it save old values faster than the caller consumed them.
     Outrun,
 }
 

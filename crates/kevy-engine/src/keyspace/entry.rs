@@ -188,7 +188,7 @@ impl Value {
 }
 
 impl Entry {
-    /// An entry for a value that grows in place.
+    /// Creates an entry for a collection, or for a string that is edited in place.
     pub(super) fn of_value(key: &[u8], value: Value, deadline: Option<i64>, clock: u32) -> Self {
         Self::Object(Box::new(Object::new(
             key,
@@ -449,7 +449,7 @@ mod tests {
     }
 
     #[test]
-    fn encodings_are_those_of_redis() {
+    fn a_string_gets_the_same_object_encoding_as_in_redis() {
         for (value, encoding) in [
             (&b"12"[..], "int"),
             (b"-9223372036854775808", "int"),

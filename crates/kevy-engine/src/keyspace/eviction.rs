@@ -303,7 +303,7 @@ mod tests {
     }
 
     #[test]
-    fn a_sample_yields_more_victims_if_their_idle_times_are_similar() {
+    fn more_keys_are_evicted_per_sample_if_their_idle_times_are_similar() {
         // Of 480 keys, `early` are set at second 0 and the others at second `later`.
         let victims = |(early, later, now): (usize, i64, i64)| {
             let mut keyspace = Keyspace::new(7);
@@ -352,7 +352,7 @@ mod tests {
     }
 
     #[test]
-    fn counts_do_not_age_until_keys_are_evicted_under_tiny_lfu() {
+    fn tiny_lfu_access_counts_do_not_decay_before_the_first_eviction() {
         let (mut keyspace, policy) = (Keyspace::new(7), EvictionPolicy::AllKeysLfu);
         keyspace.track_access_for(policy);
         keyspace.set_tiny_lfu(true);

@@ -114,7 +114,7 @@ impl Deadlines {
         self.hidden
     }
 
-    /// The records whose deadlines lie in a range, parked or not.
+    /// Iterates over the deadlines in a range, including those of expired keys that only another node may delete (`parked`).
     pub(super) fn within(
         &self,
         deadlines_ms: core::ops::Range<i64>,
@@ -124,7 +124,7 @@ impl Deadlines {
             .chain(self.parked.within(deadlines_ms))
     }
 
-    /// Counts the hashes with expiring fields that are hidden from clients because they have only partly arrived.
+    /// Counts the hashes with expiring fields that clients cannot see yet, because they are still being replicated in chunks.
     pub(super) fn hidden_with_part_deadlines(&self, table: &SegmentedTable<Entry>) -> usize {
         let hidden = self.within(HIDDEN_AT.0..HIDDEN_AT.0 + 1);
         let places = hidden.filter_map(|record| record.find(table, Entry::deadline_ms));
@@ -138,7 +138,7 @@ impl Deadlines {
         self.order.iter()
     }
 
-    /// The first record, if its deadline has passed.
+    /// The index record with the earliest deadline, if that deadline has passed.
     pub(super) fn due(&self, now: Now) -> Option<Record> {
         self.order.due(now.unix.0)
     }

@@ -75,7 +75,7 @@ impl Keyspace {
         }
     }
 
-    /// Whether another node writes `key`.
+    /// Whether `key` belongs to a key prefix that another node owns, so that this node only replicates it.
     #[inline]
     pub(crate) fn is_foreign(&self, key: &[u8]) -> bool {
         self.foreign.contains(key)

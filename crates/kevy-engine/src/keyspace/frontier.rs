@@ -118,7 +118,7 @@ impl Frontier {
         true
     }
 
-    /// Advances over `entries`, which must be all remaining entries before position `next`.
+    /// Calls `write` for `entries` and moves the cursor past them. They must be all unvisited entries before scan position `next`.
     fn pass(
         &mut self,
         table: &SegmentedTable<Entry>,

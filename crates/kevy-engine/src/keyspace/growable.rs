@@ -168,7 +168,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn gaps_are_zeros_and_memory_is_counted() {
+    fn writing_past_the_end_pads_with_zeros_and_updates_memory_usage() {
         for large_bytes in [0, 100] {
             let mut entry = Entry::of_value(b"key", Value::String(Vec::new()), Some(7), 0);
             let mut used = entry.memory_bytes();

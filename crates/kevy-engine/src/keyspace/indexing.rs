@@ -1,6 +1,7 @@
 //! Connects a keyspace to its [search indexes](crate::search).
 //!
-//! A change only notes its key. The host calls [`Keyspace::update_indexes`] at the end of each unit, and a query does so before it reads.
+//! A write only marks its key for reindexing. The server or embedded store calls [`Keyspace::update_indexes`] after each command,
+//! transaction or script, and a query does so before it reads.
 
 use super::{Entry, Keyspace};
 use crate::search::{Catalog, needed_index};
@@ -14,13 +15,13 @@ use core::mem::take;
 use kevy_proto::log::GRAPH;
 use kevy_proto::resp::{Args, RequestBuffer};
 
-/// A start must repeat the work on graphs that no snapshot holds. One microsecond of it brings the next snapshot as much closer
-/// as a derived effect that reads this many bytes.
+/// A restart must redo all updates of vector index (HNSW) graphs since the last snapshot. Each microsecond of that work adds this many
+/// bytes to the estimated cost of replaying the log, which brings the next snapshot forward.
 const READ_BYTES_PER_GRAPH_WORK: u64 = 128;
 
 #[derive(Debug, Default)]
 pub(super) struct Indexing {
-    /// Invariant: `None` if there is no index and no dictionary.
+    /// The search indexes and dictionaries (`FT.DICTADD`). Invariant: `None` if there are none.
     catalog: Option<Box<Catalog>>,
     bytes: usize,
     graph_work: usize,
@@ -33,7 +34,7 @@ impl Keyspace {
         self.indexing.catalog.is_some()
     }
 
-    /// The part of [`Keyspace::used_bytes`] that indexes take.
+    /// The part of [`Keyspace::used_bytes`] that search indexes take.
     #[inline]
     pub fn index_bytes(&self) -> usize {
         self.indexing.bytes
@@ -69,7 +70,7 @@ impl Keyspace {
         })
     }
 
-    /// Takes one step of the build that a request waits for. Returns whether it must still wait.
+    /// Advances the build of the search index that this request needs by one step. Returns whether the index is still being built.
     pub fn build_index_for(&mut self, command: &Command, args: Args<'_>) -> bool {
         self.awaits_index(command, args) && {
             self.with_catalog(|catalog, keyspace| catalog.advance(args.at(1), keyspace));
@@ -77,12 +78,12 @@ impl Keyspace {
         }
     }
 
-    /// Returns and resets the estimated microseconds that indexes with graphs have worked.
+    /// Returns and resets the estimated microseconds spent on the HNSW graphs of vector indexes.
     pub fn take_graph_work(&mut self) -> usize {
         take(&mut self.indexing.graph_work)
     }
 
-    /// Frees the cursors that have been idle for too long.
+    /// Frees the `FT.AGGREGATE` cursors that have been idle for too long.
     pub fn expire_cursors(&mut self, now: kevy_proto::time::UnixMillis) {
         if self.has_indexes() {
             self.with_catalog(|catalog, _| catalog.cursors().expire(now.0.unsigned_abs()));
@@ -94,14 +95,15 @@ impl Keyspace {
         self.replace_catalog(None);
     }
 
-    /// Sets whether the snapshot that has just begun ends with the graphs of the indexes.
+    /// Sets whether the snapshot that has just begun also saves the HNSW graphs of vector indexes, after the keys.
     pub fn set_saving_graphs(&mut self, is_saving: bool) {
         if let Some(catalog) = &mut self.indexing.catalog {
             catalog.set_saving(is_saving);
         }
     }
 
-    /// Takes a [`GRAPH`] record of a snapshot, if a shard with the same keys wrote it.
+    /// Loads vector index graphs from a snapshot's [`GRAPH`] record. Ignores a record written with another shard index or shard count,
+    /// because it describes other keys.
     pub fn restore_graphs(&mut self, record: Args<'_>) {
         if record.at(2) == self.partition_name().as_slice() {
             self.with_catalog(|catalog, _| catalog.load_graphs(record.at(1), record.at(3)));
@@ -115,7 +117,7 @@ impl Keyspace {
         self.indexing.catalog.as_deref()
     }
 
-    /// Runs `work` on the catalog with database 0 selected, and accounts for what it has changed.
+    /// Runs `work` on the catalog of search indexes with database 0 selected, then updates the indexes' memory and work counters.
     #[inline(never)]
     pub(crate) fn with_catalog<R>(&mut self, work: impl FnOnce(&mut Catalog, &Self) -> R) -> R {
         let mut catalog = self.indexing.catalog.take().unwrap_or_default();
@@ -149,12 +151,12 @@ impl Keyspace {
         self.replace_catalog(self.catalog().map(|catalog| Box::new(catalog.unbuilt())));
     }
 
-    /// Takes over the indexes of `twin`, whose keys this keyspace has taken.
+    /// Replaces the search indexes with those of `twin`. Called when all keys are replaced with those loaded into `twin`.
     pub(super) fn adopt_indexes(&mut self, twin: &mut Self) {
         self.replace_catalog(twin.indexing.catalog.take());
     }
 
-    /// Takes one step of saving the graphs for the running snapshot. Returns false if none is left.
+    /// Writes the next chunk of the vector indexes' HNSW graphs to the running snapshot. Returns false once all are written.
     pub(super) fn emit_graphs(&mut self, effects: &mut Effects) -> bool {
         let next = self
             .has_indexes()
@@ -177,7 +179,7 @@ impl Keyspace {
     pub(crate) fn hashes_with_expired_fields(&self, now_ms: i64) -> BTreeSet<Vec<u8>> {
         let keys = RefCell::new(BTreeSet::new());
         for record in self.part_deadlines.within(0..now_ms) {
-            // Several entries can match one record, so the search is never told that it has found its entry.
+            // A deadline record holds only part of a key's hash, so several keys can match it. Always return `None` to visit them all.
             record.find(&self.table, |entry| {
                 if entry.part_deadline_ms().is_some_and(|at| at < now_ms) {
                     keys.borrow_mut().insert(entry.key().to_vec());
@@ -190,7 +192,7 @@ impl Keyspace {
 }
 
 impl Indexing {
-    /// Notes that an entry of `database` is about to be added, changed or removed.
+    /// Marks a key for reindexing before it is added, changed or removed. Only database 0 has search indexes.
     #[inline]
     pub(super) fn note_change(&mut self, database: u32, entry: &Entry) {
         if let Some(catalog) = self.catalog.as_mut().filter(|_| database == 0) {

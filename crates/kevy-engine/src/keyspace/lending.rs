@@ -41,8 +41,7 @@ impl Keyspace {
         Some(Loan { entry, is_needed })
     }
 
-    /// Inserts an entry borrowed from another keyspace. A command may change or remove it, but not
-    /// rename it.
+    /// Inserts a key that was moved here from another shard for one multi-key command, which may change or delete it, but not rename it.
     pub fn accept_loan(&mut self, Loan { entry, is_needed }: Loan) {
         if is_needed {
             self.borrowed.push(Borrowed {
@@ -72,8 +71,8 @@ impl Keyspace {
         }
     }
 
-    /// Retains a deleted, borrowed entry if its owning shard still needs it. Otherwise returns it
-    /// to the caller.
+    /// Handles the deletion of a key that was moved here from another shard for one command. Retains the entry if a snapshot or RDB dump
+    /// on that shard still needs it, and otherwise returns it.
     pub(super) fn keep_for_lender(&mut self, entry: Entry) -> Option<Entry> {
         let mut borrowed = self.borrowed.iter_mut();
         let Some(of) = borrowed.find(|loan| loan.removed.is_none() && *loan.key == *entry.key())

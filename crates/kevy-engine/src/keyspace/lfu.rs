@@ -13,8 +13,7 @@ const TICK_MS: i64 = 60_000 / TICKS_PER_MINUTE as i64;
 const MINUTE_SHIFT: u32 = 9;
 const MINUTE_MASK: u32 = CLOCK_MASK >> MINUTE_SHIFT;
 const HAS_HIGH_COUNT: u32 = 1 << 8;
-/// The cap on idle ticks. Longer idle times are reflected in the decayed counter or the idle
-/// minutes.
+/// The cap on a key's fine-grained idle time: two minutes. Longer idle times show in its decayed LFU counter or its idle minutes.
 const MOST_IDLE_TICKS: u32 = 2 * TICKS_PER_MINUTE;
 
 /// Encodes the LFU counter and the current time into a key's 26 bits of eviction data.
@@ -84,7 +83,7 @@ mod tests {
     }
 
     #[test]
-    fn a_low_counter_stores_its_idle_time_in_sixteenths_of_a_minute() {
+    fn a_key_with_a_low_lfu_counter_stores_its_idle_time_in_sixteenths_of_a_minute() {
         for (second, expected) in [
             (45, (6, 0, 0)),
             (53, (6, 0, 2)),

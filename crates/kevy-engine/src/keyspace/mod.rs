@@ -161,7 +161,7 @@ pub struct Keyspace {
     /// Key counts and memory usage per key prefix. Present only if key prefixes are assigned to nodes (see `foreign`).
     shares: Option<Box<usage::Shares>>,
     indexing: indexing::Indexing,
-    /// Whether `shares` or `indexing` must hear of each change. One flag spares writes a second test.
+    /// Whether each write must update the per-prefix usage (`shares`) or the search indexes. Combined so that writes test only one flag.
     tracks_changes: bool,
     active_expire: bool,
     /// The sum of the entries' [`Entry::memory_bytes`].
@@ -174,7 +174,7 @@ pub struct Keyspace {
     eviction_samples: u32,
     /// Set while a snapshot has not written all of the selected database.
     snapshot: Option<Box<Snapshot>>,
-    /// Set while a snapshot is taken.
+    /// The state of the running snapshot that all databases share, or `None` if no snapshot is running.
     capture: Option<Box<capture::Capture>>,
     dumps: Vec<dump::Dump>,
     flushed: dump::Flushed,

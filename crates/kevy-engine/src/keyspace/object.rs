@@ -1,4 +1,4 @@
-//! A key whose value grows in place.
+//! The entry of a key whose value is edited in place: a collection, or a string changed by a command such as `APPEND`.
 //!
 //! The struct is kept at 48 bytes. A short key is stored inline and a longer one is allocated; a
 //! deadline leaves less inline space. A tiny list is stored inline too, without the box of
@@ -20,14 +20,15 @@ const INLINE_KEY_BYTES: usize = 19;
 /// What a [`TinyList`] stores if its key has no deadline.
 const NO_DEADLINE: i64 = i64::MIN;
 
-/// A key with a value that grows in place.
+/// A key with a value that is edited in place, such as a collection.
 #[derive(Clone, Debug)]
 pub struct Object(Layout);
 
 /// `[the length of an inline key: 6 bits][LRU or LFU data: 26]`
 type Word = [u8; 4];
 
-/// The variants are not nested, so that all share one byte for their tag. Deadlines are in Unix milliseconds.
+/// The ways to store an object's key, deadline and value. One flat enum needs only one discriminant byte, unlike nested ones. Deadlines
+/// are in Unix milliseconds.
 #[derive(Clone, Debug)]
 #[rustfmt::skip]
 enum Layout {
@@ -262,7 +263,7 @@ impl Object {
     }
 }
 
-/// Encodes a deadline for a [`TinyList`]. The smallest value means no deadline, so it is moved by a millisecond.
+/// Encodes a deadline for a [`TinyList`]. `i64::MIN` means no deadline, so a real deadline with that value is stored 1 ms later.
 fn stored(deadline: Option<i64>) -> i64 {
     deadline.map_or(NO_DEADLINE, |at| at.max(NO_DEADLINE + 1))
 }

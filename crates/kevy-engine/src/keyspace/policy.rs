@@ -2,7 +2,7 @@
 
 use super::AccessTracking;
 
-/// Eviction frees this fraction of the limit more than necessary, capped at this many bytes, so that it works in batches.
+/// A divisor and a cap in bytes: eviction frees `min(maxmemory / divisor, cap)` more than necessary, so that it works in batches.
 const HEADROOM: (u64, u64) = (1024, 64 * 1024);
 
 /// Which keys may be evicted, and which of them goes first. The variants are in the order of Redis's error message.

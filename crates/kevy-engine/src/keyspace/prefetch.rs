@@ -12,7 +12,7 @@ use kevy_proto::time::Now;
 /// The prefetch distance during iteration: values are prefetched this many entries ahead, and keys
 /// twice as far.
 const ENTRIES_AHEAD: usize = 6;
-/// The processor prefetches the rest of a longer value by itself.
+/// How many bytes of a value to prefetch. The processor prefetches the rest of a longer value by itself.
 const VALUE_BYTES: usize = 512;
 
 /// Iterates over `entries`, and prefetches the keys and values of later ones.

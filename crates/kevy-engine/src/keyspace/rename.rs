@@ -14,7 +14,7 @@ pub enum RenameByName {
     WithinSlot,
     /// If both keys belong to one shard. Replicas must be sharded like this node.
     WithinPartition,
-    /// Always, because the effects are never replayed and only report which keys have changed.
+    /// Always. For use when the logged commands are never replayed, and only report which keys have changed.
     Always,
 }
 

@@ -8,7 +8,8 @@ use alloc::vec::Vec;
 use core::ops::Range;
 use kevy_proto::log::{SCOPED, Scoped};
 
-/// Deleting one key takes about as long as recounting the memory usage of this many keys.
+/// Deleting one key takes about as long as recounting the memory usage of this many keys. A flush uses this ratio to choose between
+/// deleting keys one by one, and dropping whole tables and recounting the rest.
 const COUNTS_PER_DELETION: usize = 8;
 
 /// Decides whether a prefix-restricted flush or swap is logged as one command or key by key. It must be the same in all keyspaces that
@@ -67,8 +68,8 @@ impl Keyspace {
     fn discard_unspared(&mut self, spared: &ForeignKeys, mut databases: Vec<u32>) {
         let mut whole = databases.clone();
         whole.retain(|database| !self.holds_spared(spared, *database));
-        // Dropping whole tables forces a recount of the per-prefix usage, unless all keys share one
-        // prefix.
+        // Dropping a whole table is fast, but the memory usage of each key prefix must then be recounted, unless only one prefix has
+        // keys.
         let stays_counted = self.attribute_to_only_prefix();
         if stays_counted || self.len_of(&whole) * COUNTS_PER_DELETION >= self.len() {
             for database in &whole {

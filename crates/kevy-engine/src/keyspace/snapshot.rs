@@ -17,7 +17,7 @@ use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::ops::{ControlFlow, RangeInclusive};
 
-/// In a step's work budget, one piece of a large value counts as this many entries.
+/// A snapshot step has a budget counted in keys. Writing one chunk of a large value costs as much as this many keys.
 const ENTRIES_PER_PIECE: usize = 64;
 /// From this many keys on, a snapshot step takes a whole table segment, up to about `SEGMENT_STEP_BYTES`.
 const MANY_KEYS: usize = 4096;
@@ -369,7 +369,7 @@ impl Snapshot {
 
     fn begin_large(&mut self, entry: &mut Entry) {
         let key = Box::<[u8]>::from(entry.key());
-        // A string that is small enough for one snapshot step is not split, since a single `SET` rebuilds it.
+        // Split the value into chunks, unless it is a string that fits in one snapshot step: a single `SET` rebuilds that.
         let is_cut =
             entry.string().is_err() || entry.has_pieces(self.large_value_bytes * PIECE_FACTOR);
         let transfer = is_cut.then(|| Transfer::begin(entry, &key, &mut self.effects));

@@ -26,10 +26,10 @@ const STAGING_MARK: &str = "=kevy:renaming:";
 /// produce the right hash slot.
 const DIGITS: usize = 32;
 const SLOT_DIGITS: usize = 6;
-/// The most large renames into one keyspace that may be in progress. Each holds one temporary key in its log.
+/// A `RENAME` of a large value first logs it in chunks under a temporary key. This limits the number of such keys per destination shard.
 const STAGING_KEYS: usize = 256;
-/// The limit on changes that are buffered while a value is copied to the log. A larger value raises
-/// the limit to its own size.
+/// While a large value is copied to the log for a `RENAME`, writes to it are buffered. The buffer is limited to this size, or to the
+/// value's size if that is larger.
 const CHANGES_BYTES: usize = 64 * 1024 * 1024;
 
 /// A reservation of the temporary key under which a large value is logged before a rename. Dropping
@@ -40,7 +40,7 @@ pub struct Staging(Arc<StagingKey>);
 /// The temporary key under which a large value is logged before its rename. The source and destination shards share it.
 #[derive(Debug)]
 struct StagingKey {
-    /// The database that it was reserved in.
+    /// The database that contains the temporary key.
     database: u32,
     name: Box<[u8]>,
     is_cancelled: AtomicBool,
@@ -65,7 +65,8 @@ pub(crate) struct Outgoing {
     transfer: Transfer,
     /// Whether the whole value has been copied to the log.
     is_copied: bool,
-    /// The changes to `from` since the transfer began that are not emitted yet, in chunks of an effect count and encoded bytes.
+    /// The writes to `from` since copying began that are not yet logged for the temporary key. Each chunk is a command count and the
+    /// encoded commands.
     changes: VecDeque<(u64, BytesMut)>,
     /// How many more bytes `changes` may hold.
     room_bytes: usize,
@@ -104,8 +105,8 @@ impl Keyspace {
         from != to && self.has_pieces(from) && !self.renames_by_name(from, to)
     }
 
-    /// Whether `MOVE` must first copy the large value at `key` to the log incrementally: either it
-    /// cannot be logged by name, or a running snapshot would have to finish the value in one step.
+    /// Whether `MOVE` must first copy the large value at `key` to the log incrementally: either the `MOVE` cannot be logged without the
+    /// value, or a running snapshot would have to finish the value in one step.
     pub fn move_needs_staging(&mut self, key: &[u8]) -> bool {
         self.has_pieces(key)
             && (self.rename_by_name == RenameByName::Never || self.is_needed_by_snapshot(key))
@@ -296,7 +297,7 @@ impl Keyspace {
         stagings.incoming.len() as u64
     }
 
-    /// Cancels all large renames in progress, because all keys were removed or replaced.
+    /// Cancels every `RENAME` or `MOVE` that is still copying a large value to the log, because all keys were removed or replaced.
     pub(super) fn cancel_all_stagings(&mut self) {
         if let Some(stagings) = self.stagings.take() {
             stagings
@@ -306,7 +307,7 @@ impl Keyspace {
         }
     }
 
-    /// Whether an unfinished large rename has its temporary key in a database other than the selected one.
+    /// Whether a large value is being copied to the log for a `RENAME` or `MOVE` into a database other than the selected one.
     pub(super) fn is_staging_elsewhere(&self) -> bool {
         let mut incoming = self.stagings.iter().flat_map(|stagings| &stagings.incoming);
         incoming.any(|incoming| incoming.database != self.database)

@@ -10,8 +10,7 @@ use super::access::{CLOCK_MASK, FIRST_COUNT};
 use alloc::vec;
 use alloc::vec::Vec;
 
-/// The units of logical time (age) in one half-life. This is also 1.0 in the fixed-point format of
-/// counts.
+/// Access counts decay on a logical clock (the age), and halve every this many units. This is also 1.0 in their fixed-point format.
 const HALF_LIFE: i32 = 1 << HALF_LIFE_BITS;
 const HALF_LIFE_BITS: u32 = 10;
 /// Caps a key's access count at about 6, so that formerly popular keys can be evicted soon.
@@ -19,15 +18,15 @@ const MOST_WEIGHT: i32 = 5 * HALF_LIFE / 2;
 /// The bounds, as logarithms, on what one access adds to a key's count: from 1/16 for the largest keys to 3 for the smallest. So any key
 /// that is used enough reaches the highest count.
 const STEP_WEIGHTS: (i32, i32) = (-4 * HALF_LIFE, 3 * HALF_LIFE / 2);
-/// How far another shard's logical clock (its age) may be ahead of this shard's.
+/// How far another shard's logical clock for the decay of access counts may be ahead of this shard's.
 const AHEAD: i32 = 4 * HALF_LIFE;
 /// Access counts halve after this many ticks of logical time per cached key. Each eviction adds one tick.
 const TICKS_PER_KEY: u64 = 16;
 /// The ticks of logical time that a new key's second access adds. If such accesses are frequent, recency predicts better than frequency,
 /// and the faster decay makes the policy behave like LRU.
 const TICKS_PER_REUSE: u64 = 160;
-/// When more than this fraction of new keys are used again, each reuse adds proportionally more
-/// ticks, up to `MOST_REUSE_FACTOR` times.
+/// If more than this fraction of new keys get a second access, each such access decays the counts proportionally faster, by a factor of
+/// up to `MOST_REUSE_FACTOR`.
 const USUAL_REUSE_RATE: f64 = 1.0 / 6.0;
 const MOST_REUSE_FACTOR: f64 = 3.0;
 /// The flag in a key's eviction data (its clock) that says that the key was accessed at least twice.
@@ -45,8 +44,8 @@ pub(super) struct TinyLfu {
     age: u32,
     /// The logical time from evictions and second accesses that `take_ageing` has not yet reported.
     ticks: u64,
-    /// Each eviction adds one, and each second access to a new key takes one. At 0, such accesses do not decay the counts, so nothing
-    /// decays until the cache is full.
+    /// The number of evictions minus the number of second accesses to new keys. Such an access decays all access counts only while this
+    /// is positive, so nothing decays until the cache is full.
     displaced: usize,
     /// A decaying count of second accesses to new keys, over about the time that it takes to evict
     /// half of the cache.
@@ -270,7 +269,7 @@ mod tests {
     }
 
     #[test]
-    fn counts_age_faster_when_reuses_are_frequent_relative_to_evictions() {
+    fn access_counts_decay_faster_when_many_new_keys_are_reused_per_eviction() {
         let mut tiny = TinyLfu::default();
         tiny.fit_history(1000);
         // Returns the ticks that a reuse adds when there is one reuse per `evictions` evictions.

@@ -21,7 +21,7 @@ pub struct Transfer {
     reader: Reader,
     /// The database in which the emitted commands rebuild the value.
     database: u32,
-    /// The effects to emit after the last piece of the value.
+    /// The commands to emit after the last chunk of the value.
     last: Box<Effects>,
     deadline_ms: Option<i64>,
 }
@@ -95,7 +95,7 @@ impl Transfer {
         self.reader.key()
     }
 
-    /// The database of that key.
+    /// The database in which the emitted commands rebuild the value.
     pub fn database(&self) -> u32 {
         self.database
     }
@@ -175,8 +175,7 @@ pub fn is_hidden_piece(effects: Requests<'_>) -> bool {
             let (database, request) = split_effect(effect);
             let key = key_of_effect(effect).unwrap_or_default();
             let first = first.get_or_insert_with(|| (database, key.to_vec()));
-            // The first write of a transfer does not qualify, because its `DEL` may remove a value
-            // that clients can see.
+            // The first chunk of a large value starts with a `DEL`, which may remove a value that clients can see, so it is not hidden.
             is_piece &= (first.0, &first.1[..]) == (database, key) && request.at(0) != b"DEL";
             ends_hidden = request.at(0) == b"PEXPIREAT" && request.get(2) == Some(HIDDEN);
         });
@@ -189,7 +188,7 @@ pub fn is_hidden_piece(effects: Requests<'_>) -> bool {
 #[doc(hidden)]
 #[inline]
 pub fn is_full_piece(effects: Requests<'_>) -> bool {
-    /// A lower bound on the encoded size of a full piece.
+    /// The smallest encoded size at which a chunk counts as full.
     const LEAST_BYTES: usize = 1024;
     effects.bytes().len() >= LEAST_BYTES && is_hidden_piece(effects)
 }

@@ -23,14 +23,14 @@ pub struct Usage {
 
 #[derive(Debug)]
 pub(super) struct Shares {
-    /// The usage of each prefix, followed by that of the keys that match none.
+    /// The key count and memory of each key prefix. The last element is for the keys that match no prefix.
     by_prefix: Vec<Usage>,
     /// The total usage of the prefixes that other nodes own.
     foreign: Usage,
     /// Bytes to subtract from this node's own memory usage, although it owns their keys. Set by `set_exempt_bytes`.
     exempt_bytes: usize,
-    /// The index of the prefix that changes are being charged to, and the keyspace's totals when it
-    /// was selected.
+    /// The index in `by_prefix` of the key prefix that was last written. Any change in the keyspace's key count and memory since `before`
+    /// belongs to that prefix.
     changing: usize,
     before: Usage,
 }
@@ -114,7 +114,7 @@ impl Keyspace {
         }
     }
 
-    /// Charges subsequent changes in usage to the prefix of `entry`, and tells the search indexes. Must be called before it is added.
+    /// Must be called before `entry` is added, so that its memory is counted under its key prefix and search indexes pick it up.
     #[inline]
     pub(super) fn note_addition(&mut self, entry: &Entry) {
         if self.tracks_changes {
@@ -123,7 +123,7 @@ impl Keyspace {
         }
     }
 
-    /// As `note_addition`, before the entry at `place` is changed or removed.
+    /// Must be called before the entry at `place` is changed or removed, to keep per-prefix memory usage and search indexes up to date.
     #[inline]
     pub(super) fn note_change(&mut self, place: Place) {
         if self.tracks_changes {
@@ -143,8 +143,8 @@ impl Keyspace {
         self.tracks_changes = self.shares.is_some() || self.has_indexes();
     }
 
-    /// Before a bulk removal, charges subsequent changes to the only prefix that has keys. Returns
-    /// false if several prefixes have keys; the caller must then recount them.
+    /// Prepares the per-prefix key counts and memory for a bulk removal. If only one key prefix has keys, the whole change is attributed
+    /// to it. Otherwise returns false, and the caller must recount all prefixes afterwards.
     pub(super) fn attribute_to_only_prefix(&mut self) -> bool {
         self.settle_shares(0);
         self.shares.as_mut().is_none_or(|shares| {

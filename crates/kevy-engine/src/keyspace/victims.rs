@@ -9,7 +9,7 @@ use core::cmp::Reverse;
 use kevy_proto::rng::Rng;
 use kevy_proto::time::Now;
 
-/// How many victims one sample yields.
+/// How many keys are chosen for eviction from one sample.
 const VICTIMS: usize = 32;
 /// For each victim, this multiple of `maxmemory-samples` keys is compared. Sampling adjacent keys is much cheaper than
 /// random ones.
@@ -236,14 +236,14 @@ impl Sample<'_> {
         let (reader, mean) = (self.reader, self.mean_bytes);
         let (least, most) = (mean - mean / (SIZE_PART + 1), mean + mean / SIZE_PART);
         for of in &mut self.candidates[..near] {
-            // A key has been idle for about half a tick more than its clock says.
+            // Idle times are truncated to whole LRU clock ticks, so add half a tick for the average error.
             let half_ticks = 2 * reader.idle_ticks(of.score).unwrap_or(0) + 1;
             of.score = i64::from(half_ticks) * i64::from(of.weight.clamp(least, most));
         }
     }
 
-    /// Picks one victim per `per_victim` of the `compared` keys, or more if the next candidates
-    /// rank about the same. Also computes [`Victims::bar`].
+    /// Picks the keys to evict from the sample: one in every `per_victim` of the `compared` keys, or more if the next candidates rank
+    /// about the same. Also computes [`Victims::bar`].
     fn worst(mut self, compared: usize, per_victim: usize) -> Option<Victims> {
         let len = Some(self.candidates.len()).filter(|len| *len > 0)?;
         let count = compared.div_ceil(per_victim).min(len);

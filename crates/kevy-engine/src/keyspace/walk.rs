@@ -10,12 +10,12 @@ use kevy_proto::slot::slot_of;
 pub struct Partition {
     /// Counts from 0; less than `count`.
     pub index: u16,
-    /// The number of partitions: at most [`Partition::MOST`].
+    /// The number of shards: at most [`Partition::MOST`].
     pub count: u16,
 }
 
 impl Partition {
-    /// The most partitions that a cursor can tell apart.
+    /// The maximum number of shards that a `SCAN` cursor can encode.
     pub const MOST: u16 = 1 << Cursor::PARTITION_BITS;
 }
 
@@ -56,7 +56,7 @@ impl Cursor {
         self.position << Self::PARTITION_BITS | u64::from(self.partition)
     }
 
-    /// The cursor after a step in `partition` that ended before `next`.
+    /// The `SCAN` cursor that continues at position `next` of shard `partition`. `None` means that this shard is finished.
     fn after(partition: Partition, next: Option<u64>) -> Self {
         match next {
             Some(position) => Self {

@@ -10,7 +10,7 @@ use core::ops::{Deref, DerefMut};
 use core::ptr::slice_from_raw_parts_mut;
 
 const POINTER_BYTES: usize = size_of::<*mut u8>();
-/// Markers from this one on say that the bytes are on the heap.
+/// A `CompactBytes::marker` of at least this value means that the bytes are on the heap. A lower one is the inline length.
 const ON_HEAP: u8 = 16;
 /// The marker for a length too large to store next to the pointer. The bytes are then boxed twice.
 const BOXED: u8 = u8::MAX;

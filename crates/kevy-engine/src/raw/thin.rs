@@ -40,7 +40,7 @@ fn layout(length: usize) -> Layout {
 }
 
 impl<T> Thin<T> {
-    /// No bytes, and no allocation.
+    /// The empty byte string, which needs no allocation.
     pub(crate) const EMPTY: Self = Self::of(NonNull::without_provenance(IS_BYTES));
 
     const fn of(word: NonNull<u8>) -> Self {
@@ -146,7 +146,7 @@ mod tests {
     use alloc::rc::Rc;
 
     #[test]
-    fn bytes_keep_their_tag() {
+    fn a_byte_string_and_its_tag_read_back_unchanged() {
         for text in [&b""[..], b"bytes", &[7; 1023]] {
             let mut thin =
                 Thin::<u64>::bytes(63, text.len(), |to| to.copy_from_slice(text)).unwrap();

@@ -10,7 +10,7 @@ use crate::value::sorted_set::Accumulator;
 use crate::value::{Collection, EncodingLimits, End, Hash, List, Member, Set, Stream};
 use alloc::borrow::Cow;
 
-/// A value that was read.
+/// A value decoded from the RDB format.
 #[derive(Clone, Debug)]
 pub enum Decoded<'a> {
     /// A string.
@@ -21,11 +21,11 @@ pub enum Decoded<'a> {
 
 /// Receives one element. Returns `None` if the element is invalid there.
 type One<'t> = &'t mut dyn FnMut(&[u8]) -> Option<()>;
-/// Takes a field's name, its value and its deadline, 0 if it has none.
+/// A callback that receives a hash field's name, value and deadline (0 for none).
 type Fields<'t> = &'t mut dyn FnMut(&[u8], &[u8], i64) -> Option<()>;
-/// Takes two elements that belong together.
+/// A callback that receives two consecutive elements, such as a hash field and its value.
 type Pair<'t> = &'t mut dyn FnMut(&[u8], &[u8]) -> Option<()>;
-/// Takes a member and its score.
+/// A callback that receives a sorted set member and its score.
 type Scored<'t> = &'t mut dyn FnMut(&[u8], f64) -> Option<()>;
 
 /// Decodes a value of `kind`, choosing its in-memory encoding by `limits`. Returns `None` if it is
@@ -174,13 +174,13 @@ fn list_node(reader: &mut Reader<'_>, push: One<'_>) -> Option<()> {
     }
 }
 
-/// `[number]([name][value][deadline: 8, -1 for none])..`
+/// Reads a hash with field deadlines in Valkey's format: `[count]([name][value][deadline: 8 bytes, -1 for none])..`
 fn valkey_fields(reader: &mut Reader<'_>, set: Fields<'_>) -> Option<()> {
     (0..reader.length()?).try_for_each(|_| {
         let (name, value) = (reader.string()?, reader.string()?);
         let deadline = match reader.milliseconds()? {
             -1 => 0,
-            // Valkey allows a wider range of times.
+            // Valkey allows a wider range of deadlines than kevy, so clamp them.
             at @ 0.. => at.clamp(1, LATEST_DEADLINE_MS),
             _ => return None,
         };
@@ -188,7 +188,7 @@ fn valkey_fields(reader: &mut Reader<'_>, set: Fields<'_>) -> Option<()> {
     })
 }
 
-/// `[number]([deadline - before_first, 0 for none][name][value])..`
+/// Reads a hash with field deadlines in Redis's format: `[count]([deadline - before_first, 0 for none][name][value])..`
 fn fields(before_first: i64, reader: &mut Reader<'_>, set: Fields<'_>) -> Option<()> {
     (0..reader.length()?).try_for_each(|_| {
         let deadline = match reader.length()? {
@@ -199,7 +199,7 @@ fn fields(before_first: i64, reader: &mut Reader<'_>, set: Fields<'_>) -> Option
     })
 }
 
-/// `[listpack of name, value, deadline or 0, ..]`
+/// Reads a hash from a listpack of triples: name, value, and deadline (0 for none).
 fn packed_fields(reader: &mut Reader<'_>, set: Fields<'_>) -> Option<()> {
     let bytes = reader.string()?;
     let mut elements = listpack::open(&bytes)?;

@@ -118,7 +118,7 @@ fn push_length(out: &mut Vec<u8>, start: usize) {
     }
 }
 
-/// Bytes that the length `length` takes.
+/// The size of the trailing length field (Redis's backlen) of an element of `length` bytes.
 fn length_bytes(length: usize) -> usize {
     match length {
         0..=127 => 1,
@@ -261,7 +261,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn elements_come_back_in_both_directions(texts in prop::collection::vec(
+        fn listpack_elements_round_trip_forwards_and_backwards(texts in prop::collection::vec(
             prop_oneof![any::<i64>().prop_map(|n| n.to_string().into_bytes()), prop::collection::vec(any::<u8>(), 0..200)], 0..20)) {
             let mut packed = Vec::new();
             texts.iter().for_each(|text| push_bytes(&mut packed, text));

@@ -89,7 +89,7 @@ impl Encoded {
     }
 }
 
-/// A value of any type in Redis's format. The released [`Encoded`] holds only the core types.
+/// A value of any type in Redis's format. The public [`Encoded`] cannot hold module types such as JSON.
 pub(crate) struct Serialized {
     pub(super) type_byte: u8,
     /// The first RDB version that can hold the value.
@@ -175,7 +175,7 @@ fn hash(out: &mut Vec<u8>, hash: &Hash, now_ms: i64) -> Option<Kind> {
     if small {
         let mut packed = listpack::Builder::new();
         let mut fields: Vec<Field<'_>> = hash.fields(now_ms).collect();
-        // Redis looks for the earliest deadline at the start.
+        // Sort the fields by deadline, because Redis expects the one that expires next to come first.
         fields.sort_by_key(|field| field.deadline.unwrap_or(i64::MAX));
         for field in fields {
             packed.push(field.name);

@@ -1,4 +1,4 @@
-//! A decoded value of any type. The released [`Decoded`] holds only the core types.
+//! A decoded value of any type. The public [`Decoded`] cannot hold module types such as JSON.
 
 use super::Decoded;
 use crate::keyspace::StoredValue;
@@ -30,7 +30,7 @@ impl<'a> Loaded<'a> {
         }
     }
 
-    /// The value as an object holds it, or else the bytes of a string, which needs no object.
+    /// Converts to the keyspace's representation of a value. A string is stored differently, so its bytes are returned as `Err`.
     pub(crate) fn into_stored(self) -> Result<StoredValue, Cow<'a, [u8]>> {
         match self.0 {
             Content::Core(Decoded::String(text)) => Err(text),

@@ -40,7 +40,7 @@ pub(super) fn encode(out: &mut Vec<u8>, stored: &Stored) {
     while encoder.advance(usize::MAX, out) == Piece::NotLast {}
 }
 
-/// Encodes one module value in pieces, as it was at the start.
+/// Encodes one module value incrementally. Changes to the value after the encoder was created do not affect the output.
 #[derive(Debug)]
 pub(crate) struct ModuleEncoder(Box<dyn RdbEncoder>);
 

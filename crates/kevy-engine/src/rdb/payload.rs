@@ -145,7 +145,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_footer_is_that_of_redis() {
+    fn the_version_and_checksum_of_a_dump_payload_match_redis() {
         let payload = seal(b"\x00\x01v".to_vec(), 10);
         assert_eq!(payload, b"\x00\x01v\n\x00\x91\x08\xce\xb2\x198\x8a\xce");
         assert_eq!(open(&payload).unwrap(), b"\x00\x01v");

@@ -61,7 +61,7 @@ impl Pieces {
     }
 }
 
-/// The encoder of a core type. Dropping it ends the value's copy-on-write for this encoding.
+/// The incremental encoder of a value that is not of a module type. Dropping it stops the value from saving old data for it.
 #[derive(Debug)]
 pub(crate) struct CorePieces {
     reader: Reader,

@@ -28,7 +28,7 @@ impl UnsupportedType {
         Self::read(reader.byte()?, &mut reader).filter(|kind| !kind.is_module_type())
     }
 
-    /// Whether this build has the type after all, as one of [`crate::types`].
+    /// Whether this is a module type that this build does implement (see [`crate::types`]).
     pub(super) fn is_module_type(self) -> bool {
         matches!(self, Self::Module(id) if ModuleType::of_id(id).is_some())
     }

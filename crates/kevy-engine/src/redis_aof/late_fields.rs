@@ -100,7 +100,7 @@ impl LateFields {
         !self.unconfirmed.is_empty()
     }
 
-    /// Whether there are no deferred changes, either unconfirmed or denied.
+    /// Whether no change of a field deadline is deferred, including changes to fields that the primary reported as missing.
     pub fn is_empty(&self) -> bool {
         self.bytes == 0
     }
@@ -443,7 +443,7 @@ mod tests {
     }
 
     #[test]
-    fn a_later_write_cancels_a_deferred_change() {
+    fn a_later_write_cancels_a_deferred_change_of_a_field_deadline() {
         let mut follower = Follower::new();
         follower.receive("HPEXPIREAT h 70000 FIELDS 2 1 lasting");
         follower.set("h", "1", None);

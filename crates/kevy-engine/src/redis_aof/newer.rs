@@ -57,7 +57,7 @@ pub fn unsupported_type(args: Args<'_>) -> Option<String> {
         .map(|(kind, _)| kind.to_owned())
 }
 
-/// Where an `XADD` has `IDMP producer id` or `IDMPAUTO producer`, and the entry's id.
+/// Finds the argument range of an `XADD`'s `IDMP producer id` or `IDMPAUTO producer` option. Also returns the entry's id.
 fn producer_of(args: Args<'_>) -> Option<(Range<usize>, &[u8])> {
     if !is(args.at(0), "XADD") {
         return None;

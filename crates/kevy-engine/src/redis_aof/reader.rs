@@ -10,7 +10,7 @@ pub const LONGEST_TRANSACTION_BYTES: usize = 4 << 30;
 
 /// The longest annotation; Redis's have less than 30 bytes.
 const LONGEST_ANNOTATION_BYTES: usize = 1024;
-/// Bytes of the buffer that are kept from one request to the next.
+/// The capacity that the input buffer may retain between requests.
 const KEPT_BYTES: usize = 1 << 20;
 
 /// Reads an append-only file incrementally. [`push`](Self::push) bytes and call

@@ -5,7 +5,7 @@ use crate::raw::prefetch;
 use alloc::vec::Vec;
 use kevy_proto::rng::Rng;
 
-/// How many neighbours are taken together.
+/// How many adjacent entries are sampled at each random position.
 const RUN_ENTRIES: usize = 16;
 const LINE_BYTES: usize = 64;
 

@@ -267,7 +267,7 @@ impl<E: Keyed> Segment<E> {
         }
     }
 
-    /// The slot that leads to `position`, if one does.
+    /// The index slot that points to the entry at `position`, if any.
     fn slot_of(&self, hash: u64, position: usize) -> Option<usize> {
         if position >= SEGMENT_ENTRIES {
             return None;
@@ -293,7 +293,7 @@ pub(super) fn hash_of(hasher: &FixedState, key: &[u8]) -> u64 {
     let mut state = hasher.build_hasher();
     state.write(key);
     let even = state.finish();
-    // x - x (1 - x) / 3, with x between 0 and 1: its slope rises from 2/3 to 4/3.
+    // Treat the hash as x between 0 and 1, and map it to x - x (1 - x) / 3. The slope rises from 2/3 to 4/3, which gives the skew.
     even - ((u128::from(even) * u128::from(!even)) >> 64) as u64 / 3
 }
 

@@ -20,7 +20,7 @@ pub(super) struct Field {
     pub(super) signed: bool,
     /// From 1 to 64; at most 63 without a sign.
     pub(super) bits: u32,
-    /// Offset of its highest bit.
+    /// The offset of the field's most significant bit from the start of the string, in bits.
     pub(super) offset: usize,
 }
 
@@ -101,7 +101,7 @@ impl Field {
         (1 << self.bits) - 1
     }
 
-    /// The number of bits in the byte window after the field's lowest bit.
+    /// The right shift that moves the field to bit 0, after the `WINDOW_BYTES` bytes that contain it are read as one integer.
     fn shift(self) -> u32 {
         WINDOW_BYTES as u32 * 8 - (self.offset % 8) as u32 - self.bits
     }

@@ -119,14 +119,14 @@ mod tests {
 
     proptest! {
         #[test]
-        fn counting_agrees_with_one_bit_at_a_time(bytes in vec(any::<u8>(), 1..40), ends: (usize, usize)) {
+        fn bit_counts_match_a_naive_bit_by_bit_count(bytes in vec(any::<u8>(), 1..40), ends: (usize, usize)) {
             let (first, last) = (ends.0 % (bytes.len() * 8), ends.1 % (bytes.len() * 8));
             let expected = (first..=last).filter(|&at| bit(&bytes, at)).count();
             prop_assert_eq!(count_range(&bytes, first..last + 1), expected as u64);
         }
 
         #[test]
-        fn searching_agrees_with_one_bit_at_a_time(
+        fn bit_searches_match_a_naive_bit_by_bit_search(
             length in 1_usize..40, odd in vec(any::<usize>(), 0..3), sought: bool, ends: (usize, usize)
         ) {
             // Generate long runs of one bit value with a few flipped bits, which a word-at-a-time search must not miss.
@@ -140,7 +140,7 @@ mod tests {
         }
 
         #[test]
-        fn combining_agrees_with_one_byte_at_a_time(mut target in vec(any::<u8>(), 0..40), source in vec(any::<u8>(), 0..40)) {
+        fn bitwise_operations_match_a_naive_byte_by_byte_version(mut target in vec(any::<u8>(), 0..40), source in vec(any::<u8>(), 0..40)) {
             if target.len() < source.len() {
                 target.resize(source.len(), 0);
             }

@@ -34,7 +34,7 @@ impl Interval {
         degrees >= self.min && degrees <= self.max
     }
 
-    /// The column or row of `degrees`.
+    /// The column (for a longitude) or row (for a latitude) of the geohash grid that contains `degrees`.
     pub(super) fn part_of(self, degrees: f64) -> u32 {
         let share = (degrees - self.min) / (self.max - self.min);
         (share * f64::from(PARTS)) as u32
@@ -49,7 +49,7 @@ impl Interval {
         (from <= to).then(|| self.part_of(from)..=self.part_of(to))
     }
 
-    /// The middle of a column or row, or the edge if it lies beyond that.
+    /// The coordinate of the middle of grid column or row `part`, in degrees, clamped to this interval.
     fn middle(self, part: u32) -> f64 {
         let edge = |number: f64| self.min + number / f64::from(PARTS) * (self.max - self.min);
         f64::midpoint(edge(f64::from(part)), edge(f64::from(part) + 1.0)).clamp(self.min, self.max)
@@ -97,7 +97,7 @@ pub(super) fn interleave(x: u32, y: u32) -> u64 {
     spread(x) << 1 | spread(y)
 }
 
-/// The shifts and masks that spread 32 bits to every other of 64, coarsest first.
+/// The shifts and masks that move the bits of a `u32` to the even bit positions of a `u64`, largest shift first.
 const SPREADING: [(u32, u64); 5] = [
     (16, 0x0000_ffff_0000_ffff),
     (8, 0x00ff_00ff_00ff_00ff),
@@ -135,7 +135,7 @@ mod tests {
         }
 
         #[test]
-        fn a_score_gives_its_point_back_within_half_a_metre(longitude in -180.0..180.0, latitude in -85.05..85.05) {
+        fn a_geohash_score_decodes_to_within_half_a_metre_of_the_original_point(longitude in -180.0..180.0, latitude in -85.05..85.05) {
             let point = Point { longitude, latitude };
             prop_assert!(Point::of_score(Cell::of(point).score()).distance(point) < 0.5);
         }

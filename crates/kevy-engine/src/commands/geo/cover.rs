@@ -11,7 +11,7 @@ use core::ops::{Range, RangeInclusive};
 /// The most grid squares used to cover a search area's bounding box. More squares fit it more closely, but each costs two searches of the
 /// sorted set.
 const MAX_SQUARES: u64 = 12;
-/// Added on every side against rounding errors, in degrees: about a metre.
+/// The margin added on every side of a search area to absorb rounding errors, in degrees: about a metre.
 const MARGIN: f64 = 1e-5;
 
 /// Ascending, disjoint ranges that include the score of every place in `region`.
@@ -96,7 +96,7 @@ mod tests {
     proptest! {
         /// Some of the search areas are sized so that a point lies exactly on their border.
         #[test]
-        fn every_place_that_brute_force_finds_is_covered_once(
+        fn each_point_in_a_search_area_lies_in_exactly_one_scanned_score_range(
             center in point(),
             places in prop::collection::vec(point(), 40),
         ) {

@@ -1,4 +1,4 @@
-//! The places that a search finds: how they are collected, stored and replied.
+//! Collects the results of a geo search, and stores them or writes them to the reply.
 
 use super::sphere::Point;
 use super::{put_distance, put_point};

@@ -101,7 +101,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
 /// Distances closer than this count as tied, since different rounding could reverse their order.
 const TIE_METRES: f64 = 1e-6;
 
-/// Which command of the family it is.
+/// Which geo search command is running. This determines its positional arguments.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Form {
     /// `key longitude latitude radius unit ...`
@@ -363,7 +363,7 @@ impl<'a> Request<'a> {
         }
     }
 
-    /// Whether the options fit together.
+    /// Rejects invalid combinations of options.
     fn check(&self, args: Args<'_>, form: Form) -> Result<(), ErrorReply> {
         let shown = self.shown;
         if self.destination.is_some() && (shown.distance || shown.hash || shown.coordinates) {

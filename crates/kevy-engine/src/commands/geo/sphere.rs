@@ -19,7 +19,7 @@ pub(super) struct Point {
 }
 
 impl Point {
-    /// The middle of the cell that a score names.
+    /// Decodes a geohash score to the coordinates of the middle of its grid cell.
     pub(super) fn of_score(score: f64) -> Self {
         Cell::of_score(score).middle()
     }
@@ -136,7 +136,7 @@ impl Region {
         reach.map_or(180.0, degrees)
     }
 
-    /// A length in the region's unit as an arc, in radians.
+    /// Converts a length in the search's unit, such as km, to an angle at the earth's center, in radians.
     fn angle(&self, length: f64) -> f64 {
         length * self.unit_metres / EARTH_RADIUS
     }
@@ -147,6 +147,6 @@ impl Region {
 /// meridian is.
 fn angle_at_pole(arc: f64, latitude: f64) -> Option<f64> {
     let sine = libm::sin(arc.min(FRAC_PI_2)) / libm::cos(radians(latitude));
-    // Near 1 the arc sine magnifies rounding errors.
+    // Give up when the sine is close to 1, where `asin` would magnify rounding errors.
     (sine < 0.999_999).then(|| libm::asin(sine))
 }

@@ -27,7 +27,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
 /// What happens to the expiry of the fields.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum ExpiryRequest {
-    /// No option: `HGETEX` leaves it, `HSETEX` removes it.
+    /// No expiry option was given: `HGETEX` keeps a field's expiry, and `HSETEX` removes it.
     Unsaid,
     /// `PERSIST`.
     Persist,
@@ -168,7 +168,7 @@ struct Order<'a> {
     /// Whether the key must exist or must not: Valkey's `XX` and `NX`.
     key_must_exist: Option<bool>,
     expiry_request: ExpiryRequest,
-    /// Names and values in turn.
+    /// Alternating field names and values.
     pairs: Args<'a>,
 }
 
@@ -217,7 +217,7 @@ impl<'a> Order<'a> {
         names(self.pairs).all(|name| hash.get(name, now_ms).is_some() == exist)
     }
 
-    /// Sets the fields; gives the deadline of each.
+    /// Sets the fields in `hash`, and returns the resulting deadline of each.
     fn apply(&self, hash: &mut Hash, now_ms: i64, limits: &EncodingLimits) -> Vec<Option<i64>> {
         hash.fit(self.pairs.iter(), limits);
         let set = |at: usize| {
@@ -319,7 +319,7 @@ fn emit_deadline(cx: &mut Context<'_>, key: &[u8], deadline: Option<i64>, names:
     }
 }
 
-/// Emits an `HDEL` of the fields in `names` for whose index `was_there` returns true.
+/// Logs an `HDEL` of the fields that existed, and queues the `hdel` event. `was_there` takes an index into `names`.
 fn emit_removed(
     cx: &mut Context<'_>,
     key: &[u8],

@@ -45,7 +45,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
 /// `HEXPIRE key time [NX|XX|GT|LT] FIELDS count field ...`
 fn hexpire(cx: &mut Context<'_>, args: Args<'_>, given: Given) -> Result<(), ErrorReply> {
     let key = args.at(1);
-    // Redis looks at the key's type before anything else.
+    // This empty edit only checks the key's type, because Redis reports `WRONGTYPE` before it parses the other arguments.
     edit(cx, key, |_, _, _| ())?;
     let deadline = deadline_of(cx, args, args.at(2), given)?;
     let (condition, names) = condition_and_fields(args, is_replayed(cx))?;
@@ -198,7 +198,8 @@ pub(super) fn in_any_order<'a>(
     found.ok_or(ErrorReply::text("ERR missing FIELDS argument"))
 }
 
-/// Takes the field arguments, whose count is the first of `rest`. `bad_count` is the error for a count out of range.
+/// Parses the `count field ...` that follows `FIELDS`, and returns the arguments after the count. `bad_count` is the error for a count
+/// out of range.
 pub(super) fn counted<'a>(
     rest: Args<'a>,
     args_per_field: usize,

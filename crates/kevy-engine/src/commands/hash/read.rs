@@ -6,7 +6,7 @@ use crate::value::Hash;
 use crate::value::hash::Field;
 use kevy_proto::resp::{Args, Encoder, ErrorReply};
 
-/// Gives `reply` the field at arguments 1 and 2, if there is such a field.
+/// Looks up the hash field that arguments 1 (the key) and 2 (the field) name, and lets the callback `reply` write the reply.
 fn with_field(
     cx: &mut Context<'_>,
     args: Args<'_>,
@@ -74,7 +74,7 @@ pub(super) fn hgetall(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorR
     })
 }
 
-/// Gives `reply` the number of fields of the hash at argument 1, and its fields; a missing hash has none.
+/// Calls `reply` with the field count and the fields of the hash at argument 1. A missing key counts as an empty hash.
 fn with_hash(
     cx: &mut Context<'_>,
     args: Args<'_>,

@@ -150,7 +150,7 @@ pub(super) fn pop_event(end: End) -> &'static str {
     }
 }
 
-/// Emits the `LPOP` or `RPOP` effect for `count` elements.
+/// Logs the removal of `count` elements as an `LPOP` or `RPOP`.
 pub(super) fn emit_pop(effects: &mut Effects, key: &[u8], end: End, count: usize) {
     let name: &[u8] = match end {
         End::Left => b"LPOP",

@@ -98,7 +98,7 @@ pub(super) fn push_event(end: End) -> &'static str {
     }
 }
 
-/// Emits an `LPUSH` or `RPUSH` effect with the key and elements of `args`.
+/// Logs an `LPUSH` or `RPUSH` with the key and elements of `args`.
 fn emit_push(effects: &mut Effects, end: End, args: Args<'_>) {
     let name: &[u8] = match end {
         End::Left => b"LPUSH",

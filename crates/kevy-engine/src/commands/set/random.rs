@@ -109,7 +109,7 @@ fn one(cx: &mut Context<'_>, key: &[u8]) -> Result<(), ErrorReply> {
     Ok(())
 }
 
-/// Up to `count` different members, or `-count` that may repeat.
+/// `SRANDMEMBER key count`: replies with up to `count` distinct members. A negative count allows repeats.
 fn many(cx: &mut Context<'_>, key: &[u8], count: &[u8]) -> Result<(), ErrorReply> {
     let count = draw_count(count)?;
     let mut rng = fork(cx.keyspace.rng());

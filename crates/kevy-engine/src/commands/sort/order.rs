@@ -102,7 +102,7 @@ fn weight(cx: &mut Context<'_>, element: &[u8], order: Order<'_>) -> Result<Weig
     }
 }
 
-/// A number as Redis reads it for `SORT`: up to a zero byte.
+/// Parses a numeric sort weight. As in Redis, the text ends at its first zero byte.
 fn number(text: &[u8]) -> Result<f64, ErrorReply> {
     let text = &text[..memchr::memchr(0, text).unwrap_or(text.len())];
     double::parse(text)

@@ -53,7 +53,7 @@ pub(in crate::commands) struct Options {
     if_less: bool,
     /// Reply the number of added and changed members.
     count_changed: bool,
-    /// The score is an increment, and the reply the result.
+    /// `INCR`: add the given score to the current one, and reply with the result.
     increment: bool,
 }
 
@@ -107,7 +107,8 @@ impl Options {
         Ok(())
     }
 
-    /// The new score of a member whose score is `old` and that is given `score`, or `None` if the options rule the change out.
+    /// Applies the `ZADD` options to a member's current score `old` and the requested `score`. Returns the score to store, or `None` if
+    /// the options forbid the change.
     fn decide(self, old: Option<f64>, score: f64) -> Result<Option<f64>, ErrorReply> {
         let Some(old) = old else {
             return Ok((!self.if_present).then_some(score));

@@ -22,7 +22,7 @@ pub(super) struct ScoreBounds {
     max_excluded: bool,
 }
 
-/// A range of members.
+/// A lexicographic range of members, as in `ZRANGEBYLEX`.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct MemberBounds<'a> {
     min: MemberBound<'a>,

@@ -248,7 +248,7 @@ enum Aggregate {
     Sum,
     Min,
     Max,
-    /// The sum of the weights.
+    /// Adds up the `WEIGHTS` of the inputs that contain the member, ignoring its scores.
     Count,
 }
 
@@ -391,7 +391,7 @@ fn combine(
 ) -> Accumulator {
     let result = Accumulator::new(limits);
     if operation != Operation::Difference {
-        // Sorting the inputs by size also decides in which order scores are added.
+        // Process the smallest input first. This also fixes the order in which scores are summed, which affects rounding.
         inputs.sort_by_key(|input| input.source.len());
     }
     match operation {

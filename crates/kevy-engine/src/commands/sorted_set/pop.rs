@@ -195,7 +195,7 @@ fn zmpop(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
     Ok(())
 }
 
-/// The end that the argument at `position` names.
+/// Parses the `MIN` or `MAX` argument at `position`.
 pub(super) fn end_at(args: Args<'_>, position: usize) -> Result<End, ErrorReply> {
     if is_option(args, position, "min") {
         Ok(End::Min)

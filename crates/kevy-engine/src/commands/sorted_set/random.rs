@@ -92,7 +92,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn different_numbers_are_equally_likely() {
+    fn sampling_without_replacement_is_uniform() {
         let mut rng = Rng::from_seed(1);
         let mut counts = [0_u32; 8];
         let mut firsts = [0_u32; 8];

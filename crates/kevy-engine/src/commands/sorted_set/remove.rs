@@ -94,7 +94,7 @@ fn zremrangebylex(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply
     remove_range(cx, args.at(1), &bounds, "zremrangebylex")
 }
 
-/// Removes a range. It is logged by rank, which gives the same result on every copy of the set.
+/// Removes a range of members. The removal is logged by rank, which gives the same result on replay and on every replica.
 fn remove_range(
     cx: &mut Context<'_>,
     key: &[u8],

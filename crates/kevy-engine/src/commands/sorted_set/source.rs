@@ -4,7 +4,7 @@ use crate::keyspace::{Entry, ValueRef};
 use crate::value::{Set, SortedSet};
 use kevy_proto::resp::ErrorReply;
 
-/// One input.
+/// One input key of `ZUNION`, `ZINTER` or `ZDIFF`.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Source<'a> {
     Missing,

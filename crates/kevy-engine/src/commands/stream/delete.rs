@@ -68,12 +68,13 @@ impl References {
 /// The removals from a stream, collected so that they can be logged and replicated.
 #[derive(Debug, Default)]
 pub(super) struct Removal {
-    /// How many of the oldest entries were trimmed, and how many were left then.
+    /// The number of oldest entries that were trimmed. `left` is the stream's length after that trim.
     pub(super) trimmed: u64,
     pub(super) left: u64,
     /// Entries that were deleted one by one, after the trim.
     deleted: Vec<StreamId>,
-    /// If a trim deleted the entries: the stream's last id and highest deleted id, which a trim must not change.
+    /// The stream's last id and max-deleted id, saved if the entries in `deleted` were removed by a trim. They are logged as an `XDEL`,
+    /// which can raise the max-deleted id although a trim must not, so an `XSETID` restores these ids.
     kept_ids: Option<(StreamId, StreamId)>,
     /// The ids removed from each group's pending list, by group name.
     released: Vec<(Vec<u8>, Vec<StreamId>)>,
@@ -125,7 +126,7 @@ impl Removal {
         self.trimmed + self.deleted.len() as u64
     }
 
-    /// Emits the `XACK`, `XDEL` and `XSETID` effects. The caller emits the trim itself.
+    /// Logs the removals as `XACK`, `XDEL` and `XSETID` commands. The caller must log the trim itself.
     pub(super) fn emit(&self, key: &[u8], effects: &mut Effects) {
         for (name, ids) in &self.released {
             emit_with_ids(effects, &[b"XACK", key, name], ids);

@@ -297,7 +297,7 @@ fn delete_consumer(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorRepl
     Ok(())
 }
 
-/// Changes a stream that must have the group.
+/// Runs `change` on the stream at `key`. Fails if the stream or the consumer group `name` does not exist.
 fn edit_group<R>(
     cx: &mut Context<'_>,
     GroupName { key, name }: GroupName<'_>,

@@ -20,7 +20,7 @@ pub(super) enum NewId {
     Exact(StreamId),
 }
 
-/// An id; where the sequence number is missing it is `missing_seq`.
+/// Parses a stream id. An id without a sequence number gets `missing_seq`.
 ///
 /// # Errors
 /// If the text is not a valid id.
@@ -28,7 +28,7 @@ pub(super) fn parse_with(text: &[u8], missing_seq: u64) -> Result<StreamId, Erro
     parse_parts(text, missing_seq).ok_or(INVALID)
 }
 
-/// An id; where the sequence number is missing it is 0.
+/// Parses a stream id. An id without a sequence number gets 0.
 ///
 /// # Errors
 /// If the text is not a valid id.
@@ -150,7 +150,7 @@ mod tests {
     fn ids_are_read_as_redis_reads_them() {
         let id = |ms, seq| Some(StreamId { ms, seq });
         let max = u64::MAX;
-        // Each observed on redis-server 7.0.15.
+        // The expected results were observed on redis-server 7.0.15.
         let cases: [(&[u8], Option<StreamId>); 20] = [
             (b"5", id(5, 9)),
             (b"5-1", id(5, 1)),

@@ -46,7 +46,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
     .of(Kind::GroupRead),
 ];
 
-/// A reading request.
+/// The parsed arguments of `XREAD` or `XREADGROUP`.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Read<'a> {
     pub(super) args: Args<'a>,

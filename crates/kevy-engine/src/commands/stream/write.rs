@@ -185,7 +185,7 @@ struct Options {
     no_mkstream: bool,
     trim: Option<TrimOption>,
     id: NewId,
-    /// Where the fields begin.
+    /// The index of the first argument after the options and the id, where the field-value pairs of `XADD` begin.
     end: usize,
 }
 

@@ -68,8 +68,7 @@ fn setrange(ctx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
     let access = ctx.keyspace.lookup_for_write(key, ctx.now, ctx.effects);
     let length = access.string()?.map_or(0, <[u8]>::len);
     if data.is_empty() {
-        // In a log, an empty `SETRANGE` preallocates a large string that the following `APPEND`
-        // effects rebuild.
+        // A large string is logged as an empty `SETRANGE` followed by `APPEND`s. On replay, use that `SETRANGE` to preallocate it.
         if is_replayed && access.exists() && length == 0 {
             access.string_mut(0)?.reserve(offset.min(longest));
         }

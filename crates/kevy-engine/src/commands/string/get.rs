@@ -164,7 +164,7 @@ fn parse_getex(args: Args<'_>) -> Result<GetexOption<'_>, ErrorReply> {
         let number = rest.next().ok_or(ErrorReply::Syntax)?;
         option = match option {
             GetexOption::None => GetexOption::At(unit, number),
-            // The same unit again is allowed: the last number counts.
+            // Repeating the same option, as in `EX 1 EX 2`, is allowed, and the last value wins.
             GetexOption::At(before, _) if before == unit => GetexOption::At(unit, number),
             GetexOption::Persist | GetexOption::At(..) => return Err(ErrorReply::Syntax),
         };

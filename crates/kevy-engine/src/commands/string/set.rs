@@ -226,7 +226,7 @@ fn parse_set(args: Args<'_>) -> Result<SetOptions<'_>, ErrorReply> {
             let number = rest.next().ok_or(ErrorReply::Syntax)?;
             options.expiry = match options.expiry {
                 SetExpiry::Never => SetExpiry::At(unit, number),
-                // The same unit again is allowed: the last number counts.
+                // Repeating the same option, as in `EX 1 EX 2`, is allowed, and the last value wins.
                 SetExpiry::At(before, _) if before == unit => SetExpiry::At(unit, number),
                 SetExpiry::Keep | SetExpiry::At(..) => return Err(ErrorReply::Syntax),
             };

@@ -51,7 +51,7 @@ const PRODUCERS: Part = All(&[
     Number,
     Number,
 ]);
-/// An index, and a string, an integer, a double or a short string.
+/// The layout of one element of a Redis array: its index, then a string, an integer, a double or a short string.
 const ARRAY_ELEMENT: &[Part] = &[Number, OneOf(&[&[Text], &[Bytes(8)], &[Bytes(8)], &[Text]])];
 
 /// The layout of an RDB value of type `kind`.
@@ -106,7 +106,7 @@ pub(super) struct Extent {
     frames: Vec<Frame>,
     /// The record's length as known so far. Some of these bytes may not have arrived yet.
     passed: u64,
-    /// The element count of the record's first list: see [`Extent::has_no_elements`].
+    /// The first element count read from the record, such as a set's size. It is used to detect empty collections.
     first_count: Option<u64>,
 }
 
@@ -319,7 +319,7 @@ mod tests {
     }
 
     #[test]
-    fn record_length_is_found_for_each_kind_of_part() {
+    fn record_length_is_found_for_each_element_of_the_rdb_grammar() {
         assert_eq!(found(&[&[Text]], b"\0\x03abcd"), Ok(Some(5)));
         assert_eq!(found(&[&[Text]], b"\0\xc1abcd"), Ok(Some(4)));
         assert_eq!(found(&[&[Text]], b"\0\xc3\x02\x40\x40abcd"), Ok(Some(7)));

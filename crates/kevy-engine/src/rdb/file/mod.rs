@@ -38,7 +38,7 @@ pub use writer::{FileVersion, FileWriter, NeedsNewer, Records};
 
 /// The first byte of each record type other than a key.
 mod opcode {
-    /// What a module attaches to a key (Redis 8.6), or a slot migration under way (Valkey 9).
+    /// Module metadata of a key in Redis 8.6. Valkey 9 uses the same opcode for a slot migration in progress.
     pub(super) const METADATA: u8 = 0xf3;
     pub(super) const SLOT_INFO: u8 = 0xf4;
     pub(super) const FUNCTION: u8 = 0xf5;

@@ -25,7 +25,7 @@ pub const LONGEST_RECORD_BYTES: u64 = 8 << 30;
 
 /// The first version that ends with a checksum.
 const CHECKSUM_SINCE: u16 = 5;
-/// Bytes of the buffer that are kept from one record to the next.
+/// The capacity that the input buffer may retain between records.
 const KEPT_BYTES: usize = 1 << 20;
 
 /// Reads an RDB file incrementally. [`push`](Self::push) bytes, call [`next`](Self::next) until it
@@ -66,7 +66,7 @@ enum Stage {
 struct Arrived {
     record: Record,
     length: usize,
-    /// See [`Extent::has_no_elements`].
+    /// Whether the record's collection has an element count of 0 ([`Extent::has_no_elements`]).
     empty: bool,
 }
 
@@ -193,7 +193,7 @@ impl FileReader {
         self.step(arrived)
     }
 
-    /// Consumes and decodes the record that has `arrived`, or else the header if it is due.
+    /// Consumes and decodes the fully buffered record `arrived`. Without one, reads the file header if that has not been read yet.
     fn step(&mut self, arrived: Option<Arrived>) -> Result<Step<'_>, Fault> {
         match (arrived, &self.stage) {
             (

@@ -111,7 +111,7 @@ fn result_does_not_depend_on_how_the_input_is_split() {
 }
 
 #[test]
-fn a_hash_with_deadlines_needs_the_newer_version() {
+fn a_hash_with_field_deadlines_needs_a_newer_rdb_version() {
     let mut keyspace = Keyspace::new(1);
     line(&mut keyspace, "HSET k f v");
     let needed = |keyspace: &Keyspace| keyspace.iter().map(FileVersion::needed_by).max();
@@ -346,7 +346,7 @@ fn any_truncation_or_changed_byte_is_detected() {
     }
 }
 
-/// As [`file`], with the checksum that it should have.
+/// Builds an RDB file from `body`, with a correct checksum.
 fn sealed(body: &[u8]) -> Vec<u8> {
     let mut bytes = [b"REDIS0012", body, b"\xff"].concat();
     let sum = crc_fast::checksum(payload::CHECKSUM, &bytes);

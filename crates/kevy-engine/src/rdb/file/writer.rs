@@ -167,7 +167,7 @@ impl FileWriter {
         self.out.extend_from_slice(&records.bytes);
     }
 
-    /// Writes the record of a key from another file, whose version is this one or [`FileVersion::Redis7_0`].
+    /// Copies a key's encoded record from another RDB file. That file must have this file's version or [`FileVersion::Redis7_0`].
     pub fn copied_record(&mut self, database: u32, record: &[u8]) {
         self.records(&Records::new(database), None);
         self.out.extend_from_slice(record);

@@ -1,4 +1,4 @@
-//! Reads keys of every type. The released [`Item::Key`] holds only the core types.
+//! Reads keys of every type. The public [`Item::Key`] cannot hold module types such as JSON.
 
 use super::{Arrived, FileReader, Record};
 use crate::rdb::file::{Fault, Item, Step};
