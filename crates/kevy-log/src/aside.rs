@@ -60,8 +60,8 @@ pub async fn set_aside(
     first: &[&str],
     unix_ms: i64,
 ) -> Result<Option<String>, DirectoryFault> {
-    // First finish any move that a full sync began, or its old files would be split over two directories. If the
-    // checkpoint that lists them is damaged, it is moved with the other files.
+    // First finish any move that a full sync began, or its old files would be split over two directories. If `kevy.checkpoint`, which
+    // lists them, is damaged, it is moved with the other files.
     if let Ok(Some(layout)) = read_layout(disk).await
         && let Err(fault @ DirectoryFault::Disk(..)) = finish_interrupted(disk, layout).await
     {
@@ -123,7 +123,7 @@ async fn names_to_move(
     Ok(names)
 }
 
-/// Whether the file buffers a scope's incoming full sync. The log may refer to such a file.
+/// Whether the file buffers an incoming full sync of a scope (a key prefix with its own writer). The log may refer to such a file.
 fn is_spool_file(name: &str) -> bool {
     name.starts_with("scope-") && name.rsplit('.').next() == Some("sync")
 }
@@ -157,7 +157,8 @@ async fn set_checkpoint_aside(
     Ok(format!("{ASIDE_PREFIX}{number}"))
 }
 
-/// Finishes moving the files that a full sync replaced, if a crash interrupted [`set_checkpoint_aside`].
+/// Finishes moving the files that a full sync replaced, if a crash interrupted [`set_checkpoint_aside`]. The `kevy.replaced.*` directory
+/// then gets the rest of them.
 pub(super) async fn finish_interrupted(
     disk: &mut impl Disk,
     layout: Layout,
@@ -282,7 +283,7 @@ async fn entries(disk: &mut impl Disk, directory: &str) -> Result<Vec<String>, D
     Ok(listing.split_terminator('/').map(String::from).collect())
 }
 
-/// Ignores a missing file, which an earlier attempt has already handled.
+/// Performs a file operation, but ignores a missing file: an earlier, interrupted attempt has already moved or removed it.
 async fn if_present(
     disk: &mut impl Disk,
     name: &str,

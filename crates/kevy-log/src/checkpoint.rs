@@ -20,7 +20,7 @@ use std::str::FromStr;
 pub const CHECKPOINT_FILE: &str = "kevy.checkpoint";
 const TITLE: &str = "kevy checkpoint 1";
 
-/// The durable files of one shard at some moment.
+/// The snapshot and segments of one shard as they were when a resync began, so that the shard can roll back to them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ShardImage {
     pub(super) manifest: Manifest,

@@ -29,7 +29,7 @@ struct Need {
     end: u64,
 }
 
-/// The dependencies of one log on the others, up to its first damage. Entries that were rolled back have none.
+/// The writes in other shards' logs on which one log depends, read up to its first damage. Rolled-back entries are ignored.
 pub(crate) struct Dependencies<'a> {
     shard: &'a ShardInspection,
     pub(crate) end: u64,
@@ -42,7 +42,8 @@ pub(crate) struct Dependencies<'a> {
 }
 
 impl<'a> Dependencies<'a> {
-    /// Reads a log's dependencies. `kept` holds the rollback decisions from after the damage that the repair must preserve.
+    /// Reads which writes in other shards' logs this log depends on. `kept` holds the rollbacks that were logged after the damage, and
+    /// that the repair must preserve.
     pub(crate) async fn read(
         disk: &mut impl Disk,
         layout: Layout,
@@ -139,14 +140,16 @@ impl<'a> Dependencies<'a> {
         };
         let is_later = |own| match holder.place_of(own) {
             Some(place) => holder.place_of(run) < Some(place),
-            // `holder` has no file from the snapshot's server run: the files were lost, or superseded by its own snapshot.
+            // The other log (`holder`) has no file from the server run that took this snapshot. Either it lost those files, or its own
+            // snapshot replaced them.
             None => holder.snapshot_run().is_none() || self.shard.is_whole(),
         };
         self.shard.snapshot_runs.iter().any(has)
             || (self.place_of(run).is_none() && self.snapshot_run().is_some_and(is_later))
     }
 
-    /// The position that this log must reach for the transaction `name`, found in the log `holder`, to be complete.
+    /// How much of this log must be kept so that the cross-shard transaction `name`, found in the log `holder`, stays complete. Returns
+    /// `u64::MAX` if this shard's writes of the transaction are lost.
     fn end_for(&self, name: Name, epoch: u64, holder: &Self) -> u64 {
         if let Some(part) = self.parts.get(&name) {
             return part.position.saturating_add(1);
@@ -163,7 +166,8 @@ impl<'a> Dependencies<'a> {
         }
     }
 
-    /// Whether this shard's snapshot holds part of a transaction that truncating at `cut` would remove from another log.
+    /// Whether truncating the logs at `cut` would break a cross-shard transaction: this shard's snapshot would keep its writes, while
+    /// another shard's log loses the rest.
     fn has_half_in_snapshot(&self, logs: &[Self], cut: &[u64]) -> bool {
         logs.iter().zip(cut).any(|(log, end)| {
             // The other log has its writes of the transaction, but after the truncation point.
@@ -186,8 +190,9 @@ impl<'a> Dependencies<'a> {
         })
     }
 
-    /// Whether this shard's snapshot provably depends on no write that `damaged` has lost. Snapshots record no dependencies, but
-    /// dependencies only grow. So it suffices that a later one is met, or that `damaged` had seen all of the snapshot before the damage.
+    /// Whether this shard's snapshot provably depends on no write that the `damaged` log has lost. Snapshots do not record how much of
+    /// other logs they need, but that amount only grows. So it suffices that a later entry's need is met, or that `damaged` already
+    /// depended on all of the snapshot's writes before the damage.
     fn snapshot_precedes(&self, damaged: &Self) -> bool {
         let (own, other, start) = (self.shard.shard, damaged.shard.shard, self.shard.start());
         own == other

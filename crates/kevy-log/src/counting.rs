@@ -23,7 +23,8 @@ impl Counting {
         self.has_gap = false;
     }
 
-    /// Counts an entry. An entry applied after a skipped one makes the position unknown, because the data then has a gap.
+    /// Advances the replication offset for one replayed entry. Applying an entry after a rolled-back one makes the position unknown,
+    /// because the data then has a gap.
     pub(super) fn count(&mut self, in_log: bool, is_skipped: bool, is_dropped: bool) {
         if !in_log {
             return;

@@ -85,8 +85,8 @@ pub(super) fn frame_of(decisions: &[Decision], position: u64) -> Bytes {
     framed(position, 0, 0, &entries)
 }
 
-/// The rollback decisions that must be logged again if `shard` is truncated in the file `cut`.
-/// `all` are the shards of the process; `stays` says whether `cut` keeps any frames.
+/// Returns the records of earlier rollbacks that a repair must log again, because truncating `shard` in the file `cut` removes them.
+/// `all` are the shards of the process, and `stays` says whether that file keeps any frames.
 ///
 /// # Errors
 /// The id of a server run whose rollback decisions cannot be read from any log.
@@ -126,7 +126,8 @@ fn logs(shard: &ShardInspection) -> impl DoubleEndedIterator<Item = &FileInspect
     shard.files.iter().filter(|file| file.kind == FileKind::Log)
 }
 
-/// The server runs that follow `run` in any log. All shards start a run together, so a log that lacks `run` begins after it.
+/// The server runs (one per start) that follow `run` in any log. All shards start a run together, so a log that lacks `run` holds only
+/// later runs.
 fn later_runs(all: &[ShardInspection], run: u64) -> Vec<u64> {
     let (mut earlier, mut later) = (Vec::new(), Vec::new());
     for shard in all {

@@ -96,7 +96,7 @@ impl Count {
     }
 }
 
-/// An item that the reader yields: the file header, or an entry of a frame.
+/// An item that the file reader yields: an entry with its frame, or `None` for the file header.
 pub(super) type Met<'a> = Option<(&'a Frame<'a>, &'a Entry<'a>)>;
 
 /// Reads and verifies one file in chunks.

@@ -7,7 +7,7 @@ use bytes::{Bytes, BytesMut};
 use kevy_proto::log::{FRAME_HEADER_BYTES, encode_frame};
 
 const SMALL_BLOCK_BYTES: usize = 64 * 1024;
-/// Above mimalloc's largest size class.
+/// The size of a large memory block for frames. It is above mimalloc's largest size class, so that no such class retains pages.
 const LARGE_BLOCK_BYTES: usize = 576 * 1024;
 /// The longest frame that is allocated from a small block.
 const SMALL_FRAME_BYTES: usize = SMALL_BLOCK_BYTES / 4;
@@ -69,7 +69,8 @@ impl FrameBuffer {
         }
     }
 
-    /// Completes the open frame, if there is one, with the header that [`encode_frame`] makes. The first frame is at `position`.
+    /// Finishes the frame that is being filled, if there is one, by writing its header ([`encode_frame`]). `position` is the log position
+    /// of the buffer's first frame.
     pub(crate) fn close(&mut self, position: u64, synced: u64, epoch: u64) {
         if let Some((header, entries)) =
             self.bytes[self.closed..].split_at_mut_checked(FRAME_HEADER_BYTES)

@@ -73,7 +73,7 @@ pub struct Journal {
     file_job_retry_at: Option<Instant>,
     snapshot: Option<SnapshotWriter>,
     backoff: backoff::Backoff,
-    /// Every transaction that the snapshot holds is durable on all shards.
+    /// Every cross-shard transaction in the running snapshot is durable on all shards, so the snapshot may replace the log.
     is_snapshot_settled: bool,
     /// A disk operation is still in flight for an abandoned snapshot.
     is_abandoned_busy: bool,
@@ -91,8 +91,8 @@ pub struct Journal {
     /// How many bytes compression has saved in that snapshot.
     saved_bytes: u64,
     archive: Option<Arc<crate::history::Archive>>,
-    /// The bytes of source data that a replay must read for the commands logged in place of their results (`DERIVE`) since the last
-    /// snapshot began.
+    /// How many bytes a replay would read to recompute the `DERIVE` entries logged since the last snapshot began. Such an entry holds a
+    /// command, such as `SUNIONSTORE`, instead of its result.
     derived_bytes: u64,
     /// The first segment of this server run has been created.
     is_open: bool,

@@ -55,7 +55,7 @@ pub struct Loader {
     /// This recovery rolls back all entries with a later commit epoch (logical time) than this.
     above: Option<u64>,
     rollbacks: Rollbacks,
-    /// The ends of all logs, if this recovery found an entry that depends on a lost write.
+    /// Where each shard's log ends. Set only if this recovery found an entry that depends on a write that another log has lost.
     ends: Option<Ends>,
     /// Set if any shard's log has lost durable entries. No shard may then start writing.
     truncation: Option<LoadFault>,
@@ -69,7 +69,8 @@ pub struct Loader {
     snapshot_bytes: u64,
     /// How much longer the snapshot would be without compression.
     pub(crate) saved_bytes: u64,
-    /// Snapshot blocks written for this shard count are yielded still compressed. See [`Loader::leave_blocks_to`].
+    /// If the snapshot was written with this many shards, its blocks are yielded still compressed, so that each shard can decompress its
+    /// own. See [`Loader::leave_blocks_to`].
     stores: u16,
     /// The key count declared by the snapshot that has just been loaded.
     snapshot_keys: Option<u64>,
@@ -295,7 +296,7 @@ impl Loader {
             self.saved_bytes = self.reader.joiner.saved_bytes;
             self.snapshot_keys = self.reader.keys.filter(|_| self.pass == Pass::Load);
         }
-        // Drop the scopes' pending replication positions: a new segment may follow a crash that lost the entry that they describe.
+        // `pending` is replication metadata about the next entry. Drop it at the end of a file: a crash may have lost that entry.
         self.notes.pending = None;
         self.at += 1;
         let offset = std::mem::take(&mut self.reader).offset;

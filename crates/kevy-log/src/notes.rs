@@ -23,8 +23,8 @@ impl Notes {
         }
     }
 
-    /// Advances the scopes to the replication positions logged just before this entry of writes. If there were none, all positions become
-    /// unknown.
+    /// Handles an entry of writes: each scope (a key prefix with its own writer) advances to the replication position that was logged
+    /// just before the entry. If none was logged, all positions become unknown.
     #[inline]
     pub(crate) fn count_entry(&mut self) {
         match (self.pending.take(), &mut self.copies) {

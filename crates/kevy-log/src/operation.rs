@@ -50,7 +50,8 @@ pub enum DiskTask {
     Load,
     /// Persisting election state: this node's epoch and vote, or the members' addresses if the node is not a member itself.
     Ballot,
-    /// Storing the state of scopes or the keys of an incoming scope. Without scopes: saving an RDB file, or switching `appendonly`.
+    /// Storing the state or the incoming keys of scopes (key prefixes with their own writer). A node without scopes uses this task to
+    /// save an RDB file or to switch `appendonly`.
     Scopes,
 }
 

@@ -41,7 +41,8 @@ pub(crate) fn framed(position: u64, synced: u64, epoch: u64, entries: &[u8]) -> 
 pub(crate) struct Joiner {
     bytes: Vec<u8>,
     next: u64,
-    /// Snapshot blocks that were written for this shard count are yielded still compressed.
+    /// If the snapshot was written with this many shards, its blocks are yielded still compressed, so that each shard can decompress its
+    /// own.
     pub(crate) stores: u16,
     /// How many bytes compression has saved in the file.
     pub(crate) saved_bytes: u64,

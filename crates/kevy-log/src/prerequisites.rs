@@ -7,7 +7,8 @@ use bytes::BytesMut;
 use kevy_proto::ids::ShardId;
 use kevy_proto::log::{Entry, push_reached};
 
-/// A sentinel first pair, which marks a `Reached` entry as a list of where all logs end rather than of dependencies on them.
+/// A `Reached` entry normally lists the positions in other logs on which later entries depend. If it starts with this sentinel pair, it
+/// instead lists where all logs ended at a recovery.
 const ENDS: (ShardId, u64) = (ShardId(u16::MAX), 0);
 
 /// Where the log of each shard ends.

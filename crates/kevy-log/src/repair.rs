@@ -42,7 +42,7 @@ pub struct Cut {
     pub lost_bytes: u64,
     /// The frames and entries that were still readable in the removed bytes.
     pub lost: Count,
-    /// Earlier rollback decisions that concern the remaining entries.
+    /// Rollbacks that earlier recoveries logged in the removed bytes. They are logged again, since they apply to entries that stay.
     decisions: Vec<Decision>,
     /// The log position of the truncation.
     position: u64,

@@ -155,7 +155,8 @@ fn replay_within(
         let apply = |effect| replayer.apply_effect(keyspace, &mut effects, effect, now);
         match Effect::parse(args).and_then(apply) {
             Ok(()) => {}
-            // Saved graphs are rare, so they are looked for only among the requests that are no commands.
+            // A snapshot may also hold the HNSW graph of a search index. That is rare, so it is checked only once the request has failed
+            // as a command.
             Err(_) if request.at(0) == GRAPH => keyspace.restore_graphs(request),
             Err(_) => _ = failed.get_or_insert_with(|| describe(request)),
         }

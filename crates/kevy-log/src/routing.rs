@@ -17,7 +17,8 @@ use kevy_proto::time::Now;
 pub enum Route {
     /// In this store alone.
     One(ShardId),
-    /// In this store, which temporarily [borrows](with_loans) keys from other stores. Their earlier effects must be applied first.
+    /// The command runs in this store, but also uses keys of other stores, which are [moved here](with_loans) for its duration. Earlier
+    /// writes to those stores must be applied first.
     Borrowing(ShardId),
     /// In every store, independently.
     Every,
@@ -253,7 +254,7 @@ mod tests {
     }
 
     #[test]
-    fn a_failed_command_ends_the_replay_and_keys_return_to_their_own_shards() {
+    fn a_failed_multi_key_command_ends_the_replay_and_leaves_each_key_on_its_own_shard() {
         let lines = ["SET b 1", "RENAME a b", "SET c 1"];
         assert_eq!(
             replayed(4, &lines),

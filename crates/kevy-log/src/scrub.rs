@@ -25,7 +25,8 @@ pub struct Scrub {
     /// The rate limiter's debt: the bytes that must be granted before the next read. Negative if budget is left.
     debt_bytes: i64,
     is_busy: bool,
-    /// The layout and last segment at the time damage was found. The damage is gone once a snapshot supersedes that segment.
+    /// Set once damage is found: the directory layout and the number of the last segment at that time. The damaged file is out of use
+    /// once a snapshot has replaced that segment.
     damaged: Option<(Layout, u64)>,
 }
 

@@ -24,10 +24,10 @@ pub struct Survey {
     order: Vec<u64>,
     /// The last server run that logged `EarlierRunsSettled`, which makes the recovery of all earlier runs final.
     settled_before: Option<u64>,
-    /// For each server run whose recovery rolled back, the last commit epoch (logical time) that it kept. The run wrote nothing else until
-    /// that decision was durable on all shards.
+    /// For each server start whose recovery rolled back entries: the logical time (epoch) of the last entry that it kept. That run wrote
+    /// nothing else until the rollback was durable on all shards.
     skipped: BTreeMap<u64, u64>,
-    /// For each run that found a dependency on a lost write, the ends of the logs that it saw.
+    /// For each server start whose recovery found an entry that depends on a lost write: where each shard's log ended then.
     ends: BTreeMap<u64, Ends>,
     /// The highest commit epoch (logical time) in this log.
     epoch: u64,
@@ -44,7 +44,8 @@ pub struct Survey {
     closing_entries: u8,
 }
 
-/// The transactions of one run of the process that a shard has logged and that other shards may lack. Each run has its own numbers.
+/// The cross-shard transactions that this shard has logged and other shards may lack. They all belong to one run of the process, because
+/// transaction numbers are unique only within a run.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct OpenParts {
     /// For each coordinating shard, the sequence number below which its transactions are durable on all shards.
@@ -157,7 +158,7 @@ impl Survey {
         };
     }
 
-    /// Resets the detection of a clean shutdown, because the log continues with replication metadata of scopes.
+    /// Records that a metadata entry follows any shutdown marker seen so far, so the log does not end with a clean shutdown.
     pub(crate) fn note_activity(&mut self) {
         self.closing_entries = 0;
     }
@@ -228,8 +229,8 @@ impl Survey {
                 }
             }
             Some(ends) => {
-                // Keep the dependencies on other logs that were met: the other log may lose its unsynced end before that recovery
-                // completes.
+                // A recovery has rolled back the entries that needed more of the other logs than existed. Still require what did exist:
+                // those logs may lose their unsynced tails before that recovery completes.
                 for (shard, needed) in &mut self.needs {
                     *needed = ends
                         .0
@@ -258,7 +259,8 @@ impl Survey {
         self.ends.clear();
     }
 
-    /// Loads a snapshot's list of transactions. All were durable everywhere before it replaced the log, so only their presence matters.
+    /// Loads a snapshot's list of cross-shard transactions. All of them were durable on every shard before the snapshot replaced the log,
+    /// so they are recorded only to show that this shard has them.
     fn adopt(&mut self, runs: &[SurveyedRun]) {
         for surveyed in runs {
             self.begin_run(surveyed.run);
@@ -294,7 +296,7 @@ impl Survey {
         self.settled_before.is_some() && self.settled_before == self.order.last().copied()
     }
 
-    /// The server runs in this log that precede a run in `settled`, and whose recovery is therefore final.
+    /// The server runs in this log that need no more recovery, because a later run in `settled` has logged that its recovery is final.
     fn before(&self, settled: &BTreeSet<u64>) -> impl Iterator<Item = u64> {
         let end = self.order.iter().rposition(|run| settled.contains(run));
         self.order[..end.unwrap_or_default()].iter().copied()
@@ -391,8 +393,8 @@ impl Judgement {
             if !lacks || is_settled(id) || dropped.contains(id) {
                 continue;
             }
-            // Nothing depends on an isolated transaction, so it is dropped alone. For any other, all entries from its logical time (epoch)
-            // on is rolled back.
+            // No client saw an isolated transaction before it was durable, so it can be rolled back alone. Later entries may depend on
+            // any other transaction, so everything from its logical time (epoch) on is rolled back.
             if part.is_isolated {
                 torn.insert(*id);
             } else {
@@ -481,7 +483,7 @@ mod tests {
     }
 
     #[test]
-    fn transactions_of_different_runs_are_not_mixed_up() {
+    fn transactions_with_the_same_id_from_different_server_runs_are_not_mixed_up() {
         let again = part(id(0, 1), 0, &[0, 1]);
         let surveys = [survey(5, std::slice::from_ref(&again)), survey(6, &[again])];
         let torn = BTreeSet::from([id(0, 1)]);
@@ -493,7 +495,7 @@ mod tests {
 
     #[test]
     fn transactions_before_a_completed_recovery_are_not_reported_as_incomplete() {
-        // Shard 1 forgot run 5 when it took a snapshot in run 6, which every shard had begun.
+        // Shard 1 has no record of server run 5 any more, because it took a snapshot in run 6, after every shard had recovered.
         let mut first = survey(5, &[part(id(0, 1), 0, &[0, 1])]);
         first.begin_run(6);
         let mut second = survey(6, &[]);

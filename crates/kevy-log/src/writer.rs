@@ -26,8 +26,8 @@ const JOINED_BYTES: u64 = 1024 * 1024;
 pub const SYNC_INTERVAL: Duration = Duration::from_secs(1);
 /// The number of unsynced bytes that triggers a sync under any policy, since they stay in memory until they are durable.
 const EARLY_SYNC_BYTES: u64 = 2 * 1024 * 1024;
-/// Under `appendfsync always`, the next sync is delayed by the last one's duration divided by this, so that the clients just answered can
-/// join it. Else clients fall into two groups, each of which waits for the other's sync and then for its own.
+/// Under `appendfsync always`, the next sync is delayed by the last one's duration divided by this. The clients that were just answered
+/// can then get their next writes into it. Otherwise clients split into two groups that alternate, and every write waits for two syncs.
 const REGROUP_PART: u32 = 8;
 /// The upper limit of that wait between syncs.
 const REGROUP_DELAY: Duration = Duration::from_micros(500);
@@ -200,7 +200,8 @@ impl LogWriter {
         let start = self.next_frame.entries().len();
         self.next_frame.append(push);
         if self.next_frame.entries().len() >= self.frame_bytes {
-            // Earlier entries must keep the positions already reported, so they are framed separately from this long entry.
+            // This entry is too long for one frame. Frame the earlier entries separately, so that the log positions already reported for
+            // them stay valid.
             let all = std::mem::take(&mut self.next_frame);
             let (earlier, last) = all.entries().split_at(start);
             self.collecting_since = None;
@@ -419,7 +420,8 @@ impl LogWriter {
         if self.written == self.roll_at.unwrap_or(self.sealed) {
             self.retry_at = None;
         }
-        // Delay the next sync only if others have appended meanwhile, so a lone client never waits.
+        // Delay the next sync a little, so that more writes can share it. Do so only if other clients wrote during this one, so that a
+        // lone client never waits.
         let took = now.saturating_since(self.last_sync);
         let others_wait = self.end() > end;
         let delay = (took / REGROUP_PART).min(REGROUP_DELAY);

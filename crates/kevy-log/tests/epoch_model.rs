@@ -180,24 +180,24 @@ fn a_transaction_on_two_shards_is_logged_in_order_and_in_one_batch() {
 }
 
 #[test]
-fn a_batch_held_back_by_a_transaction_is_logged_when_the_transaction_ends() {
+fn commits_that_wait_for_a_cross_shard_transaction_are_logged_when_it_ends() {
     explore(Fault::None, transaction, |process| process.write_both(b'u'));
 }
 
 #[test]
 #[should_panic(expected = "a unit is split")]
-fn the_model_detects_a_transaction_logged_in_two_batches_if_each_shard_picks_its_own() {
+fn loom_finds_a_transaction_split_over_two_log_entries_if_each_shard_picks_its_own_batch() {
     explore(Fault::NoPin, transaction, two_turns);
 }
 
 #[test]
 #[should_panic(expected = "out of order")]
-fn the_model_detects_a_wrong_order_if_a_transaction_picks_its_batch_before_locking() {
+fn loom_finds_a_wrong_log_order_if_a_transaction_joins_a_commit_batch_before_locking() {
     explore(Fault::PinBeforeLatches, transaction, two_turns);
 }
 
 #[test]
 #[should_panic(expected = "a commit is lost")]
-fn the_model_detects_unlogged_commits_if_a_finished_transaction_does_not_log_its_batch() {
+fn loom_finds_unlogged_commits_if_a_finished_transaction_does_not_flush_the_commit_buffers() {
     explore(Fault::NoCollectionAfterUnpin, transaction, two_turns);
 }

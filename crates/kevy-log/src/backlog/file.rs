@@ -23,8 +23,8 @@ pub(crate) const READ: DiskAction = DiskAction::Read {
 };
 
 impl Index {
-    /// Encodes the index for `snapshot`, whose replication position is `state`. Returns `None` if the backlog begins
-    /// after the snapshot.
+    /// Encodes the backlog's index for the `.backlog` file of `snapshot`, whose replication position is `state`. Returns `None` if the
+    /// backlog begins after the snapshot.
     pub(crate) fn encode(&self, snapshot: SnapshotFile, state: &Position) -> Option<String> {
         let is_before = |point: &&SeekPoint| point.position < snapshot.position;
         let (first, _) = self.segment_at(self.points.front().filter(is_before)?.position)?;

@@ -19,7 +19,8 @@ use std::collections::VecDeque;
 
 /// The backlog's index has about this many evenly spaced seek points. A read scans at most one interval to find its first entry.
 const STRETCHES: u64 = 256;
-/// The maximum number of superseded segments to keep. Every startup and snapshot begins a segment, so segments can be tiny.
+/// The maximum number of segments to keep for replicas after a snapshot has replaced them. A limit in bytes is not enough: every startup
+/// and snapshot begins a segment, so segments can be tiny.
 const MOST_SUPERSEDED_SEGMENTS: u64 = 4096;
 
 /// Maps replication offsets to positions in the log's segments.
@@ -29,9 +30,9 @@ pub(crate) struct Index {
     pub(crate) limit_bytes: Option<u64>,
     /// The replication position at the end of the log, if its history is known.
     state: Option<Position>,
-    /// The seek points in log order. Invariant: empty while `state` is `None`.
+    /// The frames at which a backlog read can begin, in log order. Invariant: empty while `state` is `None`.
     points: VecDeque<SeekPoint>,
-    /// The segments on disk, superseded or not, with consecutive numbers.
+    /// The segments on disk, with consecutive numbers. They include old segments that are kept only for replicas.
     segments: VecDeque<Segment>,
 }
 
@@ -69,7 +70,8 @@ impl Index {
 
     /// Handles a logged replication position. Empties the backlog if that position does not continue the indexed entries.
     pub(crate) fn note_position(&mut self, position: &Position) {
-        // An offset and the id of the history branch that wrote it uniquely identify all entries up to that offset.
+        // Two positions have the same entries before them if they agree on the offset and on the replication id (history branch) under
+        // which that offset was written.
         let identity = |position: &Position| {
             Some((
                 position.offset,
@@ -117,8 +119,8 @@ impl Index {
         }
     }
 
-    /// Shortens the backlog of a log that ends at `end` to its limit. With a `reserve`, the entries
-    /// from that offset on may exceed the limit by the given number of bytes.
+    /// Drops the oldest entries until the backlog fits its size limit. `end` is the end of the log. `reserve` is `(offset, bytes)`: to
+    /// keep the entries from that offset on, the backlog may exceed its limit by that many bytes.
     pub(crate) fn trim(&mut self, end: u64, reserve: Option<(u64, u64)>) {
         let limit_bytes = self.limit_bytes.unwrap_or(0);
         while self.bytes(end) > limit_bytes {
@@ -175,7 +177,7 @@ impl Index {
             .map(|segment| (segment.number, segment.start))
     }
 
-    /// The backlog of a log that ends at `end`.
+    /// The replication offsets that the backlog covers, and its size. `end` is the end position of the log.
     #[inline]
     pub(crate) fn range(&self, end: u64) -> Option<BacklogRange> {
         Some(BacklogRange {

@@ -20,7 +20,8 @@ pub struct BacklogReader {
     /// The bytes read from `next` on and not decoded yet.
     bytes: BytesMut,
     joiner: Joiner,
-    /// The next entry's replication position in each scope, from the metadata entry (`Note::Records`) logged before it.
+    /// The next entry's position in the replication stream of each scope (a key prefix with its own writer). It comes from the metadata
+    /// entry (`Note::Records`) logged just before.
     records: Vec<(Shape, Position)>,
     /// The file and the length of the last read.
     asked: (Arc<str>, usize),
@@ -51,7 +52,7 @@ impl BacklogReader {
         let position = self.unread();
         let (segment, end) = index.segment_at(position)?;
         if position == segment.start {
-            // Drop the scopes' replication positions read from the previous segment: a crash may have lost the entry that they describe.
+            // `records` is metadata about the next entry. Do not carry it into a new segment: a crash may have lost that entry.
             self.records.clear();
         }
         self.end = end.unwrap_or(journal.written());

@@ -64,7 +64,7 @@ impl Node {
         node
     }
 
-    /// Entries 1 to 20 in the superseded segment 2, and 21 to 40 in segment 3.
+    /// A node whose entries 1 to 20 are in segment 2, which a snapshot has replaced. Entries 21 to 40 are in segment 3.
     fn with_superseded_segment() -> Self {
         let mut node = Self::start(MemoryDisk::default());
         node.journal.append_position(NOW, 1, &position(1, 0));
@@ -141,7 +141,7 @@ impl Node {
 }
 
 #[test]
-fn the_backlog_stays_readable_across_snapshots_restarts_and_history_forks() {
+fn the_backlog_stays_readable_across_snapshots_restarts_and_new_replication_ids() {
     let mut node = Node::with_superseded_segment();
     for round in 0..3 {
         assert_eq!(node.verified_range(), Some((1, 40 + 5 * round)));
@@ -207,7 +207,7 @@ fn a_jump_in_the_replication_position_restarts_the_backlog() {
 }
 
 #[test]
-fn a_log_without_a_replication_position_keeps_no_superseded_segment() {
+fn a_log_without_a_replication_position_keeps_no_old_segments_for_replicas() {
     let mut node = Node::start(MemoryDisk::default());
     node.write(20);
     node.snapshot();
@@ -254,7 +254,7 @@ fn superseded_segments_are_deleted_before_a_full_disk_refuses_writes() {
 }
 
 #[test]
-fn a_damaged_superseded_segment_fails_backlog_reads_but_not_startup() {
+fn damage_in_a_segment_kept_only_for_replicas_fails_backlog_reads_but_not_startup() {
     let (whole, name) = (Node::with_superseded_segment(), "1.shard-0.2.log");
     let bytes = &whole.disk.files[name];
     let mut versions = vec![None];
@@ -278,7 +278,7 @@ fn a_damaged_superseded_segment_fails_backlog_reads_but_not_startup() {
 }
 
 #[test]
-fn a_damaged_or_foreign_backlog_index_loses_only_the_superseded_segments() {
+fn a_bad_backlog_index_file_loses_only_the_backlog_from_before_the_snapshot() {
     let (whole, name) = (Node::with_superseded_segment(), "1.shard-0.3.backlog");
     let mut other = Node::start(MemoryDisk::default());
     other.journal.append_position(NOW, 1, &position(2, 0));

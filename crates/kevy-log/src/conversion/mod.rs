@@ -70,7 +70,8 @@ async fn write(
 ) -> Result<usize, DirectoryFault> {
     // Replication offsets can be summed for a single log, but cannot be divided among several.
     let position = position::merge(&loaded.positions).filter(|_| layout.shards == 1);
-    // The new files get their own run id. Otherwise a crash of this process could be mistaken for the preceding clean shutdown.
+    // The new files get their own run id (the id of one server start). With this process's id, a later crash could be mistaken for the
+    // clean shutdown that the converted files record.
     let run = !opener.run;
     let mut writer =
         DirectoryWriter::with_layout(layout, &loaded.libraries, run, position.as_ref());

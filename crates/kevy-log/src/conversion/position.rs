@@ -2,7 +2,8 @@
 
 use kevy_proto::replication::{Branch, History, HistoryId, Position};
 
-/// Merges the shards' replication positions by summing their offsets, and the start offsets of each history branch.
+/// Merges the shards' replication positions into one. It sums their offsets, and also the offsets at which each primary's run of writes
+/// (a history branch) starts.
 pub(super) fn merge(shards: &[Option<Position>]) -> Option<Position> {
     if shards.iter().flatten().any(Position::is_doubtful) {
         return Some(Position::doubtful());
@@ -12,7 +13,7 @@ pub(super) fn merge(shards: &[Option<Position>]) -> Option<Position> {
         return Some(Position::empty());
     }
     for shard in &mut shards {
-        // A replica's history may list branches of its primary that start beyond its own offset. Drop those.
+        // A replica copies its primary's list of replication ids (branches), so some may start beyond its own offset. Drop those.
         shard.history.cut(shard.offset);
     }
     Some(add_up(&shards).unwrap_or_else(Position::doubtful))
@@ -39,8 +40,8 @@ fn add_up(shards: &[Position]) -> Option<Position> {
             }
         }
         let start = sum(starts.iter().copied())?;
-        // Elections rank members by their newest history branch. Omit an empty branch that only some shards have
-        // joined, or this member could outrank one that has all earlier entries.
+        // Elections rank members by their newest history branch (one primary's run of writes). Omit an empty branch that only some shards
+        // have joined, or this member could outrank one that has all earlier entries.
         if is_on_all || start < offset {
             branches.push(Branch { start, ..*branch });
         }
@@ -52,7 +53,8 @@ fn add_up(shards: &[Position]) -> Option<Position> {
     let Some(epoch) = history.tip().map(|tip| tip.epoch) else {
         return (offset == 0).then(Position::empty);
     };
-    // Different per-shard offsets can have the same sum, so add a branch whose id is a hash of all shards' positions.
+    // Different per-shard offsets can have the same sum. To tell such states apart, start a new replication id (branch) that is a hash of
+    // all shards' positions.
     history.fork(name_of_state(shards), epoch, offset);
     Some(Position { history, offset })
 }
@@ -76,12 +78,13 @@ fn leads_through(history: &History, shard: &Position) -> bool {
     shard.offset == 0 || since.any(|branch| find(history, branch.id).is_some())
 }
 
-/// The 128-bit FNV-1a hash of each shard's offset and the branch of its last entry. All members must compute the same, in any release.
+/// Derives a replication id for the merged log: the 128-bit FNV-1a hash of each shard's offset and of the replication id of its last
+/// entry. All members must compute the same id, in any release.
 fn name_of_state(shards: &[Position]) -> HistoryId {
     const BASIS: u128 = 0x6c62_272e_07bb_0142_62b8_2175_6295_c58d;
     const PRIME: u128 = (1 << 88) + 0x13b;
     let bytes = shards.iter().flat_map(|Position { history, offset }| {
-        // Imported keys were written by no log entry, so the history's first branch identifies them.
+        // Imported keys come from no log entry, so they are identified by the first replication id (branch) in the history.
         let first = history.branches().first().filter(|_| *offset > 0);
         let branch = history.branch_of_entry(*offset).or(first);
         let id = branch.map_or(0, |branch| branch.id.0);
@@ -97,7 +100,8 @@ mod tests {
     use super::*;
     use kevy_proto::replication::Epoch;
 
-    /// Builds a position from `(epoch, start offset)` pairs. Each branch uses its epoch as its id.
+    /// Builds a replication position whose history has one primary's run of writes (a branch) for each `(election epoch, start offset)`.
+    /// The epoch also serves as the branch's id.
     fn at(offset: u64, branches: &[(u64, u64)]) -> Position {
         let mut history = History::unknown();
         for &(epoch, start) in branches {
@@ -121,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn merging_positions_sums_their_offsets_and_branch_starts() {
+    fn merging_shard_positions_sums_their_offsets_and_the_start_offsets_of_each_replication_id() {
         let both = merged([at(9, &[(1, 0), (2, 5)]), at(4, &[(1, 0), (2, 3)])]);
         assert_eq!(outline(&both), (13, vec![(1, 0), (2, 8), (2, 13)]));
         let one_behind = merged([at(2, &[(1, 0), (2, 3)]), at(9, &[(1, 0), (2, 5)])]);
@@ -129,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn merging_keeps_an_empty_history_branch_only_if_all_shards_have_it() {
+    fn merging_keeps_a_replication_id_without_writes_only_if_all_shards_have_it() {
         let some = merged([at(5, &[(1, 0), (2, 5)]), at(2, &[(1, 0), (2, 3)])]);
         assert_eq!(outline(&some), (7, vec![(1, 0), (1, 7)]));
         let all = merged([at(5, &[(1, 0), (2, 5)]), at(3, &[(1, 0), (2, 3)])]);
@@ -137,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn merged_positions_share_a_branch_id_only_if_their_states_are_equal() {
+    fn merged_positions_share_a_replication_id_only_if_all_their_shard_positions_are_equal() {
         let name = |shards| merged(shards).history.tip().map(|tip| tip.id);
         let state = name([at(5, &[(1, 0)]), at(3, &[(1, 0)])]);
         assert_eq!(

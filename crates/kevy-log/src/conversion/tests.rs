@@ -219,7 +219,7 @@ impl Disk for FillingDisk {
 }
 
 #[test]
-fn a_full_disk_leaves_the_directory_as_it_was() {
+fn a_conversion_that_fills_the_disk_leaves_the_directory_as_it_was() {
     let (_, old) = running();
     for writes in 0.. {
         let mut disk = FillingDisk(old.clone(), writes);

@@ -1,4 +1,4 @@
-//! Repairs that truncate the record of an earlier rollback.
+//! Tests repairs that cut off the log entry in which an earlier crash recovery recorded a rollback.
 
 use super::sample::{FILES, RUN, SHARDS, UNIX_MS, entries_of, header, sample, segment};
 use super::{inspect, load, repair};

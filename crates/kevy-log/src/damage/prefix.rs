@@ -141,8 +141,8 @@ impl Logs {
         self.frame(shard, log::push_earlier_runs_settled);
     }
 
-    /// Replaces a log with a snapshot of one key. Like a replica's snapshot, it ends with a `Reached` entry that holds
-    /// replication offsets rather than dependencies on other logs.
+    /// Replaces a shard's log with a snapshot of one key. Like a replica's snapshot, it ends with a `Reached` entry of replication
+    /// offsets. In a log, that kind of entry would list dependencies on other logs instead.
     fn snapshot(&mut self, shard: u16, key: &str) {
         let (position, mut entries) = (self.end(shard), BytesMut::new());
         log::push_snapshot_begin(&mut entries, &self.surveyed(shard).survey().surveyed_runs());
@@ -264,7 +264,7 @@ fn a_rollback_survives_an_interrupted_recovery_and_growing_logs() {
 }
 
 #[test]
-fn a_log_that_shrinks_during_recovery_rolls_back_more() {
+fn a_log_that_loses_data_after_an_interrupted_recovery_makes_the_next_recovery_roll_back_more() {
     let mut logs = Logs::new();
     logs.write(2, "unsynced");
     logs.write(0, "later");
@@ -369,7 +369,7 @@ fn a_repair_keeps_the_other_logs_if_a_snapshot_is_newer_than_the_damage() {
 }
 
 #[test]
-fn repair_reports_and_keeps_a_snapshot_that_holds_part_of_a_lost_transaction() {
+fn repair_warns_of_but_keeps_a_snapshot_with_writes_of_a_transaction_that_another_shard_lost() {
     let mut logs = Logs::new();
     logs.frame(2, |out| out.extend(entries_of(&["a".into()])));
     logs.group([0, 1], "g", false);

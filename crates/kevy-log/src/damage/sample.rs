@@ -98,7 +98,8 @@ pub(super) fn snapshot(shard: u16) -> Vec<u8> {
     bytes
 }
 
-/// Two shards, each with a snapshot and two segments of three frames; the last frame is half of a transaction.
+/// A data directory with two shards, each with a snapshot and two segments of three frames. The last frames of the two shards together
+/// hold one cross-shard transaction.
 pub(super) struct Sample {
     pub(super) disk: MemoryDisk,
     /// For the two segments of shard 0: where their frames begin.

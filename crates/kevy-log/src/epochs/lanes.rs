@@ -73,8 +73,8 @@ impl<N: Default> Lanes<N> {
         self.open.load(SeqCst)
     }
 
-    /// Returns the number of the open batch, and keeps it from being logged until [`Lanes::unpin`] has been called `count` times. This
-    /// lets all shards of a transaction commit into the same batch.
+    /// Returns the number of the batch of commits that is being filled, and keeps that batch from being logged until [`Lanes::unpin`] has
+    /// been called `count` times. This lets all shards of a transaction commit into the same log entry.
     pub fn pin(&self, count: u64) -> u64 {
         loop {
             let epoch = self.open();
@@ -89,14 +89,15 @@ impl<N: Default> Lanes<N> {
         }
     }
 
-    /// Stops holding back batch `epoch` for one commit, now buffered or abandoned. The caller must call [`Lanes::collect`] afterwards.
+    /// Undoes one count of [`Lanes::pin`], after a shard has buffered or abandoned its commit. The caller must call [`Lanes::collect`]
+    /// afterwards, since batch `epoch` may now be ready for the log.
     pub fn unpin(&self, epoch: u64) {
         let before = self.pins[parity(epoch)].fetch_sub(1, SeqCst);
         assert!(before > 0, "the epoch is pinned");
     }
 
-    /// Reserves `count` sequence numbers for barriers (effects on several stores), and returns the first. The caller
-    /// must hold the latches of all affected stores.
+    /// Reserves `count` sequence numbers that order commands on several shards, such as `FLUSHALL`, in the log. Returns the first. The
+    /// caller must hold the locks of all affected stores.
     pub fn reserve_barriers(&self, count: u64) -> u64 {
         self.barriers.fetch_add(count, Relaxed)
     }

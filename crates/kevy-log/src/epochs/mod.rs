@@ -11,7 +11,7 @@ mod tests;
 pub use lanes::{Closed, Lanes};
 pub use records::Records;
 
-/// `tests/epoch_model.rs` replaces these with loom's.
+/// The synchronization types that this module uses. `tests/epoch_model.rs` replaces them with loom's.
 mod sync {
     pub(super) use std::sync::atomic::{AtomicBool, AtomicU64};
     pub(super) use std::sync::{Mutex, MutexGuard};

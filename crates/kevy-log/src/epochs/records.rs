@@ -24,7 +24,7 @@ pub struct Records {
 /// The position of a barrier (a command on several shards, such as `FLUSHALL`) among the writes of one shard.
 #[derive(Clone, Copy, Debug)]
 struct Mark {
-    /// The barrier's sequence number. It increases within each store.
+    /// The sequence number of the cross-shard command. It increases within each shard's buffer.
     number: u64,
     /// The byte range of the barrier's command. It is empty if only another shard's buffer holds that command.
     start: usize,
@@ -32,7 +32,7 @@ struct Mark {
 }
 
 impl Records {
-    /// Whether the buffer has neither commands nor ordering marks.
+    /// Whether the buffer has no commands, and no placeholder for a cross-shard command that another shard's buffer holds.
     #[inline]
     pub fn is_empty(&self) -> bool {
         self.count == 0 && self.marks.is_empty()

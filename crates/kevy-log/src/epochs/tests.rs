@@ -47,14 +47,14 @@ fn a_command_on_all_shards_is_logged_once_between_earlier_and_later_commits() {
 }
 
 #[test]
-fn a_barrier_orders_the_commits_of_one_shard_around_a_command_of_another() {
+fn a_cross_shard_command_is_logged_between_the_earlier_and_later_commits_of_another_shard() {
     let stores = ["a 1:S b", "c 0: d 1: e", "f 0:R g"].map(records);
     assert_eq!(entry(&stores), "c f R a d S b e g");
     assert!(!records("0:").is_empty());
 }
 
 #[test]
-fn appending_commits_preserves_the_position_and_order_of_their_barriers() {
+fn appending_commits_preserves_the_position_and_order_of_their_cross_shard_commands() {
     let mut lanes = ["a", "b"].map(records);
     for (first_barrier, units) in [(7, ["c 0:R", "0: d"]), (8, ["0: e", "f 0:S"])] {
         for (lane, mut unit) in lanes.iter_mut().zip(units.map(records)) {

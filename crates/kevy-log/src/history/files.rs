@@ -129,7 +129,7 @@ impl Listing {
             }
             live = Some((layout, read_manifest(disk, layout, ShardId(0)).await?));
         }
-        // List twice, because one listing can miss a file that is being renamed.
+        // List the directory twice, because one listing can miss a file that is being renamed.
         let mut all = [list(disk).await?, list(disk).await?].concat();
         // Include the manifest's files even if they are missing, or the log would seem to end earlier.
         all.extend(
@@ -156,7 +156,8 @@ impl Listing {
         })
     }
 
-    /// Treats the history as ending at its last frame. For directories that no server writes to, such as `kevy.replaced.*`.
+    /// Makes the last logged frame the latest restorable point. This is for directories that no server writes to, such as
+    /// `kevy.replaced.*`.
     pub fn end_with_last_frame(&mut self) {
         self.complete_until = (0, 0);
     }

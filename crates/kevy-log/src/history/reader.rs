@@ -23,7 +23,7 @@ pub(super) struct FrameReader {
     has_times: bool,
     /// Where the next frame begins in the log.
     pub(super) position: u64,
-    /// The length of the last frame, which is still in the buffer.
+    /// The length of the frame that was last returned to the caller. Its bytes are still in the buffer.
     lent: usize,
     /// A crash may have torn the file, or it is being written.
     pub(super) may_be_torn: bool,
@@ -43,7 +43,7 @@ struct Input {
 impl Input {
     /// Reads the next chunk, trying each name that the file may have by now. Returns false at the end of the file.
     async fn fill(&mut self, disk: &mut impl Disk) -> Result<bool, DirectoryFault> {
-        // An aligned read expands no block of a compressed segment twice.
+        // Align the read, so that no block of a compressed segment has to be decompressed twice.
         let (offset, length) = (
             self.end,
             self.piece_bytes - self.end as usize % self.piece_bytes,

@@ -114,8 +114,7 @@ impl State {
             if name.is_segment { before } else { u64::MAX },
         );
         if std::mem::replace(&mut self.run, reader.header.run) != reader.header.run {
-            // The server restarted here. Drop the scopes' pending replication positions, since a crash may have lost the entry that they
-            // describe.
+            // The server restarted here. `pending` is replication metadata about the next entry, and a crash may have lost that entry.
             self.notes.pending = None;
         }
         while reader.position < before

@@ -15,7 +15,8 @@ const LEAST_BYTES: u64 = 1 << 30;
 const MOST_FILES: usize = 10_000;
 /// A segment that is in use is compressed only while the disk has room for this many copies of it.
 const ROOM_FACTOR: u64 = 8;
-/// Redundant snapshots are deleted until the rest divide the history's time and size limits into about this many intervals.
+/// Old snapshots that can be rebuilt from the log are thinned out, so that about this many remain within the history's time and size
+/// limits.
 const STEPS: u64 = 4;
 
 /// The retention limits of the history for point-in-time recovery.
@@ -41,7 +42,8 @@ pub struct Summary {
 /// The state shared between a journal and the thread that deletes old history files.
 pub struct Archive {
     shared: Mutex<Shared>,
-    /// Whether `Shared::copies` has any. The journal asks in every turn, which must not take the lock.
+    /// Whether compressed copies of segments are waiting in `Shared::copies`. The journal checks this in every event-loop iteration, so
+    /// it must be readable without the lock.
     has_copies: AtomicBool,
     wake: Box<dyn Fn() + Send + Sync>,
 }
@@ -53,7 +55,7 @@ struct Shared {
     needs_room: bool,
     summary: Summary,
     journals: u64,
-    /// The copies that the journal has not taken yet, one for each segment at most.
+    /// Compressed copies of segments that the journal has yet to rename over the originals; at most one per segment.
     copies: Vec<CompressedCopy>,
 }
 
@@ -65,7 +67,8 @@ pub struct CompressedCopy {
     pub segment: Name,
     /// The temporary name of the copy.
     pub file: String,
-    /// The value of [`Archive::journals`] before the segment was listed. A later journal may use the same name for other data.
+    /// The value of [`Archive::journals`] before the segment was listed. If the log has been switched off and on since, the segment's
+    /// name may refer to other data, and this copy is discarded.
     pub journals: u64,
 }
 
@@ -119,7 +122,7 @@ impl Archive {
         self.wake();
     }
 
-    /// Passes a copy to the journal, which renames or removes its file.
+    /// Hands the compressed copy of a segment to the journal, which renames it over the segment, or deletes it if it is outdated.
     pub fn offer(&self, copy: CompressedCopy) {
         let mut shared = self.lock();
         shared.copies.push(copy);
@@ -193,8 +196,8 @@ impl Archive {
                 "The disk is nearly full: removing old files of the history, so that `kevy restore` cannot go as far back. Free some space"
             );
         }
-        // Delete the oldest first. Otherwise a full sync's snapshot could vanish between two segments, which would then
-        // look continuous.
+        // Delete the oldest files first. Otherwise a crash could leave the segments before and after a full sync without the snapshot
+        // between them, and a restore would replay them as one history.
         let is_surplus = |name: &&Name| {
             name.form != Form::Live && kept.binary_search_by_key(*name, |file| file.name).is_err()
         };
@@ -234,7 +237,8 @@ impl fmt::Debug for Archive {
     }
 }
 
-/// The long, closed segments that are still in use. Their copies must not take the last room that the log has.
+/// Selects the segments to compress among those that recovery or replicas still need. They must be closed and long, but small compared
+/// with the free disk space, so that the temporary copy cannot fill the disk.
 fn worth_compressing(files: &[File], free_bytes: u64) -> impl Iterator<Item = &File> {
     let sizes = LEAST_LIVE_BYTES..free_bytes / ROOM_FACTOR;
     // The last file is the open segment.
@@ -266,7 +270,7 @@ pub(super) fn select(all: &[File], limits: Limits, free_bytes: u64, now: u64) ->
     else {
         return all.to_vec();
     };
-    // The limit uses the peak size of the data. Otherwise a mistaken flush would shrink the history that can undo it.
+    // The limit uses the peak size of the data. Otherwise an accidental `FLUSHALL` would shrink the history that can undo it.
     let peak_bytes = all
         .iter()
         .filter_map(|file| Some(file.stamp?.data_bytes))

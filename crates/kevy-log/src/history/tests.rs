@@ -172,7 +172,7 @@ fn a_point_in_time_stays_restorable_until_the_next_snapshot_exceeds_the_age_limi
 }
 
 #[test]
-fn a_compressed_copy_replaces_only_a_closed_segment_that_the_same_journal_still_has() {
+fn a_compressed_copy_is_discarded_if_its_segment_is_open_deleted_or_from_an_earlier_log() {
     let mut node = Node::start(sample().disk, 3);
     let (closed, open) = node.journal.config().manifest.segments;
     let plain = node.disk.files[&Name::segment(1, closed).to_string()].clone();
@@ -256,7 +256,7 @@ fn the_snapshot_of_a_full_sync_is_never_deleted_as_redundant() {
 }
 
 #[test]
-fn no_damaged_or_missing_file_gives_a_wrong_state() {
+fn a_restore_never_returns_wrong_data_when_a_file_is_damaged_or_missing() {
     let mut node = sample();
     node.trim(3000);
     for (name, bytes) in node.disk.files.iter().filter(|(name, _)| is_kept(name)) {
@@ -293,7 +293,7 @@ fn a_full_disk_deletes_the_history_before_it_refuses_writes() {
 }
 
 #[test]
-fn the_history_from_before_a_flush_is_kept_unless_the_disk_is_nearly_full() {
+fn the_history_from_before_a_flushall_is_kept_unless_the_disk_is_nearly_full() {
     const GB: u64 = 1 << 30;
     let files = |data_now| {
         let stamp = |time, data_bytes| {

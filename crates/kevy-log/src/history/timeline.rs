@@ -179,7 +179,7 @@ impl Scan {
     fn pass_frame(&mut self, frame: &Frame<'_>) {
         let earlier_cuts = self.timeline.cuts.len();
         self.pass(frame.epoch);
-        // A startup logs the marker `EarlierRunsSettled` once, so two of them identify a clean shutdown.
+        // Count the `EarlierRunsSettled` markers at the start of the frame: a startup logs one, and a clean shutdown logs two.
         let entries = || Entries::of(frame.entries).map_while(Result::ok);
         let settled = entries()
             .take_while(|entry| matches!(entry, Entry::EarlierRunsSettled))

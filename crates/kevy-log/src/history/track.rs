@@ -255,8 +255,8 @@ impl Track {
             Err(DirectoryFault::Missing(_)) if head.oldest_snapshot > self.header.segment => {
                 Followed::Ended(head.oldest_snapshot)
             }
-            // A new backup from the same snapshot would hit the same damage, so wait until the server's background checksum scan triggers
-            // a newer one.
+            // The server's file is damaged or missing. A new backup from the same snapshot would fail in the same way, so wait until the
+            // server's background checksum scan triggers a newer snapshot.
             Err(DirectoryFault::Missing(_) | DirectoryFault::Load(_))
                 if self.unverified.is_some() || head.snapshot > self.header.segment =>
             {

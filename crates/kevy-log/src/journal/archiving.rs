@@ -66,7 +66,8 @@ impl Journal {
             .is_some_and(|archive| archive.takes_files())
     }
 
-    /// Has the segment that was just closed compressed, if it is long enough. The length of the previous run's last one is unknown.
+    /// Wakes the background thread that compresses segments, if the segment just closed is long enough. At startup the thread is always
+    /// woken, because the length of the previous run's last segment is unknown.
     pub(super) fn note_closed_segment(&self, bytes: u64) {
         if let Some(archive) = self
             .archive
@@ -77,8 +78,8 @@ impl Journal {
         }
     }
 
-    /// Schedules the rename of a compressed copy over its segment. The rename shares the queue of removals, so it cannot bring a removed
-    /// segment back. Copies wait during a full sync, which may truncate or move the old segments.
+    /// Schedules the rename that replaces a segment with its compressed copy. Renames and removals share one queue, so this cannot bring
+    /// back a removed segment. Nothing is renamed during a full sync, which may truncate or move the old segments.
     pub(super) fn install_compressed_copy(&mut self) {
         let Some(archive) = self.archive.as_ref().filter(|_| !self.is_pinned()) else {
             return;

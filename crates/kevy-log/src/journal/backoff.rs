@@ -4,8 +4,8 @@ use super::Journal;
 use kevy_proto::time::Instant;
 use std::time::Duration;
 
-/// Replaying a `DERIVE` entry recomputes a key from others. This many bytes that it reads count as one byte of log growth towards a
-/// rewrite.
+/// Replaying a `DERIVE` entry recomputes a key from other keys, which takes time. So for the automatic rewrite, this many bytes of those
+/// source keys count as one byte of log growth.
 const DERIVED_BYTES_PER_LOG_BYTE: u64 = 8;
 
 /// The first and the longest retry delay for an automatic snapshot. The first matches Redis's delay after a failed `BGSAVE`.
@@ -49,8 +49,8 @@ impl Journal {
         percentage > 0 && (has_grown || self.segments() > SEGMENTS_MAX)
     }
 
-    /// Counts `bytes` read by commands logged in place of their results (`DERIVE`) towards the next rewrite. These entries are short but
-    /// slow to replay, so the log's size alone would not bound the recovery time.
+    /// Brings the next log rewrite closer, because commands that read `bytes` of source keys were logged instead of their results
+    /// (`DERIVE`). Such entries are short but slow to replay, so the log's size alone would not bound the recovery time.
     #[doc(hidden)]
     pub fn count_derived_bytes(&mut self, bytes: u64) {
         self.derived_bytes += bytes;

@@ -48,7 +48,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_stall_is_reported_only_without_progress() {
+    fn the_disk_counts_as_stalled_only_while_pending_work_makes_no_progress() {
         let mut stall = Stall::default();
         let places = [Some(1), Some(1), Some(2), Some(2), Some(2), None, Some(2)];
         let verdicts: Vec<_> = (0..)

@@ -17,8 +17,8 @@ pub(super) struct Pin {
 }
 
 impl Journal {
-    /// Protects the currently durable files from removal until [`Journal::unpin`], and returns them. If files are already protected, that
-    /// set is kept instead.
+    /// Protects the current snapshot and segments from removal until [`Journal::unpin`], so that a resync can roll back to them, and
+    /// returns their list. If files are already protected, that set is kept instead.
     #[doc(hidden)]
     pub fn pin(&mut self) -> ShardImage {
         debug_assert!(self.is_open);

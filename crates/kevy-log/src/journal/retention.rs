@@ -35,7 +35,7 @@ impl Journal {
     /// Advances the replication offset. Call it before appending each entry that contains writes.
     #[inline]
     pub fn count_entry(&mut self) {
-        // A backlog reader must not start between an entry and the scopes' replication positions logged just before it.
+        // The previous entry may be replication metadata about this one. A backlog read must not start between the two.
         if self.notes.pending.is_none() {
             self.offer_seek_point();
         }
@@ -70,8 +70,8 @@ impl Journal {
         })
     }
 
-    /// Shortens the backlog to `limit_bytes`. With a `reserve`, the entries from that offset on may
-    /// exceed it by the given number of bytes.
+    /// Drops the oldest entries until the backlog fits `limit_bytes`. `reserve` is `(offset, bytes)`: to keep the entries from that
+    /// offset on, the backlog may exceed its limit by that many bytes.
     pub fn trim_backlog(&mut self, limit_bytes: u64, reserve: Option<(u64, u64)>) {
         self.retention.index.limit_bytes = Some(limit_bytes);
         self.retention.index.trim(self.writer.end(), reserve);
@@ -90,7 +90,8 @@ impl Journal {
         self.release_segments();
     }
 
-    /// Makes the next snapshot drop all current segments from the backlog, because one is damaged or a full sync may move them away.
+    /// Makes the next snapshot drop all current segments from the replication backlog. Call it when a segment is damaged, or when a full
+    /// sync may move the segments to `kevy.replaced.*`.
     pub fn retain_no_present_segment(&mut self) {
         self.retention.first_keepable = self.next_segment();
     }
@@ -156,7 +157,7 @@ impl Journal {
     /// After a new snapshot, removes the superseded segments from `old_first` on, except those that the backlog needs.
     pub(super) fn supersede_segments(&mut self, old_first: u64) {
         let first_live = self.config.manifest.segments.0;
-        // A journal that was not resumed from a loader indexes only the segments that it created, so older ones are removed here.
+        // The backlog's index lacks the older segments if this journal was started without loading the log. Remove those here.
         let indexed = self.retention.index.first_segment();
         for number in old_first..indexed.map_or(first_live, |(number, _)| number) {
             self.remove_segment(number);

@@ -16,7 +16,7 @@ impl Journal {
         self.snapshot.is_some()
     }
 
-    /// Whether writes wait for a new segment, on a disk that works.
+    /// Whether log writes are waiting for a new segment file to be created. False while the disk is failing.
     #[doc(hidden)]
     pub fn is_starting_segment(&self) -> bool {
         self.writer.is_rolling() && self.fault.is_none()

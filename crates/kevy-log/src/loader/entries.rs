@@ -7,8 +7,8 @@ use kevy_proto::ids::TransactionId;
 use kevy_proto::log::{Entry, FileKind, Frame, Requests};
 
 impl Loader {
-    /// Yields snapshot blocks still compressed if they were written for `stores` stores.
-    /// [`route`](crate::routing::route) then finds each block's store, and [`replay`](crate::replay()) decompresses it.
+    /// Lets each shard decompress its own keys: if the snapshot was written with `stores` shards, its blocks are yielded still
+    /// compressed. [`route`](crate::routing::route) then finds each block's shard, and [`replay`](crate::replay()) decompresses it.
     #[doc(hidden)]
     pub fn leave_blocks_to(&mut self, stores: u16) {
         self.stores = stores;

@@ -43,7 +43,8 @@ impl Loader {
     }
 
     pub(super) fn index_entry(&mut self, entry: &Entry<'_>, in_log: bool, is_skipped: bool) {
-        // Only earlier releases split transactions across logs or left rolled-back entries. The backlog begins after the last of them.
+        // Rolled-back entries, and transactions split over several logs, cannot be sent to replicas, so the backlog begins after the last
+        // of them. Only earlier releases wrote such entries.
         if is_skipped || matches!(entry, Entry::Part(..)) {
             self.index.note_position(&Position::doubtful());
         } else if let Entry::Position(position) = entry {
