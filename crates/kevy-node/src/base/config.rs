@@ -35,13 +35,14 @@ pub struct ShardConfig {
 /// Thresholds that suit a real server. The simulator lowers them, so that its few keys and requests reach the same code.
 #[derive(Clone, Copy, Debug)]
 pub struct Tuning {
-    /// A batch of pipelined writes evicts keys while it runs only if each store has at least this many evictable keys.
-    /// With fewer, the running batches could run out of keys to evict.
+    /// Pipelined writes that run on several shards in parallel (a batch) evict keys as they go only if each shard has at least this many
+    /// evictable keys. With fewer, they could run out of keys to evict.
     pub fewest_evictable_keys: u64,
     /// The minimum estimated cost at which requests are sent to a compute-only shard. Such a shard accepts no
     /// connections, and so has nothing else to do.
     pub compute_only_cost: usize,
-    /// Whether a pipeline of any length becomes a batch if its first key belongs to a shard that accepts no connections.
+    /// Whether even a short pipeline is sent to the shards that own its keys, if its first key belongs to a shard that accepts no
+    /// connections.
     pub always_batches_for_compute_only: bool,
     /// How many bytes of writes the backlog reserves for a replica that is in a full sync.
     pub sync_reserve_bytes: usize,
@@ -75,7 +76,7 @@ pub struct ReplicationConfig {
     pub replica_id: String,
     /// The replication ID for this run's writes, if the node starts as a primary. It is random, and the same for all shards.
     pub branch: u128,
-    /// Overrides how many bytes of received entries may wait for other shards. Simulations lower the default.
+    /// Overrides how many bytes of entries from the primary may wait for other shards to apply them. Simulations lower the default.
     pub held_bytes: Option<usize>,
 }
 

@@ -14,7 +14,7 @@ pub enum NodeEvent<'a> {
     Scope(&'a kevy_scope::Effect),
     /// An event on the primary's side of a replication stream.
     Source(&'a SourceEvent),
-    /// An effect on the replica's side of a replication stream, before it is carried out.
+    /// An action that the replica's side of a replication stream has requested, before it is carried out.
     Sink(&'a SinkEffect),
     /// This member began to move the scope to the given member.
     MoveBegan(ScopeIndex, NodeId),
@@ -45,7 +45,7 @@ pub enum NodeEvent<'a> {
     SnapshotSaved,
     /// A step of a snapshot has left a collection partly written.
     SnapshotInPieces,
-    /// The large value of a `RENAME` has been logged under a hidden staging key.
+    /// A `RENAME` has logged its large value in chunks under a hidden temporary key, ahead of the rename itself.
     RenameStaged,
     /// Recovery found a partial frame at the end of the log.
     TornTail,

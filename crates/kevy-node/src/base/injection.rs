@@ -19,8 +19,8 @@ pub struct Injection {
 }
 
 impl Injection {
-    /// Injects the bug `mutation`, if any. `is_contended` decides whether an attempt to latch the given
-    /// stores fails. Called with no stores, it decides whether requests are batched even if they are few.
+    /// Injects the bug `mutation`, if any. `is_contended` simulates lock contention: it decides whether an attempt to lock the given
+    /// stores fails. Called with no stores, it decides whether even a short pipeline runs as a parallel batch.
     pub fn new(
         mutation: Option<Mutation>,
         is_contended: impl FnMut(&[ShardId]) -> bool + 'static,
@@ -69,7 +69,7 @@ impl Env {
         self.injection = injection;
     }
 
-    /// Whether a simulation makes the attempt to latch these stores fail.
+    /// Whether the simulator pretends that another thread has locked these stores, so that the attempt to lock them fails.
     #[inline]
     pub(crate) fn is_contended(&mut self, stores: &[ShardId]) -> bool {
         cfg!(any(test, feature = "mutations"))

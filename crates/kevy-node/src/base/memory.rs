@@ -24,7 +24,7 @@ pub struct GroupMemory {
     pub(super) former_peers: String,
     /// On a replica that is not a member: the group that it follows.
     followed: Option<Addressee>,
-    /// On a member: its last run had scopes.
+    /// On a member: scopes (key prefixes with their own writer) were configured when it last ran.
     pub(super) had_scopes: bool,
     /// On a member: the id of the member that owns the data directory.
     owner: Option<NodeId>,
@@ -57,7 +57,7 @@ pub(crate) struct SharedGroup {
     pub(super) followed: Mutex<Followed>,
     pub(super) refusals: Mutex<RateLimit>,
     owner: Option<NodeId>,
-    /// The last Redis that was refused as a replica, and when.
+    /// The address of the last Redis server whose attempt to replicate from this node was refused, and the time of the refusal.
     refused_redis: Mutex<Option<(String, Instant)>>,
     /// The number of shards that have reported an unhealthy disk.
     pub(super) unhealthy_disks: AtomicU16,

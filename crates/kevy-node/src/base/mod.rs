@@ -80,12 +80,12 @@ pub(crate) struct Env {
     map: SlotMap,
     /// `maxmemory-clients`; 0 if there is no limit.
     client_memory_bytes: u64,
-    /// `adaptive-shards`.
+    /// Whether `adaptive-shards` is on, so that the number of shards that serve connections follows the load.
     is_adaptive: bool,
     spread: Spread,
     /// Maps key prefixes to the members that write them. Set only if scopes are configured.
     router: Option<Arc<Router>>,
-    /// The clock reading of the current turn.
+    /// The clock reading of the current event-loop iteration.
     now: Now,
     time: Time,
     rng: Rng,
@@ -183,7 +183,7 @@ impl Env {
         self.config.tuning = tuning;
     }
 
-    /// Whether the last run of this member had scopes.
+    /// Whether scopes (key prefixes with their own writer) were configured when this member last ran.
     pub(crate) fn had_scopes(&self) -> bool {
         self.had_scopes
     }
@@ -255,7 +255,8 @@ impl Env {
         }
     }
 
-    /// The name by which a handshake addresses `member`, or any member of this node's group. `None` until the group has an id.
+    /// The group and member that a handshake names as its intended receiver, so that a wrong server can refuse it. Without `member`, any
+    /// member of this node's group matches. `None` until the group has an id.
     pub(crate) fn addressee(&self, member: Option<NodeId>) -> Option<Addressee> {
         Some(Addressee::new(*self.group.id.get()?, member))
     }

@@ -8,10 +8,10 @@ pub(crate) enum Sharing {
     PermitLocks,
     LogLocks,
     TicketLocks,
-    /// A process-wide variable was written: the counter that holds a group commit open, the list of stores
-    /// with unlogged commits, or the used memory.
+    /// A shard wrote a process-wide variable: the count of unfinished commits that the next log entry waits for, the list of stores with
+    /// unlogged commits, or the used memory.
     CounterWrites,
-    /// A shard has latched another shard's store.
+    /// A shard has locked another shard's part of the keyspace (its store).
     ForeignLatches,
     /// Batched requests were queued for another shard's store.
     QueuedParts,

@@ -64,7 +64,7 @@ impl ScriptSignals {
     pub(crate) fn report(&self, shard: ShardId, mut script: SlowScript) -> bool {
         let mut scripts = self.scripts();
         let is_killed = scripts.get(&shard).is_some_and(|known| known.is_killed);
-        // `SCRIPT KILL` on another shard saw only the previous report, so a script that has written since then keeps running.
+        // `SCRIPT KILL` on another shard may have acted on an outdated report. If the script has written since, it must keep running.
         let is_killed =
             is_killed && (!script.has_written || self.is_stopping.load(Ordering::Relaxed));
         script.is_killed = is_killed;

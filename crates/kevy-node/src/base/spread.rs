@@ -17,8 +17,8 @@ pub struct Load {
 #[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Spread {
-    /// The number of active shards, counted from shard 0. The other shards sleep, and active shards latch their stores
-    /// to serve their keys.
+    /// The number of shards that serve connections, counted from shard 0. The other shards sleep, and active shards lock and access their
+    /// keys directly.
     pub active_shards: u16,
     /// Why that many are active, in one word for `INFO`.
     pub reason: &'static str,
@@ -59,7 +59,8 @@ impl Env {
         if !self.is_adaptive {
             return Some("fixed");
         }
-        // A client's forwarding connections belong to its shard, so the client could never be moved off a saturated shard.
+        // With `forward`, a client's requests use its shard's connections to other members. That ties the client to its shard, so it
+        // could never be moved off a saturated one.
         self.settings.cluster.forward.then_some("forwarding")
     }
 }

@@ -45,7 +45,8 @@ impl Lease {
         }
     }
 
-    /// Like [`Lease::covers`], but reads the clock again, because the shard may have stalled since its turn began.
+    /// Whether this node may still acknowledge writes. Unlike [`Lease::covers`] it reads the clock again, because the shard may have
+    /// stalled since this event-loop iteration began.
     pub(crate) fn holds(self, env: &Env) -> bool {
         self == Self::Unlimited || self.covers(env.clock())
     }
@@ -62,7 +63,7 @@ pub(super) struct Time {
     phase_nanos: u64,
     /// The instant at which the wall clock ticks to the millisecond after its last reading.
     outdated_at: Instant,
-    /// When the turn began, or last had to wait for a latch.
+    /// When this event-loop iteration began, or when it last finished waiting for a store's lock.
     working_since: Instant,
 }
 
@@ -75,7 +76,7 @@ impl fmt::Debug for Time {
 }
 
 impl Env {
-    /// Lets the shard read the time within a turn.
+    /// Gives the shard a clock, so that it can read the time in the middle of an event-loop iteration.
     pub(crate) fn set_clock(&mut self, clock: Rc<RefCell<dyn Clock>>) {
         self.time.clock = Some(clock);
         self.align_clocks();
@@ -147,7 +148,8 @@ impl Env {
         }
     }
 
-    /// The current end of a lease that was last announced to end at `end`. Shard 0 may be too busy to announce an extension.
+    /// When the primary's write lease expires, given that shard 0 last announced `end`. The lease may have been extended since, while
+    /// shard 0 was too busy to announce it.
     #[inline]
     pub(crate) fn lease_end(&self, end: Instant) -> Instant {
         if self.now.monotonic < end {

@@ -25,9 +25,10 @@ pub(crate) const UNBLOCKED: ErrorReply =
 #[derive(Debug, Default)]
 pub(super) struct Blocking {
     deadlines: BTreeSet<(Instant, Slot)>,
-    /// Each blocked session holds a clone, so they are counted however their waits end.
+    /// Each blocked session holds a clone, so the reference count gives the number of blocked clients, however their waits end.
     counter: Arc<()>,
-    /// Changed keys that have blocked clients, in the order of the changes. Each has the offset of its change in a batch.
+    /// Changed keys that have blocked clients, in the order of the changes. The number is the offset of the changing request in its
+    /// pipelined batch.
     ready: VecDeque<(ShardId, DatabaseKey, u32)>,
 }
 

@@ -17,7 +17,7 @@ use kevy_proto::resp::Args;
 const VICTIMS_PER_STEP: usize = 1000;
 
 impl Clients {
-    /// Applies the current settings to a latched store.
+    /// Applies the current settings to store `id`. The caller must hold the store's latch.
     pub(crate) fn configure_store(&mut self, env: &Env, stores: &mut Stores, id: ShardId) {
         stores.get(id).configure(env.settings());
         self.shrink_tracking_table(env, stores, id, VICTIMS_PER_STEP);
@@ -40,8 +40,8 @@ impl Clients {
         self.clear_effects(env, stores, id);
     }
 
-    /// Like [`Clients::announce_effects`], for a multi-store command that ran on store `host`. Each effect is announced
-    /// in its key's store.
+    /// Like [`Clients::announce_effects`], for a command that ran on store `host` with keys of several stores. Each change is announced
+    /// to the clients that are registered in the store that owns the key.
     pub(crate) fn announce_effects_by_key(
         &mut self,
         env: &Env,
@@ -185,7 +185,7 @@ impl Clients {
         }
     }
 
-    /// Remembers the keys that `command` has read for `reader`.
+    /// Records the keys that `command` has read, so that the `CLIENT TRACKING` client `reader` gets an invalidation when they change.
     pub(crate) fn remember_reads(
         &mut self,
         env: &Env,

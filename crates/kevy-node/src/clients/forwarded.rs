@@ -7,7 +7,7 @@ pub(crate) struct Hop {
     pub(crate) link: u64,
 }
 
-/// Where a session's writes went.
+/// The member that executed a session's writes. `WAIT` has to run there.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum WrittenAt {
     #[default]
@@ -34,7 +34,7 @@ pub(crate) struct Forwarded {
     pub(crate) is_blocking: bool,
     /// The connection over which the session's `WATCH` was forwarded.
     pub(crate) watch: Option<Hop>,
-    /// The first watched key. It shows whether the scope has moved to another member.
+    /// The first watched key. Its current owner shows whether the watched keys have moved to another member since `WATCH`.
     pub(crate) watched_key: Vec<u8>,
     written: WrittenAt,
     /// Whether a `WAIT` has run since the last write, so that the next write resets `written`.
@@ -51,7 +51,7 @@ impl Forwarded {
         };
     }
 
-    /// Where the writes went that a `WAIT` has to cover.
+    /// The member that executed the session's recent writes, and that therefore has to answer its `WAIT`.
     pub(crate) fn written(&self) -> WrittenAt {
         self.written
     }

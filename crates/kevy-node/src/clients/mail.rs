@@ -33,13 +33,15 @@ pub(crate) enum Mail {
     /// Encoded messages for one connection.
     Push(ConnectionId, BytesMut),
     Invalidation(Invalidation),
-    /// Changed keys of a prefix for which `listener` listens. `to` is the listener, or the connection that it redirects to.
+    /// A `CLIENT TRACKING BCAST` invalidation: changed keys with a prefix that `listener` has registered. `to` is the listener, or its
+    /// `REDIRECT` target.
     Broadcast {
         listener: ConnectionId,
         to: ConnectionId,
         keys: Arc<Broadcast>,
     },
-    /// Releases the replies that a session holds back under this fence number. All messages that must precede them have arrived.
+    /// Tells a session that all earlier push messages have arrived, so that it can send the replies that had to follow them. The number
+    /// identifies the wait (a fence).
     Fence(ConnectionId, u64),
     MonitorLine(Bytes),
     /// The reply of a blocked client, and how long its command took if that has run.
@@ -48,7 +50,7 @@ pub(crate) enum Mail {
     Session(Box<Session>),
 }
 
-/// Where mail goes.
+/// The receivers of a message for other sessions.
 #[derive(Debug)]
 pub(crate) enum Address {
     Shard(ShardId),
@@ -82,7 +84,8 @@ pub(super) struct Letter {
     pub(super) to: Address,
     pub(super) mail: Mail,
     pub(super) position: Position,
-    /// The number of session moves before this mail was made. If it has changed since, a receiver may be on another shard.
+    /// How many sessions had moved between shards when this message was made. If the count has changed since, a receiver may be on
+    /// another shard.
     pub(super) moves_seen: u64,
     /// The writes that must be durable and replicated before receivers may see this mail. Set when the sending command ends.
     pub(super) dependencies: Dependencies,
@@ -94,19 +97,19 @@ impl Post {
     }
 }
 
-/// The state of one shard for sending and delivering mail.
+/// One shard's state for sending and delivering messages to other sessions, such as publications and invalidations.
 #[derive(Debug, Default)]
 pub(super) struct Post {
     pub(super) outgoing: Vec<Letter>,
-    /// The position of the running request within its batch.
+    /// The position of the running request in its pipelined batch. The messages that the batch produces are sorted by it.
     pub(super) position: Position,
-    /// The process-wide count of session moves between shards, as of this shard's last posting.
+    /// The process-wide count of session moves between shards, as of the last time that this shard sent messages to other sessions.
     pub(super) moves_seen: u64,
-    /// The commits that the mail being delivered must wait for before it is sent to clients.
+    /// The writes that must be durable and replicated before clients may see the message that is being delivered.
     delivering: Dependencies,
-    /// Sessions that mail has pushed over their output limit. One of them may be running a command, so they are closed later.
+    /// Sessions that push messages have pushed over their output limit. One of them may be running a command, so they are closed later.
     overflowing: Vec<Slot>,
-    /// The bytes of mail delivered in this turn.
+    /// The bytes of messages that this shard has taken from its mailbox and delivered in this event-loop iteration.
     delivered_bytes: usize,
 }
 
@@ -135,8 +138,8 @@ impl Clients {
         }
     }
 
-    /// The session is about to change its subscriptions within `EXEC`. Messages that the
-    /// transaction has published so far are delivered by the old subscriptions.
+    /// Delivers to the session the messages that its own transaction has published so far. Call it before the session changes its
+    /// subscriptions within `EXEC`, since the old subscriptions apply to those messages.
     pub(crate) fn address_own_messages(&mut self, env: &Env, session: &mut Session) {
         session.has_own_mail = true;
         let mut messages = BytesMut::new();
@@ -150,8 +153,8 @@ impl Clients {
         self.mail(Address::Shard(env.id()), Mail::Push(session.id, messages));
     }
 
-    /// Posts the queued messages for other sessions, after those of all earlier batches. The receivers'
-    /// output waits for the same writes as the sender's reply.
+    /// Sends the publications, invalidations and other messages that the last command queued to the receivers' shards, after those of all
+    /// earlier requests. Like the sender's reply, they reach clients only once the command's writes are durable and replicated.
     pub(crate) fn post_mail(
         &mut self,
         env: &mut Env,
@@ -173,7 +176,7 @@ impl Clients {
         !self.broadcasts.is_empty() || !self.post.outgoing.is_empty()
     }
 
-    /// The index that the next outgoing mail will have, for [`Clients::insert_mail`].
+    /// The current end of the list of outgoing messages, so that [`Clients::insert_mail`] can insert a message there later.
     pub(crate) fn next_mail_place(&self) -> usize {
         self.post.outgoing.len()
     }
@@ -208,7 +211,8 @@ impl Clients {
                 is_first = false;
                 return false;
             };
-            // A subscriber has already received the earlier mail on its old shard, and would get it twice if it were adopted now.
+            // A subscriber must stay behind the earlier messages in this mailbox. It got them on its old shard, and would get them again
+            // if it were registered here before they are delivered.
             is_first || !session.is_listening()
         };
         let taken: Vec<_> = mailbox.mail.extract_if(.., is_taken).collect();
@@ -252,13 +256,15 @@ impl Clients {
         self.post.delivering = Dependencies::default();
     }
 
-    /// Whether backpressure is on while delivered messages still count towards it. [`Clients::make_room_for_mail`] discounts them.
+    /// Whether reading from clients is paused because a mailbox is full, while messages that this shard has already delivered still count
+    /// towards the limit. [`Clients::make_room_for_mail`] subtracts them.
     #[inline]
     pub(crate) fn holds_up_senders(&self, stores: &Stores) -> bool {
         self.post.delivered_bytes > 0 && stores.backpressure().is_on()
     }
 
-    /// Stops counting delivered mail for backpressure, now that the shard has tried to write it to the sockets.
+    /// Subtracts the delivered messages from the size of this shard's mailbox, so that paused senders can resume. Call it after the shard
+    /// has tried to write them to the sockets.
     #[inline]
     pub(crate) fn make_room_for_mail(&mut self, env: &mut Env, stores: &Stores) {
         if self.post.delivered_bytes == 0 {

@@ -21,11 +21,11 @@ use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 use smallvec::SmallVec;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-/// While a mailbox exceeds this size, no shard reads from clients. One event-loop iteration can send a subscriber only
-/// as much as its socket accepts.
+/// While a shard's queue of undelivered messages exceeds this size, no shard reads from clients. Otherwise publishers would outrun
+/// delivery, since one event-loop iteration can send a subscriber only as much as its socket accepts.
 pub(super) const MAILBOX_BYTES: usize = 1024 * 1024;
 
-/// The mail of all shards. Backpressure bounds it.
+/// Each shard's queue of messages for its sessions, such as publications and invalidations. Backpressure bounds the queues.
 #[derive(Debug)]
 pub(super) struct Mailboxes {
     routes: ReadMostly<Routes>,
@@ -48,7 +48,7 @@ struct Routes {
 #[derive(Debug, Default)]
 pub(super) struct Mailbox {
     pub(super) mail: Vec<(Mail, Dependencies)>,
-    /// The size of the mail, including what was delivered in this turn.
+    /// The size of the queued messages, plus those delivered in this event-loop iteration. It is used for backpressure.
     pub(super) bytes: usize,
 }
 
@@ -125,8 +125,8 @@ impl Mailboxes {
         }
     }
 
-    /// Locks out all senders so that a session can move. Returns `None` if the session could miss mail or a message for
-    /// all sessions.
+    /// Stops all shards from sending messages to sessions, so that one session can move to another shard. Returns `None` if moving now
+    /// could make it miss a message, or a command that visits all sessions.
     pub(super) fn open_for_move(&self, env: &Env) -> Option<Move<'_>> {
         let routes = self.routes.write();
         let is_clear = self.lock(env.id())?.mail.is_empty()
@@ -183,8 +183,8 @@ impl Routes {
                 if letter.moves_seen != self.moves {
                     shards = env.all_shards().collect();
                 }
-                // `except` is a subscriber to skip, and its slot is valid only on its own shard. That is this shard: only a transaction
-                // that holds all stores sets it, so no batch is in flight whose shard could post the message instead.
+                // `except` is a subscriber to skip, identified by a slot that is valid only on its own shard. That is always this shard:
+                // only a transaction that has locked all stores sets `except`, and its messages are never left for another shard to send.
                 for shard in shards {
                     let except = except.filter(|_| shard == env.id());
                     put(shard, Mail::Publication(publication.clone(), except));
@@ -228,7 +228,7 @@ impl Clients {
 
     pub(crate) fn end_sweep(&self) {
         let sweeps = &mut self.shared.mailboxes.routes.write().sweeps;
-        // The subtraction saturates, because a host may deliver a query for which no shard has called `begin_sweep`.
+        // Saturate, because a host may deliver a query about all sessions without a matching call to `begin_sweep`.
         *sweeps = sweeps.saturating_sub(1);
     }
 

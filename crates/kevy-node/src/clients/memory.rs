@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::SeqCst;
 
-/// Sessions are counted in steps of this size, so that most requests change nothing.
+/// A session's memory is counted in multiples of this size, so that most requests do not change the count.
 const STEP_BYTES: usize = 1024;
 /// A shard evicts its own largest client unless another shard's is larger by over 1/8, since the other shard would have to be woken.
 const TOLERANCE_PART: usize = 8;
@@ -146,7 +146,8 @@ impl Clients {
             .max()?;
         match self.memory.by_size.last() {
             Some(&(bytes, slot)) if bytes + bytes / TOLERANCE_PART >= largest => {
-                // A running session is out of the table, and is counted again when it returns.
+                // This returns `None` for a session that is running a command, since it is out of the table. It is checked again
+                // afterwards.
                 return self.session(Slot(slot)).map(|session| session.slot);
             }
             Some(_) | None if largest > 0 => env.wake(ShardId(shard)),

@@ -130,8 +130,8 @@ pub(crate) struct Clients {
     relay: Relay,
     /// Sessions that waited and may have more requests.
     resumed: VecDeque<Slot>,
-    /// State that closed sessions have left in the stores, such as watches. A session may end where no latch
-    /// can be taken, so it is removed before the next command.
+    /// State that closed sessions have left in the stores, such as watches. A session may close while the stores cannot be locked, so
+    /// this state is removed before the next command.
     leftovers: Vec<(ShardId, Leftover)>,
     events: Vec<ClientEvent>,
 }
@@ -338,7 +338,8 @@ impl Clients {
         self.shared.tracking.fetch_add(1, Ordering::SeqCst);
     }
 
-    /// Whether some client receives invalidations or keyspace events. Batches must then deliver those in command order.
+    /// Whether some client receives invalidations or keyspace events. Pipelines that run on several shards in parallel must then deliver
+    /// those messages in command order.
     #[inline]
     pub(crate) fn observes_order(&self, env: &Env) -> bool {
         self.shared.tracking.load(Ordering::SeqCst) > 0

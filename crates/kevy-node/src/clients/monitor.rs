@@ -101,8 +101,8 @@ fn write_line(out: &mut BytesMut, now: Now, (database, address): (u32, &str), ar
     out.put_slice(b"\r\n");
 }
 
-/// Seconds since 1970 and microseconds of the second. The wall clock is read in milliseconds; the monotonic clock tells
-/// moments within one apart.
+/// The timestamp of a `MONITOR` line: seconds since 1970, and microseconds. The wall clock is read only in milliseconds, so the finer
+/// digits come from the monotonic clock.
 fn unix_micros(now: Now) -> (i64, i64) {
     let millis = now.unix.0;
     let within = (now.monotonic.nanos / 1000 % 1000) as i64;
@@ -157,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn passwords_are_not_shown() {
+    fn monitor_lines_hide_passwords() {
         let request = RequestBuffer::from_slices([&b"auth"[..], b"me", b"secret"]);
         let mut out = BytesMut::new();
         write_line(&mut out, Now::default(), (0, "a"), request.args());

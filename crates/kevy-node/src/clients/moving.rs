@@ -31,7 +31,8 @@ pub(crate) enum Attempt {
 }
 
 impl Session {
-    /// Whether the session can move to another shard. A per-shard port, a stream or a forwarding link ties it to its shard permanently.
+    /// Whether the session can move to another shard. It cannot if it uses a per-shard port, receives a dump or a replication stream, or
+    /// uses forwarding between members.
     fn is_movable(&self) -> bool {
         matches!(self.peer.door, ConnectionKind::Main | ConnectionKind::Unix)
             && !(self.is_monitor || self.sync.is_sending || self.sync.is_replica)
@@ -100,7 +101,7 @@ impl Clients {
         self.tracking -= usize::from(session.tracking.is_some());
         self.replace_count(env, slot, std::mem::take(&mut session.counted), (0, false));
 
-        // The new shard decides again how long to hold this output, from all the commits that it depends on.
+        // The unsent output may be waiting for writes to become durable. The new shard sets up that wait again.
         session.replies.forget_holds();
         session.dependencies.merge(gated);
         (session.in_output_list, session.awaits_writable) = (false, false);

@@ -44,7 +44,7 @@ impl Queue {
     }
 
     pub(crate) fn push(&mut self, index: usize, args: Args<'_>) {
-        // A tainted transaction will not run, so its commands are not stored.
+        // After a queueing error `EXEC` will abort, so later commands are not stored.
         if !self.tainted {
             let request = RequestBuffer::from_args(args);
             self.bytes += request.len_bytes() + OVERHEAD_BYTES;

@@ -34,8 +34,8 @@ impl<T: Default> ReadMostly<T> {
         let own = &self.references[shard.index()];
         match MutexGuard::try_map(own.lock(), Option::as_mut) {
             Ok(value) => return value,
-            // A writer locks the original before the references, so holding this guard while waiting for the original
-            // could deadlock.
+            // Release this shard's lock first. A writer locks `original` and then each shard's reference, so the opposite order could
+            // deadlock.
             Err(empty) => drop(empty),
         }
         let mut original = self.original.lock();
@@ -68,7 +68,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn readers_see_each_write_and_then_need_no_shared_lock() {
+    fn a_shard_sees_each_write_and_takes_the_shared_lock_only_for_its_first_read_after_it() {
         let value = ReadMostly::<u32>::new(2);
         for expected in 1..4 {
             *value.write() += 1;

@@ -66,7 +66,7 @@ impl Clients {
         !self.relay.publications.is_empty()
     }
 
-    /// On shard 0: the waiting publications of this node's own clients.
+    /// On shard 0: the messages waiting to be relayed that this node's own clients published, as opposed to other members.
     pub(crate) fn own_relayed(&self) -> impl Iterator<Item = &Publication> {
         let all = self.relay.publications.iter();
         all.filter(|publication| !publication.is_from_member)

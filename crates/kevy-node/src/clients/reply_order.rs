@@ -61,7 +61,8 @@ impl ReplyOrder {
         self.first + self.waiting.len() as u64 - 1
     }
 
-    /// Holds later replies back until [`ReplyOrder::lift_fence`]. Out-of-band messages pass them meanwhile.
+    /// Holds later replies back until [`ReplyOrder::lift_fence`], so that push messages still on their way from other shards are sent
+    /// first.
     pub(crate) fn begin_fence(&mut self) -> u64 {
         self.fences += 1;
         self.begin_as(Place::Fence(BytesMut::new()))
@@ -71,7 +72,8 @@ impl ReplyOrder {
         self.fences > 0
     }
 
-    /// Releases the replies held by fence `number`. An unknown number is ignored, since the output may have been discarded.
+    /// Releases the replies that [`ReplyOrder::begin_fence`] held back for earlier push messages. An unknown `number` is ignored, since
+    /// the output may have been discarded.
     pub(crate) fn lift_fence(&mut self, number: u64) {
         let index = number.checked_sub(self.first);
         if let Some(place) = index.and_then(|index| self.waiting.get_mut(index as usize))
@@ -90,7 +92,7 @@ impl ReplyOrder {
         self.waiting.is_empty()
     }
 
-    /// The end of the output, for direct replies only.
+    /// The buffer to which a reply can be written straight away. Use it only while no earlier reply is outstanding.
     pub fn output_mut(&mut self) -> &mut BytesMut {
         debug_assert!(
             self.waiting.is_empty(),
@@ -137,7 +139,7 @@ impl ReplyOrder {
             + self.held.capacity() * size_of::<(u64, u64)>()
     }
 
-    /// Counts a request that was replied to directly.
+    /// Counts a request whose reply was written straight to [`ReplyOrder::output_mut`].
     pub fn count_direct(&mut self) {
         debug_assert!(
             self.waiting.is_empty(),
@@ -185,7 +187,7 @@ impl ReplyOrder {
         }
     }
 
-    /// Takes back the reply of the newest request, which becomes outstanding again, and returns it with its number.
+    /// Removes the newest reply from the output so that it can be completed later, and returns it with its request number.
     /// `output_before` is the output length before that reply. Nothing else may have been added since.
     pub fn take_newest(&mut self, output_before: usize) -> Option<(u64, BytesMut)> {
         let reply = match self.waiting.back_mut() {
@@ -286,8 +288,7 @@ impl ReplyOrder {
         }
     }
 
-    /// Holds new output until the log is durable up to `position`. Returns whether this is the only
-    /// hold.
+    /// Holds new output until the log is durable up to `position`. Returns whether no other output is waiting for the log.
     pub fn hold_until(&mut self, position: u64) -> bool {
         let end = self.end();
         let last = self.held.back().map_or(self.free_end, |(end, _)| *end);
@@ -298,7 +299,7 @@ impl ReplyOrder {
         self.held.len() == 1
     }
 
-    /// Drops all holds without releasing the output, so that its holds can be computed again.
+    /// Forgets which log positions the output waits for, without making it sendable, so that they can be computed again.
     pub(crate) fn forget_holds(&mut self) {
         self.held.clear();
     }

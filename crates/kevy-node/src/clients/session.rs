@@ -35,20 +35,23 @@ pub struct Session {
     pub(crate) waits: Option<Box<WaitingRequest>>,
     /// The session's subscriptions.
     pub(crate) subscribed: Subscribed,
-    /// The writes that the session's newest output has to wait for.
+    /// The writes that must be durable and replicated before the session's newest output is sent.
     pub(crate) dependencies: Dependencies,
-    /// The scopes written by earlier requests; the newest are in `dependencies`. `WAIT` counts their followers.
+    /// The scopes (key prefixes with their own writer) that earlier requests wrote to. The newest are in `dependencies`. `WAIT` counts
+    /// the members that replicate them.
     pub(crate) written_scopes: ScopeSet,
     pub(crate) forwarded: Forwarded,
-    /// Whether every shard has read its connections since this session's input arrived, so that a `PUBLISH` overtakes no `SUBSCRIBE`.
+    /// Whether every shard has polled its sockets since this session's input arrived. A `PUBLISH` waits for that, so that it cannot
+    /// overtake a `SUBSCRIBE` sent earlier to another shard.
     pub(crate) has_passed_barrier: bool,
     /// The session came through `[cluster] sentinel_port`.
     pub(crate) is_sentinel: bool,
-    /// Whether the session's requests may be batched. False while they have to run one by one.
+    /// Whether the session's pipelined requests may run on several shards in parallel, as a batch. False while they have to run one by
+    /// one.
     pub(crate) may_batch: bool,
-    /// How many of the session's requests the route statistics of `INFO` have counted.
+    /// How many of the session's requests are already counted in the `INFO` statistics of execution paths (batched or not, and why).
     pub(crate) routed_requests: u64,
-    /// Why a batch returned the session's requests without running them, if it did.
+    /// Set if the session's requests were submitted as a parallel batch but came back unexecuted. Holds the reason, for `INFO`.
     pub(crate) handed_back: Option<crate::metrics::Route>,
     /// The host has asked to move the session to another shard.
     pub(crate) is_leaving: bool,
@@ -159,11 +162,11 @@ pub(crate) struct SyncRequest {
     pub(crate) knows_field_deadlines: Option<bool>,
     /// The replica's version, found by probing it.
     pub(crate) version: Option<RedisVersion>,
-    /// The bits of the module types that the replica has, if it has answered the probe.
+    /// A bit for each module data type, such as JSON, that the replica supports. `None` until it has answered the probe commands.
     pub(crate) modules: Option<u32>,
 }
 
-/// The version of the server at a replica's address. Address translation may put another server there, so this is no proof.
+/// The Redis version that a probe found at a replica's address. With NAT another server may have answered, so it can be wrong.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum RedisVersion {
     #[default]
@@ -213,15 +216,15 @@ pub(crate) enum State {
 }
 
 impl Session {
-    /// The scopes whose followers `WAIT` counts.
+    /// The scopes (key prefixes with their own writer) that the session has written to. `WAIT` counts the members that replicate them.
     pub(crate) fn all_written_scopes(&self) -> ScopeSet {
         let mut scopes = self.written_scopes;
         scopes.add(self.dependencies.scopes());
         scopes
     }
 
-    /// Returns requests that a batch did not run to the front of the input. False if the session
-    /// has ended meanwhile.
+    /// Puts requests back at the front of the input, after they were submitted as a batch but not run. Returns false if the session has
+    /// ended meanwhile.
     pub(crate) fn put_back(&mut self, requests: &[u8]) -> bool {
         let waits = self.state == State::Blocked;
         if waits {
@@ -299,8 +302,8 @@ impl Session {
         (host.trim_matches(['[', ']']).into(), self.sync.port)
     }
 
-    /// Records that a `SELECT` was refused. A forwarding member has already pipelined later requests, which must not
-    /// run in the wrong database.
+    /// Records that a `SELECT` was refused. If the client is another member that forwards requests, it has already pipelined later
+    /// requests, which must not run in the wrong database.
     pub(crate) fn refuse_selection(&mut self) {
         self.selection.is_refused = true;
         if self.forwarded.is_off {
@@ -354,7 +357,7 @@ impl Session {
         self.state == State::Blocked && self.blocked.is_none()
     }
 
-    /// Whether other clients' commands add to its output.
+    /// Whether the session can receive push messages caused by other clients: publications, invalidations or `MONITOR` lines.
     #[inline]
     pub(crate) fn is_listening(&self) -> bool {
         self.tracking.is_some() || self.is_monitor || self.has_own_mail || self.subscribed.any()

@@ -281,7 +281,8 @@ impl Clients {
         }
     }
 
-    /// Mails a message to the shards of its subscribers. Returns how many deliveries that makes.
+    /// Sends a published message to the shards that have subscribers for it. Returns the number of receivers, which `PUBLISH` replies
+    /// with.
     #[inline]
     pub(crate) fn publish(&mut self, channel: &[u8], message: &[u8], sharded: bool) -> usize {
         if self.shared.directory.is_empty() {

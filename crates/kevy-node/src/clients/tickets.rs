@@ -22,14 +22,15 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
 use std::sync::atomic::{AtomicU64, AtomicUsize};
 
-/// While more mail than this waits for unfinished batches, no shard reads from clients.
+/// Publications and invalidations wait for earlier pipelined batches to finish. While more than this many bytes wait, no shard reads from
+/// clients.
 const HELD_BYTES: usize = 8 * 1024 * 1024;
 
 /// The sort key that puts a batch's notifications and other messages in request order.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Position {
-    /// The offset in the batch's input of the request or key that caused the mail. For a served blocked client, it is
-    /// the end of the command or transaction that served it.
+    /// The byte offset, in the pipeline's input, of the request or key that caused the message. For the reply to a blocked client, it is
+    /// the end of the command or transaction that unblocked it.
     pub(super) offset: u32,
     /// For a served blocked client: the offset of the write that made its key ready.
     pub(super) ready_at: Option<u32>,
@@ -48,7 +49,8 @@ pub(crate) struct Ticket {
 #[derive(Debug, Default)]
 pub(super) struct Tickets {
     line: CachePadded<Mutex<Line>>,
-    /// The ticket number for the next batch, and that of the oldest batch whose messages are not posted. Both change under the lock.
+    /// Batches of requests are numbered in submission order. `next` is the number for the next batch, and `first` that of the oldest
+    /// batch whose messages to other sessions are unsent. Both change under the lock.
     next: AtomicU64,
     first: AtomicU64,
 }
@@ -69,7 +71,8 @@ struct Place {
     bytes: usize,
 }
 
-/// A shard's own unsent messages for other sessions, saved while it runs a part of a batch and restored afterwards.
+/// A shard's own unsent messages for other sessions. They are saved while the shard runs queued requests of a batch, so that the two sets
+/// of messages do not mix.
 pub(crate) struct Aside(Vec<Letter>, Broadcasts);
 
 impl Line {
@@ -90,15 +93,16 @@ impl Line {
 }
 
 impl Clients {
-    /// Whether some batch's mail has not been posted to the mailboxes yet.
+    /// Whether some batch of requests is unfinished, or has yet to send its messages (such as invalidations) to other sessions.
     #[inline]
     pub(crate) fn has_open_tickets(&self) -> bool {
         let tickets = &self.shared.tickets;
         tickets.next.load(SeqCst) > tickets.first.load(SeqCst)
     }
 
-    /// Reserves a batch's position in the mail order. The queues of its stores must be locked. Each of `fences` is an
-    /// offset in the batch's input, a connection, and the number of the reply fence to lift at that offset.
+    /// Reserves a batch's place in the order in which messages are delivered to other sessions. The caller must have locked the queues of
+    /// the batch's stores. Each of `fences` names replies that wait for earlier messages: an offset in the batch's input, the connection,
+    /// and the number under which it holds the replies.
     pub(crate) fn take_ticket(
         &self,
         stores: &Stores,
@@ -125,7 +129,8 @@ impl Clients {
         })
     }
 
-    /// Removes and returns this shard's unposted mail before a batch part runs, since that mail belongs to later commands.
+    /// Removes and returns this shard's unsent messages for other sessions, before it runs queued requests of a batch. Those messages
+    /// come from later commands, so they must not be sent with the batch's.
     pub(crate) fn put_mail_aside(&mut self) -> Aside {
         self.post.position = Position::default();
         Aside(take(&mut self.post.outgoing), take(&mut self.broadcasts))
@@ -141,8 +146,8 @@ impl Clients {
         });
     }
 
-    /// Adds the messages from one store's part of a batch to the batch's `ticket`, and restores the shard's
-    /// own messages from `aside`. The store must still be latched.
+    /// Call this after a batch's requests have run on one store, while still holding its latch. Moves the messages that they produced for
+    /// other sessions to the batch's `ticket`, and restores the shard's own messages from `aside`.
     pub(crate) fn end_part(
         &mut self,
         (env, stores): (&mut Env, &Stores),
@@ -161,7 +166,8 @@ impl Clients {
         self.count_part(env, stores, ticket);
     }
 
-    /// Counts a batch part as finished or cancelled. After the last part, the batch's mail is posted as soon as all earlier mail is.
+    /// Records that one store has finished or cancelled its share of a batch. After the last store, the batch's messages for other
+    /// sessions are sent, as soon as all earlier messages have been.
     pub(crate) fn count_part(&self, env: &mut Env, stores: &Stores, ticket: &Ticket) {
         if ticket.missing.fetch_sub(1, SeqCst) > 1 {
             return;
@@ -182,7 +188,8 @@ impl Clients {
             line.bytes -= place.bytes;
             let letters = place.own.into_iter().flatten().chain(place.behind);
             self.shared.mailboxes.post(env, stores, letters);
-            // The counter advances only after posting, because a command that sees no unfinished batch posts without taking this lock.
+            // Advance the counter only after the messages are sent. A command that sees no unfinished batch sends its own without this
+            // lock, and could overtake them.
             tickets.first.fetch_add(1, SeqCst);
         }
         stores.backpressure().note(before, line.bytes, HELD_BYTES);
@@ -191,8 +198,9 @@ impl Clients {
         }
     }
 
-    /// Posts an unbatched command's mail, or queues it after the unfinished batches that precede the command.
-    /// `first_queued` returns the lowest ticket still queued at the latched stores; that batch comes after the command.
+    /// Sends a single command's messages to other sessions, or queues them behind the unfinished batches that ran before the command.
+    /// `first_queued` returns the number of the first batch that still waits for the stores that the command has locked, and so runs
+    /// after it.
     pub(crate) fn post_before(
         &mut self,
         env: &mut Env,
@@ -226,7 +234,7 @@ impl Clients {
         }
     }
 
-    /// Holds the session's next replies until all mail from before the running command has arrived.
+    /// Holds the session's next replies until all push messages caused by earlier commands have reached it.
     pub(crate) fn fence_replies(&mut self, session: &mut Session) {
         let fence = Mail::Fence(session.id, session.replies.begin_fence());
         self.mail(Address::Connection(session.id), fence);
@@ -238,7 +246,7 @@ impl Clients {
         };
         session.replies.lift_fence(number);
         let slot = session.slot;
-        // A session that is closing or moving to another shard can proceed once no fence holds its replies.
+        // A session that is closing or moving to another shard can proceed once none of its replies waits for push messages.
         if (session.is_input_closed || session.is_leaving) && !session.replies.has_fences() {
             self.resumed.push_back(slot);
         }

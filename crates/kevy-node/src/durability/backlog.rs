@@ -39,7 +39,8 @@ impl Log {
         self.appended.len() as u64
     }
 
-    /// Shortens the backlog to `limit_bytes`. With a `reserve`, the entries from that offset on may exceed it by the given bytes.
+    /// Drops the oldest entries until the backlog fits `limit_bytes`. `reserve` is `(offset, bytes)`: to keep the entries from that
+    /// offset on, the backlog may exceed its limit by that many bytes.
     pub(crate) fn trim_backlog(&mut self, limit_bytes: u64, reserve: Option<(u64, u64)>) {
         self.journal.trim_backlog(limit_bytes, reserve);
     }
@@ -91,7 +92,7 @@ impl Durability {
         std::mem::take(&mut self.is_reading_backlog)
     }
 
-    /// Frees superseded segments if an operation outside the journal has found the disk full.
+    /// Deletes old segments that recovery no longer needs, if `fault` shows that a write to some other file found the disk full.
     pub(crate) fn make_room(&self, fault: &DiskFault) {
         if let Some(mut log) = self.own_log() {
             log.journal.make_room(fault);

@@ -50,8 +50,8 @@ impl Durability {
         let mut random = || env.rng().next_u64();
         let mark = format!("{:016x}{:016x}{:08x}", random(), random(), random() as u32);
         let held = (!session.sync.knows_mark).then(Held::default);
-        // Clients skip the empty line. It is held like a reply until the dumped writes are safe, so the file after it
-        // cannot be sent too early.
+        // A client that expects the length first gets an empty line, which it skips. Like a reply, this output waits until the dumped
+        // writes are durable and replicated, and so holds back the file behind it.
         let header = if held.is_some() {
             "\n".into()
         } else {

@@ -14,7 +14,8 @@ use std::time::Duration;
 
 /// The dump pauses once this many bytes are waiting to be sent.
 pub(super) const WAITING_BYTES: usize = 1024 * 1024;
-/// How long a dump runs in each turn. If turns are long anyway, it gets a bounded share of the time since its last step.
+/// How long a dump runs in each event-loop iteration. If iterations are long anyway, it gets a bounded share of the time since its last
+/// step.
 const TIME_PER_TURN: Duration = Duration::from_micros(300);
 const SHARE_OF_TIME: u32 = 4;
 const LONGEST_TIME_PER_TURN: Duration = Duration::from_millis(3);
@@ -57,7 +58,7 @@ pub(crate) struct Dump {
 }
 
 impl Dump {
-    /// Starts a dump. All stores must be latched.
+    /// Starts a point-in-time RDB dump. The caller must hold the latches of all stores.
     pub(crate) fn begin(
         env: &Env,
         stores: &mut Stores,
@@ -127,7 +128,8 @@ impl Dump {
         self.writer.as_ref().map(|_| self.next_walk)
     }
 
-    /// Dumps keys for this turn's time budget, and returns the next bytes of the file. No latch is held before or after.
+    /// Dumps keys for one time slice, and returns the next bytes of the file. It locks and unlocks the stores itself, so the caller must
+    /// hold no latch.
     pub(crate) fn advance(&mut self, env: &Env, stores: &mut Stores) -> Result<Vec<u8>, Outrun> {
         let began = env.clock();
         let Some(mut writer) = self.writer.take_if(|_| began >= self.next_walk) else {
@@ -167,7 +169,7 @@ impl Dump {
         };
         let may_wait = || !env.config().process.scripts.is_busy();
         if !(stores.try_latch(id) || (may_wait() && stores.wait_for(id))) {
-            // This store may be in the middle of a record, so it must stay first.
+            // Retry the same store next time: one of its keys may be half written to the file.
             self.unfinished.push_front(id);
             return Ok(false);
         }

@@ -23,7 +23,7 @@ use std::time::Duration;
 const POWER_LOSS_WINDOW: Duration = Duration::from_secs(2);
 /// Commits within this interval share one timestamp for `POWER_LOSS_WINDOW`.
 const AGE_RESOLUTION: Duration = Duration::from_millis(50);
-/// How many sets of buffers are kept for the next epochs.
+/// How many sets of commit buffers are kept for reuse by later group commits.
 const SPARE_EPOCHS: usize = 2;
 
 /// The group commits (epochs) that are in the log, but not yet durable or replicated enough for their replies to be sent.
@@ -31,7 +31,8 @@ const SPARE_EPOCHS: usize = 2;
 pub(super) struct Unsettled {
     /// The last group commit (epoch) that is in the log.
     logged: u64,
-    /// The last epoch in which an entry was appended directly to the log. That epoch must be closed even if no store has commits.
+    /// The last group commit (epoch) during which an entry bypassed the stores' commit buffers. Replies wait for that group commit, so it
+    /// must be completed even if the buffers are empty.
     forced: u64,
     /// The changes that were appended directly to the log, bypassing the stores' commit buffers.
     direct: Changes,
@@ -39,7 +40,7 @@ pub(super) struct Unsettled {
     epochs: VecDeque<LoggedEpoch>,
     /// Under `everysec`: since when the log up to each position has waited to become durable.
     ages: VecDeque<(Instant, u64)>,
-    /// The first and last of `epochs` when their changed keys were last published to the other shards.
+    /// The first and last group commit in `epochs` when the other shards were last told which keys have unacknowledged writes.
     told_keys: Option<(u64, u64)>,
     /// Callers to answer once the log is durable up to their position, in order.
     callers: VecDeque<(u64, Caller)>,
@@ -49,12 +50,12 @@ pub(super) struct Unsettled {
 #[derive(Debug)]
 struct LoggedEpoch {
     epoch: u64,
-    /// The log position after this epoch's entry.
+    /// The log position after this group commit's entry.
     end: u64,
     changes: Changes,
 }
 
-/// The writes of one group commit. Their keys are extracted only if the log stalls, so that reads of other keys need not wait.
+/// The writes of one group commit. If the log stalls, their keys are extracted, so that only reads of those keys have to wait.
 #[derive(Debug, Default)]
 struct Changes {
     closed: Closed,
@@ -110,8 +111,8 @@ impl Log {
         }
     }
 
-    /// Logs all pending commits. Returns false if a running batch holds their group commit open. The shard
-    /// that finishes the batch then calls this again.
+    /// Moves all buffered commits into the log. Returns false if they must wait for a batch of requests that is still running and belongs
+    /// in the same log entry. The shard that finishes the batch then calls this again.
     pub(crate) fn collect(&mut self, env: &Env, stores: &Stores) -> bool {
         let wanted = stores.lanes().open();
         while self.unsettled.logged < wanted
@@ -135,7 +136,8 @@ impl Log {
 
     fn log_closed(&mut self, env: &Env, stores: &Stores, mut closed: Closed, scopes: Changed) {
         let epoch = closed.epoch();
-        // Entries that bypassed the stores' buffers are acknowledged with the group commit that was open at the time.
+        // Some entries, such as those from the primary, are logged directly. They count as part of the group commit that was being filled
+        // then.
         let mut changes = if epoch == self.unsettled.forced {
             std::mem::take(&mut self.unsettled.direct)
         } else {
@@ -237,8 +239,8 @@ impl Log {
         self.close_with_direct(env, stores)
     }
 
-    /// Logs an entry of a scope's replication stream unchanged. Returns the group commit (epoch) that reads
-    /// of its keys must wait for, and its backlog offset.
+    /// Logs a replicated write to a scope (a key prefix with its own writer) unchanged. Returns the group commit (epoch) that must be
+    /// durable before its keys are read, and its backlog offset.
     pub(crate) fn log_record(
         &mut self,
         env: &Env,

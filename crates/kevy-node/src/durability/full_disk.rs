@@ -26,7 +26,7 @@ impl Startup {
             position.is_some_and(|position| !position.history.is_unknown())
                 && env.settings().replication.replica_max_staleness_ms == 0
         } else {
-            // The owner of each scope is known only once the log is open.
+            // With scopes, reads must wait too: which member owns each key prefix is known only once the log is open.
             !env.has_scopes()
         };
         self.is_readable.store(is_readable, Ordering::Release);

@@ -13,11 +13,12 @@ use std::collections::{BTreeMap, VecDeque};
 pub(crate) struct Gate {
     held: BTreeMap<Slot, VecDeque<Hold>>,
     next_number: u64,
-    /// Held output has to be checked again, because more writes may be durable and replicated, or the lease may have changed.
+    /// Held output has to be checked again, because more writes may be durable and replicated, or this node's right to write (its lease)
+    /// may have changed.
     is_due: bool,
 }
 
-/// A range of a session's output that the gate holds.
+/// A range of a session's output that waits until certain writes are durable and replicated.
 #[derive(Debug)]
 struct Hold {
     number: u64,
@@ -29,7 +30,8 @@ struct Hold {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Authority {
     pub(crate) lease: Lease,
-    /// Requests that ran under an older version of the scope ownership are not acknowledged.
+    /// Each change in who owns the scopes (key prefixes) gets a higher view number. Requests that ran under a view before this one are
+    /// not acknowledged.
     pub(crate) oldest_view: u64,
     pub(crate) is_replica: bool,
 }
@@ -51,7 +53,8 @@ impl Gate {
 }
 
 impl Durability {
-    /// Schedules a check of the held output, because more writes may be durable and replicated, or the lease may have changed.
+    /// Schedules a check of the replies that are held back. More writes may be durable and replicated by now, or this node's right to
+    /// write (its lease) may have changed.
     pub(crate) fn look_again(&mut self) {
         self.gate.is_due = true;
     }
@@ -74,7 +77,7 @@ impl Durability {
         !self.gate.held.is_empty() && !self.awaits_replicas() && !self.is_always()
     }
 
-    /// Whether there is held output, and a wake-up or the cron has requested that it be checked again.
+    /// Whether replies are waiting for the log or for replicas, and a wake-up or the cron has asked to check them again.
     #[inline]
     pub(crate) fn is_gate_due(&self) -> bool {
         self.gate.is_due && !self.gate.held.is_empty()
@@ -86,7 +89,8 @@ impl Durability {
         self.gate.held.len() > 1 && self.is_always()
     }
 
-    /// Releases or holds the new output of a session after its requests have run. Returns false if the session must be closed.
+    /// Decides whether a session's new output can be sent now, or must wait until the writes that it reveals are durable and replicated.
+    /// Returns false if the session must be closed.
     pub(crate) fn gate_output(
         &mut self,
         env: &mut Env,
@@ -98,7 +102,7 @@ impl Durability {
         let Some(session) = clients.session_mut(slot) else {
             return true;
         };
-        // Even output without dependencies must not overtake earlier output that is held.
+        // Even output that waits for no write must not overtake earlier output that is still waiting.
         let is_first = !self.gate.held.contains_key(&slot);
         if session.dependencies.is_empty() && is_first {
             session.replies.release_unheld();
@@ -164,7 +168,7 @@ impl Durability {
         true
     }
 
-    /// The sessions whose output waits for replicas or the lease.
+    /// The sessions whose replies wait for replicas, or for this primary's right to write (its lease) to be renewed.
     pub(crate) fn unacknowledged_clients(&self, clients: &Clients) -> Vec<Slot> {
         let waits = |session: &&Session| {
             let holds = self.gate.held.get(&session.slot).into_iter().flatten();
@@ -194,7 +198,8 @@ impl Hold {
         match self.dependencies.view() {
             Some(view) if view < authority.oldest_view => Verdict::Disconnect,
             _ if !is_settled => Verdict::Wait,
-            // The lease was valid when the writes became durable and replicated, but this shard may have stalled since.
+            // Check again that this node may acknowledge writes. Its lease was valid when the writes became durable and replicated, but
+            // this shard may have stalled since and a new primary been elected.
             Some(_) if !authority.lease.holds(env) => {
                 if self.since + env.max_lag() <= env.now().monotonic || authority.is_replica {
                     Verdict::Disconnect

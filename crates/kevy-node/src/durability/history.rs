@@ -30,7 +30,7 @@ pub(super) struct History {
 }
 
 impl History {
-    /// Makes a new log pass its superseded files to the archive.
+    /// Makes a new log keep the files that snapshots replace, for point-in-time recovery.
     pub(super) fn attach(&self, log: &mut Log) {
         log.journal.set_archive(self.archive.clone());
     }
@@ -49,7 +49,7 @@ impl Durability {
             .unwrap_or_default()
     }
 
-    /// As in Redis, the keys of `DEBUG POPULATE` reach the disk only with the next snapshot.
+    /// Records that `DEBUG POPULATE` has created keys without logging them. As in Redis, they reach the disk only with the next snapshot.
     pub(crate) fn note_unlogged_keys(&self) {
         if let Some(mut log) = self.log() {
             log.journal.note_unlogged_keys();
@@ -70,7 +70,8 @@ impl Durability {
                 bytes: settings.history_max_size,
             };
             archive.set_limits(self.has_files().then_some(limits));
-            // The earliest restorable time is unknown until a new log has its first frame. Wake the retention thread to check again.
+            // The retention thread computes the earliest restorable time, but cannot until a new log has its first frame. While that time
+            // is unknown, wake the thread to try again.
             if self.has_files() && !self.is_starting() && archive.summary().oldest_time == 0 {
                 archive.wake();
             }
@@ -84,7 +85,7 @@ impl Durability {
             .then(|| self.own_log())
             .flatten()
             .and_then(|mut log| {
-                // A backup copies only durable frames, and under `appendfsync no` the next sync may be far off.
+                // Request a sync: a backup copies only durable frames, and under `appendfsync no` the next sync may be far off.
                 if log.fsync == AppendFsync::No {
                     log.request_sync();
                 }
@@ -109,7 +110,8 @@ impl Durability {
         }
     }
 
-    /// The next file read for a backup. Backlog reads, the scrub and `DEBUG RELOAD` share its disk task, and have priority.
+    /// The next file read for a backup. Only one read runs at a time, and those for replicas, the background file check and
+    /// `DEBUG RELOAD` have priority.
     pub(crate) fn poll_file_read(&mut self) -> Option<DiskOperation> {
         let (
             caller,

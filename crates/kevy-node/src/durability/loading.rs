@@ -247,7 +247,7 @@ impl Durability {
                 self.limit_history(env);
             }
             (Ok(_), _) => {}
-            // A copy-on-write file system needs room for the rewrite, and a full disk must not
+            // Ignore a full disk here. Rewriting the log's tail needs free space on a copy-on-write file system, and that must not
             // prevent a start.
             (Err(fault), Step::Rewrite) if fault.is_lack_of_room() => {}
             (Err(fault), _) if loading.has_torn_tail() && fault.is_lack_of_room() => {

@@ -46,7 +46,7 @@ pub(crate) struct Log {
     pub(super) is_streamed: bool,
     /// A replica is waiting for new entries, so shard 0 is woken for every frame.
     pub(super) has_readers: bool,
-    /// Shard 0 has to be woken to replicate new writes to scopes.
+    /// Shard 0 has to be woken, so that it sends new writes to the members that replicate this node's scopes (key prefixes).
     pub(super) wakes_member: bool,
     /// The offset of the last entry in the stream.
     pub(super) stream_offset: u64,
@@ -139,7 +139,7 @@ impl Log {
         self.journal.request_sync();
     }
 
-    /// Reports to the election or the scopes when the disk becomes unhealthy, and when it recovers.
+    /// Reports when the disk becomes unhealthy, so that another member can take over the writes, and when it recovers.
     pub(crate) fn watch_disk(&mut self, env: &Env) {
         let is_unhealthy = self.journal.poll_unhealthy(env.now().monotonic);
         if std::mem::replace(&mut self.is_unhealthy, is_unhealthy) != is_unhealthy {
@@ -215,7 +215,7 @@ impl Log {
         self.journal.is_writing_checkpoint()
     }
 
-    /// Whether the result of a full sync can be written now.
+    /// Whether a replica can now begin the snapshot that saves the keys from a full sync.
     pub(crate) fn may_save_full_sync(&self, env: &Env) -> bool {
         self.journal.may_begin_snapshot()
             && self.journal.allows_full_sync_snapshot(env.now().monotonic)

@@ -111,7 +111,7 @@ pub(crate) struct Durability {
     has_log_work: bool,
     /// When this shard must poll the log again.
     log_deadline: Option<Instant>,
-    /// How many changes of this shard's store are already included in the node's count.
+    /// How many key changes in this shard's store have already been added to the node's total, which triggers `save` points.
     counted_changes: u64,
     lock_count: Cell<u64>,
     walker: walk::Walker,
@@ -169,7 +169,7 @@ impl Durability {
     /// The next read of the log or a snapshot.
     pub(crate) fn poll_read(&mut self, env: &mut Env, stores: &Stores) -> Option<DiskOperation> {
         self.poll_loading(env, stores).or_else(|| {
-            // `DEBUG RELOAD` locks the store against commands before it reads the files.
+            // `DEBUG RELOAD` may read the files only once it has blocked all commands, and while no other read is in flight.
             let may_read =
                 stores.is_store_claimed() && !self.scrubbing.is_busy() && !self.is_reading_backlog;
             may_read.then(|| self.own_log()?.poll_reload())?

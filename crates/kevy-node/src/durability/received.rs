@@ -17,7 +17,8 @@ use crate::base::Env;
 const LEAST_BYTES: usize = 256 * 1024;
 /// Once the file exists, the primary's stream is not read while this many bytes are waiting for the disk.
 const BACKPRESSURE_BYTES: usize = 4 * 1024 * 1024;
-/// The copy is abandoned if more than this many bytes are waiting, as when another snapshot delays its file.
+/// Writing the snapshot as it arrives is abandoned if more than this many bytes wait for the disk, as when another snapshot is still
+/// running.
 const QUEUED_BYTES: usize = 32 * 1024 * 1024;
 
 /// Writes a snapshot to disk while it arrives from the primary.
@@ -46,15 +47,16 @@ impl ReceivedSnapshot {
             .push_back((effects.len(), Bytes::copy_from_slice(effects.bytes())));
     }
 
-    /// Stops copying. The next [`ReceivedSnapshot::write`] removes the file.
+    /// Stops writing the primary's snapshot to disk. The next [`ReceivedSnapshot::write`] removes the file.
     pub(crate) fn give_up(&mut self) {
         (self.queue, self.queued_bytes, self.is_given_up) = (VecDeque::new(), 0, true);
     }
 
-    /// Writes as many queued entries as the snapshot file accepts. The old data files must already be protected by a rollback checkpoint.
+    /// Writes as many queued entries as the snapshot file accepts. The old data files must already be listed in `kevy.checkpoint`, so
+    /// that an interrupted sync can return to them.
     pub(crate) fn write(&mut self, env: &Env, log: &mut Log) {
-        // No file is started if the journal has replication positions of scopes: they describe the old keys,
-        // and the snapshot would inherit them.
+        // Do not start the file while the journal still has replication positions for scopes (key prefixes). The snapshot would record
+        // them, although they describe the old keys.
         if self.file.is_none()
             && self.queued_bytes >= env.large_value_bytes().unwrap_or(LEAST_BYTES)
             && log.may_save_full_sync(env)
@@ -133,7 +135,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_full_sync_pauses_for_a_slow_disk_but_not_for_a_file_that_has_not_begun() {
+    fn a_full_sync_waits_for_the_disk_only_after_its_snapshot_file_is_created() {
         let block = vec![0; 1 << 20];
         for file in [None, Some((2, 0))] {
             let mut snapshot = ReceivedSnapshot {

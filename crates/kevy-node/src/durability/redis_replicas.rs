@@ -17,7 +17,7 @@ use parking_lot::{Mutex, MutexGuard};
 pub(super) struct RedisReplica {
     connection: ConnectionId,
     slot: Slot,
-    /// The generation of the command stream that the replica follows.
+    /// Identifies the command stream that the replica follows. The number changes when the stream is restarted.
     generation: u64,
     /// The replica's address, kept until its first acknowledgement proves that it has loaded the dump.
     unproven: Option<(String, u16)>,

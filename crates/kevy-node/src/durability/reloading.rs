@@ -46,7 +46,7 @@ enum Step {
     /// All keys are locked, and the reload waits for the log to become durable.
     Settling,
     Reading(Box<Reading>),
-    /// The effects from one disk read are being applied.
+    /// The commands from one disk read are being replayed.
     Applying,
 }
 
@@ -59,7 +59,7 @@ pub(crate) struct Reading {
 }
 
 impl Reading {
-    /// Whether this is the second pass, which yields effects. The first only checks the files.
+    /// Whether this is the second pass over the files, which replays their commands. The first only checks them.
     pub(crate) fn is_loading(&self) -> bool {
         self.is_loading
     }

@@ -17,11 +17,11 @@ use kevy_replicate::psync::MOST_REPLICAS;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// The highest bit in the number of a connection that probes a replica's version. The lower bits are a counter.
+/// The bit that marks an outgoing connection's number as a probe of a replica's version. The lower bits are a counter.
 const INQUIRY: u64 = 1 << 57;
 /// `PEXPIRETIME` came with Redis 7.0, and `HPERSIST` with 7.4.
 const VERSION_PROBES: [&str; 2] = ["PEXPIRETIME", "HPERSIST"];
-/// How long `PSYNC` waits for the answers.
+/// How long a replica's `PSYNC` waits for the answers to the version probe.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 /// The pause after a failed full sync. It doubles with each further failure, up to the longest.
 const FIRST_PAUSE: Duration = Duration::from_secs(1);
@@ -159,7 +159,8 @@ impl Inquiries {
             ended.extend(session.map(|session| session.slot));
             if let Some(replica_hello) = clients.session_of(inquiry.replica_hello) {
                 replica_hello.sync.version = Some(version.unwrap_or_default());
-                // A server that gives one error for every command has shown nothing.
+                // If the version is unknown, the server may give the same error for every command, so its answers prove no modules
+                // either.
                 replica_hello.sync.modules =
                     modules.filter(|_| version != Some(RedisVersion::Unknown));
             }
@@ -184,7 +185,8 @@ fn version_of(answers: &[u8]) -> Option<RedisVersion> {
     })
 }
 
-/// The bits of the types whose probe commands the replica knows. `None` until all replies are complete.
+/// A bit for each module data type, such as JSON, whose command the replica recognized in the probe. `None` until all replies are
+/// complete.
 fn modules_of(answers: &[u8]) -> Option<u32> {
     let mut lines = answers
         .split_inclusive(|byte| *byte == b'\n')
@@ -248,7 +250,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_replica_has_the_modules_whose_commands_it_does_not_call_unknown() {
+    fn a_replica_has_a_module_unless_the_probe_for_it_fails_with_unknown_command() {
         let unknown = "-ERR unknown command\r\n";
         let answers = unknown.repeat(1 + TYPES.len()) + "-NOAUTH\r\n";
         assert_eq!(

@@ -88,7 +88,7 @@ impl Log {
         }
     }
 
-    /// Whether replies wait for replicas or a lease.
+    /// Whether replies are sent only after replicas have acknowledged, or while this node holds the primary's write lease.
     #[inline]
     pub(crate) fn awaits_replicas(&self) -> bool {
         self.replicated.is_some()
@@ -127,7 +127,8 @@ impl Log {
             (_, None) => replicated.settle(acknowledged(wanted, durably), synced),
             (_, Some(feeds)) => replicated.settle_while(|waiting| {
                 let has_it = |count: &usize| acknowledged(*count, durably) >= waiting.offset;
-                // Non-member replicas are counted first, and the followers of the written scopes must make up the rest.
+                // Count the plain replicas that have the write first. The remaining acknowledgements must come from members that
+                // replicate the written scopes (key prefixes).
                 let outside = (1..=wanted).take_while(has_it).count();
                 waiting.end <= synced && feeds.is_replicated(&waiting.written, wanted - outside)
             }),

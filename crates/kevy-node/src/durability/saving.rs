@@ -16,7 +16,8 @@ const SAVE_FAILS: ErrorReply = ErrorReply::text(
      (stop-writes-on-bgsave-error option). Please check the Redis logs for details about the RDB error.",
 );
 
-/// A marker file. While it exists, log files that the layout file does not name are leftovers of unfinished work, not lost data.
+/// A marker file that exists while a new log is being created. Log files that `kevy.layout` does not list are then leftovers of that
+/// attempt, and no sign of lost data.
 #[doc(hidden)]
 pub const UNFINISHED_FILE: &str = "kevy.importing";
 /// A marker file that records that the log was switched on at run time. The next start loads the log even if `appendonly` is off.
@@ -30,8 +31,8 @@ pub trait DataDirectory: Debug + Send + Sync {
     /// The name of the RDB file that is saved.
     fn dump_file(&self) -> &str;
 
-    /// Locks the directory for this process if necessary, and lists it. Any log that remains in it holds nothing that
-    /// the server has not loaded.
+    /// Locks the directory for this process if necessary, and lists it. After success, any log in the directory is safe to replace: it
+    /// holds nothing that the server has not loaded.
     ///
     /// # Errors
     /// A message for the operator if the directory cannot be used.

@@ -6,7 +6,8 @@ use kevy_log::{DiskOperation, DiskResult, Scrub, ScrubEvent};
 use parking_lot::Mutex;
 use std::time::Duration;
 
-/// Before each pass the scrub rests for as long as it takes to read this much. Otherwise it would read small files all the time.
+/// Before each pass over the files, the background check pauses for as long as its rate limit takes to allow this many bytes. Otherwise
+/// it would reread small files all the time.
 const PAUSE_BYTES: u64 = 64 * 1024 * 1024;
 
 /// Statistics of the background file check (scrub) since startup.

@@ -37,7 +37,7 @@ pub(super) struct SharedLog {
     log: CachePadded<Mutex<Option<Log>>>,
     /// Flags that seldom change. They are updated whenever the lock is released.
     state: AtomicU8,
-    /// Whether a log write is running, and whether its shard must then collect the commits of other shards.
+    /// Whether a shard is writing to the log, and whether other shards have left their commits for it to log afterwards.
     writer: CachePadded<AtomicU8>,
     fault: Mutex<Option<DiskFault>>,
     /// The change count of all stores, as of each shard's last cron.
@@ -144,7 +144,7 @@ impl Durability {
         self.lock_count.take()
     }
 
-    /// Locks the log on shard 0, which does all work but writing frames. `None` on other shards.
+    /// Locks the log if this is shard 0, which manages snapshots, segments and replication. Returns `None` on other shards.
     #[inline]
     pub(crate) fn own_log(&self) -> Option<LogGuard<'_>> {
         (self.is_owner && self.has_log).then(|| self.log())?
@@ -156,7 +156,7 @@ impl Durability {
         self.shared.log.has(IS_ALWAYS)
     }
 
-    /// Whether replies wait for replicas or a lease.
+    /// Whether replies are sent only after replicas have acknowledged, or while this node holds the primary's write lease.
     #[inline]
     pub(crate) fn awaits_replicas(&self) -> bool {
         self.shared.log.has(AWAITS_REPLICAS)
@@ -231,7 +231,7 @@ impl Durability {
         *self.lock_count.get_mut() += 1;
         let mut log = self.shared.log.lock().filter(|log| !log.is_stopped)?;
         let operation = if self.has_torn_tail() {
-            // Only file removals may run: backing up the log's partly written end may need the disk space of old segments.
+            // A torn tail is still being saved, so no segment may be created. Removals may run, since the copy may need their disk space.
             Some(log.journal.poll_removal()?)
         } else if self.is_owner {
             log.journal.poll_operation(now)
@@ -259,7 +259,7 @@ impl Durability {
         self.log_deadline
     }
 
-    /// Adds the new changes of this shard's latched store to the node's counters. The cron calls this.
+    /// Adds the number of new key changes in this shard's store to the node's counters. The cron calls this with the store locked.
     pub(crate) fn count_changes(&mut self, store: &mut Store) {
         let shared = &self.shared.log;
         let before = std::mem::replace(&mut self.counted_changes, store.changes());

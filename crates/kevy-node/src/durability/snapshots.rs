@@ -146,8 +146,8 @@ impl Log {
         Some(kind)
     }
 
-    /// Starts to write `walk` to a snapshot file, which holds the state at the current end of the log. `position` is
-    /// that state's replication position.
+    /// Starts to write the keys that the scan `walk` yields to a snapshot file. The file holds the state at the current end of the log,
+    /// and `position` is that state's replication position.
     pub(crate) fn begin_saving(
         &mut self,
         env: &Env,
@@ -169,7 +169,8 @@ impl Log {
     /// Marks the snapshot as running, and allows the journal to use it for recovery once it is durable.
     /// `changes` is the change count that it covers.
     pub(crate) fn note_saving(&mut self, env: &Env, kind: SaveKind, changes: u64) {
-        // The snapshot need not wait for the log: the preceding segment is synced first, and recovery can drop nothing from it.
+        // The snapshot may replace the log as soon as it is written. The log before it is synced first, so recovery could not roll back
+        // any write that the snapshot holds.
         if let Some(number) = self.journal.snapshot_number() {
             self.journal.settle_snapshot(number);
         }
@@ -220,8 +221,8 @@ impl Log {
         }
     }
 
-    /// Restarts a snapshot whose keys were all removed. A snapshot that is about to enter the manifest is kept, since
-    /// recovery still replays the log after it.
+    /// Restarts the running snapshot after a flush has removed all keys. A snapshot that is about to enter the manifest is kept instead,
+    /// since recovery replays the flush from the log after it.
     fn begin_snapshot_anew(&mut self) {
         if !self.journal.abandon_snapshot() {
             return;

@@ -24,19 +24,19 @@ const ENTRIES_PER_STEP: usize = 64;
 const TIME_PER_TURN: Duration = Duration::from_micros(300);
 /// After a step for a snapshot file, the shard serves clients for this multiple of the step's duration.
 const REST_FACTOR: u32 = 3;
-/// The largest factor by which long turns extend the snapshot's time budget.
+/// When event-loop iterations are slow, the snapshot's time budget per iteration grows by at most this factor.
 const STRETCH_MAX: u32 = 128;
 /// The most snapshot steps, of a few keys each, that run within [`TIME_PER_TURN`].
 const STEPS_PER_TURN: usize = 32;
-/// Huge pages are suspended during a snapshot until the keys have grown by this much, which is one huge page.
+/// A snapshot suspends the use of huge pages, unless the keys' memory grows by more than this (one huge page) while it runs.
 const SMALL_PAGES_BYTES: usize = 2 * 1024 * 1024;
 /// How many bytes of serialized keys may wait for shard 0, and how long a shard pauses its snapshot when there are more.
 const QUEUED_BYTES: usize = 512 * 1024;
 const FULL_REST: Duration = Duration::from_millis(1);
 /// The number of buffers that are kept for reuse, and the largest size of one. A new buffer would be reallocated many times as it grows.
 const SPARE: (usize, usize) = (16, 64 * 1024);
-/// The limit under `maxmemory` on old values that a store keeps for the snapshot, as a divisor of the keys' memory and
-/// a minimum in bytes. At the limit, clients are no longer read.
+/// A store saves the old value of a key that changes before the snapshot has reached it. Under `maxmemory` these values are limited to
+/// the keys' memory divided by the first number, but at least the second in bytes. At the limit, clients are no longer read.
 const TIGHT_LIMIT: (usize, usize) = (256, 512 * 1024);
 /// The limit on old values kept for a snapshot when `maxmemory` is not set, in the form of `TIGHT_LIMIT`.
 const LOOSE_LIMIT: (usize, usize) = (8, 16 * 1024 * 1024);
@@ -58,7 +58,7 @@ struct Queue {
     left: usize,
     keys: u64,
     is_gone: bool,
-    /// The log is starting a segment. Writers wait for that, and a scan would delay each of its steps, so the scan pauses.
+    /// The log is creating a new segment, and client writes wait for that. The snapshot's key scan pauses, so as not to slow it down.
     awaits_segment: bool,
     purpose: Purpose,
     /// The memory that the keys used when the snapshot began.
@@ -101,13 +101,13 @@ pub(super) struct Walker {
     last_turn: Duration,
     /// The memory that the store's keys used when the snapshot began.
     used_bytes_before: usize,
-    /// At the last step, the shared queue was full or the log was starting a segment.
+    /// The snapshot's key scan is paused, because the queue of serialized keys was full or the log was creating a segment.
     is_paused: bool,
     /// The scan is paused, and the store's buffer for the old values of changed keys is full.
     is_full: bool,
     /// The compressor is dropped after each snapshot to free its memory.
     compressor: Option<Compressor>,
-    /// The count of work done for clients, as of the last turn that advanced the snapshot.
+    /// The shard's counter of work for clients when it last advanced the snapshot. If it has not changed, the shard is idle.
     served: u64,
 }
 
@@ -175,7 +175,7 @@ impl Drop for Walk {
 }
 
 impl SharedWalk {
-    /// Begins a snapshot of the store `only`, or of all stores. Every store must be latched.
+    /// Begins a snapshot of the store `only`, or of all stores. The caller must hold the latches of all stores.
     pub(crate) fn begin(
         self: &Arc<Self>,
         env: &mut Env,
@@ -197,14 +197,15 @@ impl SharedWalk {
             .filter(|id| only.is_none_or(|only| only == *id))
         {
             let store = stores.get(id);
-            // The store's shard may not have noticed yet that the previous snapshot ended.
+            // Discard any state left from the previous snapshot: the store's shard may not have noticed yet that it ended.
             store.keyspace.abandon_snapshot();
             queue.data_bytes += store.keyspace.used_bytes() as u64;
             if purpose == Purpose::File {
                 store.keyspace.begin_file_snapshot(env.now().unix);
             } else {
                 store.keyspace.begin_snapshot();
-                // Only servers and embedded stores read blocks, and other readers expect nothing but commands.
+                // Include the graphs of vector indexes only for replicas that accept compressed blocks. Those are kevy servers and
+                // embedded stores; other consumers of the stream expect nothing but commands.
                 store
                     .keyspace
                     .set_saving_graphs(purpose == Purpose::Replicas);
@@ -277,8 +278,8 @@ impl Durability {
         }
     }
 
-    /// Serializes the next keys of this shard's latched store, and releases the latch. Returns whether another step may
-    /// follow in this turn.
+    /// Serializes the next keys of this shard's store for the snapshot. The caller must hold the store's latch, and this releases it.
+    /// Returns whether another step may follow in this event-loop iteration.
     pub(crate) fn take_step(
         &mut self,
         env: &mut Env,
@@ -306,7 +307,8 @@ impl Durability {
         }
         let (mut effects, purpose) = (queue.spare.pop().unwrap_or_else(Effects::on), queue.purpose);
         drop(queue);
-        // A growing keyspace keeps its huge pages: snapshots are frequent while it is being filled, and would slow its lookups down.
+        // Suspend huge pages only if the keyspace is not growing. Snapshots are frequent while it is being filled, and small pages would
+        // slow its lookups down.
         if used_bytes <= walker.used_bytes_before + SMALL_PAGES_BYTES {
             stores.suspend_huge_pages();
         }
@@ -350,11 +352,12 @@ impl Walker {
         self.compressor = None;
     }
 
-    /// Counts a step. Returns whether this turn's budget allows another.
+    /// Counts one step of the snapshot's key scan. Returns whether the time budget of this event-loop iteration allows another.
     fn pace(&mut self, env: &Env, walk_budget: &mut WalkBudget, rests: bool) -> bool {
         let clock = env.clock();
         let took = clock.saturating_since(walk_budget.began);
-        // The pause is capped. A step that drains many buffered values is slow, and as many would pile up again during a long pause.
+        // Cap the pause between snapshot steps. A step is slow if it writes many saved values of changed keys, and as many would pile up
+        // again during a long pause.
         let rest = took.min(2 * walk_budget.time) * REST_FACTOR;
         self.due = Some(if rests && took >= walk_budget.time {
             clock + rest

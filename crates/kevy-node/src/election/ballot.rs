@@ -67,7 +67,7 @@ impl Elector {
         self.ballot = Writing::Due(ballot, at);
     }
 
-    /// The next operation on `group.meta` or on the ballot. One runs at a time.
+    /// The next disk operation on `group.meta`, or on the file that stores this node's vote. One runs at a time.
     pub(crate) fn poll_ballot(&mut self, env: &Env) -> Option<DiskOperation> {
         let now = env.now().monotonic;
         if self.identity.is_busy() || matches!(self.ballot, Writing::UnderWay(_)) {
@@ -83,8 +83,8 @@ impl Elector {
             return None;
         }
         self.ballot = Writing::UnderWay(ballot);
-        // Do not mark another member's directory as needing a resync: it is still valid for its
-        // owner.
+        // `hollow` means that this member needs a resync. Do not store that in a directory that belongs to another member, for whom it is
+        // still valid.
         let ballot = Ballot {
             hollow: ballot.hollow && self.misplaced.is_none(),
             ..ballot

@@ -19,7 +19,8 @@ pub(in crate::clients) type Broadcasts = BTreeMap<Bytes, Changes>;
 pub(in crate::clients) struct Changes {
     /// Each key with the connection that changed it, unless several did.
     keys: BTreeMap<Bytes, Option<ConnectionId>>,
-    /// The listeners as each store saw them. They can differ, because stores register a listener one after the other.
+    /// The clients that have registered the prefix, as each store saw them. The lists can differ, because a client is registered in one
+    /// store after the other.
     listeners: Vec<Listeners>,
 }
 

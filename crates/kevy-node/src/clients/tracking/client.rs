@@ -6,7 +6,7 @@ use bytes::Bytes;
 use kevy_proto::ids::ConnectionId;
 use std::collections::BTreeSet;
 
-/// How many messages may wait for the end of a transaction; above it, one message for all keys takes their place.
+/// How many invalidations may wait for the end of the client's transaction. Beyond that, one invalidation of all keys replaces them.
 pub(crate) const HELD_INVALIDATIONS: usize = 1024;
 /// How many prefixes one connection may listen for.
 pub(crate) const PREFIXES_PER_CONNECTION: usize = 1024;
@@ -62,7 +62,7 @@ impl Tracking {
         }
     }
 
-    /// Whether the keys that the next request reads are to be remembered.
+    /// Whether the keys that the next request reads must be tracked for invalidation.
     fn remembers(&self) -> bool {
         match self.mode {
             Mode::Reads => true,
@@ -83,7 +83,7 @@ impl Tracking {
 }
 
 impl Session {
-    /// Whether the keys that its next request reads are to be remembered.
+    /// Whether the keys that the session's next request reads must be tracked for invalidation (`CLIENT TRACKING`).
     #[inline]
     pub(crate) fn tracks_reads(&self) -> bool {
         self.tracking.as_ref().is_some_and(|t| t.remembers())

@@ -58,8 +58,8 @@ impl Clients {
             .copied()
     }
 
-    /// Mails changed keys, with the connections that changed them, to the `REDIRECT` target of `from`. Returns false if
-    /// it has none.
+    /// Sends an invalidation of changed keys, with the connections that changed them, to the `REDIRECT` target of `from`. Returns false
+    /// if it has none.
     pub(crate) fn redirect_invalidation(
         &mut self,
         from: ConnectionId,
