@@ -1,5 +1,5 @@
-//! Tracks the keep-alive pings exchanged with a peer. They extend leases and the promises not to vote that back them, but never revive
-//! expired ones.
+//! Tracks the keep-alive pings exchanged with a peer. Pings extend a primary's lease, and its followers' promises to vote for nobody else
+//! meanwhile, but never revive an expired lease or promise.
 
 use crate::time::Instant;
 use core::time::Duration;
@@ -14,7 +14,8 @@ pub struct Contact {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Echoes {
-    /// A time at which the peer's current process was running. A restarted peer has forgotten its earlier promises not to vote.
+    /// Identifies the peer's current process by a time at which it was running. A restarted peer has forgotten its promise not to vote,
+    /// so its echoes start a new series.
     pub(crate) run: Instant,
     pub(crate) first_received: Instant,
     pub(crate) last_sent: Instant,

@@ -194,7 +194,7 @@ impl GroupFile {
 pub struct Hello {
     /// None until the sender has learned the id.
     pub group: Option<GroupId>,
-    /// Random for each run of the sender, and not 0.
+    /// A nonzero random number that the sender chooses at each start.
     pub nonce: u64,
     /// The last nonce that the sender has had from the receiver, or 0.
     pub echo: u64,
@@ -287,7 +287,7 @@ mod tests {
     }
 
     #[test]
-    fn format_2_names_its_member_and_the_followed_redis() {
+    fn a_group_file_in_format_2_stores_the_member_name_and_the_upstream_redis_address() {
         let file = include_bytes!("../../tests/data/group-2/group.meta");
         let known = GroupFile::decode(file).unwrap();
         assert_eq!(

@@ -13,7 +13,7 @@ use alloc::vec;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-/// The end of a lease that needs no other member.
+/// The expiry time of a lease that never ends, because its holder is a quorum by itself.
 pub const FOREVER: Instant = Instant::from_nanos(u64::MAX);
 
 /// More than half of all configured members, whether or not they are up.
@@ -163,7 +163,8 @@ impl Heartbeats {
         self.acks.0[peer].is_some_and(|sent_at| now < sent_at + self.down_after)
     }
 
-    /// When a lease of `length` would expire if every heartbeat acknowledgement renewed it.
+    /// The time until which this member counts as in contact with a quorum: `length` after it sent the newest heartbeat that a quorum has
+    /// acknowledged.
     pub fn heard_by_quorum_until(&self, quorum: Quorum, length: Duration) -> Option<Instant> {
         self.acks.expiry(quorum, length)
     }
@@ -257,8 +258,8 @@ impl Lease {
         self.grants.record(peer, sent_at);
     }
 
-    /// Advances the grant of `peer` to the last keep-alive that it has echoed. The first echo must have arrived while the grant was valid,
-    /// which proves that the peer has [extended](Promise::extend) its promise.
+    /// Uses keep-alive pings to extend the support of `peer` for this lease, up to the last ping that it has echoed. The first echo must
+    /// have arrived while that support was valid, which proves that the peer has [extended](Promise::extend) its promise not to vote.
     pub fn extend(&mut self, peer: usize, contact: &Contact, length: Duration) {
         if let Some((granted, echoes)) = self.granted_at(peer).zip(contact.echoed)
             && echoes.run <= granted
@@ -463,7 +464,7 @@ mod tests {
     }
 
     #[test]
-    fn recovery_needs_the_startup_wait_and_an_answer_from_a_member_of_every_quorum() {
+    fn recovering_lost_election_state_needs_the_startup_wait_and_an_answer_from_a_member_of_every_quorum() {
         let recovers = |witnesses: &[bool], now| {
             heartbeats(5).can_recover(
                 Quorum::of_table(0, 5),

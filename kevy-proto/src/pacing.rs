@@ -1,4 +1,5 @@
-//! Paces replication that no client waits for. Each send costs every replica a write to its logs and an acknowledgement.
+//! Rate-limits sends to replicas while no client waits for them, so that writes are batched. Each send costs every replica a log write
+//! and an acknowledgement.
 
 use crate::time::Instant;
 use core::time::Duration;
@@ -39,7 +40,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_burst_goes_at_once_and_nothing_waits_longer_than_the_interval() {
+    fn a_burst_of_sends_is_not_delayed_and_later_sends_wait_at_most_one_interval() {
         let (mut pacer, mut now) = (Pacer::default(), Instant::default());
         for _ in 0..2 {
             for sent in 1..100 {

@@ -137,7 +137,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_tag_is_found_anywhere_in_a_key_of_any_length() {
+    fn a_hash_tag_is_found_anywhere_in_a_key_of_any_length() {
         for length in 3..40 {
             for at in 0..length - 2 {
                 let mut key = [b'x'; 40];
@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn the_sliced_crc_is_xmodem_at_every_length() {
+    fn the_table_driven_crc_matches_crc16_xmodem_at_every_length() {
         let bytes: [u8; 300] = core::array::from_fn(|at| (at * 167 + 13) as u8);
         for start in 0..=bytes.len() {
             let expected = crc16::State::<crc16::XMODEM>::calculate(&bytes[start..]);

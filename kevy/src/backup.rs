@@ -19,7 +19,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long the server may send nothing.
 const READ_TIMEOUT: Duration = Duration::from_mins(1);
 
-/// Text that identifies the error of a member that has only some of its group's scopes.
+/// A substring of the error with which a member refuses a backup because it replicates only some of the group's key prefixes (scopes).
 const LACKS_SCOPE: &str = "has no complete copy of scope";
 
 /// Text that identifies the error of a server that may lack its primary's latest writes.

@@ -130,7 +130,7 @@ fn draw(rng: &mut Rng) -> String {
 }
 
 #[test]
-fn a_replay_with_another_seed_and_other_encodings_gives_the_same_keys() {
+fn log_replay_with_another_hash_seed_and_other_encodings_gives_the_same_keys() {
     let mut derived = BTreeSet::new();
     for seed in 0..60 {
         let (mut rng, mut primary) = (Rng::from_seed(seed), Primary::new(Partition::default()));
@@ -166,7 +166,7 @@ fn a_replay_with_another_seed_and_other_encodings_gives_the_same_keys() {
 }
 
 #[test]
-fn only_a_large_deterministic_result_is_logged_as_its_request() {
+fn a_store_command_is_logged_instead_of_its_result_only_if_that_is_large_and_deterministic() {
     let mut primary = Primary::filled(Partition::default(), "");
     for line in [
         "COPY a to",

@@ -229,7 +229,7 @@ fn run_random_command(engine: &mut Engine, model: &mut Json, random: &mut Rng) {
     let size = [1, 8, 300][random.usize(..3)] / round.matches.len();
     let (index, value) = (random.usize(..=len), Json::random(random, size));
     let elements: Vec<Json> = (0..=size / 3).map(|_| Json::random(random, 1)).collect();
-    // The root is not replaced once it has grown, so that changes accumulate.
+    // Do not overwrite the document's root once it has three items, so that the random changes accumulate.
     let may_replace = !steps.is_empty() || len < 3;
     match random.u8(..12) {
         0..6 if matches!(steps.last(), Some(Step::Between(..))) => {
@@ -253,7 +253,7 @@ fn run_random_command(engine: &mut Engine, model: &mut Json, random: &mut Rng) {
     }
 }
 
-/// Checks that the text and the commands of a document, in pieces of `bytes`, reproduce it.
+/// Checks that serializing a document in chunks of `bytes`, both as JSON text and as commands, reproduces it.
 fn check_pieces(text: &str, bytes: usize) {
     let document = kevy_json::parse(text.as_bytes(), Strictness::Stored, None)
         .expect("JSON")
@@ -266,7 +266,7 @@ fn check_pieces(text: &str, bytes: usize) {
     while !pieces.emit(bytes, &mut |name, path, values| {
         effects.emit(&[&[name.as_bytes(), b"k", path], values].concat());
     }) {}
-    // The limits for clients apply here, as on a Redis replica.
+    // Replay in a normal keyspace, so that the commands must pass the same limits as a client's, as they must on a Redis replica.
     let mut rebuilt = Engine::on(Keyspace::new(2));
     replay(&mut rebuilt.keyspace, &effects);
     assert_eq!(rebuilt.text(), text);
@@ -276,7 +276,7 @@ proptest! {
     #![proptest_config(ProptestConfig { max_shrink_iters: 0, ..ProptestConfig::with_cases(48) })]
 
     #[test]
-    fn documents_their_copies_and_their_logs_agree_with_the_model(seed: u64) {
+    fn json_documents_match_the_model_also_when_copied_or_replayed_from_the_log(seed: u64) {
         let random = &mut Rng::with_seed(seed);
         let mut model = Json::random(random, 400);
         let mut engine = Engine::with(&model.to_string());
@@ -326,7 +326,7 @@ fn a_large_object_keeps_its_order_while_it_grows_and_shrinks() {
 }
 
 #[test]
-fn a_repeated_name_keeps_its_first_position_and_its_last_value() {
+fn a_duplicate_object_key_keeps_its_first_position_and_its_last_value() {
     for count in [1, 62, 63, 64, 1000] {
         let between = (0..count)
             .map(|number| format!("\"n{number}\":0"))
@@ -357,7 +357,7 @@ fn a_small_change_of_a_large_document_logs_only_the_request() {
 }
 
 #[test]
-fn large_removed_parts_are_freed_lazily() {
+fn large_deleted_json_subtrees_are_freed_lazily() {
     let text = format!(r#"{{"a":[{}0]}}"#, "123456,".repeat(20_000));
     for request in [
         "JSON.SET k $ 1",

@@ -7,7 +7,7 @@ use proptest::prelude::*;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-/// Keys are numbers below this: enough for many splits and merges.
+/// Keys are numbers below this, which is enough to split and merge many segments of the hash table.
 const KEYS: u32 = 6_000;
 
 #[derive(Clone, Debug)]
@@ -397,7 +397,7 @@ fn random_entries_are_spread_over_all_keys() {
         *drawn.entry(key).or_default() += 1;
     }
     assert_eq!(drawn.len(), 2_000);
-    // 100 draws for each key are expected; the bias between segments is small beside that.
+    // Each key should be drawn about 100 times. The bounds allow for chance, and for a small bias between table segments.
     assert!(drawn.values().all(|&count| (40..200).contains(&count)));
 }
 

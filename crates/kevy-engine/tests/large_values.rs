@@ -205,7 +205,7 @@ fn a_snapshot_holds_large_values_as_they_were_while_they_change() {
 }
 
 #[test]
-fn a_step_of_a_snapshot_is_short_whatever_happens_to_a_large_value() {
+fn snapshot_steps_stay_small_whichever_command_changes_a_large_value() {
     for kind in TYPES {
         let mut keyspace = Keyspace::new(1);
         keyspace.set_rename_by_name(RenameByName::WithinPartition);

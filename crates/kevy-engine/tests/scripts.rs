@@ -341,7 +341,7 @@ impl Engine {
             .collect()
     }
 
-    /// The effects that rebuild the value, sorted if the order of its elements does not matter.
+    /// The commands that rebuild the value, sorted if the order of its elements does not matter.
     fn contents(&self, entry: &Entry) -> Vec<String> {
         let mut rebuild = Effects::on();
         if let Some(copy) = self.keyspace.copy_as(entry.key(), entry.key()) {
@@ -380,8 +380,8 @@ impl Engine {
     }
 }
 
-/// Checks that the command metadata finds exactly one key in an effect, or none in a flush or a definition. Effects
-/// are routed to shards by that key.
+/// Checks that the command metadata finds exactly one key in a logged command, or none in a flush or a search index definition. Logged
+/// commands are routed to shards by that key.
 fn check_keys(effect: Args<'_>) -> Result<(), String> {
     let request = || readable::request(effect.iter());
     let row = find(effect).map_err(|error| format!("{}: {error:?}", request()))?;

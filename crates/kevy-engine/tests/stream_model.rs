@@ -315,7 +315,7 @@ proptest! {
     }
 
     #[test]
-    fn replaying_effects_or_a_rebuild_reproduces_the_stream(commands in prop::collection::vec(command(), 1..120)) {
+    fn replaying_logged_writes_or_snapshot_commands_reproduces_the_stream(commands in prop::collection::vec(command(), 1..120)) {
         let mut engine = Engine::new();
         for command in commands {
             engine.run(&RequestBuffer::from_slices(command.split(' ').map(str::as_bytes)));

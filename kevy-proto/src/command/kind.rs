@@ -17,7 +17,7 @@ pub enum Kind {
     Inspect,
     /// Reads strings of many keys.
     MultiGet,
-    /// Reads, and may update a cache within the value.
+    /// Reads a value, and may update a cache stored in it, as `PFCOUNT` does.
     CachedRead,
     /// Reads a stream for a consumer group.
     GroupRead,
@@ -49,13 +49,13 @@ pub enum Kind {
     DeleteIf,
     /// Replaces the first key with a result from the others.
     Store,
-    /// As `Store`, but Redis reports an update of the first key.
+    /// Like `Store`, but Redis's key specification flags the destination as updated instead of overwritten.
     StoreAsUpdate,
     /// Adds the other keys to the first.
     Merge,
     /// Reads the first key, and may store the result in another.
     Search,
-    /// As `Search`, and patterns may lead to further keys.
+    /// `SORT`: like `Search`, but its `BY` and `GET` patterns may read further keys.
     Sort,
     /// Copies a value, perhaps to another database.
     Copy,
@@ -99,7 +99,7 @@ pub enum Kind {
     Monitor,
     /// Acts on the connection, although Redis documents it in another command group.
     Connection,
-    /// Depends on no data, so a transaction gets the same result from it on any server.
+    /// Reads no keys, so within a transaction it gives the same result on whichever server runs it.
     Stateless,
     /// Reads the clock.
     Time,
@@ -109,7 +109,7 @@ pub enum Kind {
     Position,
     /// Reports server status to operators, but lacks the `ADMIN` flag.
     Status,
-    /// Needs all shards to itself, although it names no keys.
+    /// Must run with all shards locked, although it names no keys.
     Exclusive,
     /// Chooses a primary to follow.
     ReplicaOf,

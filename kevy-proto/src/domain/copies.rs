@@ -12,14 +12,15 @@ pub enum Contents {
     Empty,
     /// The member may have keys of unknown origin, which may exist nowhere else.
     Unknown,
-    /// The member has some of a writer's keys, which it may drop: their deletion is incomplete, or an earlier release received them.
+    /// The member has an incomplete copy of the writer's keys, which is safe to delete. It is left from an interrupted deletion, or was
+    /// received by an earlier kevy release.
     Partial,
     /// The copy is complete, and reflects all writes of this history.
     Whole(History),
     /// The keys are being replaced from a full-sync file. The replacement resumes after a restart.
     Installing(Spool),
-    /// The member has some of a writer's keys, because a full sync is incomplete or has failed. They can hold any write of this
-    /// branch ([`Position::branch`]), since a full sync reads the keys while writes go on.
+    /// A full sync is unfinished or has failed, so the member has only some of the writer's keys. The value identifies that writer's term
+    /// ([`Position::branch`]). The keys may reflect any write of it, since writes continue during a full sync.
     Loading(u64),
 }
 
@@ -49,7 +50,7 @@ pub struct Spool {
     pub shape: Shape,
     /// The replication history of the data in the file.
     pub history: History,
-    /// The keys to be replaced may have writes that this full sync lacks, so they must be saved first.
+    /// The local keys may have writes that this full sync lacks, so they must be saved to a file before they are replaced.
     pub must_save: bool,
 }
 
@@ -72,8 +73,8 @@ pub enum Note {
     All(Copies),
     /// Replaces the replication state of one scope.
     One(Shape, Regions<Contents>),
-    /// The next log entry of writes advances these scopes (possibly none) to these replication positions. They are valid only together
-    /// with that entry. An entry without them was written outside the group, and makes the state of all scopes unknown.
+    /// The replication positions that these scopes (possibly none) reach with the next log entry of writes. They are valid only if that
+    /// entry is present. Writes without such a record were made while the server was not in the group, and make all positions unknown.
     Records(Vec<(Shape, Position)>),
 }
 

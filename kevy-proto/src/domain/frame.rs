@@ -43,7 +43,7 @@ pub enum Frame {
     Synced(Option<History>),
     /// Consecutive log entries of the scope, each with its replication position.
     Records(Vec<(Position, Bytes)>),
-    /// To the subscriber: fsync the log now. From the subscriber: it is still installing a full sync.
+    /// Sent to a follower, it requests an fsync of the log. Sent by a follower, it reports that a full sync is still being installed.
     Sync,
     /// The offsets that the subscriber has applied, and made durable.
     Ack(u64, u64),

@@ -17,7 +17,7 @@ pub struct Position {
     pub term: u64,
     /// The entry's offset in the scope's replication stream.
     pub offset: u64,
-    /// A random id that the writer chose for the term. It is 0 for data written by an earlier release, whose records are unknown.
+    /// A random id that the writer chose for its term, like a Redis replication id. It is 0 for data written by an earlier kevy release.
     pub branch: u64,
 }
 
@@ -40,7 +40,7 @@ impl Wire for Position {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct History {
     position: Position,
-    /// The last record of each earlier branch that this history includes, the oldest first.
+    /// The last position that this history includes from each earlier writer's term (branch), oldest first.
     ancestors: Vec<Position>,
     /// The earliest offset from which a follower can resume. Data sets were merged at this offset, so an older follower needs a full sync.
     base: u64,
@@ -55,7 +55,8 @@ wire_struct!(History {
 impl History {
     /// Creates a replication history that begins at `position`, and includes the earlier writes up to each position in `ancestors`.
     pub fn new(position: Position, mut ancestors: Vec<Position>) -> Self {
-        // Merged scopes may have diverged from one branch at different offsets. Keep the smallest, which holds for all keys.
+        // After scopes are merged, one writer's term (branch) can appear with several end offsets. Keep the smallest, since only the
+        // writes up to it are present for all keys.
         ancestors.sort_unstable_by_key(|end| (end.term, end.branch, end.offset));
         ancestors.dedup_by_key(|end| end.branch);
         ancestors.drain(..ancestors.len().saturating_sub(MOST_ANCESTORS));
@@ -119,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn a_former_writer_diverges_where_its_successor_began() {
+    fn the_history_of_a_former_writer_forks_at_the_last_entry_that_its_successor_has() {
         let mut former = History::new(at(1, 1), Vec::new());
         former.advance(at(1, 2));
         let mut successor = former.clone();
@@ -130,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn a_merged_history_includes_its_ancestors_but_cannot_be_resumed_from_them() {
+    fn a_history_merged_from_several_scopes_includes_their_writes_but_allows_no_partial_resync_from_them() {
         let merged = History::new(at(3, 10), alloc::vec![at(1, 9), at(2, 4), at(1, 5)]);
         assert!(
             merged.includes(at(2, 4)) && merged.includes(at(1, 5)) && !merged.includes(at(1, 6))

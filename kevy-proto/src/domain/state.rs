@@ -30,7 +30,7 @@ pub struct Ballot {
     pub vote: Vote,
     /// The member has every write that it has ever acknowledged.
     pub is_trusted: bool,
-    /// The newest in-sync set that the member knows. Groups without scopes have none.
+    /// The newest known set of members that have every acknowledged write, by key prefix. Groups without scopes do not track it.
     pub in_sync: Regions<Option<InSync>>,
 }
 
@@ -109,7 +109,7 @@ pub struct State {
     pub node: NodeId,
     /// The term and vote for each scope.
     pub ballots: Vec<Ballot>,
-    /// The scopes that this member asks to have handed back, because it has lost its election state or its data.
+    /// The key prefixes that this member asks to become the writer of again, after it lost its election state or its data.
     pub wanted_back: Vec<Stem>,
     /// The files of unreplicated keys, the oldest first.
     pub saved: Vec<SavedKeys>,
@@ -157,7 +157,7 @@ mod tests {
     const FILE: &[u8] = include_bytes!("../../../tests/data/scopes-format-3/scopes.meta");
 
     #[test]
-    fn the_sample_of_format_3_is_read_and_written_back() {
+    fn a_sample_state_file_in_format_3_round_trips() {
         let [a, b, c] = ["a", "b", "c"].map(|name| NodeId::new(name).unwrap());
         let at = |offset| Position {
             term: 3,

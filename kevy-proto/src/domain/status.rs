@@ -44,9 +44,9 @@ pub struct Status {
     pub ballot: Ballot,
     /// Its role in that term.
     pub role: RoleName,
-    /// The winner's heartbeat round for which this member last promised to vote for nobody else.
+    /// The number of the leader's last heartbeat that this member answered with a promise to vote for nobody else. It renews the lease.
     pub promise: Option<u64>,
-    /// The member would vote in the next term.
+    /// The member would grant a vote if a candidate started the next term now.
     pub is_free: bool,
     /// The newest term whose leader is known to have resigned, with its chosen successor.
     pub resignation: Resignation,
@@ -94,7 +94,7 @@ pub struct Resignation {
 
 wire_struct!(Resignation { term, successor });
 
-/// The target of a hand-over, which has all writes.
+/// The member that a resigning writer has chosen to succeed it. That member has all writes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Successor {
     /// Its name.
@@ -110,7 +110,7 @@ wire_struct!(Successor { id, is_permanent });
 pub struct Copy {
     /// The replication position, or `None` if the copy is incomplete.
     pub position: Option<Position>,
-    /// Its keys are being replaced, so it cannot supply them now.
+    /// A full sync is replacing the member's keys, so other members cannot fetch them from it now.
     pub is_installing: bool,
     /// The member has keys of unknown origin.
     pub has_unknown_keys: bool,
@@ -164,7 +164,7 @@ wire_struct!(Preferences {
 pub struct InSync {
     /// The position of the first record in the writer's term.
     pub start: Position,
-    /// Increases with each new set within that term.
+    /// Increases each time that the writer changes the set of in-sync members within its term.
     pub version: u64,
     /// The writer.
     pub writer: NodeId,

@@ -38,7 +38,7 @@ pub struct Announcement {
     pub shard_port_base: Option<u16>,
     /// The port on which the member serves only Sentinel commands.
     pub sentinel_port: Option<u16>,
-    /// A client of the sender wants the primary of this epoch to hand over.
+    /// Set if a client has asked the sender for a failover: the election epoch whose primary should step down.
     pub failover: Option<Epoch>,
     /// The number of per-shard ports, if the member answers on them for the keys of all scopes. Earlier releases send it only with scopes.
     pub cluster_shards: Option<u16>,

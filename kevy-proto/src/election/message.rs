@@ -46,7 +46,7 @@ pub struct Heartbeat {
     pub round: u64,
     /// Acknowledges the last heartbeat round that the sender received from the receiver.
     pub echo: Option<Echo>,
-    /// The newest epoch whose primary has resigned, as far as the sender knows.
+    /// The newest election epoch whose primary has resigned, as far as the sender knows.
     pub resigned: Epoch,
     /// No primary's lease depends on the sender, so it would vote for a candidate.
     pub free: bool,
@@ -63,8 +63,8 @@ pub struct Heartbeat {
 pub struct Echo {
     /// The heartbeat's sequence number.
     pub round: u64,
-    /// Set if the round came from the primary of this epoch, and was accepted as such: the sender
-    /// votes for nobody else before `down_after` has passed since then.
+    /// Set to the election epoch if the acknowledged heartbeat came from its primary. The sender then promises to vote for nobody else
+    /// until `down_after` has passed since that heartbeat, which backs the primary's lease.
     pub promise: Option<Epoch>,
 }
 
@@ -144,8 +144,7 @@ impl core::fmt::Display for Refusal {
     }
 }
 
-/// Names the receiver as the next primary. The sender has given up its epoch, and acknowledges
-/// nothing in it ever again.
+/// Sent by a resigning primary to its chosen successor. The sender will never again acknowledge a write in this election epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Handover {
     /// The epoch that is given up.

@@ -101,7 +101,7 @@ mod tests {
     }
 
     #[test]
-    fn a_position_covers_another_only_if_it_does_on_every_shard() {
+    fn a_member_is_as_up_to_date_as_another_only_if_it_is_on_every_shard() {
         assert!(of(&[(2, 5), (2, 5)]).covers(&of(&[(2, 5), (1, 9)])));
         assert!(!of(&[(2, 9), (2, 4)]).covers(&of(&[(2, 1), (2, 5)])));
         assert!(!of(&[(2, 9)]).covers(&of(&[(2, 1), (2, 5)])));

@@ -60,7 +60,7 @@ mod tests {
     }
 
     #[test]
-    fn replaying_derive_or_a_rename_between_slots_needs_other_keys() {
+    fn only_logged_store_commands_and_cross_slot_renames_need_other_keys_for_replay() {
         for (line, expected) in [
             ("DERIVE {a}1 COPY {a}2 {a}1", true),
             ("@3 DERIVE b COPY a b", true),

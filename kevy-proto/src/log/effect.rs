@@ -24,7 +24,8 @@ pub fn split_effect(effect: Args<'_>) -> (u32, Args<'_>) {
     (0, effect)
 }
 
-/// `FT._GRAPH index shard/shards piece` in a snapshot holds a piece of one shard's vector graphs. It is no command.
+/// The name of the snapshot record `FT._GRAPH index shard/shards chunk`, which holds a chunk of one shard's HNSW graphs for a vector
+/// index. It is not an executable command.
 #[doc(hidden)]
 pub const GRAPH: &[u8] = b"FT._GRAPH";
 
@@ -55,7 +56,7 @@ mod tests {
     use crate::resp::RequestBuffer;
 
     #[test]
-    fn only_a_valid_at_sign_argument_selects_a_database() {
+    fn a_logged_command_selects_a_database_only_with_a_valid_at_sign_prefix() {
         for (first, database, name) in [
             ("@7", 7, "DEL"),
             ("@1048575", 1_048_575, "DEL"),

@@ -104,8 +104,8 @@ pub struct TransactionPart {
     /// The logical commit time (epoch) of the transaction. Shards count epochs by one clock and exchange them, so nothing has an earlier
     /// epoch than what it depends on. The entries up to any epoch therefore form a consistent state.
     pub epoch: u64,
-    /// Nobody saw the transaction's changes before they were durable everywhere, so it can be
-    /// dropped without the entries that follow.
+    /// No client saw the transaction's changes before they were durable on all its shards. So recovery can drop it without also dropping
+    /// the later log entries.
     pub is_isolated: bool,
 }
 
@@ -200,7 +200,7 @@ pub fn push_skipped(out: &mut BytesMut, above: u64) {
     push_number(out, above);
 }
 
-/// Appends an [`Entry::EarlierRunsSettled`] marker, which declares the crash recovery of all earlier runs final.
+/// Appends a marker that all cross-shard transactions of earlier process runs are durably resolved, so recovery need not check them.
 pub fn push_earlier_runs_settled(out: &mut BytesMut) {
     out.extend_from_slice(&[EARLIER_RUNS_SETTLED]);
 }

@@ -45,7 +45,7 @@ pub enum FrameFault {
 /// Whether an invalid frame is the result of a crash or of corruption.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// Nothing from here on was synced. A crash left these bytes, and the log should be truncated.
+    /// Nothing from here on was fsynced. A crash left these bytes, and the log should be truncated.
     TornTail,
     /// The invalid bytes are corrupt: a later frame records that they had been synced.
     Damaged {

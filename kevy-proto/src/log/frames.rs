@@ -9,7 +9,7 @@ pub struct Frames<'a> {
     header: SegmentHeader,
     /// The bytes after the header.
     bytes: &'a [u8],
-    /// How much of it was read.
+    /// The offset in `bytes` of the next frame.
     at: usize,
 }
 

@@ -17,8 +17,8 @@ pub struct Capabilities {
     pub members: bool,
     /// `databases`: the replica can apply writes to databases other than 0.
     pub databases: bool,
-    /// `cuts`: the replica follows the streams of all shards, and applies them from one point that is consistent across shards to the
-    /// next.
+    /// `cuts`: the replica follows the streams of all shards, and wants markers (cuts) at the points where they are mutually consistent.
+    /// It applies the streams from one such point to the next.
     pub cuts: bool,
     /// `labels`: the replica publishes keyspace events, and wants the [labels](crate::log::LABEL)
     /// that name them.

@@ -8,7 +8,7 @@ use bytes::{BufMut, BytesMut};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct CutRange {
-    /// The number of the first cut.
+    /// The sequence number of the first cross-shard consistency point (cut) in the range.
     pub first: u64,
     /// The number of the last cut, which is at least `first`.
     pub last: u64,

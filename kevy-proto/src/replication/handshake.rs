@@ -77,7 +77,7 @@ pub enum RequestFault {
 /// The parameters that a primary sends when it accepts a handshake.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Terms {
-    /// The epoch the primary writes in.
+    /// The primary's current election epoch.
     pub epoch: Epoch,
     /// For a partial resync, the offset that was requested. For a full sync, the primary's current offset.
     pub offset: u64,

@@ -13,7 +13,8 @@ use core::fmt;
 /// The maximum number of branches (one for each run of a primary) that a history remembers. A position on an older branch is treated as
 /// unknown.
 pub const MAX_BRANCHES: usize = 32;
-/// The high 32 bits of a replication id that a standalone server generated for data that came from a group.
+/// A marker in the high 32 bits of a replication id. It shows that a standalone server, not an elected primary, continued writing to data
+/// that came from a group.
 const OUTSIDE_MARK: u128 = 0x534f_4c4f;
 
 /// The random id of a branch, like Redis's replication id. All shards of the process that began the branch share it.
@@ -25,7 +26,7 @@ pub struct HistoryId(pub u128);
 pub struct Branch {
     /// The branch's replication id.
     pub id: HistoryId,
-    /// The epoch all its entries carry.
+    /// The election epoch in which all entries of this branch were written.
     pub epoch: Epoch,
     /// The offset at which the branch forks. Its first entry has the next offset.
     pub start: u64,
@@ -40,7 +41,7 @@ pub struct History {
 /// The replication position of a shard. It is stored with the data, and must never be ahead of it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Position {
-    /// The history branches that led to this position.
+    /// The replication ids under which the data up to this position was written.
     pub history: History,
     /// The offset of the last entry that the state includes.
     pub offset: u64,
@@ -51,8 +52,7 @@ pub struct Position {
 pub enum Continuity {
     /// The replica's state is a prefix of this history.
     Continues,
-    /// The two histories agree up to this offset; what the replica has beyond it is of another
-    /// branch.
+    /// The histories agree up to `common`. The replica's later entries came from another primary, or another run of it.
     Forked {
         /// The last common offset.
         common: u64,
@@ -104,7 +104,7 @@ impl History {
         }
     }
 
-    /// Forgets the branches that began beyond `offset`.
+    /// Drops the replication ids (branches) that began after `offset`.
     pub fn cut(&mut self, offset: u64) {
         self.branches.retain(|branch| branch.start <= offset);
     }
@@ -119,12 +119,12 @@ impl History {
         &self.branches
     }
 
-    /// The newest branch that starts at or before `offset`.
+    /// The newest replication id (branch) that began at or before `offset`.
     pub fn branch_at(&self, offset: u64) -> Option<&Branch> {
         self.branches.iter().rev().find(|b| b.start <= offset)
     }
 
-    /// The branch that wrote the entry with this offset.
+    /// The replication id (branch) under which the entry at `offset` was written.
     pub fn branch_of_entry(&self, offset: u64) -> Option<&Branch> {
         self.branches.iter().rev().find(|b| b.start < offset)
     }
@@ -195,7 +195,8 @@ impl Branch {
 }
 
 impl HistoryId {
-    /// Whether no elected primary wrote this branch, although it carries a group's epoch.
+    /// Whether a standalone server generated this replication id for data from a group. Its entries carry the group's election epoch, but
+    /// no elected primary wrote them.
     #[doc(hidden)]
     pub fn is_outside_group(self) -> bool {
         self.0 >> 96 == OUTSIDE_MARK
@@ -253,7 +254,7 @@ impl Position {
         }
     }
 
-    /// Drops the newest history branches if a standalone server started them on a group's data and wrote nothing.
+    /// Drops the replication ids that were added only because a group's data was opened by a standalone server that wrote nothing.
     #[doc(hidden)]
     pub fn forget_idle_runs(&mut self) {
         self.history
@@ -314,7 +315,7 @@ mod tests {
     }
 
     #[test]
-    fn a_position_that_matches_no_branch_has_unknown_continuity() {
+    fn a_position_with_an_unknown_replication_id_is_neither_a_prefix_nor_a_fork() {
         let history = history();
         let nobody = Some(HistoryId(0xd));
         assert_eq!(history.judge(None, None, 50, 170), Continuity::Unknown);
@@ -359,7 +360,7 @@ mod tests {
     }
 
     #[test]
-    fn the_number_of_remembered_branches_is_bounded() {
+    fn the_number_of_remembered_replication_ids_is_bounded() {
         let mut history = History::begin(A, Epoch(0), 0);
         for run in 0..100 {
             history.fork(HistoryId(run + 100), Epoch(0), run as u64);

@@ -114,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn the_members_of_another_upstream_are_not_used() {
+    fn stored_member_addresses_are_ignored_when_another_primary_is_configured() {
         let count = |upstream| {
             let known = KnownMembers::decode(FORMAT_1).expect("a sound file");
             known.members_for(&address(upstream)).len()

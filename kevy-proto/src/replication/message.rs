@@ -14,7 +14,7 @@ pub enum StreamMessage {
     Entry(EntryFrame),
     /// A heartbeat of the primary.
     Ping {
-        /// The epoch the primary writes in, if it says so.
+        /// The primary's current election epoch, if the ping includes it.
         epoch: Option<Epoch>,
         /// The offset its next entry will have, if it says so.
         next_offset: Option<u64>,
@@ -42,7 +42,7 @@ pub enum StreamMessage {
 pub struct EntryFrame {
     /// The entry's replication offset, which is one more than the previous entry's.
     pub offset: u64,
-    /// The epoch it was written in, if the frame says so.
+    /// The election epoch in which the entry was written, if the frame includes it.
     pub epoch: Option<Epoch>,
     /// The range of the encoded entry in the input buffer.
     pub payload: Range<usize>,

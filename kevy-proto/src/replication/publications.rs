@@ -51,7 +51,7 @@ impl Publications {
         Some(Self { after, messages })
     }
 
-    /// For each of the primary's streams, an offset that includes every write before these messages.
+    /// For each shard's replication stream, the offset that the replica must apply before it delivers these messages.
     pub fn after(&self) -> &[u64] {
         &self.after
     }

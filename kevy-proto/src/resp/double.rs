@@ -164,7 +164,7 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn doubles_are_formatted_as_in_c() {
+    fn doubles_are_formatted_like_printf_g_in_c() {
         let cases = [
             (0.0, "0"),
             (-0.0, "-0"),

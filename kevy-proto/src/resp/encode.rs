@@ -14,7 +14,7 @@ pub enum RespVersion {
     V3,
 }
 
-/// Bytes of a reply that are not copied into its buffer.
+/// A large value that is sent as part of a reply by reference, instead of being copied into the reply buffer.
 #[doc(hidden)]
 #[derive(Debug)]
 pub struct Attachment {

@@ -2,7 +2,8 @@
 
 use bytes::BytesMut;
 
-/// Capacities below this size are rounded, because the allocator keeps some freed blocks resident for each such size class.
+/// Buffer capacities below this size are rounded up to a power of two. That uses fewer allocator size classes, each of which keeps some
+/// freed blocks resident.
 const ROUNDED_BYTES: usize = 512 * 1024;
 
 /// Like [`BytesMut::reserve`], but rounds small capacities up to a power of two, so that short-lived buffers reuse each other's blocks.

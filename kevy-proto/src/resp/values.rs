@@ -171,7 +171,7 @@ pub fn bytes(reply: Reply) -> Result<Vec<u8>, ValueFault> {
     let bytes = reply.as_bytes().cloned();
     let bytes = bytes.ok_or_else(|| ValueFault::unexpected(&reply))?;
     drop(reply);
-    // Copies nothing: the bytes have no other owner now.
+    // `reply` was dropped above so that `bytes` is the only owner, and this conversion does not copy.
     Ok(Vec::from(bytes))
 }
 

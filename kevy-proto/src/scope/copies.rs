@@ -23,9 +23,9 @@ const TITLE: &str = "kevy scopes 2\n";
 /// The letters that represent the flags in the file, in the order of [`CopyState::flags`].
 const FLAGS: [char; 5] = ['r', 'l', 'u', 'b', 'c'];
 
-/// The version of a scope's data: a period within a term during which the set of standbys only grows. A copy at some generation has every
-/// write acknowledged under `min_replicas_to_write` in that generation or earlier. Number 0 is never announced, and means "before the
-/// first generation".
+/// The version of a scope's data. Within one version, the set of followers whose acknowledgements the writer waits for only grows. A copy
+/// at some generation has every write acknowledged under `min_replicas_to_write` in that generation or earlier. Number 0 is never
+/// announced, and means "before the first generation".
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Generation {
     /// The term.
@@ -46,9 +46,9 @@ pub struct CopyState {
     pub is_received: bool,
     /// A full sync or a deletion has begun and not ended.
     pub is_loading: bool,
-    /// The keys predate replication of scopes, and the writer may lack them.
+    /// The keys were written before kevy replicated scopes between members, so the scope's writer may lack them.
     pub is_unmerged: bool,
-    /// This member is the configured writer, has lost the keys, and asks to get the scope back from its fallback.
+    /// This member is the scope's configured writer but has lost its keys. It asks to take over again from the member that stood in.
     pub wants_back: bool,
     /// The data directory was copied from another member, so its keys are not the ones that this member wrote.
     pub is_copied_directory: bool,

@@ -31,7 +31,7 @@ pub struct MoveId(pub u64);
 pub enum IngestFrame<'a> {
     /// Starts the transfer of a scope's keys.
     Begin {
-        /// The term that the source holds.
+        /// The scope's current election term, in which the source member is its writer.
         term: Term,
         /// The source.
         from: NodeId,

@@ -14,7 +14,7 @@ use bytes::{Buf, Bytes, BytesMut};
 /// Why a connection cannot be read any further.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum LinkFault {
-    /// The peer speaks version 1, or elects without scopes.
+    /// The peer speaks protocol version 1, or has no `scopes` setting.
     #[error(
         "the peer runs kevy 0.1.0 or has no [cluster] scopes. Give all members the same version and the same scopes"
     )]
@@ -323,7 +323,7 @@ mod tests {
     }
 
     #[test]
-    fn versions_1_and_2_refuse_each_other() {
+    fn peers_with_protocol_versions_1_and_2_refuse_each_other() {
         let mut old = BytesMut::new();
         encode_beat(&heartbeat().envelope, &mut old);
         assert_eq!(decode_link_preamble(&mut old), Err(LinkFault::Version1));

@@ -76,14 +76,14 @@ pub struct ScopeRecord {
     pub leftover: bool,
 }
 
-/// Identifies an unfinished scope move whose keys are already staged on the target.
+/// Identifies an unfinished `MOVE-SCOPE` whose keys the target has received but not applied yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Staged {
     /// The move.
     pub id: MoveId,
     /// The source.
     pub from: NodeId,
-    /// The term that the source holds.
+    /// The election term in which the source member is the scope's writer.
     pub term: Term,
 }
 

@@ -203,7 +203,7 @@ fn cut_shard(directory: &Path, inspection: &Inspection, cut: &mut Cut) -> Result
             block_on(copy_aside(disk, copy))?;
             continue;
         }
-        // The file is kept as it is stored. An expanded copy would lack the damaged blocks, and might not fit on the disk.
+        // Back up the whole compressed file unchanged. A decompressed copy would lack the damaged blocks, and might not fit on the disk.
         copy.offset = 0;
         copy.kept_in.push_str(".zstd");
         let target = directory.join(&copy.kept_in);

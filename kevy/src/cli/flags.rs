@@ -206,7 +206,7 @@ pub(super) fn join_values(
         };
         let is_switch =
             rows().any(|row| row.flag == Some(text) && row.implied_value() == Some("true"));
-        // The value of such a flag may be named like a subcommand, as in `--dir backup`.
+        // A flag that requires a value takes the next word even if that is the name of a subcommand, as in `--dir backup`.
         let takes_one_word = name == "config"
             || rows().any(|row| {
                 row.implied_value().is_none() && (row.flag == Some(text) || row.name == name)

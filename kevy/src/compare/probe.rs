@@ -33,12 +33,12 @@ pub(super) enum Probe {
     Size(Shape),
     Count(Shape),
     Deadline,
-    /// The TTL, which replaces the absolute deadline before Redis 7.0.
+    /// Reads the relative TTL, for servers before Redis 7.0, which lack `PEXPIRETIME`.
     TimeToLive,
     Cardinality,
     Dump,
     FilterCounts,
-    /// The bits of a Bloom filter, from this iterator on.
+    /// Reads the next chunk of a Bloom filter with `BF.SCANDUMP`, from this iterator value.
     FilterChunk(i64),
     /// A part of the value, from this offset or rank on.
     String(usize),

@@ -23,8 +23,8 @@ use std::time::{Duration, Instant};
 /// The maximum number of DNS lookup threads per shard, including those whose result is no longer needed.
 const MAX_LOOKUPS: usize = MAX_CONNECTS;
 
-/// The timeout of the first attempt at an address while the host has further addresses to try. It is short, because a
-/// member abandons a link after 2 s.
+/// The timeout of the first attempt at an address while the host has further addresses to try. It is short, because a group member gives
+/// up connecting to a peer after 2 s.
 const FIRST_TIMEOUT: Duration = Duration::from_millis(300);
 
 /// A connection that is being made.
@@ -132,7 +132,7 @@ impl Connecting {
         self.attempts.len() < MAX_CONNECTS
     }
 
-    /// When [`Connecting::advance`] is due at the latest.
+    /// The earliest timeout of any connection attempt. [`Connecting::advance`] must be called by then.
     pub(crate) fn deadline(&self) -> Option<Instant> {
         self.attempts.iter().map(|attempt| attempt.due).min()
     }

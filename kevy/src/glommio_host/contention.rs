@@ -20,8 +20,8 @@ const SAMPLE_AGE: Duration = Duration::from_millis(50);
 const CONTENDED_ONE_IN: u64 = 10;
 /// How long the core counts as contended after one sample has shown contention: initially, and at most after repeated doubling.
 const HOLD: (Duration, Duration) = (Duration::from_millis(16), Duration::from_millis(512));
-/// Contention is considered lasting once the hold time has doubled to this, after four contended samples in
-/// quick succession. Fewer may be caused by a short kernel task.
+/// Each contended sample in quick succession doubles how long the core counts as contended. Once that reaches this value, after four
+/// samples, the contention counts as lasting. Fewer may be caused by a short kernel task.
 const LASTING_HOLD: Duration = Duration::from_millis(256);
 
 /// Detects whether other threads compete for one thread's core. It must be used on that thread only. Times are nanoseconds on the caller's

@@ -286,7 +286,7 @@ impl Shared {
                 .map_err(io::Error::from)?;
             if compressed::original_length(&start).is_some() {
                 file.close().await.map_err(io::Error::from)?;
-                // Another thread expands the segment, so that the shard keeps serving clients.
+                // Decompress the log segment on another thread, so that the shard keeps serving clients.
                 let (mut disk, name) = (FileDisk::new(&self.directory), name.to_owned());
                 return executor()
                     .spawn_blocking(move || disk.act(&name, DiskAction::Read { offset, length }))

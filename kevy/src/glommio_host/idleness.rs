@@ -15,7 +15,7 @@ use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
-/// A shard counts as idle after this many waits in a row that brought no event.
+/// A shard counts as idle after this many consecutive polls of its sockets returned no event.
 const EMPTY_WAITS: u32 = 2;
 
 /// One shard's view of the epoll descriptors and idle flags of all shards. The default value has none, and never reports idleness.

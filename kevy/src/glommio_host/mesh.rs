@@ -18,7 +18,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 pub(crate) const MESSAGES_PER_PAIR: usize = 1024;
 /// The total capacity of all rings into one shard. It bounds their memory when there are many shards.
 pub(crate) const MESSAGES_PER_SHARD: usize = 8192;
-/// Even with very many shards a ring holds this many.
+/// The minimum capacity of the message queue between two shards, however many shards there are.
 pub(crate) const FEWEST_MESSAGES_PER_PAIR: usize = 64;
 /// How many messages are received from one shard before the next shard's queue is served.
 const MESSAGES_PER_PEER: usize = 32;
@@ -267,7 +267,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_ring_gives_the_message_back() {
+    fn sending_to_a_full_shard_queue_returns_the_message() {
         let (_polls, mut ports) = ports(2);
         for number in 0..ring_capacity(2) as u64 {
             ports[0].send(ShardId(1), number).unwrap();
@@ -289,7 +289,7 @@ mod tests {
     }
 
     #[test]
-    fn rings_stay_small_with_many_shards() {
+    fn the_queues_between_shards_stay_small_with_many_shards() {
         assert_eq!(ring_capacity(1), MESSAGES_PER_PAIR);
         assert_eq!(ring_capacity(64), 128);
         assert_eq!(ring_capacity(1000), FEWEST_MESSAGES_PER_PAIR);

@@ -140,7 +140,7 @@ pub(crate) struct GlommioHost {
     moderation: Option<Moderation>,
     has_reported_stop: bool,
     shares_cores: bool,
-    /// The last wait found no work ready, so the shard went idle.
+    /// The last wait for events found no work ready, so the shard went idle.
     has_slept: bool,
     turn_began: kevy_proto::time::Instant,
     disk_driven: Instant,
@@ -334,8 +334,7 @@ impl Storage for GlommioHost {
             thread.collect(events);
         }
         if let Some(event) = self.syncer.as_mut().and_then(Syncer::poll) {
-            // The replies of all shards wait for this sync result, so it must not queue behind a
-            // slow request.
+            // Replies on all shards wait for this fsync result, so handle it first, before a possibly slow request.
             events.insert(0, event);
         }
     }

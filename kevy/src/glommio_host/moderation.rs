@@ -8,9 +8,9 @@ use std::time::Duration;
 
 /// How long a shard pauses to let requests accumulate, excluding the kernel's timer slack.
 pub(crate) const PAUSE: Duration = Duration::from_micros(100);
-/// A pause is productive if at least this many connections become ready during it.
+/// A pause to batch requests counts as productive if at least this many connections become ready during it.
 const WORTHWHILE_EVENTS: usize = 6;
-/// How many unproductive pauses are tolerated after a series of productive ones.
+/// How many pauses that batch too few requests are tolerated after a series of productive ones, before pausing backs off.
 const MOST_CREDIT: u32 = 8;
 /// The initial and maximum backoff after unproductive pauses: how many times the shard waits for I/O until it tries
 /// pausing again. The backoff doubles with each unproductive try.
@@ -39,7 +39,8 @@ impl Moderation {
         self.waits_off == 0
     }
 
-    /// If the next wait would not pause, counts it like [`Moderation::begin`] and returns true. Otherwise changes nothing.
+    /// Returns true, and counts down the backoff, if the next wait for I/O would skip the pause that batches requests. Otherwise changes
+    /// nothing.
     pub(crate) fn skips_pause(&mut self) -> bool {
         self.waits_off > 1 && !self.begin()
     }

@@ -118,7 +118,7 @@ pub(crate) struct Network {
     balancer: Option<Balancer<Incoming>>,
     /// Events that arose outside [`Network::collect`], which its next call reports.
     unreported: Vec<Event>,
-    /// Connections chosen to migrate to another shard, and not yet reported to this one.
+    /// Connections chosen to migrate to another shard, which `take_leaving` has not yet returned to the event loop.
     leaving: Vec<Slot>,
     /// The number of the current period for measuring each connection's traffic.
     period: u32,

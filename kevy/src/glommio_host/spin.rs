@@ -20,7 +20,7 @@ const SHORT_SLEEP: Duration = Duration::from_micros(150);
 const SHORTEST_SPIN: Duration = Duration::from_micros(8);
 /// That many fruitless polls in a row switch polling off.
 const FAILURES_ALLOWED: u32 = 8;
-/// The initial and the maximum number of waits for which polling is disabled.
+/// The initial and maximum backoff after fruitless busy-polling: how many times the shard sleeps at once before it tries polling again.
 const WAITS_OFF: (u32, u32) = (16, 4096);
 /// The adaptive polling budget for one kind of wait.
 #[derive(Debug)]
@@ -112,14 +112,14 @@ mod tests {
     }
 
     #[test]
-    fn polling_continues_while_it_finds_work() {
+    fn busy_polling_continues_while_it_finds_work() {
         let mut spin = taught();
         (0..1000).for_each(|_| spin.found());
         assert_eq!(spin.begin(), LONGEST_SPIN);
     }
 
     #[test]
-    fn polling_backs_off_while_it_finds_no_work() {
+    fn busy_polling_backs_off_while_it_finds_no_work() {
         let mut spin = taught();
         let mut polled = 0;
         for _ in 0..10_000 {
@@ -132,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn too_few_cores_mean_no_polling() {
+    fn busy_polling_is_disabled_with_too_few_cores() {
         let mut spin = Spin::new(false);
         (0..4).for_each(|_| spin.slept(Duration::ZERO, SOON));
         assert_eq!(spin.begin(), Duration::ZERO);

@@ -43,8 +43,8 @@ impl GlommioHost {
         load: Load,
         leaving: &mut Vec<Slot>,
     ) -> Option<Spread> {
-        // Read the order to move connections before the active shard count. The controller writes them in the opposite order, so the
-        // target is seen as active.
+        // Read the request to migrate connections before the active shard count. The controller thread writes them in the opposite order,
+        // so the count is sure to include the migration's target shard.
         let transfer = self.gauge.take_transfer();
         let (active_shards, reason) = self.gauge.report(load, self.network.has_clients());
         let spread = Spread {

@@ -44,7 +44,7 @@ struct Outcome {
     ended: Condvar,
     /// The requesting shard is blocked on `ended`, so it needs no eventfd wake-up. This changes only under the lock of `result`.
     is_awaited: AtomicBool,
-    /// How many results the shards have taken.
+    /// The number of fsync results that shards have consumed.
     taken: AtomicU64,
 }
 
@@ -53,7 +53,7 @@ pub(crate) struct Syncer {
     requests: Sender<Request>,
     outcome: Arc<Outcome>,
     bell: Bell,
-    /// When this shard last began a sync, and how many results had been taken before.
+    /// When this shard last requested an fsync, and the value of `Outcome::taken` then. The fsync is pending until that value changes.
     began: Option<(Instant, u64)>,
 }
 
@@ -108,7 +108,7 @@ impl Syncer {
         })
     }
 
-    /// Begins to sync `file`.
+    /// Asks the fsync thread to flush `file`, without waiting for it.
     pub(crate) fn sync(&mut self, file: Arc<File>) {
         self.began = Some((Instant::now(), self.outcome.taken.load(SeqCst)));
         self.requests
@@ -116,7 +116,7 @@ impl Syncer {
             .expect("the thread outlives this");
     }
 
-    /// Whether a sync of this shard is under way.
+    /// Whether an fsync that this shard requested is still pending.
     pub(crate) fn is_busy(&self) -> bool {
         self.began
             .is_some_and(|(_, taken)| taken == self.outcome.taken.load(SeqCst))
@@ -171,7 +171,7 @@ mod tests {
     use mio::{Events, Poll, Token, Waker};
 
     #[test]
-    fn a_finished_sync_wakes_its_shard_and_any_shard_may_take_the_result() {
+    fn a_finished_fsync_wakes_its_shard_and_any_shard_may_take_the_result() {
         let mut poll = Poll::new().unwrap();
         let waker = Waker::new(poll.registry(), Token(0)).unwrap();
         let doorbells: Arc<[Doorbell]> = Arc::new([Doorbell::new(waker)]);
@@ -196,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn the_poller_is_woken_only_if_the_shard_is_not_blocked_on_the_sync() {
+    fn the_poller_is_woken_only_if_the_shard_is_not_blocked_on_the_fsync() {
         let mut poll = Poll::new().unwrap();
         let waker = Waker::new(poll.registry(), Token(0)).unwrap();
         let doorbells: Arc<[Doorbell]> = Arc::new([Doorbell::new(waker)]);

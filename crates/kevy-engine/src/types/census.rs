@@ -5,7 +5,7 @@ use super::{Stored, TYPES};
 use crate::keyspace::Entry;
 use alloc::vec::Vec;
 
-/// One database's key counts, in the order of [`TYPES`]. Empty until it has had such a key.
+/// The number of keys of each module type in one database, in the order of [`TYPES`]. Empty until the first such key is added.
 #[derive(Debug, Default)]
 pub(crate) struct Census(Vec<usize>);
 
@@ -26,7 +26,7 @@ impl Census {
         }
     }
 
-    /// The [bits](super::ModuleType::bit) of the types that have keys.
+    /// A [bit set](super::ModuleType::bit) of the module types that have at least one key.
     pub(crate) fn types(&self) -> u32 {
         let present = TYPES.iter().zip(&self.0).filter(|(_, count)| **count > 0);
         present.fold(0, |bits, (known, _)| bits | known.bit())

@@ -48,7 +48,7 @@ pub struct Module {
     pub group: &'static str,
 }
 
-/// The modules in this build: those of the types, and search.
+/// The Redis modules that this build implements: one for each module type, plus the search module.
 pub fn modules() -> impl Iterator<Item = Module> {
     let of_types = TYPES.iter().map(|known| Module {
         name: known.module.0,
@@ -61,7 +61,7 @@ pub fn modules() -> impl Iterator<Item = Module> {
     ])
 }
 
-/// What kevy knows of a type apart from its values.
+/// The static description of a module type such as JSON: its names, commands and RDB decoder.
 #[derive(Debug)]
 pub struct ModuleType {
     /// The nine characters that `TYPE` replies, which also identify the type in RDB files.
@@ -74,13 +74,15 @@ pub struct ModuleType {
     group: &'static str,
     /// What the names of the commands have before their dot, in upper case.
     prefix: &'static str,
-    /// The commands, file by file. A Redis that knows the first one is taken to have the type.
+    /// The type's commands, one slice per source file. A Redis server is assumed to support the type if it knows the first command.
     commands: &'static [&'static [CommandSpec]],
-    /// The keyspace events that the commands pass to `Effects::labelled`.
+    /// The names of the keyspace events that the commands tell replicas to publish, through `Effects::labelled`.
     labels: &'static [&'static str],
-    /// Whether a request on one key grows its value only in proportion to its own length, although its command has `Flags::AMPLIFIES`.
+    /// Whether this single-key request can grow its value only in proportion to the request's size. This refines `Flags::AMPLIFIES`,
+    /// which marks the commands that might grow a value by much more.
     has_bounded_growth: fn(Args<'_>) -> bool,
-    /// Whether Redis's module applies an effect as kevy does. Otherwise a Redis replica gets the whole value ([`StaleKeys`]).
+    /// Whether Redis's module gets the same result as kevy from this logged command. If not, a Redis replica is sent the whole value
+    /// instead ([`StaleKeys`]).
     is_portable: fn(Args<'_>) -> bool,
     /// Decodes a value from RDB data, or returns `None` if it is damaged or of an unknown version.
     decode: fn(&mut ModuleReader<'_, '_>) -> Option<Box<Stored>>,
@@ -100,7 +102,7 @@ pub(crate) trait ModuleValue: Any + Portable {
     /// A copy that later changes do not affect.
     fn copy(&self) -> Box<Stored>;
 
-    /// A copy without the details in which Redis's copy of an equal value may differ, for `kevy compare`.
+    /// A normalized copy for `kevy compare`, without the details that may differ between equal values in kevy and in Redis.
     fn canonical(&self) -> Box<Stored> {
         self.copy()
     }
@@ -137,7 +139,7 @@ pub(crate) trait Portable: Debug + Send + Sync + UnwindSafe + RefUnwindSafe {}
 impl<T: Debug + Send + Sync + UnwindSafe + RefUnwindSafe> Portable for T {}
 
 impl ModuleType {
-    /// The type whose commands begin like `name`, in any case.
+    /// The module type that the command `name` belongs to, by its case-insensitive prefix such as `JSON.`.
     pub fn of_command(name: &[u8]) -> Option<&'static Self> {
         let prefix = &name[..name.iter().position(|byte| *byte == b'.')?];
         let mut types = TYPES.iter().copied();
@@ -203,7 +205,7 @@ mod tests {
     use kevy_proto::resp::RequestBuffer;
 
     #[test]
-    fn growth_is_bounded_unless_a_request_has_many_targets_or_names_a_size() {
+    fn a_module_command_may_grow_a_value_greatly_only_with_a_multi_match_path_or_explicit_size() {
         let is_bounded = |line: &str| {
             ModuleType::has_bounded_growth(
                 RequestBuffer::from_slices(line.split(' ').map(str::as_bytes)).args(),

@@ -1,4 +1,5 @@
-//! Keeps a Redis replica exact where its module would apply an effect differently, by sending it the whole value instead.
+//! Keeps a Redis replica identical when its module would execute a logged command differently from kevy. The command is withheld, and the
+//! whole value is sent instead.
 
 use super::ModuleType;
 use crate::keyspace::HIDDEN_AT;
@@ -9,20 +10,22 @@ use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use kevy_proto::resp::Args;
 
-/// The keys, with their databases, whose effects a Redis replica has not received.
+/// The databases and keys for which a write was withheld from a Redis replica, so that their values must be resent whole.
 ///
-/// A key stays here beyond one commit only while its value is logged in pieces, so the limit on such transfers bounds the set.
+/// A key is normally resent right after its write. It stays longer only while its large value is being logged in chunks, so the limit on
+/// such transfers bounds the set.
 #[derive(Debug, Default)]
 pub struct StaleKeys(BTreeSet<(u32, Vec<u8>)>);
 
 impl StaleKeys {
-    /// Whether the replica has received every effect.
+    /// Whether no value is waiting to be resent to the replica.
     #[inline]
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// Returns whether the replica should get `command`. It must be called for every effect, in order.
+    /// Returns whether to forward `command` to the Redis replica. If not, its key is marked to be resent whole. This must be called for
+    /// every logged command, in order.
     #[inline]
     pub fn admit(&mut self, database: u32, command: Args<'_>) -> bool {
         let module = ModuleType::of_command(command.at(0));
@@ -42,7 +45,7 @@ impl StaleKeys {
         }
     }
 
-    /// Follows the stale values through a command that may delete or move them.
+    /// Updates the set of keys to resend for a command that deletes, renames or moves keys.
     fn track(&mut self, key: (u32, Vec<u8>), command: Args<'_>) {
         let database_at = |at| parse_i64(command.at(at)).unwrap_or_default() as u32;
         match command.at(0) {
@@ -64,11 +67,12 @@ impl StaleKeys {
         }
     }
 
-    /// Emits a `RESTORE` for each stale value that is complete. `keyspace` must reflect exactly the effects seen so far.
+    /// Emits a `RESTORE` for each key whose writes were withheld from the replica. `keyspace` must reflect exactly the commands passed to
+    /// `admit` so far.
     pub fn resend(&mut self, keyspace: &mut Keyspace, effects: &mut Effects) {
         self.0.retain(|(database, key)| {
             keyspace.in_database(*database, |keyspace| {
-                // A value that is logged in pieces is absent or hidden until its last piece.
+                // A large value that is logged in chunks is absent or hidden until its last chunk, so it must be resent later.
                 let Some(entry) = keyspace
                     .held(key)
                     .filter(|entry| entry.deadline() != Some(HIDDEN_AT))

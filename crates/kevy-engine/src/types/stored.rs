@@ -37,7 +37,7 @@ impl Stored {
     }
 
     pub(crate) fn downcast_mut<T: ModuleValue>(&mut self) -> Option<&mut T> {
-        // This drops the copies that cancelled transfers have left behind.
+        // Called for its side effect: it frees the copies of the value that were kept for cancelled snapshots and transfers.
         self.captures.is_active();
         (&mut self.value as &mut dyn Any).downcast_mut()
     }
@@ -57,7 +57,7 @@ impl Stored {
 
     pub(crate) fn relocate(self: &mut Box<Self>, mover: &mut Mover<'_>) {
         self.value.relocate(mover);
-        // A box of unknown type can be moved only by copying its value, which is cheap if that is small.
+        // A `Box<dyn ModuleValue>` can be reallocated only by cloning the value, so do that only for a small one.
         let bytes = self.heap_bytes();
         if bytes < LARGE_VALUE_BYTES
             && !self.captures.is_active()

@@ -1,4 +1,4 @@
-//! Rebuilding a collection by requests of limited size.
+//! Splits the commands that rebuild a collection, such as `RPUSH`, into batches of limited size.
 
 use crate::Effects;
 use alloc::vec;

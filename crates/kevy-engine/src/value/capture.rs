@@ -46,8 +46,8 @@ pub(crate) trait Capturable {
     /// precede the output of `emit_piece`, and those emitted to `last` must follow it.
     fn begin_capture(&mut self, reader: &Reader, first: &mut Effects, last: &mut Effects);
 
-    /// Emits about `bytes` more of the value as it was at `begin_capture`. The last piece ends the
-    /// capture. Returns `None` if `reader` has no capture of this value.
+    /// Emits about `bytes` more of the value as it was at `begin_capture`. The last chunk ends copy-on-write. Returns `None` if `reader`
+    /// is not serializing this value.
     fn emit_piece(&mut self, reader: &Reader, bytes: usize, effects: &mut Effects)
     -> Option<Piece>;
 

@@ -360,7 +360,7 @@ impl Collection for Hash {
     }
 }
 
-/// Emits the requests that give `fields`, with their deadlines, to the hash at `key`.
+/// Logs the commands that add `fields`, with their deadlines, to the hash at `key`.
 fn emit_fields<'a, I: Iterator<Item = Field<'a>>>(
     key: &[u8],
     fields: impl Fn() -> I,

@@ -51,8 +51,7 @@ pub trait Collection: Sized {
     /// The value that holds this collection.
     fn into_value(self) -> Value;
 
-    /// Whether the collection is empty, so that its key must be deleted. Always false for a stream,
-    /// which may exist without entries.
+    /// Whether the collection is empty, so that its key must be deleted. Always false for a stream, which may exist without entries.
     fn is_vacant(&self) -> bool;
 
     /// How it is stored, as `OBJECT ENCODING` says.

@@ -37,7 +37,7 @@ pub struct Set {
 
 #[derive(Clone, Debug)]
 enum Form {
-    /// [`Ints`] or [`Strings`], by the first byte; nothing at all for the empty set.
+    /// An encoded [`Ints`] or [`Strings`], distinguished by the first byte. The empty set has no bytes.
     Small(SmallBytes),
     Large(Box<Large>),
 }

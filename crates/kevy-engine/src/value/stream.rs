@@ -207,7 +207,7 @@ impl Entries {
         if id == self.last_id() {
             return Some(self.added());
         }
-        // The count is known only up to the first entry, and only if no later entry was deleted.
+        // Apart from the last id, the counter can be derived only for ids up to the first entry, and only if `XDEL` has left no gaps.
         let gapless = self.max_deleted_id() < self.first_id();
         let before_first = self.added() - self.len() as i64;
         match id.cmp(&self.first_id()) {

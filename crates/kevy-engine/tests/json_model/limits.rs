@@ -18,7 +18,7 @@ fn refuses(engine: &mut Engine, request: &[&str], error: &str) {
 }
 
 #[test]
-fn texts_have_127_levels_and_documents_256() {
+fn nesting_is_limited_to_127_levels_in_json_input_and_256_in_a_stored_document() {
     let path = |levels: usize| format!("${}", "[0]".repeat(levels - 1));
     let engine = &mut Engine::with(&nested(127));
     refuses(
@@ -48,7 +48,7 @@ fn texts_have_127_levels_and_documents_256() {
 }
 
 #[test]
-fn paths_whose_work_explodes_are_refused() {
+fn json_paths_that_take_too_many_steps_to_evaluate_are_refused() {
     let engine = &mut Engine::with(&nested(100));
     for path in [
         "..*".repeat(8) + ".x",
@@ -82,7 +82,7 @@ fn long_and_deeply_nested_paths_are_refused() {
 }
 
 #[test]
-fn expensive_patterns_are_refused() {
+fn expensive_regex_patterns_in_json_paths_are_refused() {
     let engine = &mut Engine::with(&format!("[{:?}]", "a".repeat(100_000)));
     for (pattern, error) in [
         ("a".repeat(4097), "-ERR the regular expression is too large"),

@@ -9,7 +9,7 @@ pub(super) enum Json {
     Literal(&'static str),
     Integer(i64),
     String(String),
-    /// Elements have empty names.
+    /// An object or an array. An array's elements have empty names.
     Items {
         is_object: bool,
         items: Vec<(String, Json)>,
@@ -231,7 +231,7 @@ pub(super) enum Step {
     Slice(usize, usize, usize),
     Wildcard,
     Descendants,
-    /// A filter for a range of numbers in which no generated float lies.
+    /// A JSONPath filter that selects the numbers in a range. No generated float lies in it, so it matches only integers.
     Between(i64, i64),
 }
 

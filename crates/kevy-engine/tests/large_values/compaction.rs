@@ -132,7 +132,7 @@ fn a_shrunken_collection_is_about_as_small_as_a_new_one_and_keeps_its_encoding()
 }
 
 #[test]
-fn a_few_long_elements_report_the_large_encoding_and_cost_little() {
+fn a_collection_with_a_few_long_elements_reports_the_large_encoding_but_uses_little_memory() {
     let long = "x".repeat(80);
     for (add, remove, encoding) in [
         (

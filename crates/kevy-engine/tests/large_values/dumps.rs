@@ -97,7 +97,7 @@ fn dumps_hold_large_values_as_they_were_while_they_change() {
 }
 
 #[test]
-fn a_step_of_a_dump_is_short_whatever_happens_to_a_large_value() {
+fn rdb_dump_steps_stay_small_whichever_command_changes_a_large_value() {
     for kind in TYPES {
         let (mut keyspace, mut borrower) = (Keyspace::new(1), Keyspace::new(2));
         fill(&mut keyspace, kind, "a", 20_000);

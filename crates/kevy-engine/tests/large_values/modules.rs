@@ -110,7 +110,7 @@ fn a_large_module_value_is_changed_and_saved_in_short_steps_and_freed_lazily() {
 }
 
 #[test]
-fn a_module_value_is_renamed_in_pieces_while_it_changes() {
+fn a_rename_logs_a_large_module_value_in_chunks_despite_concurrent_writes() {
     for kind in TYPES {
         let (mut keyspace, mut log, mut rng) =
             (holding(kind, 300), holding(kind, 300), Rng::from_seed(1));
@@ -158,7 +158,7 @@ fn a_keyspace_knows_which_module_types_it_holds() {
 }
 
 #[test]
-fn a_redis_replica_gets_whole_values_for_the_effects_that_it_would_misapply() {
+fn a_redis_replica_gets_the_whole_value_instead_of_a_command_that_it_would_apply_differently() {
     const LINES: [&str; 14] = [
         "JSON.SET K $ {\"n\":0}",
         r#"JSON.SET K $["a\\b"] [1]"#,
@@ -231,7 +231,7 @@ fn a_redis_replica_gets_whole_values_for_the_effects_that_it_would_misapply() {
 }
 
 #[test]
-fn a_redis_replica_gets_only_deletions_of_one_value() {
+fn json_del_is_forwarded_to_a_redis_replica_only_if_its_path_has_at_most_one_match() {
     for (path, is_sent) in [
         ("$.a[1]", true),
         ("$['a:b']", true),

@@ -21,7 +21,7 @@ fn finish_snapshot(keyspace: &mut Keyspace, restored: &mut Keyspace) {
 }
 
 #[test]
-fn concurrent_transfers_of_a_changing_value_each_see_their_starting_state() {
+fn concurrent_serializations_of_a_changing_value_each_see_their_starting_state() {
     for (seed, kind) in (0..30).zip(TYPES.iter().cycle()) {
         let mut rng = Rng::from_seed(seed);
         let mut keyspace = keyspace_of_every_type(seed, ELEMENTS);
@@ -55,7 +55,7 @@ fn concurrent_transfers_of_a_changing_value_each_see_their_starting_state() {
 }
 
 #[test]
-fn transfers_have_the_same_digest_if_and_only_if_their_values_are_equal() {
+fn serialized_values_have_the_same_digest_if_and_only_if_they_are_equal() {
     let digest = |keyspace: &mut Keyspace, key: &str| {
         let (mut effects, mut digest) = (Effects::on(), TransferDigest::default());
         let transfer = keyspace.begin_transfer(key.as_bytes(), &mut effects);
@@ -143,7 +143,7 @@ fn an_incremental_rename_logs_concurrent_changes_and_never_exposes_a_partial_val
 }
 
 #[test]
-fn is_hidden_piece_accepts_only_additions_to_one_key_that_end_with_pexpireat_1() {
+fn a_write_counts_as_a_chunk_of_a_partial_value_only_if_it_extends_one_key_and_leaves_it_expired() {
     let is_hidden = |lines: &[&str]| {
         let mut effects = Effects::on();
         for line in lines {

@@ -16,7 +16,7 @@ use std::time::Duration;
 
 /// The time between two samples.
 const INTERVAL: Duration = Duration::from_millis(20);
-/// The interval is at least this many times as long as a sample takes.
+/// The sampling interval is stretched to at least this multiple of the time that one sample takes, which bounds the overhead.
 const INTERVAL_PER_SAMPLING: u32 = 50;
 
 /// A handle to the thread that adjusts the number of active shards. Dropping it stops the thread.
@@ -103,7 +103,7 @@ struct Cores {
     usable: Vec<usize>,
     statistics: Option<File>,
     text: String,
-    /// Whether this process outranks niced ones, so that their CPU time counts as available.
+    /// Whether this process has a higher scheduling priority than niced processes, so that their CPU time counts as available to it.
     outranks_niced: bool,
 }
 

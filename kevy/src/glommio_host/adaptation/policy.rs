@@ -13,13 +13,15 @@ const SATURATED: f64 = 0.85;
 const RELAXED: f64 = 0.75;
 /// While the only active shard is below this load, the controller stops sampling and sleeps.
 pub(super) const WATCHED: f64 = 0.5;
-/// The load that the first shard can absorb when shards are deactivated. The same requests cost less on one shard than on two.
+/// When deciding how many shards to keep active, the first is assumed to handle this much load, as a busy fraction. It is higher than for
+/// the others, because the same requests cost less on one shard than on two.
 const FIRST_SHARD_LOAD: f64 = 0.8;
 /// The load that each additional shard is assumed to absorb, when deciding how many to keep active.
 const FURTHER_SHARD_LOAD: f64 = 0.65;
 /// The fraction of a core that other programs must leave free before another shard is activated.
 const SPARE_TO_SPREAD: f64 = 0.35;
-/// The last active shard is deactivated if less than this fraction of a core is free for it: (under saturation, otherwise).
+/// The last active shard is deactivated if less than this fraction of a core is free for it. The first value applies while the shards are
+/// saturated, and the second otherwise.
 const SPARE_TO_STAY: (f64, f64) = (0.2, 0.4);
 /// The granularity of the kernel's idle time. A short window can overstate idle time by this much.
 const IDLE_RESOLUTION: Duration = Duration::from_millis(10);
@@ -27,7 +29,7 @@ const IDLE_RESOLUTION: Duration = Duration::from_millis(10);
 const SHORT_WINDOW: Duration = Duration::from_millis(35);
 /// How long added shards run before their throughput is judged.
 const TRIAL: Duration = Duration::from_millis(150);
-/// Added shards are deactivated again if the throughput falls below this fraction.
+/// Newly activated shards are deactivated again if the throughput falls below this fraction of what it was before.
 const TOLERATED_RATE: f64 = 0.9;
 /// How long to measure after deactivating newly added shards, to see whether the throughput has recovered.
 const RETRIAL: Duration = Duration::from_millis(75);
@@ -161,7 +163,7 @@ impl Policy {
         self.reason
     }
 
-    /// Whether no sample is needed until a shard's load exceeds [`WATCHED`].
+    /// Whether sampling can pause, because one shard handles the load easily. It resumes when that load exceeds [`WATCHED`].
     pub(super) fn is_settled(&self) -> bool {
         self.active == 1 && self.reason == Reason::LightLoad && self.samples.is_empty()
     }
@@ -194,7 +196,8 @@ impl Policy {
             if whole.commands_per_second < undone {
                 self.spreading.until = now;
             }
-            // Tie the backoff to the current throughput now, because a later and longer window may already include another workload.
+            // Record the throughput now, as the baseline for detecting a new workload, which ends the backoff. A later measurement might
+            // already include that new workload.
             self.spreading.note_rate(now, whole.commands_per_second);
         }
         if self.active < self.limit

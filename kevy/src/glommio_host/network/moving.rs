@@ -9,8 +9,8 @@ use rustix::fd::AsRawFd;
 
 /// The cost of one system call, expressed as an equivalent number of request bytes.
 const CALL_BYTES: usize = 512;
-/// A connection may move if its traffic is at most this multiple of what remains to be transferred. At 2, the move
-/// would only reverse the imbalance.
+/// When rebalancing shards, a connection may move if its traffic is at most this multiple of the traffic still to be moved. At 2, the
+/// move would only reverse the imbalance.
 const OVERSHOOT: f64 = 1.5;
 
 /// After this many traffic measurement periods, a shard updates its listeners again and, if inactive, retries moving its clients away.
@@ -72,7 +72,8 @@ impl Network {
     #[inline]
     pub(crate) fn set_period(&mut self, period: u32) {
         let before = std::mem::replace(&mut self.period, period);
-        // Retry moving clients away: one may have arrived just after this shard became inactive, or found the target's queue full.
+        // If this shard no longer serves clients, retry moving them to other shards. One may have arrived just after the shard was
+        // deactivated, or found the target's queue full.
         if period / PERIODS_PER_RETRY != before / PERIODS_PER_RETRY {
             self.take_role(false);
         }

@@ -1,8 +1,8 @@
 //! The commands that create and change a filter.
 //!
-//! Only new items are logged. A creation is logged with all of its parameters, because a Redis
-//! replica may have other defaults. A replayed command may come from a Redis, so it sizes new layers as Redis does, unless it has the
-//! word `PADDED`.
+//! Only new items are logged. A creation is logged with all of its parameters, because a Redis replica may have other defaults. A
+//! replayed command may come from a Redis, so it sizes new sub-filters (layers) as Redis does, unless the word `PADDED` asks for kevy's
+//! larger sizes.
 
 use super::filter::{Filter, Growth, Refusal, Sizing};
 use super::layer::is_error_rate;
@@ -190,7 +190,7 @@ fn parameters_of_reserve(args: Args<'_>) -> Result<Parameters, ErrorReply> {
         error_rate,
         ..DEFAULTS
     };
-    // Redis ignores other words, and passes them on to its replicas and its append-only file.
+    // Ignore unknown arguments. Redis does too, and propagates them, so they can appear in its replication stream or AOF.
     let position = |option| (4..args.len()).find(|at| is_option(args, *at, option));
     parameters.growth.is_scaling = position("nonscaling").is_none();
     if let Some(at) = position("expansion") {
@@ -331,7 +331,8 @@ fn add_items(
     if !new.is_empty() {
         access.note_event(EventClasses::MODULE, "bf.add");
     }
-    // A Redis has no such limit and has added the item, so a copy of it must not go on without.
+    // The item did not fit kevy's limit on filter size. Redis has no such limit and has added it, so fail the replay instead of silently
+    // diverging.
     if is_too_large && is_replayed(cx) {
         return Err(error_of(Refusal::TooLarge));
     }
@@ -346,7 +347,7 @@ fn sizing(cx: &Context<'_>, args: Args<'_>) -> Sizing {
     }
 }
 
-/// Whether a logged command has created a layer with more bits than Redis would give it.
+/// Whether a logged command has the `PADDED` marker, which means that it created a sub-filter with more bits than Redis would use.
 pub(super) fn is_marked_as_padded(effect: Args<'_>) -> bool {
     let first_option = match effect.at(0) {
         b"BF.RESERVE" => effect.get(4),

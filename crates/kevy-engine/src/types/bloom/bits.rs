@@ -10,7 +10,7 @@ use core::ops::Range;
 
 /// The reference counts that an `Arc` stores before its contents.
 const COUNTS_BYTES: usize = 2 * size_of::<usize>();
-/// With its counts, a page exactly fills one of the allocator's size classes.
+/// The size of one page of the bit array, chosen so that the page and its `Arc` header exactly fill an allocator size class.
 const PAGE_BYTES: usize = 16 * 1024 - COUNTS_BYTES;
 /// Defragmentation may pause after this many pages.
 const PAGES_PER_PART: usize = 32;

@@ -20,8 +20,8 @@ use crate::types::{RdbEncoder, Rebuilder};
 use crate::value::capture::Piece;
 use alloc::vec::Vec;
 
-/// The options of the filters that Redis creates. Other options select another hash function or
-/// size, so such a filter is refused.
+/// The values of the `options` field in Redis's encoding of a scaling and a non-scaling filter. Any other value selects another hash
+/// function or size, so kevy refuses to load it.
 const SCALING: u32 = 5;
 const NOT_SCALING: u32 = 13;
 
@@ -122,7 +122,7 @@ pub(super) fn read_rdb(reader: &mut ModuleReader<'_, '_>) -> Option<Filter> {
     Some(filter)
 }
 
-/// A copy of a filter that is being written in pieces.
+/// The state of serializing a filter in chunks. It holds a copy-on-write clone, which later writes do not affect.
 #[derive(Debug)]
 pub(super) struct Cursor {
     filter: Filter,

@@ -11,16 +11,16 @@ use alloc::vec::Vec;
 
 /// The most bytes of all layers together: about three billion items at an error rate of 1 %.
 pub(super) const MOST_BYTES: u64 = 4 << 30;
-/// Each layer needs one more hash than the one before.
+/// The maximum number of sub-filters (layers). Each needs one more hash function than the one before, so the same limit applies.
 pub(super) const MOST_LAYERS: usize = MOST_HASHES as usize;
-/// Redis cannot load a dump with more layers, so only its own commands may add them.
+/// The most sub-filters that Redis can load from a dump. Only replayed commands, which may come from Redis, can exceed this.
 const MOST_PORTABLE_LAYERS: usize = 999;
 
 /// What happens when the last layer is full.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Growth {
     pub(super) is_scaling: bool,
-    /// The factor between the capacities of two layers. Redis also stores it if it is unused.
+    /// `EXPANSION`: each new sub-filter has this many times the capacity of the last. As in Redis, it is stored even for `NONSCALING`.
     pub(super) expansion: u32,
 }
 
@@ -32,7 +32,7 @@ pub(super) enum Sizing {
     Padded,
 }
 
-/// Why a layer cannot be added.
+/// Why a full Bloom filter cannot grow by another sub-filter (layer).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Refusal {
     NotScaling,
@@ -118,7 +118,7 @@ impl Filter {
         &self.layers
     }
 
-    /// Whether a layer after the first `count` is padded.
+    /// Whether any sub-filter after the first `count` has more bits than Redis would give it.
     pub(super) fn is_padded_after(&self, count: usize) -> bool {
         self.layers[count..]
             .iter()
@@ -213,7 +213,7 @@ impl Filter {
         Ok(())
     }
 
-    /// Sums over the layers, up to the largest integer of a reply. Loaded counts can be arbitrary.
+    /// Sums `number` over all sub-filters. The sum saturates at the largest RESP integer, because a loaded dump can hold any counts.
     fn sum(&self, number: impl Fn(&Layer) -> u64) -> u64 {
         self.layers
             .iter()

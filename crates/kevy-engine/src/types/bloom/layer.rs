@@ -6,7 +6,7 @@ use core::f64::consts::LN_2;
 
 /// The square of ln 2. Rounded to 15 digits, it reproduces the sizes of Redis's filters.
 const LN_2_SQUARED: f64 = 0.480_453_013_918_201;
-/// The smallest positive error rate, 2^-1074, needs this many bits set for each item.
+/// The maximum number of hash functions: as many as the smallest positive error rate, 2^-1074, needs.
 pub(super) const MOST_HASHES: u32 = 1075;
 
 /// The dimensions of a layer, which never change.
@@ -44,7 +44,7 @@ impl Shape {
         !self.bits.is_multiple_of(64)
     }
 
-    /// Whether dimensions that came from outside are safe to use.
+    /// Whether these dimensions are safe to use. They may come from an untrusted RDB file or `BF.LOADCHUNK`.
     pub(super) fn is_valid(self) -> bool {
         self.capacity > 0
             && is_error_rate(self.error_rate)
@@ -54,7 +54,7 @@ impl Shape {
             && self.bits.is_multiple_of(8)
     }
 
-    /// The bits of an item, by double hashing (Kirsch and Mitzenmacher, 2006).
+    /// The bit positions that an item sets, by double hashing (Kirsch and Mitzenmacher, 2006).
     fn bits_of(self, hash: ItemHash) -> impl Iterator<Item = u64> {
         (0..u64::from(self.hashes))
             .map(move |index| hash.first.wrapping_add(index.wrapping_mul(hash.step)) % self.bits)
@@ -146,7 +146,8 @@ impl Layer {
 
     pub(super) fn add(&mut self, hash: ItemHash) {
         debug_assert!(!self.is_full());
-        // Setting a bit is an atomic operation on its page, which would serialize the cache misses.
+        // Prefetch all bits first. Each write checks its page's reference count atomically, so the cache misses would otherwise not
+        // overlap.
         self.shape
             .bits_of(hash)
             .for_each(|bit| self.bits.prefetch(bit));

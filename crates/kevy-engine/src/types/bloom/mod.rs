@@ -27,7 +27,7 @@ pub(super) static TYPE: ModuleType = ModuleType {
     prefix: "BF",
     commands: &[read::COMMANDS, add::COMMANDS],
     labels: &[],
-    // The layers that items add are amortized, like the growth of a hash table.
+    // `BF.ADD` and `BF.MADD` may allocate a large sub-filter, but that is amortized over many items, like the growth of a hash table.
     has_bounded_growth: |args| {
         ["bf.add", "bf.madd"]
             .iter()

@@ -12,7 +12,8 @@ use alloc::vec::Vec;
 use kevy_proto::command::Flags;
 use kevy_proto::resp::{Args, Encoder, ErrorReply, RespVersion};
 
-/// `BF.SCANDUMP` comes first because Valkey's Bloom module, which cannot load these filters, lacks it.
+/// The first command in this list is used to test whether a replica supports these filters. It must be `BF.SCANDUMP`, because Valkey's
+/// Bloom module cannot load them and lacks that command.
 pub(super) const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "bf.scandump",
@@ -96,7 +97,7 @@ fn find<'c, 'a>(
 #[expect(clippy::unnecessary_wraps, reason = "all commands have one signature")]
 fn exists(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
     let (filter, reply) = find(cx, args);
-    // As in Redis, a key of another type contains nothing.
+    // As in Redis, a key of another type is treated as an empty filter instead of causing `WRONGTYPE`.
     let filter = filter.ok().flatten();
     for item in args.skip(2).iter() {
         reply.boolean(filter.is_some_and(|filter| filter.contains(item)));

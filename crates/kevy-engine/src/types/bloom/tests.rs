@@ -27,7 +27,7 @@ fn no_item_is_lost_and_false_positives_stay_within_the_requested_rate() {
             let found = (0..QUERIES)
                 .filter(|other| filter.contains(&other.to_le_bytes()))
                 .count();
-            // A full filter is built to reach its rate, so allow for three standard errors of the sample.
+            // A full filter's expected false positive rate is the requested one, so allow three standard errors of sampling noise.
             let expected = rate * f64::from(QUERIES);
             assert!(
                 found as f64 <= expected + 3.0 * libm::sqrt(expected),
@@ -38,7 +38,7 @@ fn no_item_is_lost_and_false_positives_stay_within_the_requested_rate() {
 }
 
 #[test]
-fn small_and_grown_filters_keep_their_rate_on_average() {
+fn small_and_scaled_filters_meet_their_false_positive_rate_on_average() {
     const FILTERS: u32 = 20;
     let mut rng = Rng::from_seed(1);
     for (rate, capacity, expansion, items) in [
@@ -67,9 +67,9 @@ fn small_and_grown_filters_keep_their_rate_on_average() {
     }
 }
 
-/// A log is replayed with these sizes, so they must never change.
+/// Log replay recomputes these sub-filter sizes, so they must never change.
 #[test]
-fn only_small_layers_are_padded() {
+fn only_small_sub_filters_get_more_bits_than_in_redis() {
     let sizes = [
         (100, 0.01),
         (100, 0.001),

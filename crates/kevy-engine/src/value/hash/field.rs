@@ -210,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn a_field_is_due_after_its_deadline() {
+    fn a_field_expires_only_after_its_deadline() {
         let mut field = Field {
             name: b"",
             value: b"",

@@ -263,7 +263,8 @@ impl Packed {
             return true;
         }
         let length = self.data().len();
-        // Spare room at the back suggests that the list is used as a queue. Keeping up to an eighth makes copies rare.
+        // If there is spare capacity at the back, the list is probably used as a queue. Move up to an eighth of its length of that
+        // capacity to the front, so that pushes rarely copy the data.
         let spare = (self.bytes.capacity() - self.bytes.len()).min(length / 8);
         let Ok(start) = u32::try_from(allocated(length + room + spare) - length) else {
             return false;

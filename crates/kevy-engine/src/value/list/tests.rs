@@ -157,7 +157,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(128))]
 
     #[test]
-    fn a_list_does_what_a_deque_does(
+    fn a_list_matches_a_vecdeque_under_random_operations(
         size in prop_oneof![Just(-2_i64), Just(-5), Just(0), Just(1), Just(4), Just(30)],
         steps in prop::collection::vec(step(), 1..40),
     ) {
@@ -194,7 +194,7 @@ fn encodings_change_at_the_limits_of_redis() {
 }
 
 #[test]
-fn a_large_list_takes_little_more_than_its_elements() {
+fn a_large_list_uses_little_more_memory_than_its_elements() {
     let limits = EncodingLimits::default();
     let list = pushed(100_000, &limits);
     let bytes = list.heap_bytes();

@@ -89,7 +89,7 @@ impl<'a> Strings<'a> {
 
 /// Where a string is in the data.
 pub(super) struct Place {
-    /// Where its length begins.
+    /// The offset of the string's length prefix.
     start: usize,
     string: Range<usize>,
 }

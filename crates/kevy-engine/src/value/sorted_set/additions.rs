@@ -1,12 +1,12 @@
-//! Emits `ZADD` and `ZREM` effects in batches of bounded size.
+//! Logs `ZADD` and `ZREM` commands in batches of bounded size.
 
 use crate::Effects;
 use alloc::vec::Vec;
 use kevy_proto::resp::DoubleBuffer;
 
-/// Members that one effect adds at most.
+/// The maximum number of members in one logged command.
 const MEMBERS: usize = 128;
-/// Bytes of members after which an effect ends.
+/// A logged command ends once its members total this many bytes.
 const MEMBER_BYTES: usize = 64 * 1024;
 
 /// Emits `ZADD`s that give `elements` to the sorted set at `key`.

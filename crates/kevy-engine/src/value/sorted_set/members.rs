@@ -35,7 +35,7 @@ struct Slot {
     next: u32,
 }
 
-/// A score that needs no more alignment than the rest of its slot.
+/// An `f64` with reduced alignment, so that `Slot` needs no padding.
 #[derive(Clone, Copy, Debug)]
 #[repr(Rust, packed(4))]
 struct Score(f64);
@@ -206,7 +206,8 @@ impl Members {
         }
     }
 
-    /// The first hash after the interval of `bucket`, which holds `hash`; `None` after the last.
+    /// Each bucket covers a contiguous range of hashes. Returns the end of the range of `bucket`, which contains `hash`, or `None` for
+    /// the last range.
     fn end_of(&self, hash: u32, bucket: usize) -> Option<u32> {
         let (count, level) = (self.buckets.len(), self.buckets.len().ilog2());
         let half = 1 << level;
@@ -297,7 +298,7 @@ mod tests {
     }
 
     #[test]
-    fn chains_stay_short() {
+    fn hash_bucket_chains_stay_short() {
         let members = filled(0..100_000);
         let longest = members.buckets.iter().map(|&first| {
             let next = |&id: &u32| Some(members.slots[id as usize].next).filter(|&id| id != NONE);

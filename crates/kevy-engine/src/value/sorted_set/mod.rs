@@ -488,7 +488,7 @@ mod tests {
         }
 
         #[test]
-        fn an_accumulator_builds_the_same_set_as_single_updates(members in proptest::collection::vec((member(), any::<i8>()), 0..60)) {
+        fn bulk_building_gives_the_same_sorted_set_as_single_insertions(members in proptest::collection::vec((member(), any::<i8>()), 0..60)) {
             let (mut all, mut set) = (Accumulator::new(&limits()), SortedSet::default());
             for (member, score) in &members {
                 let score = f64::from(*score);

@@ -302,7 +302,7 @@ fn column(elements: &[(&[u8], f64)], base: f64) -> Column {
         }
     }
     let column = Column::for_widest(widest);
-    // An array of offsets with at most one byte per score is never larger than scores packed separately.
+    // Offsets of at most one byte always beat packing each score separately, so compare the sizes only for wider offsets.
     let is_wide = matches!(column, Column::Bytes(2 | 4));
     let base = PackedScore::new(base).as_bytes().len();
     if is_wide && packed_bytes(elements) < column.len_bytes(elements.len()) + base {

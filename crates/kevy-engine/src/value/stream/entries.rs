@@ -245,7 +245,7 @@ impl Entries {
         before - self.length
     }
 
-    /// The ids up to `last` that `trim` removes when it checks each entry and skips those that `must_stay`.
+    /// Lists the entries up to id `last` that `trim` would remove, except those for which `must_stay` returns true.
     pub(crate) fn trimmable(
         &self,
         trim: Trim,

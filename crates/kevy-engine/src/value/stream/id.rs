@@ -99,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn the_longest_id_fits() {
+    fn the_longest_stream_id_fits_in_its_text_buffer() {
         assert_eq!(
             StreamId::MAX.text().as_bytes(),
             b"18446744073709551615-18446744073709551615"

@@ -54,7 +54,7 @@ fn branches_of<V>(key: StreamId, keys: &SortedMap<StreamId, V>) -> u32 {
     branches
 }
 
-/// The first `kept` bytes, and `fill` for the others.
+/// Builds an id from the first `kept` of `bytes`, with all remaining bytes set to `fill`.
 fn filled(bytes: &[u8; DEPTH], kept: usize, fill: u8) -> StreamId {
     let mut all = [fill; DEPTH];
     all[..kept].copy_from_slice(&bytes[..kept]);
@@ -80,7 +80,7 @@ mod tests {
     use proptest::prelude::*;
 
     fn id() -> impl Strategy<Value = StreamId> {
-        // Few values per byte: many shared prefixes.
+        // Use few distinct byte values, so that many ids share prefixes.
         prop::array::uniform16(prop_oneof![4 => Just(0_u8), 1 => 0..3_u8, 1 => Just(255)])
             .prop_map(StreamId::from_be_bytes)
     }

@@ -26,8 +26,7 @@ pub(super) fn emit_before_entries(
     effects: &mut Effects,
 ) -> BTreeSet<StreamId> {
     let mut gone = pending_but_gone(stream);
-    // An empty stream without groups needs a placeholder too, since nothing else would create its
-    // key.
+    // An empty stream without groups is created by adding a dummy entry and trimming it, since no other command would create its key.
     let nothing_else = stream.entries.is_empty() && stream.groups.is_empty();
     if nothing_else {
         gone.insert(StreamId { ms: 0, seq: 1 });
@@ -54,7 +53,7 @@ pub(super) fn emit_removal_of_placeholders(key: &[u8], effects: &mut Effects) {
     effects.emit(&[b"XSETID", key, StreamId::MIN.text().as_bytes()]);
 }
 
-/// Emits the pending entries that are not `gone`, and the stream's counters.
+/// Emits the stream's counters, and the pending entries except those in `gone`, whose stream entries were deleted.
 fn emit_after_entries(
     stream: &Stream,
     key: &[u8],

@@ -4,7 +4,8 @@ use super::{CHILDREN, Child, Element, Inner, LEAF_ELEMENTS, Node};
 use alloc::vec::Vec;
 use core::cmp::Ordering;
 
-/// A full leaf moves elements to a neighbour with this much room instead of splitting. Splits alone leave leaves half empty.
+/// A full leaf moves elements to a neighbour that has at least this many free slots, instead of splitting. Splits alone would leave the
+/// leaves half empty.
 const NEIGHBOUR_ROOM: usize = 4;
 
 impl Inner {
