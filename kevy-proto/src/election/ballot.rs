@@ -39,7 +39,7 @@ pub struct Ballot {
     /// Who has this member's vote in it.
     pub vote: Vote,
     /// This member may have lost writes that it acknowledged. Its data is untrusted, and it does not vote, until it has fully caught up
-    /// with a primary. The name means that the member's data may be missing although its vote was counted on.
+    /// with a primary.​
     pub hollow: bool,
 }
 
