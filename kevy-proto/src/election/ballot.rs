@@ -38,8 +38,8 @@ pub struct Ballot {
     pub epoch: Epoch,
     /// Who has this member's vote in it.
     pub vote: Vote,
-    /// This member may have lost writes that it acknowledged. Its data is untrusted, and it does not vote, until it has fully caught up
-    /// with a primary.​
+    /// This member may have lost writes that it acknowledged. Its data is untrusted, and it does not vote,
+    /// until it has fully caught up with a primary.
     pub hollow: bool,
 }
 
