@@ -69,7 +69,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn rows_are_in_the_order_of_their_numbers() {
+    fn numbered_info_fields_are_sorted_numerically() {
         let info = Info::parse("# A:b\r\nshards:2\r\nshard10:keys=1\r\nshard2:id=a=b,keys=7\r\n");
         let rows = info.rows("shard");
         let keys: Vec<_> = rows.values().map(|row| row.number("keys")).collect();

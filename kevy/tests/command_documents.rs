@@ -4,7 +4,7 @@ use kevy_node::commands::document;
 use std::path::Path;
 
 #[test]
-fn commands_md_is_generated() {
+fn the_commands_page_matches_the_command_metadata() {
     let docs = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs");
     let read = |name| std::fs::read_to_string(docs.join(name)).unwrap_or_default();
     let rendered = document::commands_markdown(&read("COMPATIBILITY.md"));

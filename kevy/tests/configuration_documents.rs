@@ -16,11 +16,11 @@ fn assert_generated(name: &str, rendered: &str) {
 }
 
 #[test]
-fn configuration_md_is_generated() {
+fn the_configuration_page_matches_the_settings_table() {
     assert_generated("docs/CONFIGURATION.md", &document::configuration_markdown());
 }
 
 #[test]
-fn the_example_is_generated() {
+fn the_example_config_file_matches_the_settings_table() {
     assert_generated("kevy.toml.example", &document::example_toml());
 }

@@ -43,7 +43,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_probe_has_the_keys_of_the_script_and_no_other_argument() {
+    fn the_script_that_probes_for_a_server_refusal_gets_only_the_keys_of_the_original_script() {
         for (script, expected) in [
             ("FCALL f 2 a b c", "2 a b"),
             ("EVAL s 0 c", "0"),
@@ -59,7 +59,7 @@ mod tests {
     }
 
     #[test]
-    fn other_errors_and_other_commands_need_no_probe() {
+    fn only_a_retryable_error_from_a_writing_script_triggers_a_probe_script() {
         assert!(probe(&Call::write("EVAL"), &Reply::Error("ERR x".into())).is_none());
         for call in [
             Call::write("SET"),

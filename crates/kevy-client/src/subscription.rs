@@ -339,7 +339,7 @@ mod tests {
     }
 
     #[test]
-    fn an_acknowledgement_counts_even_if_the_queue_is_full() {
+    fn a_subscribe_confirmation_is_counted_even_if_the_event_queue_is_full() {
         let mut subscription = Subscription::new();
         subscription.subscribe(&[b"b"]);
         for _ in 0..MAX_QUEUED_EVENTS {
@@ -389,7 +389,7 @@ mod tests {
     }
 
     #[test]
-    fn the_queue_is_bounded() {
+    fn the_queue_of_unread_pubsub_events_is_bounded() {
         let mut subscription = Subscription::new();
         for _ in 0..MAX_QUEUED_EVENTS {
             subscription.handle(Event::Push(message("m"))).unwrap();

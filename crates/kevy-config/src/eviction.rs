@@ -92,7 +92,7 @@ mod tests {
     }
 
     #[test]
-    fn the_lrm_policies_are_lru_policies_with_a_flag() {
+    fn least_recently_modified_policies_are_stored_as_lru_with_a_flag() {
         let mut all = Configuration::from(Settings::default());
         for (name, base) in [
             ("allkeys-lrm", "allkeys-lru"),

@@ -153,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn distance_counts_a_swap_as_one() {
+    fn edit_distance_counts_swapped_neighbours_as_one_edit() {
         let distance = |a: &str, b: &str| edit_distance(&comparable(a), &comparable(b));
         assert_eq!(distance("prot", "port"), 1);
         assert_eq!(distance("kitten", "sitting"), 3);

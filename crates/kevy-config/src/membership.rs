@@ -18,8 +18,8 @@ impl Settings {
         };
         let own = NodeId::new(own).map_err(|fault| MembershipFault::Id(own.clone(), fault))?;
         let membership = Membership::parse(own, peers)?;
-        // `id@host:port` parses with equal election and client ports. If that is this server's client port, separate
-        // election ports are derived.
+        // A `peers` entry with a single port, `id@host:port`, is parsed with that port as both election and client port. If it is this
+        // server's client port, derive separate election ports for the members.
         let is_client_port = |port| port == self.server.port;
         let entry = membership.own();
         if !is_client_port(entry.elect_port) || !is_client_port(entry.client_port) {
@@ -66,7 +66,7 @@ impl Settings {
         self.cluster.peers.is_some() && self.cluster.scopes.is_some()
     }
 
-    /// Whether a primary of all keys is elected.
+    /// Whether the group elects one primary for all keys, instead of one writer per key prefix (`scopes`).
     pub fn elects(&self) -> bool {
         self.cluster.peers.is_some() && self.cluster.scopes.is_none()
     }
@@ -253,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn follow_must_name_known_scopes_and_a_scope_writer_cannot_be_a_replica() {
+    fn the_follow_setting_must_name_configured_prefixes_and_their_writers_cannot_be_replicas() {
         let member = |id: &str, more: &str| {
             resolve(&format!(
                 "node_id = '{id}'\n{TABLE}\nscopes = 'x:=a|b, y:=a'\n{more}"
@@ -308,7 +308,7 @@ mod tests {
     }
 
     #[test]
-    fn missing_requirements_of_a_member_are_reported() {
+    fn settings_that_a_group_member_requires_are_reported_if_missing() {
         for (cluster, told) in [
             (TABLE.to_owned(), "[cluster] peers without node_id"),
             (

@@ -26,7 +26,8 @@ named_choices! {
 }
 
 impl Settings {
-    /// The port for replicas. This port + `i` streams the changes of shard `i` alone. A standalone node opens none of them.
+    /// The base replication port. A replica gets the stream of shard `i` alone at this port + `i`. A standalone node opens none of these
+    /// ports.
     pub fn replication_port_base(&self) -> u16 {
         match self.replication.listen_port_base {
             // Validation rejects an overflow here whenever replication is on.

@@ -263,7 +263,7 @@ mod tests {
     }
 
     #[test]
-    fn settings_from_flags_and_from_config_set_are_all_kept() {
+    fn a_rewrite_saves_the_settings_from_both_flags_and_config_set() {
         let flags = [
             ("databases", "3"),
             ("enable-debug-command", "local"),

@@ -123,7 +123,8 @@ pub struct Server {
     pub debug_command: Permission,
     pub adaptive_shards: bool,
     pub pin_shards: bool,
-    /// `assumed-cores`: for tests, routes work as on a loaded machine with this many cores. 0 uses the real cores.
+    /// `assumed-cores`, for tests: requests are routed between shards as if the machine were loaded and had this many cores. 0 uses the
+    /// real number of cores.
     pub assumed_cores: u16,
 }
 

@@ -1,4 +1,4 @@
-//! Packs the values of a document in the order of its text, and cuts large arrays and objects into chunks.
+//! Builds a document's binary encoding while its JSON text is parsed, and splits large arrays and objects into chunks.
 
 use crate::chunk::{CHUNK_BYTES, Chunk, Run};
 use crate::container::Container;
@@ -10,22 +10,22 @@ use alloc::vec::Vec;
 pub(crate) struct Builder {
     /// The headers and items of the unfinished arrays and objects, outermost first.
     bytes: Vec<u8>,
-    /// The large values for the links in `bytes`.
+    /// The values that are too large to store inline. Each has a one-byte `LINK` placeholder in `bytes`, in the same order.
     linked: Vec<Document>,
 }
 
-/// An unfinished array or object.
+/// An array or object whose closing bracket has not been parsed yet.
 pub(crate) struct Open {
     is_object: bool,
-    /// The chunks that are full. The items after them are *pending*, and lie in the builder.
+    /// The completed chunks of this array or object. Its later items are *pending*: they are still in the builder's buffers.
     chunks: Vec<Arc<Chunk>>,
-    /// Where the pending items begin in the builder's `bytes` and `linked`.
+    /// The offset in `Builder::bytes` of the first item that is not in a chunk yet. `first_link` is the same for `Builder::linked`.
     start: usize,
     first_link: usize,
     pending: usize,
     /// Where the current item begins in the builder's `bytes`.
     item_start: usize,
-    /// A Bloom filter of the pending names.
+    /// A Bloom filter of the member names that are not in a chunk yet, for detecting duplicate names cheaply.
     names: [u64; 4],
     repeats_a_name: bool,
 }
@@ -77,7 +77,7 @@ impl Builder {
         packed::push_string(&mut self.bytes, name, is_plain);
     }
 
-    /// Counts the current item, and ends the chunk if another such item would not fit.
+    /// Finishes an array element or object member. Completes the current chunk if another item of this size would not fit in it.
     #[inline]
     pub(crate) fn end_item(&mut self, open: &mut Open) {
         open.pending += 1;
@@ -172,7 +172,7 @@ impl Builder {
     }
 }
 
-/// Keeps the position of each name's first occurrence, with the value of its last.
+/// Copies an object without its duplicate member names. Each name keeps the position of its first occurrence and the value of its last.
 fn without_repeated_names(object: Value<'_>) -> Document {
     let mut distinct = Document::empty(true);
     for (name, value) in object.items() {

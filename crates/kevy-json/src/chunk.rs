@@ -14,7 +14,7 @@ const CACHE_LINE_BYTES: usize = 64;
 #[derive(Clone, Debug)]
 pub(crate) struct Chunk {
     bytes: Vec<u8>,
-    /// Invariant: these are the large values, one for each `LINK` in `bytes` and in the same order.
+    /// The values too large to store inline. Invariant: there is one for each `LINK` placeholder in `bytes`, in the same order.
     linked: Vec<Document>,
     len: u32,
     is_object: bool,
@@ -43,20 +43,20 @@ impl Chunk {
 
     /// The items from `position` on.
     pub(crate) fn items_from(&self, position: usize) -> Run<'_> {
-        // Skipping reads one length after the other, and would wait for each cache line in turn.
-        // These reads are independent, so their cache misses overlap.
+        // Touch each cache line up to the item's estimated offset first. These reads are independent, so their cache misses overlap,
+        // whereas skipping from item to item would wait for each line in turn.
         let estimated_end = self.bytes.len().min(CHUNK_BYTES) * (position + 1) / self.len();
         let lines = self.bytes[..estimated_end].iter().step_by(CACHE_LINE_BYTES);
         core::hint::black_box(lines.fold(0, |all, byte| all | byte));
         self.items().starting_at(position)
     }
 
-    /// The encoded items, unless one of them is large.
+    /// The encoded items, or `None` if any is a large value that is stored outside the chunk.
     pub(crate) fn as_packed(&self) -> Option<&[u8]> {
         self.linked.is_empty().then_some(&self.bytes)
     }
 
-    /// The allocated bytes, without those of the large values.
+    /// The bytes allocated for the chunk itself, excluding the large values in `linked`.
     pub(crate) fn own_bytes(&self) -> usize {
         shared_bytes::<Self>()
             + allocated(self.bytes.len())
@@ -75,7 +75,7 @@ impl Chunk {
         self.len() > MAX_ITEMS || self.bytes.len() > 2 * CHUNK_BYTES
     }
 
-    /// Whether both chunks together leave so much room that joining them is not undone at once.
+    /// Whether this chunk and `next` are small enough to merge, with room to spare so that the result is not split again at once.
     pub(crate) fn can_join(&self, next: &Self) -> bool {
         self.len() + next.len() <= MAX_ITEMS * 3 / 4
             && self.bytes.len() + next.bytes.len() <= CHUNK_BYTES
@@ -173,7 +173,7 @@ impl Chunk {
     }
 }
 
-/// Iterates over the names and values of a chunk, or of a packed array or object. The name of an element is empty.
+/// Iterates over the (name, value) pairs of a chunk, or of a small array or object. Array elements have an empty name.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Run<'a> {
     bytes: &'a [u8],
@@ -191,11 +191,11 @@ impl<'a> Run<'a> {
         }
     }
 
-    /// The numbers of bytes and of large values before the item at `position`.
+    /// The byte offset of the item at `position`, and the number of earlier items that are stored out of line in `linked`.
     #[inline]
     pub(crate) fn start_of(&self, position: usize) -> (usize, usize) {
         let (mut offset, mut links) = (0, 0);
-        // A name is skipped like any other string.
+        // An object member is two encoded values, its name and its value, so skip twice as many.
         for _ in 0..position << usize::from(self.is_object) {
             links += usize::from(self.bytes[offset] == LINK);
             offset += packed::encoded_len(&self.bytes[offset..]);
@@ -203,7 +203,7 @@ impl<'a> Run<'a> {
         (offset, links)
     }
 
-    /// The bytes of the value at `position`, and the number of large values before it.
+    /// The byte range of the value at `position`, and the number of earlier values that are stored out of line in `linked`.
     #[inline]
     pub(crate) fn value_range(&self, position: usize) -> (Range<usize>, usize) {
         let (mut offset, links) = self.start_of(position);

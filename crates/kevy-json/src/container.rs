@@ -1,4 +1,4 @@
-//! An array or object that is too large to be packed.
+//! An array or object that is too large for a single allocation, and is stored as a list of chunks.
 
 use crate::chunk::{Chunk, Run};
 use crate::heap::{self, allocated, shared_bytes};
@@ -17,7 +17,7 @@ pub(crate) struct Container {
     chunks: Vec<Arc<Chunk>>,
     /// The position of the first item of each chunk.
     starts: Vec<u32>,
-    /// Invariant: exactly the objects with several chunks have an index.
+    /// An index from member names to chunks. Invariant: it exists if and only if this is an object with several chunks.
     names: Option<Box<NameIndex>>,
     /// The sum of the chunks' `heap_bytes`.
     chunk_bytes: usize,
@@ -85,7 +85,7 @@ impl Container {
         }
     }
 
-    /// Whether a name occurs in several chunks, as it may in an object that has just been parsed.
+    /// Whether the same member name occurs in several chunks. That is possible right after parsing, before duplicates are removed.
     pub(crate) fn repeats_a_name(&self) -> bool {
         self.names
             .iter()
@@ -98,7 +98,8 @@ impl Container {
             })
     }
 
-    /// The packed form, if it is at most half as large as allowed. The margin avoids repeated conversions.
+    /// Encodes the container in the single-allocation form, if it has shrunk to half of that form's limits. The margin avoids converting
+    /// back and forth.
     pub(crate) fn to_packed(&self) -> Option<Vec<u8>> {
         let items = match &self.chunks[..] {
             [] => &[],
@@ -238,8 +239,8 @@ impl Container {
     }
 
     fn split_if_overfull(&mut self, at: usize) {
-        // Splitting an object's chunk would change its index entries. The chunk stays bounded
-        // anyway, since it gets no further members.
+        // Only array chunks are split, since splitting an object's chunk would require updating the name index. That chunk stays bounded
+        // anyway, because it gets no further members.
         if !self.is_object && self.chunks[at].is_overfull() {
             let half = self.chunks[at].len() / 2;
             let tail = self.change_chunk(at, |chunk| chunk.split_off(half));
@@ -247,7 +248,7 @@ impl Container {
         }
     }
 
-    /// Joins the chunk `at` with its neighbours where they are sparse.
+    /// Merges chunk `at` with its neighbours if they are small enough together.
     fn join_around(&mut self, at: usize) {
         for next in [at + 1, at] {
             if (1..self.chunks.len()).contains(&next)

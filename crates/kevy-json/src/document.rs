@@ -20,7 +20,7 @@ enum Form {
     Large(Large),
 }
 
-/// A value that is not packed.
+/// A string, array or object that is too large for the compact single-allocation encoding. Clones of the document share it.
 #[derive(Clone, Debug)]
 pub(crate) enum Large {
     String(Arc<Vec<u8>>),
@@ -109,7 +109,7 @@ impl Document {
         }
     }
 
-    /// Calls `change` once, with the value at `location`, which must exist.
+    /// Calls `change` once on the value at `location`, which lists the child positions from the root down. The value must exist.
     pub fn edit(&mut self, location: &[u32], change: &mut dyn FnMut(&mut Self)) {
         match location.split_first() {
             Some((position, rest)) => {
@@ -216,7 +216,8 @@ impl Document {
         }
     }
 
-    /// Lets `visit` move each buffer that no copy shares to a new address.
+    /// Passes each buffer to `visit`, which may reallocate it for defragmentation. Buffers shared with a clone of the document are
+    /// skipped.
     pub fn visit_buffers(&mut self, visit: &mut dyn FnMut(&mut Vec<u8>)) {
         match &mut self.0 {
             Form::Packed(bytes) => visit(bytes),
@@ -229,7 +230,7 @@ impl Document {
         }
     }
 
-    /// Changes an array or object in its large form, and packs it afterwards if it is small.
+    /// Converts an array or object to the chunked form, runs `change`, and converts it back to a single allocation if it is small.
     fn change_container(&mut self, change: impl FnOnce(&mut Container)) {
         if let Form::Packed(bytes) = &self.0 {
             let is_object = bytes[0] == OBJECT;
@@ -258,8 +259,8 @@ pub(crate) fn items_of(bytes: &[u8]) -> Run<'_> {
     Run::new(bytes[0] == OBJECT, &bytes[HEADER_BYTES..], &[])
 }
 
-/// Replaces `range` of the item bytes of a packed array or object, which thereby gains `added` items.
-/// Returns false, and changes nothing, if the result could not be packed.
+/// Replaces `range` of the encoded items of a small array or object with `new`, and adds `added` to its item count. Returns false, and
+/// changes nothing, if the result would be too large for the single-allocation form.
 fn splice_items(bytes: &mut Vec<u8>, range: Range<usize>, new: &[u8], added: isize) -> bool {
     let count = Value::packed(bytes).len().strict_add_signed(added);
     let length = bytes.len() - HEADER_BYTES - range.len() + new.len();

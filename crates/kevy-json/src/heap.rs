@@ -1,6 +1,6 @@
-//! Keeps each buffer in the size class of its length.
+//! Keeps each buffer's capacity within the allocator size class of its length.
 //!
-//! The memory of a document then follows from lengths alone, so copying a shared chunk does not change it.
+//! A document's memory usage can then be computed from lengths alone, and does not change when a shared chunk is copied on write.
 
 use alloc::vec::Vec;
 use core::ops::Range;

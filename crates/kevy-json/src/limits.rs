@@ -5,21 +5,21 @@ use kevy_proto::resp::ErrorReply;
 
 /// How deeply the arrays and objects of a document may be nested.
 pub const MAX_DEPTH: usize = 256;
-/// The same for a JSON text in a request. Redis refuses deeper texts, also as a replica.
+/// The maximum nesting depth of a JSON text in a request. Redis refuses deeper texts, even as a replica.
 pub const MAX_TEXT_DEPTH: usize = 127;
 /// The most memory that a client can make one document take.
 const MAX_DOCUMENT_BYTES: usize = 512 << 20;
 /// The longest path that a client may send.
 pub(crate) const MAX_PATH_BYTES: usize = 1 << 20;
-/// The bytes of values that a reply may hold for any document, and further ones for each byte of it.
+/// A reply may hold this many bytes of values, plus `REPLY_BYTES_PER_BYTE` for each byte of the document.
 const BASE_REPLY_BYTES: usize = 64 << 20;
 const REPLY_BYTES_PER_BYTE: usize = 16;
 
-/// The steps that a command may take on any document. Visiting one value is one step.
+/// The base limit on the work of one command, in steps, whatever the document's size. Visiting one value is one step.
 const BASE_STEPS: usize = 4_000_000;
-/// Further steps for each byte of the document, so that a few passes over it are always allowed.
+/// The work limit grows by this many steps for each byte of the document, so that a few passes over it are always allowed.
 const STEPS_PER_BYTE: usize = 8;
-/// How many bytes can be copied or compared in one step.
+/// Copying or comparing this many bytes counts as one step towards a command's work limit.
 const BYTES_PER_STEP: usize = 16;
 
 pub(crate) const NOT_UTF8: ErrorReply = ErrorReply::text("Couldn't parse as UTF-8 string");
@@ -52,7 +52,7 @@ fn take(
     Ok(())
 }
 
-/// What one command may still do with a document.
+/// The remaining limits of one JSON command: on its work, on the growth of the document and on the size of the reply.
 #[derive(Clone, Debug)]
 pub struct Budget {
     steps: usize,
@@ -91,13 +91,14 @@ impl Budget {
         take(&mut self.steps, steps, || TOO_MUCH_WORK)
     }
 
-    /// Pays for copying or comparing `bytes`.
+    /// Charges the work of copying or comparing `bytes` bytes. Fails if that exceeds the command's work limit.
     #[inline]
     pub fn spend_bytes(&mut self, bytes: usize) -> Result<(), ErrorReply> {
         self.spend(bytes / BYTES_PER_STEP)
     }
 
-    /// Pays for adding `copies` of a value of `bytes` to the document, in place of `freed_bytes`.
+    /// Charges for inserting `copies` copies of a value of size `bytes`, which replace values of `freed_bytes` in total. Fails if the
+    /// document would become too large, or the work limit is exceeded.
     #[inline]
     pub fn grow(
         &mut self,
@@ -111,11 +112,11 @@ impl Budget {
             added.saturating_sub(freed_bytes),
             || TOO_LARGE,
         )?;
-        // The first copy is free, since the request is as long.
+        // The first copy does not count as work, since the client had to send that many bytes in the request.
         self.spend_bytes(added.saturating_sub(bytes))
     }
 
-    /// Pays for replying with values of `bytes`.
+    /// Charges `bytes` against the limit on the reply's size, and fails if that is exceeded.
     #[inline]
     pub fn spend_reply(&mut self, bytes: usize) -> Result<(), ErrorReply> {
         take(&mut self.reply_bytes, bytes, || REPLY_TOO_LONG)

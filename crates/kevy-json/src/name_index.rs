@@ -7,22 +7,22 @@ use alloc::vec::Vec;
 use core::hash::BuildHasher;
 use foldhash::quality::RandomState;
 
-/// A block with more entries is split.
+/// The index is stored in sorted blocks. A block that exceeds this many entries is split in two.
 const BLOCK_ENTRIES: usize = 256;
 /// The estimated memory for a member: its entry, and its share of a block's header and spare capacity.
 const MEMBER_BYTES: usize = 9;
 
 /// A sorted list with one entry for each member: `[hash of the name: 32 bits][chunk number: 32]`.
 ///
-/// Unlike a hash table, it never moves more than one block to grow, or to stop sharing with a copy.
+/// It is stored in blocks. Unlike in a hash table, neither growth nor copy-on-write ever copies more than one block.
 #[derive(Clone, Debug)]
 pub(crate) struct NameIndex {
-    /// Clients cannot predict it, so they cannot choose names that collide. No result depends on it.
+    /// The hasher is randomly seeded, so that clients cannot choose member names that collide. No reply depends on the seed.
     hasher: RandomState,
-    /// The blocks with their last entries. Invariant: none is empty.
+    /// The sorted blocks of entries, each with a copy of its last entry for binary search. Invariant: no block is empty.
     blocks: Vec<(u64, Arc<Vec<u64>>)>,
-    /// The ascending numbers of the chunks. An entry belongs to the last chunk whose number is not
-    /// above its own, so joining two chunks changes no entry.
+    /// A stable, ascending id for each chunk of the object. An index entry refers to the last chunk whose id is at most the one in the
+    /// entry, so merging a chunk into its predecessor needs no update of the entries.
     numbers: Vec<u32>,
     next_number: u32,
 }
@@ -70,14 +70,14 @@ impl NameIndex {
         entries.map(|entry| self.chunk_of(*entry))
     }
 
-    /// Notes a new last chunk. Returns false if the numbers are used up, and the index must be rebuilt.
+    /// Assigns an id to a chunk that was appended to the object. Returns false if the ids are exhausted, so the index must be rebuilt.
     pub(crate) fn push_chunk(&mut self) -> bool {
         self.numbers.push(self.next_number);
         self.next_number += 1;
         self.next_number < u32::MAX
     }
 
-    /// Notes that a chunk is gone. Any members of it now belong to the chunk before it.
+    /// Records that a chunk was removed or merged. Any index entries for it now refer to the preceding chunk.
     pub(crate) fn remove_chunk(&mut self, chunk: usize) {
         self.numbers.remove(chunk);
         heap::shrink(&mut self.numbers);

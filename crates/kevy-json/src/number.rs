@@ -7,7 +7,7 @@ use core::cmp::Ordering;
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Number {
     Integer(i64),
-    /// An integer above `i64::MAX`. It is kept exactly, but computes as a float.
+    /// An integer above `i64::MAX`. It is stored exactly, but arithmetic treats it as a float.
     Unsigned(u64),
     /// A finite float.
     Float(f64),
@@ -73,7 +73,8 @@ impl Precision {
         self.name
     }
 
-    /// The shortest decimal that rounds to the same value as `number`, or `None` if that is out of range.
+    /// Rounds `number` to this floating-point format, and returns the shortest decimal with the same rounded value. Returns `None` if it
+    /// is out of the format's range.
     pub(crate) fn shorten(self, number: f64) -> Option<f64> {
         let rounded = self.round(number)?;
         match self.significant_bits as u32 {

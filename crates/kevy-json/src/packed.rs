@@ -15,9 +15,9 @@ use crate::Number;
 use crate::print::first_escape;
 use alloc::vec::Vec;
 
-/// The most bytes of a packed string, or of the items of a packed array or object.
+/// The size limit of the compact inline (packed) encoding: for a string, or for all items of an array or object together.
 pub(crate) const PACKED_BYTES: usize = 2048;
-/// The most items of a packed array or object, or of a chunk. Finding an item skips those before it.
+/// The maximum number of items in a small array or object, or in one chunk of a large one. It is low because lookups scan linearly.
 pub(crate) const MAX_ITEMS: usize = 64;
 /// The bytes before the items of an array or object.
 pub(crate) const HEADER_BYTES: usize = 4;
@@ -27,7 +27,7 @@ pub(crate) const ZERO: u8 = 0x80;
 pub(crate) const NULL: u8 = 0xE0;
 pub(crate) const FALSE: u8 = 0xE1;
 pub(crate) const TRUE: u8 = 0xE2;
-/// Stands for the next large value of a chunk. It never occurs inside a packed array or object.
+/// A placeholder for a value that is stored out of line, in the chunk's `linked` list. It never occurs inside a small array or object.
 pub(crate) const LINK: u8 = 0xE3;
 const I16: u8 = 0xE4;
 const I32: u8 = 0xE5;
@@ -116,7 +116,7 @@ pub(crate) fn header(is_object: bool, count: usize, length: usize) -> [u8; HEADE
     ]
 }
 
-/// Whether an array or object with `count` items in `length` bytes may be packed.
+/// Whether an array or object with `count` items in `length` bytes is small enough for the single-allocation encoding.
 #[inline]
 pub(crate) fn fits(count: usize, length: usize) -> bool {
     count <= MAX_ITEMS && length <= PACKED_BYTES

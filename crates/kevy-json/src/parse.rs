@@ -36,7 +36,7 @@ pub fn parse(
     strictness: Strictness,
     precision: Option<Precision>,
 ) -> Result<Parsed, ErrorReply> {
-    // Positions and the lengths of names have 32 bits.
+    // Refuse a text of 4 GiB or more, because item positions and name lengths are stored in 32 bits.
     u32::try_from(text.len()).map_err(|_| TOO_LARGE)?;
 
     let mut parser = Parser {
@@ -155,7 +155,7 @@ impl Parser<'_> {
         Ok(())
     }
 
-    /// Reads a number that is invalid or too long for `jiter`, which may have skipped it already.
+    /// The fallback for a number that `jiter` failed to parse because it is invalid or too long. `jiter` may already have consumed it.
     #[cold]
     fn long_number(&mut self, first: Peek, start: usize) -> Result<Number, Box<Fault>> {
         if self.reader.current_index() == start {
@@ -196,7 +196,7 @@ impl Parser<'_> {
         Ok(())
     }
 
-    /// Adds `array` to the document, rounded if it holds only numbers.
+    /// Adds `array` to the document. If it holds only numbers, they are first rounded to `precision` (the `FPHA` option).
     #[cold]
     fn push_rounded(&mut self, array: Document, precision: Precision) -> Result<(), Box<Fault>> {
         let numbers: Option<Vec<Number>> = array
@@ -222,7 +222,7 @@ impl Parser<'_> {
     }
 }
 
-/// A decoded string can be a part of the text only if it was written without escapes.
+/// Whether `string` was written without escapes in the JSON `text`. Only then does the parser return a slice of `text` instead of a copy.
 #[inline]
 fn has_no_escapes(string: &str, text: &[u8]) -> bool {
     text.as_ptr_range().contains(&string.as_ptr())

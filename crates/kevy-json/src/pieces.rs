@@ -1,4 +1,4 @@
-//! Writes a copy of a document in pieces of bounded size, while the original may change.
+//! Serializes a document incrementally, in pieces of bounded size. It reads a copy-on-write clone, so the original may change meanwhile.
 
 use crate::document::has_null_member;
 use crate::path::push_step;
@@ -8,16 +8,17 @@ use crate::print::{
 use crate::{Document, Kind, MAX_TEXT_DEPTH, Value};
 use alloc::vec::Vec;
 
-/// A value with a longer path is not split, because each of its commands would repeat the path.
+/// A value whose JSONPath is longer than this is not split over several commands, because each of them would repeat the path.
 const SPLIT_PATH_BYTES: usize = 2048;
-/// What an item counts for beyond its text, since the work of replaying short items depends on their number.
+/// The bytes that each item adds to a step's size budget besides its text, since the cost of replaying short items depends on their
+/// number.
 const ITEM_BYTES: usize = 32;
 
 /// A string, array or object that is partly written.
 #[derive(Debug)]
 struct Unfinished {
     value: Document,
-    /// The number of bytes or items that are written or begun.
+    /// How much has been output or started: the bytes of a string, or the items of an array or object.
     done: usize,
 }
 
@@ -46,10 +47,10 @@ impl Unfinished {
     }
 }
 
-/// The text of a document, in pieces.
+/// Serializes a document to JSON text incrementally.
 #[derive(Debug)]
 pub struct TextPieces {
-    /// The document, until the first piece.
+    /// The document to serialize. The first call of `write` takes it.
     root: Option<Document>,
     stack: Vec<Unfinished>,
 }
@@ -83,7 +84,8 @@ impl TextPieces {
     }
 }
 
-/// Writes items until `out` has `end` bytes, or until a large one is begun, which is returned.
+/// Writes the next items of `parent` until `out` has `end` bytes. At a large item, writes only its opening delimiter and returns it, for
+/// the caller to continue with.
 fn write_items(parent: &mut Unfinished, end: usize, out: &mut Vec<u8>) -> Option<Unfinished> {
     let container = parent.value.root();
     for (name, value) in container.items_from(parent.done) {
@@ -100,7 +102,7 @@ fn write_items(parent: &mut Unfinished, end: usize, out: &mut Vec<u8>) -> Option
     None
 }
 
-/// Writes all of a small value, or the first character of a large one.
+/// Writes a small value completely. For a large one, writes only its opening quote or bracket, and returns the state to continue from.
 fn begin_text(value: Value<'_>, out: &mut Vec<u8>) -> Option<Unfinished> {
     if value.as_packed().is_some() {
         push_value(out, value);
@@ -119,15 +121,15 @@ fn delimiters(value: Value<'_>) -> [u8; 2] {
     }
 }
 
-/// The commands that rebuild a document, in pieces.
+/// Incrementally produces the `JSON.*` commands that rebuild a document. Each call of `emit` yields one piece of bounded size.
 ///
 /// A value that is too long for one piece is created empty, and filled by later commands. The
 /// pieces depend only on the document's text, not on how it is stored.
 #[derive(Debug)]
 pub struct CommandPieces {
-    /// The document, until the first piece.
+    /// The document to serialize. The first call of `emit` takes it.
     root: Option<Document>,
-    /// The values that are being filled, with their paths.
+    /// The values that were created empty and that later commands must still fill, each with its JSONPath.
     stack: Vec<(Unfinished, Vec<u8>)>,
 }
 
@@ -179,11 +181,12 @@ struct Piece<'a> {
 }
 
 impl Piece<'_> {
-    /// Adds the text of `value`. If that is too long or too deep, adds an empty value instead and returns the rest.
+    /// Appends `value` as JSON to the next command's arguments. If it is too long or too deeply nested, appends an empty string, array or
+    /// object instead, and returns the state from which later commands fill it.
     fn begin(&mut self, value: Value<'_>, path_bytes: usize) -> Option<Unfinished> {
         let start = self.text.len();
         let is_divisible = value.kind().has_items() || value.kind() == Kind::String;
-        // One level is left for the patch around a member.
+        // Reserve one nesting level for the `JSON.MERGE` patch object that wraps a member's value.
         let (limit_bytes, levels) = (start.saturating_add(self.bytes), MAX_TEXT_DEPTH - 1);
         if !is_divisible || path_bytes > SPLIT_PATH_BYTES {
             push_value(&mut self.text, value);
@@ -202,7 +205,8 @@ impl Piece<'_> {
         self.text.clear();
     }
 
-    /// Emits items until the piece is full, or until one is only begun, which is returned.
+    /// Emits commands that add the next items of `parent`, until the size budget is spent. Stops early at an item that had to be created
+    /// empty, and returns it so that it is filled next.
     fn add_items(&mut self, parent: &mut Unfinished, path: &[u8]) -> Option<Unfinished> {
         let container = parent.value.root();
         let (mut elements, mut begun) = (Vec::new(), None);
@@ -239,7 +243,7 @@ impl Piece<'_> {
         self.spent_bytes += name.len();
         let value_start = self.text.len();
         let begun = self.begin(value, path.len() + name.len());
-        // A patch cannot create a null member, so such a value gets a command of its own.
+        // In a `JSON.MERGE` patch, null deletes a member. So a value that is null or has a null member needs its own `JSON.SET`.
         if begun.is_none() && (value.kind() == Kind::Null || has_null_member(value)) {
             let text = self.text.split_off(value_start);
             self.text.truncate(member_start);

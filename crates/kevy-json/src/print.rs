@@ -6,7 +6,7 @@ use crate::{Budget, Kind, Number, Value};
 use alloc::vec::Vec;
 use kevy_proto::resp::ErrorReply;
 
-/// The white space that `JSON.GET` was asked for.
+/// The `INDENT`, `NEWLINE` and `SPACE` options of `JSON.GET`.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Layout<'a> {
     /// Precedes an item once for each level.
@@ -58,7 +58,7 @@ impl<'a> Printer<'a> {
         }
     }
 
-    /// Writes an array or object from names and contents, each of which `print` writes.
+    /// Writes an array or object from (name, content) pairs, calling `print` for each content. Names are ignored for an array.
     pub fn items<'n, T>(
         &mut self,
         kind: Kind,

@@ -131,7 +131,7 @@ impl<'a> Value<'a> {
         self.len() == 0
     }
 
-    /// The names and values of the items. The name of an element is empty.
+    /// Iterates over the (name, value) pairs of an object or array. Array elements have an empty name.
     #[inline]
     pub fn items(self) -> impl Iterator<Item = (&'a [u8], Self)> {
         self.items_from(0)
@@ -188,7 +188,7 @@ impl<'a> Value<'a> {
             Document::empty(is_object),
             self.items().collect::<alloc::vec::Vec<_>>(),
         );
-        // Elements have no names, and the sort is stable.
+        // Array elements keep their order, because their names are all empty and the sort is stable.
         items.sort_by_key(|(name, _)| *name);
         for (position, (name, item)) in items.into_iter().enumerate() {
             if is_object {
@@ -208,7 +208,7 @@ impl<'a> Value<'a> {
     }
 }
 
-/// The order of members does not matter, and an integer equals no float.
+/// Structural equality. The order of object members is ignored, and an integer never equals a float.
 impl PartialEq for Value<'_> {
     fn eq(&self, other: &Self) -> bool {
         if self.kind() != other.kind() || self.len() != other.len() {

@@ -10,7 +10,7 @@ const EDITS: &[(&str, &str, &str)] = &[
     ("lapi.c", "setobj2t(L, luaH_set(", "kevy_checkwritable(L, hvalue(t)); $0"),
     ("lapi.c", "setobj2t(L, luaH_setnum(", "kevy_checkwritable(L, hvalue(o)); $0"),
     ("lapi.c", "hvalue(obj)->metatable = mt;", "kevy_checkwritable(L, hvalue(obj)); $0"),
-    // The hash of a string covers all of its bytes.
+    // Hash all bytes of a string. Stock Lua samples only some bytes of a long one, which makes collisions easy.
     ("lstring.c", "(l>>5)+1", "1"),
     ("lstring.c", "l1=l;", "l1=kevy_hashwords(&h, str, l);"),
     // Refuse bytecode, and protect a chunk's name from the garbage collector during parsing.

@@ -32,7 +32,7 @@ fn main() -> Result<(), Box<dyn Error>> {
         .include(edited)
         .opt_level(2)
         .warnings(false)
-        // Lua detects some overflows of `int` after they have happened, as in `unpack` (CVE-2025-46817).
+        // Make signed overflow defined, because Lua detects some `int` overflows only after they happen, as in `unpack` (CVE-2025-46817).
         .flag("-fwrapv")
         .flag("-fno-semantic-interposition")
         // Without these flags, GCC merges the per-opcode jumps of threaded dispatch back into one.

@@ -99,7 +99,7 @@ fn unpack_refuses_a_range_whose_length_overflows() {
 }
 
 #[test]
-fn the_name_of_a_chunk_survives_a_collection_while_it_is_parsed() {
+fn a_lua_chunk_name_survives_garbage_collection_during_parsing() {
     // The chunk name is truncated at the NUL byte, so only the parser refers to the truncated string. The empty first piece makes
     // the parser call the reader again before any function holds the name, and a collection at that point could free it.
     let script = "
@@ -320,7 +320,7 @@ fn the_server_global_is_an_alias_of_redis() {
 }
 
 #[test]
-fn os_has_a_clock_and_nothing_else() {
+fn the_os_library_exposes_only_clock() {
     let clock = || Instant::from_nanos(1_500_000_000);
     let vm = &mut Vm::new(Some(clock), 0).unwrap();
     assert_eq!(run(vm, "return os.clock() * 1000"), ":1500");

@@ -60,7 +60,7 @@ mod tests {
     }
 
     #[test]
-    fn only_logged_store_commands_and_cross_slot_renames_need_other_keys_for_replay() {
+    fn logged_store_commands_cross_slot_renames_and_prefix_flushes_need_other_keys_for_replay() {
         for (line, expected) in [
             ("DERIVE {a}1 COPY {a}2 {a}1", true),
             ("@3 DERIVE b COPY a b", true),

@@ -18,7 +18,7 @@ use std::time::{Duration, Instant};
 
 /// The interval between checks of file ages and free disk space.
 const LOOK_EVERY: Duration = Duration::from_secs(2);
-/// The most threads that compress. Together they are about as fast as a disk.
+/// The maximum number of threads that compress log segments. Together they are about as fast as a disk.
 const MOST_THREADS: usize = 4;
 /// The delay before compression continues after a failure.
 const RETRY_AFTER: Duration = Duration::from_mins(1);
@@ -104,7 +104,8 @@ impl Work {
         }
     }
 
-    /// Starts compressing, unless that is under way. A segment in use keeps its name, so `tried` remembers those that were handled.
+    /// Starts compressing log `segments` in the background, unless that is already running. A segment that the log still uses keeps its
+    /// file name when compressed, so `tried` records which of those were already handled.
     fn begin_compressing(
         self: &Arc<Self>,
         mut segments: Vec<Name>,
@@ -119,7 +120,8 @@ impl Work {
             .copied()
             .filter(|name| name.form == Form::Live);
         let earlier = std::mem::replace(tried, live.map(|name| (journals, name)).collect());
-        // While the data is loaded there is no journal that could accept a copy.
+        // Only the log writer (journal) can swap in the compressed copy of a segment that is in use. Skip such segments while the data is
+        // loading, when there is no writer yet, and if they were already tried.
         segments.retain(|name| {
             name.form != Form::Live || (journals > 0 && !earlier.contains(&(journals, *name)))
         });
@@ -137,7 +139,8 @@ impl Work {
         }
     }
 
-    /// Compresses segments on several threads. The newest of the history come first, because they count against its size limit longest.
+    /// Compresses log segments on several threads. Of those kept for `kevy restore`, the newest come first, because they will count
+    /// against `history-max-size` the longest.
     fn compress_all(&self, segments: &[Name], journals: u64) {
         priority::run_only_when_idle();
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
@@ -149,7 +152,7 @@ impl Work {
             );
         };
         std::thread::scope(|scope| {
-            // A new thread inherits the scheduling class. If it cannot start, the others do its share.
+            // The new threads inherit this thread's idle priority. If one cannot be spawned, the others do its share of the work.
             for _ in 1..cores.min(segments.len()).min(MOST_THREADS) {
                 _ = Builder::new()
                     .name("compress".into())
@@ -176,7 +179,8 @@ impl Work {
     }
 
     fn compress_one(&self, segment: Name, journals: u64) -> io::Result<()> {
-        /// Each copy has a name of its own, because a thread from before a restart within this process may still be writing one.
+        /// Makes the name of each temporary file unique. After the shards restart within this process, an older thread may still be
+        /// compressing the same segment.
         static COPIES: AtomicUsize = AtomicUsize::new(0);
         let (directory, is_wanted) = (&self.directory, || !self.is_stopped.load(SeqCst));
         if segment.form != Form::Live {
@@ -189,7 +193,7 @@ impl Work {
         if !write_copy(directory, segment, &file, is_wanted)? {
             return Ok(());
         }
-        // A snapshot may have superseded the segment meanwhile.
+        // If a snapshot has made the segment obsolete meanwhile, the log no longer uses it, so its file can be replaced right here.
         let kept = segment.with(Form::Kept);
         if directory.join(kept.to_string()).exists() && journals == self.archive.journals() {
             return replace(directory, kept, &file);

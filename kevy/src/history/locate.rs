@@ -184,7 +184,8 @@ fn ranks(state: &State) -> BTreeMap<String, Option<(u64, u64)>> {
         .collect()
 }
 
-/// Replays the chosen sources. Each resulting state keeps only the scopes for which it was chosen, so their keys are disjoint.
+/// Replays the chosen servers' logs. Each key prefix (scope) is restored from one server only, so the resulting states have disjoint
+/// keys.
 pub(super) fn rebuild(mut located: Vec<Located>, opener: &Opener) -> Outcome<Vec<State>> {
     if let [only] = &mut located[..]
         && only.source.prefix.is_empty()

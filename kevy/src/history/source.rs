@@ -109,7 +109,7 @@ impl Source {
 
 impl Files {
     pub(super) fn describe(&self, fault: &DirectoryFault) -> String {
-        // The fault is reworded, because its usual advice is meant for a server that cannot start.
+        // Reword the error, because its usual advice is meant for a server that cannot start.
         let what = if let DirectoryFault::Missing(name) = fault {
             format!("{name} is missing")
         } else {

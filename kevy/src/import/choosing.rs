@@ -60,8 +60,8 @@ pub(crate) fn load_at_start(
     let (keyspaces, mut libraries) =
         block_on(load_with_libraries(&mut FileDisk::new(path), &opener))
             .map_err(|fault| refusal(fault.to_string()))?;
-    // An interrupted resync leaves `kevy.checkpoint`, which refers to this log's files. Then the next save must move both away instead of
-    // deleting the log.
+    // A loaded log may be deleted by the next save, unless an interrupted resync has left a `kevy.checkpoint` that refers to its files.
+    // In that case the save must move both to a subdirectory instead.
     if !path
         .join(CHECKPOINT_FILE)
         .metadata()
@@ -89,7 +89,7 @@ fn by_precedence(directory: &Path, settings: &Settings) -> Result<Vec<String>, S
     let Some(saved) = saved_by_kevy(&dump).filter(|_| changed <= last_change(&dump)) else {
         return Ok(names);
     };
-    // If the directory was copied, the modification times may be in any order.
+    // Refuse to guess which file is newer: if the directory was copied, the modification times may be in any order.
     if changed > Some(saved) && !directory.join(LAYOUT_FILE).exists() {
         return Err(format!(
             "it is not clear whether {} or {other} has the newer data: move the older one away",

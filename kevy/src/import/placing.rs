@@ -27,7 +27,7 @@ pub(super) struct Placing {
     writer: DirectoryWriter,
     hashes: [FixedState; 2],
     fingerprints: Vec<[u64; 2]>,
-    /// The definitions of the search indexes of the keyspaces that were placed.
+    /// The commands that create the search indexes of the keyspaces written so far.
     indexes: Vec<RequestBuffer>,
 }
 

@@ -111,7 +111,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_report_says_what_was_left_out() {
+    fn the_import_report_lists_the_skipped_data() {
         let mut report = Report {
             keys: 7,
             expired: 2,

@@ -140,7 +140,7 @@ fn keep_buffers_in_small_pages() {
     }
 }
 
-/// The start of the arena that serves allocations now. It is not aligned to a chunk.
+/// The start address of the mimalloc arena that currently serves allocations. It is not aligned to mimalloc's 32 MB chunks.
 fn arena_start() -> Option<NonNull<c_void>> {
     let block = std::hint::black_box(Box::new(0_u8));
     // SAFETY: the block is live, so its page stays.
@@ -253,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn discarding_a_buffer_spares_its_neighbours() {
+    fn releasing_the_pages_of_a_buffer_leaves_adjacent_bytes_unchanged() {
         let mut bytes = vec![1_u8; 1 << 20];
         let end = bytes.len() - 100;
         discard(&mut bytes[100..end]);

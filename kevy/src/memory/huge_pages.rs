@@ -83,7 +83,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn huge_pages_follow_the_size_of_the_heap() {
+    fn huge_pages_are_enabled_only_while_the_heap_is_large() {
         let wanted = |are_on, megabytes: u64, shards| are_wanted(are_on, megabytes << 20, shards);
         assert!(!wanted(false, 47, 1) && wanted(false, 48, 1));
         assert!(wanted(true, 36, 1) && !wanted(true, 35, 1));

@@ -67,7 +67,7 @@ impl Class {
 struct ThreadCache {
     /// The head of each size class's free list. Invariant: the listed blocks are of that class, and nothing else points to them.
     first: [Cell<*mut u8>; CLASSES],
-    /// The free capacity, which is 0 until the thread first flushes the cache.
+    /// The cache's remaining capacity. It is 0, which disables the cache, until the thread first calls `flush`.
     room_bytes: Cell<usize>,
 }
 

@@ -144,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn a_shard_that_stops_reporting_fails_readiness_and_later_liveness() {
+    fn a_shard_that_stops_reporting_fails_the_readiness_check_and_later_the_liveness_check() {
         let board = Board::default();
         board.reset(1);
         board.health(ShardId(0), HEALTHY);

@@ -59,7 +59,7 @@ impl Plan {
     /// Claims a free core for each shard, with socket names that begin with `prefix`. Returns false if shards would share cores anyway.
     fn pin(&mut self, offset: usize, prefix: &str) -> bool {
         let count = self.usable.len();
-        // Do not pin shards under a CPU quota, where many containers share the cores, and they do not see each other's claims.
+        // Do not pin shards under a CPU quota: many containers then share the cores, and cannot see which ones the others have pinned.
         if self.shards > count || self.parallelism < count {
             return false;
         }
@@ -84,7 +84,7 @@ impl Plan {
         self.shards <= self.parallelism
     }
 
-    /// Whether shards outnumber the cores, so that none gains by handing work to another.
+    /// Whether shards outnumber the cores, in which case handing work to another shard adds no parallelism.
     pub(crate) fn shares_cores(&self) -> bool {
         match self.assumed_cores {
             0 => !self.may_spin(),

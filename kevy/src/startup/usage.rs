@@ -61,7 +61,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_running_process_has_memory() {
+    fn the_memory_usage_of_this_process_is_reported_as_nonzero() {
         let usage = usage();
         assert!(usage.resident_bytes > 1 << 16 && usage.machine_bytes > usage.resident_bytes);
     }

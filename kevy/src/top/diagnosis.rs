@@ -212,7 +212,7 @@ impl Report {
         }
     }
 
-    /// The members of the list `new` that still run with another `peers` setting. They hold up the change for all others.
+    /// Names the members in the new member list `new` that still run with a different `peers` setting. They block the membership change.
     fn lacking_peers(&self, new: &str) -> Option<String> {
         let settings = self.differences.get(PEERS)?;
         let lacks = |name: &&str| settings.get(*name).is_some_and(|peers| peers != new);
@@ -271,8 +271,8 @@ impl Report {
                             name == *other && (!is_starting(info) || is_down(name))
                         })
                     };
-                    // A member with a failing disk falls silent on purpose, in order to be
-                    // replaced.
+                    // A member with a failing disk deliberately stops sending heartbeats so that another takes over. That is not a
+                    // network problem.
                     let is_unhealthy = |other: &&str| {
                         infos(answers).any(|(name, info)| {
                             name == *other && info.text("aof_last_write_status") == Some("err")
@@ -397,7 +397,7 @@ impl Report {
         self.examine_health(answers, patience);
     }
 
-    /// Reports the problems of the servers' health. `patience` is the advice for a missing primary, if waiting helps.
+    /// Reports each server's health problem with a remedy. `patience` replaces the remedy for "no primary" if waiting will resolve it.
     fn examine_health(&mut self, answers: &Answers, patience: Option<&'static str>) {
         let own = infos(of_group(answers, self.group_id.as_deref()));
         let has_primary = own.clone().any(|(_, info)| role(info) == "primary");

@@ -274,7 +274,7 @@ mod tests {
     }
 
     #[test]
-    fn rates_come_from_two_samples_and_the_primary_is_shown() {
+    fn rates_are_computed_from_two_info_samples_and_the_shards_of_the_primary_are_shown() {
         let now = "election_role:primary\nmembers_epoch:3\ntotal_commands_processed:5000\nconnected_clients:2\n\
                    used_memory:3145728\nactive_shards:1\nactive_shards_reason:cores_busy\ndb0:keys=7\ndb3:keys=1\n\
                    shard0:busy_usec=1600000,commands=4100,cross_shard=1000,clients=2,keys=8,dataset_bytes=900,sync_lag_ms=40";

@@ -52,7 +52,7 @@ pub(crate) struct RoutedCall<'a> {
     asking: bool,
     pause: Option<Duration>,
     refresh: bool,
-    /// Whether the target is to be looked up again.
+    /// Whether to look up the command's target node again before the next attempt.
     reroute: bool,
     /// The outcome of this attempt is returned to the caller, without a retry.
     is_last: bool,

@@ -9,8 +9,8 @@ use super::Address;
 /// How many addresses are remembered besides the seed. Those that were learned least recently are dropped first.
 const MAX_INFORMANTS: usize = 4096;
 
-/// How far a node that timed out moves back in the round-robin order, in ticks of the logical clock `count` per known address. Until its
-/// turn comes, it is asked only if the others fail. One topology refresh takes about four ticks.
+/// How far a node that timed out moves back in the order of topology requests: this many ticks of `count` for each known address, where
+/// one refresh takes about four. Until its turn comes, it is asked only if the others fail.
 const SILENT_EVENTS: u64 = 16;
 
 #[derive(Clone, Copy, Debug)]

@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn scopes_are_parsed_and_the_longest_prefix_wins() {
+    fn scope_list_replies_are_parsed_and_the_longest_key_prefix_wins() {
         let mut writers = Writers::default();
         let lines = [
             ("app", "owner=b state=elsewhere at=h:1 term=0 writer=b"),
@@ -152,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn without_scopes_keys_are_grouped_by_the_prefix_up_to_their_last_colon() {
+    fn without_a_scope_list_keys_are_routed_by_their_prefix_up_to_the_last_colon() {
         let mut writers = Writers::default();
         assert!(writers.is_empty());
         writers.remember(&set("app:billing:1"), &node(1));
@@ -175,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn the_cache_of_writers_is_bounded() {
+    fn the_cache_of_servers_by_key_prefix_is_bounded() {
         let mut writers = Writers::default();
         for n in 0..=MAX_WRITERS {
             writers.remember(&set(format!("{n}:")), &node(1));

@@ -106,7 +106,7 @@ fn ask_is_followed_once_with_asking() {
 }
 
 #[test]
-fn the_writer_of_a_prefix_is_remembered() {
+fn the_server_that_writes_a_key_prefix_is_cached_after_a_redirect() {
     let writer = named("writer");
     let address = writer.address();
     let other = alone(move |request, _| {
@@ -135,7 +135,7 @@ fn the_writer_of_a_prefix_is_remembered() {
 }
 
 #[test]
-fn scopes_are_fetched_at_connect_and_again_when_a_writer_changes() {
+fn the_servers_for_key_prefixes_are_fetched_at_connect_and_again_when_one_changes() {
     let fenced = alone(|_, _| line("-NOREPLICAS primary lost quorum; writes fenced"));
     let (next, own) = (named("next"), named("own"));
     own.tell_scopes(&[("app:", Some(&fenced)), ("app:own:", None)]);

@@ -126,7 +126,7 @@ impl Cluster {
 }
 
 #[test]
-fn a_write_waits_for_the_election_after_the_death_of_the_seed() {
+fn a_write_waits_for_a_new_primary_after_the_seed_node_dies() {
     let cluster = Cluster::start();
     let mut client = cluster.connect();
     client.set(b"foo", b"1").unwrap();

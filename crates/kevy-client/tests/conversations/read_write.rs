@@ -221,7 +221,7 @@ fn misdirected(writer: impl std::fmt::Display) -> Step {
 }
 
 #[test]
-fn the_writer_of_each_prefix_is_remembered() {
+fn the_server_that_writes_each_key_prefix_is_cached() {
     for connect in KINDS {
         let (b, c) = (node("b"), node("c"));
         let a = sharer("a", &[("b:", &b), ("c:", &c)]);
@@ -292,7 +292,7 @@ fn a_write_waits_for_a_migrating_key_prefix_and_follows_it_to_its_new_server() {
 const DOWN: &str = "127.0.0.1:1";
 
 #[test]
-fn a_writer_that_is_down_is_replaced_by_its_fallback() {
+fn writes_to_a_key_prefix_move_to_its_fallback_server_when_its_writer_is_down() {
     for connect in KINDS {
         let fallback = node("fallback");
         let (address, mut unaware) = (fallback.address(), 2);
@@ -313,7 +313,7 @@ fn a_writer_that_is_down_is_replaced_by_its_fallback() {
 }
 
 #[test]
-fn a_writer_without_a_majority_is_replaced_by_its_fallback() {
+fn writes_to_a_key_prefix_move_to_its_fallback_server_when_its_writer_loses_quorum() {
     for connect in KINDS {
         let fenced = scripted(|_| line("-NOREPLICAS primary lost quorum; writes fenced"));
         let (a, fallback) = (node("a"), node("fallback"));

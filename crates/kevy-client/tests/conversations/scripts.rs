@@ -74,7 +74,7 @@ fn an_error_raised_by_a_script_reaches_the_caller_even_if_it_looks_like_a_redire
 }
 
 #[test]
-fn a_script_is_not_retried_if_the_probe_gets_a_different_error() {
+fn a_failed_script_is_not_retried_if_a_harmless_probe_script_gets_a_different_error() {
     for request in KINDS {
         let node = node("-LOADING my cache", "-LOADING Redis is loading");
         let reply = request(&node, &SCRIPTS[0]);
@@ -101,7 +101,7 @@ fn a_script_that_the_server_redirects_is_sent_to_the_named_node() {
 }
 
 #[test]
-fn a_read_only_script_is_retried_without_a_probe() {
+fn a_read_only_script_is_retried_without_first_sending_a_probe_script() {
     let node = node("-TRYAGAIN later", NOT_REFUSED);
     let reply = KINDS[0](&node, &["EVAL_RO", "mine", "1", "k"]);
     assert_eq!(reply, Reply::Error("TRYAGAIN later".into()));

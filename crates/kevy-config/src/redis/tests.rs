@@ -176,7 +176,7 @@ fn unsupported_security_directives_refuse_the_start_without_showing_the_secret()
 }
 
 #[test]
-fn protected_mode_never_admits_more_than_redis_would() {
+fn protected_mode_never_accepts_clients_that_redis_would_refuse() {
     assert!(faults("bind 0.0.0.0")[0].contains("protected-mode admits only local clients"));
     assert!(
         read("bind 10.0.0.1\nprotected-mode no")
@@ -269,7 +269,7 @@ fn no_name_is_both_a_setting_and_ignored() {
 }
 
 #[test]
-fn a_rewritten_file_keeps_its_comments_and_gives_the_settings() {
+fn a_rewritten_file_keeps_its_comments_and_parses_to_the_current_settings() {
     let text = "# cache\nsave 1 2\nlogfile x\nsave 3 4\nreplicaof h 1\nlua-time-limit 7\n";
     let mut settings = read(text).settings;
     settings.persistence.save.clear();

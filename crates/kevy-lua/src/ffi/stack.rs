@@ -70,7 +70,7 @@ pub(crate) struct Stack<'a> {
     raw: *mut lua_State,
     shared: &'a Shared,
     top: Slot,
-    /// The last slot that Lua has reserved.
+    /// The highest stack index for which Lua has reserved space.
     room: Slot,
     /// The number of arguments. Their slots are never changed or popped.
     arguments: Slot,

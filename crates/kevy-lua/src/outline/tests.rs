@@ -125,7 +125,7 @@ fn a_reassigned_or_shadowed_local_does_not_count_as_a_declared_key() {
 }
 
 #[test]
-fn implicit_parameters_shadow_locals() {
+fn implicit_lua_parameters_shadow_locals_in_the_analysis() {
     calls(
         "local self, t = KEYS[1], {} function t:f() redis.call('A', self) end t.f('x')",
         "A _",
@@ -254,7 +254,7 @@ fn scripts_with_loops_or_functions_are_marked_as_possibly_looping() {
 }
 
 #[test]
-fn nesting_is_limited_but_length_is_not() {
+fn the_analysis_limits_nesting_depth_but_not_script_length() {
     for piece in [
         "(",
         "do ",

@@ -14,8 +14,8 @@ use std::path::{Path, PathBuf};
 
 /// The temporary name of a backup subdirectory (*track*) until its snapshot is complete, and again while it is being deleted.
 const UNFINISHED: &str = "unfinished.tmp";
-/// The age at which a backup subdirectory is ended at the server's next snapshot: `--keep` divided by the first number, but at most the
-/// second, in milliseconds. Subdirectories can only be deleted whole.
+/// Backup subdirectories can only be deleted whole, so a new one is started at the server's next snapshot once the current one is old
+/// enough. That age is `--keep` divided by the first number, but at most the second, in milliseconds.
 const TRACK_AGE: (u64, u64) = (4, 6 * 3600 * 1000);
 
 pub(super) struct Copier {
@@ -25,7 +25,7 @@ pub(super) struct Copier {
     remote: Remote,
     /// The name and the state of the backup subdirectory that is being appended to.
     track: Option<(String, Track)>,
-    /// The segments before this one are compressed.
+    /// The log segments with a number below this have been compressed.
     compressed: u64,
 }
 

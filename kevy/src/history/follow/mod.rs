@@ -43,7 +43,7 @@ struct Follower<'a> {
     server: &'a Endpoint,
     keep_ms: u64,
     known: Known,
-    /// The group's current epoch, and the last epoch in which a polling round copied all servers' logs.
+    /// The group's current election epoch. `copied_epoch` is the last one in which a polling round copied all servers' logs.
     epoch: u64,
     copied_epoch: u64,
     /// The connection to the server whose `INFO` last identified the servers to copy from.
@@ -202,8 +202,8 @@ impl Follower<'_> {
     fn ask(&mut self, server: Endpoint, mut remote: Remote) -> Outcome<BTreeMap<String, Endpoint>> {
         let info = remote.info()?;
         self.check_group(&info)?;
-        // The current primary may have been down during an epoch that this backup has missed. Only the other members'
-        // logs then have that epoch's timestamps.
+        // If this backup has missed a whole election epoch, copy from all members. The current primary may have been down during that
+        // epoch, and then only the other members' logs have the original timestamps of its writes.
         self.epoch = info.number("members_epoch").unwrap_or_default() as u64;
         let wanted = servers_to_follow(
             &server,

@@ -5,7 +5,8 @@ use kevy_log::Effect;
 use kevy_proto::resp::RequestBuffer;
 
 impl Loader {
-    /// Applies a change of the definitions. One that kevy cannot apply is only reported, since no key depends on it.
+    /// Applies a command that defines or changes a search index. If kevy cannot apply it, that is only reported, since no key depends on
+    /// it.
     pub(super) fn define_index(&mut self, request: &RequestBuffer) {
         if self.chosen.is_some_and(|database| database != 0) {
             return self.report.not_kept("search indexes of database 0");

@@ -130,9 +130,9 @@ impl<C: LinkOwner> Driver<C> {
         Ok(())
     }
 
-    /// Disables retries for scripts that raised a redirect-like error themselves. A harmless probe script tells the cases apart: only a
-    /// real refusal by the server hits the probe too. Probes must precede any retry delay, during which a refusal such as `LOADING` could
-    /// end.
+    /// Disables retries for scripts that raised an error such as `MOVED` themselves, since they may already have written. To tell, it
+    /// sends a harmless probe script, which fails the same way only if the server really refuses. This must precede any retry delay,
+    /// during which a refusal such as `LOADING` could end.
     async fn vet(&mut self, routed_calls: &mut [RoutedCall<'_>], outcomes: &Outcomes) {
         for (routed, outcome) in routed_calls.iter_mut().zip(outcomes) {
             let Some(Ok(reply @ Reply::Error(_))) = outcome else {

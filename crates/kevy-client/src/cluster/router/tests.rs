@@ -55,7 +55,7 @@ fn commands_go_to_the_owner_of_their_key() {
 }
 
 #[test]
-fn moved_changes_the_owner_and_asks_for_the_topology() {
+fn a_moved_redirect_updates_the_slot_owner_and_triggers_a_topology_refresh() {
     let mut router = router();
     let call = set();
     let mut in_flight = router.begin_call(&call);
@@ -92,7 +92,7 @@ fn an_ask_redirect_applies_to_one_request_only() {
 }
 
 #[test]
-fn the_writer_of_a_prefix_is_remembered() {
+fn the_server_that_writes_a_key_prefix_is_cached_after_a_redirect() {
     let mut router = router();
     let key = b"app:billing:1";
     let call = Call::write("SET").key(key).arg("v");
@@ -121,7 +121,7 @@ fn the_writer_of_a_prefix_is_remembered() {
 /// The client has cached `far:7` as the server for a key prefix. For each failure of that server, checks whether the cache entry is
 /// dropped and whether the command is retried.
 #[test]
-fn an_unreachable_writer_is_forgotten_and_looked_up_again() {
+fn an_unreachable_server_for_a_key_prefix_is_dropped_from_the_cache_and_looked_up_again() {
     let read = Call::read("GET").key(b"p:1");
     let write = Call::write("SET").key(b"p:1").arg("v");
     let silent = || {
@@ -171,7 +171,7 @@ fn an_unreachable_writer_is_forgotten_and_looked_up_again() {
 }
 
 #[test]
-fn quiesced_is_retried_after_a_pause_up_to_max_pauses() {
+fn a_quiesced_error_is_retried_after_a_pause_up_to_max_pauses_times() {
     let mut router = router();
     let call = set();
     let mut in_flight = router.begin_call(&call);

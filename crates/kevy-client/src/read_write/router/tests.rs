@@ -24,7 +24,7 @@ fn travel(answer: impl Fn() -> Result<Reply, Failure>) -> (KevyResult<Reply>, Ve
 }
 
 #[test]
-fn quiesced_gets_seven_attempts_5_to_80_ms_apart() {
+fn a_write_refused_with_quiesced_gets_seven_attempts_5_to_80_ms_apart() {
     let (end, pauses) = travel(|| Ok(Reply::Error("QUIESCED migrating to h:1".into())));
     assert!(matches!(end, Ok(Reply::Error(_))));
     let expected = [5, 10, 20, 40, 80, 80].map(Duration::from_millis);

@@ -277,7 +277,7 @@ impl<'a> Decoder<'a> {
         if matches!(token.0, Token::ObjectEnd) {
             return stack.push(Value::Table);
         }
-        // Preallocating more fields would change the iteration order of the keys.
+        // Reserve room for only one field. A larger table would change the order in which `pairs` visits the keys.
         let table = stack.push_table(0, 1)?;
         loop {
             if !matches!(token.0, Token::String(_) | Token::Unescaped) {

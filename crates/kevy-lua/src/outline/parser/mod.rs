@@ -186,7 +186,7 @@ impl<'a> Parser<'a> {
                 self.expect("do")?;
                 self.body()
             }
-            // The condition sees the locals of the body.
+            // In Lua, the `until` condition can see the locals of the loop body, so parse both in one scope.
             Reserved("repeat") => self.scoped(|parser| {
                 parser.statements()?;
                 parser.expect("until")?;
