@@ -464,7 +464,7 @@ mod tests {
     }
 
     #[test]
-    fn recovering_lost_election_state_needs_the_startup_wait_and_an_answer_from_a_member_of_every_quorum() {
+    fn lost_election_state_is_recovered_after_the_startup_wait_with_answers_from_every_quorum() {
         let recovers = |witnesses: &[bool], now| {
             heartbeats(5).can_recover(
                 Quorum::of_table(0, 5),

@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn a_history_merged_from_several_scopes_includes_their_writes_but_allows_no_partial_resync_from_them() {
+    fn a_merged_history_includes_the_writes_of_its_sources_but_allows_them_no_partial_resync() {
         let merged = History::new(at(3, 10), alloc::vec![at(1, 9), at(2, 4), at(1, 5)]);
         assert!(
             merged.includes(at(2, 4)) && merged.includes(at(1, 5)) && !merged.includes(at(1, 6))

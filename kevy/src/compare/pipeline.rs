@@ -183,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn elements_per_request_follow_the_larger_of_the_two_values_and_only_small_values_share_a_pipeline() {
+    fn elements_per_request_depend_on_the_larger_value_and_only_small_values_share_a_pipeline() {
         for (sizes, page, is_alone) in [
             ([1000, 1200], ELEMENTS, false),
             ([1000, 500_000], 32, true),
@@ -196,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn if_memory_usage_is_refused_the_elements_per_request_double_from_one_and_drop_after_a_long_element() {
+    fn with_unknown_value_size_the_elements_per_request_double_until_one_is_long() {
         let mut key = measured(&[Reply::Error("NOPERM".into()), Reply::Integer(9)], 100);
         let mut pages = vec![key.page];
         for bytes in [10, 10, 10, PAGE_BYTES / 2] {

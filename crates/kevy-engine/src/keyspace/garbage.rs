@@ -96,7 +96,7 @@ impl Keyspace {
         }
     }
 
-    /// Frees data that a command removed from inside a value, such as a JSON subtree, or queues it for lazy freeing if it is large.
+    /// Frees data other than a whole value, such as a deleted JSON subtree or search index, or queues it for lazy freeing if it is large.
     #[cfg_attr(
         not(feature = "all-types"),
         allow(dead_code, reason = "only some module types have parts")

@@ -140,7 +140,7 @@ mod tests {
         }
 
         #[test]
-        fn bitwise_operations_match_a_naive_byte_by_byte_version(mut target in vec(any::<u8>(), 0..40), source in vec(any::<u8>(), 0..40)) {
+        fn bitop_matches_a_naive_byte_by_byte_version(mut target in vec(any::<u8>(), 0..40), source in vec(any::<u8>(), 0..40)) {
             if target.len() < source.len() {
                 target.resize(source.len(), 0);
             }

@@ -488,7 +488,7 @@ mod tests {
         }
 
         #[test]
-        fn bulk_building_gives_the_same_sorted_set_as_single_insertions(members in proptest::collection::vec((member(), any::<i8>()), 0..60)) {
+        fn a_bulk_built_sorted_set_matches_single_insertions(members in proptest::collection::vec((member(), any::<i8>()), 0..60)) {
             let (mut all, mut set) = (Accumulator::new(&limits()), SortedSet::default());
             for (member, score) in &members {
                 let score = f64::from(*score);
