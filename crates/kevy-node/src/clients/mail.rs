@@ -138,7 +138,7 @@ impl Clients {
         }
     }
 
-    /// Delivers to the session the messages that its own transaction has published so far. Call it before the session changes its
+    /// Queues for the session the messages that its own transaction has published so far. Call it before the session changes its
     /// subscriptions within `EXEC`, since the old subscriptions apply to those messages.
     pub(crate) fn address_own_messages(&mut self, env: &Env, session: &mut Session) {
         session.has_own_mail = true;

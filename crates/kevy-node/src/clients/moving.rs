@@ -31,8 +31,8 @@ pub(crate) enum Attempt {
 }
 
 impl Session {
-    /// Whether the session can move to another shard. It cannot if it uses a per-shard port, receives a dump or a replication stream, or
-    /// uses forwarding between members.
+    /// Whether the session can move to another shard. It cannot if it uses a per-shard port, is a monitor, receives a dump or a
+    /// replication stream, has forwarded requests to another member, or is closing.
     fn is_movable(&self) -> bool {
         matches!(self.peer.door, ConnectionKind::Main | ConnectionKind::Unix)
             && !(self.is_monitor || self.sync.is_sending || self.sync.is_replica)

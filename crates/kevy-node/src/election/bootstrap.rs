@@ -8,8 +8,8 @@ use kevy_proto::election::{NodeId, ShardPosition};
 use kevy_proto::replication::{Epoch, History, HistoryId};
 use kevy_proto::time::Instant;
 
-/// After a group goes back from scopes to elections, the last primary may have writes that no other member has: it
-/// accepted them until its lease ended. The others wait for it for this multiple of `down_after`.
+/// When a group switches from per-prefix writers (scopes) back to elections, its last primary may have writes that no other member has.
+/// So the others wait for that member, for this multiple of `down_after`, before they run for election.
 const TAKE_BACK_TIMEOUT: u32 = 12;
 
 #[derive(Debug)]
@@ -18,7 +18,8 @@ pub(super) struct Bootstrap {
     branches: Vec<HistoryId>,
     /// All members with data, if any two of them have no replication history in common.
     unrelated: Vec<NodeId>,
-    /// Whether any member may have data. False only if this process has seen the group form with all members empty.
+    /// Whether any member may have data, in which case an empty member must not become the first primary. False only if this process has
+    /// seen the group form with all members empty.
     may_have_data: bool,
     /// When a member that still uses scopes was last heard from. Set after the group has switched from scopes
     /// back to elections, until a primary is known.
@@ -70,8 +71,8 @@ impl Bootstrap {
 }
 
 impl Elector {
-    /// Whether this member must not run for election, because it is empty and another may have the
-    /// data with which the group has formed.
+    /// Whether this member must not run for election because it is empty: winning would wipe the data that another member may have
+    /// brought to the new group.
     pub(super) fn awaits_data(&self) -> bool {
         self.bootstrap.may_have_data
             && self.epoch() > Epoch(0)
@@ -79,8 +80,8 @@ impl Elector {
             && self.may_be_behind()
     }
 
-    /// Whether this member must not run for election, because the group has returned from scopes and the last primary
-    /// may have newer writes.
+    /// Whether this member must not run for election, because the group has just switched from per-prefix writers (scopes) to elections,
+    /// and the last primary may have newer writes.
     pub(super) fn awaits_last_primary(&self) -> bool {
         self.epoch() > Epoch(0) && self.bootstrap.taken_back.is_some() && self.may_be_behind()
     }
@@ -127,7 +128,8 @@ impl Elector {
             }
         }
         holders.retain(|(_, branches)| !branches.is_empty());
-        // A candidate no longer announces its history ids, so it may seem to have no data until its new epoch is known.
+        // A member that has begun an election no longer announces its replication ids. So if one is in a later epoch, it may have data
+        // although it seems empty.
         bootstrap.may_have_data = !are_all_heard || !holders.is_empty() || is_anyone_ahead;
         let are_related = holders.iter().all(|(_, one)| {
             holders

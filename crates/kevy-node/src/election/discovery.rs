@@ -109,7 +109,7 @@ impl Elector {
         );
     }
 
-    /// The latest announcement of each member, by member index.
+    /// The addresses and shard count that each member last announced, by member index.
     pub(crate) fn announcements(&self) -> &[Option<Announcement>] {
         self.discovery.heard()
     }

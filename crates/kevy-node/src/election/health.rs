@@ -6,12 +6,13 @@ use super::{Context, Elector};
 impl Elector {
     /// Decides whether this primary stops sending heartbeats, so that the others replace it.
     pub(super) fn drive_health(&mut self, cx: &Context<'_>, is_unhealthy: bool) {
-        // One more round of heartbeats announces the fault, so that the others test their own
-        // disks.
+        // The primary goes silent only on the second unhealthy call. So one more round of heartbeats reports the fault, which makes the
+        // others test their own disks.
         let was_unhealthy = self.members().is_unhealthy(self.members().own());
         self.group.set_unhealthy(is_unhealthy);
         let members = self.members();
-        // Once silent, the primary stays silent while members restart: a single heartbeat would make them renew its lease.
+        // Once the primary has stopped its heartbeats, members that are down still count as healthy. Otherwise it would resume while they
+        // restart, and one heartbeat would make them keep it as primary.
         let is_healthy = |index: &usize| {
             !members.is_unhealthy(*index) && (self.is_yielding || !members.is_down(*index))
         };

@@ -38,7 +38,8 @@ pub(super) fn from_file(ballot: &Ballot) -> domain::Ballot {
     }
 }
 
-/// Returns the ballot with which this member starts. `is_lost` means that the log has lost its replication position.
+/// Returns the election epoch and vote (the ballot) with which this member starts. `is_lost` means that the log has lost its replication
+/// position.
 pub(super) fn recall(
     env: &mut Env,
     memory: Memory,
@@ -126,7 +127,8 @@ impl Elector {
         self.primary().map(|index| self.members().id(index))
     }
 
-    /// Until when the shards may acknowledge writes. It is already set during a promotion, since they need it for their first write.
+    /// Until when this primary may acknowledge writes (its lease). It is already set during a promotion, since the shards need it for
+    /// their first write.
     pub(super) fn lease_end(&self) -> Option<Instant> {
         self.domain()
             .lease()

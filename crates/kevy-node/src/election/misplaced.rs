@@ -18,7 +18,8 @@ pub(super) struct Misplaced {
 }
 
 impl Misplaced {
-    /// Marks the election state found in the directory of member `owner` as untrusted. Returns `None` if it was not trusted anyway.
+    /// Handles a start on the data directory of another member, `owner`: the stored vote becomes unknown, and this member may not vote
+    /// until it has caught up. Returns `None` if the directory has seen no election, or needs a resync anyway.
     pub(super) fn new(owner: NodeId, ballot: &mut Ballot) -> Option<Self> {
         tracing::warn!(
             "This member's data directory is a copy of {owner}'s, or their volumes are swapped. It does not vote until it has caught up, or has heard all members. Check which volume each member has"
@@ -35,7 +36,8 @@ impl Elector {
         let Some(mut misplaced) = self.misplaced.take() else {
             return;
         };
-        // Without a primary to catch up with, the best position among all members is the target.
+        // There is no primary to catch up with. So vote as if this member had the highest log position in the group, which covers every
+        // write that it may have acknowledged.
         if misplaced.best.is_none() && self.starts_until <= now && self.primary().is_none() {
             misplaced.best = self.best_of_all();
         }

@@ -50,7 +50,7 @@ use steps::{Planned, Step};
 
 /// The limit, per member, on accepted connections that have not identified themselves yet.
 const SPARE_LINKS_PER_MEMBER: usize = 4;
-/// The delay before a failed write of the ballot is retried.
+/// The delay before a failed write of the election epoch and vote to disk is retried.
 const WRITE_AGAIN_AFTER: Duration = Duration::from_secs(1);
 
 /// The lower-layer state that the election borrows for a call.
@@ -94,7 +94,7 @@ pub(crate) struct Elector {
     /// The queued actions of the election, such as storing a vote or following a primary. They run one at a time.
     steps: VecDeque<Step>,
     doing: Option<Step>,
-    /// The newest epoch for which the node has stopped writing and following.
+    /// The newest election epoch for which the node has stopped writing and replicating, so that its log position is final when it votes.
     sealed: Epoch,
     /// The ballot that is being written, or is scheduled to be written.
     ballot: Writing,
@@ -109,10 +109,11 @@ pub(crate) struct Elector {
     handover: Option<handover::Handover>,
     /// This member sends no heartbeats, so that a member with a healthy disk takes over.
     is_yielding: bool,
-    /// The end of the lease as last sent to the shards.
+    /// When this primary's right to write (its lease) expires, as last sent to the shards.
     reported_lease: Option<Instant>,
     reported_voters: Vec<NodeId>,
-    /// The change count of the keep-alive contacts when they were last read.
+    /// The version of the state that the keep-alive connections to other members update, when it was last read. A change means that they
+    /// may have renewed the primary's lease.
     contacts_seen: u64,
     discovery: Discovery,
     identity: Identity,
@@ -203,7 +204,8 @@ impl Elector {
         })
     }
 
-    /// Reads the clock, and first gives the election all lease renewals that keep-alive connections have made up to that time.
+    /// Returns the current time. It first passes on the renewals of the primary's lease that background pings have made until then, so
+    /// that the election does not take the lease for expired.
     fn now(&mut self, env: &Env) -> Instant {
         let now = env.clock();
         for (member, contact) in env.keep_alives().poll_contacts(&mut self.contacts_seen) {

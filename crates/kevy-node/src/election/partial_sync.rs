@@ -13,7 +13,8 @@ impl Elector {
     pub(super) fn note_hidden(&mut self) {
         self.has_news = true;
 
-        // A partial sync left by the previous run is treated as data loss instead, unless an operator has started a new cluster on it.
+        // Nothing has been fetched since startup, so the previous run left this incomplete sync. That is handled as data loss instead,
+        // unless an operator has started a new cluster on the data.
         if !self.has_fetched {
             return;
         }
@@ -34,8 +35,8 @@ impl Elector {
         }
     }
 
-    /// Whether this member has been partially synced and without a primary for an election timeout. That can prevent an
-    /// election, so the member then restarts and rolls back to its checkpoint.
+    /// Whether this member has been partially synced and without a primary for an election timeout. That can prevent an election, so the
+    /// member then restarts and rolls back to its data from before the sync.
     pub(super) fn is_stranded(&mut self, now: Instant) -> bool {
         if self.hidden_at.is_none()
             || self.leads()

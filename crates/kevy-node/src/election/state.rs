@@ -24,8 +24,8 @@ pub(crate) struct ElectionState {
     /// When the next report of the position is due, if one is pending.
     tell_at: Option<Instant>,
     told_at: Option<Instant>,
-    /// While the member needs a resync: its durable position, and a later position with the log offset that must be
-    /// synced for it.
+    /// Used while the member needs a resync. `synced` is its last durable replication position. `syncing` is a later one, with the log
+    /// offset up to which a sync makes it durable.
     synced: ShardPosition,
     syncing: Option<(ShardPosition, u64)>,
     /// The member is catching up, so every change of position is reported at once.
@@ -153,7 +153,7 @@ impl ElectionState {
         }
     }
 
-    /// Sets the end of the lease; `None` revokes it.
+    /// Sets until when this primary may acknowledge writes. `None` revokes that right.
     pub(crate) fn take_lease(&mut self, end: Option<Instant>) {
         self.lease_end = end;
     }
@@ -192,7 +192,7 @@ impl ElectionState {
         if self.syncing.is_none() && self.synced != position {
             log.request_sync();
             self.syncing = Some((position, log.end()));
-            // Check at once: if the log is already synced, no completion would trigger another turn.
+            // If the log is already synced, accept the position now, since no disk completion would wake the shard to do it.
             if log.end() <= log.stable() {
                 (self.synced, self.syncing) = (position, None);
             }

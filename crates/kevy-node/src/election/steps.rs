@@ -54,7 +54,7 @@ impl Elector {
         let is_same_kind =
             |other: &Step| core::mem::discriminant(other) == core::mem::discriminant(&step);
         match &step {
-            // A new ballot cancels the steps of lower epochs, but not those of its own.
+            // Storing a new epoch and vote cancels the queued actions of earlier election epochs, but not those of the same epoch.
             Step::Persist(ballot) => {
                 let epoch = ballot.epoch;
                 self.steps.retain(|other| match other {
@@ -107,7 +107,7 @@ impl Elector {
                 cx.replication
                     .tell_shards(ShardMessage::Deposed { for_good: true });
             }
-            // A partially synced member must not lead, so it resigns.
+            // This member is in the middle of a full sync, so its data is inconsistent. It resigns instead of becoming primary.
             None if self.hidden_at.is_some() => self.domain_mut().resign(),
             None => {}
         }
@@ -254,8 +254,8 @@ impl Elector {
         let now = cx.env.now().monotonic;
         match self.doing.clone() {
             Some(Step::Persist(ballot)) => {
-                // The node reported its final position before it confirmed the stop, so the ballot
-                // can be written.
+                // The node has stopped writing and replicating, and the election knows its final log position. So the vote can now be
+                // stored.
                 self.sealed = ballot.epoch;
                 self.write_ballot(ballot, now);
                 cx.replication.take_next(ShardMessage::Seal(ballot.epoch));

@@ -52,7 +52,7 @@ pub(crate) struct Exec {
     reply_limit: reply::reply_limit::ReplyLimit,
     /// Whether the host can send attachments: large values that a reply shares with the keyspace instead of copying.
     allows_attachments: bool,
-    /// The attachments of the current reply.
+    /// The large values that the current reply shares with the keyspace instead of copying.
     attachments: Vec<Attachment>,
     /// For replies of the node's own commands; kept to reuse the allocation.
     reply: BytesMut,
@@ -75,12 +75,12 @@ pub(crate) struct Exec {
     /// The buffer for requests that are decoded in advance, kept to reuse its allocations.
     window: Option<Box<parse::lookahead::Window>>,
     questions: control::questions::Questions,
-    /// A control request that a `Finish` callback has scheduled instead of replying.
+    /// A further request to shard 0 that the current command needs before it can reply, with the callback that builds the reply.
     follow_up: Option<(ControlRequest, query::Finish)>,
 
     /// Sessions that have used up their time slice, and go on in the next turn.
     yielded: Vec<Slot>,
-    /// Set while expired keys are left: how many keys had a deadline after the last step.
+    /// Set while active expiry has more keys to remove: the number of keys with a TTL after its last step.
     expiry_backlog: Option<usize>,
     /// No command on keys is admitted any more.
     is_stopped: bool,

@@ -20,7 +20,8 @@ use std::time::Duration;
 /// For how long one pipeline runs before its replies so far are sent, and other sessions have their turn. A client can then
 /// work on the first replies while the server makes the next.
 pub(super) const TIME_SLICE: Duration = Duration::from_micros(500);
-/// How much longer a pipeline runs while it holds the global lock, because no shard works while that lock passes to a sleeping one.
+/// A pipeline's time slice is extended by this much while it holds the global lock. Handing that lock to a sleeping shard is slow, and no
+/// shard works meanwhile.
 pub(super) const PERMIT_EXTENSION: Duration = Duration::from_micros(1500);
 /// A pipeline's time slice ends after this many bytes of replies, so that output limits are checked in time.
 const SLICE_BYTES: usize = 1024 * 1024;
@@ -57,7 +58,7 @@ impl Shard {
 
     /// Starts timing a command that waits for other shards. The measurement ends with its reply.
     fn measure_waiting(&mut self, found: Found, session: &mut Session, args: Args<'_>) {
-        // How long a client chose to wait says nothing about the server.
+        // Blocking commands are not timed, since how long a client chose to wait says nothing about the server.
         if found.handler.flags().contains(Flags::BLOCKING) {
             return;
         }
@@ -155,7 +156,8 @@ impl Shard {
         position
     }
 
-    /// Prepares to run a session's input. During a slow script, the script's latches and time are left unchanged.
+    /// Prepares to run a session's input. When called from within a slow script, it must not release that script's locks or advance its
+    /// clock.
     #[inline]
     fn begin_input(&mut self, session: &mut Session) {
         session.routed_requests = session.client.requests;
@@ -198,7 +200,8 @@ impl Shard {
             || session.replies.len_bytes() > slice.output_end
     }
 
-    /// Decodes the next requests. If they go into a batch, returns where they end.
+    /// Decodes the next requests of the pipeline in advance. If they are queued for their stores as a batch, returns the input offset
+    /// where they end.
     #[inline]
     fn open_window(
         &mut self,
@@ -361,7 +364,7 @@ impl Shard {
         }
     }
 
-    /// Runs a command on keys whose stores are already located and latched.
+    /// Runs a command on keys. The caller must have found the keys' stores and taken their latches.
     #[inline]
     fn execute_on_keys(
         &mut self,

@@ -105,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn a_follower_waits_a_limited_time_for_a_successor_after_a_live_primary_steps_down() {
+    fn sentinel_clients_of_a_follower_wait_a_limited_time_for_the_next_primary_after_a_step_down() {
         let (group, late) = (group(), START + SUCCESSOR_WAIT);
         let awaits = |primary, up, now| {
             group.update(&status(primary, up), &[], now);
@@ -122,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn a_primary_is_deposed_by_a_successor_and_not_by_a_lost_lease() {
+    fn a_primary_counts_as_replaced_only_once_another_member_is_primary() {
         let group = group();
         let deposes = |primary| {
             group

@@ -66,7 +66,7 @@ pub(crate) struct Status {
     pub(crate) is_editing: bool,
     /// This member is handing the primary role over, or is becoming primary.
     pub(crate) is_handing_over: bool,
-    /// Incremented whenever a member's announcement changes.
+    /// Incremented whenever a member announces different addresses or another shard count.
     pub(crate) announcements: u64,
 }
 
@@ -82,7 +82,7 @@ pub(crate) struct MemberView {
     pub(crate) is_up: bool,
     pub(crate) is_embedded: bool,
     pub(crate) is_removed: bool,
-    /// Whether the shard ports of both the described member and the local one serve all keys, regardless of scopes.
+    /// Whether Redis Cluster clients can use this member: its per-shard ports and this node's both serve all keys, regardless of scopes.
     pub(crate) is_in_cluster: bool,
     /// The slot ranges of the member's shard ports. Until it announces its shard count, only the first port is used.
     pub(crate) map: SlotMap,
@@ -276,7 +276,7 @@ impl Group {
                 shard_port_base: base.unwrap_or(usual_base),
             }
         });
-        // A former primary that is down needs no wait: its clients fail to connect, and ask again.
+        // Make clients wait for the new primary only if the old one is still up. If it is down, they fail to connect and ask again.
         let has_stepped_down = |last: usize| last != before.own && status.up & (1 << last) != 0;
         let awaits_successor = status.is_handing_over
             || status.primary.is_none() && before.last_primary.is_some_and(has_stepped_down);

@@ -6,7 +6,8 @@ use crate::base::Sharing;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Route {
     Batched,
-    /// A batch would not pay: the pipeline is short, its keys are the shard's own, or one shard is active.
+    /// Sending the requests to other shards would not pay off: the pipeline is short, its keys are this shard's own, or only one shard is
+    /// active.
     #[default]
     Cheaper,
     Monitor,
@@ -23,7 +24,7 @@ pub(crate) enum Route {
     Refused,
 }
 
-/// Why a request has held all stores.
+/// Why a request had to lock all stores.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Exclusive {
     Script,

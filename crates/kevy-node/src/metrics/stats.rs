@@ -12,7 +12,7 @@ pub const MAX_ERROR_CODES: usize = 128;
 /// The placeholder index of a command that is not counted.
 pub const UNKNOWN_COMMAND: usize = usize::MAX;
 
-/// The number of commands that share one dirty bit for publishing their counters.
+/// Each shard copies its changed command counters to shared memory. This many commands share one dirty bit for that.
 const BLOCK_COMMANDS: usize = 8;
 
 /// The counters of one command.
@@ -132,7 +132,7 @@ pub struct Stats {
     pub(crate) evicted_clients: u64,
     /// Batches that were submitted.
     pub(crate) batches: u64,
-    /// Parts of other shards' batches that ran here.
+    /// How often this shard has run a group of requests that another shard had queued for a store.
     pub(crate) foreign_parts: u64,
     pub(crate) routing: Routing,
     /// Connections that have left for another shard.
@@ -356,7 +356,7 @@ impl Stats {
         std::mem::take(&mut self.is_stale)
     }
 
-    /// Brings the published copy up to date.
+    /// Updates `copy`, the version of these counters that other shards read for `INFO`.
     pub(crate) fn publish_to(&mut self, copy: &mut Self) {
         if copy.commands.len() != self.commands.len() {
             copy.commands
@@ -451,7 +451,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn publishing_the_counters_keeps_the_size_of_the_tracking_table() {
+    fn updating_the_shared_copy_of_the_counters_does_not_reset_its_tracking_table_size() {
         let mut published = Stats::new(Now::default());
         published.tracking_bytes = 7;
         Stats::new(Now::default()).publish_to(&mut published);

@@ -19,7 +19,8 @@ const MAX_ARGUMENTS_TOGETHER: usize = 16;
 /// With a `slowlog-log-slower-than` below this, in microseconds, each command is measured alone.
 const EXACT_BELOW_MICROS: i64 = 1000;
 
-/// Marks a further fragment of a multi-store command. Its time is counted here, and its call with the first fragment.
+/// A flag on a command index, for a multi-key command that was split over several stores. It marks every fragment but the first, so that
+/// they add to the command's time but not to its calls.
 const FURTHER_SHARE: usize = 1 << (usize::BITS - 1);
 
 /// How long a command is expected to take.

@@ -1,11 +1,13 @@
-//! Shard 0 opens and accepts the keep-alive connections between members, and then hands them to its host.
+//! Keep-alive connections carry pings between members, which renew the primary's lease even during a slow command. Shard 0 opens and
+//! accepts them, and then hands them to its host.
 
 use crate::base::{Env, Slot};
 use kevy_member::{KEEP_ALIVE_MAGIC, KeepAlive, KeepAlives};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-/// The highest bit in the number of a keep-alive connection. The lower bits are the member's index.
+/// The bit that marks an outgoing connection's number as a keep-alive (ping) connection to another member. The lower bits are the
+/// member's index.
 const KEEP_ALIVE: u64 = 1 << 58;
 
 pub(crate) fn is_of_keep_alive(number: u64) -> bool {
@@ -23,8 +25,8 @@ pub(crate) enum Opening {
 #[derive(Debug)]
 pub(crate) struct KeepAliveLinks {
     shared: Arc<KeepAlives>,
-    /// Accepted connections that have sent at most a prefix of the keep-alive magic. The election or the scopes limit
-    /// their number.
+    /// Accepted connections that have sent too few bytes to tell whether they are keep-alive (ping) connections. The limit on
+    /// unidentified member connections bounds them.
     undecided: BTreeMap<Slot, Vec<u8>>,
     /// The connections that are handed to the host instead of being closed.
     leaving: BTreeMap<Slot, KeepAlive>,

@@ -11,7 +11,8 @@ use std::time::Duration;
 const APPLY_AGAIN_AFTER: Duration = Duration::from_millis(1);
 /// The most received entries that are applied in one batch.
 const BATCH_ENTRIES: usize = 1024;
-/// A turn applies no further entry after this many bytes. One chunk of a large value uses up the whole budget.
+/// A replica applies no further entry in an event-loop iteration after this many bytes, so that clients are served in between. One chunk
+/// of a large value uses up the whole budget.
 const BYTES_PER_TURN: usize = 64 * 1024;
 
 /// How much of the primary's stream this event-loop turn has consumed.
@@ -54,7 +55,8 @@ impl Replication {
         }
     }
 
-    /// Whether this turn's budget allows more entries. A replica that is about to stop following ignores the budget.
+    /// Whether more entries from the primary may be applied in this event-loop iteration. A replica that is about to stop following has
+    /// no limit.
     fn may_take_entries(&self, env: &Env) -> bool {
         let most_bytes = env.large_value_bytes().unwrap_or(BYTES_PER_TURN);
         self.budget.spent_bytes < most_bytes || self.is_stopping
@@ -98,8 +100,8 @@ impl Replication {
                     cx.env.is_mutant(Mutation::OverdrawnBudget) && !self.may_take_entries(cx.env);
                 self.pending.push_back(entry);
             }
-            // Only primaries of earlier releases, with one stream per shard, cause these effects, and they
-            // refuse this replica's handshake.
+            // These cannot occur. Only a primary of an earlier release, with one stream per shard, causes them, and it refuses this
+            // replica's handshake.
             SinkEffect::Part(_)
             | SinkEffect::PartVoid(_)
             | SinkEffect::PartsForgotten
@@ -132,7 +134,8 @@ impl Replication {
         self.apply_at = env.map(|env| env.now().monotonic + APPLY_AGAIN_AFTER);
     }
 
-    /// Logs entries, which count as applied from now on. Returns the log epoch that reads of their keys must wait for.
+    /// Logs entries from the primary, which count as applied from now on. Returns the number of their group commit, which reads of their
+    /// keys must wait for.
     pub(crate) fn log_entries(&mut self, cx: &mut Context<'_>, entries: &[Incoming]) -> u64 {
         self.apply_at = None;
         let received = entries

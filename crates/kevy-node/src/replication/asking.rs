@@ -145,7 +145,7 @@ mod tests {
     use super::reply_length;
 
     #[test]
-    fn a_reply_is_complete_with_its_last_byte() {
+    fn a_reply_counts_as_complete_only_once_its_last_byte_has_arrived() {
         for reply in [
             &b"+OK\r\n"[..],
             b"-ERR no\r\n",

@@ -7,7 +7,8 @@
 //! fail over ask the target -> hold writes -> fence them -> the target has everything -> it leads -> follow it
 //! ```
 //!
-//! Fenced writes are refused, or in a failover [wait](super::holding). If a step fails, the node returns to its previous role.
+//! During the change, writes are refused, or in a failover [wait](super::holding). If a step fails, the node returns to its previous
+//! role.
 
 mod answer;
 
@@ -56,8 +57,8 @@ pub(super) struct Change {
 pub(super) enum Step {
     /// The other node is asked for its replication port.
     Asking,
-    /// Waits until `left` more shards pause their clients' writes, which the fence would otherwise
-    /// refuse.
+    /// Waits until `left` more shards have paused their clients' writes, so that those writes wait for the failover instead of being
+    /// refused.
     Holding { left: u16, next: Next, to: String },
     /// Writes are being stopped.
     Fencing(Next),
@@ -122,7 +123,8 @@ impl Replication {
         });
     }
 
-    /// Begins to stop following, or to stop writing with `fence`. Returns the step that waits for that.
+    /// Begins to stop replicating or, on a primary, to refuse writes for the reason `fence`. Returns the step that waits until that is
+    /// done.
     pub(super) fn stop_for(&mut self, next: Next, fence: Fence) -> Step {
         if self.is_replica() {
             self.take_next(ShardMessage::StopFollowing);
@@ -174,7 +176,7 @@ impl Replication {
         })
     }
 
-    /// Aborts the role change, lifts the write fence if it was set, and reports the error.
+    /// Aborts the role change, accepts writes again if they were stopped, and reports the error.
     pub(super) fn fail_change(&mut self, why: &str) {
         tracing::warn!("The role change failed: {why}");
         if !matches!(
@@ -201,7 +203,7 @@ impl Replication {
         self.change()?.until
     }
 
-    /// Counts a shard that has paused new writes and finished its running ones. Fences writes once all shards have.
+    /// Counts a shard that has paused new writes and finished its running ones. Once all shards have, the node stops accepting writes.
     pub(crate) fn count_held(&mut self) {
         if let Some(change) = self.change_mut()
             && let Step::Holding { left, next, to } = &mut change.step
@@ -316,7 +318,8 @@ impl Replication {
             return self.fail_change(INCOMPLETE);
         }
         if !self.node.serves_consistent_state() && !cx.catch_up.has_fetched_all {
-            // A voter that had timed out during the catch-up has sent incomplete data after all, so this node cannot become primary.
+            // After winning, this node fetched missing entries from a voter and gave up on it. The voter has since sent incomplete data
+            // after all, so this node cannot become primary.
             self.tell_election(Notice::CannotLead(epoch));
             return self.end_change(Ok(()));
         }

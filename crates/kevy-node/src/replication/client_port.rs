@@ -76,7 +76,7 @@ mod tests {
     }
 
     #[test]
-    fn an_error_reply_is_passed_on_to_the_replication_sink() {
+    fn an_error_reply_to_replconf_stream_is_not_stripped_from_the_input() {
         let (mut preamble, _) = Preamble::begin();
         assert_eq!(preamble.strip(b"-LOADING\r\n"), b"-LOADING\r\n");
     }

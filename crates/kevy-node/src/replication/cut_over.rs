@@ -17,13 +17,14 @@ fn fingerprint(upstream: &Upstream) -> u32 {
     upstream.to_string().bytes().fold(0x811c_9dc5, mix)
 }
 
-/// A history id that encodes two addresses: the last followed server and the configured one.
+/// Makes the replication id for a promotion from a Redis replica. It encodes the last followed and the configured server, so that a
+/// restart does not follow either again.
 pub(super) fn branch_after(servers: [&Upstream; 2], random: u64) -> HistoryId {
     let [first, second] = servers.map(|server| u128::from(fingerprint(server)));
     HistoryId(first << 96 | second << 64 | u128::from(random))
 }
 
-/// Whether `branch` began with a cut-over from `upstream`.
+/// Whether the replication id `branch` was made when this node stopped following the Redis `upstream` and became a primary.
 pub(super) fn is_after(branch: HistoryId, upstream: &Upstream) -> bool {
     [96, 64]
         .map(|shift| (branch.0 >> shift) as u32)
@@ -38,7 +39,7 @@ pub(super) fn group_branch(upstream: Option<&Upstream>, random: u64) -> HistoryI
     HistoryId(high << 64 | u128::from(random))
 }
 
-/// Whether `branch` was made by `group_branch`.
+/// Whether the replication id `branch` marks where an elected primary started or stopped following a Redis.
 pub(super) fn is_of_group(branch: HistoryId) -> bool {
     is_linked(branch) || branch.0 >> 96 == UNLINKED
 }

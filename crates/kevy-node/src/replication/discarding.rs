@@ -18,9 +18,10 @@ const REDIS_BRANCH_SHIFT: u32 = 96;
 /// The shared state for preserving the old data files after a full sync.
 #[derive(Debug, Default)]
 pub(crate) struct SharedDiscards {
-    /// Why the files of the current checkpoint must be preserved, if they must.
+    /// Why the data files from before the running full sync must be kept instead of deleted, if they must.
     reason: Mutex<Option<AsideReason>>,
-    /// The log still used some of the old files when the node last reported its state as durable.
+    /// When the synced data last became durable, the log still needed some files from before the full sync, so they cannot be moved away
+    /// yet.
     is_copy_in_use: AtomicBool,
     /// How many times old data was preserved since the shards started, and the latest directory that it was moved to.
     done: Mutex<(u64, String)>,
@@ -50,7 +51,7 @@ pub(super) fn redis_branch(random: u128) -> HistoryId {
 /// Why the data at `offset` of `history` must be preserved before `new` replaces it. `None` if `new` contains all of its writes.
 fn judge(history: &History, offset: u64, new: &Position) -> Option<AsideReason> {
     let branches = history.branches();
-    // The offset of a fork belongs both to the branch that ends there and to those that start there.
+    // An offset at which a new primary took over belongs both to the old replication id (branch) and to those that start there.
     let is_contained = branches.iter().enumerate().any(|(at, branch)| {
         let end = branches.get(at + 1).map_or(u64::MAX, |next| next.start);
         let (id, epoch) = (Some(branch.id), Some(branch.epoch));
@@ -71,7 +72,7 @@ impl Replication {
     /// Decides whether the local data must be preserved, before the primary's snapshot at `new` replaces it.
     pub(super) fn note_replacement(&self, cx: &mut Context<'_>, new: &Position) {
         match judge(self.history(), self.last_offset(), new) {
-            // An empty copy of an unrelated history has nothing worth keeping.
+            // The local data is unrelated to the primary's but has no keys, so there is nothing to keep.
             Some(AsideReason::Unrelated) if is_empty(cx) => {}
             Some(reason) => self.shared.discards.note(reason),
             None => {}
@@ -107,8 +108,8 @@ impl Replication {
         false
     }
 
-    /// Drops the rollback checkpoint of a full sync, or moves its files away if they must be preserved. The
-    /// new data must be complete and durable.
+    /// Makes a full sync final: drops the old files that it could have rolled back to, or moves them to `kevy.replaced.*` if they must be
+    /// kept. The new data must be complete and durable.
     pub(super) fn drop_checkpoint(&mut self, cx: &mut Context<'_>) {
         let reason = self.shared.discards.reason.lock().take();
         match reason.filter(|_| !cx.env.is_mutant(Mutation::DiscardedCopy)) {
@@ -122,8 +123,8 @@ impl Replication {
         }
     }
 
-    /// The next disk operation to preserve the old files or to spool a Redis snapshot. It borrows the disk task of
-    /// scopes and RDB saves, which a syncing node does not use.
+    /// The next disk operation that moves away the files from before a full sync, or buffers a snapshot from a Redis. It uses
+    /// `DiskTask::Scopes`, which a syncing node needs for nothing else.
     #[inline]
     pub(crate) fn poll_sync_files(&mut self, env: &Env) -> Option<DiskOperation> {
         match &mut self.aside {

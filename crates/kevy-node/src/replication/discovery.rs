@@ -24,7 +24,8 @@ const REFRESH_INTERVAL: Duration = Duration::from_millis(100);
 pub(super) struct Discovery {
     /// Set on a replica that is not in `[cluster] peers`.
     finder: Option<Finder>,
-    /// Distinguishes successive finders, each of which numbers its connections from 1.
+    /// Counts how often the search for the primary (`finder`) was restarted. Each search numbers its connections from 1, so this tells
+    /// them apart.
     generation: u64,
     /// The file `upstream.meta`, which stores the members' addresses.
     file: SmallFile,

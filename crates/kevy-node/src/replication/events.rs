@@ -14,7 +14,7 @@ use std::time::Duration;
 #[derive(Debug)]
 pub(crate) enum Event {
     ToNode(NodeMessage),
-    /// Take this replication step after all queued messages.
+    /// Run this step of a role change or full sync, after all messages that are already queued.
     Step(ShardMessage),
     ToAllShards(ShardMessage),
     /// Pause client writes on all shards.

@@ -28,8 +28,8 @@ impl Replication {
             && self.source.wants_snapshot().next().is_some()
     }
 
-    /// Begins a snapshot at the current stream offset. `begin` starts the scan of one store or of all. Every store must
-    /// be latched, and all commits must be in the log.
+    /// Begins a snapshot at the current stream offset. `begin` starts the scan of one store or of all. The caller must hold the latches
+    /// of all stores, and all commits must be in the log.
     pub(crate) fn begin_full_sync(
         &mut self,
         cx: &mut Context<'_>,

@@ -66,7 +66,8 @@ impl IncomingKeys {
             Ok(())
         });
         self.fault = read.err();
-        // Blocks had to be decompressed, so write a new snapshot instead of saving this one. It is smaller, and loads on all cores.
+        // The primary has another shard count, so its compressed blocks had to be unpacked here. Write a new snapshot instead of saving
+        // this one: it will be smaller, and load on all cores.
         if self.reader.has_expanded() {
             self.copy.give_up();
         }
@@ -254,8 +255,7 @@ impl Replication {
         self.source.adopt(position.history, position.offset, true);
         (self.is_partially_synced, self.is_diverged) = (false, false);
         if let Some(sink) = self.sink_mut() {
-            // The snapshot counts as durable only with its position, which is logged before reads
-            // resume.
+            // Do not acknowledge the snapshot as durable yet. That needs its replication position, which is logged before reads resume.
             sink.installed(env.now().monotonic);
         }
         self.restart_marks(position.offset);

@@ -27,7 +27,8 @@ pub(super) struct Links {
     by_slot: BTreeMap<Slot, Link>,
     /// The connections that the host must open, each with its number and address.
     connects: VecDeque<(u64, String)>,
-    /// The generation of the replica's state machine (the sink). Each sink numbers its connections from 1.
+    /// Counts how often the replica's state machine (the sink) was replaced. Each one numbers its connections from 1, so this tells them
+    /// apart.
     sink: u64,
     /// The last attempt to connect to the primary failed. Only the first of a series is logged.
     pub(super) is_unreachable: bool,

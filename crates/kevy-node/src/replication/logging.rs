@@ -16,7 +16,8 @@ pub(crate) struct Marks {
     waiting: VecDeque<(u64, u64)>,
     /// The last entry that is durable.
     durable: u64,
-    /// The log records an unknown position, so its entries do not count as durable.
+    /// The log marks its replication position as unknown, so no entry may be acknowledged as durable: its offset would be lost in a
+    /// crash.
     is_void: bool,
 }
 
@@ -106,7 +107,8 @@ impl Replication {
             self.source.has_links() && !(self.is_replica() || awaits_replicas || has_waits);
         // Replicas are sent nothing that the primary could lose in a restart.
         let safe = (self.marks.offset_at(log.safe()), log.safe());
-        // Entries that pacing holds back must still fit in the in-memory part of a small backlog.
+        // Entries are delayed briefly so that several share a send. Limit them, so that they stay in the in-memory part of even a small
+        // backlog.
         let most_bytes = if is_paced {
             SEND_BYTES.min(tail_bytes(cx.env) as u64 / 4)
         } else {
@@ -153,7 +155,8 @@ impl Replication {
         }
     }
 
-    /// Logs the replication position and syncs the log, and then reports `Settled`. No snapshot may replace the keys from now on.
+    /// Makes the replica's current data durable: logs its replication position and syncs the log. `NodeMessage::Settled` reports when
+    /// that is done. No snapshot may replace the keys meanwhile.
     pub(super) fn settle_state(&mut self, cx: &mut Context<'_>) {
         self.is_hidden_everywhere = false;
         self.log_position(cx.env, cx.log);
@@ -163,7 +166,7 @@ impl Replication {
         self.tell_settled(cx);
     }
 
-    /// Reports `Settled` once the data and its replication position are durable.
+    /// Lets the full sync take its next step (`NodeMessage::Settled`) once the data and its replication position are durable.
     pub(super) fn tell_settled(&mut self, cx: &mut Context<'_>) {
         let synced = cx.log.stable();
         if self.settling_at.is_some_and(|at| at <= synced) && self.leave_old_files(cx.env, cx.log) {
@@ -197,7 +200,7 @@ mod tests {
     /// Otherwise a replica could acknowledge a snapshot as durable, and lose its position in a
     /// crash.
     #[test]
-    fn nothing_is_durable_after_a_snapshot_until_its_position_is_synced() {
+    fn no_offset_counts_as_durable_after_a_full_sync_until_the_replication_position_is_on_disk() {
         let mut marks = Marks::default();
         marks.note(10, 1, true);
         // A full sync marks the position as unknown and writes a snapshot. Then entries follow.

@@ -80,7 +80,8 @@ pub enum ShardMessage {
         /// Primaries of a lower epoch are rejected.
         floor: Epoch,
     },
-    /// Freeze the state until this node leads, or follows a primary of this epoch or a later one.
+    /// Stop changing the data, so that an election winner can catch up from it. This lasts until this node becomes primary, or follows a
+    /// primary of this election epoch or a later one.
     Seal(Epoch),
     /// Fetch missing entries from another member, after this node has won an election.
     CatchUp {
@@ -91,7 +92,7 @@ pub enum ShardMessage {
     },
     /// Until when writes may be acknowledged.
     Lease(Option<Instant>),
-    /// The lease has run out, or was given up: unblock the clients that wait for keys.
+    /// This node's right to write (its lease) has expired or was given up: unblock the clients that wait for keys.
     Deposed {
         /// This node is not primary any more.
         for_good: bool,

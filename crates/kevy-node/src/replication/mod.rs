@@ -155,7 +155,7 @@ pub(crate) struct Replication {
     is_stopping: bool,
     /// The pending queries to other servers, at most one per subject.
     questions: Vec<Question>,
-    /// Something was logged for the stream in this turn.
+    /// An entry for the replication stream was logged in this event-loop iteration, so later ones can share its element of `marks`.
     has_marked: bool,
     /// The state of relaying pub/sub messages from a primary to its replicas.
     relaying: Relaying,

@@ -17,8 +17,8 @@ pub(super) struct Pacing {
 }
 
 impl Pacing {
-    /// Returns the last offset that may be sent now. The entries up to `offset`, which end at log `position`, are
-    /// safely logged. Fewer than `most_bytes` of them are held back.
+    /// Returns the last offset that may be sent to replicas now. All entries up to `offset`, which end at log `position`, are ready, but
+    /// up to `most_bytes` of them may be delayed so that they share a send.
     pub(super) fn release(
         &mut self,
         (offset, position): (u64, u64),
@@ -48,7 +48,7 @@ mod tests {
     use kevy_proto::pacing::SEND_INTERVAL;
 
     #[test]
-    fn entries_for_replicas_wait_for_the_send_interval_unless_they_are_awaited_or_large() {
+    fn entries_for_replicas_are_sent_at_intervals_unless_a_client_waits_for_them_or_they_are_large() {
         let (mut pacing, now) = (Pacing::default(), Instant::default());
         let sent = (1..=20).map(|offset| pacing.release((offset, offset), SEND_BYTES, now));
         assert_eq!(sent.max(), Some(8));

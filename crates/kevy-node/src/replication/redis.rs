@@ -81,7 +81,7 @@ pub(super) struct Redis {
     ambiguous_commands: u64,
     /// The applied groups of commands that are not logged yet, each with the Redis offset after it.
     unlogged: VecDeque<(Option<u64>, Dependencies)>,
-    /// The shard has deferred part of a received command. A promotion waits for it.
+    /// A replicated TTL change for a hash field is deferred until the Redis confirms that the field exists. A promotion waits for it.
     has_deferred_work: bool,
     field_lookup: Option<fields::Lookup>,
     /// On an elected primary: the progress of loading the last snapshot.
@@ -167,7 +167,7 @@ impl Replication {
         }
     }
 
-    /// Whether this node follows a Redis, or a server that may turn out to be one.
+    /// Whether this node follows a Redis, or a server that has not yet been identified as a Redis or a kevy.
     #[inline]
     pub(crate) fn follows_redis(&self) -> bool {
         self.redis.is_some()

@@ -26,7 +26,7 @@ impl SharedStreams {
             Some(FENCED)
         } else if writes {
             let wanted = env.settings().replication.min_replicas_to_write as usize;
-            // With scopes the replicas are counted for each key's scope instead.
+            // If key prefixes have their own writers (scopes), `min_replicas_to_write` is checked for each key's scope instead.
             (wanted > 0 && !env.has_scopes() && self.good_replicas() < wanted).then_some(NOREPLICAS)
         } else if !role.is_replica() {
             stale_primary_error(env, lease)

@@ -50,7 +50,7 @@ impl NodeRole {
         self.0 & Self::IS_REPLICA != 0
     }
 
-    /// Whether the node follows a Redis, or a server that may turn out to be one.
+    /// Whether the node follows a Redis, or a server that has not yet been identified as a Redis or a kevy.
     #[inline]
     pub(crate) fn follows_redis(self) -> bool {
         self.0 & Self::FOLLOWS_REDIS != 0

@@ -12,7 +12,7 @@ use kevy_replicate::psync::Work;
 pub const SPOOL_FILE: &str = "kevy.syncing";
 /// No more of the snapshot is accepted while this many bytes wait to be written.
 const PIECE_BYTES: usize = 1 << 20;
-/// Each disk read fetches enough data for this many turns of loading.
+/// Each disk read fetches as much of the snapshot as this many event-loop iterations load.
 const TURNS_PER_READ: usize = 8;
 /// How much of a name, a key or an error is quoted.
 const QUOTED_BYTES: usize = 128;

@@ -24,8 +24,8 @@ impl Replication {
         let mut recovered = recovered.filter(|position| !position.history.is_unknown());
         recovered.iter_mut().for_each(Position::forget_idle_runs);
         if cx.env.elects() {
-            // Forget the replication position of standalone data that derives from election epochs this
-            // member never saw. It then counts as the member's own data, which it may bring to a new group.
+            // The data may come from another group, with election epochs that this member never saw. Forget its replication position
+            // then, so that it counts as standalone data with which a new group can form.
             let known = stored_ballot(cx).map_or(Epoch(0), |ballot| ballot.epoch);
             recovered.take_if(|position| {
                 position
@@ -83,8 +83,8 @@ impl Replication {
     /// Starts as a standalone server, which has no stream until a replica connects. The log keeps counting offsets, so
     /// that a replica of the previous run can resume.
     fn start_alone(cx: &mut Context<'_>, mut position: Position) {
-        // A crash may have lost entries that a replica has, so new entries go on a new history branch. Starting the
-        // stream begins yet another.
+        // A crash may have lost entries that a replica has, so new entries get a new replication id (history branch). The id changes once
+        // more when a replica connects.
         let (branch, epoch) = position
             .history
             .next_unelected(!cx.env.config().replication.branch);
@@ -108,7 +108,8 @@ impl Replication {
         history.cut(offset);
         let random = cx.env.config().replication.branch;
         let (unelected, epoch) = history.next_unelected(random);
-        // A member with scopes does not mark its writes as standalone, because its group may return to elections with this data.
+        // The new replication id normally marks these writes as made outside a group. With per-prefix writers (scopes) it does not,
+        // because the group may return to elections with this data.
         let branch = if cx.env.has_scopes() {
             HistoryId(random)
         } else {
@@ -127,8 +128,9 @@ impl Replication {
             .is_some_and(|branch| branch.id.is_outside_group())
     }
 
-    /// Converts the history for a group that switches to scopes. `None` unless an elected primary wrote the last entry.
-    /// Such a primary's branch is the first of its epoch, or marks the start or end of a link to a Redis.
+    /// Converts the replication history for a group that switches from elections to per-prefix writers (scopes). `None` unless an elected
+    /// primary wrote the last entry, that is, its replication id is the first of an epoch, or marks the start or end of following a
+    /// Redis.
     pub(crate) fn elected_history(&self) -> Option<domain::History> {
         let (history, last) = (self.source.history(), self.shard_position());
         let branches = history.branches();

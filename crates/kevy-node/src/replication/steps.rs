@@ -184,7 +184,7 @@ impl Replication {
         }
     }
 
-    /// Becomes a primary, on a new branch that starts at the current state.
+    /// Becomes a primary, with the new replication id `branch` from the current offset on.
     pub(super) fn begin_to_lead(&mut self, cx: &mut Context<'_>, branch: HistoryId, epoch: Epoch) {
         self.leave_redis(cx.env);
         self.drop_upstream_links(cx.env);

@@ -36,7 +36,7 @@ pub(super) enum Visibility {
         is_done: bool,
         is_interrupted: bool,
     },
-    /// The rollback checkpoint is dropped, which makes the new data final.
+    /// The list of old files that a crash would roll back to (the checkpoint) is dropped, which makes the new data final.
     Committing,
 }
 

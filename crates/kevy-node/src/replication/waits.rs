@@ -68,7 +68,7 @@ impl FollowerWait {
 /// A position in a primary's stream, which `REPL.TOKEN` returns and `REPL.WAIT` accepts.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Token {
-    /// The history branch that the primary was writing.
+    /// The primary's replication id (history branch) when the token was made.
     pub branch: HistoryId,
     /// The offset of the last entry, as the only element.
     pub offsets: Vec<u64>,
@@ -250,7 +250,8 @@ impl Waits {
         });
     }
 
-    /// Rebases the waits when a standalone server starts its stream. Offset `start` includes every write that they wait for.
+    /// Gives the pending `WAIT`s an offset when a standalone server gets its first replica. The stream begins at `start`, which includes
+    /// every write that they wait for.
     pub(crate) fn begin_stream(&mut self, start: u64) {
         for wait in &mut self.0 {
             if let Awaited::Applied { offset, .. } | Awaited::Durable { offset, .. } =
@@ -302,7 +303,7 @@ impl ReplicaWait {
                     && source.map_or(0, |source| source.durable_on(offset)) + followers(true)
                         >= replicas
             }
-            // A token of an unknown branch will not be reached, so the wait ends at once.
+            // If the token's replication id is not in this node's history, its offset will never be reached, so the wait ends at once.
             Awaited::Reached { branch, offset } => {
                 replication.and_then(|replication| replication.has_reached(branch, offset))
                     != Some(false)

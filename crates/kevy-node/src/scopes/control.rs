@@ -1,5 +1,5 @@
-//! Runs the `Member` state machine on shard 0: performs its network and disk operations, and collects barrier
-//! confirmations from all shards.
+//! Runs the `Member` state machine, which replicates and moves scopes (key prefixes), on shard 0. Performs its network and disk
+//! operations, and collects the shards' confirmations that they have adopted a change of ownership.
 
 use super::messages::{ScopeMessage, StepResult};
 use super::{Context, Event};
@@ -186,8 +186,8 @@ impl Control {
         }
     }
 
-    /// Handles a shard's confirmation that the log is flushed, or that its commands under an earlier scope
-    /// assignment have ended (a barrier). A barrier is complete once all shards have confirmed it.
+    /// Handles a shard's confirmation that the log is flushed, or that none of its commands still runs under an earlier ownership of the
+    /// scopes. The latter is passed on only once all shards have confirmed it.
     #[expect(clippy::wildcard_enum_match_arm, reason = "the retired results")]
     pub(super) fn count(&mut self, shards: u16, result: &StepResult) {
         match *result {

@@ -78,7 +78,7 @@ pub(crate) struct Scoping {
     held: Vec<bool>,
     /// The version of the scope assignment in `view`. All shards get the same versions in the same order.
     view_number: u64,
-    /// For each scope, the version of the assignment in which this member last stopped accepting writes to it.
+    /// For each scope, the `view_number` at which this member last stopped accepting writes to it.
     closed_in: Vec<u64>,
     /// Writes that ran under an older version of the assignment are no longer acknowledged, because another
     /// member may own their scope by now.
@@ -117,7 +117,7 @@ impl Scoping {
         }))
     }
 
-    /// The scopes of a command's keys, if it may run here at `now`.
+    /// Checks that this member may run the command at `now`, given who owns its keys. Returns the scopes (key prefixes) of those keys.
     pub(crate) fn admit(
         &self,
         command: &Command,
@@ -204,7 +204,8 @@ impl Scoping {
         &mut self.forwarding
     }
 
-    /// Until when writes may be acknowledged: the earliest end of a lease on one of this member's scopes.
+    /// Until when writes may be acknowledged. This member holds a time-limited right to write (a lease) for each of its scopes, and the
+    /// earliest expiry counts.
     pub(crate) fn lease(&self) -> Lease {
         let held = self
             .router
@@ -323,7 +324,7 @@ impl Scoping {
             .extend(results.map(|result| Event::ToShard(ShardId(0), result)));
     }
 
-    /// Reports to shard 0 that this shard has loaded. Its store must be latched. Expiry is disabled for each key until
+    /// Reports to shard 0 that this shard has loaded. The caller must hold the latch of its store. Expiry is disabled for each key until
     /// this member writes the key's scope.
     pub(crate) fn begin_scopes(&mut self, cx: &mut Context<'_>, elected: Option<History>) {
         self.elected = elected;
@@ -359,7 +360,8 @@ impl Scoping {
                 // Until the outcome of the move is known, this member counts as the writer, so the scope's writes still need the lease.
                 ScopeRole::Moving(_) if view.is_leased(scope) => {}
                 ScopeRole::Moving(_) | ScopeRole::Elsewhere(_) => {
-                    // A completed move of the scope first appears as `Moving` without a lease. It does not count as a takeover.
+                    // Tell a planned `MOVE-SCOPE` from a takeover, which can lose writes. A completed move first appears as `Moving`
+                    // without a lease.
                     let is_moved = matches!(after, ScopeRole::Moving(to) if to != own);
                     was_superseded |= *held && !(is_moved && before == Some(after));
                     *held = false;
@@ -378,7 +380,7 @@ impl Scoping {
         }
     }
 
-    /// The numbers of the ownership views whose writes may still be acknowledged.
+    /// The versions of the assignment of scopes to members under which a write must have run to still be acknowledged.
     pub(crate) fn valid_views(&self) -> RangeInclusive<u64> {
         self.oldest_valid_view..=self.view_number
     }

@@ -79,8 +79,9 @@ impl Scoping {
         now < self.waits.latest.waits_until.max(self.waits.renewal_until)
     }
 
-    /// Makes writes wait briefly instead of failing, when a scope's lease seems to have expired during a slow command. Keep-alives have
-    /// renewed it meanwhile, but if this member's set of leases has changed, only shard 0 can publish the extension.
+    /// Makes writes wait briefly instead of failing, when this member's right to write a scope (its lease) seems to have expired during a
+    /// slow command. Background pings have renewed it, but if the member has gained or lost a scope since, only shard 0 can tell the
+    /// shards so.
     pub(crate) fn await_renewal(&mut self, now: Instant) {
         self.waits.renewal_until = now + RENEWAL_LIMIT;
     }
@@ -90,7 +91,8 @@ impl Scoping {
         now < self.waits.latest.passes_on_until
     }
 
-    /// Whether this member has just moved the scope of one of `keys` away.
+    /// Whether requests for `keys` are passed on to another member, because this member has just moved the scope (key prefix) of one of
+    /// them there.
     pub(crate) fn passes_on(&self, keys: &[&[u8]], now: Instant) -> bool {
         let mut scopes = keys
             .iter()
@@ -98,8 +100,8 @@ impl Scoping {
         scopes.any(|scope| now < self.waits.scopes[scope.index()].passes_on_until)
     }
 
-    /// The scope whose change of writer a request for `keys` must wait for, if any, and whether that scope awaits its
-    /// first write after a takeover.
+    /// The scope (key prefix) of `keys` that is changing its writer, if any, so that the request must wait. The flag says that this
+    /// member has taken the scope over, and has not written to it yet.
     pub(crate) fn awaited_scope(
         &self,
         keys: &[&[u8]],

@@ -9,7 +9,7 @@ use kevy_proto::command::{Flags, Keys, Placement};
 pub(crate) enum Confinement {
     /// Its declared keys.
     Keys,
-    /// Its declared keys, and `TIME`. In a batch, a pipeline of such scripts could see the clock
+    /// The script's declared keys, and `TIME`. If a pipeline of such scripts ran on several stores in parallel, it could see the clock
     /// run backwards.
     KeysAndClock,
     None,
@@ -83,7 +83,7 @@ fn has_only_declared_keys(command: &Command, call: &CallSite) -> bool {
     let is_plain = command.subcommands.is_empty()
         && matches!(command.placement, Placement::Together | Placement::Split(_))
         && !command.flags.contains(Flags::MOVABLEKEYS)
-        // A rename may need a dry run, to log its large value in advance. That requires all stores.
+        // A script that renames keys must lock all stores, because it may need a dry run to find large values and log them in advance.
         && !command.kind().renames();
     let (end, has_open_keys) = match last {
         0.. => (last as usize + 1, false),

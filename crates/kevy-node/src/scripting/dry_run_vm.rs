@@ -15,7 +15,7 @@ const KNOWN_SOURCES: usize = 256;
 #[derive(Debug, Default)]
 pub(crate) struct DryRunVm {
     vm: Option<Box<Vm>>,
-    /// By digest or name: the source, and the code if it may rename.
+    /// The source of each script (by digest) or function (by name), with its compiled code if it may rename a key.
     known: BTreeMap<Box<[u8]>, (Bytes, Option<Code>)>,
 }
 
@@ -89,7 +89,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn rename_and_move_are_detected_only_as_whole_quoted_words() {
+    fn a_script_is_assumed_to_rename_keys_only_if_it_has_rename_or_move_as_a_quoted_string() {
         assert!(names_rename(b"rcall(\"RENAME\", KEYS[1], KEYS[2])"));
         assert!(names_rename(b"redis.call('move', KEYS[1], 1)"));
         assert!(!names_rename(

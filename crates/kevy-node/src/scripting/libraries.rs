@@ -35,7 +35,7 @@ impl Scripts {
             }
             "delete" => {
                 let library = String::from_utf8_lossy(args.at(2)).into_owned();
-                // A library that is missing here may still be on its way from another member.
+                // Deleting an unknown library may be valid: the library may still be on its way here from another member.
                 if !may_repeat || self.libraries.get(&library).is_some() {
                     self.delete_library(args, logged)?;
                 }

@@ -58,8 +58,8 @@ pub(crate) struct Scripts {
     confined: function_vm::Confined,
     /// The version of the shared libraries that `libraries` reflects.
     libraries_version: u64,
-    /// Whether `libraries` equals the shared libraries at `libraries_version`. A replay from the log or a primary
-    /// changes only one shard's.
+    /// Whether `libraries` equals the shared libraries at `libraries_version`. It does not after a change from the log or the primary,
+    /// which is applied to only one shard's copy.
     mirrors_libraries: bool,
     /// How often the cache had been flushed when `vm` last ran a script.
     flushes: u64,
@@ -105,7 +105,7 @@ struct SharedLibraries {
     recent: VecDeque<String>,
     /// With scopes: when each library was last loaded or deleted on any member, in Unix microseconds. It is not persisted.
     changed_at: BTreeMap<String, u64>,
-    /// With scopes: the search indexes, which are shared like libraries.
+    /// The search index definitions. If key prefixes have their own writers (scopes), members exchange them like function libraries.
     definitions: sharing::Definitions,
 }
 

@@ -15,12 +15,13 @@ pub(crate) struct LibraryChange {
     pub(crate) name: String,
     /// The time of the change in Unix microseconds, or 0 if it is unknown because every member has restarted since.
     pub(crate) at: u64,
-    /// None if it was deleted.
+    /// The library's source, or `None` if it was deleted.
     pub(crate) code: Option<Bytes>,
 }
 
 impl LibraryChange {
-    /// Whether it concerns a search index or an alias. The name of a library has no dot.
+    /// Whether this change is to a search index or an alias instead of a library. Their names start with `FT.`, and a library's name
+    /// cannot contain a dot.
     pub(crate) fn is_definition(&self) -> bool {
         self.name.starts_with("FT.")
     }
@@ -30,7 +31,7 @@ impl LibraryChange {
 #[derive(Debug, Default)]
 pub(super) struct Definitions {
     version: u64,
-    /// Each encoded definition, by its first two words.
+    /// The encoded command that defines each index or alias, keyed by the command's name and first argument.
     texts: BTreeMap<String, Bytes>,
     /// The key prefixes of each index and alias.
     prefixes: BTreeMap<Vec<u8>, Vec<Vec<u8>>>,
@@ -79,7 +80,7 @@ impl Scripts {
         let deleted = (shared.changed_at.keys()).filter(|name| shared.text(name).is_none());
         // Deletions first: another library may have taken over the names of their functions.
         let changes = deleted.chain(shared.texts.keys());
-        // In reverse order, indexes come before their aliases.
+        // Reverse the sort order, so that `FT.CREATE` is sent before the `FT.ALIAS...` commands that refer to its index.
         let changes = changes.chain(shared.definitions.texts.keys().rev());
         let version = shared.version + shared.definitions.version;
         (known != Some(version)).then(|| {
@@ -90,7 +91,8 @@ impl Scripts {
         })
     }
 
-    /// Copies the index definitions of `keyspace`. `at` is the time of the differences, if they are to be stamped with one.
+    /// Updates the shared copy of the search index definitions from `keyspace`. If `at` is given, it is recorded as the time of each
+    /// changed definition, so that members can tell which version is newer.
     pub(crate) fn mirror_definitions(&self, keyspace: &Keyspace, at: Option<u64>) {
         let (mut shared, mut new) = (self.shared.libraries.lock(), Definitions::default());
         for definition in keyspace.index_definitions() {
@@ -140,7 +142,8 @@ impl Scripts {
             .note_change(&theirs.name, theirs.at);
     }
 
-    /// Returns this member's last change if `theirs` must replace it. Otherwise the error tells whether the members will agree.
+    /// Compares another member's version of a library or index with the local one, and returns the local one if `theirs` must replace it.
+    /// Otherwise the error says whether the conflict is resolved: it is false if neither version has a timestamp and they differ.
     pub(crate) fn outdated_by(&self, theirs: &LibraryChange) -> Result<LibraryChange, bool> {
         let mut shared = self.shared.libraries.lock();
         let own = shared.last_change(&theirs.name);

@@ -87,7 +87,8 @@ impl Shard {
     }
 
     pub(super) fn prepare_answer(&mut self, is_summary: bool) {
-        // Catch up first, so that the answer reflects all that the asking client has written.
+        // First apply pending library changes and log pending commits, so that the answer reflects all that the asking client has
+        // written.
         self.scripts.sync_libraries();
         if self.replication.is_some() && is_summary {
             self.log_all();

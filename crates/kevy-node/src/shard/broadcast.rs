@@ -5,7 +5,7 @@ use crate::scopes::{Link, Scoping};
 use kevy_proto::ids::ConnectionId;
 use kevy_replicate::PUBLICATION_BYTES;
 
-/// No client has this id.
+/// The connection id under which this node forwards its own messages to other members. No client has it.
 const NOBODY: ConnectionId = ConnectionId(0);
 
 impl Shard {

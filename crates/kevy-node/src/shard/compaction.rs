@@ -145,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn compaction_backs_off_while_passes_make_no_progress() {
+    fn defragmentation_backs_off_while_passes_make_no_progress() {
         assert_eq!(passes(None, |_| 200, |_| 0), [0, 16, 80, 336]);
         assert_eq!(passes(None, |_| 200, |_| 50), [0, 4, 20, 84, 340]);
         assert_eq!(
@@ -155,13 +155,13 @@ mod tests {
     }
 
     #[test]
-    fn new_fragmentation_ends_the_compaction_backoff() {
+    fn new_fragmentation_ends_the_defragmentation_backoff() {
         let grown = |tenth| if tenth < 200 { 200 } else { 210 };
         assert_eq!(passes(None, grown, |_| 0)[..5], [0, 16, 80, 200, 216]);
     }
 
     #[test]
-    fn compaction_takes_a_quarter_of_the_time() {
+    fn a_running_defragmentation_pass_uses_a_quarter_of_the_time() {
         let (mut compactor, now) = (Compactor::default(), Instant::default());
         let (grown, held, limit) = (1 << 30, 0, None);
         compactor.plan(Heap { grown, held, limit }, now);

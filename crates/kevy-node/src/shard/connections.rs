@@ -413,7 +413,7 @@ impl Shard {
 
     /// The next connection whose reading was paused and should resume.
     pub fn poll_readable(&mut self) -> Option<Slot> {
-        // Under backpressure a session would only be queued again.
+        // While reading from clients is paused for backpressure, return none: the connection would only be queued again.
         if self.is_congested() {
             return None;
         }

@@ -50,7 +50,7 @@ impl Shard {
         }
     }
 
-    /// Whether this member is handing its role over. Paused writes show that only while no primary is known, since a
+    /// Whether this member is handing the primary role to another. Paused writes indicate that only while no primary is known, since a
     /// new primary also pauses writes until its replicas connect.
     fn is_giving_role_away(&self, has_primary: bool) -> bool {
         let now = self.env.now().monotonic;

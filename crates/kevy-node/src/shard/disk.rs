@@ -7,8 +7,8 @@ use crate::scopes::Scoping;
 use kevy_log::{DiskOperation, DiskResult, DiskTask, JournalEvent};
 use kevy_proto::ids::ShardId;
 
-/// How many times [`Shard::log_all`] runs the queued batches that keep a group commit out of the log: for the
-/// one being closed, for the current one, and for batches that arrived meanwhile.
+/// Commits cannot be logged while queued requests belong to the same group commit, so [`Shard::log_all`] runs the queues up to this many
+/// times: for the previous group, for the current one, and for requests that arrived meanwhile.
 const PIN_ROUNDS: usize = 3;
 
 impl Shard {
@@ -166,7 +166,7 @@ impl Shard {
             if is_logged != Some(false) {
                 break;
             }
-            // Queued batches keep their group commit out of the log. Latching each store runs them.
+            // The log is waiting for writes that are still queued at some store. Locking each store runs its queue.
             for id in self.env.all_shards() {
                 self.latch_alone(id);
             }

@@ -104,8 +104,7 @@ impl Shard {
 
     fn prepare_for(&mut self, message: &Message) {
         self.flush_batches_for(message);
-        // These messages carry the requests of other shards' clients, whose timeouts count from
-        // now.
+        // Refresh the clock: these messages carry requests of other shards' clients, whose timeouts count from now.
         if matches!(
             message,
             Message::Ask(..) | Message::Control(_) | Message::ToNode(_) | Message::Scope(_)
@@ -114,8 +113,8 @@ impl Shard {
         }
     }
 
-    /// Submits the open batch before a message that may change which commands are allowed. Confirming a new
-    /// scope assignment also requires all earlier batches to have run.
+    /// Submits the collected requests before handling a message that may change which commands are allowed. Before a change in the
+    /// ownership of scopes is confirmed, it also waits until all of them have run.
     fn flush_batches_for(&mut self, message: &Message) {
         if matches!(message, Message::Scope(of) if matches!(**of, ScopeMessage::Mark(_))) {
             self.finish_batches();

@@ -155,8 +155,8 @@ impl Driver {
     // `perfgate --instructions` measures this function by name, including its callees.
     #[inline(never)]
     fn turn<H: Host>(&mut self, shard: &mut Shard, host: &RefCell<H>) {
-        // Queue the events first, because a slow script may begin, or be waited for, in any
-        // handler.
+        // Move the events to the shared queue first. Any handler may run or wait for a slow script, and the remaining events are then
+        // served from there.
         self.queue_events();
         shard.note_polled();
         let now = host.borrow().now();
@@ -287,7 +287,8 @@ impl Driver {
         }
     }
 
-    /// Writes the log between two reads, so that large commits are copied within the processor's cache, and no buffer grows.
+    /// Writes the log between two socket reads instead of after all of them, so that large commits are copied while still in the CPU
+    /// cache, and no buffer grows.
     fn write_log_early<H: Host>(&mut self, shard: &mut Shard, host: &RefCell<H>) {
         shard.replicate();
         self.write_log(shard, host, |event| matches!(event, Event::Disk { .. }));
@@ -397,7 +398,8 @@ fn ends_here(task: DiskTask) -> bool {
     task != DiskTask::LogSync
 }
 
-/// Starts a disk operation. The call is reported to the keep-alive connections, because a synchronous write may block on a hung disk.
+/// Starts a disk operation. A synchronous write may block on a hung disk, so the keep-alive connections, which vouch for this node's
+/// health to the other members, are told of the call.
 #[inline]
 fn start_operation<H: Host>(shard: &Shard, host: &RefCell<H>, operation: DiskOperation) {
     let (keep_alives, id) = (shard.env.keep_alives(), shard.id().index());

@@ -14,8 +14,7 @@ use crate::{election, scopes};
 use kevy_proto::ids::ShardId;
 use std::time::Duration;
 
-/// The longest pause of requests while the shards confirm the start. It normally ends almost at
-/// once.
+/// The longest time that requests are paused at startup, until all shards know that the log is open. It normally takes almost no time.
 const HOLD_MAX: Duration = Duration::from_mins(1);
 
 impl Shard {
@@ -191,7 +190,7 @@ impl Shard {
         match event {
             Event::Opened => self.tell_others(|| Message::Opened),
             Event::Ready => {
-                // Once all shards are ready, another one may write to this store.
+                // Count the loaded keys now: once all shards are ready, another one may write to this store.
                 let store = self.own_store();
                 store.loaded_keys = store.keyspace.len();
                 self.tell_others(|| Message::Ready);
@@ -232,8 +231,7 @@ impl Shard {
                 self.with_replication(|replication, _| replication.quiesced());
             }
             Event::Promoted => {
-                // Require replicas now, not at the end of the turn: the next message may be a
-                // write.
+                // Enforce `min_replicas_to_write` now, not at the end of this event-loop iteration: the next message may be a write.
                 self.note_replicated();
                 if self.env.elects() {
                     self.open_epoch();

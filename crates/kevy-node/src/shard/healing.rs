@@ -168,7 +168,7 @@ async fn withdraw_copies(disk: &mut impl Disk) -> Result<bool, HealingError> {
 /// Records that the member needs a resync. Returns false if it has seen no election, in which case the other members
 /// may not have its data.
 ///
-/// The ballot stays: if all members lost theirs, they would form a new group without data.
+/// The stored election epoch and vote are kept: if all members lost theirs, they would form a new group without data.
 async fn withdraw_vote(disk: &mut impl Disk) -> Result<bool, HealingError> {
     match read_ballot(disk).await? {
         Memory::Ballot(ballot) if ballot.epoch > Epoch(0) => {

@@ -143,8 +143,8 @@ pub trait Transport {
         self.close(slot);
     }
 
-    /// Takes the connection from the shard, and runs `link` on it even while the shards are busy. The slot is free from
-    /// the next turn on. The default closes the connection, so that a slow command can cost the primary its lease.
+    /// Takes over a connection to another member, and exchanges pings on it through `link` even while the shards are busy. The slot is
+    /// free from the next event-loop iteration on. The default closes the connection, in which case a slow command can cause a failover.
     fn keep_alive(&mut self, slot: Slot, _link: KeepAlive) {
         self.close(slot);
     }

@@ -122,7 +122,7 @@ impl Shard {
                     (log.go_on_reading(reading, progress), log.is_reloading())
                 });
                 match going_on {
-                    // Loading the last chunk left all stores latched, so nothing has been committed since.
+                    // No write can have happened since the files were read, because loading their last chunk left all stores locked.
                     Some((true, _)) => Some(Ok(())),
                     Some((false, true)) => return,
                     Some((false, false)) | None => None,

@@ -14,7 +14,8 @@ pub(super) const RELEASE_INTERVAL: Duration = Duration::from_secs(1);
 pub(super) struct Memory {
     next_release: Instant,
     compactor: Compactor,
-    /// This shard's last published share of the accounted memory.
+    /// The memory that this shard last added to the process-wide total, which is compared with the resident size to estimate
+    /// fragmentation.
     published_bytes: u64,
 }
 
@@ -48,7 +49,7 @@ impl Shard {
         }
     }
 
-    /// Decides whether to start compacting this shard's store, which must be latched.
+    /// Decides whether to start defragmenting this shard's store. The caller must hold the store's latch.
     pub(super) fn plan_compaction(&mut self) {
         let limit = self.env.settings().server.maxmemory;
         let reclaimer = self

@@ -26,7 +26,8 @@ impl Shard {
     ) -> bool {
         // Deliver pending messages, and remove finished watches and blocking waits from the stores before the new shard can add others.
         self.handle_local();
-        // Shards enter and leave these states at different moments, and a client that moved could observe that.
+        // Move no session in any of these states. Shards enter and leave them at different times, and a client that moved could observe
+        // that.
         if self.durability.is_starting()
             || !self.stores.has_joined()
             || self.is_shutting_down()

@@ -11,7 +11,7 @@ use kevy_engine::keyspace::ExpiryMode;
 use kevy_proto::ids::ShardId;
 use kevy_scope::ScopeIndex;
 
-/// The kinds of command that may run without individual checks.
+/// The kinds of command, reads or writes, that the node's current state allows on every key. They need no further check each.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::exec) enum Allowed {
     Nothing,
@@ -46,7 +46,7 @@ impl Shard {
         }
     }
 
-    /// Whether the scope of a key lets it be read, or written, on this member.
+    /// Whether this member may read, or write, `key`. That depends on its role for the key's scope (a key prefix with its own writer).
     #[inline]
     pub(in crate::exec) fn scope_admits(&self, key: &[u8], writes: bool) -> bool {
         self.scopes.as_ref().is_none_or(|scoping| {
@@ -122,8 +122,8 @@ impl Shard {
         if admission == *self.stores.published_admission() {
             return;
         }
-        // Batches are admitted under the global lock, and other commands under their latches. Taking both
-        // locks waits for those in progress.
+        // Commands are checked against this state under the global lock (batches) or under their store's latch (all others). Taking both
+        // locks waits for those that passed the old check.
         self.take_permit();
         if admission.writes != self.stores.published_admission().writes {
             self.metrics.stats().mark_stale();
@@ -165,7 +165,8 @@ impl Shard {
             return;
         }
         if role.writes_nothing() {
-            // A replica must not log the removal of an expired key, so this cannot wait for the other shards.
+            // Stop the removal of expired keys in all stores now, instead of waiting for each shard to do it: a replica must not log
+            // removals of its own.
             self.latch_all();
             for id in self.env.all_shards() {
                 self.stores

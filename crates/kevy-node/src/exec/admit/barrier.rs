@@ -20,15 +20,16 @@ use kevy_proto::resp::Args;
 pub(in crate::exec) struct Barrier {
     /// False with a single shard, and until the event loop first reports that it has polled the connections.
     is_enabled: bool,
-    /// Sessions that wait for the next barrier, and for the one under way.
+    /// Sessions whose `PUBLISH` waits until all shards have read their connections: in the next round, and in the current one.
     next: Vec<(ConnectionId, Slot)>,
     current: Vec<(ConnectionId, Slot)>,
     /// How many shards have not yet confirmed that they have read their connections.
     awaited: u16,
-    /// The count of session moves between shards when the current barrier began.
+    /// How many sessions had moved between shards when the shards were asked to read their connections. If it changes, an unread
+    /// `SUBSCRIBE` may have been missed.
     moves: u64,
-    /// The current barrier repeats one during which a session moved, so none may move until it
-    /// ends.
+    /// The shards are reading their connections a second time, because a session moved during the first. No session may move until they
+    /// are done.
     is_repeated: bool,
     /// The shards that wait for this one to read its connections: those that asked before its last poll, and those that asked since.
     due: Vec<ShardId>,
@@ -36,7 +37,8 @@ pub(in crate::exec) struct Barrier {
 }
 
 impl Barrier {
-    /// Whether barrier work is pending, so that the event loop must run again without sleeping.
+    /// Whether this shard must ask the others to read their connections for a `PUBLISH`, or answer such a request. The event loop must
+    /// not sleep then.
     pub(in crate::exec) fn is_due(&self) -> bool {
         !self.asked.is_empty() || (self.awaited == 0 && !self.next.is_empty())
     }
@@ -124,7 +126,8 @@ impl Shard {
         if std::mem::take(&mut barrier.is_repeated) {
             self.clients.end_sweep();
         } else if barrier.moves != self.clients.moves() {
-            // Repeat the barrier: a connection with unread input may have moved to a shard that had already confirmed.
+            // Ask all shards to read their connections again: one with an unread `SUBSCRIBE` may have moved to a shard that had already
+            // answered.
             self.clients.begin_sweep();
             barrier.is_repeated = true;
             return barrier.next.append(&mut barrier.current);

@@ -8,8 +8,8 @@ use crate::store::{Dependencies, Store};
 use kevy_engine::keyspace::Policy;
 use kevy_proto::ids::ShardId;
 
-/// Batches are admitted until the keys exceed `maxmemory` by `maxmemory` divided by this number. The excess
-/// arises when the best keys to evict are in other stores.
+/// Pipelines still run as parallel batches until the keys exceed `maxmemory` by `maxmemory` divided by this number. Such an excess arises
+/// because a batch evicts only from the store that it is running on.
 const OVERSHOOT_PART: u64 = 256;
 
 impl Shard {
@@ -26,7 +26,8 @@ impl Shard {
             || self.excess_bytes(self.stores.own_bytes() + bytes) == 0
     }
 
-    /// Whether the keys exceed `maxmemory`, including the unreported growth of the latched store `id`.
+    /// Whether the keys exceed `maxmemory`, counting growth of store `id` that is not in the shared total yet. The caller must hold that
+    /// store's latch.
     #[inline]
     pub(in crate::exec) fn exceeds_maxmemory_with(&self, id: ShardId) -> bool {
         self.excess_bytes(self.stores.own_bytes_with(id)) > 0
@@ -45,7 +46,8 @@ impl Shard {
         self.excess_bytes(dataset_bytes + Policy::headroom_bytes(limit_bytes))
     }
 
-    /// Whether a batch may be admitted above `maxmemory`, leaving each store to evict keys while it runs its share.
+    /// Whether pipelined writes may still run on several stores in parallel although `maxmemory` is exceeded. Each store then evicts its
+    /// own keys as it goes.
     pub(in crate::exec) fn may_evict_in_parts(&self) -> bool {
         let fewest = self.env.tuning().fewest_evictable_keys;
         self.stores.evictable_keys() >= fewest * u64::from(self.shards())
@@ -79,7 +81,8 @@ impl Shard {
             && (policy == Policy::NoEviction || policy.wants_expiry())
     }
 
-    /// Whether `maxmemory` is exceeded, including the unreported growth of the latched store `id`, and no key is evictable.
+    /// Whether `maxmemory` is exceeded and no key can be evicted. Growth of store `id` that is not in the shared total yet counts too.
+    /// The caller must hold that store's latch.
     pub(in crate::exec) fn has_run_out_of_memory(&self, id: ShardId) -> bool {
         self.may_run_out_of_memory()
             && self.exceeds_maxmemory_with(id)
@@ -99,8 +102,8 @@ impl Shard {
     /// Evicts a bounded number of keys and returns how many. Returns `None` if `maxmemory` is exceeded and no key is evictable.
     #[cold]
     pub(crate) fn evict(&mut self) -> Option<usize> {
-        // A sample may show that another store should evict instead. The passes are bounded, because other shards could
-        // keep changing that choice.
+        // Sampling one store's keys may show that another store has better keys to evict, which takes another pass. The passes are
+        // bounded, because other shards could keep changing that choice.
         let (mut evicted, mut passes) = (0, 0);
         while evicted < self.most_evictions() && passes <= 4 * u32::from(self.shards()) {
             // Replicas leave eviction to their primary. During loading, later entries of the log
@@ -129,7 +132,8 @@ impl Shard {
         Some(evicted)
     }
 
-    /// Samples a latched store and evicts the candidates, unless another store should now evict first. `is_forced` skips that check.
+    /// Samples the keys of store `id` and evicts the best candidates, unless another store has better ones. `is_forced` evicts
+    /// regardless. The caller must hold the store's latch.
     fn evict_batch(&mut self, id: ShardId, is_forced: bool) -> usize {
         let policy = self.env.settings().server.maxmemory_policy;
         let policy =

@@ -5,12 +5,13 @@
 
 use crate::shard::Shard;
 
-/// The allocator's page metadata and unusable page ends, as a divisor of the keys' bytes.
+/// The allocator's page metadata and unusable page ends are estimated as the keys' bytes divided by this number.
 const PAGES_PART: u64 = 50;
-/// Free blocks: each size class keeps the pages that it has needed at its peak. Given as a divisor
-/// of the keys' bytes, and a cap.
+/// Estimates the allocator's free blocks, since each size class keeps the pages that it needed at its peak: the keys' bytes divided by
+/// the first number, but at most the second.
 const GAPS: (u64, u64) = (32, 8 << 20);
-/// Log data retained until the next fsync, and snapshot buffers. Given as a divisor of the keys' bytes, and a cap.
+/// Estimates the log data kept until the next fsync, and the snapshot buffers: the keys' bytes divided by the first number, but at most
+/// the second.
 const LOG_BUFFERS: (u64, u64) = (16, 7 << 20);
 
 fn allowance_bytes(dataset_bytes: u64, has_log: bool) -> u64 {
@@ -54,7 +55,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_overhead_allowance_falls_to_about_two_percent_for_a_large_dataset() {
+    fn the_estimated_memory_overhead_falls_to_about_two_percent_for_a_large_dataset() {
         let mib = |dataset: u64, has_log| allowance_bytes(dataset << 20, has_log) >> 20;
         assert_eq!([mib(0, true), mib(200, false), mib(200, true)], [0, 10, 17]);
         assert_eq!([mib(10_000, false), mib(10_000, true)], [208, 215]);

@@ -18,7 +18,8 @@ use std::time::Duration;
 
 /// How often sessions retry a store that a slow command holds.
 const RETRY_INTERVAL: Duration = Duration::from_millis(1);
-/// How often sessions retry a scope whose writer is changing. They also retry whenever the scope assignment changes.
+/// How often a request is retried while its scope (key prefix) is moving to another member. It is also retried whenever a scope's owner
+/// changes.
 const SCOPE_RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 /// How often sessions look for the new primary.
@@ -104,7 +105,7 @@ impl Shard {
         parking.retry_at = Instant::earliest(&[parking.retry_at, Some(at)]);
     }
 
-    /// Parks the session if the writer of one of the request's scopes is changing. Returns whether it was parked.
+    /// Makes the session wait if the request uses a scope (key prefix) that is moving to another member. Returns whether it waits.
     #[inline(never)]
     pub(super) fn wait_for_scope(
         &mut self,
@@ -145,7 +146,7 @@ impl Shard {
         ) && session.queue.is_none()
             && group.is_some_and(|group| group.view().awaits_successor(now));
         if must_wait {
-            // The change of role closes all connections but those whose last command was `SENTINEL`.
+            // Record the command already: the role change will close every connection whose last command was not `SENTINEL`.
             session.client.last_command = name;
             self.park_for(session, SUCCESSOR_RETRY_INTERVAL);
         }

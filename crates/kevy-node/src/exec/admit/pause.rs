@@ -69,8 +69,8 @@ impl Shard {
 
     /// Applies [`Shard::expiry_mode`] to this shard's store.
     pub(in crate::exec) fn restore_expiry_mode(&mut self) {
-        // Latch before reading the role. After publishing a new role, shard 0 sets `ExpiryMode::Hide` under this latch,
-        // and a stale mode must not overwrite that.
+        // Lock the store before reading the role. When the node becomes a replica, shard 0 stops the removal of expired keys under this
+        // lock, and a mode computed from the old role must not undo that.
         self.own_store();
         let mode = self.expiry_mode();
         self.stores.own().keyspace.set_expiry_mode(mode);

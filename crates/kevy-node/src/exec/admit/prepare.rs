@@ -30,7 +30,7 @@ pub(in crate::exec) enum Next {
     Busy,
     /// The request waits in the session's input.
     Wait,
-    /// The request is to be queued for its store, with the rest of the pipeline.
+    /// The request and the rest of its pipeline are queued for the shards that own their keys.
     Batch(Handoff),
     /// The request is forwarded to the member with this index.
     Forward(usize),
@@ -113,8 +113,8 @@ impl Shard {
     /// Delivers pending messages and invalidations first. They must precede the next reply, and must not reach a
     /// subscription that begins now.
     fn follow_earlier_mail(&mut self, session: &mut Session, next: Next) {
-        // Check for unfinished batches before reading the mailbox. In the other order, a batch could finish in between,
-        // and the reply would overtake its mail.
+        // Check for unfinished batches before reading the mailbox. In the other order, a batch could finish in between, and the reply
+        // would overtake the push messages that it produced.
         let needs_fence = session.is_listening()
             && matches!(next, Next::Unit | Next::Unlatched)
             && self.clients.has_open_tickets()
@@ -175,7 +175,7 @@ impl Shard {
         {
             return Ok(Next::Unit);
         }
-        // Analyze the script before it runs. Otherwise the first call of each script would hold all
+        // Analyze the script now, to learn whether it uses only its declared keys. Otherwise its first call would have to lock all
         // stores.
         if command.flags.contains(Flags::RUNS_SCRIPT)
             && !self.stores.is_exclusive()
@@ -185,7 +185,8 @@ impl Shard {
         }
         let version = self.scripts.version();
         if !self.want_planned(reach, command, args) {
-            // A batch of queries can be handed back after it has run, which a tracking client's order of replies does not allow.
+            // Run a search query on all shards in parallel, except for a `CLIENT TRACKING` client. Such a query may have to be run again,
+            // which would break the order of that client's replies and invalidations.
             if command.kind() == Kind::Query
                 && session.tracking.is_none()
                 && self.may_batch(session)
@@ -221,7 +222,8 @@ impl Shard {
                 }));
             }
         } else if may_wait && self.waits_in_order(session, command) {
-            // This client may block, and serving it must be ordered across stores, so it registers under the global lock.
+            // The command may block. Serving it later must be ordered with events in other stores, so take the global lock to register
+            // it.
             self.acquire_in_order()?;
         } else {
             self.acquire(may_wait)?;
@@ -271,7 +273,8 @@ impl Shard {
     /// Adds the current command's stores to the list of stores to latch. Returns false if the command may access other stores too.
     #[inline]
     fn want_planned(&mut self, reach: Reach, command: &Command, args: Args<'_>) -> bool {
-        // A shard that holds all stores anyway need not look at the script.
+        // A script needs only its keys' stores if analysis shows that it uses no other keys. Skip the analysis if this shard has locked
+        // all stores anyway.
         let is_known = !command.flags.contains(Flags::RUNS_SCRIPT)
             || (self.shards() > 1
                 && !self.stores.is_exclusive()
@@ -326,7 +329,8 @@ impl Shard {
             (Kind::Publish | Kind::ShardPublish, None) if self.clients.directory().is_empty() => {
                 return Ok(Next::Unlatched);
             }
-            // A subscriber's own reply must be ordered among the messages of other publishers, so it locks them out.
+            // This publisher can receive messages too. Its reply must be ordered among those of other publishers, so it excludes them
+            // with the global lock.
             (Kind::Publish | Kind::ShardPublish, None)
                 if !session.is_listening() && self.shards() > 1 =>
             {

@@ -86,8 +86,8 @@ impl Shard {
             self.stores.published_admission(),
             self.stores.admission_elsewhere(),
         );
-        // Refusals due to replication or a log fault can arise at any time, so they are checked directly.
-        // Every other reason shows in a shard's published state, and always refuses writes.
+        // Replication and log faults can forbid commands at any time, so they are checked directly. Every other reason is in the
+        // restrictions that the shards share with each other, and forbids at least writes.
         self.role().streams()
             || self.durability.has_log_fault()
             || self.durability.is_starting()

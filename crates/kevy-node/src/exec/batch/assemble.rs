@@ -107,7 +107,8 @@ impl Shard {
         }
         if session.waits_for_shards() {
             session.state = State::Open;
-            // A session that is due to move to another shard must yield, or a steady pipeline would always be in its next batch already.
+            // Pause a session that should move to another shard. It can move only between requests, and a busy pipeline would otherwise
+            // always have some in flight.
             if pipeline.is_cut || session.is_leaving {
                 self.end_slice(&mut session);
             }
@@ -224,7 +225,7 @@ impl Batch {
                     if how == Join::Sum {
                         Encoder::new(out, VERSION).integer(replies.map(number).sum());
                     } else {
-                        // Every store gives the same reply to its keys of an `MSET`, so the last one is used.
+                        // An `MSET` that was split over several stores gets the same reply from each, so the last one is used.
                         out.extend_from_slice(replies.fold(&[], |_, reply| reply));
                     }
                 }
@@ -264,7 +265,7 @@ impl<'a> Cursor<'a> {
         }
     }
 
-    /// The next reply, without its attachments.
+    /// The next reply, without the large values that it shares with the keyspace.
     #[inline]
     fn next(&mut self) -> &'a [u8] {
         let end = *self.ends.next().expect("each step has replied");
@@ -279,7 +280,8 @@ impl<'a> Cursor<'a> {
         }
     }
 
-    /// Passes on the shared large values of the reply just copied, rebasing their offsets. The copy ends at output offset `end`.
+    /// A reply refers to large values by offset instead of containing them. This adds those of the reply just copied to `attached`, with
+    /// offsets adjusted to the output, in which the reply ends at `end`.
     #[cold]
     fn attach(&mut self, end: usize, attached: &mut Vec<Attachment>) {
         while let [first, rest @ ..] = self.attachments

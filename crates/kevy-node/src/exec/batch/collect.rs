@@ -19,14 +19,13 @@ use kevy_proto::resp::{Args, Decoder, Span, reserve_rounded};
 use kevy_proto::slot::{SlotMap, slot_of};
 use smallvec::SmallVec;
 
-/// The limits on the cost and bytes of one session's requests in a batch, since other sessions wait
-/// behind them.
+/// The limits on one session's requests in a batch, as estimated key lookups and as bytes. Other sessions wait behind them.
 const PIPELINE_COST: usize = 2048;
 const PIPELINE_BYTES: usize = 128 * 1024;
 /// The extra cost of a script, in key lookups.
 const SCRIPT_COST: usize = 3;
 
-/// Whether a batch runs on the stores of its keys, or consists of scripts delegated to shard 0, or of search queries.
+/// What a batch holds: commands that run on the stores of their keys, scripts that are sent to shard 0, or search queries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
     Ordered,
@@ -144,7 +143,7 @@ impl Shard {
             return end.map_or(0, |end| end - first.start);
         }
         if may_take_long {
-            // Start a new batch. Sharing one with multi-store writes would hold up the log for as long as this request runs.
+            // Give this slow request a batch of its own. A batch with writes to several stores delays all logging until it has finished.
             self.submit_batch();
         }
         let count = self.select_requests(session, window, input);
@@ -189,7 +188,8 @@ impl Shard {
             .then(|| session.replies.begin_fence());
         let reply_number = session.replies.begin();
         if fence.is_some() {
-            // An empty placeholder reply, which makes later invalidations follow the pipeline's replies.
+            // Push messages are placed after the last completed reply. So add an empty completed reply, which makes later invalidations
+            // follow this pipeline's replies.
             session.replies.push(BytesMut::new());
         }
         Collector {
@@ -259,7 +259,8 @@ impl Shard {
                 .script_version
                 .get_or_insert(self.exec.batches.script_version);
             let part = collector.part(request.store.expect("it was located"));
-            // A script that loops could stall the log. Skip the analysis if there is no log, or the result would change nothing.
+            // Flag a script with a loop as possibly slow, so that writes that the log waits for do not queue behind it. This is needless
+            // without a log, if the flag is already set, or if the log waits for these requests anyway.
             if self.durability.has_log() && !(part.may_take_long || part.needs_pin) {
                 part.may_take_long = self.scripts.analysis(request.command(), args).may_loop;
             }
@@ -463,8 +464,8 @@ impl Collector<'_> {
         }
     }
 
-    /// Marks the parts of a multi-store pipeline as inseparable. If one part were refused during a slow script while
-    /// the others ran, requests in the middle of the pipeline would be skipped.
+    /// Marks a pipeline's requests for different stores as all-or-nothing. If one store refused its share during a slow script while the
+    /// others ran, requests in the middle of the pipeline would be skipped.
     pub(super) fn tie_parts(&mut self, needs_pin: bool) {
         if self.pipeline.cursors.len() > 1 {
             for at in 0..self.pipeline.cursors.len() {

@@ -22,7 +22,8 @@ impl Shard {
     fn take_cut(&mut self) -> bool {
         self.stores.release();
         let stores: SmallVec<[ShardId; 8]> = self.env.all_shards().collect();
-        // While a slow command blocks a store, these markers must not fill its queue and crowd out requests.
+        // Each store is asked for its buffered writes through its queue. While a slow command blocks a store, these requests must not
+        // fill the queue and crowd out clients.
         let has_room = |id: &ShardId| self.shared.queues.len(*id) < QUEUED_PARTS / 2;
         let is_queued = stores.iter().all(has_room)
             && self.acquire_permit().is_ok()

@@ -83,7 +83,8 @@ impl Shard {
         Some(end)
     }
 
-    /// Cancels this shard's delegated scripts that have not started yet. A killed client must not write afterwards.
+    /// Cancels the scripts that this shard has sent to shard 0 and that have not started yet, so that a client cannot write after
+    /// `CLIENT KILL`.
     pub(crate) fn recall_scripts(&self) {
         let batches = self.exec.batches.submitted.iter().flatten();
         for recall in batches.filter_map(|batch| batch.recall.as_ref()) {
@@ -91,7 +92,7 @@ impl Shard {
         }
     }
 
-    /// Runs the first scripts of another shard's pipeline: as many as are admitted within a time slice.
+    /// On shard 0: runs the scripts that another shard has sent, until one would be refused or the time slice ends.
     pub(crate) fn run_delegated(&mut self, Pipelines(mut part): Pipelines) {
         if let (false, Some(recall)) = (self.exec.is_serving_while_busy, part.stamp.recall.take()) {
             let mut replies = take(&mut part.replies);
@@ -149,8 +150,8 @@ impl Shard {
         }
     }
 
-    /// Acquires all stores for a delegated script. Returns false if it would be refused or have to wait; its own shard
-    /// handles those cases.
+    /// Locks all stores for a script that another shard has sent. Returns false if the script would be refused or have to wait, which is
+    /// left to the sending shard.
     fn admit_script(&mut self, database: u32, command: &Command, args: Args<'_>) -> bool {
         self.exec.unit.forget_client();
         self.make_room()
@@ -162,7 +163,8 @@ impl Shard {
             && self.foresee_renames(database, command, args).is_empty()
     }
 
-    /// Handles the return of a delegated batch. Returns it without the scripts that did not run, or `None` if none ran.
+    /// Handles a batch of scripts that shard 0 has returned. Those that did not run go back to their session. Returns the batch with the
+    /// rest, or `None` if none ran.
     pub(super) fn take_back_scripts(&mut self, mut batch: Batch) -> Option<Batch> {
         let replies = &batch.part(RUNNER).replies;
         let (count, scopes) = (replies.ends.len(), replies.dependencies.scopes());

@@ -31,7 +31,8 @@ struct Progress {
 }
 
 impl Shard {
-    /// Runs the batch parts queued for a store. Returns false if another shard holds its latch. No command may be running on this shard.
+    /// Runs the requests that shards have queued for store `id`. Returns false if another shard has locked it. Must not be called during
+    /// a command.
     pub(crate) fn try_run_parts(&mut self, id: ShardId) -> bool {
         let is_latched = !self.env.is_contended(&[id]) && self.stores.try_latch(id);
         if is_latched {
@@ -41,7 +42,8 @@ impl Shard {
         is_latched
     }
 
-    /// Runs the batch parts now queued for a latched store. Parts that arrive meanwhile are ordered after the latch holder's own command.
+    /// Runs the requests that are queued for store `id` now. Those that arrive meanwhile run after the caller's own command. The caller
+    /// must hold the store's latch.
     #[inline]
     pub(in crate::exec) fn run_parts(&mut self, id: ShardId) {
         let count = self.shared.queues.len(id);
@@ -50,8 +52,8 @@ impl Shard {
         }
     }
 
-    /// Runs the first `count` batch parts queued for a store. The state of the command being prepared is saved and
-    /// restored, but its clock advances to the latest time of those parts.
+    /// Runs the first `count` groups of requests that are queued for store `id`. The state of the caller's own pending command is
+    /// preserved, except that its time advances to that of the latest group.
     #[inline(never)]
     pub(in crate::exec) fn run_first_parts(&mut self, id: ShardId, count: usize) {
         let exec = &mut self.exec;
@@ -167,7 +169,8 @@ impl Shard {
         self.exec.batches.spans = progress.spans;
         self.metrics.settle_stopwatch(&self.env);
         replies.attachments = take(&mut self.exec.attachments);
-        // If a shutdown interrupted these requests, their group commit stays open, so the batch's other writes are never logged.
+        // If a shutdown interrupted these requests, never report them as committed. That keeps the batch's writes to other stores out of
+        // the log too.
         if !replies.is_abandoned {
             self.serve_after(part, part.steps.len());
             replies.dependencies = self.end_part(id, part.pinned());
@@ -176,7 +179,8 @@ impl Shard {
         part.replies = replies;
     }
 
-    /// Records that one store's part of a batch has committed or never will. After the last part, the batch's group commit may be logged.
+    /// Records that one store has committed its share of a batch's writes, or never will. Once all stores have, the writes can be logged
+    /// together.
     fn unpin_part(&mut self, part: &Part) {
         if let Some(pin) = part.stamp.pin.as_ref().filter(|_| part.needs_pin)
             && pin.missing.fetch_sub(1, SeqCst) == 1
@@ -194,8 +198,7 @@ impl Shard {
         replies: &mut Replies,
     ) {
         let (id, input) = (part.store, &part.stamp.input[..]);
-        // Do not evict for a tracking caller: the invalidation could not be ordered among its
-        // replies.
+        // Do not evict keys for a `CLIENT TRACKING` client: the resulting invalidations could not be ordered among its replies.
         let mut may_evict =
             part.writes && !caller.tracks && self.env.settings().server.maxmemory > 0;
         let mut limit = ReplyLimit {
@@ -209,7 +212,7 @@ impl Shard {
         if part.is_slow && steps.start == 0 {
             self.announce_part_if_long(part);
         }
-        // If nobody watches the keys, the effects of many commands are recorded at once.
+        // If no client has to be notified of changes, the writes of many commands are buffered for the log in one go.
         let store = self.stores.get(id);
         let defers_effects = !(store.is_observed() || store.keyspace.has_stagings());
         let is_observed = part.stamp.ticket.is_some()
@@ -219,7 +222,8 @@ impl Shard {
                 break;
             }
             let is_short = step.begins_unit && may_evict && self.exceeds_maxmemory_with(id);
-            // Serving blocked clients and evicting overwrite the caller's context, so it is set again afterwards.
+            // Serving blocked clients and evicting keys overwrite the current client's state, such as its database, so it is set again
+            // afterwards.
             if is_short || (step.begins_unit && self.clients.has_ready_keys()) {
                 limit = take(&mut self.exec.reply_limit);
                 self.serve_after(part, number);
@@ -306,7 +310,8 @@ impl Shard {
             self.commands.class(index),
             self.commands.found(index).on_keys(),
         );
-        // Each branch builds its own arguments. Copying them right after they were written would stall the processor.
+        // These are closures so that each branch builds the arguments in place. Copying a struct right after writing it would stall the
+        // processor.
         let (args, may_attach) = (|| Args::new(input, spans), self.exec.allows_attachments);
         let call = || Call {
             command,

@@ -1,6 +1,7 @@
-//! Flags stores that are busy with long-running work, so that no batch queues there while it holds a group commit open (decision 0021).
+//! Flags stores that are busy with a slow command, so that pipelines that write to several stores do not queue there (decision 0021).
 //!
-//! That would keep all later writes out of the log. The batch's requests are returned to their sessions instead, and only those wait.
+//! Such a pipeline's writes form one log entry, so while it waited, no later write could be logged. Its requests are returned to their
+//! sessions instead, and only those sessions wait.
 
 use super::part::Part;
 use crate::clients::Session;
@@ -11,8 +12,8 @@ use kevy_proto::ids::ShardId;
 use kevy_proto::resp::Args;
 
 impl Shard {
-    /// Whether the command with this table index could stall the log, by running long while another shard's
-    /// batch holds a group commit open.
+    /// Whether the command with this table index may run long enough to stall the log. That happens if a pipeline with writes to several
+    /// stores queues behind it, since the log waits for all of those writes.
     #[inline]
     pub(in crate::exec) fn may_delay_pins(&self, index: usize) -> bool {
         self.metrics.grows_with_values(index)
@@ -21,7 +22,8 @@ impl Shard {
             && !self.stores.has_permit()
     }
 
-    /// Flags the request's stores as busy if it may run long. Call it after latching them, and before running their queued batch work.
+    /// Flags the request's stores as busy if it may run long, so that writes that the log would wait for are not queued behind it. Call
+    /// it after locking the stores, and before running their queued requests.
     #[inline(never)]
     pub(in crate::exec) fn announce_if_long(
         &mut self,
@@ -29,15 +31,15 @@ impl Shard {
         found: Found,
         args: Args<'_>,
     ) {
-        // A request from a rejected batch does not flag its stores as busy, or such pipelines would keep each
-        // other out of batches forever.
+        // A busy store makes other pipelines fall back to running request by request. Such a fallback request must not flag its stores in
+        // turn, or two pipelines could keep each other from being batched forever.
         if session.handed_back.is_none() && self.may_take_long(found, args) {
             self.stores.hold_for_long();
         }
     }
 
-    /// Flags a store as busy if its part of a batch may run long. The sending shard may have found the store
-    /// latched, and so could not check the value sizes.
+    /// Flags a store as busy if the queued requests in `part` may run long. The shard that queued them could not check the sizes of their
+    /// values if the store was locked then.
     #[inline(never)]
     pub(super) fn announce_part_if_long(&mut self, part: &Part) {
         let (mut steps, mut keys) = (part.steps.iter(), part.keys(&part.stamp.input));
@@ -50,7 +52,7 @@ impl Shard {
     }
 
     fn may_take_long(&mut self, found: Found, args: Args<'_>) -> bool {
-        // A transaction can hold any commands.
+        // Assume that a transaction is slow, since it can hold any commands.
         let Handler::Engine(command) = found.handler else {
             return true;
         };

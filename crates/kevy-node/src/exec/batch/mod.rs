@@ -57,8 +57,8 @@ const FULL_COST: usize = 128;
 const MANY_CONNECTIONS: usize = 64;
 /// Replaces `MANY_CONNECTIONS` if some active shards accept no connections.
 const MANY_BESIDE_COMPUTE_ONLY: usize = 16;
-/// With more active shards than this, one pipeline gives each store too little work for a batch to pay off,
-/// unless that work reaches `PAYING_COST` key lookups.
+/// With more than `FEW_SHARDS` active shards, one pipeline is spread too thinly to be worth sending to the stores, unless each gets work
+/// worth `PAYING_COST` key lookups.
 const FEW_SHARDS: u16 = 4;
 const PAYING_COST: usize = 4;
 /// How many empty batches a shard keeps for their buffers.
@@ -108,7 +108,7 @@ pub(super) struct Batches {
     spans: Vec<Span>,
 }
 
-/// Requests of several sessions.
+/// Pipelined requests of several sessions, grouped by store so that the stores can run them in parallel.
 #[derive(Debug, Default)]
 struct Batch {
     /// The raw requests: in `buffer` while the batch is open, then in `input`.
@@ -116,7 +116,7 @@ struct Batch {
     input: Bytes,
     pipelines: Vec<Pipeline>,
     requests: Vec<Request>,
-    /// The store of each reply to a request that was split, in order.
+    /// For multi-key commands that were split over several stores: which store has each partial reply, in order.
     sources: Vec<ShardId>,
     /// Each store's part of the batch; `None` while it is queued or running.
     parts: Vec<Option<Box<Part>>>,
@@ -128,9 +128,9 @@ struct Batch {
     extra_cost: usize,
     /// The batch has a request that is refused at `maxmemory`.
     grows: bool,
-    /// The version of the script cache before the batch's first script was selected.
+    /// The version of the script cache when the batch's first script was analyzed. A change means that the analysis may be outdated.
     script_version: Option<u64>,
-    /// For a batch delegated to shard 0: once this flag is set, no further script of the batch begins.
+    /// For scripts that were sent to shard 0: setting this flag cancels those that have not begun.
     recall: Option<Arc<AtomicBool>>,
     /// The parsed requests of a batch of search queries, which has no other requests.
     queries: Vec<Arc<Query>>,
@@ -142,9 +142,10 @@ struct Pipeline {
     connection: ConnectionId,
     /// The one number that all of the pipeline's replies share in the session's reply order.
     reply_number: u64,
-    /// For a tracking client: the fence that holds the pipeline's replies until earlier invalidations have arrived.
+    /// For a `CLIENT TRACKING` client: the number of the placeholder that holds back the pipeline's replies until earlier invalidations
+    /// have arrived.
     fence: Option<u64>,
-    /// Whether the pipeline has a write. Only scopes need this.
+    /// Whether the pipeline has a write. It matters only if key prefixes have their own writers (scopes).
     has_written: bool,
     input: Range<usize>,
     requests: Range<usize>,
@@ -205,7 +206,7 @@ impl Batches {
         (self.positions, self.spans) = (Vec::new(), Vec::new());
     }
 
-    /// Removes the open batch and freezes its input.
+    /// Takes the batch that is being filled, so that it can be submitted, and makes its input shareable between shards.
     fn close(&mut self) -> Option<Batch> {
         let mut batch = self.open.take()?;
         batch.input = batch.buffer.split().freeze();
@@ -289,7 +290,7 @@ impl Shard {
         };
     }
 
-    /// Whether single requests of many connections are being collected.
+    /// Whether even unpipelined requests are being collected into a batch, because many connections are readable.
     pub(in crate::exec) fn is_gathering(&self) -> bool {
         self.exec.batches.is_gathering
     }
@@ -328,8 +329,8 @@ impl Shard {
     #[inline(never)]
     pub(crate) fn advance_batches(&mut self) -> bool {
         let batches = &mut self.exec.batches;
-        // Writes gain from waiting for more requests, because they then share a log frame. Reads gain only if
-        // each store would get few requests, as with search queries.
+        // Decide whether to submit the batch now or wait for more connections. Writes gain from waiting, because they then share a log
+        // frame. Reads gain only if each store would get few requests, as with search queries.
         let is_due = |open: &Batch| {
             open.is_full()
                 || !(batches.is_gathering
@@ -354,7 +355,7 @@ impl Shard {
         true
     }
 
-    /// Takes back a part of this shard's batch that another shard has run.
+    /// Accepts the replies to requests that this shard queued for a store, and that another shard has run.
     pub(crate) fn take_pipelines(&mut self, pipelines: Pipelines) {
         self.exec.batches.returned.push_back(pipelines.0);
     }

@@ -104,8 +104,8 @@ impl Shard {
         }
     }
 
-    /// Serves the clients that the first `steps` commands of one store's part of a batch have unblocked. Their output is
-    /// ordered after all notifications of the unblocking command or transaction, in all stores.
+    /// Serves the blocked clients whose keys were changed by the first `steps` commands of `part`. Their replies are ordered after all
+    /// notifications of the command or transaction that unblocked them, in all stores.
     pub(super) fn serve_after(&mut self, part: &Part, steps: usize) {
         if let Some(last) = part.steps[..steps]
             .last()

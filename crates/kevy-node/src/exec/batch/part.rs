@@ -49,17 +49,17 @@ pub(crate) struct Part {
     pub(super) replies: Replies,
 }
 
-/// Internal work that a part does in place of commands on keys.
+/// Work other than commands on keys that can be queued for a store.
 #[derive(Debug)]
 pub(super) enum InternalWork {
     /// Moves the store's buffered commits to the stream for Redis replicas.
     Cut,
     Replay(Box<Replay>),
-    /// Runs one search query for each step. Only with this work does the part go back to its sender.
+    /// Runs these search queries on the store. Unlike the other kinds of work, this returns a result to the shard that queued it.
     Search(Vec<Arc<Query>>),
 }
 
-/// The data that all parts of a batch have in common.
+/// The data of a batch that each store needs to run its share of the requests.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Stamp {
     pub(super) sender: ShardId,
@@ -68,18 +68,19 @@ pub(super) struct Stamp {
     /// The requests, as they arrived.
     pub(super) input: Bytes,
     pub(super) unix: UnixMillis,
-    /// The group commit that is held open for the writes that must be logged together.
+    /// Set if the batch's writes to several stores must form one log entry. It delays logging until all of them are committed.
     pub(super) pin: Option<Arc<Pin>>,
     /// Orders the batch's notifications and invalidations. Set only if some client can observe their order.
     pub(super) ticket: Option<Arc<Ticket>>,
-    /// The version of the scope assignment under which the batch was admitted; see [`Dependencies::view`].
+    /// The version of the assignment of scopes (key prefixes) to members against which the requests were checked; see
+    /// [`Dependencies::view`].
     pub(super) view: Option<u64>,
-    /// The batch's recall flag: once it is set, no further delegated script begins.
+    /// For scripts that were sent to shard 0: setting this flag cancels those that have not begun.
     pub(super) recall: Option<Arc<AtomicBool>>,
 }
 
-/// Keeps a group commit (epoch) from being logged until a batch has committed. The batch's per-store parts
-/// share one pin, so that they need not update a process-wide counter.
+/// Keeps the log from writing a group commit (epoch) until all stores have added a batch's writes to it. The stores count down here, so
+/// that only the last one updates the process-wide counter.
 #[derive(Debug)]
 pub(super) struct Pin {
     pub(super) epoch: u64,
@@ -197,7 +198,7 @@ impl Part {
         })
     }
 
-    /// The group commit (epoch) that stays open until these requests have committed, if they need one.
+    /// The group commit (epoch) that these requests' writes must join, if they have to be logged together with writes to other stores.
     #[inline]
     pub(super) fn pinned(&self) -> Option<u64> {
         self.stamp
@@ -207,8 +208,8 @@ impl Part {
             .map(|pin| pin.epoch)
     }
 
-    /// Whether queueing these requests flags their store as busy with long work. They do not if they hold a
-    /// group commit open: they then delay the log anyway, so further batches add no delay.
+    /// Whether these requests flag their store as busy, so that writes that the log would wait for are not queued behind them. That is
+    /// pointless if the log already waits for these requests themselves.
     pub(super) fn is_long_work(&self) -> bool {
         self.may_take_long && !self.needs_pin
     }
@@ -235,7 +236,7 @@ impl Part {
     /// Empties the part, keeping its buffers for reuse.
     pub(super) fn clear(&mut self) {
         (self.stamp, self.internal_work) = (Stamp::default(), None);
-        // Another core has read these buffers, and this one is about to fill them again.
+        // Prefetch the buffers for writing: another core read them last, and this one is about to fill them again.
         kevy_engine::prefetch_for_write(&self.arguments);
         kevy_engine::prefetch_for_write(&self.steps);
         self.arguments.clear();
@@ -259,7 +260,7 @@ impl Part {
 }
 
 impl Replies {
-    /// Prepares the buffers for the next few replies. The sending shard's core was the last to read them.
+    /// Prefetches the buffer space for the next few replies, since another core read it last.
     pub(super) fn prefetch_room(&mut self) {
         const AHEAD: usize = 2 * kevy_engine::Keyspace::PREFETCHED_KEYS;
         const FIRST_GUESS_BYTES: usize = 32;
@@ -293,13 +294,15 @@ pub(super) fn fetch<T: Copy>(items: &[T]) {
 }
 
 impl super::Queues {
-    /// The earliest group commit (epoch) that a batch queued for `store` holds open. The caller must hold the store's latch.
+    /// The earliest group commit (epoch) that cannot be logged until requests queued for `store` have run. The caller must hold the
+    /// store's latch.
     #[inline]
     pub(in crate::exec) fn first_pinned(&self, store: ShardId) -> Option<u64> {
         (self.len(store) > 0).then(|| self.find(store, |part| part.pinned()))?
     }
 
-    /// The position in the notification order of the first batch queued for `store` that has one. The caller must hold the store's latch.
+    /// The sequence number, in the order of notifications, of the first batch queued for `store` that has such a number. The caller must
+    /// hold the store's latch.
     pub(in crate::exec) fn first_ticket(&self, store: ShardId) -> Option<u64> {
         (self.len(store) > 0)
             .then(|| self.find(store, |part| Some(part.stamp.ticket.as_ref()?.number)))?

@@ -41,8 +41,9 @@ impl<T> Queues<T> {
         stores.iter().any(|store| self.len(*store) > 0)
     }
 
-    /// Counts the queued batch parts of each latched store that must run before the caller's command. Several stores need the global lock
-    /// (the permit): otherwise a batch could arrive between two counts and run in only one store. Returns `None` if `try_permit` fails.
+    /// Counts, for each of `stores`, the queued groups of requests that must run before the caller's command. The caller must hold the
+    /// stores' latches. With several stores this needs the global lock, or a batch could arrive between two counts and be half visible to
+    /// the command. Returns `None` if `try_permit` cannot take that lock.
     pub(crate) fn cut(
         &self,
         stores: &[ShardId],
@@ -56,10 +57,10 @@ impl<T> Queues<T> {
         })
     }
 
-    /// Atomically queues one part for each of `stores`: none can be dequeued before all are queued.
+    /// Queues a batch's share of requests for each of `stores` atomically: none can be dequeued before all are queued.
     ///
-    /// `parts` is called after every queue's length is raised. So a command that missed the batch checked its queue earlier, and its
-    /// timestamp is no later than the one that `parts` reads. If `parts` yields nothing, the batch is withdrawn.
+    /// `parts` is called only after every queue's length is raised. So a command that saw an empty queue, and runs before the batch, has
+    /// a timestamp no later than the one that `parts` reads. If `parts` yields nothing, nothing is queued.
     pub(super) fn push_all<I: Iterator<Item = T>>(
         &self,
         stores: &[ShardId],

@@ -23,9 +23,9 @@ use smallvec::SmallVec;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::SeqCst;
 
-/// How many groups of log effects may wait for one store. Beyond that shard 0 helps to apply them.
+/// How many groups of replayed commands may be queued for one store. Beyond that, shard 0 helps to apply them.
 const QUEUED_REPLAYS: usize = 4;
-/// An effect of at least this size is applied in place instead of being copied to a store's queue.
+/// A replayed command of at least this size is applied directly, instead of being copied to a store's queue.
 const LONG_EFFECT_BYTES: usize = 256 * 1024;
 
 /// The keyspace that replayed effects are applied to.
@@ -35,18 +35,19 @@ pub(crate) enum Target {
     Start,
     /// A second keyspace that will replace the live one.
     Beside(Replacement),
-    /// The live keys of a replica. Reads wait for this group commit, and watching, tracking and blocked clients are notified.
+    /// The live keys of a replica. Reads of the changed keys wait until the group commit with this number is logged, and watching,
+    /// tracking and blocked clients are notified.
     Stream(u64),
 }
 
-/// The effects of some log entries that belong to one store.
+/// Logged write commands (effects) to replay on one store.
 #[derive(Debug)]
 pub(super) struct Replay {
     target: Target,
     effects: Records,
 }
 
-/// Effects that are sorted by store, and not queued yet.
+/// Logged write commands (effects) that are grouped by the store of their keys, and not queued for it yet.
 #[derive(Debug)]
 pub(crate) struct Sorter {
     target: Target,
@@ -97,7 +98,7 @@ impl Sorter {
         }
     }
 
-    /// Adds an encoded effect to the share of one store.
+    /// Adds an encoded write command to those that store `id` has to replay.
     fn push(&mut self, id: ShardId, effect: &[u8]) {
         if self.by_store.len() <= id.index() {
             self.by_store.resize_with(id.index() + 1, Records::default);
@@ -107,7 +108,8 @@ impl Sorter {
 }
 
 impl Shard {
-    /// Groups loaded effects by store, or applies them directly. [`Shard::queue_sorted`] must follow.
+    /// Groups write commands from a log or snapshot by store, or applies them directly. The caller must then call
+    /// [`Shard::queue_sorted`].
     pub(crate) fn sort_effects(&mut self, sorter: &mut Sorter, requests: &Requests<'_>) {
         let (map, target) = (self.env.map(), sorter.target);
         if map.shards() == 1 {
@@ -121,7 +123,8 @@ impl Shard {
             return self.apply_effects(ShardId(0), target, requests);
         }
         requests.walk(|effect, encoded| match route(map, effect) {
-            // A reload keeps the libraries, and a full sync replaces them at its end.
+            // `FUNCTION` commands are replayed only at startup. `DEBUG RELOAD` keeps the libraries, and a full sync replaces them at its
+            // end.
             Route::Libraries if target != Target::Start => {}
             Route::Libraries => self.replay_libraries(target, effect),
             Route::One(id) if encoded.len() < LONG_EFFECT_BYTES => sorter.push(id, encoded),
@@ -139,14 +142,14 @@ impl Shard {
         });
     }
 
-    /// Queues the grouped effects at their stores. Leaves no latch held.
+    /// Queues each store's share of the replayed commands for it. Leaves no latch held.
     pub(crate) fn queue_sorted(&mut self, sorter: &mut Sorter) {
         self.take_permit();
         let shares = self.push_sorted(sorter);
         self.stores.release();
         for (id, _) in shares {
             if self.shared.queues.len(id) > QUEUED_REPLAYS {
-                // Only the excess is applied here, or the owner's core would have nothing to do.
+                // The queue is too long, so help to apply it. Take only the excess, or the store's own shard would sit idle.
                 self.latch_while_serving(id);
                 self.run_first_parts(
                     id,
@@ -154,7 +157,7 @@ impl Shard {
                 );
                 self.stores.release();
             }
-            // Even the effects of one compressed block justify waking the store's shard.
+            // Always wake the store's shard: even a single queued item may be a compressed block of many keys.
             self.env.wake(id);
         }
     }
@@ -191,8 +194,9 @@ impl Shard {
         shares
     }
 
-    /// Applies small groups of effects here, and wakes the owning shards for the rest. Shard 0's own group runs later. While the replica
-    /// `keeps_up`, inactive shards stay asleep: readers would wait for them, and for keys cached on their cores.
+    /// Starts the queued writes from the primary: applies small groups here, and wakes the stores' shards for the rest. Shard 0's own
+    /// group runs later. While the replica `keeps_up`, shards without connections are not woken, since reads would then wait for them and
+    /// miss the CPU cache.
     fn start_replays(&mut self, shares: &[(ShardId, u64)], keeps_up: bool) {
         for &(id, count) in shares.iter().filter(|(id, _)| *id != ShardId(0)) {
             let is_small = count < OWNER_COST as u64 && !self.env.forces_batch();
@@ -275,8 +279,8 @@ impl Shard {
         self.stores.release();
     }
 
-    /// Applies one effect while all stores are latched. [`Shard::announce_routed`] notifies clients later,
-    /// because the next record may still change the name of the effect's keyspace event.
+    /// Applies one logged write. The caller must hold the latches of all stores. Clients are notified later, by
+    /// [`Shard::announce_routed`], because the next log record may supply the name of this write's keyspace event.
     fn apply_routed(&mut self, route: Route, target: Target, effect: Args<'_>, encoded: &[u8]) {
         let (map, requests) = (self.env.map(), Requests::encoded(1, encoded));
         match route {
@@ -289,8 +293,8 @@ impl Shard {
                 }
             }
             Route::Borrowing(host) => {
-                // Notify at once for a rename, since no later record changes its event name. The executing
-                // store records the new key's event, which must stay in order with that key's other events.
+                // For a rename, send the pending notifications first. The new key's event is recorded in the store that runs the rename,
+                // and must not overtake that key's earlier events. Unlike with `DERIVE`, no later record changes the event's name.
                 let is_rename = split_effect(effect).1.at(0) != DERIVE;
                 if is_rename {
                     self.announce_routed(target);
@@ -321,7 +325,7 @@ impl Shard {
         }
     }
 
-    /// Applies one queued group of effects to its latched store.
+    /// Replays one queued group of logged writes on store `id`. The caller must hold the store's latch.
     pub(super) fn run_replay(&mut self, id: ShardId, replay: &Replay) -> Dependencies {
         // Keyspace events are ordered by store number, as the writes within a log entry are.
         self.clients.advance_position(id.0.into());
@@ -330,7 +334,8 @@ impl Shard {
         self.end_part(id, None)
     }
 
-    /// Applies effects to a latched store. For the primary's stream, it also notifies clients of the changes.
+    /// Replays logged writes on store `id`, whose latch the caller must hold. For writes from the primary, it also notifies clients of
+    /// the changes.
     fn apply_effects(&mut self, id: ShardId, target: Target, requests: &Requests<'_>) {
         self.carry_out_effects(id, target, requests);
         if matches!(target, Target::Stream(_)) {
@@ -368,7 +373,8 @@ impl Shard {
         let is_lending = self.stores.is_exclusive() && self.shards() > 1;
         let (store, effects) = self.stores.with_effects(id);
         effects.want(store.is_observed() || is_lending);
-        // A chunk of a large value under a hidden key is invisible, so reads need not wait until it is logged.
+        // Before a large `RENAME`, the primary sends the value in chunks under a hidden key. Clients cannot see those, so reads need not
+        // wait until they are logged.
         if !is_hidden_piece(*requests) {
             store.log.show(epoch);
         }
@@ -392,7 +398,8 @@ impl Shard {
         applied
     }
 
-    /// Prepares for a flush or swap, or applies a `FUNCTION` effect. Returns whether the store must still apply it.
+    /// Handles a replicated command without keys: prepares for a flush or `SWAPDB`, or applies a `FUNCTION` change. Returns whether the
+    /// store must still run the command.
     #[cold]
     fn prepare_for_keyless(&mut self, id: ShardId, epoch: u64, effect: Args<'_>) -> bool {
         if changes_libraries(effect) {
@@ -401,7 +408,8 @@ impl Shard {
         }
         let store = self.stores.get(id);
         store.prepare_for_flush(self.env.now());
-        // A flush of scopes need not list each key here: a replica's own effects only serve to notify clients.
+        // A flush of some key prefixes (scopes) may be recorded as one change instead of one per key. On a replica, these records only
+        // serve to notify clients.
         store.keyspace.allow_scoped_effects(true);
         if id == ShardId(0) && !kevy_proto::log::changes_indexes(effect) {
             self.clients.invalidate_all_caches(&self.env);
@@ -477,7 +485,7 @@ impl Shard {
     }
 }
 
-/// Returns whether the effect was applied.
+/// Applies one write from the primary to a store. Returns whether it succeeded.
 #[inline]
 fn apply_received(
     stores: &mut Stores,
@@ -487,7 +495,8 @@ fn apply_received(
 ) -> bool {
     let (store, effects) = stores.with_effects(id);
     if store.keyspace.has_stagings() {
-        // Large renames that were in progress while this node was the primary must still see key changes.
+        // A large `RENAME` from when this node was the primary may still be copying its value in chunks. It must learn of changes to that
+        // value.
         store.keyspace.note_for_stagings(effect);
     }
     let (database, request) = split_effect(effect);

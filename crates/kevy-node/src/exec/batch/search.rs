@@ -19,17 +19,18 @@ use std::time::Duration;
 
 /// The store whose reply buffer takes the merged replies.
 const MERGED: ShardId = ShardId(0);
-/// A batch takes no further connection once it has this many queries, since all of them are answered together.
+/// Once a batch has this many search queries, no other connection adds to it, since each query waits for all the others.
 const QUERIES_PER_BATCH: usize = 8;
-/// A part that is expected to take this long is worth waking an inactive shard for.
+/// Queries that are expected to take this long in one store are worth waking that store's sleeping shard for.
 const SLOW: Duration = Duration::from_micros(40);
-/// A part that is expected to take this long must not hold up the log.
+/// Queries that are expected to take this long flag their store as busy, so that writes that the log waits for do not queue behind them.
 const LONG: Duration = Duration::from_millis(2);
-/// The time of one key lookup, which is the unit of a part's cost.
+/// The time of one key lookup. The cost of queued requests is measured in lookups, so this converts a query's duration to a cost.
 const LOOKUP: Duration = Duration::from_nanos(125);
 
 impl Shard {
-    /// Batches the leading queries among the decoded requests. Returns the offset in `input` where they end, if there are any.
+    /// Adds the search queries at the front of the decoded requests to a batch that runs on all stores in parallel. Returns the offset in
+    /// `input` where they end, if there are any.
     pub(super) fn collect_queries(
         &mut self,
         session: &mut Session,
@@ -72,7 +73,8 @@ impl Shard {
         Some(end)
     }
 
-    /// Parses requests with the definitions of this shard's store, up to the first that is no query for a batch.
+    /// Parses the search queries at the front of the decoded requests, using this shard's index definitions. Stops at the first request
+    /// that is not a query, or cannot run on the stores in parallel.
     fn parse_queries(&mut self, window: &Window, input: &[u8]) -> Vec<Query> {
         self.stores.release();
         if !self.allowed().includes(false) || self.wait_for_store(self.env.id()).is_err() {
@@ -90,7 +92,8 @@ impl Shard {
                 .ok()
                 .filter(|query| query.suits(keyspace) && !query.wants_cursor())
         };
-        // With scopes, a later query may have to be forwarded, which is decided for one request at a time.
+        // If key prefixes have their own writers (scopes), take one query at a time, since each may have to be forwarded to another
+        // member.
         let most = if self.env.has_scopes() {
             1
         } else {
@@ -99,7 +102,8 @@ impl Shard {
         (0..window.len().min(most)).map_while(parse).collect()
     }
 
-    /// Takes the global lock for a batch of queries, and gives them to its parts. Returns false if the batch cannot be queued.
+    /// Takes the global lock for a batch of search queries, and assigns all the queries to every store. Returns false if the batch cannot
+    /// be queued.
     #[inline(never)]
     pub(super) fn prepare_queries(&mut self, batch: &mut Batch) -> bool {
         let is_ready = if batch.queries.iter().any(|query| query.needs_statistics()) {
@@ -116,7 +120,8 @@ impl Shard {
         is_ready
     }
 
-    /// Gathers the statistics for scores. All stores stay latched until the batch is queued, so no write comes in between.
+    /// Collects from all stores the term statistics that relevance scores need. The stores stay locked until the queries are queued, so
+    /// no write comes in between.
     fn count_words(&mut self, batch: &mut Batch) -> bool {
         self.exec.unit.wanted.clear();
         if self.acquire_all().is_err() || !self.begin_unit() {
@@ -135,7 +140,8 @@ impl Shard {
         })
     }
 
-    /// Finds the hits of a latched store. It stops at a query whose index has changed, or is not built here.
+    /// Runs search queries on one store, whose latch the caller must hold. Stops at a query whose index has changed since it was parsed,
+    /// or is not built yet in this store.
     pub(super) fn run_queries(&mut self, part: &mut Part, queries: &[Arc<Query>]) {
         let (id, replies) = (part.store, &mut part.replies);
         (self.exec.unit.is_admitted, self.exec.unit.admitted_view) = (true, part.stamp.view);
@@ -190,7 +196,8 @@ impl Shard {
                 .longest_reply_bytes
                 .saturating_add(replies.bytes.len());
             for at in batch.pipelines[caller.pipeline].requests.clone() {
-                // Every store's result is taken before any error is looked at, so that the next query gets its own.
+                // Take this query's result from every store before checking for errors. Otherwise the next query would read the
+                // leftovers.
                 let hits: Vec<_> = by_store.iter_mut().filter_map(Iterator::next).collect();
                 let hits: Result<_, _> = hits.into_iter().collect();
                 let mut reply = Encoder::new(&mut replies.bytes, caller.version).with_limit(limit);

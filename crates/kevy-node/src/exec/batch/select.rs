@@ -47,7 +47,7 @@ impl Shard {
             || forwarded.watch.is_some()
             || (forwarded.is_link && self.may_forward(session));
         if self.clients.has_monitors() || session.is_monitor {
-            // A monitor could observe that the parts of a batch run concurrently.
+            // A batch runs on several stores concurrently, so `MONITOR` would show its commands out of order.
             Some(Route::Monitor)
         } else if is_special {
             Some(Route::Session)
@@ -87,7 +87,7 @@ impl Shard {
                 && self.begins_with_compute_only(window));
         let filling = self.exec.batches.filling_requests;
         let shortest = match filling {
-            // Only `BATCH_KEYS` requests are parsed ahead, so a longer pipeline cannot be recognized.
+            // Cap the required pipeline length: only `BATCH_KEYS` requests are decoded in advance, so a longer one could never be seen.
             Some(requests) => requests.min(BATCH_KEYS),
             None if self.is_gathering() => 1,
             None => FEWEST_REQUESTS,
@@ -104,7 +104,8 @@ impl Shard {
         }
         let fewest = match window.len() {
             _ if is_forced => 1,
-            // Batching would release the latches that this shard holds, which costs more than it saves on a few requests.
+            // This shard holds the global lock, and would have to release it for a batch. That pays off only if all decoded requests can
+            // be batched.
             all if self.stores.has_permit() => all.max(FEWEST_REQUESTS),
             all if self.is_gathering() || filling.is_some() => all.min(FEWEST_REQUESTS),
             _ => FEWEST_REQUESTS,
@@ -224,8 +225,8 @@ impl Shard {
         if analysis.confinement != Confinement::Keys || !self.locate_request(window, at, input) {
             return Some(Route::Script);
         }
-        // Stores run a batch in parallel, so they could not return `OOM` for exactly the requests after a
-        // large allocation. Nor can they refuse a transaction.
+        // Do not batch a script that may hit `maxmemory`. The stores run a batch in parallel, so they could not return `OOM` for exactly
+        // the requests after a large allocation, or refuse a transaction as a whole.
         ((analysis.may_amplify || is_in_multi) && self.may_run_out_of_memory())
             .then_some(Route::Memory)
     }
@@ -272,7 +273,8 @@ impl Shard {
         id != self.env.id() && self.clients.connected() > 1
     }
 
-    /// Whether a command may take long on a key of another shard's store, which is latched. Running it here would hold up two shards.
+    /// Whether a command may take long on a key of another shard's store, whose latch the caller must hold. Running it here would hold up
+    /// both shards.
     #[inline]
     pub(in crate::exec) fn may_be_slow_on(
         &mut self,
@@ -285,7 +287,8 @@ impl Shard {
             && self.is_large(id, key)
     }
 
-    /// Latches a store for a request to run here and now, unless it would have to wait or do another shard's work first.
+    /// Locks store `id` so that a request can run on this shard at once. Returns false if it is locked already, or other shards' requests
+    /// are queued for it.
     #[inline]
     pub(in crate::exec) fn try_latch_idle(&mut self, id: ShardId) -> bool {
         (id == self.env.id() || self.shared.queues.len(id) == 0)

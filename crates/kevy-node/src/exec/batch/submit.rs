@@ -24,7 +24,7 @@ const GROWTH_PER_BYTE: u64 = 16;
 const SCRIPT_ROOM_PART: u64 = 16;
 
 impl Shard {
-    /// Submits the open batch, if there is one. Leaves no latch held.
+    /// Queues the requests collected so far at the stores of their keys, if there are any. Leaves no latch held.
     #[inline]
     pub(crate) fn submit_batch(&mut self) {
         if self.exec.batches.open.is_some() {
@@ -110,8 +110,8 @@ impl Shard {
             && !(part.writes && ordered.any() && part.keys(input).any(is_awaited))
     }
 
-    /// Queues a batch at its stores. Returns false if it would hold a group commit open while it waits for
-    /// long-running work, which would stall all writes.
+    /// Queues a batch's requests at their stores. Returns false if they write to several stores and one is busy with a slow command: the
+    /// log would wait for the batch, which would stall all writes.
     fn enqueue(&mut self, batch: &mut Batch) -> bool {
         let pins = batch.parts().filter(|part| part.needs_pin).count()
             * usize::from(self.durability.has_log());
@@ -125,7 +125,8 @@ impl Shard {
         } = batch;
         let (mut is_admitted, shard, stores) = (false, &*self, &*stores);
         self.shared.queues.push_all(stores, || {
-            // A slow command that flags its store as busy after this check finds the batch in the queue, and runs it first.
+            // This check cannot race with a slow command: one that flags its store as busy afterwards finds these requests in the queue,
+            // and runs them first.
             let mut all = stores.iter().filter_map(|id| parts[id.index()].as_ref());
             is_admitted = pins == 0
                 || !all.any(|part| part.needs_pin && shard.stores.has_long_work(part.store));
@@ -188,8 +189,8 @@ impl Shard {
                 } else {
                     self.env.tuning().compute_only_cost
                 };
-            // This shard runs the part itself if waking the owner would gain nothing: the shards
-            // share cores, the owner is inactive, or the part is small and alone in its queue.
+            // Run these requests here if waking the store's own shard would gain nothing: the shards share cores, that shard is inactive,
+            // or the requests are few and nothing else is queued.
             let helps = self.exec.batches.shares_cores
                 || !(is_slow || self.env.is_active(store))
                 || (is_small && self.shared.queues.len(store) <= 1);

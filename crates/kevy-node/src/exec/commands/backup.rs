@@ -265,7 +265,7 @@ impl Shard {
         }
     }
 
-    /// Whether this replica has no data yet. Its backup would look like that of an empty primary.
+    /// Whether this replica has no data yet. A backup is refused then, since it would look like that of an empty primary.
     fn awaits_first_copy(&mut self) -> bool {
         self.role().was_never_current()
             && self

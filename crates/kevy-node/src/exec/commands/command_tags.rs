@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn options_narrow_the_key_flags() {
+    fn the_key_flags_of_getkeysandflags_depend_on_the_options_of_the_request() {
         for (text, expected) in [
             ("set k v", [OVERWRITE; 2]),
             ("set k v GET", [CHANGE; 2]),

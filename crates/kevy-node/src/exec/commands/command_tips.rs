@@ -13,8 +13,8 @@ pub(super) fn of(named: &Named, env: &Env) -> Vec<&'static str> {
         .collect()
 }
 
-/// Whether a command may keep a tip that sends it to all nodes. If each shard port answers for the whole process, a
-/// client would count everything several times.
+/// Whether `COMMAND INFO` may tell cluster clients to send this command to all nodes. Not if each shard's port answers for the whole
+/// process, since a client would then count everything several times.
 fn may_go_to_all_ports(name: &str, env: &Env) -> bool {
     match name {
         "dbsize" | "keys" | "scan" => env.settings().cluster.local_scan || env.is_node_local(),

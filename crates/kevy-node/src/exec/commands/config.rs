@@ -172,8 +172,8 @@ fn rewrite(
         rewrite_file(shard)?;
         return ok(session, reply);
     }
-    // In a transaction, a dummy query defers the rewrite until earlier cross-shard commands finish. So it saves the
-    // role set by a preceding `REPLICAOF`.
+    // Within `EXEC`, queue a dummy query to the shards, so that the rewrite runs after the earlier commands that wait for them. It then
+    // saves the role that a preceding `REPLICAOF` sets.
     let finish = Finish::new(|shard, _, _, reply| match rewrite_file(shard) {
         Ok(()) => reply.ok(),
         Err(error) => reply.error(&error),

@@ -101,8 +101,8 @@ pub(super) fn info(
 }
 
 impl Shard {
-    /// Renders all sections from the summaries that the shards last published, or `None` until all have. This
-    /// shard's store must be latched.
+    /// Renders all sections from the summaries that the shards last published, or `None` until all have. The caller must hold the latch
+    /// of this shard's store.
     pub(crate) fn published_info(&self) -> Option<String> {
         let summaries = (0..self.shards()).map(ShardId).map(|id| {
             if id == self.env.id() {
@@ -208,7 +208,7 @@ fn server(shard: &Shard, total: &Total) -> String {
             ("monotonic_clock", "POSIX clock_gettime".to_owned()),
             ("multiplexing_api", process.multiplexing_api.clone()),
             ("atomicvar_api", "core::sync::atomic".to_owned()),
-            // Redis reports this version if another compiler has built it.
+            // Redis also reports 0.0.0 when it was not built with GCC.
             ("gcc_version", "0.0.0".to_owned()),
             ("process_id", process.id.to_string()),
             ("process_supervised", "no".to_owned()),

@@ -394,8 +394,8 @@ impl Shard {
             .map(|open| open.feed.kept().end)
     }
 
-    /// The offset shown for a Redis replica. Monitoring computes the lag as the difference to `own`, so the replica's
-    /// byte offset cannot be shown when `own` counts entries.
+    /// The offset that `INFO` shows for a Redis replica. Monitoring computes the lag from it and `own`, this server's offset. If `own`
+    /// counts log entries instead of bytes, the result is `own` minus the lag in bytes.
     pub(super) fn offset_of_redis(&self, replica: &ReplicaReport, own: u64) -> u64 {
         if self.role().streams() {
             own.saturating_sub(replica.lag_bytes)

@@ -211,9 +211,9 @@ fn write_list(session: &Session, reply: &mut BytesMut, instances: &[Fields]) -> 
     Ok(Outcome::Replied)
 }
 
-/// `SENTINEL GET-MASTER-ADDR-BY-NAME`. During an election it returns the last primary, because some clients treat null
-/// as an unknown name. A fenced primary replies null instead of its own address, so that the client asks another
-/// member. During a hand-over, the request has already waited for the new primary.
+/// `SENTINEL GET-MASTER-ADDR-BY-NAME`. During an election it returns the last primary, because some clients treat null as an unknown
+/// name. A primary that has lost its right to write replies null instead of its own address, so that the client asks another member.
+/// During a hand-over, the request has already waited for the new primary.
 fn master_address(
     shard: &mut Shard,
     session: &mut Session,

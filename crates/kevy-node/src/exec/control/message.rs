@@ -19,9 +19,10 @@ pub enum Message {
     Join(Arc<Shared>),
     /// To shard 0: run these scripts.
     Dispatch(Pipelines),
-    /// Returns a finished part of the receiver's batch.
+    /// Returns the replies to requests that the receiver had queued for a store.
     Dispatched(Pipelines),
-    /// Wakes the receiver's event loop, because it has batch work, mail, commits to log, or a held reply to release.
+    /// Wakes the receiver's event loop, because it has queued requests to run, messages to deliver, commits to log, or a waiting reply to
+    /// send.
     Wake,
     /// Requests a lock (claim) on the receiver's whole store. The receiver answers with `Granted`.
     Claim(TransactionId, Access),
@@ -70,9 +71,11 @@ impl Message {
     )]
     pub(crate) fn is_sweep(&self) -> bool {
         match self {
-            // These queries do not block session moves, because some clients send `WAIT` after every write.
+            // Sessions may still move between shards during these queries. Some clients send `WAIT` after every write, which would
+            // otherwise prevent all moves.
             Self::Ask(_, Query::AwaitReplicas(..) | Query::AwaitFollowers(..)) => false,
-            // A session that had moved could overtake its own `Listen` or `StopListening`.
+            // `Listen` and `StopListening` register tracking prefixes. If their session moved meanwhile, its next request could overtake
+            // them.
             Self::Ask(..) | Self::Listen(..) | Self::StopListening(_) => true,
             Self::Control(control) => matches!(
                 control.0,

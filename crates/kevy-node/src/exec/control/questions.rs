@@ -149,7 +149,8 @@ impl Shard {
             Question::Query(query) if query.is_for_stream() => {
                 self.send(ShardId(0), Message::Ask(id, query.clone()));
             }
-            // The query's public settings type lacks the newer settings, so the shards read the shared settings instead.
+            // The `Settings` in this query are a frozen public type that lacks newer settings. So tell the shards to read the shared
+            // settings instead.
             Question::Query(Query::Configure(_)) => {
                 self.broadcast_control(ControlMessage::Configure(id));
             }
@@ -322,7 +323,8 @@ impl Shard {
             .collect()
     }
 
-    /// Answers a query for the whole process, if holding all stores suffices for that.
+    /// Answers a query for the whole process without asking the other shards, if it needs only their stores. The caller must have locked
+    /// them all.
     #[expect(
         clippy::wildcard_enum_match_arm,
         reason = "any other question needs the other shards"

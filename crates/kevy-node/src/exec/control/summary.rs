@@ -44,7 +44,7 @@ pub struct Summary {
     pub replication: ReplicationReport,
     /// Whether its files are being loaded.
     pub is_loading: bool,
-    /// The number of held and waiting locks on the shard's store.
+    /// The number of long-lived locks on the shard's store, such as that of `DEBUG RELOAD`, that are held or awaited.
     pub claims: usize,
     /// Requests that wait for answers of other shards.
     pub transactions: usize,
@@ -145,7 +145,7 @@ impl Shard {
         summary
     }
 
-    /// Adds the shared-state access counts of the stores and the log to the statistics.
+    /// Adds to the statistics how often this shard has accessed locks and counters that it shares with other cores.
     pub(crate) fn gather_sharing(&mut self) {
         let totals = &mut self.metrics.stats().routing.sharing;
         totals[Sharing::LogLocks as usize] += self.durability.take_lock_count();

@@ -293,7 +293,7 @@ impl CommandTable {
         let speed = |named: &Named| match named.handler {
             handler if handler.flags().contains(Flags::FAST) => Speed::Fast,
             Handler::Engine(row) if row.complexity == "O(1)" => Speed::Constant,
-            // `MSET` takes constant time for each key, and a command with many is timed alone anyway.
+            // Treat `MSET` as constant-time. It is so per key, and a call with many arguments is timed individually anyway.
             Handler::Engine(row)
                 if row.flags.kind() == Kind::Overwrite
                     && matches!(row.placement, Placement::Split(_)) =>

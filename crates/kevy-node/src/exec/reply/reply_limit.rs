@@ -5,7 +5,8 @@
 use crate::clients::{ReplyOrder, Session};
 use crate::shard::Shard;
 
-/// No reply is truncated below this size, so the headers needed to merge the replies of several stores stay intact.
+/// No reply is truncated below this size, whatever the output limit. Merging the partial replies of several stores needs their RESP
+/// headers intact.
 const UNCUT_BYTES: usize = 64 * 1024;
 
 /// The size limit on the reply of the running command, transaction or script.

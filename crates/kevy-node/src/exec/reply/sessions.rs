@@ -61,7 +61,7 @@ impl Shard {
             }
             self.stop_asking(session.id);
         } else if session.state == State::Draining && session.awaits_replicas.is_some() {
-            // A shutdown would otherwise wait for replicas that may never come.
+            // Cancel the `WAIT` of a closing session. Otherwise a shutdown would wait for replicas that may never come.
             self.stop_asking(session.id);
         }
         if session.state == State::Draining {

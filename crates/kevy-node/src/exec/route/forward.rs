@@ -177,7 +177,8 @@ impl Shard {
                 member.and_then(|member| forwarding.find(session.id, member)) == Some(hop.link);
             let has_room =
                 count < FORWARDED_REQUESTS && forwarding.unsent_bytes(hop.link) < FORWARDED_BYTES;
-            // A blocking request has the link to itself, so that closing the link cancels only that request.
+            // Wait for the earlier forwarded requests unless this one can follow on the same connection. A blocking command needs the
+            // connection to itself, since it is cancelled by closing that connection.
             if !is_same || !has_room || kind.blocks() || session.forwarded.is_blocking {
                 session.state = State::Parked;
                 return Some(Next::Wait);
@@ -295,7 +296,7 @@ impl Shard {
             }
             (Kind::Watch | Kind::Other, ..) => None,
             _ if reads_own_copy(session, kind) => None,
-            // A write is left to the scope check, whose error names the writers.
+            // Only reads are refused here. A write is refused later, with an error that names the members that own its keys.
             (_, Handler::Engine(command), _) if !command.is_write() => {
                 let samples = self.sample_keys_of_query(command, args);
                 let mut keys = samples.iter().map(Vec::as_slice).collect();
@@ -452,7 +453,7 @@ fn note_forwarded(session: &mut Session, kind: Kind, args: Args<'_>, hop: Hop) {
     match kind {
         Kind::Write | Kind::BlockingWrite => forwarded.note_write(WrittenAt::There(hop)),
         Kind::Wait => forwarded.note_wait(),
-        // A watch whose link was lost is not replaced, so that the transaction still fails.
+        // Remember only the connection of the first `WATCH`. If that one was lost, `EXEC` must fail even after a later `WATCH`.
         Kind::Watch if forwarded.watch.is_none() => {
             (forwarded.watch, forwarded.watched_key) = (Some(hop), args.at(1).to_vec());
         }

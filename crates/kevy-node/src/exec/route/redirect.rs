@@ -158,7 +158,7 @@ impl Shard {
 /// Returns the key by which to redirect a command to the primary, or `None` if the follower may run it.
 fn key_for_primary(handler: Handler, args: Args<'_>, takes: LocalCommands) -> Option<&[u8]> {
     match handler {
-        // Only the primary reaches the subscribers of all members.
+        // Redirect `PUBLISH` too, since only a message from the primary reaches the subscribers of all members.
         Handler::Node(row) if row.kind().publishes() => args.get(1),
         Handler::Node(_) => None,
         Handler::Engine(row) => {

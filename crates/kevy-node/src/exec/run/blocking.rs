@@ -22,7 +22,8 @@ use std::sync::Arc;
 pub const AWAITED_KEYS_PER_CONNECTION: usize = 65_536;
 
 impl Shard {
-    /// Runs a blocking command such as `BLPOP`, and blocks the session if there is no data for it. Its keys must already be located.
+    /// Runs a blocking command such as `BLPOP`, and blocks the session if there is no data for it. The caller must have found the stores
+    /// of its keys.
     pub(in crate::exec) fn run_or_block(&mut self, session: &mut Session, call: Call<'_>) {
         if call.args.len() > AWAITED_KEYS_PER_CONNECTION {
             return self.reply_error(session, &ErrorReply::text("ERR too many keys to wait for"));
@@ -126,7 +127,7 @@ impl Shard {
         true
     }
 
-    /// Retries the blocked stream readers for which pending entries have become idle enough to claim. The cron calls this.
+    /// Retries the blocked `XREADGROUP ... CLAIM` commands for which pending entries have now been idle long enough. The cron calls this.
     pub(crate) fn wake_claimers(&mut self) {
         let (id, now) = (self.env.id(), self.env.now());
         let store = self.own_store();
@@ -167,7 +168,8 @@ impl Shard {
         }
     }
 
-    /// Rebuilds a blocked request with only the keys of latched stores. Returns `None` if all of its stores are latched.
+    /// Rebuilds a blocked request with only the keys whose stores this shard has locked, so that it can be retried without more locks.
+    /// Returns `None` if all of its stores are locked.
     fn narrow_request(&self, waiter: &BlockedRequest) -> Option<RequestBuffer> {
         if waiter.stores.iter().all(|id| self.stores.reaches(*id)) {
             return None;

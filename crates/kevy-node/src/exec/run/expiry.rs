@@ -12,7 +12,8 @@ impl Shard {
     /// Removes expired keys. If more are due, it continues in the next event-loop iteration. The budget then grows by
     /// the expiring keys added in between, so that writes cannot outpace it.
     pub(crate) fn expire(&mut self) {
-        // Latch before reading the role: a change of role is published first, and then latches every store.
+        // Lock the store before checking whether this node may expire keys. A role change is published first and then locks every store,
+        // so it cannot slip in between.
         self.own_store();
         self.stores.refresh_admission();
         if self.is_closed() || self.is_shutting_down() || self.expiry_mode() == ExpiryMode::Hide {

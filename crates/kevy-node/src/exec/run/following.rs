@@ -13,8 +13,8 @@ use kevy_proto::domain::Note;
 use kevy_proto::ids::ShardId;
 use std::time::Duration;
 
-/// The time budget for scope replication per event-loop iteration. Without it, each of the iteration's log writes would
-/// allow another step.
+/// How long one event-loop iteration may spend replicating scopes (key prefixes) to and from other members. Without a limit, each log
+/// write in the iteration would trigger another step.
 const TIME_PER_TURN: Duration = Duration::from_millis(1);
 
 /// A shard that has latched all stores.
@@ -119,7 +119,8 @@ impl kevy_member::Stores for Lent<'_> {
 }
 
 impl kevy_member::group::Host for Lent<'_> {
-    /// Logs all pending commits. No batch can hold any back, since this shard has the global lock and has drained the stores' queues.
+    /// Logs all pending commits. None has to wait for unfinished requests, since this shard holds the global lock and has run everything
+    /// that was queued for the stores.
     fn log_commits(&mut self) -> bool {
         let Shard {
             env,

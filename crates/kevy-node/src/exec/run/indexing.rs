@@ -14,7 +14,8 @@ use std::time::Duration;
 /// How long a request waits for an index before it is refused. Common clients give up after five seconds.
 const LONGEST_WAIT: Duration = Duration::from_secs(3);
 const RETRY_INTERVAL: Duration = Duration::from_millis(20);
-/// With this many microseconds of work on vector graphs between two crons, writes are worth spreading over all cores.
+/// If updating vector indexes takes this many microseconds between two cron runs, writes count as slow, and are worth spreading over all
+/// cores.
 const SLOW_WRITES_WORK: usize = 10_000;
 
 /// One shard's state for search indexes.
@@ -43,14 +44,14 @@ impl Shard {
         }
     }
 
-    /// Starts the builds that this shard's store needs. The cron calls this.
+    /// Starts building the search indexes that are incomplete in this shard's store, and expires query cursors. The cron calls this.
     pub(crate) fn look_after_indexes(&mut self) {
         let (is_loaded, now) = (!self.durability.is_starting(), self.env.now().monotonic);
         let (keyspace, indexing) = (&mut self.stores.own().keyspace, &mut self.exec.indexing);
         indexing.is_building = is_loaded && keyspace.continue_indexing();
         keyspace.expire_cursors(self.env.now().unix);
         indexing.are_writes_slow = keyspace.take_graph_work() >= SLOW_WRITES_WORK;
-        // A session that is still there has been refused by now.
+        // Forget waits for an index that timed out long ago. If their clients are still connected, they have had their error.
         indexing
             .waiting
             .retain(|_, until| now < *until + LONGEST_WAIT);
@@ -60,7 +61,7 @@ impl Shard {
         self.exec.indexing.is_building
     }
 
-    /// Takes one step of a build. Called once per turn.
+    /// Advances the background build of a search index by one step. Called once per event-loop iteration.
     #[inline]
     pub(crate) fn continue_indexing(&mut self) {
         if self.is_indexing() {
@@ -69,7 +70,8 @@ impl Shard {
         }
     }
 
-    /// Parks the session if its request, whose stores are latched, needs an index that is being built. Returns whether it did.
+    /// Makes the session wait if its request needs a search index that is still being built. Returns whether it waits. The caller must
+    /// hold the latches of the request's stores.
     #[inline]
     pub(in crate::exec) fn wait_for_index(
         &mut self,
@@ -103,7 +105,8 @@ impl Shard {
             };
             for id in self.env.all_shards() {
                 let keyspace = &mut self.stores.get(id).keyspace;
-                // The first attempt takes a step, which completes a small index. The rest is left to the stores' own shards.
+                // On the request's first attempt, run one step of the index build, which completes a small index. Retries only check on
+                // it, since each store's own shard builds the rest.
                 must_wait |= if known.is_none() {
                     keyspace.build_index_for(command, args)
                 } else {

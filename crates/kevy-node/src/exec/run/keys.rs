@@ -131,7 +131,8 @@ impl Shard {
         ran
     }
 
-    /// Runs a command and records its effects. The caller has already enabled or disabled the collection of effects.
+    /// Runs a command, and passes its writes (effects) on to the log and to interested clients. The caller must already have chosen
+    /// whether effects are collected.
     #[inline]
     pub(in crate::exec) fn run_and_record(
         &mut self,
@@ -154,7 +155,8 @@ impl Shard {
         }
     }
 
-    /// Runs a command without recording its effects. `asker` is left as the connection that caused them.
+    /// Runs a command, but leaves it to the caller to log its writes and to notify clients. Afterwards `exec.asker` names the connection
+    /// that caused them.
     #[expect(clippy::inline_always, reason = "the call costs as much as the body")]
     #[inline(always)]
     pub(in crate::exec) fn call_engine(

@@ -101,7 +101,8 @@ impl Shard {
         if self.stores.try_latch(id) {
             return Ok(());
         }
-        // A request backs off after a timeout only on its first attempt. If it always did, a series of slow commands would starve it.
+        // On its first attempt, a request stops waiting for a busy store after a timeout, so that the shard can serve other clients. A
+        // retry keeps waiting, or a series of slow commands would starve it.
         let has_given_way = self.exec.parking.is_retrying();
         if self.stores.is_stalled(id) {
             self.stores.release();
@@ -191,8 +192,9 @@ impl Shard {
             && self.latch_every_store(latch).is_ok()
     }
 
-    /// Begins a command, transaction or script on the latched stores: fixes its time, runs earlier queued batch work, and
-    /// rereads which commands are refused. Returns false if that needs the global lock and another shard holds it.
+    /// Begins a command, transaction or script whose stores the caller has locked. It fixes the command's time, runs the requests that
+    /// were queued for those stores earlier, and rechecks which commands are refused. Returns false if that needs the global lock and
+    /// another shard holds it.
     #[inline]
     pub(in crate::exec) fn begin_unit(&mut self) -> bool {
         // The clock is read before the queues, so a batch that is queued afterwards cannot have an earlier time.

@@ -18,21 +18,22 @@ pub(crate) const BATCH_KEYS: usize = Keyspace::PREFETCHED_KEYS;
 
 /// How many keys of one command are prefetched. More would push the first out of the cache.
 const COMMAND_KEYS: usize = 512;
-/// A write with up to this many arguments has too few keys to overlap their cache misses by itself.
+/// A multi-key write with up to this many arguments has too few keys for prefetching to pay off, so it is prefetched together with the
+/// rest of its pipeline.
 const SHORT_WRITE_ARGUMENTS: usize = 17;
 /// Prefetching is off below this many keys in the process, since they fit in the CPU cache.
 const FEWEST_KEYS: usize = 8192;
 /// A connection's first request is prefetched only if it has at most this many arguments.
 const MOST_ARGUMENTS: usize = 64;
-/// Longer keys are not worth hashing twice.
+/// Longer keys are not prefetched, because prefetching hashes a key a second time.
 const LONGEST_KEY_BYTES: usize = 256;
 
 /// A shard's state for prefetching keys into the CPU cache.
 #[derive(Debug, Default)]
 pub(in crate::exec) struct Prefetcher {
     is_worthwhile: bool,
-    /// The keys being prefetched, and the store of each. As pairs they would be copied unaligned,
-    /// which stalls the processor.
+    /// The keys being prefetched, and the store of each. They are separate vectors because pairs would be copied unaligned, which stalls
+    /// the processor.
     keys: Vec<Prefetch>,
     stores: Vec<ShardId>,
     /// The table positions of the keys prefetched last, and how many of these hints were consumed.

@@ -24,18 +24,18 @@ use std::cell::OnceCell;
 use std::collections::VecDeque;
 use std::time::Duration;
 
-/// How many sessions of a shard may copy large values to the log at a time. The others wait in line.
+/// How many sessions of a shard may be logging the large value of a `RENAME` in chunks at once. The others wait in line.
 const STAGING_SESSIONS: usize = 4;
 /// How many renames of one `EXEC` or script may have their large values logged in chunks beforehand.
 pub(in crate::exec) const RENAMES_PER_REQUEST: usize = 8;
 /// How often logging a renamed value in chunks is attempted. A value that keeps being replaced is then logged in one piece.
 const ATTEMPTS: u32 = 3;
-/// How many logged chunks of a session may wait for the disk or for replicas. They delay other clients' replies.
+/// How many chunks of a large renamed value may be logged but not yet durable or replicated. Other clients' replies wait behind them.
 const UNSETTLED_PIECES: usize = 4;
 /// How long a session pauses after a step that made no progress.
 const REST: Duration = Duration::from_millis(1);
 
-/// The sessions of one shard that wait while large values are copied to the log. Each is listed at most once.
+/// The sessions of one shard whose `RENAME` or `MOVE` waits while its large value is logged in chunks. Each is listed at most once.
 #[derive(Debug, Default)]
 pub(in crate::exec) struct Renames {
     waiting: VecDeque<Waiter>,
@@ -50,7 +50,7 @@ struct Waiter {
     connection: ConnectionId,
     slot: Slot,
     renames: Vec<Rename>,
-    /// The group commits (epochs) of the chunks that the session logged last.
+    /// The group commit (epoch) of each chunk of the value that the session logged recently, to limit how many are not durable yet.
     pieces: VecDeque<u64>,
     replicas: ReplicaWindow<Piece>,
     rests_until: Instant,
@@ -98,7 +98,8 @@ fn needs_staging(source: &mut Keyspace, command: &Command, (from, to): (&[u8], &
 }
 
 impl Renames {
-    /// Drops all partial copies of large values once writes are refused, because this node may become a replica with another log.
+    /// Cancels the large renames whose values are being logged in chunks. Called once writes are refused, because this node may become a
+    /// replica and get another log.
     pub(in crate::exec) fn cancel(&mut self) {
         let renames = self
             .waiting
@@ -128,7 +129,8 @@ fn is_move(command: &Command) -> bool {
 }
 
 impl Shard {
-    /// Lets a session wait if its request, whose stores are latched, renames a large value. Returns whether it waits.
+    /// If the request renames a large value, makes the session wait until that value has been logged in chunks. Returns whether it waits.
+    /// The caller must hold the latches of the request's stores.
     #[inline]
     pub(in crate::exec) fn wait_for_staging(
         &mut self,
@@ -291,7 +293,7 @@ impl Shard {
         })
     }
 
-    /// Pauses a session's copying while replicas or followers lack too many of its chunks. Returns whether it is paused.
+    /// Pauses the chunked logging of a renamed value while replicas lag behind by too many chunks. Returns whether it is paused.
     fn waits_for_replicas(&self, waiter: &mut Waiter) -> bool {
         let watermark = self.stores.watermark();
         let is_applied = |piece: &Piece| {
@@ -346,8 +348,9 @@ impl Shard {
         for rename in &mut waiter.renames {
             let (from, to) = rename.keys();
             let (source, destination) = (map.owner_of_key(from), map.owner_of_key(to));
-            // Lock the stores of both keys, so that reading a chunk of the large value and logging it are atomic. Another
-            // client's `RENAME` may use this same copy, and assumes that every chunk read so far is in the log.
+            // A large value is logged in chunks before it is renamed. Lock the stores of both keys, so that a chunk is read and logged in
+            // one step. Another client's `RENAME` of the same key may reuse these chunks, and assumes that all that were read are in the
+            // log.
             if !self.latch_for_staging(source, destination) {
                 is_ready = false;
                 break;
@@ -364,8 +367,8 @@ impl Shard {
                 let shown = log.shown();
                 log.staged.extend(effects.encoded());
                 let scopes = self.stores.note_changed_scopes(false);
-                // Use the current group commit. No batch holds an earlier one open here: the global lock is
-                // held, and the queues are empty.
+                // The chunk can join the current group commit. No queued write is tied to an earlier one, since the global lock is held
+                // and the stores' queues are empty.
                 let epoch = self.stores.commit(destination, |open| open);
                 self.stores.get(destination).log.hide_behind(shown);
                 if waiter.pieces.len() == UNSETTLED_PIECES {
@@ -400,7 +403,8 @@ impl Shard {
         is_latched && !self.is_closed() && self.may_stage()
     }
 
-    /// Emits the next chunk of a large value into `effects`. Returns whether the rename can stop waiting.
+    /// Appends the commands that rebuild the next chunk of a large value to `effects`, for the log. Returns whether the rename can stop
+    /// waiting.
     fn stage_piece(
         &mut self,
         rename: &mut Rename,
@@ -444,7 +448,8 @@ impl Shard {
         false
     }
 
-    /// Passes the collected effects to a latched store's large renames in progress, since they may change the values being copied.
+    /// Reports the last command's writes to the renames in store `id` that are logging a large value in chunks, since that value may have
+    /// changed. The caller must hold the store's latch.
     #[cold]
     pub(in crate::exec) fn note_for_stagings(&mut self, id: ShardId) {
         let forgets = self.env.is_mutant(Mutation::UnstagedChanges);

@@ -5,7 +5,8 @@ use kevy_proto::time::Instant;
 use std::collections::VecDeque;
 use std::time::Duration;
 
-/// How many recent chunks the replicas may lack. When the rename arrives, a replica applies all remaining chunks in one go.
+/// How many recent chunks of a large renamed value the replicas may lack. It is small because a replica applies all remaining chunks in
+/// one go when the rename arrives.
 const RECENT_PIECES: usize = 8;
 /// How long a chunk counts as recent. So a distant or lagging replica slows a rename down to 40 chunks a second, and no further.
 const RECENT_TIME: Duration = Duration::from_millis(200);
@@ -113,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn a_chunked_rename_stops_waiting_for_a_silent_replica_after_half_a_backlog() {
+    fn a_large_rename_gives_up_on_a_silent_replica_once_its_chunks_fill_half_the_backlog() {
         let (mut window, mut progress) = (ReplicaWindow::new(), StreamProgress::default());
         let times = [0, 199, 200, 400, 600, 9_999, 10_000];
         let counts = times.map(|millis| admitted(&mut window, &mut progress, millis));

@@ -119,7 +119,8 @@ impl Shards for Latched<'_> {
         let keyspace = &mut shard.stores.get(host).keyspace;
         let (mode, by_name) = (keyspace.expiry_mode(), keyspace.rename_by_name());
         if refuses_writes {
-            // Keep expired keys: the store that lent a key to this command may be unable to log its removal.
+            // Do not delete expired keys now. Some keys were moved here from other stores for this command, and their deletion could not
+            // be logged while writes are refused.
             keyspace.set_expiry_mode(ExpiryMode::Hide);
         }
         if !has_log {

@@ -1,5 +1,5 @@
-//! Search on a member with scopes. Definitions travel to the other members as function libraries do, and a query needs a copy of
-//! every scope that its index covers.
+//! Search on a member whose key prefixes have their own writers (scopes). Index definitions are sent to the other members as function
+//! libraries are, and a query needs a local copy of every scope that its index covers.
 
 use crate::exec::control::ControlMessage;
 use crate::scripting::LibraryChange;
@@ -18,7 +18,8 @@ impl Shard {
         })
     }
 
-    /// One key for each scope that a query reads, by which it is forwarded like a read of those keys.
+    /// Returns one example key for each scope (a key prefix with its own writer) that a search query's index covers. The query is then
+    /// forwarded like a read of those keys.
     pub(in crate::exec) fn sample_keys_of_query(
         &self,
         command: &Command,
@@ -35,7 +36,7 @@ impl Shard {
         router.sample_keys(&prefixes).map(<[u8]>::to_vec).collect()
     }
 
-    /// Passes a client's change of the definitions on to the other members. All stores must be latched.
+    /// Sends a client's change of the search index definitions to the other members. The caller must hold the latches of all stores.
     pub(super) fn share_definitions(&mut self) {
         if self.env.has_scopes() && !self.exec.unit.is_adopting {
             let at = self.unix_micros().unsigned_abs();
@@ -45,8 +46,8 @@ impl Shard {
         }
     }
 
-    /// Applies another member's change of a definition if it is the later one. Returns false if that cannot be told.
-    /// All stores must be latched.
+    /// Applies another member's change of a search index definition, if it is newer than the local one. Returns false if it is unknown
+    /// which is newer. The caller must hold the latches of all stores.
     pub(in crate::exec) fn adopt_definition(
         &mut self,
         theirs: &LibraryChange,
@@ -58,7 +59,7 @@ impl Shard {
         let mut requests = Vec::from_iter(own.as_ref().map(|own| search::removal_of(own.args())));
         if let Some(code) = &theirs.code {
             let new = search::decode(code).ok_or(ErrorReply::Syntax)?;
-            // Dropping the outdated index also removes its aliases, which are shared separately.
+            // Dropping the outdated index also removes its aliases. They are not part of this change, so create them again.
             let mut aliases = self.stores.own().keyspace.index_definitions();
             aliases.retain(|known| search::is_alias_of(known.args(), new.args()));
             requests.extend([new].into_iter().chain(aliases));
@@ -75,7 +76,8 @@ impl Shard {
         Ok(true)
     }
 
-    /// Runs a change of the definitions that no client of this server has sent. All stores must be latched.
+    /// Runs a command such as `FT.CREATE` that came from another server instead of a client. The caller must hold the latches of all
+    /// stores.
     pub(super) fn define_index(&mut self, request: &RequestBuffer) -> Result<(), ErrorReply> {
         let (args, version) = (request.args(), RespVersion::V2);
         let command = kevy_log::COMMANDS.find(args)?;

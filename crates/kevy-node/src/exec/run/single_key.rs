@@ -1,8 +1,8 @@
 //! The fast path for a request that runs directly: one key, from a session in no special state.
 //!
-//! The checks that [`prepare`](crate::exec::admit::prepare) and [`request`](crate::exec::request) make for each request
-//! are made once for a unit. Consecutive requests for one store run as one unit, under one latch, unless other work
-//! must happen between them. An unusual request falls back to the general path before it has any effect.
+//! The checks that [`prepare`](crate::exec::admit::prepare) and [`request`](crate::exec::request) make for each request are made only
+//! once for consecutive requests to the same store. Those run under one latch, unless other work must happen between them. An unusual
+//! request falls back to the general path before it has any effect.
 
 use super::keys::Call;
 use crate::base::{ConnectionKind, Mutation};

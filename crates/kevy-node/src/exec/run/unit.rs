@@ -23,7 +23,8 @@ pub(in crate::exec) struct Unit {
     pub(in crate::exec) dependencies: Dependencies,
     /// `maxmemory` was exceeded when the request began, and nothing could be evicted.
     pub(in crate::exec) is_out_of_memory: bool,
-    /// The request has run a write command, so its reply waits for the followers of scopes.
+    /// The request has run a write command. If key prefixes have their own writers (scopes), its reply waits for the members that
+    /// replicate them.
     pub(in crate::exec) has_written: bool,
     /// The database of the running command.
     pub(in crate::exec) selection: Selection,
@@ -37,7 +38,8 @@ pub(in crate::exec) struct Unit {
     pub(super) is_adopting: bool,
     /// The time that `TIME` returns. As in Redis, time stands still within a transaction or script.
     pub(in crate::exec) unix_micros: Option<i64>,
-    /// Whether this is batch work that the sending shard has already admitted, under the scope assignment `admitted_view`.
+    /// Whether these are queued requests that the sending shard has already allowed to run. `admitted_view` is the version of the
+    /// ownership of scopes (key prefixes) that it checked.
     pub(in crate::exec) is_admitted: bool,
     pub(in crate::exec) admitted_view: Option<u64>,
 }
@@ -61,7 +63,7 @@ impl Shard {
         }
     }
 
-    /// Extends expired leases that keep-alives have renewed in the meantime.
+    /// Updates this node's right to write (its lease) if it seems expired, but background pings to the other members have renewed it.
     fn extend_leases(&mut self) {
         let mut is_extended = false;
         let extend = |end| {
@@ -120,7 +122,8 @@ impl Shard {
         self.post_mail(&dependencies);
     }
 
-    /// Posts the running command's messages and invalidations, ahead of those of the batches still queued at its stores.
+    /// Sends the running command's publications and invalidations to other sessions. They go before those of the requests that are still
+    /// queued at its stores, which run later.
     #[inline]
     pub(in crate::exec) fn post_mail(&mut self, dependencies: &Dependencies) {
         if self.clients.has_outgoing_mail() {
@@ -171,7 +174,8 @@ impl Shard {
         );
     }
 
-    /// The version of the current scope assignment, if replies wait for replicas or a lease.
+    /// The current version of the assignment of scopes (key prefixes) to members, so that a delayed reply can be checked against later
+    /// changes. `None` unless replies wait for replicas or a lease.
     pub(in crate::exec) fn leased_view(&self) -> Option<u64> {
         if self.exec.unit.is_admitted {
             return self.exec.unit.admitted_view;
@@ -214,12 +218,13 @@ impl Shard {
         if !self.exec.unit.dependencies.is_empty() {
             self.exec.unit.dependencies = Dependencies::default();
         }
-        // A pipeline keeps the global lock for its time slice: handing it to a sleeping shard costs more than a script.
+        // Release only the stores. If the pipeline holds the global lock, it keeps it for its time slice, since handing it to a sleeping
+        // shard costs more than running a script.
         self.stores.release_stores();
     }
 
-    /// Ends one store's part of a batch: serves unblocked clients and commits, in the group commit `pinned`
-    /// if given. Unlike [`Shard::end_unit`], it keeps the latch and does not post messages.
+    /// Finishes the queued requests that have just run on store `id`: serves the clients that they unblocked, and commits their writes,
+    /// to group commit number `pinned` if given. Unlike [`Shard::end_unit`], it keeps the latch and sends no messages.
     pub(in crate::exec) fn end_part(&mut self, id: ShardId, pinned: Option<u64>) -> Dependencies {
         self.serve_waiters();
         match pinned {
@@ -282,7 +287,8 @@ impl Shard {
         self.stores.unpin(open);
     }
 
-    /// Adds the uncommitted writes of the latched stores to group commit `epoch`, which must be held open (pinned).
+    /// Adds the uncommitted writes of the locked stores to group commit number `epoch`. The caller must have kept that group from being
+    /// logged, with `Lanes::pin`.
     pub(super) fn commit_held(&mut self, epoch: u64) {
         self.stores.number_barriers();
         for at in 0..self.stores.held().len() {

@@ -224,7 +224,7 @@ impl Shard {
         Ok(())
     }
 
-    /// An index that kevy cannot define does not stop the link, since no key depends on it.
+    /// Defines a search index that the Redis primary has. A failure does not stop replication, since no key depends on the index.
     fn define_index_of_primary(&mut self, request: &RequestBuffer) {
         if let Err(error) = self.define_index(request) {
             let [command, name] = [0, 1].map(|at| quoted(request.args().at(at)));

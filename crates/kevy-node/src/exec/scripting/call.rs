@@ -171,8 +171,8 @@ impl Shard {
     }
 }
 
-/// Turns a scope's retryable refusal into a plain `ERR` if the script has already written. Otherwise the client would
-/// assume that nothing happened, and send the script again.
+/// Turns a retryable error about a key's owner, such as `MISDIRECTED`, into a plain `ERR` if the script has already written. Otherwise
+/// the client would assume that nothing happened, and send the script again.
 pub(super) fn after_writes(has_written: bool, error: ErrorReply) -> ErrorReply {
     if !has_written || !matches!(error.code(), "MISDIRECTED" | "QUIESCED") {
         return error;

@@ -42,8 +42,8 @@ struct DryRun<'a> {
 }
 
 impl Shard {
-    /// Predicts the renames of a script that declares a large key. A script that may rename always holds all stores, so
-    /// others are skipped.
+    /// Predicts by a dry run which keys a script will rename, so that large values can be logged in chunks first. This is done only for
+    /// scripts that declare a large key and have locked all stores, as any script that may rename does.
     pub(in crate::exec) fn foresee_renames(
         &mut self,
         database: u32,
@@ -63,8 +63,8 @@ impl Shard {
         if let Some((vm, code)) = dry_runs.find(&mut self.scripts, command.kind(), args) {
             renames = self.dry_run((vm, &code), database, args, 1);
             if !renames.is_empty() {
-                // Run again with another assumed reply, and keep only the renames that both runs make. Copying a value
-                // needlessly would delay every call of the script.
+                // The dry run skips writes and guesses their replies. Run it again with another guess, and keep only the renames that
+                // both runs make, since logging a value needlessly would delay every call of the script.
                 let others = self.dry_run((vm, &code), database, args, 0);
                 renames.retain(|call| others.iter().any(|other| call.is(other)));
             }
@@ -88,7 +88,7 @@ impl Shard {
         args: Args<'_>,
         guess: i64,
     ) -> Vec<ForeseenCall> {
-        // Save the plan of the request that is being prepared, since the dry run overwrites it.
+        // Save the key-to-store mapping of the pending request, since the dry run's commands overwrite it.
         let plan = std::mem::take(&mut self.exec.plan);
         let mut host = DryRun {
             shard: self,
@@ -140,7 +140,7 @@ impl DryRun<'_> {
             Handler::Engine(command)
                 if command.flags.contains(Flags::READONLY)
                     && !command.flags.contains(Flags::RUNS_SCRIPT)
-// A search could take long, or consume the rows of a cursor.
+// The dry run skips search commands: they could take long, or consume the rows of a cursor.
 && command.group != kevy_engine::search::MODULE.group
                     && let Reach::One(id) = shard.plan(command, args) =>
             {

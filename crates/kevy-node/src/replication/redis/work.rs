@@ -113,8 +113,8 @@ impl Replication {
         }
     }
 
-    /// Whether data from the Redis can be applied now. On a replica, a snapshot waits until the rollback
-    /// checkpoint is on disk. `has_own` means that the shard has deferred changes to apply.
+    /// Whether data from the Redis can be applied now. On a replica, a snapshot waits until a crash could roll back to the old data.
+    /// `has_own` means that the shard has deferred changes to apply.
     pub(crate) fn has_redis_work(&self, has_own: bool) -> bool {
         let Some(psync) = self.psync() else {
             return false;

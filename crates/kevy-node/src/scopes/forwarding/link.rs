@@ -37,7 +37,8 @@ pub(crate) struct Link {
     /// The client has disconnected. The link ends once the member has run what was sent.
     pub(super) is_orphan: bool,
     output: BytesMut,
-    /// Requests wait here until the member has answered the greeting, so that a failure before then has a known outcome.
+    /// Requests wait here until the member has accepted the handshake. If the connection fails before that, they are known not to have
+    /// run.
     held: Option<BytesMut>,
     input: BytesMut,
     decoder: ReplyDecoder,
@@ -270,7 +271,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_sent_to_a_member_that_refuses_the_greeting() {
+    fn no_request_is_forwarded_to_a_member_that_refuses_the_handshake() {
         let (mut link, mut replies) = (link(), VecDeque::new());
         assert_eq!(link.output(), b"*2\r\n$5\r\nSCOPE\r\n$9\r\nNOFORWARD\r\n");
         assert!(link.take_bytes(b"-ERR max\r\n", &mut replies).is_err());

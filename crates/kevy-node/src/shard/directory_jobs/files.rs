@@ -33,7 +33,7 @@ impl DumpFile {
     }
 }
 
-/// The steps that invalidate a log by removing its layout file, and mark its remaining files as unfinished work.
+/// The steps that retire a log: mark its files as leftovers, and remove `kevy.layout`, so that the next start does not load them.
 pub(super) fn retirement(listing: &Listing) -> Vec<Step> {
     let to = UNFINISHED_FILE.to_owned();
     let rename = Step::File(LAYOUT_FILE.into(), DiskAction::Rename { to });
@@ -48,7 +48,8 @@ pub(super) fn sweep(listing: &Listing) -> Vec<Step> {
     let stale = listing.names.iter().filter(is_stale);
     let mut steps: Vec<_> = stale.map(|name| remove(name)).collect();
     if listing.names.iter().any(|name| name == UNFINISHED_FILE) {
-        // Rewriting the marker syncs the directory, so the stale files are durably removed before their marker is.
+        // Creating the marker file again syncs the directory. So the removal of the stale log files is durable before the marker that
+        // excuses them is removed.
         steps.extend([create(UNFINISHED_FILE), remove(UNFINISHED_FILE)]);
     }
     steps
@@ -194,7 +195,8 @@ impl Shard {
         None
     }
 
-    /// Plans a new log under a new generation number. The directory's old contents stay valid until the layout file is replaced.
+    /// Lists the steps that switch the log on, with a new generation number in its file names. The directory's old contents stay valid
+    /// until `kevy.layout` is replaced.
     pub(super) fn plan_log(&mut self) -> Result<Vec<Step>, String> {
         let listing = self.claim_directory()?;
         let names = listing.names.iter();

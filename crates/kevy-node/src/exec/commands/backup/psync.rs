@@ -19,7 +19,8 @@ const TOO_OLD: ErrorReply = ErrorReply::text(
 const PAUSING: ErrorReply = ErrorReply::text(
     "ERR the last full sync of this replica failed, so the next one waits for up to a minute. The replica's log says why it failed",
 );
-/// After this many failed full syncs, the Redis 7.4 that was probed at a replica's address is assumed to be a different server.
+/// After this many failed full syncs, stop trusting a probe that found Redis 7.4 at the replica's address. With NAT, another server may
+/// have answered.
 const FAILURES_TO_DOUBT: u32 = 2;
 
 /// `PSYNC`. It runs with all stores locked, so the stream starts exactly at the state of the dump.
@@ -142,7 +143,8 @@ impl Shard {
         }
     }
 
-    /// Returns the bits of the module types that have keys, or refuses a replica that is known to lack one.
+    /// Returns a bit for each module data type, such as JSON, that some key has. Fails if the Redis replica is known to lack one of those
+    /// modules.
     fn needed_modules(&mut self, session: &Session) -> Result<u32, ErrorReply> {
         let needed = self.env.all_shards().fold(0, |bits, id| {
             bits | self.stores.get(id).keyspace.module_types()
@@ -164,7 +166,7 @@ impl Shard {
         replica_hello: ReplicaHello,
     ) -> Result<(), ErrorReply> {
         self.refusal_of_backup(false).map_or(Ok(()), Err)?;
-        // A replica gets the stream only after it has loaded the dump, which proves that it has the dump's modules.
+        // Assume that the replica has the modules that the dump needs. It gets the command stream only after it has loaded the dump.
         let replica_hello = &replica_hello.with_modules(self.needed_modules(session)?);
         let has_deadlines = self
             .env
@@ -176,8 +178,8 @@ impl Shard {
             open.add_reader(id);
             reply = open.feed.begin_dump(replica_hello, has_deadlines, now);
         });
-        // Cancel large renames in progress: the dump lacks the chunks that they have copied so far, so the replica
-        // could not complete them.
+        // A large `RENAME` first sends its value to replicas in chunks. Cancel those in progress: this replica would miss the earlier
+        // chunks, which are not in the dump.
         for id in self.env.all_shards() {
             let (store, effects) = self.stores.with_effects(id);
             effects.want(true);

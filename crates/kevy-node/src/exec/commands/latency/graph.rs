@@ -61,7 +61,7 @@ mod tests {
     use crate::latency::{Latencies, Sample};
 
     #[test]
-    fn the_highest_sample_reaches_the_top_and_the_lowest_the_bottom() {
+    fn the_latency_graph_scales_its_columns_between_the_lowest_and_highest_sample() {
         let mut latencies = Latencies::default();
         for (at, millis) in [(85, 20), (100, 30)] {
             latencies.add(Event::Command, Sample { at, millis });

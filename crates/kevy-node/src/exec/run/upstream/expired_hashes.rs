@@ -30,7 +30,8 @@ impl Shard {
             .keyspace_of(args.at(1))
             .held(args.at(1))
             .map(has_expired_fields);
-        // Valkey leaves expired fields out of a copy, and its stream does not tell which those were.
+        // Warn that the result may differ from the primary's: Valkey's `COPY` omits expired fields, and its stream does not say which
+        // those were.
         if source.is_none_or(|has_expired| has_expired && name == "copy") {
             self.report_ambiguity(name, args.at(2));
         }

@@ -9,14 +9,16 @@ use kevy_proto::resp::{Args, RequestBuffer};
 use kevy_proto::time::{Instant, UnixMillis};
 use std::time::Duration;
 
-/// How long a deferred change waits before the primary is asked. The primary's active expiry normally removes an expired field meanwhile.
-/// The answer is delayed equally, so that the stream first delivers any renames that preceded it.
+/// A replicated TTL change for a hash field that may have expired is deferred. This is how long to wait before asking the primary whether
+/// the field exists, since its active expiry normally removes the field meanwhile. The answer is delayed equally, so that the stream
+/// first delivers any earlier renames.
 const LOOKUP_DELAY: Duration = Duration::from_millis(100);
 /// The delay after a failed lookup, and the interval for rechecking the fields that the primary reported missing.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// The size limit of one lookup, as the sum of [`FieldId::bytes`].
 const LOOKUP_BYTES: usize = 512 * 1024;
-/// If lookups fail, a field counts as alive once the primary has not removed it for this long.
+/// If the primary cannot be asked whether a hash field has expired, the field counts as alive once the primary has not deleted it for
+/// this long.
 const REMOVAL_MS: i64 = 2000;
 
 /// The deferred changes to field deadlines, and the query that asks the primary about those fields.
@@ -31,7 +33,7 @@ pub(super) struct Lookups {
 }
 
 impl Lookups {
-    /// Whether some fields await the primary's answer. A cut-over from Redis has to wait for them.
+    /// Whether the primary has yet to confirm that some hash fields still exist. Promoting this replica has to wait for that.
     pub(super) fn is_pending(&self) -> bool {
         self.fields.has_unconfirmed()
     }
@@ -66,7 +68,7 @@ impl Shard {
         }
     }
 
-    /// Updates the deferred changes after a request has overwritten their fields or moved their hash.
+    /// Updates the deferred TTL changes of hash fields after a replicated command has overwritten those fields or moved their hash.
     pub(super) fn track_late_fields(&mut self, name: &str, args: Args<'_>) {
         if self.exec.upstream.late.fields.is_empty() {
             return;
@@ -103,7 +105,8 @@ impl Shard {
                 || late.is_pending() && replication.has_drained_redis_stream())
     }
 
-    /// Applies the primary's answer, or asks about the next fields. Returns the number of bytes processed.
+    /// Applies the primary's answer on whether hash fields with deferred TTL changes still exist, or asks about the next ones. Returns
+    /// the number of bytes processed.
     pub(super) fn settle_late_fields(&mut self) -> usize {
         if !self.has_due_late_fields() {
             return 0;
@@ -198,8 +201,8 @@ impl Shard {
         }
     }
 
-    /// Treats unconfirmed fields as alive once the primary has had time to remove them, or at a cut-over. Reviving a
-    /// field does less harm than losing one.
+    /// Keeps the hash fields about which the primary could not be asked, once it has had time to delete them or this node is promoted.
+    /// Reviving an expired field does less harm than losing a live one.
     fn keep_unanswered_fields(&mut self, reason: &str) {
         let is_last =
             (self.replication.as_deref()).is_some_and(Replication::has_drained_redis_stream);
