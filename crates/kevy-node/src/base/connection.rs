@@ -60,8 +60,8 @@ pub struct Peer {
     pub connected_total: usize,
 }
 
-/// Queues of connections that the host has to write, close or read. A connection enters a queue at most once per turn,
-/// so the number of connections bounds the queues.
+/// Queues of connections that the host has to write, close or read. A connection enters a queue at most once per event-loop iteration, so
+/// the number of connections bounds the queues.
 #[derive(Debug, Default)]
 pub(crate) struct Sockets {
     with_output: VecDeque<Slot>,

@@ -227,7 +227,7 @@ impl Env {
     }
 
     pub(crate) fn set_needs_resync(&self, needs: bool) {
-        // Every shard reads this flag in each turn, so it is written only when it changes.
+        // Every shard reads this flag in each event-loop iteration, so it is written only when it changes.
         if self.needs_resync() != needs {
             self.group.needs_resync.store(needs, Ordering::Relaxed);
         }

@@ -3,7 +3,7 @@
 use super::Env;
 use kevy_proto::ids::ShardId;
 
-/// The load that a shard reports to its host after each turn.
+/// The load that a shard reports to its host after each event-loop iteration.
 #[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Load {

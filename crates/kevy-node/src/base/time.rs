@@ -13,7 +13,7 @@ const NANOS_PER_MILLI: u64 = 1_000_000;
 
 /// Reads the clocks.
 pub trait Clock {
-    /// Reads the monotonic clock and the wall clock. Called a few times per turn.
+    /// Reads the monotonic clock and the wall clock. Called a few times per event-loop iteration.
     fn now(&self) -> Now;
 
     /// The wall clock in microseconds since 1970, for `TIME`.
@@ -108,7 +108,7 @@ impl Env {
         self.clock().saturating_since(self.time.working_since)
     }
 
-    /// Reads the monotonic clock. Falls back to the time of the current turn if the host has no fine clock.
+    /// Reads the monotonic clock. Falls back to the time of the current event-loop iteration if the host has no fine clock.
     pub(crate) fn clock(&self) -> Instant {
         let read = self.config.process.fine_clock;
         read.map_or(self.now.monotonic, |read| read())

@@ -16,7 +16,7 @@ use std::sync::Arc;
 pub(super) struct Moving {
     /// Sessions that should move to another shard, and may be between two requests now.
     leaving: BTreeSet<Slot>,
-    /// Sessions that have arrived from another shard. They resume in the next turn.
+    /// Sessions that have arrived from another shard. They resume in the next event-loop iteration.
     arrived: Vec<Slot>,
 }
 

@@ -77,8 +77,7 @@ impl Durability {
         !self.backups.is_empty()
     }
 
-    /// Continues all backups. Called once per turn, without a latch. Returns the sessions that must
-    /// be closed.
+    /// Continues all backups. Called once per event-loop iteration, without a latch. Returns the sessions that must be closed.
     pub(crate) fn drive_backups(
         &mut self,
         env: &mut Env,

@@ -34,7 +34,7 @@ impl Startup {
 }
 
 impl Durability {
-    /// Sets the maximum file size. Must be called before the first turn.
+    /// Sets the maximum file size. Must be called before the first event-loop iteration.
     pub(crate) fn limit_files(&mut self, largest_bytes: u64) {
         self.largest_file_bytes = largest_bytes;
         if let Some(loading) = &mut self.loading {

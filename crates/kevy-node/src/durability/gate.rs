@@ -127,7 +127,7 @@ impl Durability {
         self.release_output(env, stores, clients, slot, authority)
     }
 
-    /// Releases the output that no longer has to wait. Called once per turn. Returns the sessions that must be closed.
+    /// Releases the output that no longer has to wait. Called once per event-loop iteration. Returns the sessions that must be closed.
     pub(crate) fn open_gate(
         &mut self,
         env: &mut Env,

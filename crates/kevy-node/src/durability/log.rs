@@ -92,8 +92,8 @@ impl Log {
         opened
     }
 
-    /// The timestamp for a frame header, in Unix milliseconds. The clock is read again if the turn's reading is
-    /// outdated, because a point-in-time restore must not include a write that was made after the requested time.
+    /// The timestamp for a frame header, in Unix milliseconds. The clock is read again if the event-loop iteration's reading is outdated,
+    /// because a point-in-time restore must not include a write that was made after the requested time.
     #[inline]
     pub(super) fn time_of_frame(env: &Env) -> u64 {
         let time = if env.is_outdated_at(env.clock()) {

@@ -60,7 +60,7 @@ impl Durability {
         sessions.map(|session| session.slot).collect()
     }
 
-    /// Reads the acknowledgements of Redis replicas, and sends them new commands. Called once per turn. Returns the
+    /// Reads the acknowledgements of Redis replicas, and sends them new commands. Called once per event-loop iteration. Returns the
     /// sessions that must be closed.
     pub(crate) fn drive_redis_replicas(
         &mut self,

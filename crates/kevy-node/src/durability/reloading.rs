@@ -106,7 +106,7 @@ impl Log {
         self.snapshots.report.saves + self.snapshots.report.rewrites
     }
 
-    /// Advances a reload. Called once per turn, and when a disk operation completes. `is_in_use` means that a full sync
+    /// Advances a reload. Called once per event-loop iteration, and when a disk operation completes. `is_in_use` means that a full sync
     /// is reading or replacing the keys.
     pub(crate) fn drive_reload(&mut self, env: &mut Env, is_in_use: bool) {
         let is_saving = self.is_saving() || is_in_use;

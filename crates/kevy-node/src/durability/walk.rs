@@ -111,7 +111,7 @@ pub(super) struct Walker {
     served: u64,
 }
 
-/// The time and steps that a snapshot may use in one turn.
+/// The time and steps that a snapshot may use in one event-loop iteration.
 #[derive(Debug)]
 pub(crate) struct WalkBudget {
     began: Instant,
@@ -248,7 +248,7 @@ impl Durability {
         has_changed.then(Instant::default).or(self.walker.due)
     }
 
-    /// Whether the snapshot needs a step now. A paused one is checked in every turn, because writes may have filled the
+    /// Whether the snapshot needs a step now. A paused one is checked in every event-loop iteration, because writes may have filled the
     /// store's buffer.
     #[inline]
     pub(crate) fn is_walk_due(&self, now: Instant) -> bool {

@@ -76,7 +76,7 @@ impl Elector {
         }
     }
 
-    /// Updates the member list that is sent to non-member replicas. Called once per turn, before anything is sent.
+    /// Updates the member list that is sent to non-member replicas. Called once per event-loop iteration, before anything is sent.
     pub(crate) fn describe_members(&self, cx: &mut Context<'_>) {
         let peers = self.members();
         let address_of = |index: usize| {

@@ -217,7 +217,7 @@ impl Elector {
         now
     }
 
-    /// Advances the election. Called once a turn.
+    /// Advances the election. Called once per event-loop iteration.
     fn drive(&mut self, cx: &mut Context<'_>, now: Instant, random: u64) -> Option<Event> {
         cx.env.note_group_id(self.identity.group());
         if self.identity.is_due(now) {

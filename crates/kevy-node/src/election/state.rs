@@ -56,7 +56,7 @@ impl ElectionState {
         }
     }
 
-    /// Advances the election. Called once a turn.
+    /// Advances the election. Called once per event-loop iteration.
     pub(crate) fn drive(&mut self, cx: &mut Context<'_>) -> Option<Event> {
         self.tell_position_now_and_then(cx);
         let random = cx.env.rng().next_u64();

@@ -65,7 +65,7 @@ pub(crate) struct Exec {
     renames: run::renames::Renames,
     dry_runs: crate::scripting::DryRunVm,
     upstream: run::upstream::Applier,
-    /// The time spent in this turn on replicating scopes to and from other members.
+    /// The time spent in this event-loop iteration on replicating scopes to and from other members.
     member_time: std::time::Duration,
     /// On shard 0: the state last broadcast to the shards: whether the node replicates, and whether expiry is suspended.
     node_state: (bool, bool),
@@ -78,7 +78,7 @@ pub(crate) struct Exec {
     /// A further request to shard 0 that the current command needs before it can reply, with the callback that builds the reply.
     follow_up: Option<(ControlRequest, query::Finish)>,
 
-    /// Sessions that have used up their time slice, and go on in the next turn.
+    /// Sessions that have used up their time slice, and go on in the next event-loop iteration.
     yielded: Vec<Slot>,
     /// Set while active expiry has more keys to remove: the number of keys with a TTL after its last step.
     expiry_backlog: Option<usize>,
@@ -112,7 +112,7 @@ impl Exec {
         }
     }
 
-    /// Whether a session has used up its time slice in this turn.
+    /// Whether a session has used up its time slice in this event-loop iteration.
     pub(crate) fn has_yielded(&self, slot: Slot) -> bool {
         self.yielded.contains(&slot)
     }
@@ -186,7 +186,7 @@ impl Shard {
         !self.exec.yielded.is_empty()
     }
 
-    /// Resumes the sessions that used up their time slice in the last turn.
+    /// Resumes the sessions that used up their time slice in the last event-loop iteration.
     pub(crate) fn resume_yielded(&mut self) {
         if !self.has_yielded() {
             return;

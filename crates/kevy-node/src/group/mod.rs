@@ -50,7 +50,7 @@ impl FailoverState {
     }
 }
 
-/// Shard 0's summary of the group's state. It is compared in every turn, so it is kept small.
+/// Shard 0's summary of the group's state. It is compared in every event-loop iteration, so it is kept small.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Status {
     pub(crate) epoch: u64,

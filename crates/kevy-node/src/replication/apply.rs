@@ -19,7 +19,7 @@ const BYTES_PER_TURN: usize = 64 * 1024;
 #[derive(Debug, Default)]
 pub(super) struct Budget {
     spent_bytes: usize,
-    /// Received entries may have been left for the next turn.
+    /// Received entries may have been left for the next event-loop iteration.
     pub(super) is_behind: bool,
 }
 
@@ -66,7 +66,7 @@ impl Replication {
         self.budget.spent_bytes = 0;
     }
 
-    /// Whether received entries may have been left for the next turn.
+    /// Whether received entries may have been left for the next event-loop iteration.
     pub(crate) fn is_behind_budget(&self) -> bool {
         self.budget.is_behind
     }

@@ -47,7 +47,7 @@ impl Replication {
         !(self.follows_redis() && self.is_replica())
     }
 
-    /// Trims the backlog to its limit, but keeps the entries that running full syncs need. Called once per turn.
+    /// Trims the backlog to its limit, but keeps the entries that running full syncs need. Called once per event-loop iteration.
     pub(super) fn trim_backlog(&mut self, env: &Env, log: &mut Log) {
         self.disk.limit_bytes = if self.keeps_backlog() {
             backlog_bytes(env) as u64

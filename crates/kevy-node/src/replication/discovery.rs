@@ -78,7 +78,7 @@ impl Discovery {
 }
 
 impl Replication {
-    /// On a member: updates the member list for non-member replicas. Called once per turn, before anything is sent.
+    /// On a member: updates the member list for non-member replicas. Called once per event-loop iteration, before anything is sent.
     pub(crate) fn describe_members(
         &mut self,
         env: &Env,
@@ -182,8 +182,8 @@ impl Replication {
         }
     }
 
-    /// On a non-member replica: searches for the primary while the upstream is not the primary. Pauses during a role
-    /// change. Called once per turn.
+    /// On a non-member replica: searches for the primary while the upstream is not the primary. Pauses during a role change. Called once
+    /// per event-loop iteration.
     pub(crate) fn drive_finder(&mut self, env: &mut Env) {
         if env.id() == ShardId(0) {
             self.source.set_identity(env.identity());

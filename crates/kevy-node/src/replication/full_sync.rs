@@ -130,7 +130,7 @@ impl Replication {
                     stats.refused_partial_syncs += u64::from(offset > 0);
                 }
                 SourceEvent::FellOut { .. } => stats.full_syncs += 1,
-                // Waiting clients are answered once all input of this turn has been read.
+                // Waiting clients are answered once all input of this event-loop iteration has been read.
                 SourceEvent::Acknowledged => continue,
                 SourceEvent::Forked { .. }
                 | SourceEvent::SnapshotOutrun { .. }

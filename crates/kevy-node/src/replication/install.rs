@@ -131,7 +131,8 @@ impl Replication {
         true
     }
 
-    /// Drops an incomplete snapshot. The old keys stay, and are served again if they are consistent. All stores must be latched.
+    /// Drops an incomplete snapshot. The old keys stay, and are served again if they are consistent. The caller must hold the latches of
+    /// all stores.
     pub(crate) fn abort_install(&mut self, cx: &mut Context<'_>) {
         cx.stores.drop_replacements(cx.env, Replacement::FullSync);
         if let Some(copy) = self.received_snapshot() {
@@ -153,7 +154,7 @@ impl Replication {
         self.node.begin_sync();
     }
 
-    /// Verifies a fully received snapshot. `loaded` is the result of applying it. All stores must be latched.
+    /// Verifies a fully received snapshot. `loaded` is the result of applying it. The caller must hold the latches of all stores.
     pub(crate) fn end_install(
         &mut self,
         cx: &mut Context<'_>,
@@ -185,7 +186,8 @@ impl Replication {
         self.is_hidden_everywhere && matches!(self.install.as_deref(), Some(Install::Complete(..)))
     }
 
-    /// Replaces the keys with the complete snapshot. All stores must be latched. `changes` is their total change count.
+    /// Replaces the keys with the complete snapshot. The caller must hold the latches of all stores. `changes` is their total change
+    /// count.
     pub(crate) fn install(&mut self, cx: &mut Context<'_>, changes: u64) {
         let Some(Install::Complete(position, mut incoming)) =
             self.install.take().map(|install| *install)

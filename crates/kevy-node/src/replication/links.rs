@@ -326,7 +326,8 @@ impl Replication {
             .map_or(&[], |link| &link.output)
     }
 
-    /// Records that `count` bytes of a link's output were sent. The rest waits for the next turn, so that clients are served too.
+    /// Records that `count` bytes of a link's output were sent. The rest waits for the next event-loop iteration, so that clients are
+    /// served too.
     pub(crate) fn link_sent(&mut self, metrics: &mut Metrics, slot: Slot, count: usize) {
         let Some(link) = self.links.by_slot.get_mut(&slot) else {
             return;
@@ -375,7 +376,7 @@ impl Replication {
         }
     }
 
-    /// Whether a writable replication connection still has output after this turn.
+    /// Whether a writable replication connection still has output after this event-loop iteration.
     pub(crate) fn has_link_output(&self) -> bool {
         self.links.by_slot.values().any(|link| {
             let has_more = match link.end {

@@ -354,8 +354,8 @@ impl Replication {
         }
     }
 
-    /// Passes the time and the log's progress to the replication state machines. Called once per turn. `has_waits`
-    /// means that a client is in `WAIT`.
+    /// Passes the time and the log's progress to the replication state machines. Called once per event-loop iteration. `has_waits` means
+    /// that a client is in `WAIT`.
     pub(crate) fn handle_time(&mut self, cx: &mut Context<'_>, has_waits: bool) {
         let now = cx.env.now().monotonic;
         if self.source.deadline().is_some_and(|at| at <= now) {
@@ -384,7 +384,7 @@ impl Replication {
         self.end_overdue_change(env);
     }
 
-    /// When the next turn is due at the latest.
+    /// When the next event-loop iteration is due at the latest.
     pub(crate) fn deadline(&self, env: &Env) -> Option<Instant> {
         Instant::earliest(&[
             (self.budget.is_behind || self.is_backlog_read_due(env)).then_some(env.now().monotonic),

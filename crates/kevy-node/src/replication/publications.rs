@@ -22,7 +22,7 @@ pub(super) struct Relaying {
 }
 
 impl Replication {
-    /// Delivers the publications that are due. Called once per turn.
+    /// Delivers the publications that are due. Called once per event-loop iteration.
     pub(crate) fn drive_publications(&mut self, cx: &mut Context<'_>) {
         let is_wanted = cx.env.has_scopes() || self.source.relays_publications();
         cx.clients.set_relaying(is_wanted);
@@ -65,7 +65,7 @@ impl Replication {
                 shown_branch == branch && wanted.is_none_or(|wanted| offset >= *wanted)
             })
         };
-        // While a shard's delivery queue is full, the messages stay in the sink's bounded buffer until a later turn.
+        // While a shard's delivery queue is full, the messages stay in the sink's bounded buffer until a later event-loop iteration.
         while !cx.stores.backpressure().is_on()
             && let Some(publications) = following.sink.poll_publications(is_shown)
         {

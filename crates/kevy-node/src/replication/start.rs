@@ -13,8 +13,8 @@ use kevy_proto::replication::{Epoch, History, HistoryId, Position};
 use std::sync::Arc;
 
 impl Replication {
-    /// Starts replication in the configured role, with the loaded data at position `recovered`. Returns `None` on a
-    /// standalone node. All stores must be latched.
+    /// Starts replication in the configured role, with the loaded data at position `recovered`. Returns `None` on a standalone node. The
+    /// caller must hold the latches of all stores.
     pub(crate) fn start(
         cx: &mut Context<'_>,
         shared: Arc<SharedStreams>,
@@ -92,7 +92,7 @@ impl Replication {
         cx.log.append_position(cx.env, &position);
     }
 
-    /// Starts as a primary at the `recovered` position. All stores must be latched.
+    /// Starts as a primary at the `recovered` position. The caller must hold the latches of all stores.
     pub(crate) fn start_as_primary(
         cx: &mut Context<'_>,
         shared: Arc<SharedStreams>,

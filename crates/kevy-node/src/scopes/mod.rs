@@ -269,7 +269,7 @@ impl Scoping {
         self.control = Some(control);
     }
 
-    /// Confirms finished log flushes, and drives the member's state machine. Called once per turn.
+    /// Confirms finished log flushes, and drives the member's state machine. Called once per event-loop iteration.
     pub(crate) fn drive(&mut self, cx: &mut Context<'_>) {
         self.confirm_flushes(cx);
         if let Some(control) = &mut self.control {

@@ -11,7 +11,7 @@ use kevy_member::LinkId;
 use kevy_member::group::Links;
 use kevy_proto::ids::ShardId;
 
-/// Output of at least this size is sent immediately, instead of at the end of the turn.
+/// Output of at least this size is sent immediately, instead of at the end of the event-loop iteration.
 const EARLY_OUTPUT_BYTES: usize = 16 * 1024;
 
 /// The component that a connection belongs to.
@@ -341,7 +341,7 @@ impl Shard {
         is_due
     }
 
-    /// Whether a client's output is to be sent before the end of the turn, while it is in the processor's cache.
+    /// Whether a client's output is to be sent before the end of the event-loop iteration, while it is in the processor's cache.
     pub(super) fn has_large_output(&mut self, slot: Slot) -> bool {
         let is_large = |session: &Session| session.replies.output_bytes() >= EARLY_OUTPUT_BYTES;
         self.clients.session(slot).is_some_and(is_large) && self.may_send(slot)

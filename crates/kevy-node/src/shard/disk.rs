@@ -176,7 +176,7 @@ impl Shard {
         self.with_replication(|_, _| {});
     }
 
-    /// Releases the replies whose writes enough replicas have acknowledged. Called once per turn.
+    /// Releases the replies whose writes enough replicas have acknowledged. Called once per event-loop iteration.
     pub(super) fn note_replicated(&mut self) {
         let lease = self.authority().lease;
         let Some(is_primary) = self
@@ -218,7 +218,7 @@ impl Shard {
         });
     }
 
-    /// Advances backups, RDB saves and log switches. Called once per turn.
+    /// Advances backups, RDB saves and log switches. Called once per event-loop iteration.
     pub(super) fn drive_dumps(&mut self) {
         if self.durability.has_backups() {
             self.stores.release();

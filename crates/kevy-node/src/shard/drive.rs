@@ -30,7 +30,8 @@ pub const READS_PER_TURN: usize = 2;
 pub const MESSAGES_PER_TURN: usize = 1024;
 /// After a read of this many bytes the shard lets the host rebalance connections, since a turn of deep pipelines can take long.
 const LONG_READ_BYTES: usize = 4096;
-/// The most log writes per turn before replies are sent: one for this shard's commits, and one for those of other shards meanwhile.
+/// The most log writes per event-loop iteration before replies are sent: one for this shard's commits, and one for those of other shards
+/// meanwhile.
 const WRITES_PER_TURN: usize = 2;
 /// How many slices of a client's output one send takes.
 const SLICES_PER_SEND: usize = 64;
@@ -123,7 +124,7 @@ struct Driver {
     buffer: Box<[u8]>,
     /// When to return the pages of `buffer` that long reads have touched to the operating system.
     release_at: Option<Instant>,
-    /// Connections that had more bytes than one turn reads.
+    /// Connections that had more bytes than one event-loop iteration reads.
     unread: VecDeque<Slot>,
     /// Connections that the host wants on another shard. Empty between uses; kept to reuse the allocation.
     leaving: Vec<Slot>,
@@ -248,7 +249,8 @@ impl Driver {
     /// Starts the due disk operations, after waking the other shards so that they work meanwhile. Handles the pending
     /// events that `is_due` selects. Returns whether more operations may be due.
     ///
-    /// No other shard can write the log until a write's completion is handled, so that must not wait for a possibly long next turn.
+    /// No other shard can write the log until a write's completion is handled, so that must not wait for a possibly long next event-loop
+    /// iteration.
     fn write_log<H: Host>(
         &mut self,
         shard: &mut Shard,

@@ -135,7 +135,8 @@ pub trait Transport {
         Sent::Bytes(total)
     }
 
-    /// Closes the connection: the peer sees the end of the stream after what was sent. The slot is free from the next turn on.
+    /// Closes the connection: the peer sees the end of the stream after what was sent. The slot is free from the next event-loop
+    /// iteration on.
     fn close(&mut self, slot: Slot);
 
     /// As [`Transport::close`], but the peer sees the end of the stream only when the process has ended.
@@ -149,14 +150,14 @@ pub trait Transport {
         self.close(slot);
     }
 
-    /// Moves the connection to shard `to`, which gets an [`Event::Connected`] with `peer`. The connection has no unread input. The slot is
-    /// free from the next turn on. The default closes the connection, so that replicas must use a replication port.
+    /// Moves the connection to shard `to`, which gets an [`Event::Connected`] with `peer`. The connection has no unread input. The slot
+    /// is free from the next event-loop iteration on. The default closes the connection, so that replicas must use a replication port.
     #[doc(hidden)]
     fn pass_on(&mut self, slot: Slot, _to: ShardId, _peer: Peer) {
         self.close(slot);
     }
 
-    /// Receives the shard's load after each turn and during long ones, and appends the connections that should move to
+    /// Receives the shard's load after each event-loop iteration and during long ones, and appends the connections that should move to
     /// another shard. Returns the set of active shards if it has changed.
     #[doc(hidden)]
     fn balance(&mut self, _load: Load, _leaving: &mut Vec<Slot>) -> Option<Spread> {
@@ -164,7 +165,7 @@ pub trait Transport {
     }
 
     /// Moves a connection that [`Transport::balance`] has selected to another shard. Returns that shard and the connection's new slot, or
-    /// `None` if it stays. No [`Event::Connected`] is reported. The old slot is free from the next turn on.
+    /// `None` if it stays. No [`Event::Connected`] is reported. The old slot is free from the next event-loop iteration on.
     #[doc(hidden)]
     fn move_connection(&mut self, _slot: Slot) -> Option<(ShardId, Slot)> {
         None
@@ -205,8 +206,8 @@ pub trait Storage {
         self.start(operation);
     }
 
-    /// Appends the results of operations that have already completed, so that the replies that wait for them are sent
-    /// in the same turn. A host may leave them for [`Transport::wait`].
+    /// Appends the results of operations that have already completed, so that the replies that wait for them are sent in the same
+    /// event-loop iteration. A host may leave them for [`Transport::wait`].
     fn poll_ended(&mut self, _events: &mut Vec<Event>) {}
 
     /// The shard has nothing to do, and replies wait for the sync of its log. A host may block for a moment until that ends, so that

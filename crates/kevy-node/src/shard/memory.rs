@@ -77,7 +77,7 @@ impl Shard {
         self.metrics.stats().compaction.is_running = memory.deadline().is_some();
     }
 
-    /// Runs the next step of the compaction pass, if one is due. Called once per turn.
+    /// Runs the next step of the compaction pass, if one is due. Called once per event-loop iteration.
     pub(super) fn continue_compaction(&mut self) {
         let now = self.env.now().monotonic;
         let Some(mut pass) = self.lifecycle.memory.compactor.due_pass(now) else {

@@ -220,8 +220,7 @@ impl Shard {
         self.handle_local();
     }
 
-    /// Advances the log, replication and the replies that wait for them: once a turn, after all
-    /// input is handled.
+    /// Advances the log, replication and the replies that wait for them: once per event-loop iteration, after all input is handled.
     pub fn replicate(&mut self) {
         if !self.stores.has_joined() {
             return;
@@ -280,7 +279,7 @@ impl Shard {
         }
     }
 
-    /// Ends the turn that [`Shard::handle_time`] began, and records its duration. Debug builds and the simulator also
+    /// Ends the event-loop iteration that [`Shard::handle_time`] began, and records its duration. Debug builds and the simulator also
     /// check the invariants of all components.
     pub fn end_turn(&mut self) {
         let took = self.env.time_at_work();

@@ -5,7 +5,7 @@ use crate::base::{Load, Slot};
 use crate::clients::Attempt;
 use kevy_proto::ids::ShardId;
 
-/// How many sessions leave in one turn at most. Each costs two system calls.
+/// How many sessions leave in one event-loop iteration at most. Each costs two system calls.
 const MOVES_PER_TURN: usize = 128;
 
 impl Shard {

@@ -82,7 +82,7 @@ impl Shard {
         Answer::Done
     }
 
-    /// Advances replication, the election and scopes. Called on shard 0 once per turn, after all input has been read.
+    /// Advances replication, the election and scopes. Called on shard 0 once per event-loop iteration, after all input has been read.
     pub(super) fn drive_roles(&mut self) {
         let has_waits = !self.lifecycle.waits.is_empty();
         self.with_replication(|replication, cx| replication.handle_time(cx, has_waits));

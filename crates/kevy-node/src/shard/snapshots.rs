@@ -13,7 +13,8 @@ use std::time::Duration;
 const LATCH_AGAIN_AFTER: Duration = Duration::from_millis(50);
 
 impl Shard {
-    /// Sets the archive for superseded log files, which the host has to trim. Must be called on every shard before its first turn.
+    /// Sets the archive for superseded log files, which the host has to trim. Must be called on every shard before its first event-loop
+    /// iteration.
     #[doc(hidden)]
     pub fn set_archive(&mut self, archive: std::sync::Arc<kevy_log::history::Archive>) {
         self.durability.set_archive(archive);
@@ -25,7 +26,7 @@ impl Shard {
             .is_some_and(Replication::uses_snapshot)
     }
 
-    /// Continues reloads and snapshots. Called once per turn.
+    /// Continues reloads and snapshots. Called once per event-loop iteration.
     #[inline]
     pub(super) fn drive_snapshots(&mut self) {
         if self.durability.is_walk_due(self.env.now().monotonic) {
@@ -129,7 +130,7 @@ impl Shard {
         });
     }
 
-    /// Continues snapshots for replicas. Called once per turn.
+    /// Continues snapshots for replicas. Called once per event-loop iteration.
     pub(super) fn drive_full_syncs(&mut self) {
         let Some(replication) = self.replication.as_deref_mut() else {
             return;

@@ -74,7 +74,7 @@ impl Stores {
         self.committing.flush = is_flushing.then(|| self.next_barrier());
     }
 
-    /// Adds an effect that concerns every store to their uncommitted writes. All stores must be latched.
+    /// Adds an effect that concerns every store to their uncommitted writes. The caller must hold the latches of all stores.
     pub(crate) fn stage_everywhere(&mut self, env: &Env, effect: Args<'_>) {
         let barrier = self.next_barrier();
         for id in env.all_shards() {
@@ -193,7 +193,8 @@ impl Stores {
         })
     }
 
-    /// Drops pending commits and releases all replies that wait for the log, after the log was switched off. All stores must be latched.
+    /// Drops pending commits and releases all replies that wait for the log, after the log was switched off. The caller must hold the
+    /// latches of all stores.
     pub(crate) fn forget_log(&mut self) {
         self.redis_feed().close("the log was switched off");
         let mut closed = Closed::default();

@@ -192,7 +192,7 @@ impl Stores {
         })
     }
 
-    /// Frees every store's replacement keyspace that was loaded for `why`. All stores must be latched.
+    /// Frees every store's replacement keyspace that was loaded for `why`. The caller must hold the latches of all stores.
     pub(crate) fn drop_replacements(&mut self, env: &Env, why: Replacement) {
         for id in env.all_shards() {
             if let Some(keyspace) = self.get(id).replacement(why).take() {

@@ -32,7 +32,7 @@ pub(crate) struct UnstableKeys {
     pub(crate) keys: BTreeSet<Vec<u8>>,
 }
 
-/// Offsets in the replication stream, as of shard 0's last turn.
+/// Offsets in the replication stream, as of shard 0's last event-loop iteration.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct StreamProgress {
     pub(crate) last: u64,

@@ -225,7 +225,7 @@ impl Shard {
             && !self.exec.upstream.is_at_work
     }
 
-    /// Whether the stores hold a complete dataset that clients could read. All stores must be latched.
+    /// Whether the stores hold a complete dataset that clients could read. The caller must hold the latches of all stores.
     pub(crate) fn is_whole(&self) -> bool {
         !self.is_closed() && self.refusal(Intent::Read).is_none()
     }

@@ -59,7 +59,7 @@ impl Shard {
         Ok(())
     }
 
-    /// Refuses a command with these flags if the node's state or `maxmemory` forbids it. Its stores must be latched.
+    /// Refuses a command with these flags if the node's state or `maxmemory` forbids it. The caller must hold the latches of its stores.
     #[inline(never)]
     pub(in crate::exec) fn admit_access(&self, flags: Flags, is_out_of_memory: bool) -> Admitted {
         if flags.contains(Flags::WRITE) {

@@ -157,7 +157,7 @@ struct Pipeline {
     scopes: ScopeSet,
     /// How many of the pipeline's commands and transactions span several stores.
     wide_units: u64,
-    /// The pipeline reached its size limit, so the session continues in the next turn.
+    /// The pipeline reached its size limit, so the session continues in the next event-loop iteration.
     is_cut: bool,
 }
 

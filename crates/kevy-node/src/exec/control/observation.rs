@@ -88,7 +88,8 @@ impl Shard {
         }
     }
 
-    /// Runs `DEBUG POPULATE` in a database: for the store `only`, or for all stores if it is `None`. Those stores must be latched.
+    /// Runs `DEBUG POPULATE` in a database: for the store `only`, or for all stores if it is `None`. The caller must hold the latches of
+    /// those stores.
     pub(in crate::exec) fn populate(
         &mut self,
         (only, database): (Option<ShardId>, u32),

@@ -154,8 +154,7 @@ impl Shard {
         }
     }
 
-    /// Publishes the counters for `INFO` in scripts on other shards. Called once per turn, before
-    /// its replies leave.
+    /// Publishes the counters for `INFO` in scripts on other shards. Called once per event-loop iteration, before its replies leave.
     pub(crate) fn publish_counters(&mut self) {
         if self.shards() == 1 {
             return;

@@ -142,7 +142,7 @@ impl Shard {
         self.exec.prefetcher.is_worthwhile = keys * usize::from(self.shards()) >= FEWEST_KEYS;
     }
 
-    /// Prefetches the keys at these positions of `args`. Their stores must be latched.
+    /// Prefetches the keys at these positions of `args`. The caller must hold the latches of their stores.
     #[inline]
     pub(in crate::exec) fn prefetch_keys(
         &mut self,

@@ -223,7 +223,7 @@ impl Shard {
         }
     }
 
-    /// Applies another member's change of a function library or search index. All stores must be latched.
+    /// Applies another member's change of a function library or search index. The caller must hold the latches of all stores.
     pub(in crate::exec) fn adopt_library(
         &mut self,
         change: &LibraryChange,

@@ -87,7 +87,7 @@ impl Shard {
         self.reply(caller, Answer::Done);
     }
 
-    /// Continues closing the log. Called once per turn.
+    /// Continues closing the log. Called once per event-loop iteration.
     #[cold]
     pub(in crate::shard) fn advance_closing(&mut self) {
         self.log_all();

@@ -99,7 +99,7 @@ impl Durable {
         }
     }
 
-    /// Runs one turn of every shard, including disk operations and messages.
+    /// Runs one event-loop iteration of every shard, including disk operations and messages.
     pub(super) fn turn(&mut self) {
         self.turn_disks();
         self.process.settle();

@@ -7,7 +7,7 @@ use crate::log::memory_disk::MemoryDisk;
 use crate::settings::AppendFsync;
 
 const FIELDS: usize = 20_000;
-/// The most that one turn may log, which is four chunks of the 400 KB test hash.
+/// The most that one event-loop iteration may log, which is four chunks of the 400 KB test hash.
 const TURN_BYTES: usize = 100_000;
 
 /// Two shards, a large hash at `a` and a string at `b`, which belongs to the other shard.
