@@ -175,7 +175,7 @@ fn epoch_closes_during_a_unit(process: &Arc<Process>) {
 }
 
 #[test]
-fn a_batch_that_runs_after_a_command_never_joins_an_earlier_group_commit() {
+fn a_batch_that_runs_after_a_command_is_never_logged_before_it() {
     explore(Fault::None, epoch_closes_during_a_unit);
 }
 
@@ -230,7 +230,7 @@ fn the_model_detects_a_stale_time_if_a_batch_reads_the_clock_too_early() {
 }
 
 #[test]
-fn a_withdrawn_batch_leaves_nothing_in_the_queues() {
+fn a_batch_cancelled_while_it_is_being_queued_leaves_nothing_in_the_queues() {
     explore(Fault::None, |process| {
         let sender = sender(process, 'a');
         process.queues.push_all(&BOTH, std::iter::empty);

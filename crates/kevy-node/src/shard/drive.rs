@@ -30,8 +30,7 @@ pub const READS_PER_TURN: usize = 2;
 pub const MESSAGES_PER_TURN: usize = 1024;
 /// After a read of this many bytes the shard lets the host rebalance connections, since a turn of deep pipelines can take long.
 const LONG_READ_BYTES: usize = 4096;
-/// The most log writes per event-loop iteration before replies are sent: one for this shard's commits, and one for those of other shards
-/// meanwhile.
+/// The most log writes before replies are sent: one for this shard's commits, and one for those that other shards made meanwhile.
 const WRITES_PER_TURN: usize = 2;
 /// How many slices of a client's output one send takes.
 const SLICES_PER_SEND: usize = 64;
@@ -156,8 +155,7 @@ impl Driver {
     // `perfgate --instructions` measures this function by name, including its callees.
     #[inline(never)]
     fn turn<H: Host>(&mut self, shard: &mut Shard, host: &RefCell<H>) {
-        // Move the events to the shared queue first. Any handler may run or wait for a slow script, and the remaining events are then
-        // served from there.
+        // Queue the events first: any handler may run into a slow script, during which the rest are served from that queue.
         self.queue_events();
         shard.note_polled();
         let now = host.borrow().now();
@@ -249,8 +247,7 @@ impl Driver {
     /// Starts the due disk operations, after waking the other shards so that they work meanwhile. Handles the pending
     /// events that `is_due` selects. Returns whether more operations may be due.
     ///
-    /// No other shard can write the log until a write's completion is handled, so that must not wait for a possibly long next event-loop
-    /// iteration.
+    /// No other shard can write the log until a write's completion is handled, so that must not wait for the next loop iteration.
     fn write_log<H: Host>(
         &mut self,
         shard: &mut Shard,
@@ -289,8 +286,7 @@ impl Driver {
         }
     }
 
-    /// Writes the log between two socket reads instead of after all of them, so that large commits are copied while still in the CPU
-    /// cache, and no buffer grows.
+    /// Writes the log between two socket reads, so that large commits are copied while in the CPU cache, and no buffer grows.
     fn write_log_early<H: Host>(&mut self, shard: &mut Shard, host: &RefCell<H>) {
         shard.replicate();
         self.write_log(shard, host, |event| matches!(event, Event::Disk { .. }));
@@ -400,8 +396,7 @@ fn ends_here(task: DiskTask) -> bool {
     task != DiskTask::LogSync
 }
 
-/// Starts a disk operation. A synchronous write may block on a hung disk, so the keep-alive connections, which vouch for this node's
-/// health to the other members, are told of the call.
+/// Starts a disk operation. The call may block on a hung disk, so the threads that ping other members are told of it.
 #[inline]
 fn start_operation<H: Host>(shard: &Shard, host: &RefCell<H>, operation: DiskOperation) {
     let (keep_alives, id) = (shard.env.keep_alives(), shard.id().index());

@@ -59,7 +59,8 @@ impl Shard {
             }
         } else if !self.may_have_replicas() || self.lifecycle.stop_flags.must_not_wait {
             self.handle_shutdown();
-            // If a first replica has only just connected, the other shards rely on shard 0 to shut them down.
+            // A first replica may have connected since the check above. The other shards then wait for shard 0, so tell them to shut
+            // down.
             if self.env.id() == ShardId(0) && self.replication.is_none() && self.may_have_replicas()
             {
                 self.shut_all_down();
@@ -231,7 +232,8 @@ impl Shard {
         };
         tracing::warn!("Shutdown manually aborted");
         self.with_control(|control, env| control.member().withdraw_resignations(env.clock()));
-        // Publish the scope ownership first, so that no shard resumes writes under a lease that was given up.
+        // First tell the shards which scopes (key prefixes) this member still writes, so that none resumes writing one that was handed
+        // over.
         self.drive_scopes();
         self.broadcast_control(ControlMessage::ShutdownAborted);
         self.lifecycle.stop_flags.is_aborted = true;

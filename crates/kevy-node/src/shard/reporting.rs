@@ -106,7 +106,8 @@ impl Shard {
         } else {
             !self.env.starts_as_replica()
         };
-        // While `scopes` is being edited, a member is ready without a primary, or a rolling restart could not proceed.
+        // While the members have different `scopes` settings, report ready even without a primary. Otherwise the rolling restart that
+        // spreads the new setting could not proceed.
         let is_editing = view.as_ref().is_some_and(|view| view.is_editing());
         *has_joined |= has_synced && (primary != Some(None) || is_editing);
         let not_primary = match primary {

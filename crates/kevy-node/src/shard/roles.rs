@@ -183,7 +183,7 @@ impl Shard {
         ])
     }
 
-    /// The lease and role that are checked just before a held reply is sent.
+    /// This node's role and its right to acknowledge writes (its lease). They are checked just before a delayed reply is sent.
     pub(super) fn authority(&self) -> Authority {
         let (lease, oldest_view) = match (&self.scopes, &self.election) {
             (Some(scoping), _) => (scoping.lease(), *scoping.valid_views().start()),
@@ -301,8 +301,8 @@ impl Shard {
             && let Some(Some(why)) =
                 self.with_replication(|replication, cx| replication.refusal_to_follow(cx))
         {
-            // This is checked again once writes have stopped. Refusing early spares a busy group
-            // that pause.
+            // The group may not follow a Redis now. This is checked again once writes have stopped, but refusing early avoids pausing
+            // them.
             self.reply(
                 caller,
                 Answer::Failed(ErrorReply::Other(format!("ERR {ELECTED}; {why}").into())),

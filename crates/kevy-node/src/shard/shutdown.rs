@@ -33,7 +33,7 @@ impl Shard {
         self.restart_with(settings, None)
     }
 
-    /// Restarts without scopes, once the last one is merged.
+    /// Restarts this member in ordinary replication, after the `scopes` setting was removed and one member has gathered all keys.
     pub(super) fn leave_scopes(&mut self, exit: Exit) {
         let mut settings = self.env.settings().clone();
         settings.cluster.scopes = None;

@@ -42,7 +42,7 @@ impl Shard {
 
     #[inline(never)]
     fn walk_own_store(&mut self) {
-        // Other shards may run their clients' commands on this store, which only the store counts.
+        // To tell whether clients are active, count the store's key accesses too, since other shards may run commands on this store.
         self.own_store();
         let (stats, store) = (self.metrics.read_stats(), self.stores.own());
         let accesses =

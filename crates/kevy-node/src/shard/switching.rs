@@ -45,8 +45,7 @@ pub async fn resume_removed_scopes(
         settings.cluster.scopes = Some(String::new());
         return Ok(());
     }
-    // `WRITERS_FILE` stays for one run, and tells the election that the last primary may still run
-    // with scopes.
+    // Keep `WRITERS_FILE` for one more run. It tells the election to wait for the last primary, which may still be running with scopes.
     remove(disk, SCOPE_MEMORY_FILE).await
 }
 
@@ -98,7 +97,7 @@ async fn keep_data(
         (file.list.members, file.list.next) = (vec![membership.own().id], Vec::new());
         replace(disk, GROUP_FILE, file.encode()).await?;
     }
-    // Scope terms started above all election epochs in the log, so the term is a safe epoch to continue from.
+    // Continue the election epochs from the last term of the scopes. Those terms began above every epoch in the log, so none is reused.
     let ballot = Ballot {
         epoch: epoch(disk).await?.max(Epoch(term.0)),
         vote: Vote::None,

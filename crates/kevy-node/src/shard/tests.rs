@@ -55,7 +55,7 @@ impl Process {
     fn with_fine_clock(shards: u16, seed: u64, fine_clock: Option<fn() -> Instant>) -> Self {
         let mut settings = Settings::default();
         settings.server.threads = shards;
-        // Odd seeds make the other shards compute-only, so that even small batches are sent to them.
+        // With odd seeds only shard 0 accepts connections, so that even short pipelines are sent to the other shards.
         settings.server.accept_shards = (seed % 2 == 1).then_some(1);
         let settings = Arc::new(settings);
         let config = |id| ShardConfig {

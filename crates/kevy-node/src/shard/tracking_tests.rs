@@ -353,7 +353,7 @@ impl Caching {
 
 /// The main guarantee of client tracking (decision 0007).
 #[test]
-fn nothing_stale_stays_in_any_cache() {
+fn no_tracking_client_keeps_a_stale_cached_value() {
     let mut cached = 0;
     for seed in 0..300 {
         let mut process = Process::new(3, seed);

@@ -15,13 +15,15 @@ const EARLY_LOG_BYTES: usize = 64 * 1024;
 /// One shard's bookkeeping for committing effects.
 #[derive(Debug, Default)]
 pub(super) struct Committing {
-    /// The number of barriers that the running request has recorded, and the process-wide number of the first once it
-    /// commits. A barrier orders a write that involves several stores against their other writes in the log.
+    /// A write that involves several stores leaves a numbered marker (a barrier) in each, which orders it against their other writes in
+    /// the log. `barriers` counts those of the running request, and `first_barrier` is the process-wide number of its first, once it
+    /// commits.
     barriers: u64,
     first_barrier: u64,
-    /// Set while a command such as `FLUSHALL` runs on every store: the barrier that the stores share, so that it is logged only once.
+    /// Set while a command such as `FLUSHALL` runs on every store: the sequence number under which all stores record it, so that it is
+    /// logged only once.
     flush: Option<u64>,
-    /// Whether this shard must move commits to the log, because it has made one or has stopped holding a group commit open.
+    /// Whether this shard must move buffered commits to the log: it has made one, or has finished writes that the log was waiting for.
     owes_collection: bool,
     /// A commit has filled a store's commit buffer to [`EARLY_LOG_BYTES`].
     has_large_commits: bool,
@@ -34,15 +36,15 @@ impl Stores {
         &self.shared.lanes
     }
 
-    /// Adds the running command's effects to a latched store's uncommitted writes. Large effects are moved
-    /// instead of copied if nothing else needs to read them.
+    /// Adds the running command's writes (effects) to the uncommitted writes of store `id`, whose latch the caller must hold. Large ones
+    /// are moved instead of copied if nothing else needs to read them.
     #[inline]
     pub(crate) fn stage_effects(&mut self, env: &Env, id: ShardId) {
         if let Some(barrier) = self.committing.flush {
             return self.stage_flush(id, barrier);
         }
         let (store, effects) = self.with_effects(id);
-        // Effects of this size would get a log write of their own anyway.
+        // Hand a large buffer over instead of copying it. Writes of this size would get a log write of their own anyway.
         let long_bytes = env.large_value_bytes().unwrap_or(EARLY_LOG_BYTES);
         if effects.encoded().bytes().len() >= long_bytes
             && !(store.log.has_staged() || store.is_observed())
@@ -66,7 +68,7 @@ impl Stores {
         }
     }
 
-    /// Begins or ends a command that changes whole databases in every store.
+    /// Marks the start or end of a command such as `FLUSHALL`, which runs in every store but must be logged only once.
     pub(crate) fn set_flushing(&mut self, env: &Env, is_flushing: bool) {
         if is_flushing {
             self.choose_flush_form(env);
@@ -115,8 +117,8 @@ impl Stores {
         }
     }
 
-    /// Adds a latched store's uncommitted writes to a group commit, and returns its number (epoch). `choose`
-    /// receives the current epoch and returns the one to use.
+    /// Adds the uncommitted writes of store `id` to a group of commits that is logged as one entry, and returns the group's number
+    /// (epoch). `choose` gets the current number and returns the one to use. The caller must hold the store's latch.
     #[inline]
     pub(crate) fn commit(&mut self, id: ShardId, choose: impl FnOnce(u64) -> u64) -> u64 {
         if self.get(id).tap.is_some() {
@@ -181,8 +183,8 @@ impl Stores {
         self.committing.owes_collection = false;
     }
 
-    /// Moves the next group commit from the stores' buffers into `closed`, and the scopes that it changes
-    /// into `changed`. Returns false if it is still held open. The caller must hold the log's lock.
+    /// Moves the next group commit from the stores' buffers into `closed`, and the scopes that it changes into `changed`. Returns false
+    /// if it still waits for the writes of unfinished requests. The caller must hold the log's lock.
     #[inline]
     pub(crate) fn collect(&self, closed: &mut Closed, changed: &mut Changed) -> bool {
         self.lanes().collect(closed, |noted, bytes| {

@@ -24,8 +24,8 @@ impl EffectForms {
 }
 
 impl Stores {
-    /// Chooses how the next flush or swap of scopes is logged. All stores must use one form, although each stops
-    /// feeding Redis replicas on its own.
+    /// Chooses whether the next flush or `SWAPDB` of some key prefixes (scopes) is logged as one command or key by key. Some replicas
+    /// need the latter. All stores must use the same form, so one store that needs it decides for all.
     pub(super) fn choose_flush_form(&mut self, env: &Env) {
         let needs_keys = env.all_shards().any(|id| {
             let store = self.get(id);
@@ -53,7 +53,8 @@ impl Store {
         } else {
             RenameByName::WithinPartition
         });
-        // A Redis replica may not know the command, or may compute a different result.
+        // Log the result of a command such as `SUNIONSTORE` for a Redis replica (`tap`) too: it may not know the command, or compute a
+        // different result.
         let needs_values = forms.has_scopes || forms.needs_values || self.tap.is_some();
         self.keyspace.allow_derived_effects(!needs_values);
     }

@@ -105,8 +105,8 @@ impl Stores {
         self.is_exclusive = true;
     }
 
-    /// Restricts the stores in use to `id`, so that batch work queued for it can run separately. All latches stay held.
-    /// Returns the previous set for [`Stores::widen_to`].
+    /// Treats `id` as the only store in use, so that the requests queued for it can run and commit on their own. All latches stay held.
+    /// Returns the previous set of stores, for [`Stores::widen_to`].
     pub(crate) fn narrow_to(&mut self, id: ShardId) -> SmallVec<[ShardId; 8]> {
         assert!(self.holds(id) && !self.is_exclusive);
         let held: SmallVec<_> = self.held.drain(..).collect();
@@ -178,7 +178,7 @@ impl Stores {
         Some(look(&self.shared.table.by_shard[id.index()].lock()))
     }
 
-    /// The requests that create all search indexes. This shard's store must be latched.
+    /// The requests that create all search indexes. The caller must hold the latch of this shard's store.
     pub(crate) fn index_definitions(&self) -> Vec<kevy_proto::resp::RequestBuffer> {
         self.latched(self.own).keyspace.index_definitions()
     }

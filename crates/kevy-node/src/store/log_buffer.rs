@@ -8,7 +8,8 @@ use kevy_log::epochs::Records;
 pub(crate) struct LogBuffer {
     /// The uncommitted effects of the running command, transaction or script.
     pub(crate) staged: Records,
-    /// The group commit (epoch) with the last write that a client could see. Replies wait until it is safely logged.
+    /// The number of the group commit (epoch) with this store's last write that a client could see. Replies from the store wait until it
+    /// is logged.
     shown: u64,
 }
 
@@ -18,7 +19,7 @@ impl LogBuffer {
         !self.staged.is_empty()
     }
 
-    /// Whether the uncommitted writes are only a chunk of a large value that clients cannot see yet.
+    /// Whether the uncommitted writes are only a chunk of a large value, logged under a hidden key ahead of a `RENAME`.
     pub(crate) fn has_staged_piece(&self) -> bool {
         is_hidden_piece(self.staged.requests())
     }

@@ -77,7 +77,7 @@ pub(crate) struct Stores {
     admission: AdmissionView,
     claims: Claims,
     committing: Committing,
-    /// The summed eviction progress of all stores at the last cron.
+    /// The sum of all stores' eviction counters at the last cron, to detect whether any store has evicted since.
     evicted_before: u64,
     /// When this shard must next move all stores' commits to the stream for Redis replicas. `None` if it is not responsible for that.
     redis_cut_at: Option<Instant>,
@@ -85,7 +85,7 @@ pub(crate) struct Stores {
 }
 
 impl Stores {
-    /// No store can be latched before [`Stores::join`].
+    /// Creates a shard's handle to the stores. None can be locked until [`Stores::join`] has supplied the shared state.
     pub(crate) fn new(config: &ShardConfig) -> Self {
         Self {
             own: config.id,

@@ -39,7 +39,8 @@ impl OrderedKeys {
         self.has_wrong_type.load(Relaxed)
     }
 
-    /// Sets `has_wrong_type`, which stays set until no blocked client is left in this filter.
+    /// Records that a key awaited by a multi-store blocking pop now has the wrong type. The flag stays set until no such client is
+    /// blocked.
     pub(crate) fn note_wrong_type(&self) {
         self.has_wrong_type.store(true, Relaxed);
     }

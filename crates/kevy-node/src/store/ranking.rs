@@ -16,12 +16,13 @@ use std::sync::atomic::{AtomicI64, AtomicU32, AtomicU64, AtomicUsize};
 
 /// The eviction score of a store whose keys have to be sampled first.
 const UNKNOWN: i64 = i64::MAX;
-/// The scale of eviction progress: a store advances by this much when it evicts as many keys as it holds.
+/// Each store counts its evictions relative to its size, so that stores evict evenly. The count grows by this much when a store evicts as
+/// many keys as it holds.
 const TURNOVER: u64 = 1 << 24;
-/// How far a store's eviction progress may lead another's when their scores are equal. A lagging store has to make up
-/// at most four times this amount.
+/// How far one store's relative eviction count may run ahead of another's when their keys are equally good to evict. A store that has
+/// fallen behind has to make up at most four times this amount.
 const LEAD: u64 = TURNOVER / 64;
-/// A store that has grown by this fraction may have better victims than its published scores say.
+/// A store that has grown by its size divided by this number may have better keys to evict than its last sample showed.
 const GROWTH_PART: usize = 32;
 
 /// The memory use and eviction scores of all stores. Maintained only under `maxmemory`.
@@ -159,7 +160,8 @@ impl Stores {
         self.shared.ranking.own_bytes.load(Relaxed) as u64
     }
 
-    /// Like `own_bytes`, but includes the unreported changes of the latched store `id`.
+    /// Like `own_bytes`, but includes the changes of store `id` that are not in the shared total yet. The caller must hold that store's
+    /// latch.
     #[inline]
     pub(crate) fn own_bytes_with(&self, id: ShardId) -> u64 {
         let store = self.latched(id);

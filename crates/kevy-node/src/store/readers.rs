@@ -40,7 +40,7 @@ enum Readers {
 }
 
 impl Readers {
-    /// Says whether the reader is new.
+    /// Adds a connection that has cached the key. Returns whether it is new.
     fn insert(&mut self, reader: ConnectionId) -> bool {
         match self {
             Self::One(only) if *only == reader => false,
@@ -53,7 +53,7 @@ impl Readers {
     }
 
     fn heap_bytes(&self) -> usize {
-        /// A set has room for eleven readers at first, and later its nodes are half full.
+        /// The size of one `BTreeSet` node, which holds up to eleven connections. Larger sets are estimated with half-full nodes.
         const LEAST_SET_BYTES: usize = 136;
         match self {
             Self::One(_) => 0,
@@ -88,7 +88,7 @@ impl TrackingTable {
     /// Estimates the table's heap memory.
     #[inline]
     pub(crate) fn heap_bytes(&self) -> usize {
-        // An empty table is small, or about to be freed. It must not keep a server without keys above `maxmemory`.
+        // Do not count an empty table, which is small or about to be freed. Otherwise a server without keys could stay above `maxmemory`.
         self.readers.allocation_size() * usize::from(!self.readers.is_empty())
             + self.reader_bytes
             + self.listener_bytes
@@ -111,7 +111,7 @@ impl TrackingTable {
         }
     }
 
-    /// Forgets a key. Returns it with its readers in order.
+    /// Stops tracking a key. Returns it with the connections that have cached it, in order.
     pub(crate) fn take_readers(&mut self, key: &[u8]) -> Option<(Bytes, Vec<ConnectionId>)> {
         let (key, readers) = self.readers.remove_entry(key)?;
         self.reader_bytes -= key_bytes(&key) + readers.heap_bytes();

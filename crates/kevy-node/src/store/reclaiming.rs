@@ -100,7 +100,7 @@ impl Stores {
         let has_more =
             (store.keyspace).continue_compaction(pass, &|bytes| reclaimer.is_on_sparse_page(bytes));
         if pass.step_counts().0 > 0 {
-            // The next step must not reuse the blocks that this step has freed.
+            // Let the allocator collect the freed blocks now, or the next step would move values back onto the sparse pages.
             reclaimer.collect();
         }
         has_more

@@ -26,7 +26,7 @@ const TOO_MUCH: &str = "more than 2 GiB were written at once";
 /// The process-wide replication stream for Redis replicas.
 #[derive(Debug, Default)]
 pub(crate) struct RedisFeed {
-    /// Incremented whenever the feed opens or closes, so it is odd while the feed is open.
+    /// Incremented whenever the stream for Redis replicas starts or ends, so it is odd while the stream exists.
     generation: AtomicU64,
     /// Whether some writes are not in the stream yet. The shard that sets this flag must collect them from all stores.
     has_news: AtomicBool,
@@ -152,7 +152,8 @@ impl Tap {
         let (database, command) = split_effect(effect);
         debug_assert_ne!(command.at(0), DERIVE, "a store with a tap logs values");
         if key_of_effect(effect).is_none() {
-            // The RDB file gives a Redis no indexes, and one without the module would discard the whole transaction.
+            // Do not send changes of search indexes. The replica got no indexes in its RDB file, and a Redis without the search module
+            // would discard the whole transaction.
             if !kevy_proto::log::changes_indexes(command) {
                 self.stale.admit(database, command);
                 self.segment.push_barrier(database, command);
@@ -241,7 +242,7 @@ impl Stores {
         }
         let shared = std::sync::Arc::clone(&self.shared);
         let (feed, now) = (&shared.redis_feed, env.now());
-        // The lock is held until the replica has joined, or the feed could be closed as unused.
+        // Hold the lock until the replica is registered, or another shard could close the new stream as unused.
         let mut open = feed.open.lock();
         if open.is_none() {
             let generation = feed.generation.fetch_add(1, SeqCst) + 1;

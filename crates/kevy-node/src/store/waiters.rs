@@ -193,7 +193,7 @@ impl Waiters {
 
     /// Queues `waiter` for one of its keys.
     pub(crate) fn add(&mut self, waiter: &Arc<BlockedRequest>, key: &[u8]) {
-        // The connection's last wait may have been served from another store.
+        // Remove any leftover entry of this connection's previous blocking command, which a key in another store has served.
         if self
             .by_connection
             .get(&waiter.connection)

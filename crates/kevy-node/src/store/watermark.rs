@@ -14,7 +14,8 @@ pub(crate) struct Watermark {
     /// Commits are logged in numbered groups, called epochs. Those up to this one are as durable and as replicated as the
     /// settings demand, or will never be acknowledged (see `given_up`).
     settled: CachePadded<AtomicU64>,
-    /// Writes in the group commits up to this one must not be acknowledged any more, for example after a timeout waiting for replicas.
+    /// Commits are logged in numbered groups. Writes in the groups up to this one must never be acknowledged, for example because they
+    /// timed out waiting for replicas.
     given_up: AtomicU64,
     /// A bit for each shard to wake when `settled` or `given_up` advances.
     waiting: Box<[CachePadded<AtomicU64>]>,
@@ -147,8 +148,8 @@ pub(crate) struct Dependencies {
     /// The numbers (epochs) of the first and the last group commit to wait for; 0 if there are none.
     first: u64,
     last: u64,
-    /// The version of the scope assignment under which the first commit was seen. Set only on a primary that waits for
-    /// replicas or a lease.
+    /// The version of the assignment of scopes (key prefixes) to members when the first of these commits was made or read. Set only on a
+    /// primary that waits for replicas or a lease.
     view: Option<u64>,
     /// The scopes that were written.
     scopes: ScopeSet,

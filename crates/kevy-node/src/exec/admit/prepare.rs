@@ -329,8 +329,8 @@ impl Shard {
             (Kind::Publish | Kind::ShardPublish, None) if self.clients.directory().is_empty() => {
                 return Ok(Next::Unlatched);
             }
-            // This publisher can receive messages too. Its reply must be ordered among those of other publishers, so it excludes them
-            // with the global lock.
+            // Publishers share the global lock. One that can receive messages itself takes it exclusively below, because its reply must
+            // be ordered among the messages of other publishers.
             (Kind::Publish | Kind::ShardPublish, None)
                 if !session.is_listening() && self.shards() > 1 =>
             {

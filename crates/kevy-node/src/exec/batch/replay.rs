@@ -35,8 +35,7 @@ pub(crate) enum Target {
     Start,
     /// A second keyspace that will replace the live one.
     Beside(Replacement),
-    /// The live keys of a replica. Reads of the changed keys wait until the group commit with this number is logged, and watching,
-    /// tracking and blocked clients are notified.
+    /// The live keys of a replica. Clients are notified, and their reads wait until the group commit with this number is logged.
     Stream(u64),
 }
 
@@ -108,8 +107,7 @@ impl Sorter {
 }
 
 impl Shard {
-    /// Groups write commands from a log or snapshot by store, or applies them directly. The caller must then call
-    /// [`Shard::queue_sorted`].
+    /// Groups loaded write commands by store, or applies them directly. The caller must then call [`Shard::queue_sorted`].
     pub(crate) fn sort_effects(&mut self, sorter: &mut Sorter, requests: &Requests<'_>) {
         let (map, target) = (self.env.map(), sorter.target);
         if map.shards() == 1 {
@@ -123,8 +121,7 @@ impl Shard {
             return self.apply_effects(ShardId(0), target, requests);
         }
         requests.walk(|effect, encoded| match route(map, effect) {
-            // `FUNCTION` commands are replayed only at startup. `DEBUG RELOAD` keeps the libraries, and a full sync replaces them at its
-            // end.
+            // Replay `FUNCTION` only at startup: a reload keeps the libraries, and a full sync replaces them at its end.
             Route::Libraries if target != Target::Start => {}
             Route::Libraries => self.replay_libraries(target, effect),
             Route::One(id) if encoded.len() < LONG_EFFECT_BYTES => sorter.push(id, encoded),
@@ -194,9 +191,8 @@ impl Shard {
         shares
     }
 
-    /// Starts the queued writes from the primary: applies small groups here, and wakes the stores' shards for the rest. Shard 0's own
-    /// group runs later. While the replica `keeps_up`, shards without connections are not woken, since reads would then wait for them and
-    /// miss the CPU cache.
+    /// Applies small groups of queued writes here, and wakes the stores' shards for the rest. Shard 0's own group runs later. While the
+    /// replica `keeps_up`, shards without connections stay asleep, since reads would wait for them and miss the CPU cache.
     fn start_replays(&mut self, shares: &[(ShardId, u64)], keeps_up: bool) {
         for &(id, count) in shares.iter().filter(|(id, _)| *id != ShardId(0)) {
             let is_small = count < OWNER_COST as u64 && !self.env.forces_batch();
@@ -293,8 +289,8 @@ impl Shard {
                 }
             }
             Route::Borrowing(host) => {
-                // For a rename, send the pending notifications first. The new key's event is recorded in the store that runs the rename,
-                // and must not overtake that key's earlier events. Unlike with `DERIVE`, no later record changes the event's name.
+                // Send earlier keyspace events before a rename, since the new key's event is recorded in another store and must not
+                // overtake them. A `DERIVE` waits, because the next record may still name its event.
                 let is_rename = split_effect(effect).1.at(0) != DERIVE;
                 if is_rename {
                     self.announce_routed(target);
@@ -334,8 +330,7 @@ impl Shard {
         self.end_part(id, None)
     }
 
-    /// Replays logged writes on store `id`, whose latch the caller must hold. For writes from the primary, it also notifies clients of
-    /// the changes.
+    /// Replays writes on store `id`, which the caller must have locked. For writes from the primary, it also notifies clients.
     fn apply_effects(&mut self, id: ShardId, target: Target, requests: &Requests<'_>) {
         self.carry_out_effects(id, target, requests);
         if matches!(target, Target::Stream(_)) {
@@ -373,8 +368,7 @@ impl Shard {
         let is_lending = self.stores.is_exclusive() && self.shards() > 1;
         let (store, effects) = self.stores.with_effects(id);
         effects.want(store.is_observed() || is_lending);
-        // Before a large `RENAME`, the primary sends the value in chunks under a hidden key. Clients cannot see those, so reads need not
-        // wait until they are logged.
+        // Clients cannot see the chunks of a value that precede its `RENAME`, so reads need not wait until they are logged.
         if !is_hidden_piece(*requests) {
             store.log.show(epoch);
         }
@@ -398,8 +392,7 @@ impl Shard {
         applied
     }
 
-    /// Handles a replicated command without keys: prepares for a flush or `SWAPDB`, or applies a `FUNCTION` change. Returns whether the
-    /// store must still run the command.
+    /// Prepares for a replicated flush or `SWAPDB`, or applies a `FUNCTION` change. Returns whether the store must still run it.
     #[cold]
     fn prepare_for_keyless(&mut self, id: ShardId, epoch: u64, effect: Args<'_>) -> bool {
         if changes_libraries(effect) {
@@ -408,8 +401,7 @@ impl Shard {
         }
         let store = self.stores.get(id);
         store.prepare_for_flush(self.env.now());
-        // A flush of some key prefixes (scopes) may be recorded as one change instead of one per key. On a replica, these records only
-        // serve to notify clients.
+        // A flush of key prefixes (scopes) need not record each key: on a replica, recorded changes only serve to notify clients.
         store.keyspace.allow_scoped_effects(true);
         if id == ShardId(0) && !kevy_proto::log::changes_indexes(effect) {
             self.clients.invalidate_all_caches(&self.env);
@@ -495,8 +487,7 @@ fn apply_received(
 ) -> bool {
     let (store, effects) = stores.with_effects(id);
     if store.keyspace.has_stagings() {
-        // A large `RENAME` from when this node was the primary may still be copying its value in chunks. It must learn of changes to that
-        // value.
+        // A large `RENAME` begun while this node was the primary may still be copying its value, and must learn of changes to it.
         store.keyspace.note_for_stagings(effect);
     }
     let (database, request) = split_effect(effect);

@@ -33,7 +33,7 @@ impl DumpFile {
     }
 }
 
-/// The steps that retire a log: mark its files as leftovers, and remove `kevy.layout`, so that the next start does not load them.
+/// The steps that retire a log. Renaming `kevy.layout` to the marker file makes the next start treat the log's files as leftovers.
 pub(super) fn retirement(listing: &Listing) -> Vec<Step> {
     let to = UNFINISHED_FILE.to_owned();
     let rename = Step::File(LAYOUT_FILE.into(), DiskAction::Rename { to });

@@ -108,7 +108,7 @@ fn filled(template: &str, keys: usize, elements: usize, bytes: usize) -> Vec<Str
 }
 
 #[test]
-fn values_of_every_type_and_size_are_counted() {
+fn used_memory_counts_values_of_every_type_and_size() {
     let mut faults = Vec::new();
     for template in [
         "APPEND K E",
@@ -141,7 +141,7 @@ fn values_of_every_type_and_size_are_counted() {
 }
 
 #[test]
-fn short_strings_and_their_deadlines_are_counted_and_freed_by_del() {
+fn used_memory_counts_short_strings_with_a_ttl_and_falls_after_del() {
     for template in ["SET K 1", "SET K 1 EX 1000"] {
         let keys = filled("K", 10_000, 1, 1).join(" ");
         let fault = check(
@@ -154,7 +154,7 @@ fn short_strings_and_their_deadlines_are_counted_and_freed_by_del() {
 }
 
 #[test]
-fn memory_held_for_a_client_is_counted_and_freed() {
+fn used_memory_counts_the_state_of_a_client_and_falls_when_it_is_freed() {
     let (kill, keys) = (
         "CLIENT KILL SKIPME yes",
         filled("K", 10_000, 1, 1).join(" "),

@@ -120,7 +120,7 @@ fn a_long_pipeline_runs_on_the_shard_of_its_keys_while_the_clients_shard_serves_
 }
 
 #[test]
-fn a_multi_key_command_sees_the_batches_queued_before_it() {
+fn a_multi_key_command_sees_pipelined_writes_that_are_still_queued_for_another_shard() {
     let (mut process, [client, other], [near, far]) = two_shards();
     process.send(
         client,
@@ -131,7 +131,7 @@ fn a_multi_key_command_sees_the_batches_queued_before_it() {
 }
 
 #[test]
-fn a_latched_store_delays_only_the_clients_that_need_it() {
+fn a_locked_store_delays_only_the_clients_that_need_its_keys() {
     let (mut process, [client, other], [near, far]) = two_shards();
     let third = process.connect(0, 2, ConnectionKind::Main);
     assert!(process.shards[1].stores.try_latch(ShardId(1)));
@@ -209,7 +209,7 @@ fn an_element_moved_by_brpoplpush_reaches_a_blocked_client_before_the_next_pipel
 }
 
 #[test]
-fn a_script_that_uses_only_declared_keys_runs_while_another_store_is_latched() {
+fn a_script_that_uses_only_declared_keys_runs_while_another_store_is_locked() {
     let (mut process, [client, _], [near, _]) = two_shards();
     assert!(
         process.shards[1].stores.try_permit() && process.shards[1].stores.try_latch(ShardId(1))
@@ -275,7 +275,7 @@ fn maxmemory_refuses_exactly_the_requests_after_a_large_allocation() {
 }
 
 #[test]
-fn requests_of_a_rejected_batch_still_run_after_the_client_half_closes() {
+fn a_pipeline_too_large_to_batch_under_maxmemory_still_runs_after_the_client_half_closes() {
     let (mut process, [client, other], [_, far]) = two_shards();
     // The limit leaves room for the key, but not for a batch of this length.
     process.ask(other, "CONFIG SET maxmemory 20kb");
@@ -289,7 +289,7 @@ fn requests_of_a_rejected_batch_still_run_after_the_client_half_closes() {
 }
 
 #[test]
-fn requests_are_still_batched_at_maxmemory() {
+fn pipelines_still_run_as_parallel_batches_at_maxmemory() {
     let (mut process, [client, _], _) = two_shards();
     process.ask(
         client,
@@ -338,7 +338,7 @@ fn after_lock_contention_scripts_with_undeclared_keys_are_delegated_to_shard_0()
 }
 
 #[test]
-fn delegated_scripts_run_in_order_until_maxmemory_refuses_the_rest() {
+fn scripts_sent_to_shard_0_run_in_order_until_maxmemory_refuses_the_rest() {
     let (mut process, [client, other]) =
         delegating("return(redis.call('setrange',ARGV[1],1000000,'x'))");
     process.settle();
@@ -355,14 +355,14 @@ fn delegated_scripts_run_in_order_until_maxmemory_refuses_the_rest() {
 }
 
 #[test]
-fn delegated_scripts_of_a_killed_client_do_not_run() {
+fn scripts_queued_for_shard_0_do_not_run_once_their_client_is_killed() {
     let (mut process, [_, other]) = delegating("return(redis.call('incr','n'))");
     assert_eq!(process.ask(other, "CLIENT KILL TYPE normal"), ":1\r\n");
     assert_eq!(process.ask(other, "EXISTS n"), ":0\r\n");
 }
 
 #[test]
-fn a_delegated_script_inherits_nothing_from_the_last_client_of_shard_0() {
+fn a_script_sent_to_shard_0_counts_all_keys_even_after_a_shard_local_dbsize_ran_there() {
     let (mut process, [client, other]) = delegating("return(redis.call('dbsize'))");
     let mut startup = kevy_config::Startup::default();
     startup.node_local = true;
@@ -377,7 +377,7 @@ fn a_delegated_script_inherits_nothing_from_the_last_client_of_shard_0() {
 }
 
 #[test]
-fn a_queued_pipeline_gets_busy_errors_for_all_of_its_requests_or_for_none() {
+fn during_a_slow_script_a_queued_pipeline_gets_busy_errors_for_all_of_its_requests_or_for_none() {
     for (first_store, expected) in [(0, ":1\r\n"), (1, "-BUSY\r\n")] {
         let (mut process, [client, _], _) = two_shards();
         assert!(process.shards[1].stores.try_latch(ShardId(1)));
@@ -457,7 +457,7 @@ fn a_fast_publisher_is_not_read_until_the_subscribers_shard_catches_up() {
 }
 
 #[test]
-fn mget_finds_the_keys_that_have_moved_since_they_were_prefetched() {
+fn mget_is_correct_when_a_del_in_its_pipeline_outdates_the_prefetched_table_positions() {
     let (mut process, [client, _], _) = two_shards();
     process
         .shards

@@ -12,7 +12,7 @@ const WIDE: Client = (0, Slot(0));
 const BYSTANDER: Client = (0, Slot(1));
 
 thread_local! {
-    /// Holds the other shards until they run during the slow command. `AFTER` holds them afterwards.
+    /// The other shards, which the mock clock runs in the middle of the slow command. It then moves them to `AFTER`.
     static BEFORE: Cell<Option<Durable>> = const { Cell::new(None) };
     static AFTER: Cell<Option<Durable>> = const { Cell::new(None) };
 }

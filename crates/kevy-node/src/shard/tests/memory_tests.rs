@@ -65,7 +65,7 @@ pub(super) fn field(process: &mut Process, client: Client, name: &str) -> u64 {
 }
 
 #[test]
-fn info_counts_values_until_the_host_has_freed_them() {
+fn info_reports_lazy_freed_values_as_pending_until_they_are_dropped() {
     for shards in [1, 3] {
         let mut process = Process::new(shards, 2);
         let (host, client) = (
@@ -200,7 +200,7 @@ fn eviction_keeps_used_memory_at_the_limit() {
 }
 
 #[test]
-fn a_snapshot_suspends_huge_pages_until_it_ends_or_the_keys_grow() {
+fn huge_pages_are_off_during_a_snapshot_until_it_ends_or_the_dataset_grows() {
     let mut durable = Durable::start(1, AppendFsync::Everysec, MemoryDisk::default(), 2);
     let host = record(&mut durable.process);
     let client = durable.process.connect(0, 0, ConnectionKind::Main);

@@ -207,7 +207,7 @@ fn no_client_sees_a_partially_executed_transaction() {
 
 /// Two clients watch the same keys and then write them. Exactly one `EXEC` must succeed.
 #[test]
-fn one_of_two_optimistic_writers_wins() {
+fn exactly_one_exec_succeeds_when_two_clients_watch_and_write_the_same_keys() {
     for seed in 0..200 {
         let shards = 1 + (seed % 3) as u16;
         let mut process = Process::new(shards, seed);

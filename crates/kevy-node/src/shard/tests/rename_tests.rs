@@ -71,7 +71,7 @@ fn contents(durable: &mut Durable, client: Client) -> String {
 }
 
 #[test]
-fn a_rename_to_another_shard_logs_only_the_names() {
+fn a_rename_to_another_shard_logs_the_key_names_but_not_the_value() {
     let (mut durable, [client, _]) = start_without_readers();
     let before = log_bytes(&durable);
     assert_eq!(durable.ask(client, "RENAME a b"), "+OK\r\n");
@@ -134,7 +134,7 @@ fn changes_made_while_a_rename_logs_a_value_in_chunks_survive_recovery() {
 }
 
 #[test]
-fn an_interrupted_chunked_rename_leaves_no_temporary_key() {
+fn an_interrupted_rename_of_a_large_value_leaves_no_temporary_key() {
     for (interruption, reply, types) in [
         ("BGSAVE", "+OK\r\n", "+none\r\n+hash\r\n:1\r\n"),
         ("DEBUG LOADAOF", "+OK\r\n", "+none\r\n+hash\r\n:1\r\n"),
@@ -164,7 +164,7 @@ fn an_interrupted_chunked_rename_leaves_no_temporary_key() {
 }
 
 #[test]
-fn a_chunked_rename_triggers_watches_and_a_refused_one_logs_nothing() {
+fn renaming_a_large_value_triggers_watches_and_a_failed_renamenx_logs_nothing() {
     let (mut durable, [client, other]) = start();
     let before = log_bytes(&durable);
     assert_eq!(durable.ask(client, "RENAMENX a b"), ":0\r\n");
@@ -201,7 +201,7 @@ fn a_large_rename_in_a_script_is_logged_in_chunks_and_the_script_runs_once() {
 }
 
 #[test]
-fn a_chunked_rename_in_a_function_updates_library_variables_and_statistics_only_once() {
+fn a_function_that_renames_a_large_value_updates_library_variables_and_statistics_only_once() {
     let (mut durable, [client, _]) = start();
     let library = "#!lua name=l\nlocal runs = 0\nredis.register_function('f', function(keys)
         runs = runs + 1 redis.call('HLEN', keys[1]) redis.call('GET', 'missing')

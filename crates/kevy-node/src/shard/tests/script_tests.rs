@@ -71,7 +71,7 @@ fn a_script_without_declared_keys_may_use_any_key() {
 }
 
 #[test]
-fn a_script_with_undeclared_keys_is_right_on_its_first_run() {
+fn a_script_with_undeclared_keys_gives_the_correct_result_on_its_first_run() {
     let mut process = Process::new(4, 3);
     let clients: Vec<Client> = (0..4)
         .map(|shard| process.connect(shard, 0, ConnectionKind::Main))

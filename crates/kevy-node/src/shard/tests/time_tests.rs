@@ -52,7 +52,7 @@ fn a_time_to_live_counts_from_the_millisecond_in_which_its_request_arrived() {
     let key = key_on("lock", 0, 2);
     let plain = format!("SET {key} v PX 400");
     let script = format!("EVAL redis.call('set',ARGV[1],'v','px',400) 0 {key}");
-    // One request runs directly, many run in a batch, and the scripts are delegated.
+    // These cases cover a request run directly, a pipeline run as a batch, and scripts sent to shard 0.
     for (line, count) in [(&plain, 1), (&plain, 100), (&script, 1), (&script, 20)] {
         for (arrival_micros, deadline) in [(1_000_999, 1400), (1_001_000, 1401), (1_800_000, 2200)]
         {
@@ -94,7 +94,7 @@ fn a_timeout_counts_from_the_arrival_of_its_request() {
 }
 
 #[test]
-fn the_length_of_a_turn_includes_the_work_before_a_late_request() {
+fn the_measured_event_loop_iteration_includes_the_time_before_its_last_request_arrived() {
     let (mut process, client) = in_a_turn(1);
     UNIX_MICROS.set(1_800_900);
     process.ask(client, "PING");
