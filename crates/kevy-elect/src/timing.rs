@@ -107,13 +107,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lease_and_drift_stay_below_down_after() {
+    fn the_lease_plus_clock_drift_must_be_shorter_than_the_failure_timeout() {
         assert_eq!(Timing::default().check(), Ok(()));
         let with = |lease| Timing {
             lease: Duration::from_millis(lease),
             ..Timing::default()
         };
-        // 5 s * 0.9 / 1.1 = 4.0909... s
+        // With 10 % clock drift, the longest valid lease is 5 s * 0.9 / 1.1 = 4.0909... s.
         assert_eq!(with(4090).check(), Ok(()));
         assert_eq!(with(4091).check(), Err(TimingFault::LeaseTooLong));
         assert_eq!(with(5000).check(), Err(TimingFault::LeaseTooLong));

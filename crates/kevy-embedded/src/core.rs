@@ -146,8 +146,8 @@ impl Core {
         self.member.is_some() || self.scopes.is_some() || self.replica_needs_values()
     }
 
-    /// Whether some replica cannot apply derived effects, which compute a key from other keys. Such a replica
-    /// also needs a flush or swap of one key prefix to be sent key by key.
+    /// Whether some replica cannot recompute a key from other keys, and so needs the result of a command such as `SUNIONSTORE`. Such a
+    /// replica also needs a flush or swap of one key prefix to be sent key by key.
     #[inline]
     pub(crate) fn replica_needs_values(&self) -> bool {
         self.writer.as_deref().is_some_and(Writer::needs_values)

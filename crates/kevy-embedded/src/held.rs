@@ -179,7 +179,8 @@ impl<'a> Held<'a> {
             })
     }
 
-    /// Makes the changes that shard `index` has recorded so far precede, in the log, all changes whose order is not fixed yet.
+    /// Fixes the log order: the changes that shard `index` has recorded so far go before any others that are not ordered yet. Replay
+    /// needs that when a command reads keys of another shard.
     pub(crate) fn order_effects(&mut self, index: usize) {
         let position = self.shards().position(|(held, _)| held == index);
         let prefix = position.and_then(|position| self.prefixes().nth(position));

@@ -10,12 +10,12 @@ use kevy_proto::command::Kind;
 use kevy_proto::resp::Args;
 
 impl Core {
-    /// Takes one step of building an index in each shard. Returns whether there was any to take.
+    /// Advances the build of a search index by one step in each shard. Returns whether any index was being built.
     pub(crate) fn continue_indexing(&self) -> bool {
         self.step_in_each_shard(Keyspace::continue_indexing)
     }
 
-    /// Completes the index that a request needs. The shards are unlocked between the steps.
+    /// Finishes building the search index that a request needs. The shards are unlocked between the steps, so that other threads can run.
     pub(crate) fn build_index_for(&self, command: &Command, args: Args<'_>) {
         while self.step_in_each_shard(|keyspace| keyspace.build_index_for(command, args)) {
             std::thread::yield_now();
@@ -52,7 +52,7 @@ pub(crate) fn run(
                     .unwrap_or_default(),
             )?;
         }
-        // A transaction cannot unlock its shards, so it completes the index under the locks.
+        // A transaction cannot unlock its shards between steps, so it finishes building the search index while it holds them.
         while shard.keyspace.build_index_for(command, args) {}
     }
     crate::sharded::run(held, core.map, command, args)

@@ -58,7 +58,8 @@ impl Info {
             ..Self::default()
         };
         for index in 0..core.shards.len() {
-            // A transaction holds some of the locks, and must not wait for others out of order.
+            // Inside a transaction this thread holds some shard locks. Waiting for others out of order could deadlock, so skip the locked
+            // shards.
             let shard = if core.is_in_transaction() {
                 core.try_lock_shard(index)
             } else {

@@ -182,7 +182,7 @@ fn the_log_is_compacted_automatically() {
 }
 
 #[test]
-fn the_shard_count_changes_without_a_rewrite() {
+fn a_directory_reopens_with_another_shard_count_without_rewriting_its_files() {
     let directory = directory();
     let s = open(directory.path(), 2);
     fill(&s).unwrap();

@@ -312,7 +312,7 @@ fn the_reaper_removes_expired_keys_that_are_never_read() {
 }
 
 #[test]
-fn memory_is_bounded() {
+fn memory_use_stays_within_maxmemory() {
     let limit = 1 << 20;
     let config = Config::default().with_max_memory(limit).with_shards(4);
     let value = vec![b'x'; 1000];

@@ -19,7 +19,7 @@ pub enum Action {
     Close(LinkId),
     /// From now on, serve, redirect or refuse commands according to this view of who writes each scope.
     Publish(View),
-    /// Call `handle_barrier` once all commands admitted before the last `Publish` have finished.
+    /// Wait for the commands that were allowed under the previous `Publish` to finish, and then call `handle_barrier`.
     Barrier(u64),
     /// Call `handle_flushed` once all writes committed so far have reached this level of durability.
     Flush(Durability, u64),

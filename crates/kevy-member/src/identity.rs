@@ -450,7 +450,7 @@ impl Identity {
         match self.file.handle(result, now) {
             Some(SmallFileEvent::Read(bytes)) => self.recall(&bytes, now),
             Some(SmallFileEvent::Replaced) => {
-                // No list is pending if another group's id was adopted during the write.
+                // `writing` is empty if this member adopted a different group id during the write, which makes the written list obsolete.
                 if let Some(list) = self.writing.take() {
                     self.members.handle_stored(&list, now);
                     if let State::Drawn(group) = self.state {

@@ -83,7 +83,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_flush_completes_only_the_requests_made_before_it_began() {
+    fn a_log_flush_completes_only_the_flush_requests_made_before_it_began() {
         let mut flushes = Flushes::default();
         let first = flushes.request(Durability::Forced);
         assert_eq!(

@@ -168,7 +168,8 @@ impl Router {
         })
     }
 
-    /// One key for each scope that has keys under `prefixes`, perhaps with repetitions.
+    /// One example key for each scope that has keys under `prefixes`, so that a search query can be routed like a read of those keys. A
+    /// scope may appear more than once.
     #[doc(hidden)]
     pub fn sample_keys<'a>(
         &'a self,

@@ -16,7 +16,8 @@ pub struct Backlog {
     last_offset: u64,
     held_bytes: usize,
     limit_bytes: usize,
-    /// Entries from this offset on may exceed the limit by this many bytes.
+    /// `(offset, bytes)`: to keep the entries from that offset on for a running full sync, the backlog may exceed its limit by that many
+    /// bytes.
     reserve: Option<(u64, usize)>,
 }
 
@@ -98,7 +99,7 @@ impl Backlog {
         self.held_bytes > self.limit_bytes && self.entries.len() > 1
     }
 
-    /// Whether the oldest entry stays, although the limit is exceeded.
+    /// Whether the oldest entry must stay although the backlog exceeds its limit, because a running full sync needs it.
     fn is_reserved(&self) -> bool {
         self.reserve.is_some_and(|(from, bytes)| {
             from <= self.first_offset() && self.held_bytes - self.limit_bytes <= bytes

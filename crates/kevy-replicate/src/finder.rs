@@ -43,7 +43,7 @@ pub enum FinderEffect {
     Connect(LinkId, Address),
     /// Close the connection.
     Disconnect(LinkId),
-    /// Let all shards follow this node.
+    /// Replicate from the node at this address, which is the new primary.
     Follow(Address),
 }
 
@@ -84,7 +84,7 @@ struct Probe {
 struct Candidate {
     address: Address,
     epoch: Epoch,
-    /// The candidate itself reported that it has the lease. Otherwise another member named it.
+    /// The candidate itself reported that it is the primary and may accept writes. Otherwise another member named it.
     leads: bool,
     /// The candidate's member name, if the candidate itself has answered.
     name: Option<NodeId>,
@@ -164,10 +164,11 @@ impl Finder {
         self.effects.pop_front()
     }
 
-    /// Checks the sink's link, probes the members if it has no primary, and picks a new upstream. Called once per turn,
-    /// while the sink follows [`Finder::upstream`].
+    /// Checks the replication link, asks the members for the primary if the link has none, and picks a new upstream. Call it once per
+    /// event-loop iteration, while `sink` replicates from [`Finder::upstream`].
     pub fn advance(&mut self, sink: &mut Sink, now: Instant) {
-        // The group's identity gains or loses a member name when scopes are added or removed.
+        // Remember the group that the upstream announces. That can change within one group: it includes the member's name only while the
+        // group has scopes.
         if let Some(found) = sink.upstream_group()
             && self
                 .group
@@ -299,8 +300,8 @@ impl Finder {
         let Some(address) = leads.then_some(from).or(named) else {
             return;
         };
-        // Only one member can hold the lease. But in an unchanged epoch this may be the upstream under another address,
-        // so wait for the upstream's own answer.
+        // Only one member can be a primary that accepts writes, so its answer is normally final. But in an unchanged epoch it may be the
+        // current upstream under another address, so wait for the upstream's own answer.
         let is_settled = leads && (is_newer || address == self.upstream);
         let at = if is_settled {
             now

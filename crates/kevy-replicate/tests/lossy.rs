@@ -115,7 +115,7 @@ proptest! {
 
 /// The random steps must produce partial resyncs, full syncs, diverged replicas and backlog overflows.
 #[test]
-fn random_steps_cover_resyncs_forks_and_backlog_overruns() {
+fn the_random_test_reaches_resyncs_diverged_replicas_and_backlog_overflows() {
     use kevy_replicate::SourceEvent;
     use proptest::strategy::ValueTree;
     let mut runner = proptest::test_runner::TestRunner::deterministic();

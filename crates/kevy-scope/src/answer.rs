@@ -275,7 +275,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lease_expires_without_an_update_of_the_routing_state() {
+    fn writes_are_refused_once_the_lease_ends_even_if_the_routing_state_is_not_updated() {
         let view = view();
         let answer = |scope, now| view.answer(ScopeIndex(scope), at(now));
         assert_eq!(answer(0, 9), Answer::Here);
@@ -316,7 +316,7 @@ mod tests {
     }
 
     #[test]
-    fn writer_of_returns_the_common_writer_or_an_error_naming_all_writers() {
+    fn the_writer_lookup_for_several_scopes_returns_their_common_writer_or_an_error_naming_all() {
         let members = [id("a"), id("b")];
         let table = ScopeTable::parse("p=a|b,q=b,r=b", &members)
             .unwrap()

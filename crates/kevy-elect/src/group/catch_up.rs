@@ -73,8 +73,8 @@ struct Report {
     is_trusted: bool,
 }
 
-/// Whether a member's data may be fetched. An untrusted member (one that may have lost writes) may hold another group's data, which can be
-/// detected only by checking its history against an in-sync set.
+/// Whether an election winner may fetch this member's data. A member that may have lost its data could now hold another group's. That can
+/// be ruled out only by checking its history against the last writer's in-sync set.
 pub(super) fn is_usable(peers: &Peers, status: &Status) -> bool {
     status.ballot.is_trusted || peers.has_in_sync_sets()
 }
@@ -163,7 +163,7 @@ impl Domain {
                 state.progress_at = peers.now;
                 self.report(Event::Skipped(term, peers.id(from)));
             }
-            // No member has discarded any data yet, so another winner may succeed where this one could not.
+            // The catch-up has timed out, so resign. No member has discarded any data yet, so another winner may succeed.
             Step::Fetching(_) | Step::Awaiting(_) | Step::Waiting => {
                 self.report(Event::GaveUp(term));
                 self.resign();
@@ -174,7 +174,7 @@ impl Domain {
 
     fn next_step(&self, peers: &Peers, state: &CatchingUp) -> Step {
         let (regions, mut awaited) = (self.regions(), None);
-        // A partial copy never becomes whole by waiting.
+        // Wait for a full sync that is still being applied locally, unless its data is incomplete, which waiting would not change.
         let will_be_whole =
             |copy: &Copy| copy.is_installing && !(peers.has_in_sync_sets() && copy.is_partial());
         let mut is_waiting =
@@ -220,7 +220,8 @@ impl Domain {
         }
     }
 
-    /// Whether a member may have newer data that it cannot send yet. Waiting for it preserves writes that a failover is allowed to lose.
+    /// Whether a member may have newer data that it cannot send yet. Waiting for it is not needed for safety, but saves writes that a
+    /// failover would otherwise lose.
     fn is_worth_awaiting(
         &self,
         peers: &Peers,
@@ -367,7 +368,8 @@ impl Domain {
                 let writer_has_keys = covered.iter().any(|report| {
                     peers.id(report.index) == set.writer && report.copy.has_unknown_keys
                 });
-                // The writer's keys may be unrelated to the scope's history, and a partial copy may be all that is left of it.
+                // If no member has a replication position, rely on the last writer's keys only if nobody has a half-synced copy. That
+                // copy may be all that is left of the scope's real data.
                 let is_undisputed =
                     writer_has_keys && !covered.iter().any(|report| report.copy.is_partial());
                 let is_last_copy = best.map_or(is_undisputed, |best| best >= set.end);

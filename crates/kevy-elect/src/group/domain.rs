@@ -20,7 +20,8 @@ use kevy_proto::time::Instant;
 /// The maximum number of queued events. They are only for logging, so further ones are dropped.
 const MOST_EVENTS: usize = 64;
 
-/// One member's election state for one set of keys with a single writer: a scope, or all keys outside any scope.
+/// One member's election state for one set of keys with a single writer: a scope (a configured key prefix), or all keys outside any
+/// scope.
 #[derive(Clone, Debug, Hash)]
 pub struct Domain {
     shape: Shape,
@@ -84,7 +85,8 @@ pub struct Local {
     pub is_withdrawn: bool,
     /// A full sync is loaded and is being made durable. The position is about to jump, so the member waits with its vote.
     pub is_finishing_sync: bool,
-    /// The term whose lease a thread of the host may still rely on. Resigning that term is not announced while this is set.
+    /// The term in which some thread of the server may still be acknowledging writes. While it is set, this member does not announce that
+    /// it has resigned that term.
     pub lease_in_use: Option<u64>,
 }
 
@@ -207,7 +209,8 @@ impl Domain {
         self.durable.as_ref()
     }
 
-    /// The newest in-sync set. Keys under a prefix recently removed from `scopes` may have a different one.
+    /// The newest list of the members that have every acknowledged write (the in-sync set). Keys under a prefix recently removed from
+    /// `scopes` may have a different one.
     pub fn in_sync(&self) -> Option<&InSync> {
         self.ballot.in_sync.outer().as_ref()
     }
@@ -243,7 +246,8 @@ impl Domain {
         &mut self.local
     }
 
-    /// This member's role. A new writer reports `Elected` until a majority has stored its first in-sync set.
+    /// This member's role. A new writer reports `Elected` until a majority has stored its first in-sync set (the members that have every
+    /// acknowledged write).
     pub fn role(&self) -> RoleName {
         match &self.role {
             Role::Recovering => RoleName::Recovering,

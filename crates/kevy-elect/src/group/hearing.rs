@@ -89,7 +89,8 @@ impl Domain {
         if status.ballot.term > self.term() {
             self.adopt(status.ballot.term);
         } else if self.leads() && status.resignation.term > self.term() {
-            // The sender has heard that a later term is over, and has not stored that term yet.
+            // The sender reports that the leader of a later term has resigned, although it has not stored that term yet. Move to that
+            // term.
             self.adopt(status.resignation.term);
         } else if self.leads()
             && (status.resignation.term == self.term()
@@ -137,7 +138,8 @@ impl Domain {
                 .ballot
                 .in_sync
                 .zip(theirs, |own, other| own.max(other).clone());
-            // Only an election winner creates an in-sync set, so the set's term had a winner, perhaps under another `scopes` setting.
+            // Only an election winner creates an in-sync set (the list of members with every acknowledged write). So the set's term had a
+            // winner, perhaps under another `scopes` setting.
             let newest = self
                 .ballot
                 .in_sync
@@ -257,7 +259,8 @@ impl Domain {
         if !matches!(self.role, Role::Recovering) {
             return;
         }
-        // Only answers from after the start-up wait count. By then every candidacy that had this member's vote has ended.
+        // Count only answers sent after this member's start-up wait. By then, any election in which it cast a now forgotten vote has
+        // ended.
         let answers = peers.others().filter_map(|index| {
             let heard = self.heard[index].as_ref()?;
             // Members with and without scopes number their terms separately, so only members of the same kind count.
@@ -275,8 +278,8 @@ impl Domain {
             let term = answers.fold(self.term(), |term, (_, status)| {
                 term.max(status.ballot.term)
             });
-            // This member may have voted in that term. Before the first term it cannot have
-            // acknowledged anything.
+            // This member may have voted in that term before it lost its state, so its vote is unknown. Its data counts as complete only
+            // in term 0, when it cannot have acknowledged any write.
             (self.ballot.term, self.ballot.vote, self.ballot.is_trusted) =
                 (term, Vote::Unknown, term == 0);
             self.role = Role::FOLLOWER;

@@ -15,7 +15,7 @@ use kevy_proto::time::Instant;
 
 #[derive(Clone, Debug, Hash)]
 pub(super) struct Candidate {
-    /// When the candidacy times out. This is before any voter that has since lost its disk could vote again.
+    /// When the candidacy times out. That must be before a voter that has lost its disk, and so forgotten its vote, could vote again.
     pub(super) until: Instant,
 }
 
@@ -34,8 +34,8 @@ impl Domain {
         // A restart forgets promises not to vote. They all expire within `down_after`, and are void if the last leader resigned.
         let may_be_bound = peers.heartbeats.is_starting(peers.now)
             && (resigned == 0 || resigned < term.saturating_sub(1));
-        // Without in-sync sets, a winner must catch up with a majority that has lost no data, so the vote of a member that may have lost
-        // data is useless.
+        // In a group without scopes, a winner must catch up with a majority of members that have lost no data. So a member that may have
+        // lost data does not vote there.
         let counts = self.ballot.is_trusted || peers.has_in_sync_sets();
         matches!(self.role, Role::Follower { .. } | Role::Candidate(_))
             && counts

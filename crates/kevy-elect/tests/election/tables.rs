@@ -164,7 +164,7 @@ fn the_keys_of_a_removed_scope_must_be_fetched_from_its_writer_before_writes_res
 }
 
 #[test]
-fn a_writer_with_the_old_scopes_setting_is_fenced_and_blocks_the_new_scope() {
+fn a_writer_with_the_old_scopes_setting_stops_writing_and_keeps_a_new_scope_from_starting() {
     for (mutation, is_fenced) in [(Mutation::None, true), (Mutation::IgnoreShapes, false)] {
         let mut members = Members::formed(ONE, mutation);
         members.restart(&[1, 2], TWO);

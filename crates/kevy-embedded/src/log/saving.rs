@@ -198,7 +198,8 @@ impl Saver {
             if !log.lock().journal.wants_entries() {
                 break;
             }
-            // Rotate through the shards, because each buffers the old values of changed keys until its next step.
+            // Take the shards in turn. Each one buffers the old values of changed keys until its next snapshot step, so none may wait
+            // long.
             self.left.rotate_right(1);
             let Some(mut shard) = log.turnstile.lock(core, self.left[0], deadline) else {
                 continue;

@@ -82,7 +82,7 @@ fn calls_that_depend_on_an_unsynced_multi_shard_write_fail() {
 }
 
 #[test]
-fn only_reads_that_could_see_an_undurable_write_fail() {
+fn while_the_disk_fails_only_reads_that_could_see_an_unsynced_write_fail() {
     let mut store = Failing::new();
     store.assert_not_durable(&["SET a 1", "GET a", "MGET b a", "DBSIZE", "SORT b GET *"]);
     let transaction = Transaction::begin(&store.core, &Reach::One(1)).unwrap();
@@ -93,6 +93,6 @@ fn only_reads_that_could_see_an_undurable_write_fail() {
 }
 
 #[test]
-fn an_undurable_flush_fails_reads_of_any_key() {
+fn while_the_disk_fails_an_unsynced_flush_makes_reads_of_any_key_fail() {
     Failing::new().assert_not_durable(&["SET a 1", "FLUSHALL", "GET {a}2"]);
 }

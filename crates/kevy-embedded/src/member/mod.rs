@@ -245,7 +245,7 @@ impl Member {
             .view_state
             .read()
             .unwrap_or_else(PoisonError::into_inner);
-        // Without a view, `admit` has refused the command already.
+        // If the owners of the key prefixes are not known yet, there is nothing to check: `admit` has already refused the command.
         Ok(view_state
             .view
             .iter()

@@ -40,7 +40,7 @@ fn derive(store: &Store, is_atomic: bool) {
 }
 
 #[test]
-fn computed_values_are_logged_as_commands_that_replay_with_any_shard_count() {
+fn large_results_are_logged_as_their_commands_and_replay_with_any_shard_count() {
     for (shards, is_atomic) in [(1, false), (4, false), (4, true), (7, true)] {
         let directory = tempfile::tempdir().unwrap();
         let config = Config::default().with_persist(directory.path());
@@ -89,7 +89,7 @@ fn a_replica_client_gets_copy_and_rename_as_full_values() {
 }
 
 #[test]
-fn a_replica_client_gets_a_snapshot_if_the_backlog_has_commands_to_recompute() {
+fn a_replica_client_gets_a_snapshot_if_the_backlog_has_commands_whose_results_it_cannot_compute() {
     let (store, address) = writer(Config::default().with_shards(4));
     fill(&store);
     derive(&store, true);

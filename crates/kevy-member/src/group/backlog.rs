@@ -25,7 +25,7 @@ const READ_BYTES: usize = 512 * 1024;
 
 pub(super) type Record = (Position, Bytes);
 
-/// The requested records are no longer in the backlog.
+/// The requested log entries are no longer in the backlog.
 #[derive(Debug)]
 pub(super) struct Gone;
 
@@ -252,7 +252,7 @@ impl Context {
         );
         let read = inner.handle_noted(result.clone(), |log_offset, records, entry| {
             *next_entry = (*next_entry).max(log_offset + 1);
-            // Skip logged records of a diverged history that this member has since abandoned.
+            // Skip entries that this member logged under an earlier writer, and that a resync has since discarded.
             let mut positions = records
                 .iter()
                 .filter(|(other, _)| *other == shape)

@@ -202,7 +202,8 @@ impl Context {
         }
     }
 
-    /// Whether an unfinished full sync still needs the spool file `scope-<shape>.sync`.
+    /// Whether an unfinished full sync still needs the file `scope-<shape>.sync`, which buffers its data. `shape` is a checksum of the
+    /// scope's key prefixes.
     pub(super) fn needs_spool(&self, shape: Shape) -> bool {
         let mut all = self.copies.iter().flat_map(|copy| copy.contents.values());
         all.any(|contents| matches!(contents, Contents::Installing(spool) if spool.shape == shape))

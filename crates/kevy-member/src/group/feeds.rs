@@ -60,7 +60,7 @@ pub(super) struct Logged {
 pub(super) struct Acks {
     /// The applied and the durable offset of each fully synced follower.
     pub(super) followers: Vec<(u64, u64)>,
-    /// The lowest offset acknowledged by the followers in the in-sync set, if there are any.
+    /// The lowest offset acknowledged by the followers that must have every acknowledged write (the in-sync set), if there are any.
     pub(super) in_sync: Option<u64>,
     /// The lowest offset that a connected follower has reached, including followers in a full sync.
     pub(super) slowest: Option<u64>,
@@ -231,7 +231,8 @@ impl Feeds {
         })
     }
 
-    /// Whether `count` followers and the whole in-sync set have `written`. Also true if its term has ended: the lease check then decides.
+    /// Whether `count` followers, and all that may take over (the in-sync set), have the writes in `written`. Also true if this member is
+    /// no longer the writer of that term: the caller's lease check then decides.
     pub fn is_replicated(&self, written: &Written, count: usize) -> bool {
         self.all(written, |feed, record| {
             feed.acks
@@ -281,8 +282,8 @@ impl Feeds {
         std::mem::take(&mut self.state.lock().by_scope[scope.index()].is_waited_for)
     }
 
-    /// Publishes the followers' acknowledgements. Returns whether they changed, and the scope's end offset. No later
-    /// write can have been acknowledged to a client under the previous values.
+    /// Stores the followers' acknowledgements for the threads whose replies wait for them. Returns whether they changed, and the scope's
+    /// last offset. Writes after that offset are certain to be checked against the new values.
     pub(super) fn set_acks(&self, scope: ScopeIndex, acks: Acks, good: usize) -> (bool, u64) {
         let feed = &mut self.state.lock().by_scope[scope.index()];
         let is_other_count = self.good_followers(scope) != good;

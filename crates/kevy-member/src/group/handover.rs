@@ -176,7 +176,7 @@ impl Handover {
             .ok_or_else(|| MoveFault::Target("the connection to the target was lost".into()))?;
         if term.changes == Changes::Stopped {
             self.stage = Stage::Sealing;
-            // Resign only when no client reply still waits for other followers, because sending those replies needs the lease.
+            // Resign only when no client reply still waits for other followers, because only the current writer may send those replies.
             if (subscriber.sync_to(cx, end) && term.source.is_acknowledged(cx))
                 || cx.is_mutant(Mutation::CommitBeforeOk)
             {
@@ -193,8 +193,7 @@ impl Handover {
         let has_opened = domain
             .in_sync()
             .is_some_and(|set| set.start.term > self.term && set.writer == self.to.id);
-        // A fallback that stands in temporarily logs the start of its term only at the first client write, so its election alone completes
-        // the hand-over.
+        // A temporary fallback starts its term only when a client first writes. So the hand-over is complete as soon as it is elected.
         let is_standing_in =
             is_elected && !self.to.is_permanent && cx.row(self.scope).fallback == Some(self.to.id);
         let has_other_winner =

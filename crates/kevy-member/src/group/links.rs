@@ -53,8 +53,8 @@ struct Link {
     inbox_bytes: u64,
     /// The bytes that were sent, and for which the peer has not returned flow control credit yet.
     in_flight: u64,
-    /// Frames that wait for flow control credit. Senders check the window before each step, so this holds at most the
-    /// rest of one step, and any control frames after it.
+    /// Frames that wait for the flow control window to open. Senders check the window before producing more, so this holds at most the
+    /// rest of one batch of frames, and any control frames after it.
     held: VecDeque<Frame>,
     /// `Keys` frames that await compression, and the frames after them. They are encoded in `drive`, when no store is locked.
     unencoded: Vec<Frame>,
@@ -305,7 +305,8 @@ impl Links {
         Some(frame)
     }
 
-    /// As [`Links::pop`], but returns flow control credit promptly, because no acknowledgement will follow to carry it.
+    /// As [`Links::pop`], but tells the sender promptly that it may send more. Normally an acknowledgement does that, but none will
+    /// follow this frame.
     pub(super) fn pop_and_credit(&mut self, id: LinkId) -> Option<Frame> {
         self.by_id.get_mut(&id)?.is_credit_due = true;
         self.pop(id)

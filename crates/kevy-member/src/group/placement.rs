@@ -192,8 +192,8 @@ pub(super) fn is_moved_here(cx: &Context, scope: ScopeIndex) -> bool {
         .is_some_and(|successor| successor.id == cx.own() && successor.is_permanent)
 }
 
-/// The last writer's record of why it held the scope. Empty if a change of `scopes` altered the scope's keys, which
-/// sends the scope back to its configured writer.
+/// Why the last writer held the scope, for example because of `MOVE-SCOPE` or a failover. Empty if a change of `scopes` altered the
+/// scope's keys, which sends the scope back to its configured writer.
 fn inherited(cx: &Context, scope: ScopeIndex) -> Placement {
     let set = cx
         .domain(scope)

@@ -26,8 +26,8 @@ pub(super) struct Scope {
     pub(super) handover: Option<Handover>,
     /// The replication stream over which an election winner fetches this member's newer keys.
     supply: Option<Subscriber>,
-    /// The last term in which this member, as the elected fallback, waited for a first client write, and the last term in which one
-    /// arrived.
+    /// An elected fallback starts its term only when a client writes. `stood_in` is the last term in which this member waited for such a
+    /// write, and `written_in` the last in which one arrived.
     stood_in: u64,
     written_in: u64,
     /// The scope has had an election winner since this member started.
@@ -43,7 +43,7 @@ pub(super) struct Term {
     pub(super) share: Option<NodeId>,
     /// The number of the log sync that makes the term's first entry durable.
     flush: u64,
-    /// Set when this member stops leading: the number of the barrier that waits until no thread relies on the term's lease.
+    /// Set when this member stops being the writer. Identifies the wait until no thread can still acknowledge writes of this term.
     closing: Option<u64>,
     /// After a change of `scopes`: the member that the scope will move to next, and until when clients are told to retry.
     pub(super) in_transit: Option<(NodeId, Instant)>,
@@ -56,7 +56,7 @@ pub(super) enum Changes {
     Stopped,
     /// Clients, expiry and eviction change the keys.
     Allowed,
-    /// New writes are refused, but commands admitted earlier may run until this barrier has passed.
+    /// New writes are refused, but earlier commands may still be running. The number identifies the wait for them to finish.
     Quiescing(u64),
     /// Nobody changes the keys, but the last commits may not be logged yet.
     Draining,
@@ -216,8 +216,8 @@ impl Scope {
         }
         if is_closing {
             term.source.disconnect(cx);
-            // Closing the replication queue releases the replies that wait for followers, so every thread must first know that the lease
-            // is gone.
+            // Closing the replication queue releases the replies that wait for followers. So first wait until every thread knows that
+            // this member may no longer acknowledge writes.
             let barrier = *term.closing.get_or_insert_with(|| cx.barriers.request());
             if term.changes == Changes::Stopped && cx.barriers.has_passed(barrier) {
                 cx.feeds.close(scope);
@@ -296,7 +296,8 @@ impl Scope {
         }
     }
 
-    /// Starts this member's term by logging an empty record on a new history branch. Data with that record outranks all earlier terms.
+    /// Starts this member's term as the writer by logging an empty entry under a new replication id. In later elections, data that has
+    /// this entry outranks data from all earlier terms.
     fn open(&mut self, cx: &mut Context, host: &mut dyn Host) {
         assert!(self.follower.is_idle(), "a scope is written or followed");
         let (scope, term, branch) = (

@@ -9,8 +9,8 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 const RETRY_AFTER: Duration = Duration::from_secs(1);
-/// Beyond [`MOST_COPIES_ASIDE`], files of unreplicated keys are kept up to this number and this
-/// total size.
+/// A resync saves unreplicated keys to a file. More than [`MOST_COPIES_ASIDE`] such files are kept only up to this number and this total
+/// size.
 const SMALL_FILES: (usize, u64) = (256, 16 * 1024 * 1024);
 
 #[derive(Debug, Default)]

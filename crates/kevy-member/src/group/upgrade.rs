@@ -90,7 +90,8 @@ fn convert_scope(
         None if copy.is_received && has_opened => Contents::Partial,
         None => Contents::Unknown,
     };
-    // Each member derives an in-sync set from what it knows. The last writer's set gets the highest version, and so prevails.
+    // The old format has no in-sync set (the members with every acknowledged write), so each member derives one. The last writer's gets
+    // the highest version, and so prevails.
     let written_in = written_in.filter(|_| !has_opened || copy.complete >= Some(copy.newest));
     let holder = record
         .map(|record| record.holder)

@@ -295,7 +295,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lease_of_an_earlier_epoch_is_not_extended() {
+    fn keep_alives_do_not_extend_a_lease_from_an_earlier_election_epoch() {
         let mut pair = Pair::new();
         let end = pair.run(0, 8);
         pair.hold(2);

@@ -71,7 +71,7 @@ struct Held {
     names: Vec<(usize, u64)>,
     leases: Vec<Lease>,
     quorum: Quorum,
-    /// Every lease that is not in `names` ends by this time.
+    /// Any lease that the shards may still rely on, but that is no longer in `names`, expires by this time.
     others_end: Instant,
 }
 

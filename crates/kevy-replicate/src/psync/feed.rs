@@ -67,7 +67,8 @@ struct Replica {
     knows_field_deadlines: bool,
 }
 
-/// For each set of modules that writes have needed: the stream offset after the last such write.
+/// For each set of Redis modules (a bit mask) whose commands are in the stream: the offset after the last such command. A replica without
+/// those modules cannot apply the stream before it.
 #[derive(Debug, Default)]
 struct ModuleEnds(BTreeMap<u32, u64>);
 
@@ -342,7 +343,8 @@ impl Feed {
             "it has fallen too far behind. Raise the class replica of client-output-buffer-limit",
         )?;
         if !replica.knows_field_deadlines && replica.sent < self.field_deadlines_end {
-            // The replica would refuse the whole transaction, and go on without it.
+            // Disconnect a replica that may not know hash field expiry. It would reject the whole transaction, and silently continue
+            // without it.
             return Err("fields of hashes have got deadlines, which it may not know");
         } else if !self.module_ends.suffice(replica.modules, replica.sent) {
             return Err("a write needs a module, such as JSON or Bloom, which it may not have");

@@ -72,7 +72,7 @@ pub struct Psync {
     position: Option<Offset>,
     /// The primary's previous replication ID, and the offset at which it changed.
     former: Option<Offset>,
-    /// The offset that is reached once the last polled work is applied.
+    /// The replication offset that is reached once the caller has applied the commands last returned by `poll_work`.
     handed: Option<u64>,
     /// The offset up to which the caller has logged the applied commands. Acknowledgements do not exceed it.
     logged_bytes: u64,
@@ -197,7 +197,7 @@ impl Psync {
 
     fn begin_streaming(&mut self, now: Instant) {
         self.state = State::Streaming(Stream::default());
-        // After a diskless transfer the primary sends nothing before the first acknowledgement.
+        // Send an acknowledgement at once: after a diskless transfer, the primary sends nothing until it gets one.
         (self.is_heartbeat_due, self.is_starved) = (true, false);
         (self.heard_at, self.error, self.asked_bytes) = (now, None, 0);
         self.backoff.reset();
@@ -252,7 +252,7 @@ impl Psync {
         self.is_starved || self.input.len() < INPUT_BYTES
     }
 
-    /// Whether the next work is part of a snapshot.
+    /// Whether a snapshot is arriving, so that [`Self::poll_work`] returns its chunks rather than commands.
     pub fn is_loading(&self) -> bool {
         matches!(self.state, State::Loading(..))
     }
@@ -319,7 +319,7 @@ impl Psync {
                     self.fresh_at = Some(self.heard_at);
                     return None;
                 }
-                // A partial resync would bring the same bytes again.
+                // Stop for good on invalid input, since a partial resync would bring the same bytes again.
                 Err(reason) => {
                     self.halt(reason, now);
                     return None;
@@ -328,7 +328,7 @@ impl Psync {
         }
     }
 
-    /// Confirms that the caller has applied the last polled work.
+    /// Confirms that the caller has applied what [`Self::poll_work`] last returned, and advances the replication offset.
     pub fn applied(&mut self) {
         if let (Some(bytes), Some(position)) = (self.handed.take(), &mut self.position) {
             position.bytes = bytes;
@@ -353,7 +353,8 @@ impl Psync {
         }
     }
 
-    /// Stops the link, because the last work cannot be applied. It stays down until [`Self::restart`].
+    /// Stops replicating, because the caller cannot apply the last snapshot chunk or commands. The link stays down until
+    /// [`Self::restart`].
     pub fn halt(&mut self, reason: String, now: Instant) {
         self.leave(State::Halted, now);
         self.effects.push_back(Effect::Halted(reason.clone()));
@@ -365,7 +366,7 @@ impl Psync {
         (self.position, self.former) = (None, None);
     }
 
-    /// Reconnects for a full sync, after the last work has failed for a temporary reason.
+    /// Reconnects for a full sync, after the caller has failed to apply received data for a temporary reason.
     pub fn retry(&mut self, reason: String, now: Instant) {
         self.forget_position();
         self.fail(reason, now);

@@ -97,7 +97,7 @@ impl Segment {
         )
     }
 
-    /// Records that a replica needs these modules, a bit for each, to apply the commands.
+    /// Records which Redis modules, such as JSON, a replica needs to apply these commands. `modules` has a bit for each.
     #[doc(hidden)]
     pub fn need_modules(&mut self, modules: u32) {
         self.modules |= modules;
@@ -111,7 +111,8 @@ impl Segment {
         self.has_field_deadlines
     }
 
-    /// The commands between the previous all-store command and the one with index `barrier`, or the end of the segment.
+    /// The commands that precede the `barrier`-th command on all stores (such as `FLUSHDB`), back to the previous such command. After the
+    /// last one, returns the rest.
     fn before(&self, barrier: usize) -> &[u8] {
         let start = barrier
             .checked_sub(1)

@@ -173,7 +173,7 @@ fn an_interrupted_snapshot_leaves_no_replication_position() {
 }
 
 #[test]
-fn unlogged_writes_are_not_acknowledged_and_delay_a_stop() {
+fn applied_writes_must_be_logged_before_they_are_acknowledged_or_the_link_counts_as_stopped() {
     let Replica { mut psync, .. } = Replica::streaming();
     let stream = encoded(&["SET a 1", "REPLCONF GETACK *"]);
     psync.handle_bytes(LinkId(1), stream.as_bytes(), at(0));

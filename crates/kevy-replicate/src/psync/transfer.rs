@@ -77,7 +77,7 @@ impl Transfer {
     }
 }
 
-/// How many bytes are certain to precede the mark (Horspool's search).
+/// How many bytes are certain to precede the snapshot's EOF mark (Horspool's search).
 fn before_mark(bytes: &[u8], mark: &[u8; MARK_BYTES]) -> usize {
     let mut shifts = [MARK_BYTES as u8; 256];
     for (at, byte) in mark[..MARK_BYTES - 1].iter().enumerate() {

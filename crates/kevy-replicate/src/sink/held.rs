@@ -51,7 +51,7 @@ pub struct PartNotice {
     pub participants: Vec<ShardId>,
     /// Earlier transactions of the same coordinator are durable at all of their participants.
     pub settled_below: u64,
-    /// Distinguishes these entries from copies that were received earlier and dropped; see
+    /// Counts how often the receive buffer was reset, to tell this part from an earlier copy that was dropped; see
     /// [`super::Sink::release`].
     pub generation: u64,
 }
@@ -113,7 +113,8 @@ pub(super) struct Held {
     /// The offset of the last received entry.
     pub(super) received: u64,
     pub(super) generation: u64,
-    /// This shard has promised to apply the transaction parts up to this offset together with other shards, so they survive a disconnect.
+    /// This shard has agreed with the other shards to apply the cross-shard transactions up to this offset, so it must keep their entries
+    /// even after a disconnect.
     promised: Option<u64>,
     /// The caller was told that the buffer is full.
     pub(super) full_reported: bool,
@@ -212,7 +213,8 @@ impl Held {
         while self.blocked.pop_front_if(|(at, _)| *at <= up_to).is_some() {}
     }
 
-    /// Marks a waiting transaction part of an earlier branch as rolled back. Returns its transaction, if it was still waiting.
+    /// Marks this shard's buffered writes of transaction `id` as rolled back, after the primary has restarted without it. Returns the
+    /// transaction if it was still waiting for other shards.
     pub(super) fn void(&mut self, id: TransactionId, now: HistoryId) -> Option<TransactionKey> {
         let named = |(_, key): &(u64, TransactionKey)| key.id == id && key.history != now;
         let at = self.blocked.iter().rposition(named)?;

@@ -237,7 +237,8 @@ impl Sink {
         let branch = history.and_then(|history| history.branch_of_entry(got));
         let (branch_id, branch_epoch) = (branch.map(|b| b.id), branch.map(|b| b.epoch));
         let told = frame.epoch;
-        // An epoch that contradicts the history puts the state in doubt, so it forces a full sync.
+        // The entry's election epoch contradicts the history that the primary announced. The local data may be wrong, so force a full
+        // sync.
         if told.is_some() && branch_epoch.is_some() && told != branch_epoch {
             return self.distrust(SinkReport::EpochMismatch, now);
         }

@@ -234,7 +234,7 @@ impl Sink {
                 if is_due && self.held.is_draining {
                     self.forget_held();
                 }
-                // The handshake names the applied offset, so reconnecting waits until that is final.
+                // Reconnect only once all received entries are applied, because the handshake asks to resume from the applied offset.
                 if is_due && self.is_settled() {
                     self.connect(now);
                 }

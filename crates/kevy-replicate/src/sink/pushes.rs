@@ -39,7 +39,8 @@ impl Pushes {
 
     fn hold(&mut self, branch: HistoryId, publications: Publications) {
         let bytes = self.bytes + publications.len_bytes();
-        // Backpressure could deadlock: the writes that these messages wait for may still be unread.
+        // Drop messages when the buffer is full. Pausing the link instead could deadlock: the writes that the buffered messages wait for
+        // may still be unread.
         if bytes > PUBLICATION_BYTES && !self.publications.is_empty() {
             self.dropped += publications.iter().count();
         } else {
@@ -81,12 +82,13 @@ impl Sink {
         self.pushes.group
     }
 
-    /// Handles the push at the start of the input; false if it is not all there.
+    /// Handles the out-of-band message, such as publications or a member list, at the start of the input. Returns false if it is
+    /// incomplete.
     pub(super) fn take_push(&mut self, now: Instant) -> Result<bool, StreamFault> {
         let Some(([kind, payload], length)) = decode_push(&self.input, &self.config.limits)? else {
             return Ok(false);
         };
-        // A copy, so that a small push that waits does not keep a whole read buffer.
+        // Copy the payload, so that a small message that has to wait does not keep a whole read buffer allocated.
         let payload = Bytes::copy_from_slice(&self.input[payload]);
         let push = Push::parse(&self.input[kind], payload)?;
         self.input.advance(length);

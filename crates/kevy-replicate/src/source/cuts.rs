@@ -5,8 +5,9 @@ use super::{Role, Source};
 use kevy_proto::replication::CutRange;
 
 impl Source {
-    /// Enables consistency markers (cuts). The caller must then call [`Source::cut`] whenever [`Source::needs_cut`] is
-    /// true, because replicas that support them get an entry only once a marker follows it.
+    /// Enables markers (cuts) for the points at which the streams of all shards are consistent with each other. The caller must then call
+    /// [`Source::cut`] whenever [`Source::needs_cut`] is true, because replicas that support them get an entry only once a marker follows
+    /// it.
     pub fn offer_cuts(&mut self) {
         self.offers_cuts = true;
     }
@@ -16,7 +17,7 @@ impl Source {
         self.offers_cuts && matches!(self.role, Role::Leads)
     }
 
-    /// Whether no consistency marker follows the last entry yet.
+    /// Whether entries were added since the last marker of a point that is consistent across all shards' streams.
     pub fn needs_cut(&self) -> bool {
         self.makes_cuts()
             && self
@@ -25,7 +26,7 @@ impl Source {
                 .is_none_or(|cut| cut.offset < self.last_offset())
     }
 
-    /// Whether any replica receives consistency markers.
+    /// Whether any replica has asked for markers of the points that are consistent across all shards' streams.
     pub fn has_ordered_replicas(&self) -> bool {
         self.links.values().any(|link| link.next_cut.is_some())
     }
@@ -48,7 +49,8 @@ impl Source {
         }
     }
 
-    /// The last offset that may be sent to a streaming replica now, and the consistency markers to send after it.
+    /// The last offset that may be sent to a streaming replica now, and the markers to send after it. A marker tells the replica that the
+    /// streams of all shards are consistent at that point.
     pub(super) fn next_stretch(&self, link: &Link) -> (u64, Option<CutRange>) {
         let sendable = self.sendable_offset();
         let Some(number) = link.next_cut else {

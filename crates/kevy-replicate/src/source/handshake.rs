@@ -133,7 +133,8 @@ impl Source {
         if let Some(Err(text)) = addressee.map(|to| to.check(self.identity)) {
             return self.refuse(link, &text, CloseReason::Refused);
         }
-        // Send the members before the answer, because a refusal ends the connection.
+        // Send the member list before the handshake reply. A refusal ends the connection, and the replica needs the list to find the
+        // primary.
         if self
             .links
             .get(&link)

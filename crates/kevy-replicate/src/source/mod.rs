@@ -214,7 +214,7 @@ pub struct Source {
     events: VecDeque<SourceEvent>,
     /// The member list for non-member replicas, if this node is a member of a group.
     members: Option<Members>,
-    /// How many members must have a write before other replicas count.
+    /// How many group members must have a write before non-member replicas count towards `min_replicas_to_write`.
     members_needed: usize,
     voters: Option<Vec<kevy_proto::election::NodeId>>,
     /// There are keys in other databases than 0.

@@ -103,7 +103,8 @@ impl Source {
         while link.next <= last && batch.len() < room && scanned < SCAN_BYTES {
             let in_memory = self.backlog.get(link.next);
             let Some(entry) = in_memory.or_else(|| link.supplied.get(link.next)) else {
-                // The entry is on disk and has not been supplied yet. If it were lost, this connection would be in a full sync.
+                // The entry is on disk, and the caller has not read it back yet. If it were gone altogether, this replica would already
+                // be in a full sync.
                 debug_assert!(self.logged.is_some(), "a live connection lacks an entry");
                 break;
             };

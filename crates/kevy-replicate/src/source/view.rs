@@ -33,7 +33,8 @@ impl Source {
         let history = self.history_of(view);
         let Handshake { from, epoch, .. } = *handshake;
         let found = history.judge(handshake.history, epoch, from, self.last_offset());
-        // A reader of one shard cannot resume from an older history branch unless it names its shard count, which may have changed.
+        // A client that follows one shard's keys cannot resume from an earlier replication id unless it names its shard count. The count
+        // may have changed since, and with it that shard's keys.
         let is_unsure = view.is_some()
             && handshake.shards.is_none()
             && from > 0
@@ -45,8 +46,8 @@ impl Source {
         }
     }
 
-    /// The history for a reader of one shard's keys. Each shard gets distinct branch ids, so that a reader cannot
-    /// resume in another shard's stream or in the whole one, which have different keys at the same offset.
+    /// The replication history to show a client that follows only one shard's keys. Each shard gets distinct replication ids, so that the
+    /// client cannot resume in another shard's stream or in the whole one, which have different keys at the same offset.
     pub(super) fn history_of(&self, view: Option<Share>) -> History {
         let Some(view) = view else {
             return self.history.clone();
@@ -70,8 +71,8 @@ impl Link {
             return Ok(());
         };
         let shards = handshake.shards.unwrap_or(listener.shards);
-        // Distinguish replicas from other readers. Servers send `PORT`. Embedded replicas ask for the members, and
-        // learn the shard count from their first stream.
+        // Tell replicas from other clients of the stream. A server sends `PORT`. An embedded replica asks for the member list, and learns
+        // the shard count from its first stream.
         let is_replica = (handshake.shards.is_some() && handshake.port.is_some())
             || self.capabilities.members
             || self.capabilities.cuts;

@@ -115,7 +115,7 @@ fn entries_are_applied_on_arrival_unless_both_sides_support_consistency_markers(
 }
 
 #[test]
-fn a_shard_with_a_full_buffer_waits_for_the_others_unless_one_is_syncing() {
+fn a_replica_shard_with_a_full_buffer_waits_for_the_other_shards_unless_one_is_in_a_full_sync() {
     let mut pair = Pair::new(true, true);
     pair.write([50, 1]);
     assert_eq!(pair.deliver(0), [0, 0]);
@@ -128,7 +128,7 @@ fn a_shard_with_a_full_buffer_waits_for_the_others_unless_one_is_syncing() {
 }
 
 #[test]
-fn a_snapshot_is_consistent_only_once_all_shards_reach_the_same_marker() {
+fn after_a_snapshot_of_one_shard_the_replica_is_consistent_only_once_all_streams_reach_the_same_marker() {
     let mut pair = Pair::new(true, true);
     pair.together
         .handle_contained(ShardId(0), &Contained::before_cut(), Some(A));

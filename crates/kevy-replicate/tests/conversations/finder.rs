@@ -94,7 +94,7 @@ impl Replica {
 }
 
 #[test]
-fn members_are_probed_only_after_the_primary_is_silent_with_one_open_probe_each() {
+fn members_are_asked_for_the_primary_only_after_it_goes_silent_and_over_one_connection_each() {
     let mut replica = Replica::following("a", &view(5, true, "a"));
     replica.advance(seconds(2));
     assert_eq!(
@@ -108,14 +108,14 @@ fn members_are_probed_only_after_the_primary_is_silent_with_one_open_probe_each(
 }
 
 #[test]
-fn a_member_with_the_lease_in_a_newer_epoch_is_followed_at_once() {
+fn a_member_that_reports_itself_primary_in_a_newer_epoch_is_followed_at_once() {
     let mut replica = Replica::orphaned("a");
     assert_eq!(replica.hear("b", &view(5, false, "a")), None);
     assert_eq!(replica.hear("c", &view(6, true, "c")).unwrap(), "c");
 }
 
 #[test]
-fn a_replica_leaves_a_primary_without_a_lease_although_the_stream_is_up() {
+fn a_replica_leaves_a_primary_that_has_lost_its_majority_although_the_link_is_up() {
     let mut replica = Replica::following("a", &view(5, false, "a"));
     assert_eq!(replica.hear("b", &view(6, true, "b")).unwrap(), "b");
 }
@@ -225,7 +225,7 @@ fn restarted() -> Replica {
 }
 
 #[test]
-fn stored_members_are_probed_once_the_upstream_times_out() {
+fn members_from_the_last_run_are_asked_for_the_primary_once_the_upstream_times_out() {
     let mut replica = restarted();
     replica.sink.handle_closed(LinkId(1), NOW);
     assert_eq!((replica.advance(NOW), replica.asked().len()), (None, 0));

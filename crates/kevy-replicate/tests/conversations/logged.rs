@@ -86,7 +86,7 @@ fn entries_written_during_a_full_sync_are_kept_in_the_log_and_not_in_memory() {
 }
 
 #[test]
-fn logged_entries_are_not_served_after_the_state_is_replaced() {
+fn the_backlog_on_disk_is_not_served_after_a_full_sync_has_replaced_the_data() {
     let mut source = logged_source();
     source.adopt(source.history().clone(), 10, true);
     assert_eq!(source.first_offset(), 11);

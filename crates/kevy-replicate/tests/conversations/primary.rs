@@ -191,7 +191,7 @@ fn a_stalled_replica_does_not_count_for_min_replicas_to_write() {
     // The replica acknowledges the same offset every second.
     (0..20).for_each(|second| ack(&mut source, 1, 10, seconds(second)));
     assert_eq!(source.good_replicas(seconds(20), lag), 0);
-    // A replica that is always a little behind is good.
+    // A replica that is always only a little behind counts for `min_replicas_to_write`.
     for second in 20..60 {
         source.append(effects(second, 0));
         said(&mut source, 1);
@@ -220,7 +220,7 @@ fn a_silent_replica_is_disconnected_and_later_forgotten() {
 }
 
 #[test]
-fn a_hostile_replica_is_refused() {
+fn a_malformed_or_oversized_handshake_is_refused() {
     let endless = vec![b'x'; 5000];
     for bytes in [
         &b"*9999999999\r\n"[..],
@@ -403,7 +403,7 @@ fn a_large_entry_is_sent_unchanged_in_pieces() {
 }
 
 #[test]
-fn the_backlog_grows_for_a_full_sync_up_to_its_reserve_and_shrinks_again() {
+fn the_backlog_exceeds_its_limit_by_a_bounded_amount_during_a_full_sync_and_shrinks_again() {
     for (reserve_bytes, converges) in [(50_000, true), (1000, false)] {
         let mut source = source(5000, 10);
         source.set_sync_reserve(reserve_bytes);

@@ -180,7 +180,7 @@ fn heartbeats_without_optional_fields_keep_a_link_alive() {
 }
 
 #[test]
-fn gaps_duplicates_and_foreign_epochs_are_not_applied() {
+fn entries_that_skip_or_repeat_an_offset_or_have_the_wrong_epoch_are_not_applied() {
     let mut sink = streaming(5);
     sink.handle_bytes(LinkId(1), &entry(5, 1, &effects(5, 0)), NOW);
     assert_eq!(effects_of(&mut sink), []);
@@ -270,7 +270,7 @@ fn a_cross_shard_transaction_blocks_later_entries_until_all_shards_may_apply_it(
 
 /// If one shard dropped its part while the others applied theirs, a primary crash would leave half a transaction.
 #[test]
-fn transaction_parts_promised_to_other_shards_survive_a_disconnect_until_applied_or_cancelled() {
+fn a_transaction_that_all_shards_agreed_to_apply_stays_buffered_across_a_disconnect() {
     let promised = || {
         let mut sink = streaming(5);
         for (offset, number) in [(6, 1), (7, 2)] {

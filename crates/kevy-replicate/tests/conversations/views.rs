@@ -89,7 +89,7 @@ fn a_refusal_by_an_older_release_is_reported_with_advice_to_upgrade_the_primary(
 }
 
 #[test]
-fn a_reader_of_one_shard_can_resume_only_with_the_same_shard_count() {
+fn a_client_of_one_shards_stream_can_resume_only_with_the_same_shard_count() {
     let mut source = node();
     append(&mut source, &["SET a 1"]);
     let answer = connect(&mut source, 1, share(0, 4), "FROM 0 ID v");
@@ -108,7 +108,7 @@ fn a_reader_of_one_shard_can_resume_only_with_the_same_shard_count() {
 }
 
 #[test]
-fn a_per_shard_reader_counts_as_a_replica_once_it_has_acknowledged_on_all_shards() {
+fn a_client_with_one_stream_per_shard_counts_as_a_replica_once_it_has_acknowledged_on_all() {
     let mut source = node();
     append(&mut source, &["SET a 1"]);
     let counts = |source: &Source| {
@@ -139,7 +139,7 @@ fn a_per_shard_reader_counts_as_a_replica_once_it_has_acknowledged_on_all_shards
 }
 
 #[test]
-fn full_syncs_take_turns_between_replicas_of_each_shard_and_of_the_whole_node() {
+fn waiting_full_syncs_for_single_shards_and_for_all_keys_are_served_round_robin() {
     let mut source = node();
     connect(
         &mut source,

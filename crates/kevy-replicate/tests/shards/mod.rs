@@ -28,7 +28,7 @@ struct Shard {
     sink: Sink,
     state: Vec<Bytes>,
     persisted: (Option<Position>, Vec<Bytes>),
-    /// A snapshot that ends once the transactions in it are logged everywhere.
+    /// The snapshot being sent. It ends only once the primary has logged its cross-shard transactions on all shards.
     pending: Option<(LinkId, BTreeSet<u64>)>,
     loading: Option<BytesMut>,
     link: Option<(LinkId, LinkId)>,
@@ -480,7 +480,7 @@ proptest! {
 
 /// The random steps must produce full buffers, cancelled two-phase applies, and snapshots of single shards.
 #[test]
-fn random_steps_cover_full_buffers_cancelled_applies_and_snapshots() {
+fn the_random_test_reaches_full_buffers_cancelled_transactions_and_snapshots() {
     use proptest::strategy::ValueTree;
     let mut runner = proptest::test_runner::TestRunner::deterministic();
     let (mut forced, mut refused, mut snapshots, mut half_wiped) = (0, 0, 0, 0);

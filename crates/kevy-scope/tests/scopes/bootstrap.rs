@@ -83,7 +83,7 @@ fn every_scope_starts_from_the_newest_copy_when_a_group_gains_scopes() {
 }
 
 #[test]
-fn stale_scope_state_does_not_outrank_data_written_later_without_scopes() {
+fn an_old_scopes_file_does_not_win_an_election_against_data_written_later_without_scopes() {
     let mut earlier = World::new(options("p:=a|b, q:=b", 1));
     earlier.pass(8_000);
     // `b` re-enabled `scopes` early. It learned the scopes' last data versions (generations), but no terms.

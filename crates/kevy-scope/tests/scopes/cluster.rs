@@ -102,7 +102,7 @@ fn a_restarted_writer_accepts_writes_only_after_reaching_a_majority() {
 }
 
 #[test]
-fn members_without_state_files_stay_fenced_until_all_members_are_up() {
+fn members_without_state_files_refuse_writes_until_all_members_are_up() {
     let mut world = settled(Handback::Manual);
     for member in [A, B, C] {
         world.crash(member);
@@ -141,7 +141,7 @@ fn a_writer_accepts_writes_only_once_its_recovered_state_is_durable() {
 }
 
 #[test]
-fn a_writer_is_fenced_without_a_majority_of_all_configured_members() {
+fn a_writer_refuses_writes_without_a_majority_of_all_configured_members() {
     let mut world = world(5, Handback::Manual, Mutation::None);
     for member in [C, 3, 4] {
         world.crash(member);

@@ -200,7 +200,7 @@ fn removing_a_scope_whose_writer_is_down_blocks_the_enclosing_scope_until_a_forc
 }
 
 #[test]
-fn a_scope_is_fenced_until_its_configured_writer_is_a_member() {
+fn a_scope_refuses_writes_until_its_configured_writer_is_a_member() {
     let mut world = busy("p:=z|b, q:=c", servers());
     assert_eq!(
         [A, B, C].map(|member| world.answer(member)),

@@ -19,7 +19,7 @@ fn a_fallback_takes_over_and_other_members_redirect_to_it() {
 }
 
 #[test]
-fn a_writer_that_is_cut_off_is_fenced_before_its_fallback_writes() {
+fn a_writer_that_is_cut_off_stops_writing_before_its_fallback_starts() {
     let mut world = settled(Handback::Manual);
     assert!(world.put(A));
     world.isolate(A);
@@ -205,7 +205,7 @@ fn with_auto_handback_a_writer_that_lost_its_disk_gets_the_scope_back() {
 }
 
 #[test]
-fn a_writer_whose_files_are_damaged_after_its_shutdown_gets_an_idle_scope_back() {
+fn a_writer_with_damaged_files_gets_its_scope_back_if_the_fallback_wrote_nothing() {
     let mut world = settled(Handback::Manual);
     assert!(world.put(A));
     world.resign(A, false);
@@ -272,7 +272,7 @@ fn a_fallback_does_not_take_over_without_a_majority() {
 }
 
 #[test]
-fn a_lease_grant_survives_a_crash_of_the_granting_member() {
+fn a_member_remembers_after_a_crash_which_writer_it_granted_the_lease_to() {
     for (mutation, broken) in [(Mutation::None, false), (Mutation::ForgetGrant, true)] {
         let mut world = world(3, Handback::Manual, mutation);
         world.isolate(A);

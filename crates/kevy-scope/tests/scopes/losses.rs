@@ -27,7 +27,7 @@ fn has_saved(world: &World, member: usize, key: &[u8]) -> bool {
 }
 
 #[test]
-fn writes_lost_in_a_crash_are_still_dumped_by_the_follower_after_a_further_clean_restart() {
+fn a_follower_saves_writes_that_its_writer_lost_in_a_crash_even_if_the_writer_restarts_again() {
     let mut world = written("p:=a|b");
     let key = lose_power(&mut world, A);
     world.start(A);

@@ -107,7 +107,7 @@ fn an_operator_can_force_a_move_target_that_missed_the_commit_to_take_over() {
 }
 
 #[test]
-fn a_term_inherited_from_a_failed_candidate_does_not_override_the_writers_lease() {
+fn a_member_that_takes_over_the_term_of_a_failed_candidate_still_respects_the_writers_lease() {
     for is_writer_cut_off in [true, false] {
         let mut world = started(Options {
             embedded: 0,

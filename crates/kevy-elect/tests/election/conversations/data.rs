@@ -57,7 +57,7 @@ fn a_winner_fetches_from_another_voter_if_its_source_dies() {
 }
 
 #[test]
-fn a_winner_resigns_if_it_cannot_fetch_what_a_majority_had() {
+fn an_election_winner_resigns_if_it_cannot_fetch_writes_that_a_majority_had() {
     let mut table = scattered();
     table.fetches = false;
     table.until(8_000, |table| {

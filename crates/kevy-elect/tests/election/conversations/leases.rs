@@ -68,7 +68,7 @@ fn a_one_way_loss_of_messages_is_detected() {
 }
 
 #[test]
-fn a_restarted_member_waits_for_down_after_before_it_stands_for_election() {
+fn a_restarted_member_waits_out_the_failure_timeout_before_it_stands_for_election() {
     let mut table = Table::settled(5, 1);
     // The primary `a` is cut off. All others restart while its lease lasts, and so forget their promises not to vote.
     table.isolate(0);
@@ -125,7 +125,7 @@ fn a_process_pause_does_not_extend_a_lease() {
 }
 
 #[test]
-fn a_minority_with_the_primary_is_fenced_before_the_majority_elects() {
+fn a_primary_in_a_minority_stops_writing_before_the_majority_elects_another() {
     let mut table = Table::settled(5, 1);
     for far in [2, 3, 4] {
         table.cut.extend([(0, far), (1, far), (far, 0), (far, 1)]);
@@ -138,7 +138,7 @@ fn a_minority_with_the_primary_is_fenced_before_the_majority_elects() {
 }
 
 #[test]
-fn a_fenced_primary_is_unfenced_if_nobody_was_elected() {
+fn a_primary_that_lost_its_majority_resumes_writes_if_nobody_else_was_elected() {
     let mut table = Table::settled(3, 1);
     table.isolate(0);
     table.isolate(1);

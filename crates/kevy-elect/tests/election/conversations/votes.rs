@@ -149,7 +149,7 @@ fn a_member_that_lost_its_disk_does_not_vote_until_it_has_resynced() {
 }
 
 #[test]
-fn empty_members_delay_the_election_only_for_data_that_a_primary_wrote() {
+fn empty_members_wait_for_a_member_with_data_only_if_an_elected_primary_wrote_that_data() {
     for (epoch, waits) in [(Epoch(0), false), (Epoch(1), true)] {
         let mut table = Table::new(3, 1);
         table.stalled.extend([(1, 0), (2, 0)]);
@@ -201,7 +201,7 @@ fn no_vote_for_a_candidate_that_is_behind() {
 }
 
 #[test]
-fn a_vote_is_refused_if_the_voter_gets_ahead_of_the_candidate_while_storing_it() {
+fn a_vote_is_refused_if_the_voters_log_passes_the_candidates_while_the_vote_is_being_stored() {
     let mut table = free();
     let equal = offer(&table, 2, 1, 2, 1);
     table.cluster.deliver(&equal);

@@ -30,7 +30,7 @@ fn no_reachable_state_breaks_an_invariant() {
 
 /// A known limitation: a member cannot tell a restored disk image from a long downtime, and here no reachable member can either.
 #[test]
-fn a_restored_disk_breaks_safety_if_the_majority_knows_nothing_newer() {
+fn restoring_an_old_disk_image_breaks_safety_if_no_reachable_member_has_newer_state() {
     for (scene, harm) in LIMITS {
         assert_eq!(
             scene.explore(Mutation::None, false).violation,

@@ -31,7 +31,7 @@ pub(super) struct Install {
     selection: Selection,
     input: Input,
     phase: Phase,
-    /// The number of the barrier that waits for running commands. Once it has passed, none reads the keys being replaced.
+    /// Identifies the wait for running commands to finish. Once it is over, no command reads the keys being replaced.
     barrier: u64,
     resync: Resync,
     /// The entries to apply next, and whether they hold whole keys (`Frame::Keys`) rather than later changes.

@@ -32,7 +32,8 @@ impl LostKeys {
         let has_diverged = old.any(|contents| match contents {
             Contents::Empty | Contents::Partial | Contents::Installing(_) => false,
             Contents::Unknown => true,
-            // The offset of a half-loaded copy is unknown, so only the writer of its branch is sure to have all its writes.
+            // An earlier full sync was interrupted, so the local offset is unknown. Only the writer that sent it is sure to have all
+            // local writes.
             Contents::Loading(branch) => {
                 purpose != Purpose::Follow || new.position().branch != *branch
             }

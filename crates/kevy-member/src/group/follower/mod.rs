@@ -52,8 +52,8 @@ impl Upstream {
     fn of(cx: &Context, scope: ScopeIndex) -> Option<Self> {
         let (domain, term) = (cx.domain(scope), cx.domain(scope).term());
         match domain.duty() {
-            // Connect even if the local keys are no longer wanted: they are deleted only once the writer is known to
-            // have all their writes.
+            // Connect to the writer even if this member no longer replicates the scope. Its leftover keys may be deleted only once the
+            // writer is known to have all their writes.
             Duty::Follow(member)
                 if domain.local().preferences.follows || !cx.copy(scope).is_empty() =>
             {
@@ -181,7 +181,8 @@ impl Follower {
             if Some(position) <= cx.copy(self.scope).position() {
                 self.current_at = self.current_at.max(Some(at));
             } else {
-                // Keep the oldest unreached position, because under load the newest one is always ahead.
+                // Keep waiting for the oldest of the writer's positions that is not reached yet. Under load the newest would always be
+                // ahead.
                 self.mark.get_or_insert((position, at));
             }
         }

@@ -21,8 +21,8 @@ use std::collections::BTreeSet;
 
 /// How much of a large value is gathered for one write and sync of the file.
 const LARGE_WRITE_BYTES: usize = 1024 * 1024;
-/// A value of up to this many transfer chunks is compared and saved in one step. The limit exceeds one, because a value
-/// that the writer sends whole may take more memory here.
+/// An old value of up to this many chunks is compared with the new one, and saved to a file, in one step. The limit is above one chunk
+/// because a value that the writer sends whole may take more memory here.
 const SMALL_PIECES: usize = 4;
 
 #[derive(Debug)]
@@ -36,8 +36,8 @@ pub(super) struct Resync {
     is_finished: bool,
     lost: LostKeys,
     saved: Option<SavedKeys>,
-    /// The pending write to the file of unreplicated keys, and how many old keys may be deleted after it. The count is
-    /// 0 if the write saves keys that the next frame overwrites.
+    /// The pending write to the file that saves keys with unreplicated writes, and how many of those keys may be deleted once it
+    /// completes. The count is 0 if the next frame overwrites the keys instead.
     saving: Option<(u64, usize)>,
     large: Option<Box<LargeDump>>,
     comparison: Option<Comparison>,
@@ -309,7 +309,7 @@ impl Resync {
     ) -> Result<(), String> {
         for requests in entries_of(entries) {
             if self.old.is_empty() {
-                // No old key has to be removed first.
+                // No keys from before the full sync remain, so none has to be removed before these writes are applied.
             } else if are_keys {
                 let key = first_key(&requests);
                 let is_old = self.old.remove(&key);
@@ -322,7 +322,7 @@ impl Resync {
                     continue;
                 }
             } else {
-                // The key did not exist when the writer's scan passed it, so these writes must start from a missing key.
+                // The writer never sent this key, so it did not exist there before these writes. Delete the old local value first.
                 requests.for_each(|effect| {
                     if let Some(key) = Name::of_effect(effect).filter(|key| self.old.remove(key)) {
                         keys.delete(&key);

@@ -178,7 +178,8 @@ impl Member {
         self.is_yielding = is_yielding;
     }
 
-    /// Advances a membership change. This member is ready once it has stored a majority's election state, and no writer is being removed.
+    /// Advances the addition or removal of a member. This member is ready for it once it has stored the election state of a majority, and
+    /// the member being removed writes no scope.
     fn drive_members(&mut self) {
         let (cx, peers) = (&self.cx, self.cx.peers());
         if !cx.identity.is_due(cx.now) {

@@ -42,7 +42,8 @@ pub struct Member {
     view: Option<View>,
     /// When the elections must next be driven, even if no event arrives.
     elections_at: Instant,
-    /// The keyspace was told to log `FLUSH*` and `SWAPDB` key by key, as an outgoing full sync requires.
+    /// Whether `FLUSH*` and `SWAPDB` are currently logged as a change of each key. An outgoing full sync needs that, since it sends only
+    /// the writes to keys that its scan has passed.
     logs_each_key: bool,
     last_move: Option<MoveReport>,
     /// No scope is automatically moved back to its configured writer before this time.
@@ -231,8 +232,9 @@ impl Member {
         host.commit();
     }
 
-    /// Prevents evictions after a take-over. Each former writer's keys fitted into `maxmemory` and were already in
-    /// memory here, so only the largest writer's keys, plus later growth, count towards the limit.
+    /// Prevents evictions after this member has taken over other members' scopes. Each former writer's keys fitted into `maxmemory`
+    /// separately, and were already in memory here. So only the largest of these sets of keys, plus later growth, counts towards the
+    /// limit.
     fn exempt_taken_keys(&self, host: &mut dyn Host) {
         let mut shares = BTreeMap::new();
         for (scope, term) in self

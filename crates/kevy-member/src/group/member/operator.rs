@@ -323,7 +323,8 @@ impl Member {
                 "ERR '{id}' is up with another [cluster] scopes setting, and may have newer keys; restart it with this one"
             ));
         }
-        // A winner merges keys of unknown origin into its own, but cannot fetch a partial copy. So that copy survives only if it wins.
+        // Rank a half-synced copy above keys of unknown origin. The election winner can merge the latter into its own data, but cannot
+        // fetch a half-synced copy, which therefore survives only if its member wins.
         let rank = |copy: &Copy| (copy.position, copy.is_partial(), copy.has_unknown_keys);
         let ranks = peers
             .others()

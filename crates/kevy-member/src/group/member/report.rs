@@ -201,7 +201,8 @@ impl Member {
         if scope.holder(cx) == cx.own() || !domain.local().preferences.follows {
             return None;
         }
-        // A rolling restart waits for this state, so it must not rely on what the member stored before its restart.
+        // A rolling restart waits until the copy is reported as current. So require a catch-up in this run, rather than trusting the
+        // state from before the restart.
         let has_caught_up = domain.caught_up_at().is_some() && domain.unsaved().is_none();
         Some(match copy.position() {
             _ if scope.follower.is_loading() => "loading",

@@ -251,7 +251,8 @@ impl Member {
                 (row.writer, row.fallback) == (cx.own(), Some(owner))
                     && set.is_some_and(|set| cx.copy(scope.index).position() >= Some(set.start))
             };
-            // Copying a fallback's directory to the writer is a way to hand a scope back, also while the fallback is stopped.
+            // An operator can return a scope to its configured writer by copying the fallback's data directory there. Treat that as
+            // `SCOPE TAKEOVER`, so that it works even while the fallback is down.
             if let Some(scope) = scope.filter(is_handed_back) {
                 scope.intent.forced = Some(cx.all_of(scope.index));
                 (ballot.vote, ballot.is_trusted) = (Vote::Unknown, false);

@@ -105,7 +105,8 @@ impl FullSync {
         keys: &mut Keys<'_>,
         sent: &mut u64,
     ) -> Result<bool, Gone> {
-        // A small backlog shrinks the window that paces the scan. The writes use the full window, or they would starve the scan.
+        // Send these writes with the full flow control window, not the smaller one that paces the key scan. Otherwise they could lag for
+        // ever, and the scan, which waits for them, would starve.
         let has_window = |cx: &Context| cx.links.has_window(self.link, usize::MAX);
         while has_window(cx)
             && let records @ [.., (last, _)] = &cx.read_records(self.scope, self.link, *sent)?[..]
@@ -132,7 +133,8 @@ impl FullSync {
             let name =
                 Name::of_effect(effect).expect("scoped effects are suspended during a full sync");
             match key_of_staged_rename(effect) {
-                // The scan will find the value under its new name, so only delete the temporary key.
+                // A large `RENAME` moves the value from a temporary key to a name that the scan has not reached. The scan will send it,
+                // so the follower only has to delete the temporary key.
                 Some(to) if !was_sent(&Name::new(name.database, to)) => {
                     unused.in_database(name.database, |effects| effects.emit(&[b"DEL", &name.key]));
                     false

@@ -39,8 +39,8 @@ struct Follower {
     /// The last offset that the follower has acknowledged, on any connection.
     acked: Option<u64>,
     freshness: Freshness,
-    /// Writes wait for the follower while this is set. It joins the in-sync set once it has this
-    /// offset on its disk.
+    /// Set while the follower is joining the in-sync set (the members that must have every acknowledged write). Writes already wait for
+    /// it, and it joins once it has this offset on disk.
     joins_at: Option<u64>,
     /// The reason, if the follower's last replication attempt failed in a way that a retry would not fix.
     refusal: Option<String>,
@@ -333,8 +333,8 @@ impl Source {
         })
     }
 
-    /// Whether a follower belongs in the in-sync set. Under `min_replicas_to_write` each member of the set delays
-    /// writes, so read-only followers are included only while no standby is.
+    /// Whether a follower belongs in the in-sync set, whose members must have every acknowledged write. Under `min_replicas_to_write`
+    /// each of them delays writes, so followers that cannot take over are included only while none that can is.
     fn is_wanted(&self, cx: &Context, index: usize) -> bool {
         let is_standby = |other| {
             cx.is_candidate(self.scope, other)
@@ -357,7 +357,7 @@ impl Source {
     /// Whether a follower lags enough to leave the in-sync set. Under `min_replicas_to_write` it stays unless others can replace it.
     fn is_late(&self, cx: &Context, index: usize) -> bool {
         let (follower, end) = (&self.followers[index], cx.copy(self.scope).end());
-        // The term's first record is empty, so a follower that lacks only that record is not late.
+        // A term begins with an empty log entry. A follower that lacks only that entry does not count as lagging.
         if follower.acked.unwrap_or(0).max(self.start.offset) >= end {
             return false;
         }

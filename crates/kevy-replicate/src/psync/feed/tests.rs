@@ -58,7 +58,7 @@ fn words(feed: &mut Feed, connection: u64) -> String {
 }
 
 #[test]
-fn commits_of_all_stores_are_sent_as_one_transaction_with_each_flush_once() {
+fn writes_of_all_shards_reach_a_redis_replica_as_one_transaction_with_each_flush_sent_once() {
     let mut feed = feed();
     feed.publish(&[b"PUBLISH", b"c", b"m"]);
     let stores = [
@@ -75,7 +75,7 @@ fn commits_of_all_stores_are_sent_as_one_transaction_with_each_flush_once() {
 }
 
 #[test]
-fn nothing_follows_a_dump_before_the_first_acknowledgement() {
+fn no_commands_follow_the_rdb_dump_until_the_replica_first_acknowledges() {
     let mut feed = feed();
     feed.begin_dump(&replica_hello(2, "?", 0), false, NOW);
     cut(&mut feed, ["0 DEL a", ""]).unwrap();

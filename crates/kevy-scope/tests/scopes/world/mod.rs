@@ -169,7 +169,7 @@ impl World {
             outside_replicas: 0,
             max_lag: Duration::from_secs(10),
             max_staleness: None,
-            // Small, so that a full sync has several frames.
+            // The backlog is small, so that a full sync is sent in several frames.
             backlog_bytes: 16 * 1024,
         }
     }
