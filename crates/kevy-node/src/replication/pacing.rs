@@ -48,7 +48,7 @@ mod tests {
     use kevy_proto::pacing::SEND_INTERVAL;
 
     #[test]
-    fn entries_for_replicas_are_sent_at_intervals_unless_a_client_waits_for_them_or_they_are_large() {
+    fn entries_for_replicas_are_sent_at_intervals_unless_they_are_large_or_a_client_waits() {
         let (mut pacing, now) = (Pacing::default(), Instant::default());
         let sent = (1..=20).map(|offset| pacing.release((offset, offset), SEND_BYTES, now));
         assert_eq!(sent.max(), Some(8));

@@ -128,7 +128,7 @@ fn a_replica_shard_with_a_full_buffer_waits_for_the_other_shards_unless_one_is_i
 }
 
 #[test]
-fn after_a_snapshot_of_one_shard_the_replica_is_consistent_only_once_all_streams_reach_the_same_marker() {
+fn a_resynced_shard_is_consistent_only_once_all_streams_reach_the_same_consistency_marker() {
     let mut pair = Pair::new(true, true);
     pair.together
         .handle_contained(ShardId(0), &Contained::before_cut(), Some(A));

@@ -114,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn a_large_rename_waits_for_a_silent_replica_at_half_the_backlog_and_gives_up_after_a_timeout() {
+    fn a_large_rename_pauses_at_half_the_backlog_until_a_silent_replica_times_out() {
         let (mut window, mut progress) = (ReplicaWindow::new(), StreamProgress::default());
         let times = [0, 199, 200, 400, 600, 9_999, 10_000];
         let counts = times.map(|millis| admitted(&mut window, &mut progress, millis));
