@@ -60,7 +60,7 @@ mod tests {
     }
 
     #[test]
-    fn replaying_derive_or_a_rename_between_slots_needs_other_keys() {
+    fn logged_store_commands_cross_slot_renames_and_prefix_flushes_need_other_keys_for_replay() {
         for (line, expected) in [
             ("DERIVE {a}1 COPY {a}2 {a}1", true),
             ("@3 DERIVE b COPY a b", true),

@@ -16,7 +16,7 @@ use std::sync::Arc;
 pub(super) struct Moving {
     /// Sessions that should move to another shard, and may be between two requests now.
     leaving: BTreeSet<Slot>,
-    /// Sessions that have arrived from another shard. They resume in the next turn.
+    /// Sessions that have arrived from another shard. They resume in the next event-loop iteration.
     arrived: Vec<Slot>,
 }
 
@@ -31,7 +31,8 @@ pub(crate) enum Attempt {
 }
 
 impl Session {
-    /// Whether the session can move to another shard. A per-shard port, a stream or a forwarding link ties it to its shard permanently.
+    /// Whether the session can move to another shard. It cannot if it uses a per-shard port, is a monitor, receives a dump or a
+    /// replication stream, has forwarded requests to another member, or is closing.
     fn is_movable(&self) -> bool {
         matches!(self.peer.door, ConnectionKind::Main | ConnectionKind::Unix)
             && !(self.is_monitor || self.sync.is_sending || self.sync.is_replica)
@@ -100,7 +101,7 @@ impl Clients {
         self.tracking -= usize::from(session.tracking.is_some());
         self.replace_count(env, slot, std::mem::take(&mut session.counted), (0, false));
 
-        // The new shard decides again how long to hold this output, from all the commits that it depends on.
+        // The unsent output may be waiting for writes to become durable. The new shard sets up that wait again.
         session.replies.forget_holds();
         session.dependencies.merge(gated);
         (session.in_output_list, session.awaits_writable) = (false, false);

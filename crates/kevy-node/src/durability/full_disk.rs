@@ -26,7 +26,7 @@ impl Startup {
             position.is_some_and(|position| !position.history.is_unknown())
                 && env.settings().replication.replica_max_staleness_ms == 0
         } else {
-            // The owner of each scope is known only once the log is open.
+            // With scopes, reads must wait too: which member owns each key prefix is known only once the log is open.
             !env.has_scopes()
         };
         self.is_readable.store(is_readable, Ordering::Release);
@@ -34,7 +34,7 @@ impl Startup {
 }
 
 impl Durability {
-    /// Sets the maximum file size. Must be called before the first turn.
+    /// Sets the maximum file size. Must be called before the first event-loop iteration.
     pub(crate) fn limit_files(&mut self, largest_bytes: u64) {
         self.largest_file_bytes = largest_bytes;
         if let Some(loading) = &mut self.loading {

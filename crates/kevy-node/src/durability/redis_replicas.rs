@@ -17,7 +17,7 @@ use parking_lot::{Mutex, MutexGuard};
 pub(super) struct RedisReplica {
     connection: ConnectionId,
     slot: Slot,
-    /// The generation of the command stream that the replica follows.
+    /// Identifies the command stream that the replica follows. The number changes when the stream is restarted.
     generation: u64,
     /// The replica's address, kept until its first acknowledgement proves that it has loaded the dump.
     unproven: Option<(String, u16)>,
@@ -60,7 +60,7 @@ impl Durability {
         sessions.map(|session| session.slot).collect()
     }
 
-    /// Reads the acknowledgements of Redis replicas, and sends them new commands. Called once per turn. Returns the
+    /// Reads the acknowledgements of Redis replicas, and sends them new commands. Called once per event-loop iteration. Returns the
     /// sessions that must be closed.
     pub(crate) fn drive_redis_replicas(
         &mut self,

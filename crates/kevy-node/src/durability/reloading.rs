@@ -46,7 +46,7 @@ enum Step {
     /// All keys are locked, and the reload waits for the log to become durable.
     Settling,
     Reading(Box<Reading>),
-    /// The effects from one disk read are being applied.
+    /// The commands from one disk read are being replayed.
     Applying,
 }
 
@@ -59,7 +59,7 @@ pub(crate) struct Reading {
 }
 
 impl Reading {
-    /// Whether this is the second pass, which yields effects. The first only checks the files.
+    /// Whether this is the second pass over the files, which replays their commands. The first only checks them.
     pub(crate) fn is_loading(&self) -> bool {
         self.is_loading
     }
@@ -106,7 +106,7 @@ impl Log {
         self.snapshots.report.saves + self.snapshots.report.rewrites
     }
 
-    /// Advances a reload. Called once per turn, and when a disk operation completes. `is_in_use` means that a full sync
+    /// Advances a reload. Called once per event-loop iteration, and when a disk operation completes. `is_in_use` means that a full sync
     /// is reading or replacing the keys.
     pub(crate) fn drive_reload(&mut self, env: &mut Env, is_in_use: bool) {
         let is_saving = self.is_saving() || is_in_use;

@@ -28,8 +28,8 @@ impl Replication {
             && self.source.wants_snapshot().next().is_some()
     }
 
-    /// Begins a snapshot at the current stream offset. `begin` starts the scan of one store or of all. Every store must
-    /// be latched, and all commits must be in the log.
+    /// Begins a snapshot at the current stream offset. `begin` starts the scan of one store or of all. The caller must hold the latches
+    /// of all stores, and all commits must be in the log.
     pub(crate) fn begin_full_sync(
         &mut self,
         cx: &mut Context<'_>,
@@ -130,7 +130,7 @@ impl Replication {
                     stats.refused_partial_syncs += u64::from(offset > 0);
                 }
                 SourceEvent::FellOut { .. } => stats.full_syncs += 1,
-                // Waiting clients are answered once all input of this turn has been read.
+                // Waiting clients are answered once all input of this event-loop iteration has been read.
                 SourceEvent::Acknowledged => continue,
                 SourceEvent::Forked { .. }
                 | SourceEvent::SnapshotOutrun { .. }

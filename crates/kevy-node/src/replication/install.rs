@@ -66,7 +66,8 @@ impl IncomingKeys {
             Ok(())
         });
         self.fault = read.err();
-        // Blocks had to be decompressed, so write a new snapshot instead of saving this one. It is smaller, and loads on all cores.
+        // The primary has another shard count, so its compressed blocks had to be unpacked here. Write a new snapshot instead of saving
+        // this one: it will be smaller, and load on all cores.
         if self.reader.has_expanded() {
             self.copy.give_up();
         }
@@ -130,7 +131,8 @@ impl Replication {
         true
     }
 
-    /// Drops an incomplete snapshot. The old keys stay, and are served again if they are consistent. All stores must be latched.
+    /// Drops an incomplete snapshot. The old keys stay, and are served again if they are consistent. The caller must hold the latches of
+    /// all stores.
     pub(crate) fn abort_install(&mut self, cx: &mut Context<'_>) {
         cx.stores.drop_replacements(cx.env, Replacement::FullSync);
         if let Some(copy) = self.received_snapshot() {
@@ -152,7 +154,7 @@ impl Replication {
         self.node.begin_sync();
     }
 
-    /// Verifies a fully received snapshot. `loaded` is the result of applying it. All stores must be latched.
+    /// Verifies a fully received snapshot. `loaded` is the result of applying it. The caller must hold the latches of all stores.
     pub(crate) fn end_install(
         &mut self,
         cx: &mut Context<'_>,
@@ -184,7 +186,8 @@ impl Replication {
         self.is_hidden_everywhere && matches!(self.install.as_deref(), Some(Install::Complete(..)))
     }
 
-    /// Replaces the keys with the complete snapshot. All stores must be latched. `changes` is their total change count.
+    /// Replaces the keys with the complete snapshot. The caller must hold the latches of all stores. `changes` is their total change
+    /// count.
     pub(crate) fn install(&mut self, cx: &mut Context<'_>, changes: u64) {
         let Some(Install::Complete(position, mut incoming)) =
             self.install.take().map(|install| *install)
@@ -254,8 +257,7 @@ impl Replication {
         self.source.adopt(position.history, position.offset, true);
         (self.is_partially_synced, self.is_diverged) = (false, false);
         if let Some(sink) = self.sink_mut() {
-            // The snapshot counts as durable only with its position, which is logged before reads
-            // resume.
+            // Do not acknowledge the snapshot as durable yet. That needs its replication position, which is logged before reads resume.
             sink.installed(env.now().monotonic);
         }
         self.restart_marks(position.offset);

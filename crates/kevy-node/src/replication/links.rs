@@ -27,7 +27,8 @@ pub(super) struct Links {
     by_slot: BTreeMap<Slot, Link>,
     /// The connections that the host must open, each with its number and address.
     connects: VecDeque<(u64, String)>,
-    /// The generation of the replica's state machine (the sink). Each sink numbers its connections from 1.
+    /// Counts how often the replica's state machine (the sink) was replaced. Each one numbers its connections from 1, so this tells them
+    /// apart.
     sink: u64,
     /// The last attempt to connect to the primary failed. Only the first of a series is logged.
     pub(super) is_unreachable: bool,
@@ -325,7 +326,8 @@ impl Replication {
             .map_or(&[], |link| &link.output)
     }
 
-    /// Records that `count` bytes of a link's output were sent. The rest waits for the next turn, so that clients are served too.
+    /// Records that `count` bytes of a link's output were sent. The rest waits for the next event-loop iteration, so that clients are
+    /// served too.
     pub(crate) fn link_sent(&mut self, metrics: &mut Metrics, slot: Slot, count: usize) {
         let Some(link) = self.links.by_slot.get_mut(&slot) else {
             return;
@@ -374,7 +376,7 @@ impl Replication {
         }
     }
 
-    /// Whether a writable replication connection still has output after this turn.
+    /// Whether a writable replication connection still has output after this event-loop iteration.
     pub(crate) fn has_link_output(&self) -> bool {
         self.links.by_slot.values().any(|link| {
             let has_more = match link.end {

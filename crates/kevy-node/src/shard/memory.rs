@@ -14,7 +14,8 @@ pub(super) const RELEASE_INTERVAL: Duration = Duration::from_secs(1);
 pub(super) struct Memory {
     next_release: Instant,
     compactor: Compactor,
-    /// This shard's last published share of the accounted memory.
+    /// The memory that this shard last added to the process-wide total, which is compared with the resident size to estimate
+    /// fragmentation.
     published_bytes: u64,
 }
 
@@ -48,7 +49,7 @@ impl Shard {
         }
     }
 
-    /// Decides whether to start compacting this shard's store, which must be latched.
+    /// Decides whether to start defragmenting this shard's store. The caller must hold the store's latch.
     pub(super) fn plan_compaction(&mut self) {
         let limit = self.env.settings().server.maxmemory;
         let reclaimer = self
@@ -76,7 +77,7 @@ impl Shard {
         self.metrics.stats().compaction.is_running = memory.deadline().is_some();
     }
 
-    /// Runs the next step of the compaction pass, if one is due. Called once per turn.
+    /// Runs the next step of the compaction pass, if one is due. Called once per event-loop iteration.
     pub(super) fn continue_compaction(&mut self) {
         let now = self.env.now().monotonic;
         let Some(mut pass) = self.lifecycle.memory.compactor.due_pass(now) else {

@@ -5,7 +5,7 @@ use crate::base::{Load, Slot};
 use crate::clients::Attempt;
 use kevy_proto::ids::ShardId;
 
-/// How many sessions leave in one turn at most. Each costs two system calls.
+/// How many sessions leave in one event-loop iteration at most. Each costs two system calls.
 const MOVES_PER_TURN: usize = 128;
 
 impl Shard {
@@ -26,7 +26,8 @@ impl Shard {
     ) -> bool {
         // Deliver pending messages, and remove finished watches and blocking waits from the stores before the new shard can add others.
         self.handle_local();
-        // Shards enter and leave these states at different moments, and a client that moved could observe that.
+        // Move no session in any of these states. Shards enter and leave them at different times, and a client that moved could observe
+        // that.
         if self.durability.is_starting()
             || !self.stores.has_joined()
             || self.is_shutting_down()
