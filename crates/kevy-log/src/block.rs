@@ -22,7 +22,7 @@ const PREFIX: &[u8] = b"\x06\x05BLOCK";
 const ENTRY_BYTES: RangeInclusive<usize> = 256..=512 * 1024;
 /// The maximum compression ratio, enforced by padding. It bounds the memory and time that a reader spends per chunk of input.
 const MOST_RATIO: usize = 16;
-/// A shorter run of keys of one type does not pay for entropy tables of its own.
+/// A shorter run of similar keys does not pay for entropy tables of its own.
 const RUN_BYTES: usize = 2048;
 /// Zstandard's fastest level that also encodes the literals.
 pub(crate) const LEVEL: i32 = 1;
@@ -73,7 +73,7 @@ impl Compressor {
         ]);
     }
 
-    /// Compresses `entry` into `data`. Each long run of keys of one type gets its own entropy tables, which saves about 4 %.
+    /// Compresses `entry` into `data`. Each long run of similar keys gets its own entropy tables, which saves about 4 %.
     fn compress_entry(&mut self, effects: &Requests<'_>) -> Option<()> {
         let (context, mut out) = (
             self.context.context_mut(),
@@ -99,16 +99,26 @@ impl Compressor {
     }
 }
 
-/// The offsets in `effects` at which a long run of keys of one type gives way to another type.
+/// The offsets in `effects` at which a long run of keys of one type, or of one prefix such as `user:`, ends.
 fn ends_of_runs(effects: &Requests<'_>) -> Vec<usize> {
-    let (mut ends, mut command, mut start, mut offset) = (Vec::new(), Vec::new(), 0, 0);
+    let (mut ends, mut offset) = (Vec::new(), 0);
+    // These are the current command name and key prefix, each with the offset at which its run began.
+    let mut runs = [(Vec::new(), 0), (Vec::new(), 0)];
     effects.walk(|effect, encoded| {
-        let name = split_effect(effect).1.at(0);
+        let command = split_effect(effect).1;
+        let (name, key) = (command.at(0), command.at(1));
         // Deadlines and access times follow keys of any type.
-        if name != command && !matches!(name, b"PEXPIREAT" | b"ACCESS") {
-            ends.extend((offset - start >= RUN_BYTES).then_some(offset));
-            name.clone_into(&mut command);
-            start = offset;
+        if !matches!(name, b"PEXPIREAT" | b"ACCESS") {
+            let prefix = &key[..key.iter().position(|byte| *byte == b':').unwrap_or(0)];
+            for ((current, start), next) in runs.iter_mut().zip([name, prefix]) {
+                if current != next {
+                    if offset - *start >= RUN_BYTES && ends.last() != Some(&offset) {
+                        ends.push(offset);
+                    }
+                    next.clone_into(current);
+                    *start = offset;
+                }
+            }
         }
         offset += encoded.len();
     });
@@ -234,14 +244,14 @@ mod tests {
     #[test]
     fn a_block_with_long_runs_of_several_types_expands_to_the_same_commands() {
         let mut effects = Effects::on();
-        for command in ["SET", "SADD", "RPUSH"] {
-            for key in (0..200).map(|number| format!("{command}:{number}")) {
+        for (command, prefix) in [("SET", "a"), ("SET", "b"), ("SADD", "b"), ("RPUSH", "c")] {
+            for key in (0..200).map(|number| format!("{prefix}:{number}")) {
                 effects.emit(&[command.as_bytes(), key.as_bytes(), b"value"]);
                 effects.emit(&[b"PEXPIREAT", key.as_bytes(), b"1"]);
             }
         }
         let plain = effects.encoded().bytes().to_vec();
-        assert_eq!(ends_of_runs(&effects.encoded()).len(), 2);
+        assert_eq!(ends_of_runs(&effects.encoded()).len(), 3);
         compress_unsorted(&mut effects);
         let expanded = Block::read(&effects.encoded(), |block| {
             block.expand(|requests| requests.bytes().to_vec())
