@@ -269,7 +269,7 @@ mod tests {
     const GROUP: GroupId = GroupId([7; 16]);
 
     #[test]
-    fn any_damage_to_the_file_is_noticed() {
+    fn a_truncated_or_corrupted_group_meta_file_is_rejected() {
         let file = include_bytes!("../../tests/data/group-1/group.meta").to_vec();
         let known = GroupFile::decode(&file).unwrap();
         assert_eq!(

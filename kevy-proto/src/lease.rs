@@ -425,7 +425,7 @@ mod tests {
     }
 
     #[test]
-    fn keep_alives_extend_only_unexpired_vote_promises_and_lease_grants() {
+    fn keep_alives_extend_a_lease_or_a_promise_not_to_vote_only_if_it_has_not_expired() {
         let extended = |run, times: &[u64]| {
             let (mut contact, mut lease) = (Contact::default(), Lease::new(2));
             for now in times {
@@ -463,6 +463,7 @@ mod tests {
         assert!(heartbeats.is_heard_by(1, at(56)) && !heartbeats.is_heard_by(1, at(57)));
     }
 
+    /// A member that lost its stored vote waits, and must hear from enough peers to overlap every majority that it may have voted in.
     #[test]
     fn lost_election_state_is_recovered_after_the_startup_wait_with_answers_from_every_quorum() {
         let recovers = |witnesses: &[bool], now| {
@@ -479,7 +480,7 @@ mod tests {
     }
 
     #[test]
-    fn each_change_of_liveness_is_reported_once() {
+    fn a_peer_going_down_or_coming_back_is_reported_once() {
         let mut peer = Liveness::new(at(0));
         assert_eq!(
             [49, 50, 51].map(|now| peer.expire(DOWN_AFTER, at(now))),

@@ -67,7 +67,7 @@ mod tests {
     }
 
     #[test]
-    fn the_number_of_remembered_rounds_matches_the_limit() {
+    fn send_times_are_kept_for_the_last_128_heartbeats_even_when_the_counter_wraps() {
         let mut rounds = Rounds::new(u64::MAX - 1, 128);
         for nanos in 0..130 {
             rounds.begin(Instant::from_nanos(nanos));

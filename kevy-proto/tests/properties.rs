@@ -176,7 +176,7 @@ proptest! {
     }
 
     #[test]
-    fn garbage_causes_no_panic(input in vec(any::<u8>(), 0..200), cuts: Vec<Index>) {
+    fn random_bytes_decode_the_same_however_they_are_split_and_cause_no_panic(input in vec(any::<u8>(), 0..200), cuts: Vec<Index>) {
         prop_assert_eq!(requests(&input, &cuts), requests(&input, &[]));
         prop_assert_eq!(replies(&input, &cuts), replies(&input, &[]));
         let _ = reply_length(&input);

@@ -57,7 +57,7 @@ fn converse<'a>(pieces: impl IntoIterator<Item = &'a [u8]>) -> (BytesMut, bool) 
 }
 
 #[test]
-fn answers_are_those_of_redis() {
+fn raw_protocol_input_gets_the_same_replies_and_disconnects_as_in_redis() {
     for (input, output, closed) in TABLE {
         let (sent, state) = converse([*input]);
         assert_eq!(
@@ -70,7 +70,7 @@ fn answers_are_those_of_redis() {
 }
 
 #[test]
-fn splitting_the_input_changes_no_answer() {
+fn raw_protocol_input_gets_the_same_replies_however_it_is_split() {
     for (input, _, _) in TABLE {
         let whole = converse([*input]);
         assert_eq!(converse(input.chunks(1)), whole);

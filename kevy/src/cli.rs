@@ -339,7 +339,7 @@ mod tests {
     }
 
     #[test]
-    fn switches_need_no_value() {
+    fn boolean_flags_need_no_value() {
         assert_eq!(
             flags(&["--cluster", "--no-aof", "--hz", "20"]),
             pairs(&[("--hz", "20"), ("--cluster", "true"), ("--no-aof", "false")])
@@ -384,7 +384,7 @@ mod tests {
     }
 
     #[test]
-    fn a_wrong_command_line_exits_with_two() {
+    fn an_invalid_command_line_exits_with_status_2() {
         for arguments in [
             &["--prot", "1"][..],
             &["check"],

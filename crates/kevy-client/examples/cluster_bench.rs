@@ -34,7 +34,7 @@ struct Arguments {
     /// Shards of the kevy that is started.
     #[arg(long, default_value_t = 2)]
     server_threads: u16,
-    /// Connections to the main port, and clients with a connection to each shard; one thread each.
+    /// Number of clients, one thread each. The main port and the shard ports are measured in turn, each with this many clients.
     #[arg(long, default_value_t = 64)]
     concurrency: usize,
     /// Seconds to measure for in each row.

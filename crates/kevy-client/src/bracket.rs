@@ -177,13 +177,13 @@ mod tests {
     }
 
     #[test]
-    fn a_transaction_opened_by_an_earlier_call_stays_open() {
+    fn an_interrupted_call_does_not_undo_the_watch_or_multi_of_an_earlier_call() {
         assert_eq!(closing(&[WATCH, ("WATCH", &[])]), "");
         assert_eq!(closing(&[WATCH, MULTI, ("SET UNWATCH", &[])]), "");
     }
 
     #[test]
-    fn a_refused_exec_is_followed_by_discard_unless_it_aborted() {
+    fn the_client_sends_discard_after_an_exec_error_other_than_execabort() {
         assert_eq!(closing(&[MULTI, ("EXEC", &["-LOADING x"])]), "DISCARD");
         for end in ["-EXECABORT x", "nil"] {
             assert_eq!(closing(&[WATCH, MULTI, ("EXEC GET", &[end])]), "");

@@ -209,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn the_events_are_the_same_wherever_the_input_is_split() {
+    fn server_output_decodes_to_the_same_replies_and_pushes_however_it_is_split() {
         for cut in 0..=STREAM.len() {
             let mut conversation = asked(3);
             let mut found = Vec::new();

@@ -42,8 +42,9 @@ pub(crate) fn is_same_refusal(reply: &Reply, probed: &Reply) -> bool {
 mod tests {
     use super::*;
 
+    /// A probe is a harmless script that the client sends to learn whether an error came from the server or from the user's script.
     #[test]
-    fn the_script_that_probes_for_a_server_refusal_gets_only_the_keys_of_the_original_script() {
+    fn the_probe_script_declares_the_keys_of_the_failed_script_and_drops_its_other_arguments() {
         for (script, expected) in [
             ("FCALL f 2 a b c", "2 a b"),
             ("EVAL s 0 c", "0"),
@@ -58,6 +59,7 @@ mod tests {
         }
     }
 
+    /// A probe is a harmless script that the client sends to learn whether an error came from the server or from the user's script.
     #[test]
     fn only_a_retryable_error_from_a_writing_script_triggers_a_probe_script() {
         assert!(probe(&Call::write("EVAL"), &Reply::Error("ERR x".into())).is_none());

@@ -375,7 +375,7 @@ mod tests {
     }
 
     #[test]
-    fn an_error_reply_ends_the_wait_and_a_malformed_reply_is_an_error() {
+    fn a_subscriber_reports_a_refused_subscribe_and_a_malformed_message_as_errors() {
         let mut subscription = Subscription::new();
         subscription.subscribe(&[b"a"]);
         let refusal = Event::Reply(Reply::Error("ERR no".into()));

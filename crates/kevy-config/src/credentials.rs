@@ -110,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn credentials_survive_a_rewrite_and_a_conversion() {
+    fn masteruser_and_masterauth_survive_config_rewrite_and_conversion_to_toml() {
         let mut set = Credentials::default();
         let mut arguments: Vec<&[u8]> = vec![b"MasterAuth", b"a \"b\"\n\\\xc3\xa9", b"hz", b"5"];
         assert_eq!(set.extract(&mut arguments), Ok(true));

@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn every_name_resolves_to_exactly_one_setting() {
+    fn no_two_settings_share_a_name_flag_or_environment_variable() {
         let names = rows().flat_map(Row::names);
         assert!(distinct(names));
         assert!(distinct(rows().filter_map(Row::flag)));
@@ -216,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn each_setting_round_trips_and_changes_no_other() {
+    fn changing_one_setting_leaves_all_others_at_their_defaults() {
         let other_value = |row: &Directive| match row.kind {
             Kind::Integer { max: 10, .. } => "7",
             Kind::Integer { .. } => "77",

@@ -135,7 +135,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_nearest_name_is_suggested_and_a_far_one_is_not() {
+    fn a_misspelled_setting_gets_a_suggestion_only_if_a_known_name_is_similar() {
         let names = ["port", "bind", "maxclients", "tcp_keepalive", "hz"];
         for (written, meant) in [
             ("prot", Some("port")),
@@ -168,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn a_fault_shows_its_origin_problem_and_advice() {
+    fn a_config_error_shows_the_file_line_problem_and_advice() {
         let origin = Origin::File {
             name: "kevy.toml".into(),
             line: 3,

@@ -470,7 +470,7 @@ mod tests {
     }
 
     #[test]
-    fn integers_are_strict_as_in_redis() {
+    fn integer_settings_reject_leading_zeros_plus_signs_and_values_out_of_range() {
         let range = Err(Invalid::OutOfRange { min: 1, max: 10 });
         for (text, result) in [
             ("1", Ok(1)),
@@ -490,7 +490,7 @@ mod tests {
     }
 
     #[test]
-    fn modes_are_octal() {
+    fn file_permissions_are_parsed_as_octal_up_to_777() {
         assert_eq!(parse_mode("770"), Ok(0o770));
         assert_eq!(parse_mode("0"), Ok(0));
         for text in ["", "778", "1000", "-7", "+7", "rwx"] {
@@ -536,7 +536,7 @@ mod tests {
     }
 
     #[test]
-    fn text_round_trips_through_toml() {
+    fn a_string_with_quotes_and_backslashes_round_trips_through_toml() {
         let text = r#"C:\dir "x""#;
         let document = format!("key = {}", toml_string(text));
         let table = toml::de::DeTable::parse(&document).unwrap();

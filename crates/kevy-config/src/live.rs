@@ -456,14 +456,14 @@ mod tests {
                             volatile-ttl, volatile-lrm, allkeys-lru, allkeys-lfu, allkeys-random, allkeys-lrm, noeviction, allkeys-tinylfu";
 
     #[test]
-    fn refusals_are_worded_as_in_redis() {
+    fn config_set_errors_are_worded_as_in_redis() {
         for (arguments, name, reason) in REFUSALS {
             assert_eq!(set(arguments), Err(failed(name, reason)), "{arguments:?}");
         }
     }
 
     #[test]
-    fn unknown_names_and_odd_arguments_are_refused_before_any_value_is_read() {
+    fn config_set_reports_unknown_names_and_a_missing_value_before_it_validates_values() {
         let unknown = "ERR Unknown option or number of arguments for CONFIG SET - 'FoO'";
         assert_eq!(
             set(&["maxmemory", "abc", "FoO", "1"]),
@@ -473,7 +473,7 @@ mod tests {
     }
 
     #[test]
-    fn a_fixed_setting_accepts_its_current_value() {
+    fn config_set_of_an_immutable_setting_to_its_current_value_succeeds() {
         for (name, value) in [
             ("port", "6004"),
             ("bind", "127.0.0.1"),
@@ -508,7 +508,7 @@ mod tests {
     }
 
     #[test]
-    fn several_settings_change_together() {
+    fn one_config_set_changes_several_settings() {
         let change = set(&["maxmemory", "1mb", "timeout", "5"]).unwrap();
         let server = &change.settings.server;
         assert_eq!((server.maxmemory, server.timeout), (1 << 20, 5));

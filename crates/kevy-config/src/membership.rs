@@ -252,6 +252,7 @@ mod tests {
         assert!(!alone.elects() && alone.election_port().is_none());
     }
 
+    /// `scopes` assigns each key prefix to the member that writes it, and `follow` lists the prefixes that this member replicates.
     #[test]
     fn the_follow_setting_must_name_configured_prefixes_and_their_writers_cannot_be_replicas() {
         let member = |id: &str, more: &str| {

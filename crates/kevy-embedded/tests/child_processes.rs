@@ -41,7 +41,7 @@ fn the_port_for_replicas_is_free_once_its_store_is_closed() {
 }
 
 #[test]
-fn the_port_for_members_is_free_once_its_store_is_closed() {
+fn the_election_port_is_free_once_its_store_is_closed() {
     let address = free_address("127.0.71.2");
     let config = Config::default()
         .with_node_id("a")

@@ -284,7 +284,7 @@ fn an_aborted_transaction_is_not_persisted() {
 }
 
 #[test]
-fn a_directory_has_one_owner_at_a_time() {
+fn opening_a_data_directory_that_is_already_open_fails_with_the_pid_of_its_owner() {
     let directory = directory();
     let s = open(directory.path(), 1);
     let second = Store::open(Config::default().with_persist(&directory));

@@ -24,7 +24,7 @@ fn write_for_ever(store: &Store, writer: usize) {
 }
 
 #[test]
-fn a_kill_loses_no_write() -> KevyResult<()> {
+fn sigkill_loses_no_acknowledged_write_under_appendfsync_everysec_or_no() -> KevyResult<()> {
     if let Some(directory) = std::env::var_os(DIRECTORY) {
         let policy =
             std::env::var_os(NEVER_SYNCS).map_or(AppendFsync::EverySecond, |_| AppendFsync::Never);

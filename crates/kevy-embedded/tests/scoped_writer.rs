@@ -95,7 +95,7 @@ fn a_write_to_a_key_of_another_member_aborts_a_transaction_unless_the_error_is_h
 }
 
 #[test]
-fn local_keys_of_another_writer_can_be_read_and_flushed() {
+fn stored_keys_under_a_prefix_that_another_member_owns_can_still_be_read_and_flushed() {
     let directory = tempfile::tempdir().unwrap();
     let before = Store::open(Config::default().with_persist(&directory)).unwrap();
     before.set(b"app:billing:x", b"copied").unwrap();

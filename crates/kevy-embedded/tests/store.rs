@@ -434,7 +434,7 @@ fn a_store_can_be_used_in_a_thread_local_destructor() {
 }
 
 #[test]
-fn a_transaction_that_reads_an_undeclared_key_fails_without_losing_its_own_key() {
+fn reading_an_undeclared_key_fails_a_transaction_and_leaves_the_value_of_the_declared_key_intact() {
     let s = store();
     s.sadd(b"a", &[b"1"]).unwrap();
     for words in [

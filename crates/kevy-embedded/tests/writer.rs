@@ -79,7 +79,7 @@ fn next(client: &mut ReplicaClient) -> Vec<String> {
 }
 
 #[test]
-fn a_client_pulls_each_command_and_transaction_as_one_entry() {
+fn a_replica_client_receives_each_write_command_or_committed_transaction_as_one_entry() {
     let (store, address) = writer(Config::default().with_shards(8));
     let mut client = ReplicaClient::connect(address, "c", 0).unwrap();
     assert_eq!(client.shards(), Some(1), "one stream over all shards");

@@ -134,7 +134,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_deadline_record_inserted_twice_must_be_removed_twice() {
+    fn the_expiry_index_keeps_duplicate_records_and_removes_one_at_a_time() {
         let (mut index, record) = (DeadlineIndex::default(), Record::new(5, 77));
         (0..3).for_each(|_| index.add(record));
         for left in [3, 2, 1] {

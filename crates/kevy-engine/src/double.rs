@@ -175,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn range_bounds_are_parsed_leniently() {
+    fn lenient_float_parsing_accepts_empty_text_leading_spaces_and_overflow() {
         for (text, number) in [
             (&b""[..], 0.0),
             (b" 5", 5.0),

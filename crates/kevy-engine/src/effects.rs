@@ -282,7 +282,7 @@ mod tests {
     }
 
     #[test]
-    fn a_command_that_notifies_no_client_is_logged_but_not_counted_as_a_change() {
+    fn emit_unnoticed_logs_a_command_without_counting_it_as_a_keyspace_change() {
         let mut effects = Effects::on();
         effects.emit(&[b"SET", b"k", b"v"]);
         effects.emit_unnoticed(&[b"SETBIT", b"k", b"1", b"1"]);

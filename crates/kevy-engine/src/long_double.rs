@@ -455,7 +455,7 @@ mod tests {
     }
 
     #[test]
-    fn a_result_is_never_infinite() {
+    fn long_double_addition_fails_if_the_sum_is_not_finite() {
         assert_eq!(sum("inf", "1"), None);
         assert_eq!(sum("inf", "-INFINITY"), None);
         assert_eq!(sum("1e4932", "1e4932"), None);
@@ -489,7 +489,9 @@ mod tests {
         }
 
         #[test]
-        fn no_text_causes_a_panic(text in "[-+]?(0x)?[0-9a-fA-F]{0,30}\\.?[0-9a-f]{0,40}([ep][-+]?[0-9]{0,6})?") {
+        fn parsing_arbitrary_text_as_a_long_double_does_not_panic(
+            text in "[-+]?(0x)?[0-9a-fA-F]{0,30}\\.?[0-9a-f]{0,40}([ep][-+]?[0-9]{0,6})?"
+        ) {
             if let Some(number) = LongDouble::parse(text.as_bytes()) {
                 let _ = number.checked_add(number).and_then(LongDouble::to_decimal);
             }

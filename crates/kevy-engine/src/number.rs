@@ -41,7 +41,7 @@ mod tests {
     use alloc::string::ToString;
 
     #[test]
-    fn only_the_canonical_form_is_an_integer() {
+    fn integer_parsing_rejects_plus_signs_leading_zeros_spaces_and_overflow() {
         for number in [0, 1, -1, 10, i64::MAX, i64::MIN, i64::MIN + 1] {
             assert_eq!(parse_i64(number.to_string().as_bytes()), Some(number));
         }

@@ -218,7 +218,7 @@ mod tests {
     use alloc::sync::Arc;
 
     #[test]
-    fn a_copy_does_not_share_its_bytes() {
+    fn a_cloned_tagged_box_is_unaffected_by_changes_to_the_original() {
         for bytes in [&b""[..], b"bytes", &[7; 2000]] {
             let mut first = TaggedBox::<()>::concat(&[bytes], 7);
             let second = first.clone();
@@ -233,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reallocated_value_is_dropped_once() {
+    fn reallocating_a_box_changes_its_address_without_cloning_or_dropping_its_value() {
         let value = Arc::new(5);
         let mut boxed = Box::new(Arc::clone(&value));
         let old = reallocate(&mut boxed);
@@ -243,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn a_value_is_cloned_and_dropped_once() {
+    fn a_tagged_box_clones_and_drops_its_value_exactly_once() {
         let value = Arc::new(5);
         let first = TaggedBox::of_value(Arc::clone(&value), 9);
         let second = first.clone();

@@ -545,7 +545,7 @@ mod tests {
     }
 
     #[test]
-    fn a_partial_hash_finds_its_entry_even_if_the_directory_uses_more_bits() {
+    fn lookup_by_hash_fingerprint_still_finds_every_entry_after_the_table_directory_grows() {
         let mut table = Table::new(3);
         (0..2_000).for_each(|number| add(&mut table, number));
         for extra_bits in [0, Fingerprint::HIGH_BITS + 2 - table.depth] {

@@ -166,7 +166,7 @@ fn log_replay_with_another_hash_seed_and_other_encodings_gives_the_same_keys() {
 }
 
 #[test]
-fn a_store_command_is_logged_instead_of_its_result_only_if_that_is_large_and_deterministic() {
+fn commands_like_sinterstore_are_logged_verbatim_only_if_their_result_is_large_and_deterministic() {
     let mut primary = Primary::filled(Partition::default(), "");
     for line in [
         "COPY a to",
@@ -194,8 +194,9 @@ fn a_store_command_is_logged_instead_of_its_result_only_if_that_is_large_and_det
     }
 }
 
+/// `DERIVE` logs the command itself, whereas `DEL` and `SADD` log its result.
 #[test]
-fn sunionstore_is_logged_as_a_command_unless_expired_keys_are_hidden_instead_of_deleted() {
+fn sunionstore_is_logged_verbatim_unless_the_keyspace_hides_expired_keys_as_a_replica_does() {
     // `{a}` and `{b}` belong to different shards.
     let mut primary = Primary::filled(Partition { index: 1, count: 2 }, "{a}");
     assert_eq!(primary.run("SUNIONSTORE {a}to {a}a {a}none"), ["DERIVE"]);

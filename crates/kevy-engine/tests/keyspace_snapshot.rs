@@ -221,7 +221,7 @@ fn exported(keyspace: &Keyspace) -> Vec<u8> {
 }
 
 #[test]
-fn concurrent_dumps_keep_their_points_in_time_despite_snapshots_and_flushes() {
+fn concurrent_rdb_dumps_each_hold_the_keys_as_of_their_start_despite_snapshots_and_flushes() {
     for seed in 0..60 {
         let (mut rng, mut keyspace) = (Rng::from_seed(seed), Keyspace::new(seed));
         keyspace.set_database_count(3);

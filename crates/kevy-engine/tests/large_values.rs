@@ -357,6 +357,7 @@ fn defragmentation_moves_only_selected_entries_and_about_a_megabyte_per_step() {
     assert_eq!(state(&keyspace), before);
 }
 
+/// `RenameByName` sets when the log may hold a plain `RENAME` instead of the value: never, within a hash slot, or within a shard.
 #[test]
 fn a_rename_is_logged_without_its_value_only_within_the_configured_slot_or_partition() {
     use RenameByName::{Never, WithinPartition, WithinSlot};

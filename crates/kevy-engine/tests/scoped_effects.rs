@@ -62,6 +62,7 @@ fn save(keyspace: &mut Keyspace, saved: &mut Keyspace) -> bool {
     progress == SnapshotProgress::Running
 }
 
+/// A member that owns only some key prefixes logs a flush or `SWAPDB` as one command that is restricted to those prefixes.
 #[test]
 fn a_flush_or_swap_by_prefix_matches_the_same_change_logged_key_by_key() {
     for seed in 0..300 {
@@ -106,6 +107,7 @@ fn a_flush_or_swap_by_prefix_matches_the_same_change_logged_key_by_key() {
     }
 }
 
+/// A large `RENAME` is logged in chunks under a temporary key, and a flush or `SWAPDB` affects only the keys that this member owns.
 #[test]
 fn a_flush_or_swap_cancels_only_unfinished_renames_of_local_keys_and_leaves_no_temporary_key() {
     for (line, foreign) in REQUESTS.into_iter().flat_map(|line| [(line, 0), (line, 1)]) {
@@ -128,7 +130,7 @@ fn a_flush_or_swap_cancels_only_unfinished_renames_of_local_keys_and_leaves_no_t
 }
 
 #[test]
-fn scoped_is_not_a_client_command_and_rejects_malformed_arguments() {
+fn the_log_only_command_named_scoped_is_unknown_to_clients_and_rejects_malformed_arguments() {
     assert!(
         CommandIndex::default()
             .find(request("SCOPED + FLUSHALL").args())

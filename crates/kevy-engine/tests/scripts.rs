@@ -68,7 +68,7 @@ fn every_command_has_a_script_that_shows_its_replies() {
 }
 
 #[test]
-fn a_script_that_omits_the_resp3_reply_is_detected() {
+fn the_coverage_check_reports_a_command_transcript_that_omits_a_differing_resp3_reply() {
     let fault = |text| fault_of_script("get", text);
     assert_eq!(fault("> SET k v\nOK\n"), Some("no request of it"));
     assert_eq!(

@@ -359,7 +359,8 @@ mod tests {
     }
 
     #[test]
-    fn the_old_files_survive_a_crash_at_any_step_of_a_full_sync() {
+    fn a_crash_while_a_full_sync_moves_the_old_data_files_to_a_backup_directory_loses_none_of_them()
+    {
         let mut old = MemoryDisk::default();
         open(&mut old);
         for changes in 0.. {
@@ -378,6 +379,7 @@ mod tests {
         }
     }
 
+    /// A full sync moves the replica's old files to a backup directory, `kevy.replaced.<time>`, which records the reason.
     #[test]
     fn a_data_reset_first_finishes_moving_the_files_that_a_full_sync_replaced() {
         let mut old = MemoryDisk::default();
@@ -406,6 +408,7 @@ mod tests {
         }
     }
 
+    /// A full sync moves the replica's old files to a backup directory, `kevy.replaced.<time>`, which records the reason.
     #[test]
     fn only_the_first_and_the_last_two_replaced_directories_are_kept_per_reason() {
         let mut disk = MemoryDisk::default();
@@ -435,7 +438,7 @@ mod tests {
     }
 
     #[test]
-    fn a_segment_that_is_compressed_during_the_move_goes_with_the_others() {
+    fn a_log_segment_compressed_while_files_move_to_a_backup_directory_is_moved_there_too() {
         struct Compressing(MemoryDisk);
         impl Disk for Compressing {
             async fn perform(&mut self, file: &str, action: DiskAction) -> crate::DiskResult {

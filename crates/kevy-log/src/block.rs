@@ -242,7 +242,7 @@ mod tests {
     }
 
     #[test]
-    fn a_block_with_long_runs_of_several_types_expands_to_the_same_commands() {
+    fn a_compressed_block_of_commands_with_several_key_prefixes_and_types_round_trips() {
         let mut effects = Effects::on();
         for (command, prefix) in [("SET", "a"), ("SET", "b"), ("SADD", "b"), ("RPUSH", "c")] {
             for key in (0..200).map(|number| format!("{prefix}:{number}")) {
@@ -260,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn a_compressed_block_restores_its_keys_and_is_padded_to_the_ratio_limit() {
+    fn a_highly_compressible_block_is_padded_to_the_maximum_compression_ratio_and_still_replays() {
         let (effects, mut keyspace) = (block(), Keyspace::new(0));
         assert!((6250..6300).contains(&effects.encoded().bytes().len()));
         assert_eq!(

@@ -192,7 +192,8 @@ mod tests {
     }
 
     #[test]
-    fn a_damaged_block_reads_as_zeros_in_a_live_segment_and_fails_in_the_history() {
+    fn a_corrupt_compressed_block_reads_as_zeros_in_a_current_log_segment_and_fails_in_an_archived_one()
+     {
         let plain = segment(BLOCK + 100);
         let (stored, zeros) = (from_slice(&plain), vec![0; BLOCK]);
         for at in HEADER_BYTES..stored.len() {

@@ -190,7 +190,7 @@ mod tests {
     };
 
     #[test]
-    fn keys_go_to_their_shards_and_the_directory_is_valid_only_when_finished() {
+    fn the_directory_writer_stores_each_key_in_its_shard_and_its_output_loads_only_after_finish() {
         let mut disk = MemoryDisk::default();
         let mut writer = DirectoryWriter::new(3, 1);
         let mut keys = Keyspace::new(7);

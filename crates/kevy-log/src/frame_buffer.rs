@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn the_buffer_of_a_long_entry_is_not_kept() {
+    fn the_frame_buffer_releases_its_memory_after_an_oversized_entry() {
         let mut buffer = FrameBuffer::default();
         buffer.append(|out| out.resize(LARGE_BLOCK_BYTES + 1, 0));
         drop(buffer.seal(0, 0, 0));

@@ -348,7 +348,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_bad_sector_is_damage_and_a_lack_of_descriptors_is_not() {
+    fn a_read_error_counts_as_file_corruption_for_eio_but_not_for_emfile() {
         for (code, is_damage) in [(5, true), (24, false)] {
             let fault = read_fault(io::Error::from_raw_os_error(code));
             assert_eq!(

@@ -283,7 +283,7 @@ mod tests {
     }
 
     #[test]
-    fn any_truncation_or_changed_byte_is_detected() {
+    fn any_truncation_or_changed_byte_of_a_manifest_is_detected() {
         let text = manifest(None).to_string();
         for length in 0..text.len() {
             assert_eq!(
@@ -305,7 +305,7 @@ mod tests {
     }
 
     #[test]
-    fn unknown_content_with_a_valid_checksum_is_reported() {
+    fn a_manifest_with_a_valid_checksum_but_invalid_content_is_rejected() {
         let strange = sealed("kevy shard 2\nshard 0 of 4\n".to_owned());
         let fault = ManifestFault::Title("kevy shard 2".to_owned());
         assert_eq!(strange.parse::<Manifest>(), Err(fault));

@@ -127,12 +127,12 @@ mod tests {
     }
 
     #[test]
-    fn the_first_start_may_be_interrupted_anywhere() {
+    fn initializing_an_empty_data_directory_survives_a_crash_at_any_step() {
         assert_eq!(opened(&MemoryDisk::default()).files.len(), 5);
     }
 
     #[test]
-    fn a_rollback_may_be_interrupted_anywhere() {
+    fn restoring_the_files_from_before_an_unfinished_full_sync_survives_a_crash_at_any_step() {
         let mut old = opened(&MemoryDisk::default());
         let (mut new, mut images) = (old.clone(), Vec::new());
         for shard in 0..2 {

@@ -544,7 +544,8 @@ mod tests {
     }
 
     #[test]
-    fn a_rolled_back_transaction_part_counts_as_missing_in_later_recoveries() {
+    fn a_cross_shard_transaction_that_one_shard_rolled_back_is_also_rolled_back_by_the_next_recovery()
+     {
         let mut first = survey(5, &[loose(id(0, 1), &[0, 1]), loose(id(0, 2), &[0, 1])]);
         let second = first.clone();
         assert_eq!(judge(&[first.clone(), second.clone()]).above, None);

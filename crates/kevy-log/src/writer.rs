@@ -690,7 +690,7 @@ mod tests {
     }
 
     #[test]
-    fn a_failed_operation_is_retried_after_a_delay() {
+    fn a_failed_log_write_is_retried_after_a_delay() {
         let mut log = writer(SyncPolicy::Always);
         append(&mut log, 1);
         let write = log.poll_operation(at(0)).expect("a write");
@@ -718,7 +718,7 @@ mod tests {
     }
 
     #[test]
-    fn a_segment_begins_once_the_one_before_is_durable() {
+    fn the_next_log_segment_is_written_only_after_the_previous_one_is_fsynced() {
         let mut log = writer(SyncPolicy::EverySecond);
         append(&mut log, 1);
         let end = log.roll();

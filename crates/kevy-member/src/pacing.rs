@@ -43,7 +43,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn records_are_batched_under_load_unless_a_client_waits_for_followers() {
+    fn writes_are_sent_to_followers_in_batches_under_load_unless_a_client_waits_for_replication() {
         let (mut pacer, now) = (Pacing::default(), Instant::default());
         pacer.note_sent(1, now);
         assert!(!pacer.is_paused(false, now));

@@ -174,61 +174,72 @@ fn epoch_closes_during_a_unit(process: &Arc<Process>) {
     assert!(process.read_one(0)[0].1 >= epoch, "epochs run backwards");
 }
 
+/// A batch is a group of pipelined requests that is queued for the shards of its keys, whereas a single command runs directly.
 #[test]
 fn a_batch_that_runs_after_a_command_is_never_logged_before_it() {
     explore(Fault::None, epoch_closes_during_a_unit);
 }
 
+/// A batch is a group of pipelined requests that is queued for the shards of its keys, whereas a single command runs directly.
 #[test]
 #[should_panic(expected = "epochs run backwards")]
 fn the_model_detects_a_wrong_log_order_if_a_command_ignores_queued_batches() {
     explore(Fault::IgnoredPins, epoch_closes_during_a_unit);
 }
 
+/// A batch is a group of pipelined requests that is queued for the shards of its keys, whereas a single command runs directly.
 #[test]
-fn a_batch_visible_in_one_store_is_visible_in_the_other() {
+fn a_batch_visible_on_one_shard_is_also_visible_on_the_other() {
     explore(Fault::None, reads_store_by_store);
 }
 
+/// A batch is a group of pipelined requests that is queued for the shards of its keys, whereas a single command runs directly.
 #[test]
-fn a_command_on_two_stores_sees_a_batch_in_both_or_in_neither() {
+fn a_command_on_two_shards_sees_a_batch_on_both_or_on_neither() {
     explore(Fault::None, reads_both_stores);
 }
 
+/// A batch is a group of pipelined requests that is queued for the shards of its keys, whereas a single command runs directly.
 #[test]
-fn all_stores_run_batches_once_and_in_one_order() {
+fn all_shards_run_each_batch_once_and_in_the_same_order() {
     explore(Fault::None, two_senders);
 }
 
+/// A batch is a group of pipelined requests that is queued for the shards of its keys, whereas a single command runs directly.
 #[test]
 fn a_batch_that_runs_after_a_command_never_sees_an_earlier_time() {
     explore(Fault::None, clock_ticks);
 }
 
+/// A batch is a group of pipelined requests that is queued for the shards of its keys, whereas a single command runs directly.
 #[test]
 #[should_panic(expected = "half a batch")]
-fn the_model_detects_a_half_visible_batch_if_it_is_queued_store_by_store() {
+fn loom_detects_a_half_visible_batch_if_it_is_queued_one_shard_at_a_time() {
     explore(Fault::QueuedOneByOne, reads_store_by_store);
 }
 
+/// A batch is a group of pipelined requests that is queued for the shards of its keys, whereas a single command runs directly.
 #[test]
 #[should_panic(expected = "opposite orders")]
-fn the_model_detects_opposite_orders_if_batches_are_queued_store_by_store() {
+fn loom_detects_shards_running_batches_in_opposite_orders_if_queueing_is_not_atomic() {
     explore(Fault::QueuedOneByOne, two_senders);
 }
 
+/// A batch is a group of pipelined requests that is queued for the shards of its keys, whereas a single command runs directly.
 #[test]
 #[should_panic(expected = "half a batch")]
 fn the_model_detects_a_half_visible_batch_if_a_command_skips_the_global_lock() {
     explore(Fault::NoPermitForUnits, reads_both_stores);
 }
 
+/// A batch is a group of pipelined requests that is queued for the shards of its keys, whereas a single command runs directly.
 #[test]
 #[should_panic(expected = "time runs backwards")]
 fn the_model_detects_a_stale_time_if_a_batch_reads_the_clock_too_early() {
     explore(Fault::EarlyClock, clock_ticks);
 }
 
+/// A batch is a group of pipelined requests that is queued for the shards of its keys, whereas a single command runs directly.
 #[test]
 fn a_batch_cancelled_while_it_is_being_queued_leaves_nothing_in_the_queues() {
     explore(Fault::None, |process| {

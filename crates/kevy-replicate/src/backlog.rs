@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn entries_are_found_by_their_offsets_until_they_are_too_old() {
+    fn backlog_entries_are_found_by_offset_until_the_size_limit_evicts_them() {
         let mut backlog = Backlog::new(3 * (ENTRY_OVERHEAD_BYTES + 10), 40);
         assert_eq!(backlog.frames_from(40).map(|f| f.len()), Ok(0));
         for offset in 41..50 {

@@ -144,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_that_no_longer_exists_is_forgotten() {
+    fn a_cached_address_survives_a_dns_outage_but_is_dropped_once_the_host_name_does_not_exist() {
         let failure = |text| {
             Err(io::Error::other(format!(
                 "failed to lookup address information: {text}"

@@ -51,7 +51,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_message_is_logged_once_in_an_interval_and_their_number_is_bounded() {
+    fn the_log_rate_limiter_drops_duplicate_and_excess_messages_until_the_next_interval() {
         let (mut limit, now) = (RateLimit::default(), Instant::default());
         let logged = (0..100).filter(|count| limit.admits(&(count / 2).to_string(), now));
         assert_eq!(logged.count(), MAX_MESSAGES);

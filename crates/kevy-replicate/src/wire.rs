@@ -154,7 +154,7 @@ mod tests {
     use kevy_proto::replication::SnapshotDigest;
 
     #[test]
-    fn frames_and_markers_round_trip_and_are_distinguished() {
+    fn replication_entries_and_snapshot_markers_round_trip_and_are_not_mistaken_for_each_other() {
         let bytes = encode_frame(7, Epoch(2), b"payload");
         let (frame, length) = decode_frame(&bytes).expect("a frame");
         assert_eq!((frame.offset, frame.epoch), (7, Some(Epoch(2))));
@@ -185,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn malformed_input_gives_the_matching_error() {
+    fn each_kind_of_malformed_replication_frame_gets_its_own_error() {
         assert_eq!(decode_frame(b"*2\r\n:1\r\n"), Err(WireError::Truncated));
         assert_eq!(
             decode_frame(b"*2\r\n:-1\r\n"),

@@ -379,7 +379,7 @@ fn sink(index: usize, position: Option<Position>, seed: u64, now: Instant) -> Si
 }
 
 #[test]
-fn shards_apply_entries_atomically_and_converge() {
+fn a_replica_with_several_shards_applies_each_entry_atomically_and_converges_with_its_primary() {
     let (mut releases, mut snapshots, mut continued) = (0, 0, 0);
     for seed in 0..300 {
         let mut world = World::new(seed);

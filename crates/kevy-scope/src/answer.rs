@@ -299,6 +299,7 @@ mod tests {
         assert_eq!(view.answer_read(ScopeIndex(3)), Answer::Quiesced(id("b")));
     }
 
+    /// A scope is a key prefix, listed in the `scopes` setting, that only one member (its writer) may write at a time.
     #[test]
     fn a_request_over_scopes_with_different_writers_gets_crossscope() {
         assert_eq!(all(&[]), Ok(Answer::Here));
@@ -316,7 +317,7 @@ mod tests {
     }
 
     #[test]
-    fn the_writer_lookup_for_several_scopes_returns_their_common_writer_or_an_error_naming_all() {
+    fn keys_of_several_prefixes_resolve_to_their_common_writer_or_to_a_crossscope_error() {
         let members = [id("a"), id("b")];
         let table = ScopeTable::parse("p=a|b,q=b,r=b", &members)
             .unwrap()

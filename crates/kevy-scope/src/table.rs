@@ -361,7 +361,7 @@ mod tests {
     }
 
     #[test]
-    fn the_longest_prefix_wins() {
+    fn a_key_belongs_to_the_longest_configured_prefix_that_matches_it() {
         let table = parse("app:=a, app:billing:=b|c, app:b=c,z=a")
             .unwrap()
             .unwrap();
@@ -434,7 +434,7 @@ mod tests {
     }
 
     #[test]
-    fn a_fallback_in_a_group_of_two_gives_a_warning() {
+    fn configuring_a_fallback_writer_in_a_group_of_only_two_members_gives_a_warning() {
         let table = parse("x=a|b").unwrap().unwrap();
         assert!(table.warning(2).is_some());
         assert!(table.warning(3).is_none());
@@ -443,7 +443,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_lookup_agrees_with_a_linear_search(
+        fn the_longest_prefix_lookup_agrees_with_a_linear_search(
             prefixes in prop::collection::btree_set("[ab]{1,4}", 1..12),
             key in "[abc]{0,6}",
         ) {

@@ -130,6 +130,7 @@ mod tests {
         assert_eq!(former.fork(&successor), Some(at(1, 2)));
     }
 
+    /// Key prefixes with separate replication histories (the sources) are merged into one when the `scopes` setting changes.
     #[test]
     fn a_merged_history_includes_the_writes_of_its_sources_but_allows_them_no_partial_resync() {
         let merged = History::new(at(3, 10), alloc::vec![at(1, 9), at(2, 4), at(1, 5)]);

@@ -211,14 +211,14 @@ mod tests {
     }
 
     #[test]
-    fn the_checksum_of_a_scope_changes_only_if_a_prefix_is_nested_in_it() {
+    fn adding_a_key_prefix_changes_the_checksum_of_only_the_directly_enclosing_prefix() {
         let (before, after) = (stems(&["", "a:", "b:"]), stems(&["b:", "a:x:", "a:", ""]));
         let same = ["", "a:", "b:"].map(|stem| Shape::of(stem, &before) == Shape::of(stem, &after));
         assert_eq!(same, [true, false, true]);
     }
 
     #[test]
-    fn each_key_keeps_its_value_when_prefixes_are_added_and_removed() {
+    fn a_prefix_map_gives_each_key_the_same_value_after_it_is_repartitioned_by_other_prefixes() {
         let old = [("", 1), ("a:", 2), ("a:x:", 1), ("b:", 1)]
             .map(|(stem, value)| Regions::uniform(&stem.into(), value));
         let table = stems(&["", "a:y:"]);

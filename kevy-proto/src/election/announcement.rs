@@ -206,7 +206,8 @@ mod tests {
     }
 
     #[test]
-    fn an_announcement_round_trips_and_the_election_decoder_skips_it() {
+    fn member_addresses_and_status_appended_to_a_heartbeat_round_trip_and_do_not_affect_its_decoding()
+     {
         let full = Announcement {
             host: Some("kevy-0.example".into()),
             shard_port_base: Some(7000),

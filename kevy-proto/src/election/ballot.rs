@@ -161,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn the_file_encodes_to_the_expected_text() {
+    fn the_stored_epoch_and_vote_encode_to_the_expected_text() {
         let ballot = Ballot {
             epoch: Epoch(5),
             vote: Vote::For(NodeId::new("server-eu-1").unwrap()),

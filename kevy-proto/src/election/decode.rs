@@ -336,7 +336,7 @@ mod tests {
     }
 
     #[test]
-    fn the_largest_message_fits() {
+    fn the_largest_election_heartbeat_fits_in_a_frame() {
         let id = NodeId::new(&"x".repeat(MAX_NODE_ID_BYTES)).unwrap();
         let epoch = Epoch(u64::MAX);
         let envelope = Envelope {
@@ -381,7 +381,7 @@ mod tests {
         }
 
         #[test]
-        fn a_changed_frame_causes_no_panic(
+        fn decoding_a_corrupted_election_frame_does_not_panic(
             envelope in envelopes(),
             changes in prop::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 1..6),
         ) {

@@ -86,7 +86,7 @@ mod tests {
     use alloc::string::ToString;
 
     #[test]
-    fn names_are_short_visible_ascii() {
+    fn a_node_id_is_1_to_32_visible_ascii_characters_without_an_at_sign() {
         let of = NodeId::new;
         assert_eq!(
             of("server-eu-1").map(|id| id.to_string()).as_deref(),
@@ -101,7 +101,7 @@ mod tests {
     }
 
     #[test]
-    fn names_are_ordered_as_texts() {
+    fn node_ids_sort_in_byte_order() {
         let mut names = ["b", "a1", "a", "a10", "B"].map(|name| NodeId::new(name).unwrap());
         names.sort_unstable();
         assert_eq!(names.map(|id| id.to_string()), ["B", "a", "a1", "a10", "b"]);

@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn positions_need_between_one_and_the_maximum_number_of_shards() {
+    fn a_list_of_shard_positions_is_rejected_if_empty_or_longer_than_max_shards() {
         assert_eq!(Positions::new(vec![]), Err(PositionsFault));
         assert!(Positions::new(vec![ShardPosition::default(); MAX_SHARDS]).is_ok());
         assert!(Positions::new(vec![ShardPosition::default(); MAX_SHARDS + 1]).is_err());

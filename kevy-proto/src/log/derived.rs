@@ -48,6 +48,7 @@ mod tests {
         RequestBuffer::from_slices(line.split(' ').map(str::as_bytes))
     }
 
+    /// `DERIVE key command` logs a command that computes `key`, in place of its large result.
     #[test]
     fn a_derive_entry_names_its_destination_key_before_its_request() {
         let derived = effect("DERIVE to BITOP NOT to from");
@@ -59,6 +60,7 @@ mod tests {
         }
     }
 
+    /// `DERIVE` logs a command in place of its result, `SCOPED` limits a flush to key prefixes, and `@3` selects database 3.
     #[test]
     fn logged_store_commands_cross_slot_renames_and_prefix_flushes_need_other_keys_for_replay() {
         for (line, expected) in [

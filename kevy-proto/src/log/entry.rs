@@ -590,7 +590,9 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_requests_round_trip(all in prop::collection::vec(prop::collection::vec(prop::collection::vec(any::<u8>(), 0..200), 1..5), 0..20)) {
+        fn arbitrary_commands_round_trip_through_a_log_entry(
+            all in prop::collection::vec(prop::collection::vec(prop::collection::vec(any::<u8>(), 0..200), 1..5), 0..20)
+        ) {
             let mut out = BytesMut::new();
             let encoded = requests(&all);
             push_effects(&mut out, encoded.iter().map(RequestBuffer::args));

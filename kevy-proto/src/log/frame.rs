@@ -268,7 +268,7 @@ mod tests {
     }
 
     #[test]
-    fn every_flipped_bit_is_noticed() {
+    fn every_flipped_bit_in_a_log_frame_is_detected() {
         let log = log();
         for bit in 0..37 * 8 {
             let mut damaged = log.clone();

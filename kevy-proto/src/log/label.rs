@@ -61,6 +61,7 @@ mod tests {
         out
     }
 
+    /// An event label is a logged `EVENT` command that tells replicas which keyspace notification to publish.
     #[test]
     fn removing_event_labels_keeps_all_other_commands() {
         let plain = entry(&["SET EVENT 1", "@3 DEL k"]);

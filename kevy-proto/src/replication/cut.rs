@@ -62,6 +62,7 @@ mod tests {
         Push::parse(&bytes[kind], bytes.slice(payload)).ok()
     }
 
+    /// A consistency point (cut) is a numbered marker in every shard's replication stream at which the shards are consistent.
     #[test]
     fn a_range_of_consistency_points_round_trips_unless_last_is_below_first() {
         let mut out = BytesMut::new();

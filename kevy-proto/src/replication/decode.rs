@@ -298,7 +298,8 @@ mod tests {
     }
 
     #[test]
-    fn an_announced_length_is_refused_if_too_large_and_otherwise_awaited() {
+    fn malformed_or_oversized_replication_messages_are_rejected_and_incomplete_ones_wait_for_more_bytes()
+     {
         let faults: &[(&[u8], StreamFault)] = &[
             (b"*9999999999\r\n", StreamFault::Envelope),
             (b"*1\r\n", StreamFault::Envelope),
@@ -390,7 +391,7 @@ mod tests {
         }
 
         #[test]
-        fn more_bytes_never_change_the_result_for_a_prefix(bytes in "[*$+:0-9\r\n]{0,40}") {
+        fn a_truncated_replication_message_decodes_as_incomplete_or_the_same_as_the_whole_input(bytes in "[*$+:0-9\r\n]{0,40}") {
             let bytes = bytes.as_bytes();
             let whole = decode(bytes);
             for length in 0..bytes.len() {

@@ -326,7 +326,7 @@ mod tests {
     }
 
     #[test]
-    fn a_handshake_needs_only_from_and_id() {
+    fn the_replicate_handshake_requires_only_its_from_and_id_options() {
         let expected = Handshake {
             version: 1,
             ..Handshake::new("r1", 7)
@@ -363,7 +363,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refusal_is_truncated_at_its_first_line_break() {
+    fn a_handshake_error_reply_is_truncated_at_its_first_line_break() {
         let mut out = BytesMut::new();
         Answer::Refused("ERR no\r\n+ACK 1 1".into()).encode(&mut out);
         assert_eq!(&out[..], b"-ERR no\r\n");
@@ -409,7 +409,7 @@ mod tests {
         }
 
         #[test]
-        fn an_answer_round_trips(answer in answers()) {
+        fn a_handshake_reply_round_trips(answer in answers()) {
             let mut out = BytesMut::new();
             answer.encode(&mut out);
             let read = decode_message(&out, &StreamLimits::default());

@@ -303,7 +303,7 @@ mod tests {
     }
 
     #[test]
-    fn a_replica_can_resume_only_up_to_the_fork_point_of_its_branch() {
+    fn a_partial_resync_is_allowed_only_up_to_the_last_offset_of_the_replicas_replication_id() {
         let judge = |id, epoch, offset| history().judge(Some(id), Some(Epoch(epoch)), offset, 170);
         assert_eq!(judge(A, 1, 1), Continuity::Continues);
         assert_eq!(judge(A, 1, 100), Continuity::Continues);
@@ -315,7 +315,7 @@ mod tests {
     }
 
     #[test]
-    fn a_position_with_an_unknown_replication_id_is_neither_a_prefix_nor_a_fork() {
+    fn a_position_with_a_missing_or_mismatched_replication_id_is_judged_unknown() {
         let history = history();
         let nobody = Some(HistoryId(0xd));
         assert_eq!(history.judge(None, None, 50, 170), Continuity::Unknown);
@@ -332,7 +332,7 @@ mod tests {
     }
 
     #[test]
-    fn an_empty_replica_can_resume_only_a_history_that_began_empty() {
+    fn an_empty_replica_can_skip_the_full_sync_only_if_the_primary_also_started_empty() {
         assert_eq!(history().judge(None, None, 0, 170), Continuity::Continues);
         let imported = History::begin(A, Epoch(0), 1);
         assert_eq!(imported.judge(None, None, 0, 1), Continuity::Unknown);
@@ -342,7 +342,7 @@ mod tests {
     }
 
     #[test]
-    fn a_fork_drops_the_branches_that_began_after_the_fork_point() {
+    fn a_new_replication_id_drops_the_ids_that_began_at_later_offsets() {
         let mut history = history();
         history.fork(HistoryId(0xd), Epoch(3), 120);
         assert_eq!(
@@ -371,7 +371,9 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_history_round_trips(forks in prop::collection::vec((any::<u128>(), 0..3_u64, 0..1000_u64), 0..40)) {
+        fn a_history_of_replication_ids_round_trips_through_text(
+            forks in prop::collection::vec((any::<u128>(), 0..3_u64, 0..1000_u64), 0..40)
+        ) {
             let (mut history, mut epoch) = (History::unknown(), 0);
             for (id, more, offset) in forks {
                 epoch += more;

@@ -88,7 +88,7 @@ mod tests {
     }
 
     #[test]
-    fn format_1_is_read_and_written() {
+    fn upstream_meta_in_format_1_round_trips() {
         let known = KnownMembers::decode(FORMAT_1).expect("a sound file");
         assert_eq!(known.upstream, address("db.example:16004"));
         assert_eq!(known.members, ["10.0.0.1:16004", "[::1]:7"].map(address));
@@ -96,7 +96,7 @@ mod tests {
     }
 
     #[test]
-    fn format_2_names_the_group() {
+    fn upstream_meta_in_format_2_round_trips_with_the_group_id() {
         let file = include_bytes!("../../../tests/data/upstream-2/upstream.meta");
         let (known, group) = KnownMembers::decode_with_group(file).expect("a sound file");
         assert_eq!(group, Addressee::parse(b"5b0222de224aa79afe7f92b5dd531cee"));
@@ -105,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn a_truncated_or_newer_file_is_not_read() {
+    fn a_truncated_or_newer_format_upstream_meta_is_rejected() {
         for length in 0..FORMAT_1.len() {
             assert_eq!(KnownMembers::decode(&FORMAT_1[..length]), None);
         }
@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn the_largest_file_is_within_the_limit() {
+    fn upstream_meta_with_the_most_and_longest_addresses_round_trips() {
         let upstream = address(&format!("{}:65535", ":".repeat(255)));
         let members = alloc::vec![upstream.clone(); MAX_ADDRESSES];
         let known = KnownMembers { upstream, members };

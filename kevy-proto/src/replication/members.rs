@@ -125,7 +125,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_members_push_round_trips() {
+    fn the_member_list_pushed_to_replicas_round_trips() {
         let text = "EPOCH 7 LEADS 1 PRIMARY [::1]:7 MEMBER [::1]:7 MEMBER db.example:16004";
         let members = Members::parse(text.as_bytes()).expect("sound");
         assert_eq!((members.epoch, members.leads), (Epoch(7), true));

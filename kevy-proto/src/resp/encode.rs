@@ -427,7 +427,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_of_every_length_are_written() {
+    fn integer_replies_of_every_length_are_encoded_in_decimal() {
         for number in [0, 9, 10, 42, 99, 100, 12345, i64::MAX, -1, -10, i64::MIN] {
             let out = encoded(RespVersion::V2, |encoder| encoder.integer(number));
             assert_eq!(out, alloc::format!(":{number}\r\n"));

@@ -216,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn small_frames_round_trip() {
+    fn the_begin_seal_and_abort_frames_of_a_key_migration_round_trip() {
         let name = |name: &str| NodeId::new(name).unwrap();
         let frames = [
             IngestFrame::Begin {
@@ -262,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    fn trailing_bytes_are_refused() {
+    fn a_key_migration_frame_with_trailing_bytes_is_refused() {
         let mut bytes = frame_of(&[(Vec::new(), None, Vec::new())]);
         bytes.truncate(bytes.len() - 4);
         bytes.push(0);
@@ -277,7 +277,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn items_round_trip(items in owned()) {
+        fn keys_with_their_values_and_expiry_times_round_trip_through_a_migration_frame(items in owned()) {
             let bytes = frame_of(&items);
             let (id, frame) = decode_ingest(&bytes).unwrap();
             prop_assert_eq!(&frame.encode(id), &bytes);

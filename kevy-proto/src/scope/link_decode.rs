@@ -313,7 +313,7 @@ mod tests {
     }
 
     #[test]
-    fn only_data_frames_on_a_scope_stream_may_exceed_the_size_limit() {
+    fn an_oversized_frame_between_members_is_accepted_only_for_key_data_on_a_replication_stream() {
         let header = |kind| BytesMut::from(&[kind, 0, 0, 0, 1, 0, 0, 0, 0][..]);
         assert_eq!(decode_link_frame(&mut header(kind::KEYS), true), Ok(None));
         for (kind, is_stream) in [(kind::KEYS, false), (kind::INGEST, true)] {

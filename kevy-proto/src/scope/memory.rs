@@ -316,7 +316,7 @@ mod tests {
     }
 
     #[test]
-    fn the_file_encodes_to_the_expected_text() {
+    fn scopes_meta_encodes_to_the_expected_text() {
         let mut record = ScopeRecord::new(Prefix::new("app:billing:").unwrap(), Term(1), id("b"));
         record.given = Some(Given {
             to: id("c"),
@@ -358,7 +358,7 @@ mod tests {
     }
 
     #[test]
-    fn the_longest_file_can_be_read() {
+    fn the_largest_possible_scopes_meta_file_round_trips() {
         let long = "n".repeat(32);
         let record = |at: usize| {
             let prefix = format!("{at:0128}");
@@ -392,7 +392,7 @@ mod tests {
         }
 
         #[test]
-        fn a_truncated_or_corrupted_file_is_refused(memory in memories(), at in any::<prop::sample::Index>(), bit in 0..8_u8) {
+        fn a_truncated_or_corrupted_scopes_meta_is_refused(memory in memories(), at in any::<prop::sample::Index>(), bit in 0..8_u8) {
             let text = memory.encode().into_bytes();
             let at = at.index(text.len());
             prop_assert_eq!(ScopeMemory::decode(&text[..at]), Err(ScopeMemoryFault::Checksum));

@@ -86,7 +86,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn prefixes_are_short_visible_text() {
+    fn a_configured_key_prefix_is_1_to_128_bytes_of_visible_text() {
         let of = Prefix::new;
         assert_eq!(
             of("app:billing:").map(|prefix| prefix.as_bytes().len()),

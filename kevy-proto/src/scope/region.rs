@@ -84,7 +84,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_prefix_status_round_trips_and_a_truncated_one_is_refused() {
+    fn the_replication_status_of_a_key_prefix_round_trips_and_is_rejected_if_truncated() {
         let newest = Generation {
             term: Term(3),
             number: 9,

@@ -183,7 +183,8 @@ mod tests {
     }
 
     #[test]
-    fn elements_per_request_depend_on_the_larger_value_and_only_small_values_share_a_pipeline() {
+    fn comparing_a_key_on_two_servers_reads_a_large_value_in_smaller_pages_and_in_its_own_pipeline()
+    {
         for (sizes, page, is_alone) in [
             ([1000, 1200], ELEMENTS, false),
             ([1000, 500_000], 32, true),
@@ -196,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn with_unknown_value_size_the_elements_per_request_double_until_one_is_long() {
+    fn without_memory_usage_the_page_size_for_comparing_a_list_doubles_until_an_element_is_large() {
         let mut key = measured(&[Reply::Error("NOPERM".into()), Reply::Integer(9)], 100);
         let mut pages = vec![key.page];
         for bytes in [10, 10, 10, PAGE_BYTES / 2] {

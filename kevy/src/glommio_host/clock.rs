@@ -63,7 +63,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn both_clocks_run_forward() {
+    fn the_monotonic_clock_never_goes_back_and_the_wall_clock_is_past_2020() {
         let clock = HostClock::start();
         let first = clock.now();
         let second = clock.now();

@@ -115,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn a_thread_that_waits_for_its_core_sees_contention_for_a_while() {
+    fn a_core_counts_as_contended_for_a_while_after_the_thread_waited_in_its_run_queue() {
         let mut contention = watched();
         contention.sample(1010 * MS, MS / 10);
         assert!(
@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn recurring_contention_is_assumed_to_last_longer() {
+    fn repeated_run_queue_waits_extend_how_long_a_core_counts_as_contended_up_to_a_maximum() {
         let mut contention = watched();
         let (mut now, mut waited) = (1000 * MS, 0);
         for _ in 0..20 {

@@ -453,7 +453,7 @@ mod tests {
     }
 
     #[test]
-    fn completed_operations_are_collected() {
+    fn a_finished_disk_write_is_returned_as_a_completion_event() {
         in_directory(async |path: &Path| {
             let outstanding = Outstanding::default();
             let disk = GlommioDisk::new(path, Arc::default(), outstanding.clone());

@@ -75,7 +75,7 @@ mod tests {
     }
 
     #[test]
-    fn the_loop_pauses_to_batch_many_clients_and_rarely_for_few() {
+    fn the_event_loop_pauses_to_batch_requests_with_many_active_clients_and_rarely_with_few() {
         let mut moderation = Moderation::new();
         assert!(pauses(&mut moderation, 10) > 99_900);
         assert!(pauses(&mut moderation, 2) < 120);

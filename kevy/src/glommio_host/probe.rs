@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn errors_include_advice() {
+    fn memlock_and_io_uring_startup_errors_name_the_setting_to_change() {
         assert!(Unfit::Memlock(65536).to_string().contains("ulimit -l"));
         let error = io::Error::from_raw_os_error(1);
         assert!(

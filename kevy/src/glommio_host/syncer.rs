@@ -196,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn the_poller_is_woken_only_if_the_shard_is_not_blocked_on_the_fsync() {
+    fn a_finished_fsync_wakes_epoll_only_if_the_shard_is_not_already_waiting_for_the_result() {
         let mut poll = Poll::new().unwrap();
         let waker = Waker::new(poll.registry(), Token(0)).unwrap();
         let doorbells: Arc<[Doorbell]> = Arc::new([Doorbell::new(waker)]);

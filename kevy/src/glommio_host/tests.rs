@@ -307,7 +307,7 @@ fn requests_before_a_half_close_are_answered() {
 }
 
 #[test]
-fn a_shutdown_is_reported_once() {
+fn a_shutdown_signal_produces_exactly_one_shutdown_event() {
     let (mut parts, doorbells, _) = parts(vec![vec![]]);
     let shard = on_executor(parts.remove(0), |mut host| async move {
         let mut events = Vec::new();

@@ -55,7 +55,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_time_is_rfc_3339_unix_seconds_or_an_age() {
+    fn a_time_argument_may_be_rfc_3339_unix_seconds_or_a_duration_ago() {
         for text in [
             "2030-01-01T00:00:00.25Z",
             "2030-01-01 02:00:00.250+02:00",

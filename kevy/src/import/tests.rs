@@ -182,7 +182,7 @@ fn import_takes_all_databases_unless_one_is_chosen() {
 }
 
 #[test]
-fn requests_are_replayed_before_keys_expire() {
+fn aof_import_drops_expired_keys_only_after_replaying_all_commands() {
     let bytes = requests(&[
         "SELECT 0",
         "SET a 1",
@@ -217,7 +217,7 @@ fn an_append_only_file_may_begin_with_an_rdb_file() {
 }
 
 #[test]
-fn an_incomplete_tail_is_left_out() {
+fn aof_import_skips_an_unfinished_transaction_at_the_end_of_the_file() {
     let bytes = requests(&["SET a 1", "MULTI", "SET a 2"]);
     let whole = requests(&["SET a 1"]).len();
     let (keys, report) = one(&bytes, None).unwrap();

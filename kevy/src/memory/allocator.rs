@@ -203,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn a_page_is_sparse_once_many_of_its_blocks_are_free() {
+    fn an_allocator_page_counts_as_sparse_once_most_of_its_allocations_are_freed() {
         let mut blocks: Vec<Vec<u8>> = (0..4000).map(|_| vec![1; 1700]).collect();
         let sparse = |blocks: &[Vec<u8>]| {
             blocks

@@ -91,7 +91,7 @@ mod tests {
     }
 
     #[test]
-    fn huge_pages_are_off_until_the_suspension_ends() {
+    fn huge_pages_stay_off_between_suspend_and_resume_even_with_a_large_heap() {
         let mut pages = HugePages::default();
         pages.adjust(1 << 30, 0, 2);
         assert!(pages.are_on);

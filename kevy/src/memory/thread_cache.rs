@@ -180,7 +180,8 @@ mod tests {
     }
 
     #[test]
-    fn the_cache_is_bounded_and_is_enabled_by_the_first_flush() {
+    fn a_thread_caches_a_bounded_number_of_freed_allocations_and_none_before_its_first_flush_call()
+    {
         let class = Class::of(4096).unwrap();
         let kept = move || {
             drop(black_box(vec![vec![1_u8; 4096]; 100]));

@@ -381,7 +381,8 @@ mod tests {
     }
 
     #[test]
-    fn only_a_replica_starts_when_its_default_replication_ports_are_taken() {
+    fn default_replication_ports_that_are_in_use_fail_the_startup_of_a_primary_but_not_of_a_replica()
+     {
         let (mut settings, listeners) = bound(2, |settings| {
             settings.replication.role = ReplicationRole::Primary;
         });

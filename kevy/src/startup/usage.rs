@@ -67,7 +67,7 @@ mod tests {
     }
 
     #[test]
-    fn sizes_are_read_in_kibibytes() {
+    fn sizes_in_proc_status_are_converted_from_kibibytes_to_bytes() {
         let status = "VmHWM:\t 9 kB\nVmRSS:\t    64 kB\n";
         assert_eq!(
             (size(status, "VmRSS:"), size(status, "RssAnon:")),

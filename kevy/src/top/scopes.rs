@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn a_member_at_maxmemory_is_reported_only_if_replicated_scopes_exceed_one_percent_of_it() {
+    fn top_warns_at_maxmemory_only_if_copies_of_other_members_keys_use_over_one_percent_of_it() {
         for (followed, count) in [(10, 0), (11, 1)] {
             let info =
                 format!("maxmemory:1000\nused_memory:1000\nscopes_standby_memory:{followed}");

@@ -100,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn nodes_are_asked_round_robin_and_a_silent_one_is_skipped_for_a_while() {
+    fn topology_requests_rotate_over_the_nodes_and_skip_an_unresponsive_one_for_a_while() {
         let mut topology_sources = TopologySources::new(node(9));
         topology_sources.learn(&[2, 1, 2].map(node));
         assert_eq!(asked(&mut topology_sources, 4, 0), [9, 2, 1, 9]);
@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn the_seed_and_the_newest_addresses_are_kept_when_the_list_is_full() {
+    fn a_full_list_of_nodes_to_ask_for_the_topology_keeps_the_seed_and_the_newest_addresses() {
         let mut topology_sources = TopologySources::new(node(0));
         topology_sources.learn(&[node(1)]);
         let latest: Vec<_> = (2..).take(MAX_INFORMANTS).map(node).collect();

@@ -152,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn without_a_scope_list_keys_are_routed_by_their_prefix_up_to_the_last_colon() {
+    fn a_server_learned_for_one_key_is_used_for_keys_with_the_same_prefix_up_to_the_last_colon() {
         let mut writers = Writers::default();
         assert!(writers.is_empty());
         writers.remember(&set("app:billing:1"), &node(1));

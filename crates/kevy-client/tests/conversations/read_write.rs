@@ -330,7 +330,7 @@ fn writes_to_a_key_prefix_move_to_its_fallback_server_when_its_writer_loses_quor
 }
 
 #[test]
-fn retries_are_bounded() {
+fn the_client_returns_the_servers_error_after_a_bounded_number_of_retries() {
     for connect in KINDS {
         let busy = scripted(|_| line(format!("-QUIESCED migrating to {DOWN}")));
         let told = connect(&busy, &[]).request("SET k v").unwrap();

@@ -73,6 +73,7 @@ fn an_error_raised_by_a_script_reaches_the_caller_even_if_it_looks_like_a_redire
     }
 }
 
+/// A probe is a harmless script that the client sends to learn whether an error came from the server or from the user's script.
 #[test]
 fn a_failed_script_is_not_retried_if_a_harmless_probe_script_gets_a_different_error() {
     for request in KINDS {

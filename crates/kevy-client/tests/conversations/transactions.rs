@@ -105,7 +105,7 @@ fn a_watch_that_timed_out_is_followed_by_unwatch() {
 }
 
 #[test]
-fn a_refused_multi_ends_the_watch() {
+fn the_client_sends_unwatch_after_the_server_refuses_multi() {
     let server = Fake::start(|request| match request {
         "MULTI" => line("-BUSY Redis is busy running a script."),
         _ => line("+OK"),

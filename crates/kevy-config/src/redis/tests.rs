@@ -116,7 +116,7 @@ fn rewriting_changed_save_points_leaves_appendonly_unchanged() {
 }
 
 #[test]
-fn the_log_is_enabled_by_appendonly_yes_or_for_a_primary_with_save_points() {
+fn aof_is_enabled_by_appendonly_yes_or_for_a_primary_with_save_points() {
     for (text, is_logged) in [
         ("appendonly no", false),
         ("save \"\"\nsave 60 1", false),
@@ -132,7 +132,7 @@ fn the_log_is_enabled_by_appendonly_yes_or_for_a_primary_with_save_points() {
 }
 
 #[test]
-fn the_first_start_loads_the_files_that_redis_would() {
+fn redis_conf_selects_the_same_rdb_and_aof_files_to_import_as_redis_would_load() {
     assert_eq!(read("dbfilename a.rdb").startup.redis_files, ["a.rdb"]);
     let files = read("appendonly yes\nappenddirname d").startup.redis_files;
     assert_eq!(files, ["d", "appendonly.aof", "dump.rdb"]);
@@ -227,7 +227,7 @@ fn parsing_stops_after_too_many_errors() {
 }
 
 #[test]
-fn every_setting_has_a_flag_and_a_variable_under_its_name() {
+fn every_setting_is_accepted_as_a_flag_and_as_an_environment_variable() {
     let defaults = resolve(&Inputs::default()).unwrap();
     for row in directives().filter(|row| row.default_toml().is_some()) {
         for name in row.names() {
@@ -259,7 +259,7 @@ fn every_setting_has_a_flag_and_a_variable_under_its_name() {
 }
 
 #[test]
-fn no_name_is_both_a_setting_and_ignored() {
+fn no_redis_conf_directive_is_listed_as_both_supported_and_ignored() {
     let mut names: Vec<&str> = directives()
         .flat_map(Directive::names)
         .chain(other_names())

@@ -59,7 +59,7 @@ fn flags_override_the_environment_which_overrides_the_file() {
 }
 
 #[test]
-fn accept_shards_comes_from_each_source() {
+fn the_accept_shards_setting_is_read_from_the_file_the_environment_or_a_flag() {
     for inputs in [
         file("[server]\naccept_shards = 3"),
         environment(&[("KEVY_ACCEPT_SHARDS", "3")]),
@@ -189,14 +189,14 @@ const FILE_FAULTS: [(&str, &str); 15] = [
 ];
 
 #[test]
-fn a_fault_in_the_file_names_its_line_and_what_to_do() {
+fn a_config_file_error_gives_the_line_number_and_advice() {
     for (text, line) in FILE_FAULTS {
         assert_eq!(faults(&file(text)), [format!("kevy.toml:{line}")], "{text}");
     }
 }
 
 #[test]
-fn wrong_types_within_a_list_or_for_a_section_are_faults() {
+fn a_toml_list_element_or_section_of_the_wrong_type_gives_one_error() {
     assert_eq!(faults(&file("[server]\nbind = [1]")).len(), 1);
     assert_eq!(faults(&file("server = 1")).len(), 1);
     assert_eq!(faults(&file("[[server]]\nport = 1")).len(), 1);
@@ -254,7 +254,7 @@ fn accept_shards_must_not_exceed_threads() {
 }
 
 #[test]
-fn an_invalid_setting_causes_no_follow_up_faults() {
+fn an_invalid_thread_count_causes_no_second_error_about_accept_shards() {
     let inputs = flags(&[("--threads", "x"), ("--accept-shards", "9")]);
     assert_eq!(faults(&inputs).len(), 1);
 }
@@ -287,7 +287,7 @@ fn cluster_ports_must_be_in_range_and_not_overlap_the_main_port() {
 }
 
 #[test]
-fn a_primary_and_its_replica_are_read_from_the_file() {
+fn the_replication_section_is_parsed_for_the_primary_and_replica_roles() {
     let primary = resolved(&file("[replication]\nrole = \"primary\"")).replication;
     assert_eq!(primary.role, ReplicationRole::Primary);
     let settings = resolved(&file(
@@ -364,7 +364,7 @@ const REPLICATION_FAULTS: [(&str, &str); 12] = [
 ];
 
 #[test]
-fn replication_faults_name_their_line() {
+fn invalid_replication_settings_are_reported_with_their_line_number() {
     for (text, line) in REPLICATION_FAULTS {
         let text = format!("[replication]\n{text}");
         assert_eq!(

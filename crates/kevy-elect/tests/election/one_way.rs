@@ -45,7 +45,7 @@ fn run(groups: &mut [Group], now: &mut Instant, deaf: &[usize]) -> Vec<(usize, u
 }
 
 #[test]
-fn a_writer_that_receives_no_heartbeats_is_replaced_only_if_the_others_can_elect() {
+fn a_primary_that_can_send_but_not_receive_is_replaced_only_if_the_others_form_a_majority() {
     let now = &mut Instant::default();
     let groups = &mut [0, 1, 2].map(|own| {
         let config = Config {

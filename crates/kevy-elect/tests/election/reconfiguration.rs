@@ -119,13 +119,13 @@ fn operate(seed: u64, mutation: Mutation) -> Result<usize, &'static str> {
 }
 
 #[test]
-fn members_change_and_quorums_always_intersect() {
+fn quorums_always_intersect_during_random_membership_changes() {
     let run = |seed| operate(seed, Mutation::None).unwrap_or_else(|e| panic!("seed {seed}: {e}"));
     assert!((0..300).map(run).sum::<usize>() > 300);
 }
 
 #[test]
-fn injected_bugs_are_detected() {
+fn the_random_membership_change_test_detects_injected_quorum_bugs() {
     for mutation in [Mutation::QuorumOfSetting, Mutation::ChangeWithoutMajority] {
         assert!(
             (0..3000).any(|seed| operate(seed, mutation).is_err()),

@@ -133,6 +133,7 @@ impl Members {
     }
 }
 
+/// A scope is a key prefix, listed in the `scopes` setting, that only one member (its writer) may write at a time.
 #[test]
 fn a_new_scope_fetches_its_keys_from_their_former_writer_and_starts_a_later_term() {
     let mut members = Members::formed(ONE, Mutation::None);
@@ -143,6 +144,7 @@ fn a_new_scope_fetches_its_keys_from_their_former_writer_and_starts_a_later_term
     assert!(members.writes(0) && members.writes(1) && members.domain(1).term() > term);
 }
 
+/// A scope is a key prefix, listed in the `scopes` setting, that only one member (its writer) may write at a time.
 #[test]
 fn the_keys_of_a_removed_scope_must_be_fetched_from_its_writer_before_writes_resume() {
     for (mutation, fetches) in [
@@ -163,6 +165,7 @@ fn the_keys_of_a_removed_scope_must_be_fetched_from_its_writer_before_writes_res
     }
 }
 
+/// A scope is a key prefix, listed in the `scopes` setting, that only one member (its writer) may write at a time.
 #[test]
 fn a_writer_with_the_old_scopes_setting_stops_writing_and_keeps_a_new_scope_from_starting() {
     for (mutation, is_fenced) in [(Mutation::None, true), (Mutation::IgnoreShapes, false)] {
@@ -177,8 +180,9 @@ fn a_writer_with_the_old_scopes_setting_stops_writing_and_keeps_a_new_scope_from
     }
 }
 
+/// A scope is a key prefix, listed in the `scopes` setting, that only one member (its writer) may write at a time.
 #[test]
-fn an_unchanged_scope_keeps_its_term_when_another_scope_is_added() {
+fn adding_a_scope_causes_no_new_election_for_an_unchanged_scope() {
     let mut members = Members::formed(TWO, Mutation::None);
     let term = members.domain(1).term();
     members.restart(&[0, 2], &["", "p:", "q:"]);
@@ -188,7 +192,7 @@ fn an_unchanged_scope_keeps_its_term_when_another_scope_is_added() {
 }
 
 #[test]
-fn an_election_winner_eventually_skips_a_newer_member_that_never_finishes_its_full_sync() {
+fn an_election_winner_stops_waiting_for_newer_data_from_a_member_stuck_in_a_full_sync() {
     let mut members = Members::formed(ONE, Mutation::None);
     let better = members.domain(0).local().copies.map(|own| Copy {
         position: own.position.map(|position| Position {

@@ -327,7 +327,7 @@ mod tests {
     }
 
     #[test]
-    fn an_entry_is_sent_once_it_is_durable() {
+    fn a_write_is_sent_to_a_replica_only_once_it_is_durable() {
         let directory = tempfile::tempdir().unwrap();
         let (shared, writing) = write_without_disk(directory.path());
         let mut client = connect(&shared);

@@ -32,7 +32,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn entries_become_sendable_in_order_as_the_log_becomes_durable() {
+    fn writes_may_be_sent_to_replicas_only_up_to_the_durable_part_of_the_log() {
         let mut undurable = Undurable::default();
         undurable.note(4, 10);
         undurable.note(5, 20);

@@ -40,7 +40,8 @@ fn derive(store: &Store, is_atomic: bool) {
 }
 
 #[test]
-fn large_results_are_logged_as_their_commands_and_replay_with_any_shard_count() {
+fn commands_that_store_large_results_are_logged_without_the_result_and_replay_with_any_shard_count()
+{
     for (shards, is_atomic) in [(1, false), (4, false), (4, true), (7, true)] {
         let directory = tempfile::tempdir().unwrap();
         let config = Config::default().with_persist(directory.path());
@@ -88,6 +89,7 @@ fn a_replica_client_gets_copy_and_rename_as_full_values() {
     }
 }
 
+/// Large results of commands such as `SUNIONSTORE` are logged as the command, which a `ReplicaClient` has no keyspace to run.
 #[test]
 fn a_replica_client_gets_a_snapshot_if_the_backlog_has_commands_whose_results_it_cannot_compute() {
     let (store, address) = writer(Config::default().with_shards(4));

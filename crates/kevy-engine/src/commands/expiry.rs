@@ -304,7 +304,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn times_out_of_range_are_refused() {
+    fn expiry_times_that_overflow_are_refused() {
         let now = UnixMillis(1_700_000_000_000);
         let given = Given::SECONDS_FROM_NOW;
         assert_eq!(given.to_unix(2, now), Some(UnixMillis(1_700_000_002_000)));

@@ -327,7 +327,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn cursors_are_read_as_redis_reads_them() {
+    fn scan_cursors_are_parsed_as_in_redis() {
         assert_eq!(parse_cursor(b"0"), Some(0));
         assert_eq!(parse_cursor(b""), None);
         assert_eq!(parse_cursor(b"+12"), Some(12));

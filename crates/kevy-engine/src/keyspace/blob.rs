@@ -385,7 +385,7 @@ mod tests {
     }
 
     #[test]
-    fn a_deadline_can_be_set_and_removed() {
+    fn the_expiry_time_of_a_string_entry_can_be_set_and_removed() {
         for large_bytes in [5, 6] {
             let mut blob = Blob::new(parts(b"key", b"value", None), large_bytes);
             for deadline in [None, Some(1), Some(2), None] {

@@ -242,7 +242,7 @@ mod tests {
     }
 
     #[test]
-    fn a_small_cache_does_not_keep_evicting_its_newest_key_when_ranks_are_equal() {
+    fn eviction_replaces_the_old_keys_of_a_small_cache_even_if_all_have_the_same_access_time() {
         for policy in [EvictionPolicy::AllKeysLru, EvictionPolicy::AllKeysLfu] {
             let mut keyspace = Keyspace::new(7);
             keyspace.track_access_for(policy);
@@ -257,7 +257,7 @@ mod tests {
     }
 
     #[test]
-    fn large_keys_that_may_be_hot_are_evicted_no_sooner_than_others() {
+    fn recently_written_large_keys_are_evicted_no_sooner_than_small_ones() {
         for policy in [EvictionPolicy::AllKeysLru, EvictionPolicy::AllKeysLfu] {
             let (mut keyspace, large) = (Keyspace::new(7), "large".repeat(100));
             keyspace.track_access_for(policy);

@@ -279,7 +279,7 @@ mod tests {
     }
 
     #[test]
-    fn a_deadline_can_be_set_and_removed() {
+    fn the_expiry_time_of_an_object_can_be_set_and_removed() {
         for key in [&b""[..], b"key", &[b'k'; 19], &[b'k'; 20]] {
             let mut object = Object::new(key, Core(Value::String(Vec::new())), None, 7);
             assert_eq!(object.clock(), 7);

@@ -510,7 +510,7 @@ mod tests {
     }
 
     #[test]
-    fn the_temporary_key_of_a_rename_can_be_given_any_hash_slot_by_its_suffix() {
+    fn six_hex_digits_in_a_temporary_key_name_are_enough_to_reach_every_hash_slot() {
         let (mut is_reached, mut left) = ([false; SLOTS as usize], SLOTS);
         for number in 0..1_u32 << (4 * SLOT_DIGITS) {
             let digits: Vec<u8> = format!("{number:06x}").bytes().rev().collect();
@@ -523,6 +523,7 @@ mod tests {
         panic!("{left} slots have no digits");
     }
 
+    /// A large `RENAME` is logged by building the value under a temporary key, whose name is derived from the destination.
     #[test]
     fn a_rename_from_a_temporary_key_is_recognized_only_with_its_own_destination() {
         let name = staging_name(b"new", 7);

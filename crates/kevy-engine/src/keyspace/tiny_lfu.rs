@@ -254,7 +254,7 @@ mod tests {
     }
 
     #[test]
-    fn a_large_key_needs_more_accesses_and_reaches_the_same_count() {
+    fn tiny_lfu_needs_more_accesses_to_give_a_larger_key_the_maximum_count() {
         let mut tiny = TinyLfu {
             usual_size: Some(logarithm(500)),
             ..TinyLfu::default()
@@ -269,7 +269,7 @@ mod tests {
     }
 
     #[test]
-    fn access_counts_decay_faster_when_many_new_keys_are_reused_per_eviction() {
+    fn tiny_lfu_counts_decay_faster_as_hits_on_new_keys_rise_relative_to_evictions() {
         let mut tiny = TinyLfu::default();
         tiny.fit_history(1000);
         // Returns the ticks that a reuse adds when there is one reuse per `evictions` evictions.

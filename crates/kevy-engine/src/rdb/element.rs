@@ -280,7 +280,9 @@ mod tests {
         }
 
         #[test]
-        fn no_input_causes_a_panic(bytes in prop::collection::vec(any::<u8>(), 0..40), at in 0..50_usize) {
+        fn reading_a_listpack_element_from_arbitrary_bytes_does_not_panic(
+            bytes in prop::collection::vec(any::<u8>(), 0..40), at in 0..50_usize
+        ) {
             let _ = (read(&bytes, at), before(&bytes, at));
         }
     }

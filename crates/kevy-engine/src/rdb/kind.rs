@@ -175,7 +175,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_kind_round_trips_through_its_type_byte() {
+    fn every_rdb_value_type_round_trips_through_its_type_byte() {
         let known: alloc::vec::Vec<u8> = (0..=255)
             .filter(|&byte| Kind::from_byte(byte).is_some_and(|kind| kind.to_byte() == byte))
             .collect();

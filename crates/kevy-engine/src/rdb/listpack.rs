@@ -159,7 +159,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn no_input_causes_a_panic(at in 0..40_usize, byte: u8) {
+        fn reading_a_corrupted_listpack_does_not_panic(at in 0..40_usize, byte: u8) {
             let mut bytes = packed(&[b"a", b"1000", b"long enough to be a string"]);
             let at = at % bytes.len();
             bytes[at] = byte;

@@ -152,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn a_checksum_of_zero_is_not_compared() {
+    fn a_dump_payload_with_a_zero_checksum_is_accepted_unverified() {
         let payload = b"\x00\x01v\n\x00\0\0\0\0\0\0\0\0";
         assert_eq!(open(payload).unwrap(), b"\x00\x01v");
     }

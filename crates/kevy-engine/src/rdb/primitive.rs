@@ -163,7 +163,7 @@ mod tests {
     use alloc::vec;
 
     #[test]
-    fn every_length_round_trips() {
+    fn rdb_lengths_of_every_width_round_trip() {
         for length in [
             0,
             63,
@@ -196,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn damaged_encodings_are_refused() {
+    fn malformed_rdb_strings_are_refused() {
         for bytes in [
             &b"\x03ab"[..],
             b"\xc4\x0c",
@@ -208,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn doubles_are_read() {
+    fn rdb_doubles_are_decoded_and_nan_is_refused() {
         assert_eq!(Reader::new(b"\x031.5").double_text(), Some(1.5));
         assert_eq!(Reader::new(b"\xff").double_text(), Some(f64::NEG_INFINITY));
         assert_eq!(Reader::new(b"\xfd").double_text(), None);

@@ -359,7 +359,7 @@ fn check_stream(stream: &Stream) {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(2000))]
     #[test]
-    fn no_input_causes_a_panic(kind: u8, bytes in prop::collection::vec(any::<u8>(), 0..60)) {
+    fn decoding_arbitrary_bytes_as_an_rdb_value_does_not_panic(kind: u8, bytes in prop::collection::vec(any::<u8>(), 0..60)) {
         if let Some(kind) = Kind::from_byte(kind % 26) {
             let limits = EncodingLimits::default();
             let _ = decode(kind, &mut Reader::new(&bytes), &limits);

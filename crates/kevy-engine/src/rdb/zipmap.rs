@@ -63,7 +63,7 @@ mod tests {
     const EXAMPLE: &[u8] = b"\x02\x03foo\x03\x00bar\x05hello\x05\x02world..\xff";
 
     #[test]
-    fn pairs_are_read() {
+    fn a_zipmap_decodes_to_its_fields_and_values() {
         let expected = [(&b"foo"[..], &b"bar"[..]), (b"hello", b"world")];
         assert!(open(EXAMPLE).unwrap().eq(expected));
         assert_eq!(open(b"\x00\xff").unwrap().count(), 0);

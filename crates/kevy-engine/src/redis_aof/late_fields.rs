@@ -396,7 +396,8 @@ mod tests {
     }
 
     #[test]
-    fn a_request_is_applied_at_once_if_none_of_its_fields_can_have_expired() {
+    fn a_replicated_hash_command_is_applied_at_once_unless_the_primary_may_have_skipped_an_expired_field()
+     {
         let mut follower = Follower::new();
         for line in [
             "HPERSIST h FIELDS 1 1",
@@ -411,7 +412,8 @@ mod tests {
     }
 
     #[test]
-    fn a_change_to_a_possibly_expired_field_is_deferred_until_confirmed() {
+    fn a_replica_defers_hpersist_of_an_expired_field_until_the_primary_confirms_that_the_field_exists()
+     {
         let mut follower = Follower::new();
         assert_eq!(
             follower.receive("HPERSIST h FIELDS 3 1 9990 9999"),
@@ -424,8 +426,9 @@ mod tests {
         assert!(follower.late.is_empty());
     }
 
+    /// A replica defers a TTL change of a possibly expired hash field until it has asked the primary whether the field exists.
     #[test]
-    fn expiry_conditions_are_checked_against_the_deferred_deadline() {
+    fn hpexpireat_xx_lt_and_gt_compare_with_the_deferred_expiry_time_of_a_field() {
         let mut follower = Follower::new();
         assert_eq!(
             follower.receive("HPEXPIREAT h 70000 XX FIELDS 3 1 50000 lasting"),
@@ -442,8 +445,9 @@ mod tests {
         );
     }
 
+    /// A replica defers a TTL change of a possibly expired hash field until it has asked the primary whether the field exists.
     #[test]
-    fn a_later_write_cancels_a_deferred_change_of_a_field_deadline() {
+    fn overwriting_a_hash_field_cancels_its_deferred_hpexpireat() {
         let mut follower = Follower::new();
         follower.receive("HPEXPIREAT h 70000 FIELDS 2 1 lasting");
         follower.set("h", "1", None);
@@ -451,8 +455,10 @@ mod tests {
         assert!(follower.late.is_empty());
     }
 
+    /// A replica defers a TTL change of a possibly expired hash field until it has asked the primary whether the field exists.
     #[test]
-    fn a_deferred_change_stays_cancelled_when_the_old_deadline_is_set_again() {
+    fn overwriting_a_field_cancels_its_deferred_hpersist_even_if_it_gets_the_same_expiry_time_again()
+     {
         let mut follower = Follower::new();
         follower.receive("HPERSIST h FIELDS 3 1 9990 50000");
         follower.set("h", "1", None);
@@ -464,6 +470,7 @@ mod tests {
         assert_eq!(follower.confirm_all(), "");
     }
 
+    /// A replica defers a TTL change of a possibly expired hash field until it has asked the primary whether the field exists.
     #[test]
     fn a_field_query_to_the_primary_becomes_obsolete_when_the_hash_is_replaced() {
         let (mut follower, field) = (Follower::new(), FieldId::new(0, b"h", b"1"));
@@ -479,6 +486,7 @@ mod tests {
         assert!(!follower.late.awaits_answer(&field));
     }
 
+    /// A replica defers a TTL change of a possibly expired hash field until it has asked the primary whether the field exists.
     #[test]
     fn a_field_missing_on_the_primary_is_queried_again_after_its_hash_moves() {
         let mut follower = Follower::new();

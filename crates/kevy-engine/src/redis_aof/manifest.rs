@@ -200,7 +200,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn no_text_causes_a_panic(text in "(file|seq|type|b|i|\"|\\\\|x|é| |\n|[0-9]){0,30}") {
+        fn parsing_arbitrary_text_as_an_aof_manifest_does_not_panic(text in "(file|seq|type|b|i|\"|\\\\|x|é| |\n|[0-9]){0,30}") {
             if let Ok(manifest) = Manifest::parse(&text) {
                 prop_assert!(manifest.files().all(|name| !name.is_empty() && !name.contains('/')));
             }

@@ -299,7 +299,7 @@ mod tests {
     }
 
     #[test]
-    fn malformed_input_gives_the_matching_fault() {
+    fn each_kind_of_malformed_aof_gets_its_own_error() {
         let fault = |bytes: &[u8]| read(bytes, 4).1.unwrap_err();
         assert_eq!(fault(b"SET k v\r\n"), AofFault::NotARequest(100));
         assert_eq!(fault(b"*0\r\n"), AofFault::NotARequest(100));
@@ -318,7 +318,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn result_does_not_depend_on_how_the_input_is_split(text in "(\\*[0-3]\r\n|\\$[0-5]\r\n|[a-z]|\r\n|#|MULTI|EXEC|\\*1\r\n\\$5\r\nMULTI\r\n|\\*1\r\n\\$4\r\nEXEC\r\n|\\*1\r\n\\$1\r\na\r\n){0,25}", piece in 1..40_usize) {
+        fn an_aof_parses_the_same_in_chunks_of_any_size(text in "(\\*[0-3]\r\n|\\$[0-5]\r\n|[a-z]|\r\n|#|MULTI|EXEC|\\*1\r\n\\$5\r\nMULTI\r\n|\\*1\r\n\\$4\r\nEXEC\r\n|\\*1\r\n\\$1\r\na\r\n){0,25}", piece in 1..40_usize) {
             let bytes = text.as_bytes();
             prop_assert_eq!(read(bytes, piece), read(bytes, bytes.len().max(1)));
         }

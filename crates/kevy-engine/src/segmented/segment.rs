@@ -391,7 +391,7 @@ mod tests {
     }
 
     #[test]
-    fn inserts_and_removals_work_beyond_the_capacity_of_the_index() {
+    fn a_hash_table_segment_finds_the_right_entries_even_when_filled_beyond_its_index_capacity() {
         let mut rng = Rng::from_seed(3);
         for most in [4, 20, 300, 447, 900, 1500] {
             let mut filled = Filled::new();

@@ -205,7 +205,8 @@ mod tests {
     use kevy_proto::resp::RequestBuffer;
 
     #[test]
-    fn a_module_command_may_grow_a_value_greatly_only_with_a_multi_match_path_or_explicit_size() {
+    fn memory_growth_counts_as_unbounded_for_multi_match_json_paths_and_commands_with_a_size_argument()
+     {
         let is_bounded = |line: &str| {
             ModuleType::has_bounded_growth(
                 RequestBuffer::from_slices(line.split(' ').map(str::as_bytes)).args(),

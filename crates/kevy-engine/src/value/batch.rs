@@ -44,7 +44,7 @@ mod tests {
     use alloc::vec::Vec;
 
     #[test]
-    fn requests_are_limited_in_elements_and_bytes() {
+    fn a_long_rpush_is_logged_as_several_commands_of_bounded_element_count_and_size() {
         let mut effects = Effects::on();
         let small = [&b"x"[..]; 300];
         let large = vec![b'x'; 40_000];

@@ -133,7 +133,7 @@ fn small_requests_cannot_cause_huge_documents_or_replies() {
 }
 
 #[test]
-fn a_replica_accepts_what_a_redis_primary_has_accepted() {
+fn replicated_json_commands_may_have_trailing_text_integer_overflow_or_very_long_paths() {
     let mut replica = Engine::on(empty());
     assert_eq!(
         replica.call(&["JSON.SET", "k", "$", "9223372036854775807 and more"]),

@@ -88,6 +88,7 @@ fn serialized_values_have_the_same_digest_if_and_only_if_they_are_equal() {
     }
 }
 
+/// An incremental `RENAME` logs a large value in chunks under a temporary key while other commands run.
 #[test]
 fn an_incremental_rename_logs_concurrent_changes_and_never_exposes_a_partial_value() {
     let mut completed = 0;
@@ -142,6 +143,7 @@ fn an_incremental_rename_logs_concurrent_changes_and_never_exposes_a_partial_val
     assert!((20..40).contains(&completed), "{completed}");
 }
 
+/// A large value is logged in chunks, each followed by `PEXPIREAT key 1`, which hides the key until it is complete.
 #[test]
 fn a_write_counts_as_a_chunk_of_a_partial_value_only_if_it_extends_one_key_and_leaves_it_expired() {
     let is_hidden = |lines: &[&str]| {
@@ -159,6 +161,7 @@ fn a_write_counts_as_a_chunk_of_a_partial_value_only_if_it_extends_one_key_and_l
     assert!(!is_hidden(&["PEXPIREAT k 1", "SET k 1"]) && !is_hidden(&[]));
 }
 
+/// An incremental `RENAME` logs a large value in chunks under a temporary key while other commands run.
 #[test]
 fn a_snapshot_cancels_an_incremental_rename_and_includes_its_temporary_key() {
     let mut keyspace = Keyspace::new(1);
@@ -177,6 +180,7 @@ fn a_snapshot_cancels_an_incremental_rename_and_includes_its_temporary_key() {
     assert_eq!(state(&restored), state(&keyspace));
 }
 
+/// An incremental `RENAME` logs a large value in chunks under a temporary key while other commands run.
 #[test]
 fn a_snapshot_waits_only_for_incremental_renames_that_began_before_it_was_due() {
     let mut keyspace = Keyspace::new(1);
@@ -248,7 +252,7 @@ fn a_string_logged_in_chunks_is_replayed_into_one_allocation_under_any_length_li
 }
 
 #[test]
-fn an_incremental_move_logs_concurrent_changes_into_the_target_database() {
+fn changes_made_while_move_logs_a_large_value_in_chunks_are_replayed_into_the_target_database() {
     for (seed, kind) in (0..).zip(TYPES) {
         let (mut keyspace, mut rng) =
             (keyspace_of_every_type(seed, ELEMENTS), Rng::from_seed(seed));

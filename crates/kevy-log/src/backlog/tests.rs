@@ -181,7 +181,7 @@ fn an_entry_of_several_frames_is_read_whole() {
 }
 
 #[test]
-fn a_jump_in_the_replication_position_restarts_the_backlog() {
+fn a_jump_in_the_replication_id_or_offset_drops_all_earlier_backlog_entries() {
     let jumps = [
         vec![position(2, 40)],
         vec![position(1, 50)],

@@ -124,6 +124,7 @@ mod tests {
         )
     }
 
+    /// Converting per-shard logs to one log merges their replication positions, each written `at(offset, [(id, start offset)])`.
     #[test]
     fn merging_shard_positions_sums_their_offsets_and_the_start_offsets_of_each_replication_id() {
         let both = merged([at(9, &[(1, 0), (2, 5)]), at(4, &[(1, 0), (2, 3)])]);
@@ -132,6 +133,7 @@ mod tests {
         assert_eq!(outline(&one_behind), (11, vec![(1, 0), (2, 7), (2, 11)]));
     }
 
+    /// Converting per-shard logs to one log merges their replication positions, each written `at(offset, [(id, start offset)])`.
     #[test]
     fn merging_keeps_a_replication_id_without_writes_only_if_all_shards_have_it() {
         let some = merged([at(5, &[(1, 0), (2, 5)]), at(2, &[(1, 0), (2, 3)])]);
@@ -140,6 +142,7 @@ mod tests {
         assert_eq!(outline(&all), (8, vec![(1, 0), (2, 8), (2, 8)]));
     }
 
+    /// Converting per-shard logs to one log merges their replication positions, each written `at(offset, [(id, start offset)])`.
     #[test]
     fn merged_positions_share_a_replication_id_only_if_all_their_shard_positions_are_equal() {
         let name = |shards| merged(shards).history.tip().map(|tip| tip.id);
@@ -156,6 +159,7 @@ mod tests {
         );
     }
 
+    /// Converting per-shard logs to one log merges their replication positions, each written `at(offset, [(id, start offset)])`.
     #[test]
     fn merging_preserves_unknown_missing_and_empty_replication_positions() {
         let (known, doubtful) = (at(5, &[(1, 0)]), Position::doubtful());

@@ -168,7 +168,7 @@ fn a_kill_at_any_step_of_a_conversion_loses_neither_data_nor_the_replication_pos
 }
 
 #[test]
-fn the_files_kept_by_a_conversion_restore_the_old_directory() {
+fn converting_a_data_directory_keeps_each_old_file_unchanged_with_a_premigration_suffix() {
     let (_, old) = running();
     let mut disk = old.clone();
     start(&mut disk, 2);

@@ -78,6 +78,7 @@ fn rolled_back_transactions_stay_rolled_back_after_a_repair() {
     }
 }
 
+/// Recovery logs which incomplete transactions it rolled back; if every copy of that record is damaged, repair advises a backup.
 #[test]
 fn repair_refuses_to_truncate_the_only_record_of_a_rollback() {
     let mut disk = decided();

@@ -381,7 +381,7 @@ fn a_repair_can_be_interrupted_at_any_step() {
 }
 
 #[test]
-fn leftover_files_are_reported() {
+fn inspection_lists_data_files_that_no_manifest_refers_to() {
     let Sample { mut disk, .. } = sample();
     for name in [
         "1.shard-0.9.snapshot",

@@ -248,7 +248,7 @@ fn a_transaction_is_rolled_back_whole_if_one_part_depends_on_a_lost_write() {
 }
 
 #[test]
-fn a_rollback_survives_an_interrupted_recovery_and_growing_logs() {
+fn writes_rolled_back_by_an_interrupted_recovery_stay_rolled_back_and_later_writes_are_kept() {
     let mut logs = Logs::new();
     logs.frame(0, log::push_earlier_runs_settled);
     logs.write(1, "orphan");
@@ -274,6 +274,7 @@ fn a_log_that_loses_data_after_an_interrupted_recovery_makes_the_next_recovery_r
     logs.expect("", 1);
 }
 
+/// A snapshot ends with a `Reached` entry of replication offsets, which recovery must not read as dependencies on other shards' logs.
 #[test]
 fn replication_offsets_in_a_snapshot_cause_no_rollback() {
     let mut logs = Logs::new();
@@ -283,7 +284,7 @@ fn replication_offsets_in_a_snapshot_cause_no_rollback() {
 }
 
 #[test]
-fn only_frames_not_known_to_be_synced_are_rewritten() {
+fn recovery_rewrites_only_the_log_frames_that_may_not_have_been_fsynced() {
     let mut logs = Logs::new();
     logs.write(0, "a");
     let start = logs.file(0).len();
@@ -352,7 +353,8 @@ fn a_repair_rolls_back_dependent_transactions_across_logs() {
 }
 
 #[test]
-fn a_repair_keeps_the_other_logs_if_a_snapshot_is_newer_than_the_damage() {
+fn repairing_one_shards_log_keeps_the_writes_of_the_others_if_one_has_a_snapshot_newer_than_the_damage()
+ {
     let mut logs = Logs::new();
     logs.write(0, &"damaged".repeat(100));
     logs.damage(0);

@@ -33,12 +33,13 @@ fn entry(stores: &[Records]) -> String {
 }
 
 #[test]
-fn independent_commits_are_concatenated_in_shard_order() {
+fn buffered_single_shard_writes_are_merged_into_one_log_entry_in_shard_order() {
     assert_eq!(entry(&["a b", "", "c"].map(records)), "a b c");
 }
 
+/// Each string lists one shard's writes in order, and `0:F` is cross-shard command number 0, named `F`.
 #[test]
-fn a_command_on_all_shards_is_logged_once_between_earlier_and_later_commits() {
+fn a_command_on_all_shards_is_logged_once_after_the_writes_that_each_shard_ran_before_it() {
     assert_eq!(
         entry(&["a 0:F b", "0:F", "c 0:F d"].map(records)),
         "a c F b d"
@@ -46,15 +47,17 @@ fn a_command_on_all_shards_is_logged_once_between_earlier_and_later_commits() {
     assert_eq!(entry(&["0:F 1:F", "0:F 1:F"].map(records)), "F F");
 }
 
+/// Each string lists one shard's writes; `1:S` is cross-shard command number 1, and `1:` marks when it ran on the other shard.
 #[test]
-fn a_cross_shard_command_is_logged_between_the_earlier_and_later_commits_of_another_shard() {
+fn the_merged_log_keeps_each_shards_writes_in_execution_order_around_cross_shard_commands() {
     let stores = ["a 1:S b", "c 0: d 1: e", "f 0:R g"].map(records);
     assert_eq!(entry(&stores), "c f R a d S b e g");
     assert!(!records("0:").is_empty());
 }
 
+/// Each string lists one shard's writes; `0:R` is a cross-shard command, and `0:` marks when it ran on the other shard.
 #[test]
-fn appending_commits_preserves_the_position_and_order_of_their_cross_shard_commands() {
+fn appending_to_per_shard_log_buffers_keeps_writes_in_order_around_cross_shard_commands() {
     let mut lanes = ["a", "b"].map(records);
     for (first_barrier, units) in [(7, ["c 0:R", "0: d"]), (8, ["0: e", "f 0:S"])] {
         for (lane, mut unit) in lanes.iter_mut().zip(units.map(records)) {

@@ -157,7 +157,8 @@ const SAMPLE: [(u64, &str); 7] = [
 ];
 
 #[test]
-fn a_point_in_time_stays_restorable_until_the_next_snapshot_exceeds_the_age_limit() {
+fn a_point_in_time_stays_restorable_until_the_snapshot_after_it_is_older_than_the_retention_period()
+{
     let mut node = sample();
     node.trim(3600);
     assert_eq!(
@@ -172,7 +173,8 @@ fn a_point_in_time_stays_restorable_until_the_next_snapshot_exceeds_the_age_limi
 }
 
 #[test]
-fn a_compressed_copy_is_discarded_if_its_segment_is_open_deleted_or_from_an_earlier_log() {
+fn a_compressed_copy_replaces_a_log_segment_only_if_that_segment_is_closed_and_still_in_the_current_log()
+ {
     let mut node = Node::start(sample().disk, 3);
     let (closed, open) = node.journal.config().manifest.segments;
     let plain = node.disk.files[&Name::segment(1, closed).to_string()].clone();
@@ -242,7 +244,7 @@ fn a_time_repeated_after_a_clock_step_back_matches_two_restore_points() {
 }
 
 #[test]
-fn the_snapshot_of_a_full_sync_is_never_deleted_as_redundant() {
+fn trimming_the_point_in_time_history_keeps_the_snapshot_that_a_full_sync_created() {
     let mut node = sample();
     node.journal.forget_copies();
     for time in [3010, 3020, 3030] {

@@ -95,7 +95,7 @@ fn full_disk() -> DiskFault {
 }
 
 #[test]
-fn a_header_is_written_again_after_its_sync_failed() {
+fn a_log_segment_header_is_written_again_after_its_fsync_failed() {
     let mut journal = journal();
     let header = journal.poll_operation(BEGIN).unwrap();
     journal.handle_done(header.task, Ok(Bytes::new()), BEGIN);

@@ -21,7 +21,7 @@ mod tests {
     }
 
     #[test]
-    fn digests_match_known_test_vectors() {
+    fn sha1_digests_match_known_test_vectors() {
         for (text, digest) in [
             ("", "da39a3ee5e6b4b0d3255bfef95601890afd80709"),
             ("abc", "a9993e364706816aba3e25717850c26c9cd0d89d"),

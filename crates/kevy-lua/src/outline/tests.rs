@@ -69,8 +69,9 @@ fn a_loop_over_the_keys_yields_declared_keys() {
     calls("for i, k in ipairs(ARGV) do redis.call('A', k) end", "A _");
 }
 
+/// In the expected text, `k` is a declared key, `_` is any other value, and `*` means any number of them.
 #[test]
-fn only_a_trailing_call_or_vararg_gives_an_unknown_argument_count() {
+fn redis_call_has_an_unknown_argument_count_only_if_its_last_argument_is_a_call_or_vararg() {
     calls("redis.call('A', 1, unpack(KEYS))", "A _ k*");
     calls("redis.call('A', unpack(KEYS), unpack(ARGV))", "A k _*");
     calls("redis.call('A', (unpack(KEYS)))", "A k");

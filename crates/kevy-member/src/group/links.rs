@@ -466,7 +466,7 @@ mod tests {
     }
 
     #[test]
-    fn frames_after_a_full_window_wait_for_credit_and_keep_their_order() {
+    fn frames_beyond_the_flow_control_window_are_sent_in_order_once_the_receiver_has_caught_up() {
         let (mut links, now) = (Links::new(1), Instant::default());
         let (writer, follower) = (
             links.connect(String::new(), Role::Stream, now),

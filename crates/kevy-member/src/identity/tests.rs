@@ -82,7 +82,7 @@ fn members_agree_on_one_group_id_despite_crashes() {
 }
 
 #[test]
-fn a_group_id_is_generated_only_after_the_last_member_is_upgraded() {
+fn a_group_id_is_generated_only_once_every_member_runs_a_release_that_supports_group_ids() {
     let mut sites = new_group(1);
     assert!(sites[0].hear(2, &Announcement::default()));
     settle(&mut sites[..2]);

@@ -360,7 +360,7 @@ mod tests {
     use kevy_proto::rng::Rng;
 
     #[test]
-    fn replies_wait_for_the_oldest_outstanding_one() {
+    fn a_finished_reply_is_not_sent_before_the_replies_to_earlier_requests() {
         let mut order = ReplyOrder::default();
         order.output_mut().extend_from_slice(b"0");
         order.count_direct();
@@ -379,7 +379,7 @@ mod tests {
     }
 
     #[test]
-    fn out_of_band_messages_are_sent_after_the_newest_completed_reply() {
+    fn a_push_message_is_sent_after_all_completed_replies_without_waiting_for_later_pending_ones() {
         let mut order = ReplyOrder::default();
         order.push_out_of_band(b"a");
         let zero = order.begin();

@@ -135,7 +135,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_full_sync_waits_for_the_disk_only_after_its_snapshot_file_is_created() {
+    fn a_full_snapshot_write_queue_pauses_a_full_sync_if_the_file_exists_and_otherwise_abandons_the_file()
+     {
         let block = vec![0; 1 << 20];
         for file in [None, Some((2, 0))] {
             let mut snapshot = ReceivedSnapshot {

@@ -88,7 +88,7 @@ mod tests {
     }
 
     #[test]
-    fn a_failover_is_published_once_the_successor_is_known() {
+    fn sentinel_events_announce_a_failover_only_once_the_new_primary_is_known() {
         let group = group();
         group.update(&status(Some(2), 0b111), &[], START);
         let lost = group.update(&status(None, 0b011), &[], START);

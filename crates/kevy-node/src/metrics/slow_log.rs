@@ -151,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn ids_continue_after_a_reset_and_the_oldest_entries_are_dropped() {
+    fn slowlog_drops_its_oldest_entries_and_its_ids_continue_after_a_reset() {
         let mut log = SlowLog::default();
         for micros in 0..5 {
             log.add(request(micros), 3);

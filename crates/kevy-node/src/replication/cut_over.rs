@@ -53,7 +53,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_history_id_made_at_promotion_matches_only_the_two_redis_addresses_it_encodes() {
+    fn the_replication_id_of_a_promoted_replica_identifies_the_redis_servers_that_it_followed() {
         let servers =
             ["old:6379", "old:6380", "new:6379"].map(|text| Upstream::parse(text).unwrap());
         let branch = branch_after([&servers[0], &servers[1]], 7);

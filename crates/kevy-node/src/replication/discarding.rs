@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn old_data_is_preserved_unless_it_is_a_prefix_of_the_primarys_history() {
+    fn a_full_sync_backs_up_the_old_data_only_if_it_has_writes_that_the_primary_lacks() {
         use AsideReason::{Diverged, Unrelated};
         let new = Position {
             history: history(&[(1, 0), (2, 10)]),

@@ -75,7 +75,7 @@ mod tests {
     }
 
     #[test]
-    fn a_replica_on_another_host_with_the_same_port_is_not_the_target() {
+    fn failover_to_identifies_its_target_replica_by_host_as_well_as_port() {
         let replicas = [replica("127.0.0.2", 0), replica("127.0.0.3", 4)];
         let target = |host| Target::new(address(host, 6004), 6004);
         assert!(target("127.0.0.2").has_everything(&replicas));

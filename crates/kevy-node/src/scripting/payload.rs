@@ -41,7 +41,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn libraries_round_trip_through_a_payload() {
+    fn libraries_round_trip_through_a_function_dump_payload() {
         let codes = [&b"#!lua name=a\nx"[..], b"#!lua name=b\ny"];
         let payload = encode(codes.into_iter());
         assert_eq!(decode(&payload).unwrap(), codes);

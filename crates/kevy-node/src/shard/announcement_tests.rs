@@ -181,7 +181,7 @@ fn a_slow_monitor_is_disconnected() {
 // ---- pauses ------------------------------------------------------------------------------------------------------
 
 #[test]
-fn writes_wait_exactly_until_a_pause_ends() {
+fn writes_wait_exactly_until_client_pause_write_expires() {
     let mut process = Process::new(3, 10);
     pass(&mut process, 1000);
     let client = connect(&mut process, 0, 0);
@@ -235,7 +235,7 @@ fn client_unpause_resumes_all_paused_clients() {
 }
 
 #[test]
-fn nothing_expires_during_a_pause() {
+fn expired_keys_are_hidden_but_not_deleted_during_client_pause() {
     let mut process = Process::new(1, 12);
     let client = connect(&mut process, 0, 0);
     process.ask(client, "SET k 1 PX 10\r\nCLIENT PAUSE 1000 WRITE");

@@ -410,7 +410,7 @@ fn a_disconnected_client_leaves_no_replies_or_locks() {
 }
 
 #[test]
-fn shard_ports_redirect_single_keys_and_serve_everything_else() {
+fn a_per_shard_port_replies_moved_for_another_shards_key_but_serves_mset_and_dbsize() {
     let mut process = Process::new(2, 6);
     let [a, b] = [key_on("a", 0, 2), key_on("b", 1, 2)];
     let client = process.connect(0, 0, ConnectionKind::Shard(ShardId(0)));
@@ -474,7 +474,7 @@ fn a_shutdown_sends_outstanding_replies_first() {
 }
 
 #[test]
-fn a_shard_that_has_missed_the_messages_of_a_shutdown_stops_too() {
+fn a_shard_stops_at_shutdown_even_if_it_gets_no_message_from_the_other_shards() {
     let mut process = Process::new(2, 8);
     process.shards[0].handle_shutdown();
     // The second shard is busy until the first has exited, and no message is delivered.

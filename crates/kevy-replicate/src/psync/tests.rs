@@ -173,7 +173,7 @@ fn an_interrupted_snapshot_leaves_no_replication_position() {
 }
 
 #[test]
-fn applied_writes_must_be_logged_before_they_are_acknowledged_or_the_link_counts_as_stopped() {
+fn replconf_ack_and_stopping_replication_both_wait_until_applied_writes_are_logged() {
     let Replica { mut psync, .. } = Replica::streaming();
     let stream = encoded(&["SET a 1", "REPLCONF GETACK *"]);
     psync.handle_bytes(LinkId(1), stream.as_bytes(), at(0));
@@ -193,7 +193,7 @@ fn applied_writes_must_be_logged_before_they_are_acknowledged_or_the_link_counts
 }
 
 #[test]
-fn only_what_is_applied_is_acknowledged() {
+fn replconf_ack_covers_only_commands_that_the_replica_has_applied() {
     let mut replica = Replica::streaming();
     let stream = encoded(&["SET a 1", "REPLCONF GETACK *"]);
     replica.receive(&stream, 1000);
@@ -209,7 +209,7 @@ fn only_what_is_applied_is_acknowledged() {
 }
 
 #[test]
-fn commands_received_before_a_stop_are_still_delivered() {
+fn stopping_replication_still_applies_received_commands_except_an_unfinished_multi() {
     let mut replica = Replica::streaming();
     let stream = encoded(&["SET a 1", "DEL a", "MULTI", "SET b 1"]);
     replica
@@ -264,7 +264,7 @@ fn invalid_input_from_the_primary_is_reported() {
 
 proptest! {
     #[test]
-    fn result_does_not_depend_on_how_the_input_is_split(
+    fn a_psync_stream_gives_the_same_commands_and_offset_in_chunks_of_any_size(
         text in "(\\*[0-3]\r\n|\\$4\r\n(EXEC|PING|ECHO)\r\n|\\$5\r\nMULTI\r\n|\n|x){0,30}",
         piece in 1..20_usize,
     ) {
@@ -276,7 +276,7 @@ proptest! {
 }
 
 #[test]
-fn a_replica_of_a_kevy_group_refuses_a_redis_at_the_upstream_address() {
+fn a_replica_that_followed_a_kevy_group_refuses_a_redis_server_at_its_primarys_address() {
     let mut replica = Replica::new(false, &LOGIN);
     replica.psync.set_group(Addressee::parse(&[b'7'; 32]));
     replica.receive("-NOAUTH Authentication required.\r\n", 64);

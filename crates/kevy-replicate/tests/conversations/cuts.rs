@@ -91,6 +91,7 @@ impl Pair {
     }
 }
 
+/// The primary sends one stream per shard, and a consistency marker (cut) marks the same instant in all of them.
 #[test]
 fn a_replica_applies_entries_only_up_to_a_consistency_marker_received_on_all_streams() {
     let mut pair = Pair::new(true, true);
@@ -105,6 +106,7 @@ fn a_replica_applies_entries_only_up_to_a_consistency_marker_received_on_all_str
     );
 }
 
+/// The primary sends one stream per shard, and a consistency marker (cut) marks the same instant in all of them.
 #[test]
 fn entries_are_applied_on_arrival_unless_both_sides_support_consistency_markers() {
     for offers_cuts in [false, true] {
@@ -127,6 +129,7 @@ fn a_replica_shard_with_a_full_buffer_waits_for_the_other_shards_unless_one_is_i
     assert!(pair.together.is_whole());
 }
 
+/// The primary sends one stream per shard, and a consistency marker (cut) marks the same instant in all of them.
 #[test]
 fn a_resynced_shard_is_consistent_only_once_all_streams_reach_the_same_consistency_marker() {
     let mut pair = Pair::new(true, true);
@@ -142,6 +145,7 @@ fn a_resynced_shard_is_consistent_only_once_all_streams_reach_the_same_consisten
     assert!(pair.together.poll_release().is_none() && !pair.together.is_whole());
 }
 
+/// The primary sends one stream per shard, and a consistency marker (cut) marks the same instant in all of them.
 #[test]
 fn entries_up_to_a_consistency_marker_are_still_applied_after_the_primary_disconnects() {
     let mut pair = Pair::new(true, true);

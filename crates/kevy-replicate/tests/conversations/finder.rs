@@ -94,7 +94,7 @@ impl Replica {
 }
 
 #[test]
-fn members_are_asked_for_the_primary_only_after_it_goes_silent_and_over_one_connection_each() {
+fn a_replica_asks_each_member_who_is_primary_only_after_its_primary_goes_silent() {
     let mut replica = Replica::following("a", &view(5, true, "a"));
     replica.advance(seconds(2));
     assert_eq!(
@@ -188,7 +188,8 @@ fn the_member_list_is_sent_only_to_replicas_that_ask_for_it() {
 }
 
 #[test]
-fn a_non_member_replica_counts_only_once_enough_members_have_acknowledged() {
+fn a_replica_outside_the_group_counts_for_min_replicas_only_once_enough_members_have_acknowledged()
+{
     let mut source = source(1 << 20, 3);
     source.set_members_needed(1);
     let (mut request, mut capabilities) = (BytesMut::new(), Capabilities::default());
@@ -236,7 +237,7 @@ fn members_from_the_last_run_are_asked_for_the_primary_once_the_upstream_times_o
 }
 
 #[test]
-fn stored_members_are_forgotten_when_the_upstream_is_in_no_group() {
+fn a_replica_clears_its_saved_member_list_when_its_primary_belongs_to_no_group() {
     let mut replica = restarted();
     assert_eq!(replica.advance(NOW), None);
     let stored = replica.finder.take_changed_members().expect("a change");
@@ -283,7 +284,7 @@ fn acknowledgements_of_a_joining_member_count_only_once_it_is_a_voter() {
 }
 
 #[test]
-fn a_replica_of_a_group_refuses_an_earlier_release_that_accepts_any_handshake() {
+fn a_replica_that_followed_a_group_refuses_a_primary_whose_handshake_reply_has_no_group_id() {
     let mut sink = Sink::new(SinkConfig::new("r", None), None, Rng::from_seed(1), NOW);
     let mut capabilities = Capabilities::default();
     capabilities.group = true;

@@ -84,7 +84,7 @@ fn an_empty_replica_gets_a_snapshot_of_keys_written_before_replication_began() {
 }
 
 #[test]
-fn sent_entries_count_only_once_acknowledged() {
+fn a_replica_counts_as_having_a_write_only_after_acknowledging_it_on_its_current_connection() {
     let mut source = source(1 << 20, 10);
     greet(&mut source, 1, &at(A, 1, 4));
     ack(&mut source, 1, 4, NOW);

@@ -54,7 +54,7 @@ fn delivered(sink: &mut Sink, branch: HistoryId, shown: [u64; 2]) -> Vec<Vec<u8>
 }
 
 #[test]
-fn publications_are_sent_only_to_replicas_that_ask_for_them() {
+fn pubsub_messages_are_sent_only_to_replicas_that_ask_for_them() {
     let mut source = source(1 << 20, 0);
     attach(&mut source, false);
     assert!(!source.relays_publications());
@@ -77,7 +77,7 @@ fn a_pubsub_message_follows_earlier_entries_and_takes_no_replication_offset() {
 }
 
 #[test]
-fn unsent_publications_are_bounded_and_one_large_message_passes() {
+fn the_pubsub_queue_for_a_replica_accepts_one_oversized_message_and_drops_others_while_full() {
     let mut source = source(1 << 20, 0);
     attach(&mut source, true);
     let large = vec![b'x'; PUBLICATION_BYTES];
@@ -88,7 +88,7 @@ fn unsent_publications_are_bounded_and_one_large_message_passes() {
 }
 
 #[test]
-fn a_replica_delivers_publications_in_order_after_applying_earlier_writes() {
+fn a_replica_delivers_pubsub_messages_in_order_after_applying_earlier_writes() {
     let mut sink = listening();
     receive(&mut sink, &[5, 3], b"first");
     receive(&mut sink, &[5, 0], b"second");
@@ -99,7 +99,7 @@ fn a_replica_delivers_publications_in_order_after_applying_earlier_writes() {
 }
 
 #[test]
-fn undelivered_publications_on_a_replica_are_bounded() {
+fn a_replica_drops_pubsub_messages_when_its_delivery_queue_is_full() {
     let mut sink = listening();
     receive(&mut sink, &[5, 3], &vec![b'x'; PUBLICATION_BYTES]);
     receive(&mut sink, &[5, 3], b"dropped");
@@ -108,7 +108,7 @@ fn undelivered_publications_on_a_replica_are_bounded() {
 }
 
 #[test]
-fn a_message_after_writes_that_a_failover_has_lost_is_dropped() {
+fn a_replica_drops_a_pubsub_message_published_after_writes_that_were_lost_in_a_failover() {
     let mut sink = listening();
     receive(&mut sink, &[5, 3], b"lost");
     sink.retarget(NOW);

@@ -14,7 +14,7 @@ use crate::conversations::{
 };
 
 #[test]
-fn the_link_is_dropped_if_announced_entries_do_not_arrive() {
+fn a_replica_reports_a_stalled_link_if_pings_show_a_higher_offset_but_no_entries_arrive() {
     let mut sink = streaming(5);
     let mut found = Vec::new();
     for second in 1..100 {
@@ -30,7 +30,7 @@ fn the_link_is_dropped_if_announced_entries_do_not_arrive() {
 }
 
 #[test]
-fn a_snapshot_takes_effect_only_once_installed() {
+fn a_replica_applies_and_acknowledges_later_entries_only_after_loading_the_full_sync_snapshot() {
     let mut sink = greeting(None);
     sink.handle_bytes(LinkId(1), FULLSYNC, NOW);
     sink.handle_bytes(LinkId(1), &snapshot(9, &[b"ab", b"c"]), NOW);
@@ -114,7 +114,7 @@ fn events_of_an_old_connection_are_ignored() {
 }
 
 #[test]
-fn reconnecting_waits_until_all_polled_entries_are_applied() {
+fn a_replica_reconnects_only_after_it_has_finished_applying_the_entries_in_progress() {
     let mut sink = streaming(5);
     sink.handle_bytes(LinkId(1), &entry(6, 1, &effects(6, 0)), NOW);
     let Some(SinkEffect::Apply(given)) = sink.poll_effect() else {
@@ -303,7 +303,8 @@ fn a_transaction_that_all_shards_agreed_to_apply_stays_buffered_across_a_disconn
 }
 
 #[test]
-fn parts_of_a_rolled_back_transaction_are_skipped_or_force_a_full_sync_if_applied() {
+fn a_replica_skips_a_transaction_that_the_primary_rolled_back_or_resyncs_if_it_already_applied_it()
+{
     let dropped = |sequence| {
         let mut out = BytesMut::new();
         let id = kevy_proto::ids::TransactionId {
@@ -354,7 +355,7 @@ fn parts_of_a_rolled_back_transaction_are_skipped_or_force_a_full_sync_if_applie
 }
 
 #[test]
-fn a_full_buffer_pauses_reading_and_is_reported() {
+fn a_replica_with_a_full_receive_buffer_stops_reading_without_timing_out_the_primary() {
     let mut sink = streaming(5);
     sink.handle_bytes(LinkId(1), &entry(6, 1, &part(1, &[0, 1])), NOW);
     let mut offset = 7;
@@ -396,7 +397,7 @@ fn silence_ends_a_link_and_connections_are_tried_more_and_more_slowly() {
 }
 
 #[test]
-fn a_position_round_trips_through_its_text_form() {
+fn a_replication_position_round_trips_through_its_text_form() {
     let mut history = History::begin(A, Epoch(1), 0);
     history.fork(B, Epoch(3), 17);
     for position in [

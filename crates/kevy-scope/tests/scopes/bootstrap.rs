@@ -52,8 +52,9 @@ fn opens_with(world: &mut World, count: usize) {
     world.check_settled("after the first start");
 }
 
+/// A scope is a key prefix, listed in the `scopes` setting, that only one member (its writer) may write at a time.
 #[test]
-fn existing_keys_of_any_member_reach_the_scope_writer_before_it_serves() {
+fn the_writer_of_a_new_scope_collects_existing_keys_from_other_members_before_it_serves() {
     for (seed, counts) in (0..).zip([[0, 0, 300], [300, 0, 0], [300; 3], [100, 300, 200]]) {
         let mut world = with_keys(counts, seed);
         opens_with(&mut world, 300);
@@ -61,8 +62,9 @@ fn existing_keys_of_any_member_reach_the_scope_writer_before_it_serves() {
     }
 }
 
+/// A scope is a key prefix, listed in the `scopes` setting, that only one member (its writer) may write at a time.
 #[test]
-fn every_scope_starts_from_the_newest_copy_when_a_group_gains_scopes() {
+fn enabling_scopes_starts_each_from_the_member_with_the_newest_data() {
     // `b` is a deposed primary: it has the most keys, but the group has discarded its extra writes.
     for best in [A, C] {
         let mut counts = [200, 400, 200];
@@ -82,8 +84,9 @@ fn every_scope_starts_from_the_newest_copy_when_a_group_gains_scopes() {
     }
 }
 
+/// A scope is a key prefix, listed in the `scopes` setting, that only one member (its writer) may write at a time.
 #[test]
-fn an_old_scopes_file_does_not_win_an_election_against_data_written_later_without_scopes() {
+fn re_enabling_scopes_keeps_the_newest_data_even_if_an_empty_member_has_an_old_scopes_meta_file() {
     let mut earlier = World::new(options("p:=a|b, q:=b", 1));
     earlier.pass(8_000);
     // `b` re-enabled `scopes` early. It learned the scopes' last data versions (generations), but no terms.
@@ -106,8 +109,9 @@ fn an_old_scopes_file_does_not_win_an_election_against_data_written_later_withou
     opens_with(&mut world, 300);
 }
 
+/// A scope is a key prefix, listed in the `scopes` setting, that only one member (its writer) may write at a time.
 #[test]
-fn a_scope_whose_only_copy_is_gone_is_not_served_empty() {
+fn a_scope_whose_only_copy_is_lost_refuses_writes_until_a_forced_takeover() {
     let mut world = World::new(options("p:=a, q:=b, r:=c", 1));
     world.pass(8_000);
     assert!(world.put(A));
@@ -121,7 +125,8 @@ fn a_scope_whose_only_copy_is_gone_is_not_served_empty() {
 }
 
 #[test]
-fn an_empty_writer_cannot_take_over_while_a_member_without_a_state_file_has_keys() {
+fn a_forced_takeover_by_an_empty_member_is_refused_while_a_member_without_scopes_meta_has_the_keys()
+{
     let mut world = World::new(Options {
         min_replicas: 1,
         ..options("p:=a, q:=b", 1)

@@ -78,6 +78,7 @@ fn simultaneous_edits_of_the_scope_table_lose_no_write() {
     }
 }
 
+/// A scope is a key prefix, listed in the `scopes` setting, that only one member (its writer) may write at a time.
 #[test]
 fn a_rolling_change_of_scopes_keeps_the_writes_of_the_member_that_restarts_last() {
     for (from, to) in [(TABLES[0], TABLES[1]), (TABLES[1], TABLES[0])] {
@@ -94,6 +95,7 @@ fn a_rolling_change_of_scopes_keeps_the_writes_of_the_member_that_restarts_last(
     }
 }
 
+/// A scope is a key prefix, listed in the `scopes` setting, that only one member (its writer) may write at a time.
 #[test]
 fn while_scopes_settings_differ_clients_reach_the_writer_and_unchanged_scopes_fail_over() {
     let mut world = busy("p:=a|b, q:=c|b", servers());
@@ -122,6 +124,7 @@ fn while_scopes_settings_differ_clients_reach_the_writer_and_unchanged_scopes_fa
     world.is_clean();
 }
 
+/// A scope is a key prefix, listed in the `scopes` setting, that only one member (its writer) may write at a time.
 #[test]
 fn a_forced_takeover_succeeds_after_a_change_of_scopes_ended_the_last_writers_term() {
     let mut world = busy("p:=c", servers());
@@ -156,7 +159,7 @@ fn a_new_scope_first_accepts_writes_on_its_configured_writer() {
 }
 
 #[test]
-fn a_scope_stays_where_it_was_moved_until_its_own_entry_is_edited() {
+fn a_move_scope_stays_in_effect_until_the_configured_writer_of_that_prefix_changes() {
     let mut world = busy("p:=a, q:=c", servers());
     let scope = world.table.find(b"p:").expect("a scope");
     world.move_scope(scope, B);
@@ -172,6 +175,7 @@ fn a_scope_stays_where_it_was_moved_until_its_own_entry_is_edited() {
     world.check_settled("at the end");
 }
 
+/// A scope is a key prefix, listed in the `scopes` setting, that only one member (its writer) may write at a time.
 #[test]
 fn removing_a_scope_whose_writer_is_down_blocks_the_enclosing_scope_until_a_forced_takeover() {
     let mut world = busy("p:=a, p:1=c|b", servers());
@@ -214,6 +218,7 @@ fn a_scope_refuses_writes_until_its_configured_writer_is_a_member() {
     world.check_settled("with a writer");
 }
 
+/// A scope is a key prefix, listed in the `scopes` setting, that only one member (its writer) may write at a time.
 #[test]
 fn the_checker_reports_lost_writes_if_the_keys_of_a_removed_scope_are_not_merged() {
     let mutation = Mutation::SkipMerge;

@@ -4,6 +4,7 @@ use super::cluster::{A, B, C, misdirected, quiesced, settled, world};
 use super::world::id;
 use kevy_scope::{Answer, Handback, Mutation, ScopeRole};
 
+/// The fallback `b` is the member configured to take over a key prefix (a scope) when the member that writes it fails.
 #[test]
 fn a_fallback_takes_over_and_other_members_redirect_to_it() {
     let mut world = settled(Handback::Manual);
@@ -29,6 +30,7 @@ fn a_writer_that_is_cut_off_stops_writing_before_its_fallback_starts() {
     world.is_clean();
 }
 
+/// The fallback `b` is the member configured to take over a key prefix (a scope) when the member that writes it fails.
 #[test]
 fn a_fallback_does_not_take_over_while_the_majority_still_reaches_the_writer() {
     let mut world = settled(Handback::Manual);
@@ -45,6 +47,7 @@ fn a_fallback_does_not_take_over_while_the_majority_still_reaches_the_writer() {
     world.is_clean();
 }
 
+/// The fallback `b` is the member configured to take over a key prefix (a scope) when the member that writes it fails.
 #[test]
 fn a_fallback_that_wrote_nothing_cannot_move_the_scope() {
     let mut world = settled(Handback::Manual);
@@ -64,6 +67,7 @@ fn a_fallback_that_wrote_nothing_cannot_move_the_scope() {
     world.is_clean();
 }
 
+/// The fallback `b` is the member configured to take over a key prefix (a scope) when the member that writes it fails.
 #[test]
 fn a_fallback_can_move_the_scope_only_after_its_first_write() {
     let mut world = settled(Handback::Manual);
@@ -83,8 +87,9 @@ fn a_fallback_can_move_the_scope_only_after_its_first_write() {
     world.is_clean();
 }
 
+/// The fallback `b` is the member configured to take over a key prefix (a scope) when the member that writes it fails.
 #[test]
-fn a_fallback_that_wrote_nothing_steps_aside_for_the_writer() {
+fn a_fallback_that_wrote_nothing_returns_the_scope_when_the_writer_restarts() {
     let mut world = settled(Handback::Manual);
     assert!(world.put(A));
     world.crash(A);
@@ -98,6 +103,7 @@ fn a_fallback_that_wrote_nothing_steps_aside_for_the_writer() {
     world.is_clean();
 }
 
+/// The fallback `b` is the member configured to take over a key prefix (a scope) when the member that writes it fails.
 #[test]
 fn a_returning_writer_resumes_only_once_it_has_the_writes_of_its_fallback() {
     let mut world = settled(Handback::Manual);
@@ -125,6 +131,7 @@ fn a_returning_writer_resumes_only_once_it_has_the_writes_of_its_fallback() {
     world.is_clean();
 }
 
+/// The fallback `b` is the member configured to take over a key prefix (a scope) when the member that writes it fails.
 #[test]
 fn a_returned_writer_takes_over_when_its_fallback_crashes() {
     let mut world = settled(Handback::Manual);
@@ -140,6 +147,7 @@ fn a_returned_writer_takes_over_when_its_fallback_crashes() {
     world.is_clean();
 }
 
+/// The fallback `b` is the member configured to take over a key prefix (a scope) when the member that writes it fails.
 #[test]
 fn a_fallback_persists_its_takeover_before_it_accepts_the_first_write() {
     let mut world = settled(Handback::Manual);
@@ -156,6 +164,7 @@ fn a_fallback_persists_its_takeover_before_it_accepts_the_first_write() {
     world.is_clean();
 }
 
+/// The fallback `b` is the member configured to take over a key prefix (a scope) when the member that writes it fails.
 #[test]
 fn with_auto_handback_the_fallback_returns_the_scope_to_the_writer() {
     let mut world = settled(Handback::Auto);
@@ -171,6 +180,7 @@ fn with_auto_handback_the_fallback_returns_the_scope_to_the_writer() {
     world.is_clean();
 }
 
+/// The fallback `b` is the member configured to take over a key prefix (a scope) when the member that writes it fails.
 #[test]
 fn with_auto_handback_a_scope_that_was_moved_to_the_fallback_stays_there() {
     let mut world = settled(Handback::Auto);
@@ -191,6 +201,7 @@ fn with_auto_handback_a_scope_that_was_moved_to_the_fallback_stays_there() {
     world.is_clean();
 }
 
+/// The fallback `b` is the member configured to take over a key prefix (a scope) when the member that writes it fails.
 #[test]
 fn with_auto_handback_a_writer_that_lost_its_disk_gets_the_scope_back() {
     let mut world = settled(Handback::Auto);
@@ -204,6 +215,7 @@ fn with_auto_handback_a_writer_that_lost_its_disk_gets_the_scope_back() {
     world.is_clean();
 }
 
+/// The fallback `b` is the member configured to take over a key prefix (a scope) when the member that writes it fails.
 #[test]
 fn a_writer_with_damaged_files_gets_its_scope_back_if_the_fallback_wrote_nothing() {
     let mut world = settled(Handback::Manual);
@@ -221,6 +233,7 @@ fn a_writer_with_damaged_files_gets_its_scope_back_if_the_fallback_wrote_nothing
     world.is_clean();
 }
 
+/// The fallback `b` is the member configured to take over a key prefix (a scope) when the member that writes it fails.
 #[test]
 fn copying_the_fallbacks_directory_to_the_writer_returns_the_scope_without_losing_writes() {
     let mut world = settled(Handback::Manual);
@@ -239,6 +252,7 @@ fn copying_the_fallbacks_directory_to_the_writer_returns_the_scope_without_losin
     world.is_clean();
 }
 
+/// The fallback `b` is the member configured to take over a key prefix (a scope) when the member that writes it fails.
 #[test]
 fn copying_the_fallbacks_directory_returns_the_scope_even_while_the_fallback_is_down() {
     let mut world = settled(Handback::Manual);
@@ -259,6 +273,7 @@ fn copying_the_fallbacks_directory_returns_the_scope_even_while_the_fallback_is_
     world.is_clean();
 }
 
+/// The fallback `b` is the member configured to take over a key prefix (a scope) when the member that writes it fails.
 #[test]
 fn a_fallback_does_not_take_over_without_a_majority() {
     // `c` stays down, so the group effectively has only two members.
@@ -289,6 +304,7 @@ fn a_member_remembers_after_a_crash_which_writer_it_granted_the_lease_to() {
     }
 }
 
+/// `MOVE-SCOPE` hands a key prefix from `a` to the target `c`, and the fallback `b` is configured to take over if the writer fails.
 #[test]
 fn a_move_target_that_lost_the_election_to_the_fallback_does_not_take_over_with_stale_keys() {
     for hears_the_fallback in [false, true] {
@@ -339,7 +355,7 @@ fn a_writer_that_resigns_is_replaced_before_its_lease_would_end() {
 }
 
 #[test]
-fn a_writer_does_not_resign_while_its_standby_lacks_a_write() {
+fn a_writer_does_not_hand_over_its_key_prefix_while_its_standby_lacks_a_write() {
     let mut world = settled(Handback::Manual);
     world.isolate(B);
     assert!(world.put(A));
@@ -368,7 +384,7 @@ fn a_fallback_delays_its_shutdown_until_it_can_hand_over_to_the_restarting_write
 }
 
 #[test]
-fn a_writer_does_not_resign_before_its_standby_has_synced() {
+fn a_writer_does_not_hand_over_its_key_prefix_before_its_standby_has_fsynced_all_writes() {
     let mut world = settled(Handback::Manual);
     world.disk[B] = 500;
     assert!(world.put(A));

@@ -38,8 +38,10 @@ fn a_follower_saves_writes_that_its_writer_lost_in_a_crash_even_if_the_writer_re
     assert!(has_saved(&world, B, &key));
 }
 
+/// Only after a crash does the enclosing prefix `p:` start a new range of generation numbers, which marks that writes may be lost.
 #[test]
-fn merging_a_removed_scope_bumps_the_data_version_only_if_its_writer_crashed() {
+fn a_follower_dumps_writes_lost_in_a_writer_crash_even_if_their_prefix_is_then_removed_from_scopes()
+{
     for has_crashed in [true, false] {
         let mut world = written("p:=a|b, p:1=c|b");
         let key = has_crashed.then(|| lose_power(&mut world, C));

@@ -23,7 +23,7 @@ fn has_no_move(world: &World, member: usize) -> bool {
 }
 
 #[test]
-fn a_scope_moves_with_all_its_keys() {
+fn move_scope_transfers_all_keys_of_a_prefix_and_the_source_then_redirects_to_the_target() {
     let mut world = filled(settled(Handback::Manual));
     quiesce(&mut world);
     assert!(!world.put(A));
@@ -37,7 +37,7 @@ fn a_scope_moves_with_all_its_keys() {
 }
 
 #[test]
-fn uninvolved_members_redirect_to_the_configured_writer_while_it_is_up() {
+fn after_move_scope_uninvolved_members_redirect_to_the_configured_writer_until_it_goes_down() {
     let mut world = world(5, Handback::Manual, Mutation::None);
     let scope = world.scope();
     world.move_scope(scope, C);
@@ -53,6 +53,7 @@ fn uninvolved_members_redirect_to_the_configured_writer_while_it_is_up() {
     world.is_clean();
 }
 
+/// A scope is a key prefix, listed in the `scopes` setting, that only one member (its writer) may write at a time.
 #[test]
 fn a_scope_can_move_back_to_its_source_while_the_earlier_target_is_down() {
     let mut world = filled(settled(Handback::Manual));
@@ -75,7 +76,7 @@ fn a_scope_can_move_back_to_its_source_while_the_earlier_target_is_down() {
 }
 
 #[test]
-fn a_move_survives_restarts_of_everybody() {
+fn a_completed_move_scope_survives_a_restart_of_all_members() {
     let mut world = filled(settled(Handback::Manual));
     let scope = world.scope();
     world.move_scope(scope, C);
@@ -96,6 +97,7 @@ fn a_move_survives_restarts_of_everybody() {
     world.is_clean();
 }
 
+/// The fallback `b` is the member configured to take over a key prefix (a scope) when the member that writes it fails.
 #[test]
 fn a_fallback_takes_over_from_whoever_the_scope_was_moved_to() {
     let mut world = filled(settled(Handback::Manual));
@@ -116,7 +118,7 @@ fn a_fallback_takes_over_from_whoever_the_scope_was_moved_to() {
 }
 
 #[test]
-fn an_aborted_move_resumes_writes_on_the_source_and_leaves_no_keys_on_the_target() {
+fn an_aborted_move_scope_resumes_writes_on_the_source_and_leaves_no_keys_on_the_target() {
     let mut world = filled(settled(Handback::Manual));
     let scope = world.scope();
     world.move_scope(scope, C);
@@ -132,7 +134,7 @@ fn an_aborted_move_resumes_writes_on_the_source_and_leaves_no_keys_on_the_target
 }
 
 #[test]
-fn a_stalled_move_times_out() {
+fn a_stalled_move_scope_times_out_and_the_source_resumes_writes() {
     let mut world = filled(settled(Handback::Manual));
     quiesce(&mut world);
     world.paused_until[C] = world.now + 60_000 * MILLISECOND;
@@ -145,7 +147,7 @@ fn a_stalled_move_times_out() {
 }
 
 #[test]
-fn a_move_is_aborted_early_when_the_target_stops_sending_heartbeats() {
+fn move_scope_is_aborted_early_when_the_target_stops_sending_heartbeats() {
     let mut world = filled(settled(Handback::Manual));
     quiesce(&mut world);
     world.paused_until[C] = world.now + 60_000 * MILLISECOND;
@@ -196,7 +198,7 @@ fn crash_at(step: usize, crashing: &[usize], cut: bool) -> Option<bool> {
 }
 
 #[test]
-fn a_move_is_atomic_under_a_crash_at_any_step() {
+fn move_scope_is_atomic_under_a_crash_at_any_step() {
     for (crashing, cut) in [
         (&[A][..], false),
         (&[C], false),
@@ -213,7 +215,7 @@ fn a_move_is_atomic_under_a_crash_at_any_step() {
 }
 
 #[test]
-fn a_move_is_not_committed_if_the_target_cannot_store_the_keys() {
+fn move_scope_is_not_committed_if_the_target_cannot_store_the_keys() {
     for (mutation, broken) in [(Mutation::None, false), (Mutation::CommitBeforeOk, true)] {
         let mut lost = 0;
         for attempt in 0..20 {

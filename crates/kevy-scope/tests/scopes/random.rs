@@ -231,7 +231,7 @@ fn split_votes_end_when_the_network_heals() {
 }
 
 #[test]
-fn invariants_hold_while_scopes_is_edited() {
+fn no_safety_invariant_breaks_under_random_edits_of_the_scopes_setting() {
     for seed in 0..seed_count(RUNS / 2) {
         if let Some(violation) = run_with(seed, Mutation::None, step_with_edits)
             .observer
@@ -243,7 +243,7 @@ fn invariants_hold_while_scopes_is_edited() {
 }
 
 #[test]
-fn invariants_hold_when_voters_restart_and_change_sides() {
+fn no_safety_invariant_breaks_when_voters_restart_and_support_another_writer() {
     for seed in 0..RUNS / 4 {
         let observer = run_with(seed, Mutation::None, step_with_restarted_voters).observer;
         assert_eq!(observer.violation, None, "seed {seed}");
@@ -251,7 +251,7 @@ fn invariants_hold_when_voters_restart_and_change_sides() {
 }
 
 #[test]
-fn invariants_hold_when_writers_resign() {
+fn no_safety_invariant_breaks_when_writers_hand_over_their_key_prefixes_at_shutdown() {
     let mut resignations = 0;
     for seed in 0..RUNS / 2 {
         let observer = run_with(seed, Mutation::None, step_with_shutdown).observer;
@@ -262,7 +262,7 @@ fn invariants_hold_when_writers_resign() {
 }
 
 #[test]
-fn invariants_hold_under_random_faults() {
+fn no_safety_invariant_of_per_prefix_failover_breaks_under_random_faults() {
     let counts = runs(0..RUNS);
     println!("{counts:#?}");
     for what in [
@@ -332,7 +332,7 @@ const MUTANTS: &[(Mutation, &str, u64)] = &[
 ];
 
 #[test]
-fn every_mutant_is_caught() {
+fn the_random_fault_test_detects_every_injected_bug() {
     let mut survivors = Vec::new();
     for (mutant, by, first_seed) in MUTANTS {
         let mut seeds = std::iter::once(*first_seed).chain(0..2 * RUNS);

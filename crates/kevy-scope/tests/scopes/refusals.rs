@@ -14,7 +14,7 @@ fn begin(world: &mut World, member: usize, prefix: &str, from: usize, to: usize)
 }
 
 #[test]
-fn a_move_is_refused_with_a_reason() {
+fn each_invalid_move_scope_request_gets_its_own_error() {
     let mut world = settled(Handback::Manual);
     for (member, prefix, from, to, text) in [
         (A, "x:", A, C, "ERR there is no scope 'x:'"),
@@ -56,7 +56,7 @@ fn a_move_is_refused_with_a_reason() {
 }
 
 #[test]
-fn a_move_to_a_member_that_is_down_is_refused() {
+fn move_scope_is_refused_if_the_target_is_down_or_the_source_has_no_quorum() {
     let mut world = settled(Handback::Manual);
     world.crash(C);
     world.pass(6_000);
@@ -87,7 +87,7 @@ fn ingest(
 }
 
 #[test]
-fn a_target_refuses_invalid_or_misaddressed_move_frames() {
+fn the_target_of_move_scope_refuses_invalid_or_misaddressed_frames() {
     let world = settled(Handback::Manual);
     let (mut target, now) = (world.ownership(C).clone(), world.clock(C));
     let frame = |from: usize, to: usize, term: u64| {

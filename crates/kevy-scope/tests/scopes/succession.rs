@@ -37,6 +37,7 @@ fn restart_source(world: &mut World) -> Vec<usize> {
     world.writers(world.scope())
 }
 
+/// The source `a` commits a `MOVE-SCOPE` of a key prefix and crashes before the target learns of it; `p:=a|b` makes `b` a standby.
 #[test]
 fn a_standby_that_is_the_move_target_takes_over_even_if_it_missed_the_commit() {
     for deaf in [&[B][..], &[B, C]] {
@@ -47,6 +48,7 @@ fn a_standby_that_is_the_move_target_takes_over_even_if_it_missed_the_commit() {
     }
 }
 
+/// The source `a` commits a `MOVE-SCOPE` of a key prefix and crashes before the target learns of it; `p:=a|b` makes `b` a standby.
 #[test]
 fn if_the_standby_takes_over_the_move_target_dumps_its_extra_writes_to_a_file() {
     for deaf in [&[C][..], &[B, C]] {
@@ -59,6 +61,7 @@ fn if_the_standby_takes_over_the_move_target_dumps_its_extra_writes_to_a_file() 
     }
 }
 
+/// The target of a `MOVE-SCOPE` is cut off, so the fallback `b` takes over the key prefix without its last write.
 #[test]
 fn a_partitioned_move_target_dumps_the_writes_that_the_new_writer_lacks_when_it_reconnects() {
     let mut world = started(Options {
@@ -87,6 +90,7 @@ fn a_partitioned_move_target_dumps_the_writes_that_the_new_writer_lacks_when_it_
     world.is_clean();
 }
 
+/// The source `a` commits a `MOVE-SCOPE` of a key prefix and crashes before the target learns of it; `p:=a|b` makes `b` a standby.
 #[test]
 fn without_a_standby_a_move_target_that_missed_the_commit_waits_for_the_source() {
     let mut world = commit_and_crash("p:=a", C, &[C]);
@@ -94,6 +98,7 @@ fn without_a_standby_a_move_target_that_missed_the_commit_waits_for_the_source()
     assert_eq!(restart_source(&mut world), [C]);
 }
 
+/// The source `a` commits a `MOVE-SCOPE` of a key prefix and crashes before the target learns of it; `p:=a|b` makes `b` a standby.
 #[test]
 fn an_operator_can_force_a_move_target_that_missed_the_commit_to_take_over() {
     for deaf in [&[C][..], &[B, C]] {

@@ -250,19 +250,20 @@ mod tests {
     }
 
     #[test]
-    fn half_of_the_traffic_moves_and_idle_connections_stay() {
+    fn rebalancing_between_shards_moves_connections_with_half_of_the_traffic_and_no_idle_ones() {
         assert_eq!(chosen(&[0.0, 5.0, 5.0, 0.0, 5.0, 5.0], 0.5), [1, 2]);
         assert_eq!(chosen(&[45.0, 55.0], 0.5), [1]);
     }
 
     #[test]
-    fn a_dominant_connection_stays_and_the_light_ones_migrate() {
+    fn rebalancing_between_shards_moves_light_connections_instead_of_one_with_most_of_the_traffic()
+    {
         assert_eq!(chosen(&[100.0], 0.5), [0; 0]);
         assert_eq!(chosen(&[1.0, 90.0, 2.0], 0.5), [2, 0]);
     }
 
     #[test]
-    fn recorded_traffic_expires_after_two_periods() {
+    fn the_traffic_counter_of_a_connection_covers_only_the_current_and_previous_period() {
         let mut traffic = Traffic::default();
         traffic.add(7, 10);
         traffic.add(8, 20);

@@ -170,6 +170,7 @@ fn an_unreachable_server_for_a_key_prefix_is_dropped_from_the_cache_and_looked_u
     assert!(matches!(end, Some(Ok(Reply::Error(_)))));
 }
 
+/// A server replies `QUIESCED` while it pauses writes to keys that are migrating.
 #[test]
 fn a_quiesced_error_is_retried_after_a_pause_up_to_max_pauses_times() {
     let mut router = router();
@@ -187,7 +188,7 @@ fn a_quiesced_error_is_retried_after_a_pause_up_to_max_pauses_times() {
 }
 
 #[test]
-fn redirects_are_bounded() {
+fn moved_is_followed_at_most_max_redirects_times() {
     let mut router = router();
     let call = set();
     let mut in_flight = router.begin_call(&call);
@@ -225,7 +226,7 @@ fn a_command_is_retried_only_if_that_cannot_apply_it_twice() {
 }
 
 #[test]
-fn failures_are_bounded_and_commands_without_key_try_every_node() {
+fn a_ping_is_retried_on_each_node_in_turn_up_to_max_failures_times() {
     let mut router = router();
     let call = Call::read("PING");
     let mut in_flight = router.begin_call(&call);

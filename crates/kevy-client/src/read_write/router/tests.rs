@@ -23,6 +23,7 @@ fn travel(answer: impl Fn() -> Result<Reply, Failure>) -> (KevyResult<Reply>, Ve
     }
 }
 
+/// A server replies `QUIESCED` while it pauses writes to keys that are migrating.
 #[test]
 fn a_write_refused_with_quiesced_gets_seven_attempts_5_to_80_ms_apart() {
     let (end, pauses) = travel(|| Ok(Reply::Error("QUIESCED migrating to h:1".into())));

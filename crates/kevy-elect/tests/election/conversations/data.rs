@@ -20,7 +20,7 @@ fn scattered() -> Table {
 }
 
 #[test]
-fn a_winner_fetches_the_entries_of_its_quorum_before_it_accepts_writes() {
+fn an_election_winner_fetches_missing_writes_from_its_voters_before_it_accepts_writes() {
     let mut table = scattered();
     table.fetches = false;
     table.until(8_000, |table| {
@@ -159,7 +159,7 @@ fn a_partially_synced_member_is_not_elected_but_votes_for_an_up_to_date_one() {
 }
 
 #[test]
-fn nothing_is_fetched_from_a_partially_synced_member() {
+fn an_election_winner_does_not_fetch_missing_writes_from_a_member_with_an_unfinished_full_sync() {
     let mut table = Table::settled(3, 2);
     // c has more entries in total, and lacks a write that b has acknowledged.
     table.stalled.extend([(1, 1), (2, 0)]);

@@ -105,7 +105,7 @@ fn members_that_have_just_started_take_part_in_a_handover() {
 }
 
 #[test]
-fn a_silent_follower_is_not_chosen_as_successor() {
+fn an_unreachable_follower_is_not_chosen_as_the_target_of_a_handover() {
     let mut table = Table::settled(3, 1);
     table.isolate(2);
     let since = table.now(0);

@@ -29,7 +29,7 @@ fn announce(table: &mut Table, shards: usize, offset: u64) -> Option<u16> {
 }
 
 #[test]
-fn a_member_with_another_shard_count_deposes_nobody() {
+fn a_member_with_a_different_shard_count_cannot_make_the_primary_step_down() {
     let mut table = Table::settled(3, 2);
     table.pass(500);
     assert_eq!(announce(&mut table, 3, 100), None);

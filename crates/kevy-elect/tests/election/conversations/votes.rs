@@ -201,7 +201,7 @@ fn no_vote_for_a_candidate_that_is_behind() {
 }
 
 #[test]
-fn a_vote_is_refused_if_the_voters_log_passes_the_candidates_while_the_vote_is_being_stored() {
+fn a_vote_is_refused_if_the_voter_gets_ahead_of_the_candidate_while_persisting_the_vote() {
     let mut table = free();
     let equal = offer(&table, 2, 1, 2, 1);
     table.cluster.deliver(&equal);
@@ -219,7 +219,7 @@ fn a_vote_is_refused_if_the_voters_log_passes_the_candidates_while_the_vote_is_b
 }
 
 #[test]
-fn a_refused_vote_carries_the_epoch_and_the_next_candidacy_exceeds_it() {
+fn a_stale_vote_request_is_refused_with_the_current_epoch_and_the_next_primary_has_a_higher_one() {
     let mut table = free();
     let first = offer(&table, 2, 1, 9, 9);
     assert!(matches!(answer(&mut table, &first), Message::Accept(_)));
@@ -252,7 +252,7 @@ fn a_dead_primary_is_replaced_soon() {
 }
 
 #[test]
-fn another_member_stands_if_the_best_candidate_is_not_heard() {
+fn another_member_is_elected_if_all_messages_from_the_most_up_to_date_one_are_lost() {
     let mut table = Table::settled(5, 1);
     table.cluster.write(0, 0);
     table.stalled.extend([(2, 0), (3, 0), (4, 0)]);
@@ -359,7 +359,7 @@ fn all_members_agree_on_the_primary_after_a_partition_heals() {
 }
 
 #[test]
-fn pending_output_of_an_election_is_bounded() {
+fn a_flood_of_vote_requests_queues_a_bounded_number_of_replies_and_actions() {
     let mut table = Table::settled(3, 1);
     let now = table.now(1);
     let mut election = Election::new(

@@ -89,7 +89,7 @@ const MUTANTS: &[(Mutation, &str, Violation)] = &[
 ];
 
 #[test]
-fn the_model_checker_catches_every_mutant() {
+fn the_model_checker_detects_every_bug_injected_into_the_election() {
     for (mutant, name, violation) in MUTANTS {
         let scene = SCENES
             .iter()

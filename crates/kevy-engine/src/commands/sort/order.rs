@@ -117,7 +117,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbers_are_read_as_redis_reads_them() {
+    fn sort_parses_numbers_as_redis_does() {
         for (text, value) in [
             (&b"1.5"[..], 1.5),
             (b"0x1p-3", 0.125),

@@ -147,7 +147,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ids_are_read_as_redis_reads_them() {
+    fn stream_ids_are_parsed_as_in_redis() {
         let id = |ms, seq| Some(StreamId { ms, seq });
         let max = u64::MAX;
         // The expected results were observed on redis-server 7.0.15.
@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn ranges_may_exclude_their_ends() {
+    fn a_parenthesis_makes_a_stream_range_bound_exclusive() {
         let id = |ms, seq| StreamId { ms, seq };
         assert_eq!(parse_start(b"-"), Ok(StreamId::MIN));
         assert_eq!(parse_start(b"(5"), Ok(id(5, 1)));

@@ -343,7 +343,7 @@ mod tests {
     }
 
     #[test]
-    fn announced_length_is_known_before_the_bytes_arrive() {
+    fn the_minimum_size_of_an_rdb_record_is_known_from_its_length_prefix_alone() {
         let mut extent = Extent::new(&[&[Text]]);
         assert_eq!(extent.advance(b"\0\x81\0\0\x01\0\0\0\0\0"), Ok(None));
         assert_eq!(extent.at_least(), 10 + (1 << 40));
@@ -356,7 +356,7 @@ mod tests {
     }
 
     #[test]
-    fn invalid_headers_are_rejected() {
+    fn invalid_rdb_length_prefixes_and_module_opcodes_are_rejected() {
         assert_eq!(found(&[&[Text]], b"\0\xc4"), Err(Malformed));
         assert_eq!(found(&[&[Number]], b"\0\xc0"), Err(Malformed));
         assert_eq!(found(&[&[ModuleData]], b"\0\x06"), Err(Malformed));

@@ -102,7 +102,7 @@ fn every_type_comes_back_with_its_deadline() {
 }
 
 #[test]
-fn result_does_not_depend_on_how_the_input_is_split() {
+fn an_rdb_file_parses_the_same_in_chunks_of_any_size() {
     let bytes = written(&filled(), FileVersion::Redis7_4);
     let (items, _) = read(&bytes, bytes.len()).unwrap();
     for piece in [1, 2, 7, 1000, 65_536] {
@@ -142,7 +142,7 @@ fn fault(bytes: &[u8]) -> Fault {
 }
 
 #[test]
-fn records_of_every_kind_are_read() {
+fn rdb_function_module_database_and_key_records_are_all_parsed() {
     let bytes = file(
         "0011",
         &[
@@ -224,7 +224,7 @@ fn a_file_before_version_5_ends_without_a_checksum() {
 }
 
 #[test]
-fn keys_of_unsupported_types_are_passed_over_and_each_key_has_its_database() {
+fn the_rdb_reader_can_skip_keys_of_unsupported_types_and_reports_their_database_and_expiry() {
     let array = b"\x1c\x01a\x03\x01\x40\x40\0\x03\x01x\x05\x01\x0c\0\0\0\0\0\0\0\x06\0\x01y";
     let module = b"\x07\x01m\x81\xbd\xe7-\xa2\xbb\x1e\xb4\0\x02\x02\x05\x01e\0";
     let records: [&[u8]; 5] = [
@@ -273,7 +273,7 @@ fn bytes_after_the_end_are_left_unread() {
 }
 
 #[test]
-fn unreadable_files_give_the_matching_fault() {
+fn each_kind_of_invalid_rdb_file_gets_its_own_error() {
     let kind = |bytes: &[u8]| fault(bytes).kind;
     assert_eq!(kind(b"*3\r\n$3\r\n"), FaultKind::NotRdb);
     assert_eq!(kind(b"REDIS00x1"), FaultKind::NotRdb);
@@ -324,7 +324,7 @@ fn a_huge_declared_length_is_not_preallocated() {
 }
 
 #[test]
-fn any_truncation_or_changed_byte_is_detected() {
+fn any_truncation_or_changed_byte_of_an_rdb_file_is_detected() {
     let mut keyspace = Keyspace::new(1);
     for command in [
         "RPUSH l a 1",
@@ -357,7 +357,7 @@ fn sealed(body: &[u8]) -> Vec<u8> {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(100))]
     #[test]
-    fn no_input_causes_a_panic(body in prop::collection::vec(any::<u8>(), 0..80), piece in 1..90_usize) {
+    fn reading_an_arbitrary_rdb_body_does_not_panic(body in prop::collection::vec(any::<u8>(), 0..80), piece in 1..90_usize) {
         let bytes = sealed(&body);
         let whole = read(&bytes, bytes.len()).map(|seen| seen.0);
         prop_assert_eq!(read(&bytes, piece).map(|seen| seen.0), whole);

@@ -144,7 +144,7 @@ fn a_damaged_header_is_refused_or_gives_a_working_filter() {
 }
 
 #[test]
-fn paged_bits_agree_with_a_plain_array_and_copies_do_not_change() {
+fn a_paged_bit_array_matches_a_plain_one_and_writes_do_not_affect_its_clones() {
     let mut rng = Rng::from_seed(1);
     for length in [1, 16_367, 16_368, 16_369, 2 * 16_368, 70_000] {
         let (mut bits, mut plain) = (Bits::new(length), vec![0_u8; length]);

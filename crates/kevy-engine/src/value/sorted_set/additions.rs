@@ -83,7 +83,7 @@ mod tests {
     use kevy_proto::resp::Args;
 
     #[test]
-    fn logged_commands_have_a_bounded_size() {
+    fn logged_zadd_and_zrem_commands_are_split_to_a_bounded_size() {
         let mut effects = Effects::on();
         let members: Vec<[u8; 2]> = (0..300_u16).map(u16::to_be_bytes).collect();
         emit_additions(b"k", members.iter().map(|m| (&m[..], 1.0)), &mut effects);
@@ -101,7 +101,7 @@ mod tests {
     }
 
     #[test]
-    fn changes_are_counted_even_when_they_are_not_logged() {
+    fn sorted_set_changes_are_counted_even_when_logging_is_off() {
         let mut effects = Effects::off();
         emit_additions(
             b"k",

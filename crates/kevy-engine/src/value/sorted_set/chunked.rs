@@ -108,7 +108,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn items_come_back_in_order() {
+    fn a_chunked_vector_pushes_indexes_and_pops_like_a_vec() {
         let mut numbers = Chunked::default();
         (0..5000).for_each(|number| numbers.push(number));
         assert_eq!(numbers.len(), 5000);

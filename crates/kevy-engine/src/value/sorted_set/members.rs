@@ -352,7 +352,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn members_behave_like_a_map(
+        fn the_member_to_score_table_matches_a_btreemap_under_random_operations(
             steps in proptest::collection::vec((any::<bool>(), 0..200_u32), 0..600),
         ) {
             let mut members = Members::new(1);

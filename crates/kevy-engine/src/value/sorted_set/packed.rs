@@ -472,7 +472,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn elements_round_trip(
+        fn members_and_scores_round_trip_through_the_packed_encoding(
             mut scores in prop_oneof![
                 proptest::collection::vec(score(), 1..40),
                 (score(), proptest::collection::vec(0..3_u8, 1..40)).prop_map(|(base, above)| {

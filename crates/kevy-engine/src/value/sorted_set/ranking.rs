@@ -516,7 +516,7 @@ mod tests {
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(64))]
         #[test]
-        fn the_order_is_that_of_a_sorted_list(
+        fn the_rank_tree_matches_a_btreeset_under_random_insertions_and_range_removals(
             adds in proptest::collection::vec(0..3000_u32, 0..3000),
             takes in proptest::collection::vec((0..3000_u32, 1..100_usize), 0..300),
         ) {

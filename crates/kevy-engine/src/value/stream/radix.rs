@@ -98,7 +98,9 @@ mod tests {
 
     proptest! {
         #[test]
-        fn nodes_added_by_each_key_sum_to_the_size_of_the_tree(ids in prop::collection::btree_set(id(), 0..60), order: Vec<prop::sample::Index>) {
+        fn the_incremental_radix_tree_node_count_of_a_stream_matches_a_full_count_in_any_insertion_order(
+            ids in prop::collection::btree_set(id(), 0..60), order: Vec<prop::sample::Index>
+        ) {
             let mut blocks = SortedMap::default();
             let mut ids: Vec<StreamId> = ids.into_iter().collect();
             let sorted = ids.clone();

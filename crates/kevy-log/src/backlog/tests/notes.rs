@@ -66,6 +66,7 @@ impl Node {
     }
 }
 
+/// A scope position is the replication offset of one key prefix, which a member logs along with its writes.
 #[test]
 fn scope_positions_survive_snapshots_and_restarts_without_writes() {
     let mut node = Node::member();
@@ -83,6 +84,7 @@ fn scope_positions_survive_snapshots_and_restarts_without_writes() {
     );
 }
 
+/// A scope position is the replication offset of one key prefix, which a member logs along with its writes.
 #[test]
 fn the_scope_position_of_a_lost_write_is_not_attached_to_a_write_after_the_restart() {
     let mut node = Node::member();
@@ -97,6 +99,7 @@ fn the_scope_position_of_a_lost_write_is_not_attached_to_a_write_after_the_resta
     assert_eq!(node.restarted().journal.copies(), None);
 }
 
+/// A scope position is the replication offset of one key prefix, which a member logs along with its writes.
 #[test]
 fn scope_positions_cleared_in_memory_stay_on_disk_until_the_next_snapshot() {
     let mut node = Node::member();
@@ -107,6 +110,7 @@ fn scope_positions_cleared_in_memory_stay_on_disk_until_the_next_snapshot() {
     assert_eq!(node.restarted().journal.copies(), None);
 }
 
+/// A scope position is the replication offset of one key prefix, which a member logs along with its writes.
 #[test]
 fn backlog_entries_come_with_their_scope_positions_wherever_the_read_starts() {
     let mut node = Node::member();

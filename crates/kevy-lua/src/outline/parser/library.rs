@@ -153,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn the_analysis_rejects_libraries_that_could_keep_state() {
+    fn the_analysis_rejects_function_libraries_that_could_keep_state_between_calls() {
         for code in [
             "local n = 0 local function f() n = n + 1 end",
             "local t = {} local function f() t[1] = 1 end",

@@ -185,8 +185,8 @@ impl Shard {
         }
         let version = self.scripts.version();
         if !self.want_planned(reach, command, args) {
-            // Run a search query on all shards in parallel, except for a `CLIENT TRACKING` client. Such a query may have to be run again,
-            // which would break the order of that client's replies and invalidations.
+            // Queue a search query in a batch, which runs on all shards in parallel whatever `store` says. The query is retried if its
+            // index changes meanwhile. A retry would reorder replies and invalidations, so `CLIENT TRACKING` clients are excluded.
             if command.kind() == Kind::Query
                 && session.tracking.is_none()
                 && self.may_batch(session)

@@ -102,6 +102,7 @@ mod tests {
         (0..100).take_while(admit).count()
     }
 
+    /// `RENAME` logs a large value in chunks, and `admitted` counts how many it may log at the given millisecond.
     #[test]
     fn each_chunk_that_the_slowest_replica_acknowledges_lets_a_rename_log_one_more() {
         let (mut window, mut progress) = (ReplicaWindow::new(), StreamProgress::default());
@@ -113,6 +114,7 @@ mod tests {
         assert_eq!(admitted(&mut window, &mut progress, 2), 100);
     }
 
+    /// `RENAME` logs a large value in chunks, and `admitted` counts how many it may log at the given millisecond.
     #[test]
     fn a_large_rename_pauses_at_half_the_backlog_until_a_silent_replica_times_out() {
         let (mut window, mut progress) = (ReplicaWindow::new(), StreamProgress::default());

@@ -117,7 +117,8 @@ mod tests {
     use super::existence;
 
     #[test]
-    fn an_error_other_than_wrongtype_fails_the_whole_field_lookup() {
+    fn asking_the_primary_whether_hash_fields_exist_treats_wrongtype_as_no_and_fails_on_other_errors()
+     {
         let answer = b"+OK\r\n:1\r\n+OK\r\n:0\r\n-WRONGTYPE no hash\r\n";
         assert_eq!(existence(answer), Ok(vec![true, false, false]));
         let refused = existence(b"-NOPERM sesame\r\n:0\r\n");

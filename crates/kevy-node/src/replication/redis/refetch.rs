@@ -257,7 +257,8 @@ mod tests {
     }
 
     #[test]
-    fn a_document_that_is_always_suspect_does_not_starve_the_others() {
+    fn a_json_key_that_constantly_needs_refetching_from_the_redis_primary_does_not_starve_other_keys()
+     {
         let mut refetch = Refetch::default();
         refetch.add((0, b"rare".into()), BATCH_BYTES);
         for key in ["hot", "rare", "hot"] {
@@ -271,7 +272,7 @@ mod tests {
     }
 
     #[test]
-    fn values_from_before_a_failover_of_the_redis_are_discarded() {
+    fn json_values_fetched_before_the_redis_primary_changed_its_replication_id_are_fetched_again() {
         let mut refetch = Refetch::default();
         fetch(&mut refetch, ANSWER, &offset("a", 5));
         assert_eq!(refetch.take_fetched(Some(&offset("b", 7))), []);
@@ -279,7 +280,8 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_that_is_truncated_outdated_or_from_another_server_fails_the_fetch() {
+    fn fetching_json_from_the_redis_primary_fails_on_a_truncated_reply_an_old_offset_or_another_replid()
+     {
         let truncated = (0..ANSWER.len()).map(|length| (&ANSWER[..length], offset("a", 7)));
         for (answer, applied) in
             truncated.chain([(ANSWER, offset("a", 8)), (ANSWER, offset("b", 7))])

@@ -154,7 +154,7 @@ fn slowlog_and_latency_errors_match_redis() {
 }
 
 #[test]
-fn key_introspection_reaches_the_owning_shard() {
+fn memory_usage_and_debug_object_find_keys_on_any_shard() {
     let mut process = Process::new(3, 34);
     let client = process.connect(1, 0, ConnectionKind::Main);
     assert_eq!(process.ask(client, "DEBUG POPULATE 50 pre 20"), "+OK\r\n");

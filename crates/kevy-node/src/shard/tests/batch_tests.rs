@@ -131,7 +131,7 @@ fn a_multi_key_command_sees_pipelined_writes_that_are_still_queued_for_another_s
 }
 
 #[test]
-fn a_locked_store_delays_only_the_clients_that_need_its_keys() {
+fn a_locked_shard_delays_only_the_clients_that_need_its_keys() {
     let (mut process, [client, other], [near, far]) = two_shards();
     let third = process.connect(0, 2, ConnectionKind::Main);
     assert!(process.shards[1].stores.try_latch(ShardId(1)));
@@ -154,7 +154,7 @@ fn a_locked_store_delays_only_the_clients_that_need_its_keys() {
 }
 
 #[test]
-fn no_request_is_lost_when_the_batch_queue_of_a_store_is_full() {
+fn no_request_is_lost_when_the_request_queue_of_a_locked_shard_is_full() {
     let (mut process, [client, _], [_, far]) = two_shards();
     assert!(process.shards[1].stores.try_latch(ShardId(1)));
     for slot in 2..1502 {
@@ -362,7 +362,7 @@ fn scripts_queued_for_shard_0_do_not_run_once_their_client_is_killed() {
 }
 
 #[test]
-fn a_script_sent_to_shard_0_counts_all_keys_even_after_a_shard_local_dbsize_ran_there() {
+fn dbsize_in_a_script_delegated_to_shard_0_counts_all_shards_even_after_a_per_shard_dbsize_there() {
     let (mut process, [client, other]) = delegating("return(redis.call('dbsize'))");
     let mut startup = kevy_config::Startup::default();
     startup.node_local = true;

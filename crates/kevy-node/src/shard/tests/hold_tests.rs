@@ -120,7 +120,7 @@ fn requests_pipelined_after_a_push_reply_in_order_and_see_the_unblocked_blmove()
 }
 
 #[test]
-fn a_push_replies_even_if_its_blocked_clients_disconnect() {
+fn rpush_replies_even_if_a_client_blocked_on_its_key_disconnects_meanwhile() {
     everywhere(|process, pusher, first, second, owner| {
         let shards = process.shards.len() as u16;
         let k = key_on("k", owner, shards);

@@ -147,7 +147,7 @@ fn each(test: impl Fn(u16, AppendFsync)) {
 }
 
 #[test]
-fn a_reload_restores_the_same_data() {
+fn debug_reload_and_debug_loadaof_restore_the_same_data() {
     each(|shards, fsync| {
         let mut durable = Durable::start(shards, fsync, MemoryDisk::default(), 1);
         let client = durable.process.connect(0, 0, ConnectionKind::Main);
@@ -184,7 +184,7 @@ fn a_reload_restores_the_same_data() {
 }
 
 #[test]
-fn a_failed_reload_changes_nothing() {
+fn debug_loadaof_with_a_missing_or_corrupt_log_fails_and_changes_no_key() {
     let mut durable = Durable::start(2, AppendFsync::Everysec, MemoryDisk::default(), 1);
     let client = durable.process.connect(0, 0, ConnectionKind::Main);
     durable.ask(client, FILL);
@@ -212,7 +212,7 @@ fn a_failed_reload_changes_nothing() {
 }
 
 #[test]
-fn a_reload_is_refused_where_it_is_unsupported() {
+fn debug_reload_is_refused_without_persistence_within_multi_or_with_an_unknown_option() {
     let mut process = Process::new(2, 1);
     let client = process.connect(0, 0, ConnectionKind::Main);
     let refused = process.ask(client, "DEBUG RELOAD");

@@ -59,7 +59,8 @@ fn a_replica_reports_its_role_as_slave_while_it_is_loading() {
 }
 
 #[test]
-fn a_replica_that_connects_just_before_the_node_serves_is_not_turned_away() {
+fn a_replica_that_connects_just_before_the_primary_finishes_loading_is_kept_waiting_and_then_served()
+ {
     let mut settings = Settings::default();
     settings.replication.role = ReplicationRole::Primary;
     let mut primary =

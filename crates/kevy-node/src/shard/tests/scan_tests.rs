@@ -89,7 +89,7 @@ fn scan_reports_errors_and_obeys_client_reply() {
 }
 
 #[test]
-fn scan_waits_while_a_store_is_locked_exclusively() {
+fn scan_waits_while_a_shard_is_locked_exclusively() {
     let mut process = Process::new(3, 8);
     let client = process.connect(0, 0, ConnectionKind::Main);
     let keys = fill(&mut process, client, 2);

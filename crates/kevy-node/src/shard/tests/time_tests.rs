@@ -94,7 +94,7 @@ fn a_timeout_counts_from_the_arrival_of_its_request() {
 }
 
 #[test]
-fn the_measured_event_loop_iteration_includes_the_time_before_its_last_request_arrived() {
+fn the_longest_event_loop_iteration_is_measured_from_its_start_and_not_from_its_last_request() {
     let (mut process, client) = in_a_turn(1);
     UNIX_MICROS.set(1_800_900);
     process.ask(client, "PING");
