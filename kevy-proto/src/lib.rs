@@ -33,6 +33,7 @@ pub mod group;
 pub mod ids;
 pub mod lease;
 pub mod log;
+mod mutants;
 pub mod number;
 #[doc(hidden)]
 pub mod pacing;

@@ -9,6 +9,7 @@
 pub mod compat;
 pub mod layers;
 pub mod manifest;
+pub mod mutants;
 pub mod node;
 pub mod source;
 pub mod text;

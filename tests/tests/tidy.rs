@@ -5,7 +5,7 @@ use std::path::Path;
 use kevy_tests::binary::repository;
 use kevy_tests::tidy::compat::{Retired, USES_OF_COMPAT};
 use kevy_tests::tidy::text::{LONG_LINES, LONGEST_LINES, LongFile};
-use kevy_tests::tidy::{SourceFile, layers, manifest, node, text, tracked_files};
+use kevy_tests::tidy::{SourceFile, layers, manifest, mutants, node, text, tracked_files};
 
 /// Source files above 500 lines without tests. This list only shrinks.
 const LONG_FILES: &[LongFile] = &[];
@@ -57,6 +57,11 @@ fn the_folders_of_the_node_are_layers() {
 fn live_code_does_not_use_compat() {
     let retired = Retired::in_files(&tracked_files(repository()));
     hold(|file| retired.uses(file, USES_OF_COMPAT), is_source);
+}
+
+#[test]
+fn mutants_are_separate_statements() {
+    hold(mutants::woven_mutants, is_source);
 }
 
 #[test]
@@ -264,6 +269,28 @@ mod bites {
             &["use crate::New;"],
             &["use crate::Old;"],
         );
+    }
+
+    #[test]
+    fn mutants_in_conditions_are_found() {
+        let woven = [
+            "if is_due && !env.is_mutant(bug) {}",
+            "if matches!(bug, Mutation::SkipLease) {}",
+            "if config.mutation.is(bug) {}",
+            "if cfg!(feature = \"mutations\") {}",
+            "#[cfg(any(test, feature = \"mutations\"))]",
+            "let skips = mutant!(@is_active env, SkipLease);",
+        ];
+        let separate = [
+            "    mutant!(env, NeverEvicts => return 0);",
+            "mutant!(env, UnfencedReply, needs_fence = false);",
+            "Config { mutation: Mutation::None }",
+            "// is_mutant needs feature = \"mutations\"",
+        ];
+        let rule = mutants::woven_mutants;
+        check(rule, "crates/kevy-node/src/exec/a.rs", &woven, &separate);
+        check(rule, "crates/kevy-node/src/base/mutants.rs", &[], &woven);
+        check(rule, "crates/kevy-elect/src/compat/a.rs", &[], &woven);
     }
 
     #[test]

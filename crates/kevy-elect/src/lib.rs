@@ -21,12 +21,14 @@ mod effect;
 #[doc(hidden)]
 pub mod group;
 mod membership;
+mod mutants;
 mod reconfiguration;
 mod timing;
 
 pub use compat::{Catching, Election, Handing, HandoverRefused, Leader, MAX_QUEUED_EFFECTS, Role};
-pub use config::{Config, Memory, Mutation};
+pub use config::{Config, Memory};
 pub use effect::{Effect, Missing, Report};
 pub use membership::{MAX_MEMBERS, Member, Membership, MembershipFault, MembershipWarning};
+pub use mutants::Mutation;
 pub use reconfiguration::{Change, Reconfiguration};
 pub use timing::{MAX_CLOCK_DRIFT_PPM, Timing, TimingFault};

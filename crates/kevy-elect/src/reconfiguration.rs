@@ -14,6 +14,7 @@ use core::time::Duration;
 use kevy_proto::election::NodeId;
 use kevy_proto::group::{ListStatus, MemberList};
 use kevy_proto::lease::Quorum;
+use kevy_proto::mutant;
 use kevy_proto::time::Instant;
 
 /// One member's view of the agreed member list, and of any change in progress.
@@ -87,9 +88,8 @@ impl Reconfiguration {
     pub fn quorum(&self) -> Quorum {
         let (table, own) = (&self.membership, self.membership.own_index());
         let place = |id: &NodeId| table.index_of(id);
-        if self.mutation.is(Mutation::QuorumOfSetting) {
-            return Quorum::new(own, table.configured().iter().map(place));
-        }
+        mutant!(self.mutation, QuorumOfSetting
+            => return Quorum::new(own, table.configured().iter().map(place)));
         let quorum = Quorum::new(own, self.list.members.iter().map(place));
         if self.list.next.is_empty() {
             return quorum;
@@ -221,9 +221,9 @@ impl Reconfiguration {
             - self
                 .lacking(old, now, |status| status.list == self.list)
                 .len();
-        if (stored > old.len() / 2 || self.mutation.is(Mutation::ChangeWithoutMajority))
-            && let Some(version) = self.list.version.checked_add(1)
-        {
+        let has_majority = stored > old.len() / 2;
+        mutant!(self.mutation, ChangeWithoutMajority, has_majority = true);
+        if has_majority && let Some(version) = self.list.version.checked_add(1) {
             let mut list = MemberList::default();
             (list.version, list.members) = (version, self.list.next.clone());
             self.adopt(list, now);

@@ -19,6 +19,7 @@ pub mod group;
 mod identity;
 mod keep_alive;
 mod keys;
+mod mutants;
 mod pacing;
 mod rounds;
 mod router;

@@ -32,6 +32,9 @@ pub mod scripting;
 pub mod shard;
 mod store;
 
+// `mutant!` looks for the bugs at this path.
+use base::mutants;
+
 #[doc(hidden)]
 pub use base::events;
 pub use base::process;

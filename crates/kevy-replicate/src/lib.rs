@@ -20,6 +20,7 @@ pub mod client;
 mod compat;
 mod finder;
 mod freshness;
+mod mutants;
 #[doc(hidden)]
 pub mod names;
 #[doc(hidden)]

@@ -105,7 +105,7 @@ impl Retired {
 }
 
 /// The module path of a file, from its crate's name on; `None` for tests, `compat`, and what is no source of a `kevy` crate.
-fn live_module(file: &str) -> Option<Vec<String>> {
+pub(super) fn live_module(file: &str) -> Option<Vec<String>> {
     let (package, inside) = file.trim_start_matches("crates/").split_once("/src/")?;
     let mut module = vec![package.replace('-', "_")];
     if !matches!(inside.strip_suffix(".rs")?, "lib" | "main") {

@@ -13,11 +13,11 @@
 
 use super::domain::Role;
 use super::{Domain, Duty, Event, Peers};
-use crate::Mutation;
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use kevy_proto::domain::{Copy, InSync, Position, Purpose, Regions, RoleName, Status, Stem};
 use kevy_proto::election::NodeId;
+use kevy_proto::mutant;
 use kevy_proto::time::Instant;
 
 #[derive(Clone, Debug, Hash)]
@@ -179,17 +179,13 @@ impl Domain {
             |copy: &Copy| copy.is_installing && !(peers.has_in_sync_sets() && copy.is_partial());
         let mut is_waiting =
             !self.lease.is_valid(peers.now) || self.local.copies.values().any(will_be_whole);
-        for stem in regions
-            .iter()
-            .filter(|_| !peers.is_mutant(Mutation::OpenBeforeCatchUp))
-        {
+        for stem in &regions {
+            mutant!(peers, OpenBeforeCatchUp => break);
             match self.survey(peers, stem, Some(state)) {
-                Ok(Some(_))
-                    if *stem != self.local.copies.stem()
-                        && peers.is_mutant(Mutation::SkipMerge) => {}
                 Ok(Some(Report {
                     index: from, copy, ..
                 })) => {
+                    mutant!(peers, SkipMerge if *stem != self.local.copies.stem() => continue);
                     let purpose = if copy.position.is_some() {
                         Purpose::CatchUp
                     } else {
@@ -229,10 +225,8 @@ impl Domain {
         stem: &str,
         index: usize,
     ) -> bool {
-        if !peers.is_healthy(index)
-            || state.skipped.contains(&index)
-            || peers.is_mutant(Mutation::ElectPastBetter)
-        {
+        mutant!(peers, ElectPastBetter => return false);
+        if !peers.is_healthy(index) || state.skipped.contains(&index) {
             return false;
         }
         let heard = self.heard[index].as_ref();
@@ -267,18 +261,14 @@ impl Domain {
             } else {
                 !peers.is_down(index)
             };
-            let is_ignored = is_winner
-                && peers.is_mutant(Mutation::ElectPastBetter)
-                && status.ballot.vote != self.ballot.vote;
+            mutant!(peers, ElectPastBetter if is_winner && status.ballot.vote != self.ballot.vote
+                => return None);
             let report = Report {
                 index,
                 copy: *status.copies.get(stem),
                 is_trusted: status.ballot.is_trusted,
             };
-            (counts
-                && !is_ignored
-                && is_usable(peers, status)
-                && status.role != RoleName::Recovering)
+            (counts && is_usable(peers, status) && status.role != RoleName::Recovering)
                 .then_some(report)
         });
         let own = Report {
@@ -322,14 +312,14 @@ impl Domain {
         {
             return Err(Obstacle::OtherTable(peers.id(index)));
         }
-        if !peers.is_mutant(Mutation::TakeOverStale) {
-            let covered: Vec<_> = reports
-                .iter()
-                .filter(|report| report.copy.position <= best.copy.position)
-                .copied()
-                .collect();
-            self.check_coverage(peers, stem, &covered, best.copy.position)?;
-        }
+        let covered: Vec<_> = reports
+            .iter()
+            .filter(|report| report.copy.position <= best.copy.position)
+            .copied()
+            .collect();
+        let coverage = self.check_coverage(peers, stem, &covered, best.copy.position);
+        mutant!(peers, TakeOverStale, coverage = Ok(()));
+        coverage?;
         if best.copy.position.is_some() {
             return Ok(Some(best).filter(|best| best.index != peers.own()));
         }

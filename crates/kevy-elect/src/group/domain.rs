@@ -5,7 +5,6 @@ use super::hearing::{Heard, Leader};
 use super::voting::Candidate;
 use super::writing::Writer;
 use super::{Fetch, Peers};
-use crate::Mutation;
 use alloc::collections::VecDeque;
 use alloc::vec;
 use alloc::vec::Vec;
@@ -15,6 +14,7 @@ use kevy_proto::domain::{
 };
 use kevy_proto::election::{NodeId, Vote};
 use kevy_proto::lease::Lease;
+use kevy_proto::mutant;
 use kevy_proto::time::Instant;
 
 /// The maximum number of queued events. They are only for logging, so further ones are dropped.
@@ -135,21 +135,12 @@ pub enum Event {
 }
 
 impl Domain {
-    pub(super) fn new(
-        peers: &Peers,
-        stem: &Stem,
-        shape: Shape,
-        mut stored: Option<Ballot>,
-    ) -> Self {
-        if stored.is_none() && peers.is_mutant(Mutation::BlankVotes) {
-            stored = Some(Ballot {
-                vote: Vote::None,
-                is_trusted: true,
-                ..Ballot::lost(stem)
-            });
-        }
-        let mut ballot = stored.clone().unwrap_or_else(|| Ballot::lost(stem));
-        ballot.is_trusted |= stored.is_some() && peers.is_mutant(Mutation::IncompleteCopyVotes);
+    pub(super) fn new(peers: &Peers, stem: &Stem, shape: Shape, stored: Option<Ballot>) -> Self {
+        mutant!(peers, BlankVotes if stored.is_none(),
+            stored = Some(crate::mutants::blank_ballot(stem)));
+        let ballot = stored.clone().unwrap_or_else(|| Ballot::lost(stem));
+        mutant!(peers, IncompleteCopyVotes if stored.is_some(),
+            ballot = Ballot { is_trusted: true, ..ballot });
         // A restarted writer has no lease. Announcing its resignation frees the others to vote, so it is re-elected without delay.
         let last = ballot.in_sync.only().and_then(Option::as_ref);
         let own_term = last
@@ -394,14 +385,11 @@ impl Domain {
     }
 
     pub(super) fn status(&self, peers: &Peers) -> Status {
-        let is_hasty = peers.is_mutant(Mutation::PersistAfterAnswer) && self.durable.is_some();
-        let ballot = if is_hasty {
-            Some(&self.ballot)
-        } else {
-            self.durable()
-        };
+        let ballot = self.durable();
+        mutant!(peers, PersistAfterAnswer if self.durable.is_some(), ballot = Some(&self.ballot));
         // The role and the promise to vote for nobody else belong to the current term, which must not be announced until it is durable.
-        let is_current = is_hasty || self.is_term_durable();
+        let is_current = self.is_term_durable();
+        mutant!(peers, PersistAfterAnswer if self.durable.is_some(), is_current = true);
         Status {
             role: match ballot {
                 None => RoleName::Recovering,

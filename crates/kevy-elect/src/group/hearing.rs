@@ -2,10 +2,10 @@
 
 use super::domain::Role;
 use super::{Domain, Event, Peers};
-use crate::Mutation;
 use kevy_proto::domain::{Resignation, RoleName, Status};
 use kevy_proto::election::Vote;
 use kevy_proto::lease::{Contact, Promise, Quorum};
+use kevy_proto::mutant;
 use kevy_proto::time::Instant;
 
 /// The election status in another member's last heartbeat.
@@ -101,7 +101,9 @@ impl Domain {
             self.adopt(self.term().saturating_add(1));
         }
         self.resignation = self.resignation.max(status.resignation);
-        if status.ballot.term < self.term() && !peers.is_mutant(Mutation::TrustLowerEpochs) {
+        let is_outdated = status.ballot.term < self.term();
+        mutant!(peers, TrustLowerEpochs, is_outdated = false);
+        if is_outdated {
             return false;
         }
         if self.leads() {
@@ -204,19 +206,15 @@ impl Domain {
             .promise
             .and_then(|round| peers.heartbeats.rounds().sent_at(round))
         {
-            let is_mutant = peers.is_mutant(Mutation::LeaseFromArrival);
-            self.lease
-                .grant(from, if is_mutant { peers.now } else { sent_at });
+            mutant!(peers, LeaseFromArrival, sent_at = peers.now);
+            self.lease.grant(from, sent_at);
         }
     }
 
     pub(super) fn renew_lease(&mut self, peers: &Peers) {
         if self.leads() {
-            let quorum = if peers.is_mutant(Mutation::SkipLease) {
-                Quorum::of_table(0, 1)
-            } else {
-                peers.quorum()
-            };
+            let quorum = peers.quorum();
+            mutant!(peers, SkipLease, quorum = Quorum::of_table(0, 1));
             self.lease.renew(quorum, peers.timing().lease);
         }
     }

@@ -34,6 +34,7 @@ use kevy_proto::domain::{
 };
 use kevy_proto::election::NodeId;
 use kevy_proto::lease::{Contact, Quorum};
+use kevy_proto::mutant;
 use kevy_proto::time::Instant;
 
 /// A member's election configuration.
@@ -134,11 +135,11 @@ impl Group {
             let stems = &self.peers.config().stems;
             let same = if theirs == *stems {
                 Some(index)
-            } else if self.peers.is_mutant(Mutation::IgnoreShapes) {
-                theirs.iter().position(|stem| *stem == stems[index])
             } else {
                 index_of_shape(&theirs, &stems[index], domain.shape())
             };
+            mutant!(self.peers, IgnoreShapes if theirs != *stems,
+                same = theirs.iter().position(|stem| *stem == stems[index]));
             // Votes count only among members that assign the same keys to the scope, so that each key has one majority at most.
             if let Some(same) = same.filter(|_| is_same_mode) {
                 if domain.hear(

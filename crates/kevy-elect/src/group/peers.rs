@@ -1,7 +1,7 @@
 //! The state that all of a member's elections share: the clock, the heartbeat rounds and the failure detector.
 
 use super::Config;
-use crate::{Mutation, Timing};
+use crate::Timing;
 use alloc::sync::Arc;
 use alloc::vec;
 use alloc::vec::Vec;
@@ -9,6 +9,7 @@ use core::hash::{Hash, Hasher};
 use kevy_proto::domain::{Heartbeat, RoleName};
 use kevy_proto::election::NodeId;
 use kevy_proto::lease::{Contact, Heartbeats, Liveness, Quorum};
+use kevy_proto::mutant;
 use kevy_proto::rounds::Rounds;
 use kevy_proto::time::Instant;
 
@@ -60,9 +61,7 @@ impl Peers {
             timing.down_after,
             now,
         );
-        if config.mutation.is(Mutation::RestartDoesNotWait) {
-            heartbeats.end_startup(now);
-        }
+        mutant!(config.mutation, RestartDoesNotWait => heartbeats.end_startup(now));
         let peer = Peer {
             liveness: Liveness::new(now),
             round: None,
@@ -109,14 +108,7 @@ impl Peers {
 
     /// The members that count for votes and leases.
     pub fn quorum(&self) -> Quorum {
-        if self.is_mutant(Mutation::QuorumOfLive) {
-            return Quorum::new(
-                self.own(),
-                (0..self.all.len())
-                    .filter(|index| !self.is_down(*index))
-                    .map(Some),
-            );
-        }
+        mutant!(self, QuorumOfLive => return self.quorum_of_live());
         self.quorum
     }
 
@@ -175,10 +167,6 @@ impl Peers {
 
     pub(super) fn has_in_sync_sets(&self) -> bool {
         self.config.stream_port.is_none()
-    }
-
-    pub(super) fn is_mutant(&self, mutation: Mutation) -> bool {
-        self.config.mutation.is(mutation)
     }
 
     /// Records a heartbeat. If it acknowledges one that this process sent, returns the send time of ours, which precedes that of the

@@ -6,11 +6,11 @@
 use super::catch_up::{CatchingUp, is_usable};
 use super::domain::Role;
 use super::{Domain, Event, Peers};
-use crate::Mutation;
 use core::cmp::Reverse;
 use core::time::Duration;
 use kevy_proto::domain::{RoleName, Successor};
 use kevy_proto::election::Vote;
+use kevy_proto::mutant;
 use kevy_proto::time::Instant;
 
 #[derive(Clone, Debug, Hash)]
@@ -31,6 +31,7 @@ impl Domain {
         let is_bound = self
             .leader
             .is_some_and(|leader| leader.term > resigned && leader.promise.is_active(peers.now));
+        mutant!(peers, ForgetDownAfter, is_bound = false);
         // A restart forgets promises not to vote. They all expire within `down_after`, and are void if the last leader resigned.
         let may_be_bound = peers.heartbeats.is_starting(peers.now)
             && (resigned == 0 || resigned < term.saturating_sub(1));
@@ -40,7 +41,7 @@ impl Domain {
         matches!(self.role, Role::Follower { .. } | Role::Candidate(_))
             && counts
             && !may_be_bound
-            && (!is_bound || peers.is_mutant(Mutation::ForgetDownAfter))
+            && !is_bound
     }
 
     /// Votes for a candidate in the present term, if there is one.
@@ -64,7 +65,9 @@ impl Domain {
         // Without scopes any member may stand, so electing the one with the newest data is quicker than fetching that data. This member's
         // position is final only once the term is stored, but a hand-over's successor is known to have every write.
         let is_successor = self.successor().is_some_and(|successor| successor.id == id);
-        let is_behind = position < self.local.copies.outer().position && !prefers_stale(peers);
+        let is_behind = position < self.local.copies.outer().position;
+        mutant!(peers, VoteForBehind | OpenBeforeCatchUp if !peers.has_in_sync_sets(),
+            is_behind = false);
         if peers.has_in_sync_sets() || (!is_behind && (is_successor || self.is_term_durable())) {
             self.ballot.vote = Vote::For(id);
             self.report(Event::Voted(self.term(), id));
@@ -155,7 +158,11 @@ impl Domain {
                 index,
             ))
         });
-        let preferred = rivals.filter(|rival| (*rival < own) != prefers_stale(peers));
+        let preferred = rivals.filter(|rival| {
+            mutant!(peers, VoteForBehind | OpenBeforeCatchUp if !peers.has_in_sync_sets()
+                => return *rival >= own);
+            *rival < own
+        });
         // Wait one time slot for each preferred member, so that candidates do not split the vote.
         let stagger = timing.election_timeout / peers.config().members.len() as u32
             * preferred.clone().count() as u32;
@@ -223,7 +230,8 @@ impl Domain {
                 .status_of(peers, index)
                 .filter(|status| is_usable(peers, status))?
                 .ballot;
-            (ballot.term == term || peers.is_mutant(Mutation::CountOldVotes)).then_some(ballot.vote)
+            mutant!(peers, CountOldVotes => return Some(ballot.vote));
+            (ballot.term == term).then_some(ballot.vote)
         };
         let supporters = peers.others().filter(|index| vote_of(*index) == Some(own));
         if until <= peers.now || self.resignation.term >= term {
@@ -239,11 +247,4 @@ impl Domain {
             self.report(Event::Won(term));
         }
     }
-}
-
-/// Whether an injected bug makes the stalest member win. Otherwise the newest member would stand first, and hide these bugs.
-fn prefers_stale(peers: &Peers) -> bool {
-    !peers.has_in_sync_sets()
-        && (peers.is_mutant(Mutation::VoteForBehind)
-            || peers.is_mutant(Mutation::OpenBeforeCatchUp))
 }

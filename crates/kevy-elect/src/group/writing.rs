@@ -5,12 +5,12 @@
 
 use super::domain::Role;
 use super::{Domain, Duty, Peers};
-use crate::Mutation;
 use alloc::vec::Vec;
 use kevy_proto::domain::{
     Ballot, InSync, Placement, Position, Regions, Resignation, RoleName, Successor,
 };
 use kevy_proto::election::NodeId;
+use kevy_proto::mutant;
 
 #[derive(Clone, Debug, Hash)]
 pub(super) struct Writer {
@@ -144,9 +144,8 @@ impl Domain {
                 .is_some_and(|status| has_stored(&status.ballot))
         });
         let is_stored = self.durable().is_some_and(has_stored) && peers.quorum().is_met(others);
-        if (is_stored || peers.is_mutant(Mutation::UnstoredInSyncSet))
-            && let Role::Writer(writer) | Role::HandingOver(writer, _) = &mut self.role
-        {
+        mutant!(peers, UnstoredInSyncSet, is_stored = true);
+        if is_stored && let Role::Writer(writer) | Role::HandingOver(writer, _) = &mut self.role {
             writer.established = writer
                 .proposed
                 .take()

@@ -15,7 +15,7 @@ use kevy_proto::log::checksum;
 use kevy_proto::rng::Rng;
 use kevy_proto::scope::StreamPosition;
 use kevy_proto::time::Instant;
-use kevy_scope::{Effect, Mutation, ScopeIndex, Timing};
+use kevy_scope::{Effect, ScopeIndex, Timing};
 use std::collections::VecDeque;
 use std::sync::Arc;
 
@@ -275,9 +275,5 @@ impl Context {
 
     pub(super) fn report(&mut self, effect: Effect) {
         self.notice(Notice::Effect(effect));
-    }
-
-    pub(super) fn is_mutant(&self, mutation: Mutation) -> bool {
-        cfg!(feature = "mutations") && self.config.mutation == mutation
     }
 }

@@ -9,10 +9,11 @@ use super::scope::{Changes, Term};
 use super::source::Subscriber;
 use crate::{Action, Notice};
 use kevy_proto::domain::{RoleName, Successor};
+use kevy_proto::mutant;
 use kevy_proto::scope::MoveId;
 use kevy_proto::time::Instant;
 use kevy_scope::moving::{MoveFault, MovePhase, Outcome};
-use kevy_scope::{Effect, MoveReport, Mutation, ScopeIndex};
+use kevy_scope::{Effect, MoveReport, ScopeIndex};
 use std::time::Duration;
 
 /// Writes stop once the target lags by no more than this, or its lag no longer shrinks.
@@ -177,9 +178,9 @@ impl Handover {
         if term.changes == Changes::Stopped {
             self.stage = Stage::Sealing;
             // Resign only when no client reply still waits for other followers, because only the current writer may send those replies.
-            if (subscriber.sync_to(cx, end) && term.source.is_acknowledged(cx))
-                || cx.is_mutant(Mutation::CommitBeforeOk)
-            {
+            let may_resign = subscriber.sync_to(cx, end) && term.source.is_acknowledged(cx);
+            mutant!(cx.config, CommitBeforeOk, may_resign = true);
+            if may_resign {
                 cx.domain_mut(scope).finish_handover();
                 (self.stage, self.deadline) = (Stage::Electing, None);
             }

@@ -6,7 +6,8 @@ use kevy_proto::domain::{
     Contents, Copy, InSync, Placement, Position, Preferences, Regions, RoleName,
 };
 use kevy_proto::election::NodeId;
-use kevy_scope::{Handback, Mutation, ScopeIndex};
+use kevy_proto::mutant;
+use kevy_scope::{Handback, ScopeIndex};
 
 /// The order in which members stand for election. Within one priority, the member with the newest data stands first.
 #[derive(Clone, Copy)]
@@ -57,9 +58,9 @@ impl Intent {
         let is_server = cx.is_unscoped(scope) && cx.config.duties.may_be_primary;
         let is_needed =
             priority.is_some() || is_server || is_invited(cx, scope) || cx.domain(scope).leads();
-        let is_mutant =
-            cx.is_mutant(Mutation::TakeOverEmpty) && cx.row(scope).fallback == Some(cx.own());
-        let follows = (is_needed || cx.config.duties.reads.contains(&scope)) && !is_mutant;
+        let follows = is_needed || cx.config.duties.reads.contains(&scope);
+        mutant!(cx.config, TakeOverEmpty if cx.row(scope).fallback == Some(cx.own()),
+            follows = false);
         // A member that does not replicate the scope has nothing to catch up on, so it reports the highest position as synced.
         let synced = if !follows && cx.copy(scope).is_empty() {
             Some(Position {

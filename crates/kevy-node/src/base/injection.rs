@@ -5,6 +5,9 @@ use super::{Env, Mutation};
 use kevy_proto::ids::ShardId;
 use std::fmt;
 
+/// Whether each event-loop iteration ends with a check of all invariants, as in debug builds and in the simulator.
+pub(crate) const CHECKS_INVARIANTS: bool = cfg!(any(debug_assertions, feature = "mutations"));
+
 type IsContended = dyn FnMut(&[ShardId]) -> bool;
 
 /// What a host injects into a shard. Without the feature `mutations` it has no effect.
@@ -93,6 +96,14 @@ impl Env {
     pub(crate) fn large_value_bytes(&self) -> Option<usize> {
         let bytes = self.injection.large_value_bytes;
         bytes.filter(|_| cfg!(feature = "mutations"))
+    }
+
+    /// Reports `event` if `has_happened`, which a server never evaluates.
+    #[inline]
+    pub(crate) fn emit_if(&self, event: NodeEvent<'_>, has_happened: impl FnOnce() -> bool) {
+        if cfg!(feature = "mutations") && has_happened() {
+            self.emit(event);
+        }
     }
 
     #[inline]

@@ -6,7 +6,7 @@ mod connection;
 pub mod events;
 mod injection;
 mod memory;
-mod mutants;
+pub(crate) mod mutants;
 pub mod process;
 mod sharing;
 mod signals;
@@ -16,6 +16,7 @@ mod time;
 pub use config::{MemberConfig, ReplicationConfig, ScopesConfig, ShardConfig, Tuning};
 pub use connection::{ConnectionKind, Peer, Slot};
 pub(crate) use events::NodeEvent;
+pub(crate) use injection::CHECKS_INVARIANTS;
 pub use injection::Injection;
 pub use mutants::Mutation;
 pub(crate) use sharing::Sharing;
@@ -37,6 +38,7 @@ use kevy_member::Router;
 use kevy_proto::election::NodeId;
 use kevy_proto::group::{Addressee, GroupId};
 use kevy_proto::ids::{ShardId, TransactionId};
+use kevy_proto::mutant;
 use kevy_proto::resp::ErrorReply;
 use kevy_proto::rng::Rng;
 use kevy_proto::slot::SlotMap;
@@ -239,9 +241,8 @@ impl Env {
 
     /// Whether the node is unhealthy: a disk is full, failing or hung, or a shard is stuck.
     pub(crate) fn is_unhealthy(&self) -> bool {
-        let disks = &self.group.unhealthy_disks;
-        (self.is_stuck || disks.load(Ordering::Relaxed) > 0)
-            && !self.is_mutant(Mutation::IgnoredSickness)
+        mutant!(self, IgnoredSickness => return false);
+        self.is_stuck || self.group.unhealthy_disks.load(Ordering::Relaxed) > 0
     }
 
     #[inline]

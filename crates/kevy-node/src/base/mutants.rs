@@ -1,7 +1,7 @@
 //! The bugs that the simulator injects to prove that its checks find them.
 //!
-//! A server is built without the feature `mutations`. So when you read its code, take `is_mutant` as false, and skip the
-//! functions whose names end in `_as_mutant`.
+//! A server is built without the feature `mutations`. So when you read its code, skip the `mutant!` statements and the
+//! files named `mutants.rs`.
 
 use super::Env;
 
@@ -59,8 +59,10 @@ pub enum Mutation {
     /// A replica counts but skips the entry that exceeds its budget for a turn.
     OverdrawnBudget,
     /// A command overtakes the batched requests that are already queued for its stores.
+    /// Batches then hold no group commit open, so that what clients see reveals the bug before the log's assertion does.
     HalfVisibleBatch,
     /// Every second store runs its queued batches in reverse order.
+    /// Batches then hold no group commit open, so that what clients see reveals the bug before the log's assertion does.
     OppositeOrders,
     /// A replica applies one store's share of each batch with the next batch.
     ShardAhead,
@@ -111,16 +113,14 @@ pub enum Mutation {
 impl Env {
     #[inline]
     pub(crate) fn is_mutant(&self, mutation: Mutation) -> bool {
-        cfg!(feature = "mutations") && self.injection.mutation == Some(mutation)
+        self.injection.mutation == Some(mutation)
     }
 
-    /// Returns `right`, or `wrong` if this bug is injected.
-    #[inline]
-    pub(crate) fn unless_mutant<T>(&self, mutation: Mutation, right: T, wrong: T) -> T {
-        if self.is_mutant(mutation) {
-            wrong
-        } else {
-            right
-        }
+    /// Whether replication handshakes ignore epochs. This bug is chosen in the election's configuration.
+    pub(crate) fn ignores_epochs(&self) -> bool {
+        let bug = kevy_elect::Mutation::IgnoreEpochInHandshake;
+        self.config()
+            .election
+            .is_some_and(|member| member.mutation.is(bug))
     }
 }

@@ -3,7 +3,7 @@
 use super::Clients;
 use super::mail::{Address, Mail};
 use super::tracking::Invalidation;
-use crate::base::{Env, Mutation};
+use crate::base::Env;
 use crate::store::{KeyRef, Stores, key_of};
 use kevy_engine::Command;
 use kevy_engine::keyspace::is_staging_key;
@@ -11,6 +11,7 @@ use kevy_engine::number::parse_i64;
 use kevy_proto::command::Flags;
 use kevy_proto::ids::{ConnectionId, ShardId};
 use kevy_proto::log::{Scoped, split_effect};
+use kevy_proto::mutant;
 use kevy_proto::resp::Args;
 
 /// How many tracked keys one step invalidates after `tracking-table-max-keys` was lowered.
@@ -130,19 +131,17 @@ impl Clients {
         cause: Option<ConnectionId>,
     ) {
         let store = stores.get(id);
-        if store.waiters.awaits(key, effect)
-            && !(env.is_mutant(Mutation::MissedWakeUp) && effect.at(0) == b"XADD")
-        {
+        let is_awaited = store.waiters.awaits(key, effect);
+        mutant!(env, MissedWakeUp if effect.at(0) == b"XADD", is_awaited = false);
+        if is_awaited {
             self.blocking.note_ready(id, key, self.post.position.offset);
         }
         if is_beside_entries(effect) {
             return store.watches.hit_beside_entries(key);
         }
         store.watches.hit(key);
-        if store.tracking.is_idle()
-            || is_staging_key(key.key)
-            || env.is_mutant(Mutation::SkippedInvalidation)
-        {
+        mutant!(env, SkippedInvalidation => return);
+        if store.tracking.is_idle() || is_staging_key(key.key) {
             return;
         }
 

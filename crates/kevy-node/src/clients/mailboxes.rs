@@ -11,12 +11,13 @@ use super::mail::{Address, Letter, Mail};
 use super::read_mostly::ReadMostly;
 use super::session::Session;
 use super::tracking::Invalidation;
-use crate::base::{Env, Mutation};
+use crate::base::Env;
 use crate::store::{Dependencies, Stores};
 use crossbeam_utils::CachePadded;
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
 use kevy_proto::ids::{ConnectionId, ShardId};
+use kevy_proto::mutant;
 use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 use smallvec::SmallVec;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -129,8 +130,9 @@ impl Mailboxes {
     /// could make it miss a message, or a command that visits all sessions.
     pub(super) fn open_for_move(&self, env: &Env) -> Option<Move<'_>> {
         let routes = self.routes.write();
-        let is_clear = self.lock(env.id())?.mail.is_empty()
-            && (routes.sweeps == 0 || env.is_mutant(Mutation::MoveDuringQuestion));
+        let is_visiting_sessions = routes.sweeps != 0;
+        mutant!(env, MoveDuringQuestion, is_visiting_sessions = false);
+        let is_clear = self.lock(env.id())?.mail.is_empty() && !is_visiting_sessions;
         is_clear.then_some(Move {
             mailboxes: self,
             routes,
@@ -168,9 +170,8 @@ impl Move<'_> {
 impl Routes {
     fn home(&self, env: &Env, connection: ConnectionId) -> ShardId {
         let moved = self.homes.get(&connection).copied();
-        moved
-            .filter(|_| !env.is_mutant(Mutation::StaleAddress))
-            .unwrap_or_else(|| connection.shard(env.shards()))
+        mutant!(env, StaleAddress, moved = None);
+        moved.unwrap_or_else(|| connection.shard(env.shards()))
     }
 
     fn route(&self, env: &Env, letter: Letter, addressed: &mut Addressed) {

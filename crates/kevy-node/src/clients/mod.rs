@@ -10,6 +10,7 @@ mod mailboxes;
 mod memory;
 mod monitor;
 mod moving;
+mod mutants;
 mod notifications;
 mod output;
 pub mod pause;

@@ -5,9 +5,10 @@
 
 use super::Clients;
 use super::session::{Session, State};
-use crate::base::{ConnectionKind, Env, Mutation, Slot};
+use crate::base::{ConnectionKind, Env, Slot};
 use crate::store::{Dependencies, Stores};
 use kevy_proto::ids::ShardId;
+use kevy_proto::mutant;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -106,7 +107,9 @@ impl Clients {
         session.dependencies.merge(gated);
         (session.in_output_list, session.awaits_writable) = (false, false);
         (session.slot, session.state) = (new_slot, State::Parked);
-        move_as_mutant(env, &mut session);
+        mutant!(env, UngatedInMove => session.dependencies = Dependencies::default());
+        mutant!(env, LostInMove => session.replies = super::ReplyOrder::default());
+        mutant!(env, ReorderedInMove => super::mutants::send_first_line_last(&mut session));
         posting.put_session(env, stores, to, session);
         Attempt::Moved
     }
@@ -133,18 +136,5 @@ impl Clients {
 
     pub(crate) fn take_arrivals(&mut self) -> Vec<Slot> {
         std::mem::take(&mut self.moving.arrived)
-    }
-}
-
-/// Injects the simulator's bugs into a move.
-fn move_as_mutant(env: &Env, session: &mut Session) {
-    if env.is_mutant(Mutation::UngatedInMove) {
-        session.dependencies = Dependencies::default();
-    } else if env.is_mutant(Mutation::LostInMove) {
-        session.replies = super::ReplyOrder::default();
-    } else if env.is_mutant(Mutation::ReorderedInMove) {
-        let output = session.replies.output_mut();
-        let line = output.iter().position(|byte| *byte == b'\n');
-        output.rotate_left(line.map_or(0, |end| end + 1));
     }
 }

@@ -11,10 +11,11 @@ use super::Clients;
 use super::mail::{Address, Letter, Mail};
 use super::session::Session;
 use super::tracking::broadcast::Broadcasts;
-use crate::base::{Env, Mutation, Sharing};
+use crate::base::{Env, Sharing};
 use crate::store::{Dependencies, Stores};
 use crossbeam_utils::CachePadded;
 use kevy_proto::ids::ConnectionId;
+use kevy_proto::mutant;
 use parking_lot::Mutex;
 use std::collections::VecDeque;
 use std::mem::take;
@@ -89,6 +90,16 @@ impl Line {
         self.bytes += bytes;
         self.places[at].bytes += bytes;
         &mut self.places[at]
+    }
+}
+
+impl Ticket {
+    /// Takes the messages that the batch has produced on all stores, in the order of its requests.
+    fn take_letters(&self, env: &Env) -> Vec<Letter> {
+        let mut letters = take(&mut *self.letters.lock());
+        mutant!(env, UnsortedMail => return letters);
+        letters.sort_by_cached_key(|letter| letter.position);
+        letters
     }
 }
 
@@ -172,10 +183,7 @@ impl Clients {
         if ticket.missing.fetch_sub(1, SeqCst) > 1 {
             return;
         }
-        let mut letters = take(&mut *ticket.letters.lock());
-        if !env.is_mutant(Mutation::UnsortedMail) {
-            letters.sort_by_cached_key(|letter| letter.position);
-        }
+        let letters = ticket.take_letters(env);
         stores.count(Sharing::TicketLocks);
         let tickets = &self.shared.tickets;
         let mut line = tickets.line.lock();
@@ -209,7 +217,9 @@ impl Clients {
         first_queued: impl FnOnce() -> Option<u64>,
     ) {
         self.set_dependencies(dependencies);
-        if self.has_open_tickets() && !env.is_mutant(Mutation::OvertakingMail) {
+        let may_have_to_wait = self.has_open_tickets();
+        mutant!(env, OvertakingMail, may_have_to_wait = false);
+        if may_have_to_wait {
             // Read the next batch's number before the stores' queues, so that a batch that is queued afterwards cannot have a lower one.
             let tickets = &self.shared.tickets;
             let next = tickets.next.load(SeqCst);

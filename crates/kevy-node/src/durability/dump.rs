@@ -2,14 +2,15 @@
 //!
 //! A dump begins with every store latched. One shard then scans the stores in turn, a few keys at a time under the store's latch.
 
-use crate::base::{Env, Mutation};
+use crate::base::Env;
 use crate::scripting::Scripts;
 use crate::store::Stores;
 use kevy_engine::keyspace::{DumpProgress, DumpReader};
 use kevy_engine::rdb::file::{FileVersion, FileWriter};
 use kevy_proto::ids::ShardId;
+use kevy_proto::mutant;
 use kevy_proto::time::Instant;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 /// The dump pauses once this many bytes are waiting to be sent.
@@ -53,8 +54,8 @@ pub(crate) struct Dump {
     /// For each database that is not in the file yet: the number of keys, and the number of keys with a deadline.
     sizes: BTreeMap<u32, (u64, u64)>,
     next_walk: Instant,
-    /// The stores in which the injected bug `StaggeredDump` starts the dump late.
-    late: Vec<ShardId>,
+    /// The stores in which the injected bug `StaggeredDump` has started the dump late.
+    begun_late: BTreeSet<ShardId>,
 }
 
 impl Dump {
@@ -90,8 +91,8 @@ impl Dump {
             bytes => (bytes / u64::from(env.shards())) as usize,
         };
         let reader = DumpReader::new(version, env.now().unix, backlog_bytes);
-        let is_late = |id: &ShardId| id.0 > 0 && env.is_mutant(Mutation::StaggeredDump);
-        for id in ids.iter().filter(|id| !is_late(id)) {
+        for id in &ids {
+            mutant!(env, StaggeredDump if id.0 > 0 => continue);
             stores.get(*id).keyspace.begin_dump(&reader);
         }
         let mut writer = FileWriter::new(version);
@@ -104,7 +105,7 @@ impl Dump {
         Self {
             reader,
             writer: Some(writer),
-            late: ids.iter().copied().filter(is_late).collect(),
+            begun_late: BTreeSet::new(),
             unfinished: ids.into(),
             sizes,
             next_walk: env.now().monotonic,
@@ -174,10 +175,8 @@ impl Dump {
             return Ok(false);
         }
         let keyspace = &mut stores.get(id).keyspace;
-        if self.late.contains(&id) {
-            self.late.retain(|other| *other != id);
-            keyspace.begin_dump(&self.reader);
-        }
+        mutant!(env, StaggeredDump if id.0 > 0 && self.begun_late.insert(id)
+            => keyspace.begin_dump(&self.reader));
         let (records, progress) = keyspace.advance_dump(&self.reader);
         stores.release();
         match progress {

@@ -6,7 +6,7 @@
 use super::Event;
 use super::log::{Appended, Log};
 use super::replicated::Replicated;
-use crate::base::{Caller, Env, Mutation, Reply};
+use crate::base::{Caller, Env, Reply};
 use crate::store::{Stores, UnstableKeys};
 use bytes::{Bytes, BytesMut};
 use kevy_config::AppendFsync;
@@ -15,6 +15,7 @@ use kevy_member::group::{Changed, Written};
 use kevy_proto::domain::Note;
 use kevy_proto::ids::ShardId;
 use kevy_proto::log::{Entries, Entry, Requests, push_encoded_effects};
+use kevy_proto::mutant;
 use kevy_proto::time::Instant;
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -333,16 +334,12 @@ impl Log {
         // Once a sync is overdue, only durable writes are acknowledged. That bounds the loss from a power failure.
         let here = if is_overdue {
             self.stable()
-        } else if env.is_mutant(Mutation::ReplyBeforeWrite)
-            && !self.is_always()
-            && replicated.is_none()
-        {
-            u64::MAX
-        } else if env.is_mutant(Mutation::ReplyBeforeSync) {
-            self.written()
         } else {
             self.safe()
         };
+        mutant!(env, ReplyBeforeSync if !is_overdue, here = self.written());
+        mutant!(env, ReplyBeforeWrite if !is_overdue && !self.is_always() && replicated.is_none(),
+            here = u64::MAX);
         replicated.map_or(here, |replicated| replicated.min(here))
     }
 

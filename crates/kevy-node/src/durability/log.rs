@@ -13,6 +13,7 @@ use kevy_config::AppendFsync;
 use kevy_log::{
     Checkpoint, DiskFault, DiskResult, DiskTask, Journal, JournalEvent, ShardImage, SyncPolicy,
 };
+use kevy_proto::mutant;
 use kevy_proto::time::Instant;
 use std::collections::VecDeque;
 
@@ -101,12 +102,8 @@ impl Log {
         } else {
             env.now().unix.0
         };
-        let error = if env.is_mutant(crate::base::Mutation::EarlyFrameTime) {
-            time % 1000
-        } else {
-            0
-        };
-        (time - error).max(0).cast_unsigned()
+        mutant!(env, EarlyFrameTime, time = time - time % 1000);
+        time.max(0).cast_unsigned()
     }
 
     /// Changes when the log is synced.

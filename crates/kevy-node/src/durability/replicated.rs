@@ -6,9 +6,10 @@
 //! disconnected. If the settings promise lossless failovers, an abandoned write cannot be read until a majority has it.
 
 use super::log::Log;
-use crate::base::{Env, Lease, Mutation};
+use crate::base::{Env, Lease};
 use crate::store::Stores;
 use kevy_member::group::{Feeds, Written};
+use kevy_proto::mutant;
 use kevy_proto::time::Instant;
 use std::collections::VecDeque;
 
@@ -136,8 +137,8 @@ impl Log {
         if replicated.has_abandoned() {
             // If failovers must be lossless, a timed-out write becomes readable only once a majority has it.
             let half = env.voters().len() / 2;
-            let needs_majority =
-                env.elects() && wanted >= half && !env.is_mutant(Mutation::ShownAbandoned);
+            let needs_majority = env.elects() && wanted >= half;
+            mutant!(env, ShownAbandoned, needs_majority = false);
             replicated.show_abandoned(acknowledged(if needs_majority { half } else { 0 }, durably));
         }
         self.replicated_deadline(env)

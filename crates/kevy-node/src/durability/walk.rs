@@ -316,9 +316,9 @@ impl Durability {
             .own()
             .keyspace
             .advance_snapshot(ENTRIES_PER_STEP, &mut effects);
-        if cfg!(feature = "mutations") && stores.own().keyspace.is_snapshot_in_pieces() {
-            env.emit(NodeEvent::SnapshotInPieces);
-        }
+        env.emit_if(NodeEvent::SnapshotInPieces, || {
+            stores.own().keyspace.is_snapshot_in_pieces()
+        });
         let is_running = matches!(progress, SnapshotProgress::Running);
         let mut compressor = walker.compressor.take();
         if !is_running {

@@ -1,11 +1,11 @@
 //! Receives the heartbeats of other members.
 
 use super::{Context, Elector};
-use crate::base::Mutation;
 use kevy_member::LinkId;
 use kevy_member::group::Links;
 use kevy_proto::domain::{Frame, Heartbeat};
 use kevy_proto::election::Announcement;
+use kevy_proto::mutant;
 use kevy_proto::time::Instant;
 
 impl Elector {
@@ -75,8 +75,8 @@ impl Elector {
             (heartbeat.from, heartbeat.to, heartbeat.table),
             self.now(cx.env),
         );
-        let is_admitted = self.identity.admit(parties, &announcement, now)
-            || cx.env.is_mutant(Mutation::AdmittedStranger);
+        let is_admitted = self.identity.admit(parties, &announcement, now);
+        mutant!(cx.env, AdmittedStranger, is_admitted = true);
         let Some(from) = self
             .membership
             .index_of(&heartbeat.from)

@@ -1,8 +1,9 @@
 //! Carries out the effects of a replica's sink, the state machine that receives the primary's stream.
 
 use super::{Context, Replication, Role};
-use crate::base::{Env, Mutation, NodeEvent};
+use crate::base::{Env, NodeEvent};
 use kevy_engine::keyspace::is_full_piece;
+use kevy_proto::mutant;
 use kevy_proto::replication::Position;
 use kevy_replicate::{Incoming, Sink, SinkEffect, SinkReport};
 use std::time::Duration;
@@ -96,8 +97,8 @@ impl Replication {
                     self.budget.spent_bytes += BYTES_PER_TURN;
                     cx.stores.suspend_huge_pages();
                 }
-                entry.void |=
-                    cx.env.is_mutant(Mutation::OverdrawnBudget) && !self.may_take_entries(cx.env);
+                mutant!(cx.env, OverdrawnBudget if !self.may_take_entries(cx.env)
+                    => entry.void = true);
                 self.pending.push_back(entry);
             }
             // These cannot occur. Only a primary of an earlier release, with one stream per shard, causes them, and it refuses this

@@ -1,9 +1,10 @@
 //! Configures the state machines for the primary's side (`Source`) and the replica's side (`Sink`) of replication.
 
 use super::backlog::tail_bytes;
-use crate::base::{Env, Mutation};
+use crate::base::Env;
 use kevy_proto::election::NodeId;
 use kevy_proto::ids::ShardId;
+use kevy_proto::mutant;
 use kevy_proto::replication::{Capabilities, History, Position};
 use kevy_proto::rng::Rng;
 use kevy_replicate::{Sink, SinkConfig, Source, SourceConfig};
@@ -19,7 +20,8 @@ pub(super) fn new_source(env: &Env, history: History, offset: u64) -> Source {
 
 /// Tells the primary-side state machine which replicas are voters. Only their acknowledged writes are sure to survive an election.
 pub(super) fn apply_voters(env: &Env, source: &mut Source) {
-    if env.elects() && !env.is_mutant(Mutation::CountedOutsider) {
+    mutant!(env, CountedOutsider => return);
+    if env.elects() {
         source.set_voters(env.voters().clone());
     }
 }
@@ -30,7 +32,7 @@ fn source_config(env: &Env) -> SourceConfig {
         port: Some(env.settings().server.port),
         backlog_bytes: tail_bytes(env),
         reconnect_window: Duration::from_millis(settings.reconnect_window_ms),
-        ignores_epochs: ignores_epochs(env),
+        ignores_epochs: env.ignores_epochs(),
         ..SourceConfig::new(ShardId(0), 1)
     }
 }
@@ -65,7 +67,7 @@ pub(super) fn sink_config(env: &Env) -> SinkConfig {
     SinkConfig {
         port: Some(env.settings().server.port),
         held_bytes: config.held_bytes.unwrap_or(usual.held_bytes),
-        ignores_epochs: ignores_epochs(env),
+        ignores_epochs: env.ignores_epochs(),
         ..usual
     }
 }
@@ -78,14 +80,4 @@ pub(super) fn member_at(env: &Env, host: &str) -> Option<NodeId> {
         .iter()
         .filter(|member| member.host.trim_matches(['[', ']']) == host);
     Some(found.next()?.id).filter(|_| found.next().is_none())
-}
-
-/// Whether handshakes ignore epochs, which is a bug that the simulator injects.
-pub(super) fn ignores_epochs(env: &Env) -> bool {
-    let member = env.config().election;
-    member.is_some_and(|member| {
-        member
-            .mutation
-            .is(kevy_elect::Mutation::IgnoreEpochInHandshake)
-    })
 }

@@ -4,9 +4,10 @@
 //! snapshot so that it no longer needs them, and moves them to a separate directory instead of deleting them.
 
 use super::{Context, Replication};
-use crate::base::{Env, Mutation, NodeEvent};
+use crate::base::{Env, NodeEvent};
 use crate::durability::{Log, SaveKind};
 use kevy_log::{AsideJob, AsideReason, Checkpoint, DiskOperation, DiskResult, DiskTask};
+use kevy_proto::mutant;
 use kevy_proto::replication::{Continuity, History, HistoryId, Position};
 use parking_lot::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
@@ -112,7 +113,8 @@ impl Replication {
     /// kept. The new data must be complete and durable.
     pub(super) fn drop_checkpoint(&mut self, cx: &mut Context<'_>) {
         let reason = self.shared.discards.reason.lock().take();
-        match reason.filter(|_| !cx.env.is_mutant(Mutation::DiscardedCopy)) {
+        mutant!(cx.env, DiscardedCopy, reason = None);
+        match reason {
             Some(reason) => {
                 let is_in_use = self.shared.discards.is_copy_in_use.load(SeqCst);
                 assert!(!is_in_use, "the log needs none of the files that are moved");

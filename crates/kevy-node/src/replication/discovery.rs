@@ -4,10 +4,11 @@
 use super::change::Next;
 use super::upstream::Upstream;
 use super::{Replication, Role};
-use crate::base::{Env, Followed, Mutation};
+use crate::base::{Env, Followed};
 use bytes::Bytes;
 use kevy_log::{DiskOperation, DiskResult, DiskTask, SmallFile, SmallFileEvent};
 use kevy_proto::ids::ShardId;
+use kevy_proto::mutant;
 use kevy_proto::replication::{
     Address, Epoch, KnownMembers, MAX_UPSTREAM_FILE_BYTES, Members, UPSTREAM_FILE,
 };
@@ -44,7 +45,8 @@ pub(super) fn is_probe(number: u64) -> bool {
 
 /// Whether the members' addresses are stored on disk, which needs a log.
 fn stores_members(env: &Env) -> bool {
-    env.config().journal.is_some() && !env.is_mutant(Mutation::ForgottenMembers)
+    mutant!(env, ForgottenMembers => return false);
+    env.config().journal.is_some()
 }
 
 impl Discovery {
@@ -110,8 +112,8 @@ impl Replication {
     /// Forgets the discovered members, because this node now follows `upstream`, or with `None` becomes a primary.
     pub(super) fn restart_discovery(&mut self, env: &mut Env, upstream: Option<&Upstream>) {
         self.close_probes(env, |_| true);
-        let looks =
-            env.id() == ShardId(0) && !env.elects() && !env.is_mutant(Mutation::FixedUpstream);
+        let looks = env.id() == ShardId(0) && !env.elects();
+        mutant!(env, FixedUpstream, looks = false);
         self.discovery.generation += 1;
         self.discovery.knows_cluster = false;
         self.discovery.finder = upstream.filter(|_| looks).map(|upstream| {

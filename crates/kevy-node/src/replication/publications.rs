@@ -2,9 +2,9 @@
 //! replica delivers it once those writes are readable.
 
 use super::{Context, Replication, Role};
-use crate::base::Mutation;
 use crate::clients::Publication;
 use crate::store::Dependencies;
+use kevy_proto::mutant;
 use kevy_proto::replication::Published;
 use kevy_proto::time::Instant;
 use kevy_replicate::PUBLICATION_BYTES;
@@ -36,11 +36,8 @@ impl Replication {
         cx: &mut Context<'_>,
         mut publications: Vec<Publication>,
     ) {
-        if cx.env.is_mutant(Mutation::RepeatedPublication) {
-            publications.extend_from_within(..);
-        } else if cx.env.is_mutant(Mutation::LostPublication) {
-            publications.pop();
-        }
+        mutant!(cx.env, RepeatedPublication => publications.extend_from_within(..));
+        mutant!(cx.env, LostPublication => publications.pop());
         let messages = publications.iter().map(|publication| Published {
             channel: &publication.channel,
             message: &publication.message,
@@ -58,9 +55,13 @@ impl Replication {
             .sink
             .applied_in_branch()
             .filter(|_| self.serves_reads);
-        let is_early = cx.env.is_mutant(Mutation::EarlyPublication);
+        mutant!(
+            cx.env,
+            EarlyPublication,
+            shown = shown.map(|(branch, _)| (branch, u64::MAX))
+        );
         let is_shown = |branch, after: &[u64]| {
-            let wanted = after.first().filter(|_| !is_early);
+            let wanted = after.first();
             shown.is_some_and(|(shown_branch, offset)| {
                 shown_branch == branch && wanted.is_none_or(|wanted| offset >= *wanted)
             })

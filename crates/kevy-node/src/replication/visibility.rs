@@ -10,8 +10,8 @@ use super::events::Notice;
 use super::messages::ShardMessage;
 use super::node::Node;
 use super::{Context, Replication};
-use crate::base::Mutation;
 use kevy_log::Checkpoint;
+use kevy_proto::mutant;
 use kevy_proto::replication::HistoryId;
 
 /// The stages of a full sync, from stopping reads to serving them again. `is_done` means that the stage has reported completion.
@@ -110,8 +110,8 @@ impl Replication {
                     self.shared.discards.begin_settling();
                     self.take_next(ShardMessage::Settle);
                 }
-                Action::WriteCheckpoint if cx.env.is_mutant(Mutation::NoCheckpoint) => {}
                 Action::WriteCheckpoint => {
+                    mutant!(cx.env, NoCheckpoint => continue);
                     let image = self.image.expect("the files are pinned before the answer");
                     cx.log.write_checkpoint(&Checkpoint(vec![image]));
                 }

@@ -1,12 +1,13 @@
 //! Keeps the view of the group up to date, and tells clients when the primary changes.
 
 use super::Shard;
-use crate::base::{Caller, ConnectionKind, Mutation};
+use crate::base::{Caller, ConnectionKind};
 use crate::clients::Session;
 use crate::election::Elector;
 use crate::exec::{Answer, ControlMessage};
 use kevy_proto::command::Kind;
 use kevy_proto::ids::ShardId;
+use kevy_proto::mutant;
 use kevy_proto::resp::ErrorReply;
 
 impl Shard {
@@ -26,9 +27,7 @@ impl Shard {
         let (Some(status), Some(group)) = (status, &self.shared.group) else {
             return;
         };
-        if self.env.is_mutant(Mutation::StaleDiscovery) && group.view().primary().is_some() {
-            return;
-        }
+        mutant!(self.env, StaleDiscovery if group.view().primary().is_some() => return);
         let announced = match self.control() {
             Some(control) => control.state().discovery().heard(),
             None => self.elector().map_or(&[][..], Elector::announcements),

@@ -48,6 +48,7 @@ use crate::scopes::{Forwarding, Scoping};
 use crate::scripting::Scripts;
 use crate::store::Stores;
 use kevy_proto::ids::ShardId;
+use kevy_proto::mutant;
 use kevy_proto::time::{Instant, Now};
 use pending_shutdown::{PendingShutdown, StopFlags};
 use shutdown::Shutdown;
@@ -288,8 +289,8 @@ impl Shard {
         stats.busy += took;
         stats.turns += 1;
         self.durability.note_turn(took);
-        if cfg!(any(debug_assertions, feature = "mutations")) {
-            self.end_turn_as_mutant();
+        mutant!(self.env, EarlyEpoch | SplitUnit => self.release_pinned_epoch());
+        if crate::base::CHECKS_INVARIANTS {
             self.check();
         }
     }

@@ -2,7 +2,7 @@
 //! the buffers of all stores at one consistent point, into one transaction of the [`Feed`] (decision 0027).
 
 use super::{Store, Stores};
-use crate::base::{Env, Mutation};
+use crate::base::Env;
 use kevy_config::internal::Settings;
 use kevy_engine::keyspace::ExpiryMode;
 use kevy_engine::types::{ModuleType, StaleKeys};
@@ -11,6 +11,7 @@ use kevy_engine::{Effects, Keyspace};
 use kevy_log::{Effect, Replayer};
 use kevy_proto::ids::ShardId;
 use kevy_proto::log::{DERIVE, Requests, is_label, key_of_effect, split_effect};
+use kevy_proto::mutant;
 use kevy_proto::pacing::Pacer;
 use kevy_proto::resp::{Args, RequestBuffer};
 use kevy_proto::time::{Instant, Now};
@@ -353,16 +354,10 @@ impl Stores {
         let (commit, Some(tap)) = (store.log.shown(), &mut store.tap) else {
             return;
         };
-        // Injected bug for the simulator: store 1 sometimes withholds its latest commits from the Redis replicas.
-        let is_late = id.0 == 1 && env.is_mutant(Mutation::UnevenCut) && env.rng().below(2) == 0;
-        let (generation, segment) = (
-            tap.generation,
-            if is_late {
-                Segment::default()
-            } else {
-                tap.segment.take()
-            },
-        );
+        let segment = &mut tap.segment;
+        mutant!(env, UnevenCut if id.0 == 1 && env.rng().below(2) == 0,
+            segment = &mut Segment::default());
+        let (generation, segment) = (tap.generation, segment.take());
         let feed = self.redis_feed();
         let Some(mut open) = feed.lock(generation) else {
             return;

@@ -6,6 +6,7 @@ use super::{ACK_INTERVAL, Incoming, PartNotice, Position, Sink, SinkEffect, Sink
 use crate::LinkId;
 use bytes::{Buf, Bytes};
 use kevy_proto::log::EntryFault;
+use kevy_proto::mutant;
 use kevy_proto::replication::{
     Answer, Continuity, EntryFrame, Epoch, History, HistoryId, PUSH_PREFIX, SnapshotDigest,
     SnapshotTotals, StreamFault, StreamMessage, Terms, decode_message,
@@ -148,8 +149,8 @@ impl Sink {
             && (history.is_unknown()
                 || judge(&history, position, u64::MAX) == Continuity::Continues)
             && history.tip().is_none_or(|tip| tip.epoch == terms.epoch);
-        let is_mutant = cfg!(feature = "mutations") && self.config.ignores_epochs;
-        if !fits && !is_mutant {
+        mutant!(self.config, IgnoreEpochs, fits = true);
+        if !fits {
             return self.distrust(SinkReport::HistoryMismatch, now);
         }
         position.history = history.clone();

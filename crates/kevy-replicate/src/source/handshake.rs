@@ -5,6 +5,7 @@ use super::slot::SlotKey;
 use super::{Role, Source, SourceEvent};
 use crate::Share;
 use bytes::{Buf, BytesMut};
+use kevy_proto::mutant;
 use kevy_proto::replication::{
     Answer, Capabilities, Continuity, Handshake, Members, PeerRequest, Terms, VERSION, push_ordered,
 };
@@ -152,10 +153,11 @@ impl Source {
             Err(text) => return self.refuse(link, &text, CloseReason::Refused),
         };
         let found = self.judge(view, handshake);
-        let is_mutant = cfg!(feature = "mutations") && self.config.ignores_epochs;
+        let shares_history = found == Continuity::Continues;
+        mutant!(self.config, IgnoreEpochs, shares_history = true);
         // A partial resync needs both a common history and every entry after the replica's offset.
         let continues = !handshake.full
-            && (found == Continuity::Continues || is_mutant)
+            && shares_history
             && (self.first_offset().saturating_sub(1)..=self.last_offset())
                 .contains(&handshake.from);
         self.attach(link, view, handshake, continues, now);

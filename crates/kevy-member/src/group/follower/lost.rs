@@ -5,7 +5,8 @@ use crate::group::context::Context;
 use crate::keys::{Name, entries_of};
 use kevy_engine::keyspace::key_of_staged_rename;
 use kevy_proto::domain::{Contents, History, Purpose};
-use kevy_scope::{Mutation, ScopeIndex};
+use kevy_proto::mutant;
+use kevy_scope::ScopeIndex;
 use std::collections::BTreeSet;
 
 /// The keys with unreplicated writes, which must be saved to a file before a full sync replaces them.
@@ -41,7 +42,8 @@ impl LostKeys {
                 history.position().branch != 0 && !new.includes(history.position())
             }
         });
-        if !has_diverged || !cx.config.has_disk || cx.is_mutant(Mutation::DiscardTail) {
+        mutant!(cx.config, DiscardTail => return Self::None);
+        if !has_diverged || !cx.config.has_disk {
             return Self::None;
         }
         let fork = cx.copy(scope).history().and_then(|own| own.fork(new));

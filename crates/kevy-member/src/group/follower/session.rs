@@ -18,6 +18,7 @@ use crate::{Durability, LinkId, Notice};
 use bytes::Bytes;
 use kevy_proto::domain::{Contents, Frame, History, Position, Purpose, Spool, Subscription};
 use kevy_proto::log::{Entries, Entry};
+use kevy_proto::mutant;
 use kevy_proto::time::{Instant, Now};
 use kevy_scope::ScopeIndex;
 use std::collections::VecDeque;
@@ -290,7 +291,8 @@ impl Session {
             cx.prefix(scope)
         );
         note_progress(cx, scope);
-        let has_copy = own.is_some() && !cx.is_mutant(kevy_scope::Mutation::SkipSpool);
+        let has_copy = own.is_some();
+        mutant!(cx.config, SkipSpool, has_copy = false);
         if cx.config.has_disk && (has_copy || lost.has_any()) {
             return Ok(Phase::Spooling(SpoolWriter::new(cx, scope), lost));
         }

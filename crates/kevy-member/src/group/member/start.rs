@@ -21,7 +21,7 @@ use kevy_proto::election::{Announcement, Discovery, Vote};
 use kevy_proto::rng::Rng;
 use kevy_proto::scope::{ScopeState, WRITERS_FILE, encode_writers};
 use kevy_proto::time::Instant;
-use kevy_scope::{Mutation, ScopeIndex};
+use kevy_scope::ScopeIndex;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
@@ -37,18 +37,6 @@ pub(super) struct Survey {
 }
 
 fn election_config(router: &Router, config: &MemberConfig) -> Config {
-    use kevy_elect::Mutation as Bug;
-    let bugs = [
-        (Mutation::SkipLease, Bug::SkipLease),
-        (Mutation::LeaseFromArrival, Bug::LeaseFromArrival),
-        (Mutation::ForgetDownAfter, Bug::ForgetDownAfter),
-        (Mutation::ForgetGrant, Bug::UnstoredInSyncSet),
-        (Mutation::CommitBeforeOk, Bug::OpenBeforeCatchUp),
-        (Mutation::TakeOverEmpty, Bug::OpenBeforeCatchUp),
-        (Mutation::TakeOverStale, Bug::TakeOverStale),
-        (Mutation::IgnorePrefixes, Bug::IgnoreShapes),
-        (Mutation::SkipMerge, Bug::SkipMerge),
-    ];
     let kevy_scope::Timing {
         beat,
         lease,
@@ -73,10 +61,7 @@ fn election_config(router: &Router, config: &MemberConfig) -> Config {
             lease,
             catch_up: down_after * 2,
         },
-        mutation: bugs
-            .into_iter()
-            .find(|(name, _)| *name == config.mutation)
-            .map_or(Bug::None, |(_, bug)| bug),
+        mutation: config.election_mutation(),
     }
 }
 

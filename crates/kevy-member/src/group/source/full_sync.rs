@@ -17,7 +17,8 @@ use kevy_engine::Effects;
 use kevy_engine::keyspace::{Transfer, TransferProgress, is_staging_key, key_of_staged_rename};
 use kevy_proto::domain::Frame;
 use kevy_proto::log::{Requests, push_effects, push_selected_effects};
-use kevy_scope::{Mutation, ScopeIndex};
+use kevy_proto::mutant;
+use kevy_scope::ScopeIndex;
 
 /// The maximum number of attempts to send one key in chunks. A value that keeps being replaced is then sent whole.
 const ATTEMPTS: u32 = 3;
@@ -64,6 +65,14 @@ impl FullSync {
         (self.keys, self.bytes)
     }
 
+    /// Cancels the renames that are being logged in chunks. Returns the offset after which log entries must be sent.
+    fn begin(&self, cx: &Context, keys: &mut Keys<'_>) -> u64 {
+        mutant!(cx.config, KeepStagingsInSync => return cx.copy(self.scope).end());
+        keys.cancel_stagings();
+        // No key was sent yet, so skip the writes logged so far: the scan will read their results.
+        cx.copy(self.scope).end()
+    }
+
     /// Sends the next part of the full sync. The stores must be locked. `sent` is the offset of the last log entry that was sent or
     /// skipped. Returns whether the sync is complete.
     pub(super) fn step(
@@ -73,11 +82,7 @@ impl FullSync {
         sent: &mut u64,
     ) -> Result<bool, Gone> {
         if !std::mem::replace(&mut self.has_cancelled_stagings, true) {
-            if !cx.is_mutant(Mutation::KeepStagingsInSync) {
-                keys.cancel_stagings();
-            }
-            // No key was sent yet, so skip the writes logged so far: the scan will read their results.
-            *sent = cx.copy(self.scope).end();
+            *sent = self.begin(cx, keys);
         } else if let Some(transfer) = self.large.transfer.take() {
             self.send_piece(cx, keys, transfer, Effects::on());
         } else if !self.send_records(cx, keys, sent)? {
@@ -116,10 +121,9 @@ impl FullSync {
                 .iter()
                 .flat_map(|(_, entry)| entries_of(entry))
                 .for_each(|requests| self.select_effects(keys, &requests, &mut entries));
-            if !cx.is_mutant(Mutation::SkipRecordsInSync) {
-                cx.links.send(self.link, &Frame::Changes(entries.freeze()));
-            }
             *sent = last.offset;
+            mutant!(cx.config, SkipRecordsInSync => continue);
+            cx.links.send(self.link, &Frame::Changes(entries.freeze()));
         }
         Ok(*sent == cx.copy(self.scope).end() && has_window(cx))
     }
@@ -191,9 +195,7 @@ impl FullSync {
         match progress {
             TransferProgress::Running => transfer.emit_hiding(&mut effects),
             TransferProgress::Complete => {
-                if cx.is_mutant(Mutation::SkipLastPiece) {
-                    effects.clear();
-                }
+                mutant!(cx.config, SkipLastPiece => effects.clear());
                 transfer.emit_deadline(&mut effects);
                 self.keys += 1;
                 self.large.pop();

@@ -11,9 +11,10 @@ use super::feeds::Acks;
 use crate::pacing::Pacing;
 use crate::{Action, Notice};
 use kevy_proto::domain::Position;
+use kevy_proto::mutant;
 use kevy_proto::time::{Instant, Now};
 use kevy_replicate::Freshness;
-use kevy_scope::{Mutation, ScopeIndex};
+use kevy_scope::ScopeIndex;
 use std::time::Duration;
 use subscriber::End;
 
@@ -241,12 +242,14 @@ impl Source {
         let awaited = cx
             .peers()
             .others()
-            .filter(|index| self.is_awaited(cx, *index) && !cx.is_mutant(Mutation::SkipStandbys));
+            .filter(|index| self.is_awaited(cx, *index));
+        let in_sync = awaited
+            .map(|index| self.followers[index].acked.unwrap_or(0))
+            .min();
+        mutant!(cx.config, SkipStandbys, in_sync = None);
         let acks = Acks {
             followers: self.followers.iter().filter_map(Follower::ack).collect(),
-            in_sync: awaited
-                .map(|index| self.followers[index].acked.unwrap_or(0))
-                .min(),
+            in_sync,
             slowest: self.subscribers().map(Subscriber::reached).min(),
         };
         let good = self

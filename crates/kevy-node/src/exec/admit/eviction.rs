@@ -1,12 +1,12 @@
 //! Enforces `maxmemory`, which is one limit for the process. Keys are evicted in batches, from one store at a time.
 
-use crate::base::Mutation;
 use crate::clients::Asker;
 use crate::exec::Intent;
 use crate::shard::Shard;
 use crate::store::{Dependencies, Store};
 use kevy_engine::keyspace::Policy;
 use kevy_proto::ids::ShardId;
+use kevy_proto::mutant;
 
 /// Pipelines still run as parallel batches until the keys exceed `maxmemory` by `maxmemory` divided by this number. Such an excess arises
 /// because a batch evicts only from the store that it is running on.
@@ -136,20 +136,18 @@ impl Shard {
     /// regardless. The caller must hold the store's latch.
     fn evict_batch(&mut self, id: ShardId, is_forced: bool) -> usize {
         let policy = self.env.settings().server.maxmemory_policy;
-        let policy =
-            (self.env).unless_mutant(Mutation::EvictsAnyKey, policy, Policy::AllKeysRandom);
+        mutant!(self.env, EvictsAnyKey, policy = Policy::AllKeysRandom);
         let victims = self.stores.sample_victims(id, policy, self.env.now());
         let bytes = self.wanted_bytes(self.stores.own_bytes());
-        let is_due = bytes > 0
-            && !self.env.is_mutant(Mutation::NeverEvicts)
-            && (is_forced || self.stores.may_evict_from(id));
+        mutant!(self.env, NeverEvicts => return 0);
+        let is_due = bytes > 0 && (is_forced || self.stores.may_evict_from(id));
         let Some(victims) = victims.filter(|_| is_due) else {
             return 0;
         };
         self.exec.asker = Asker::default();
         let (store, effects) = self.stores.with_effects(id);
-        let is_logged =
-            self.durability.has_log() && !self.env.is_mutant(Mutation::UnloggedEviction);
+        let is_logged = self.durability.has_log();
+        mutant!(self.env, UnloggedEviction, is_logged = false);
         effects.want(store.is_observed() || is_logged);
         let count = store.keyspace.evict_victims(&victims, bytes, effects);
         self.record_effects(id);

@@ -1,6 +1,5 @@
 //! Decides whether a request runs now, later or in a batch, and takes the latches that it needs.
 
-use crate::base::Mutation;
 use crate::clients::{Session, notifies};
 use crate::exec::commands::NodeCommand;
 use crate::exec::parse::command_table::{Class, Found, Handler};
@@ -15,6 +14,7 @@ use kevy_engine::Command;
 use kevy_engine::executor::Reach;
 use kevy_proto::command::{Flags, Kind};
 use kevy_proto::ids::ShardId;
+use kevy_proto::mutant;
 use kevy_proto::resp::Args;
 
 /// The next step for a request.
@@ -117,8 +117,8 @@ impl Shard {
         // would overtake the push messages that it produced.
         let needs_fence = session.is_listening()
             && matches!(next, Next::Unit | Next::Unlatched)
-            && self.clients.has_open_tickets()
-            && !self.env.is_mutant(Mutation::UnfencedReply);
+            && self.clients.has_open_tickets();
+        mutant!(self.env, UnfencedReply, needs_fence = false);
         if self.clients.has_mail(&self.env) {
             self.clients
                 .deliver_mail_beside(&mut self.env, &self.metrics, &self.stores, session);

@@ -1,11 +1,12 @@
 //! Decides whether the node's state allows a read or a write. Any new reason to refuse belongs here.
 
-use crate::base::{Lease, Mutation};
+use crate::base::Lease;
 use crate::election::ElectionState;
 use crate::replication::NOREPLICAS;
 use crate::shard::Shard;
 use kevy_log::DiskFault;
 use kevy_proto::ids::ShardId;
+use kevy_proto::mutant;
 use kevy_proto::resp::ErrorReply;
 
 pub(in crate::exec) const STOPPING: ErrorReply =
@@ -44,11 +45,8 @@ impl Shard {
             return Some(error);
         }
         if writes && let Some(fault) = self.durability.log_fault() {
-            return Some(self.env.unless_mutant(
-                Mutation::WrongRefusal,
-                misconf(&fault),
-                ErrorReply::Syntax,
-            ));
+            mutant!(self.env, WrongRefusal => return Some(ErrorReply::Syntax));
+            return Some(misconf(&fault));
         }
         if self.exec.is_stopped {
             return Some(STOPPING);

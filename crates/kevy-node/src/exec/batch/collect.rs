@@ -4,7 +4,6 @@
 use super::delegate::select_scripts;
 use super::part::{Argument, Caller, Part, Share, Step};
 use super::{Batch, FULL_COST, Pipeline, Reply, Request};
-use crate::base::Mutation;
 use crate::clients::{Session, State};
 use crate::exec::admit::prepare::Handoff;
 use crate::exec::parse::command_table::Class;
@@ -15,6 +14,7 @@ use crate::store::ScopeSet;
 use bytes::BytesMut;
 use kevy_proto::command::{Join, Keys};
 use kevy_proto::ids::ShardId;
+use kevy_proto::mutant;
 use kevy_proto::resp::{Args, Decoder, Span, reserve_rounded};
 use kevy_proto::slot::{SlotMap, slot_of};
 use smallvec::SmallVec;
@@ -65,10 +65,8 @@ impl Shard {
     ) -> usize {
         self.metrics.settle_stopwatch(&self.env);
         self.stores.release();
-        let is_mutant = self.env.is_mutant(Mutation::ReorderedPipeline);
-        if is_mutant && window.get(0).traits.class != Class::Multi {
-            count = 1;
-        }
+        mutant!(self.env, ReorderedPipeline if window.get(0).traits.class != Class::Multi
+            => count = 1);
         let start = window.get(0).start;
         let mut collector = self.begin_pipeline(session, input, start, kind);
         let (mut end, most_cost) = (start, collector.batch.cost() + PIPELINE_COST);
@@ -110,15 +108,12 @@ impl Shard {
         window.clear();
         // A pipeline's writes to several stores must be logged in one group commit. Otherwise a crash could
         // keep a later write and lose an earlier one.
-        let needs_pin = collector.writes
-            && self.durability.has_log()
-            && !self.env.is_mutant(Mutation::UngroupedPipeline)
-            && kind == Kind::Ordered;
+        let needs_pin = collector.writes && self.durability.has_log() && kind == Kind::Ordered;
+        mutant!(self.env, UngroupedPipeline, needs_pin = false);
         collector.tie_parts(needs_pin);
         self.exec.batches.open = Some(collector.finish(&input[start..end]));
-        if !is_mutant {
-            session.state = State::Blocked;
-        }
+        mutant!(self.env, ReorderedPipeline => return end);
+        session.state = State::Blocked;
         end
     }
 

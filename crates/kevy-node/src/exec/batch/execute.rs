@@ -2,7 +2,6 @@
 
 use super::Pipelines;
 use super::part::{Caller, InternalWork, Part, Replies, Share, Step, fetch};
-use crate::base::Mutation;
 use crate::clients::{Asker, notifies};
 use crate::exec::parse::command_table::Class;
 use crate::exec::reply::reply_limit::ReplyLimit;
@@ -12,6 +11,7 @@ use crate::metrics::Failure;
 use crate::shard::Shard;
 use kevy_proto::command::Join;
 use kevy_proto::ids::ShardId;
+use kevy_proto::mutant;
 use kevy_proto::resp::{Args, Encoder, ErrorReply, RespVersion, Span};
 use smallvec::SmallVec;
 use std::mem::take;
@@ -66,14 +66,7 @@ impl Shard {
         let (held, mut unix) = (self.stores.narrow_to(id), self.env.now().unix);
         self.metrics.settle_stopwatch(&self.env);
         for _ in 0..count {
-            let next = if self.env.is_mutant(Mutation::OppositeOrders) && id.0 % 2 == 1 {
-                self.shared
-                    .queues
-                    .take(id, |parts| parts.len().checked_sub(1))
-            } else {
-                self.shared.queues.pop(id)
-            };
-            let Some(mut part) = next else {
+            let Some(mut part) = self.next_part(id) else {
                 break;
             };
             let ticket = part
@@ -114,6 +107,15 @@ impl Shard {
         self.stores.widen_to(&held);
         let exec = &mut self.exec;
         (exec.unit, exec.plan, exec.reply_limit, exec.asker) = prepared;
+    }
+
+    /// Takes the oldest part of a batch from the queue of store `id`.
+    #[inline]
+    fn next_part(&self, id: ShardId) -> Option<Box<Part>> {
+        let queues = &self.shared.queues;
+        mutant!(self.env, OppositeOrders if id.0 % 2 == 1
+            => return queues.take(id, |parts| parts.len().checked_sub(1)));
+        queues.pop(id)
     }
 
     fn return_queued_part(&mut self, part: Box<Part>) {

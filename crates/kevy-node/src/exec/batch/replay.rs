@@ -5,7 +5,6 @@
 
 use super::part::{InternalWork, Part};
 use super::submit::OWNER_COST;
-use crate::base::Mutation;
 use crate::clients::Asker;
 use crate::shard::Shard;
 use crate::store::{Dependencies, Replacement, Store, Stores};
@@ -16,6 +15,7 @@ use kevy_log::routing::{Keyspaces, Route, route, with_loans};
 use kevy_log::{Effect, Replayer, changes_libraries, prefetcher};
 use kevy_proto::ids::ShardId;
 use kevy_proto::log::{DERIVE, Requests, key_of_effect, split_effect};
+use kevy_proto::mutant;
 use kevy_proto::resp::Args;
 use kevy_replicate::Incoming;
 use parking_lot::Mutex;
@@ -244,11 +244,7 @@ impl Shard {
     pub(crate) fn apply_entries(&mut self, mut sorter: Sorter, entries: &[Incoming], epoch: u64) {
         sorter.target = Target::Stream(epoch);
         if !self.stores.is_exclusive() {
-            if self.env.is_mutant(Mutation::ShardAhead)
-                && let Some(share) = sorter.by_store.first_mut()
-            {
-                std::mem::swap(share, &mut self.exec.mutants.withheld);
-            }
+            mutant!(self.env, ShardAhead => self.delay_first_share(&mut sorter.by_store));
             let shares = self.push_sorted(&mut sorter);
             self.stores.release();
             let keeps_up = self
@@ -406,14 +402,15 @@ impl Shard {
         if id == ShardId(0) && !kevy_proto::log::changes_indexes(effect) {
             self.clients.invalidate_all_caches(&self.env);
         }
-        !(self.env.is_mutant(Mutation::SkippedSwap) && effect.at(0) == b"SWAPDB")
+        mutant!(self.env, SkippedSwap if effect.at(0) == b"SWAPDB" => return false);
+        true
     }
 
     fn replay_libraries(&mut self, target: Target, effect: Args<'_>) {
-        let is_skipped = target == Target::Start
-            && self.env.is_mutant(Mutation::StaleLibrary)
-            && self.scripts.scripting_report().libraries > 0;
-        if !is_skipped && !self.scripts.replay_libraries(effect) {
+        mutant!(self.env, StaleLibrary
+            if target == Target::Start && self.scripts.scripting_report().libraries > 0
+            => return);
+        if !self.scripts.replay_libraries(effect) {
             self.note_replay_fault(target, "FUNCTION LOAD".into());
         }
     }

@@ -3,13 +3,13 @@
 use super::Batch;
 use super::part::Pin;
 use super::part::{Part, Stamp};
-use crate::base::Mutation;
 use crate::base::Sharing;
 use crate::clients::State;
 use crate::metrics::Route;
 use crate::shard::Shard;
 use bytes::BytesMut;
 use kevy_proto::ids::ShardId;
+use kevy_proto::mutant;
 use smallvec::SmallVec;
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
@@ -141,12 +141,18 @@ impl Shard {
                 epoch: shard.stores.pin(),
                 missing: AtomicUsize::new(pins),
             };
+            let needs_pin = pins > 0;
+            mutant!(
+                shard.env,
+                OppositeOrders | HalfVisibleBatch,
+                needs_pin = false
+            );
             let stamp = is_admitted.then(|| Stamp {
                 sender: shard.env.id(),
                 batch: place,
                 input: input.clone(),
                 unix: shard.stores.time(),
-                pin: (pins > 0 && !shard.breaks_order()).then(|| Arc::new(pin())),
+                pin: needs_pin.then(|| Arc::new(pin())),
                 ticket: shard.clients.observes_order(&shard.env).then(|| {
                     shard
                         .clients
@@ -169,12 +175,6 @@ impl Shard {
             })
         });
         is_admitted
-    }
-
-    /// Whether an injected bug reorders batched requests. The simulator must catch it by what clients see, not by the log's assertion.
-    fn breaks_order(&self) -> bool {
-        self.env.is_mutant(Mutation::OppositeOrders)
-            || self.env.is_mutant(Mutation::HalfVisibleBatch)
     }
 
     /// Starts a queued batch. This shard runs the requests of stores that have few or whose shard is inactive, and wakes the

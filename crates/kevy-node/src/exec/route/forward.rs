@@ -2,7 +2,6 @@
 //!
 //! A session has requests under way at one member at most. Any other request waits for their replies, which keeps the order.
 
-use crate::base::Mutation;
 use crate::clients::{Hop, Queue, Session, State, WrittenAt};
 use crate::exec::admit::prepare::Next;
 use crate::exec::admit::queue::aborted_because;
@@ -15,6 +14,7 @@ use kevy_engine::number::parse_i64;
 use kevy_engine::{Command, may_block};
 use kevy_proto::command::{self, Flags};
 use kevy_proto::ids::ConnectionId;
+use kevy_proto::mutant;
 use kevy_proto::resp::{Args, Encoder, ErrorReply};
 
 /// A session waits once it has this many forwarded requests in flight, or this many unsent bytes of them.
@@ -167,9 +167,7 @@ impl Shard {
         args: Args<'_>,
     ) -> Option<Next> {
         let kind = self.kind_of(session, found, args);
-        if kind == Kind::Read && self.env.is_mutant(Mutation::OvertakingRead) {
-            return None;
-        }
+        mutant!(self.env, OvertakingRead if kind == Kind::Read => return None);
         let member = self.destination(session, kind, found, args);
         if let Some((hop, count)) = session.forwarded.pending {
             let forwarding = self.forwarding()?;

@@ -1,12 +1,12 @@
 //! Runs an engine command on the latched stores of its keys.
 
-use crate::base::Mutation;
 use crate::shard::Shard;
 use bytes::BytesMut;
 use kevy_engine::executor::{Ran, Reach};
 use kevy_engine::{Command, Context, Wait};
 use kevy_proto::command::{Flags, Kind, Placement};
 use kevy_proto::ids::ShardId;
+use kevy_proto::mutant;
 use kevy_proto::resp::{Args, Encoder, ErrorReply, RespVersion};
 
 /// A command to run, and the protocol of its reply.
@@ -39,8 +39,8 @@ impl Shard {
         self.plan(command, args);
         // If static analysis wrongly found that a script uses only its declared keys, fail the script instead of
         // panicking on an unlatched store.
-        let is_confined = !self.stores.is_exclusive()
-            || (self.env.is_mutant(Mutation::HalfRunScript) && !self.stores.held().is_empty());
+        let is_confined = !self.stores.is_exclusive();
+        mutant!(self.env, HalfRunScript if !self.stores.held().is_empty(), is_confined = true);
         if is_confined
             && self.scripts.is_running()
             && self.exec.plan.stores().any(|id| !self.stores.holds(id))

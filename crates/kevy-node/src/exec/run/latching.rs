@@ -1,9 +1,9 @@
 //! Acquires store latches and the global lock (the *permit*). A shard that latches a store runs its queued batch work before using it.
 
-use crate::base::Mutation;
 use crate::shard::Shard;
 use crate::store::{Store, Stores};
 use kevy_proto::ids::ShardId;
+use kevy_proto::mutant;
 use smallvec::SmallVec;
 
 /// Why a request does not get its latches.
@@ -208,9 +208,7 @@ impl Shard {
 
     #[inline(never)]
     fn catch_up(&mut self) -> bool {
-        if self.env.is_mutant(Mutation::HalfVisibleBatch) {
-            return true;
-        }
+        mutant!(self.env, HalfVisibleBatch => return true);
         let held = SmallVec::<[_; 8]>::from_slice(self.stores.held());
         if held.len() > 1 && !self.stores.has_permit() {
             // Run the queued batches. If no new one has arrived by then, the command needs no global lock to be ordered after them.

@@ -1,7 +1,6 @@
 //! Bugs (mutants) that the simulator injects into command execution. Without the feature `mutations` none of this runs.
 
 use super::keys::Call;
-use crate::base::Mutation;
 use crate::shard::Shard;
 use bytes::BytesMut;
 use kevy_log::epochs::Records;
@@ -19,60 +18,51 @@ pub(in crate::exec) struct Mutants {
     /// The group commit (epoch) that an injected bug keeps out of the log, and until when.
     pinned: Option<(u64, Instant)>,
     /// The primary's latest effects for one store, which the `ShardAhead` bug applies late.
-    pub(in crate::exec) withheld: Records,
+    withheld: Records,
 }
 
 impl Shard {
-    /// Puts the command's writes into the wrong group commits, if that bug is injected. Returns whether it did.
-    #[inline]
-    pub(super) fn commit_as_mutant(&mut self) -> bool {
-        if self.env.is_mutant(Mutation::EarlyEpoch) {
-            // The bug: later commands join this group commit, although it was chosen before they took their latches.
-            let epoch = self.pin_for_a_while();
-            self.commit_held(epoch);
-            return true;
-        }
-        if self.env.is_mutant(Mutation::SplitUnit)
-            && self.exec.mutants.pinned.is_none()
-            && let &[first, _, ..] = self.stores.held()
-        {
-            self.stores.number_barriers();
-            self.stores.commit(first, |open| open);
-            if let Some(mut log) = self.durability.log() {
-                log.collect(&self.env, &self.stores);
-            }
-            let epoch = self.pin_for_a_while();
-            self.commit_held(epoch);
-            return true;
-        }
-        false
+    /// `EarlyEpoch`: commits to a group commit that later commands join, although it was chosen before they took their latches.
+    pub(super) fn commit_to_pinned_epoch(&mut self) {
+        let epoch = self.pin_for_a_while();
+        self.commit_held(epoch);
     }
 
-    /// Acknowledges a write without running it on store `id`, if that bug is injected. Returns whether it did.
-    #[inline]
-    pub(super) fn skip_part_as_mutant(
-        &self,
-        id: ShardId,
-        call: Call<'_>,
-        out: &mut BytesMut,
-    ) -> bool {
-        let skips = self.env.is_mutant(Mutation::PartialWrite)
-            && call.command.is_write()
-            && id != self.env.map().owner_of_key(call.args.at(1));
+    /// `SplitUnit`: logs the first store's writes in an earlier group commit than the others. Returns whether it could.
+    pub(super) fn split_commit(&mut self) -> bool {
+        let (None, &[first, _, ..]) = (self.exec.mutants.pinned, self.stores.held()) else {
+            return false;
+        };
+        self.stores.number_barriers();
+        self.stores.commit(first, |open| open);
+        if let Some(mut log) = self.durability.log() {
+            log.collect(&self.env, &self.stores);
+        }
+        self.commit_to_pinned_epoch();
+        true
+    }
+
+    /// `PartialWrite`: acknowledges a write without running it, unless store `id` owns its first key. Returns whether it did.
+    pub(super) fn skip_write(&self, id: ShardId, call: Call<'_>, out: &mut BytesMut) -> bool {
+        let skips = call.command.is_write() && id != self.env.map().owner_of_key(call.args.at(1));
         if skips {
             Encoder::new(out, call.version).ok();
         }
         skips
     }
 
-    /// Drops the entries that the first key's store has borrowed from other stores, if that bug is injected.
-    #[inline]
-    pub(super) fn lose_loans_as_mutant(&mut self, names: Args<'_>, keys: &[(usize, ShardId)]) {
-        if self.env.is_mutant(Mutation::LostEntries) {
-            let host = keys[0].1;
-            for (position, _) in keys.iter().filter(|(_, id)| *id != host) {
-                self.stores.get(host).keyspace.take(names.at(*position));
-            }
+    /// `LostEntries`: drops the entries that the first key's store has borrowed from other stores.
+    pub(super) fn lose_loans(&mut self, names: Args<'_>, keys: &[(usize, ShardId)]) {
+        let host = keys[0].1;
+        for (position, _) in keys.iter().filter(|(_, id)| *id != host) {
+            self.stores.get(host).keyspace.take(names.at(*position));
+        }
+    }
+
+    /// `ShardAhead`: replaces the first store's share of a batch with its share of the previous batch.
+    pub(in crate::exec) fn delay_first_share(&mut self, shares: &mut [Records]) {
+        if let Some(share) = shares.first_mut() {
+            std::mem::swap(share, &mut self.exec.mutants.withheld);
         }
     }
 
@@ -87,7 +77,7 @@ impl Shard {
     }
 
     /// Releases the group commit that an injected bug holds open, once `PIN_TIME` has passed.
-    pub(crate) fn end_turn_as_mutant(&mut self) {
+    pub(crate) fn release_pinned_epoch(&mut self) {
         let now = self.env.now().monotonic;
         if let Some((epoch, _)) = self.exec.mutants.pinned.take_if(|(_, until)| *until <= now) {
             self.stores.unpin(epoch);

@@ -5,7 +5,7 @@
 //! request runs normally, and the engine uses the staged copy if it is still valid.
 
 use super::replica_window::ReplicaWindow;
-use crate::base::{Mutation, NodeEvent, Slot};
+use crate::base::{NodeEvent, Slot};
 use crate::clients::{Session, State};
 use crate::exec::Intent;
 use crate::exec::parse::command_table::{Found, Handler};
@@ -18,6 +18,7 @@ use kevy_engine::{Command, Effects};
 use kevy_member::group::Written;
 use kevy_proto::command::{Flags, Kind};
 use kevy_proto::ids::{ConnectionId, ShardId};
+use kevy_proto::mutant;
 use kevy_proto::resp::{Args, RequestBuffer};
 use kevy_proto::time::Instant;
 use std::cell::OnceCell;
@@ -452,12 +453,9 @@ impl Shard {
     /// changed. The caller must hold the store's latch.
     #[cold]
     pub(in crate::exec) fn note_for_stagings(&mut self, id: ShardId) {
-        let forgets = self.env.is_mutant(Mutation::UnstagedChanges);
         let (store, effects) = self.stores.with_effects(id);
-        for effect in effects
-            .iter()
-            .filter(|effect| !forgets || effect.at(0) != b"ZADD")
-        {
+        for effect in effects.iter() {
+            mutant!(self.env, UnstagedChanges if effect.at(0) == b"ZADD" => continue);
             store.keyspace.note_for_stagings(effect);
         }
     }

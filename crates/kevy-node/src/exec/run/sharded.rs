@@ -9,6 +9,7 @@ use kevy_engine::executor::{self, Ran, Request, Shards};
 use kevy_engine::keyspace::{ExpiryMode, RenameByName};
 use kevy_proto::command::{Kind, Placement};
 use kevy_proto::ids::ShardId;
+use kevy_proto::mutant;
 use kevy_proto::resp::{Args, Encoder, ErrorReply};
 use kevy_proto::rng::Rng;
 
@@ -97,9 +98,9 @@ impl Shards for Latched<'_> {
         let (shard, call) = (&mut *self.shard, self.call.for_part());
         if self.is_flush {
             shard.stores.get(id).prepare_for_flush(shard.env.now());
-        } else if shard.skip_part_as_mutant(id, call, out) {
-            return Ok(None);
         }
+        mutant!(shard.env, PartialWrite if !self.is_flush && shard.skip_write(id, call, out)
+            => return Ok(None));
         shard.run_on(id, Call { args, ..call }, out)
     }
 
@@ -130,7 +131,7 @@ impl Shards for Latched<'_> {
         let keyspace = &mut shard.stores.get(host).keyspace;
         keyspace.set_expiry_mode(mode);
         keyspace.set_rename_by_name(by_name);
-        shard.lose_loans_as_mutant(names, keys);
+        mutant!(shard.env, LostEntries => shard.lose_loans(names, keys));
         ran
     }
 

@@ -5,7 +5,7 @@
 //! request falls back to the general path before it has any effect.
 
 use super::keys::Call;
-use crate::base::{ConnectionKind, Mutation};
+use crate::base::ConnectionKind;
 use crate::clients::{Session, State};
 use crate::exec::admit::admission::Allowed;
 use crate::exec::parse::command_table::Found;
@@ -13,6 +13,7 @@ use crate::exec::parse::lookahead::Window;
 use crate::exec::request::Slice;
 use crate::shard::Shard;
 use kevy_proto::ids::ShardId;
+use kevy_proto::mutant;
 use kevy_proto::resp::Args;
 
 impl Shard {
@@ -118,7 +119,8 @@ impl Shard {
     ) -> usize {
         self.exec.reply_limit.bytes = self.longest_reply(session);
         let (store, effects) = self.stores.with_effects(id);
-        let is_observed = store.is_observed() && !self.env.is_mutant(Mutation::UnobservedWrite);
+        let is_observed = store.is_observed();
+        mutant!(self.env, UnobservedWrite, is_observed = false);
         // Stop after each write if it may unblock clients or call for eviction. Both are handled outside of this loop.
         let ends_at_write = is_observed || self.env.settings().server.maxmemory > 0;
         effects.want(is_observed || self.durability.has_log());

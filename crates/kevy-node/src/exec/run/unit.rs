@@ -6,6 +6,7 @@ use crate::store::{Dependencies, Store};
 use kevy_engine::Command;
 use kevy_proto::command::Flags;
 use kevy_proto::ids::ShardId;
+use kevy_proto::mutant;
 use kevy_proto::resp::{Args, ErrorReply};
 use kevy_proto::time::{Instant, Now};
 
@@ -261,9 +262,8 @@ impl Shard {
             return;
         }
         self.note_changed_scopes(has_written);
-        if self.commit_as_mutant() {
-            return;
-        }
+        mutant!(self.env, EarlyEpoch => return self.commit_to_pinned_epoch());
+        mutant!(self.env, SplitUnit if self.split_commit() => return);
         // The current group commit is read before the queues, so a batch that is queued afterwards cannot join an earlier one.
         let queues = &self.shared.queues;
         if let &[id] = self.stores.held() {

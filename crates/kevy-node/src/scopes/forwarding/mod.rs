@@ -7,8 +7,9 @@ mod link;
 
 pub(crate) use link::{Link, Relayed};
 
-use crate::base::{Env, Mutation, Slot};
+use crate::base::{Env, Slot};
 use kevy_proto::ids::ConnectionId;
+use kevy_proto::mutant;
 use std::collections::{BTreeMap, VecDeque};
 
 /// The highest bit in the number of a forwarding connection.
@@ -106,7 +107,8 @@ impl Forwarding {
         if !link.is_idle() {
             tracing::debug!("Forwarding to {} has failed: {reason}", link.address);
         }
-        let was_sent = link.has_sent() && !env.is_mutant(Mutation::RefusedUnknown);
+        let was_sent = link.has_sent();
+        mutant!(env, RefusedUnknown, was_sent = false);
         link.fail(was_sent, &mut self.replies);
     }
 
