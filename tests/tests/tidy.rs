@@ -259,6 +259,7 @@ mod bites {
                 "use crate::compat::Batch;",
                 "use super::{New, Old};",
                 "use crate::m::A;",
+                "pub use crate::compat::Old;\nfn f(old: Old) {}",
                 "fn f() { kevy_node::settings::Old::new() }",
             ],
             &["use crate::internal::Old;", "pub use crate::compat::Old;"],

@@ -3,9 +3,9 @@
 use super::credentials;
 use super::directive::sections;
 use super::fault::{Fault, Origin};
-use super::kind::toml_string;
 use super::redis::is_redis_conf;
 use super::sources::{ConfigFile, Draft, Inputs};
+use super::value::toml_string;
 use crate::internal::{Settings, rows};
 use core::fmt::Write as _;
 use toml::de::DeValue;

@@ -3,6 +3,7 @@
 //! Rows do not repeat their defaults, which come from `Settings::default()`.
 
 mod cluster;
+pub(crate) mod definition;
 mod encoding;
 mod fields;
 mod memory;
@@ -15,38 +16,9 @@ mod runtime;
 mod search;
 mod server;
 
-pub use crate::compat::{Row, SECTIONS, directives, rows};
+pub use crate::compat::{Directive, Row, SECTIONS, directives, rows};
 
-use super::kind::Kind;
-use crate::compat::Settings;
-use std::borrow::Cow;
-
-/// One setting, whose value is kept in an `S`.
-#[derive(Debug)]
-pub struct Directive<S = Settings> {
-    /// The TOML table that contains the setting.
-    pub section: &'static str,
-    /// The key in that table.
-    pub key: &'static str,
-    /// The flag of the command line, with its dashes. A flag that starts with `--no-` takes no value and means false.
-    pub flag: Option<&'static str>,
-    /// The environment variable.
-    pub env: Option<&'static str>,
-    /// The name in `CONFIG GET` and `CONFIG SET`: Redis's, if Redis has the setting. Unique.
-    pub name: &'static str,
-    /// Redis's older or near-equivalent name for the setting, if any. `CONFIG GET` shows both names, and either may be set.
-    pub alias: Option<&'static str>,
-    /// The factor from the alias's unit to the setting's own: 1000 where Redis counts seconds and kevy milliseconds.
-    pub alias_factor: i64,
-    /// How its value is written, bounded and stored.
-    pub kind: Kind<S>,
-    /// A description of the valid values, if the one derived from `kind` is not good enough.
-    pub expects: Option<&'static str>,
-    /// Whether `CONFIG SET` changes it.
-    pub live: Live,
-    /// What the directive means, for the user.
-    pub about: &'static str,
-}
+use super::value::Kind;
 
 /// Whether `CONFIG SET` changes a setting while the server runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -61,56 +33,6 @@ pub enum Live {
     /// Only the current value is accepted, because clients' test suites set it. Holds the reason
     /// for refusing others.
     Fixed(&'static str),
-}
-
-impl<S: Default> Directive<S> {
-    /// The value as `CONFIG GET` shows it for one of the row's names.
-    pub fn redis_text(&self, settings: &S, name: &str) -> String {
-        let text = self.kind.redis_text(settings);
-        match text.parse::<u64>() {
-            // Round up, so that a small value does not show as 0 in the alias's larger unit.
-            Ok(number) if self.is_in_other_units(name) => {
-                number.div_ceil(self.alias_factor as u64).to_string()
-            }
-            Ok(_) | Err(_) => text,
-        }
-    }
-
-    /// Converts `value` from the unit of the given name or alias to the setting's own unit.
-    pub fn in_own_units<'a>(&self, value: &'a str, name: &str) -> Cow<'a, str> {
-        match value.parse::<i64>() {
-            // Only a canonical number is converted. The next arm passes anything else on unchanged, for the parser to report.
-            Ok(number) if self.is_in_other_units(name) && number.to_string() == value => {
-                number.saturating_mul(self.alias_factor).to_string().into()
-            }
-            Ok(_) | Err(_) => value.into(),
-        }
-    }
-
-    fn is_in_other_units(&self, name: &str) -> bool {
-        self.alias_factor != 1 && self.alias == Some(name)
-    }
-
-    /// The setting's names in `CONFIG`. Each is also a `redis.conf` directive, a flag and, in upper case, an environment variable.
-    pub fn names(&self) -> impl Iterator<Item = &'static str> + Clone {
-        core::iter::once(self.name).chain(self.alias)
-    }
-
-    /// Describes the valid values, for messages and documentation.
-    pub fn expects(&self) -> String {
-        self.expects.map_or_else(|| self.kind.expects(), Into::into)
-    }
-
-    /// Its default as a TOML literal; `None` if it is unset by default.
-    pub fn default_toml(&self) -> Option<String> {
-        self.kind.toml_text(&S::default())
-    }
-
-    /// The value its flag stands for when no value follows; `None` if a value must follow.
-    pub fn implied_value(&self) -> Option<&'static str> {
-        let negated = self.flag.is_some_and(|flag| flag.starts_with("--no-"));
-        matches!(self.kind, Kind::Switch(_)).then_some(if negated { "false" } else { "true" })
-    }
 }
 
 /// The TOML tables, in the order of the documentation, and what each is about.
@@ -147,7 +69,7 @@ pub(super) fn sections() -> impl Iterator<Item = (&'static str, &'static str)> +
 pub(super) const RESTART: &str = "can't set immutable config";
 
 /// The default values for the rows of the settings table.
-const ROW: Directive<crate::internal::Settings> = Directive {
+const ROW: definition::Directive<crate::internal::Settings> = definition::Directive {
     section: "",
     key: "",
     flag: None,
@@ -171,6 +93,7 @@ const I64_MAX: i64 = i64::MAX;
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::kind::Kind;
     use std::collections::BTreeSet;
 
     fn distinct<'a>(names: impl Iterator<Item = &'a str>) -> bool {

@@ -1,7 +1,7 @@
 //! The values of `maxmemory-clients`.
 
 pub use crate::compat::{Eviction, TINY_LFU};
-use crate::kind::{Invalid, parse_memory};
+use crate::value::{Invalid, parse_memory};
 use core::fmt;
 
 /// A lower `maxmemory-clients` is raised to this, as in Redis, so that a client can still connect and change it.

@@ -3,8 +3,8 @@
 use super::credentials;
 use super::directive::{self};
 use super::fault::{Origin, nearest, plain};
-use super::kind::Kind;
 use super::sources::{ConfigFile, Draft, key_of};
+use super::value::Kind;
 use crate::internal::{Row, rows};
 use core::ops::Range;
 use std::collections::BTreeSet;

@@ -9,7 +9,7 @@
 //! else it has its default.
 //!
 //! * [`directive`]: the table. A setting is added as one row there and one field in `settings.rs`.
-//! * [`kind`]: how the text of a value becomes a value, and back.
+//! * `value`: how the text of a value becomes a value, and back.
 //! * [`sources`]: from inputs to settings; `file` reads `kevy.toml`, `redis` Redis's names and `redis.conf`,
 //!   `together` judges what binds several settings.
 //! * [`live`]: `CONFIG GET` and `CONFIG SET`.
@@ -60,7 +60,6 @@ pub mod document;
 pub mod eviction;
 pub mod fault;
 mod file;
-pub mod kind;
 pub mod live;
 mod membership;
 pub mod metrics;
@@ -76,27 +75,36 @@ pub mod sources;
 #[doc(hidden)]
 pub mod text;
 mod together;
+mod value;
 
 pub use compat::{
-    Change, Cluster, Configuration, Encoding, MaxmemoryPolicy, Memory, Monitoring, Persistence,
-    Replication, Row, Server, Settings, Startup, directives, rows,
+    Change, Cluster, Configuration, Directive, Encoding, MaxmemoryPolicy, Memory, Monitoring,
+    Persistence, Replication, Row, Server, Settings, Startup, directives, rows,
 };
 pub use configuration::{DEFAULT_DATABASES, Include, Permission};
-pub use directive::{Directive, Live};
+pub use directive::Live;
 pub use fault::{Fault, Origin};
 pub use replication::ReplicationRole;
 pub use save_points::SavePoint;
 pub use sources::{ConfigFile, Inputs};
 
+/// The value types of settings.
+pub mod kind {
+    pub use crate::compat::{Field, Kind};
+    pub use crate::value::Invalid;
+}
+
 /// The settings as kevy's own crates use them. These items may change in any release.
 #[doc(hidden)]
 pub mod internal {
     pub use crate::configuration::Configuration;
+    pub use crate::directive::definition::Directive;
     pub use crate::directive::row::{Row, rows};
     pub use crate::settings::{
         Cluster, Encoding, Launch, Memory, Metrics, Monitoring, Persistence, Replication, Search,
         Server, Settings,
     };
+    pub use crate::value::Kind;
     pub use kevy_engine::keyspace::Policy;
 }
 

@@ -2,7 +2,7 @@
 
 use super::constants::{CONSTANTS, Constant};
 use super::directive::Live;
-use super::kind::Invalid;
+use super::value::Invalid;
 pub use crate::compat::Change;
 use crate::internal::{Row, Settings, rows};
 use kevy_proto::resp::ErrorReply;

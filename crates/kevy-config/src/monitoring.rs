@@ -1,6 +1,6 @@
 //! `[monitoring]`: slow commands, latencies, notifications.
 
-use super::kind::Invalid;
+use super::value::Invalid;
 pub use crate::compat::Monitoring;
 
 /// A percentile from 0 to 100. It is never NaN, so it is stored and compared as bits.

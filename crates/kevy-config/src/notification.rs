@@ -1,7 +1,7 @@
 //! `notify-keyspace-events`: which changes of keys are published, and how, as a set of classes in Redis's letters
 //! (<https://redis.io/docs/latest/develop/use/keyspace-notifications/>).
 
-use super::kind::Invalid;
+use super::value::Invalid;
 use kevy_engine::EventClasses;
 
 /// Parses the event class letters in `text`.

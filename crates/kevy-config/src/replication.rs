@@ -1,6 +1,6 @@
 //! `[replication]`: the node's role, its replication ports, and its requirements on replicas.
 
-use super::kind::Invalid;
+use super::value::Invalid;
 pub use crate::compat::Replication;
 use crate::internal::Settings;
 

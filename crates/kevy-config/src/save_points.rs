@@ -1,6 +1,6 @@
 //! `save`: after how many seconds and changes a snapshot is due.
 
-use super::kind::Invalid;
+use super::value::Invalid;
 
 /// A snapshot is due once both the time and the number of changes since the last snapshot reach these values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

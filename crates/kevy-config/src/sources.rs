@@ -2,8 +2,8 @@
 //! several settings follow. All errors are collected and reported together.
 
 use super::fault::{Fault, Origin, nearest, plain, quoted};
-use super::kind::Invalid;
 use super::redis::{self, DeferredDirectives};
+use super::value::Invalid;
 use super::{Include, MAX_SHARDS};
 use crate::internal::{Row, Settings, rows};
 use std::collections::BTreeMap;

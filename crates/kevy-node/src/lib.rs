@@ -49,7 +49,7 @@ pub use store::lock_table;
 /// Types that kevy's own hosts use instead of the stable public ones. They may change in any release.
 #[doc(hidden)]
 pub mod internal {
-    pub use crate::base::{ShardConfig, Tuning};
+    pub use crate::base::{ClientFitter, ShardConfig, Tuning};
     pub use crate::exec::Message;
     pub use crate::shard::mesh::{Host, Mesh};
 }

@@ -2,8 +2,8 @@
 //! is reported together with all other configuration errors.
 
 use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches};
+use kevy_node::settings::internal::Kind;
 use kevy_node::settings::internal::{Row, rows};
-use kevy_node::settings::kind::Kind;
 use kevy_node::settings::redis;
 use std::ffi::OsString;
 

@@ -49,10 +49,9 @@ use disk::GlommioDisk;
 use disk_thread::DiskThread;
 use executor::Outstanding;
 use kevy_node::host::{
-    Clock, Event, FitClients, Load, Peer, Received, Sent, Slot, Spread, Storage, Transport,
-    WaitLimit,
+    Clock, Event, Load, Peer, Received, Sent, Slot, Spread, Storage, Transport, WaitLimit,
 };
-use kevy_node::internal::{Mesh, Message};
+use kevy_node::internal::{ClientFitter, Host, Mesh, Message};
 use kevy_node::log::DiskOperation;
 use kevy_proto::ids::ShardId;
 use kevy_proto::time::Now;
@@ -267,14 +266,6 @@ impl Transport for GlommioHost {
         self.network.move_connection(slot)
     }
 
-    fn client_fitter(&self) -> Option<FitClients> {
-        Some(|settings| {
-            let server = &settings.server;
-            probe::fit_clients(server.maxclients, server.threads, settings.replicates())
-                .unwrap_or(0)
-        })
-    }
-
     fn is_shutdown_forced(&self) -> bool {
         self.has_reported_stop
     }
@@ -285,6 +276,16 @@ impl Transport for GlommioHost {
 
     fn stop_accepting(&mut self) {
         self.network.stop_accepting();
+    }
+}
+
+impl Host for GlommioHost {
+    fn fitter(&self) -> Option<ClientFitter> {
+        Some(ClientFitter::new(|settings| {
+            let server = &settings.server;
+            probe::fit_clients(server.maxclients, server.threads, settings.replicates())
+                .unwrap_or(0)
+        }))
     }
 }
 

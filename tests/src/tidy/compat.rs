@@ -10,36 +10,13 @@ pub type Exception = (&'static str, &'static [&'static str]);
 
 /// Live files that must name an item of `compat`. This list only shrinks.
 pub const USES_OF_COMPAT: &[Exception] = &[
-    // The default of a released type parameter.
-    ("crates/kevy-config/src/directive.rs", &["Settings"]),
-    ("crates/kevy-config/src/kind.rs", &["Settings"]),
-    // The result of a method of the released trait `Transport`.
-    ("crates/kevy-node/src/base/mod.rs", &["FitClients"]),
-    ("kevy/src/glommio_host/mod.rs", &["FitClients"]),
-    // Released methods lend it by reference.
-    (
-        "crates/kevy-node/src/exec/control/restart.rs",
-        &["Configuration"],
-    ),
-    // The contents of variants that a released enum cannot lose.
+    // The released rows of commands point to the server's own handlers, which return the released `Query`. It cannot lose a variant.
     (
         "crates/kevy-node/src/exec/control/query.rs",
         &["Settings", "Written"],
     ),
-    (
-        "crates/kevy-node/src/replication/messages.rs",
-        &["Commit", "Contained"],
-    ),
-    (
-        "crates/kevy-node/src/scopes/messages.rs",
-        &["Commit", "SyncFor"],
-    ),
-    // The simulator's host was released as an implementation of this trait.
-    ("kevy-sim/src/turmoil_host/mesh.rs", &["Message"]),
-    (
-        "kevy-sim/src/turmoil_host/shard_host.rs",
-        &["Mesh", "Message"],
-    ),
+    // The result of a default method of the released trait `Transport`. Only `compat` calls it.
+    ("crates/kevy-node/src/shard/host.rs", &["FitClients"]),
 ];
 
 /// The re-exports of items in `compat`: the crate, the module that re-exports, and the item.
@@ -78,7 +55,9 @@ impl Retired {
         let lines: Vec<&str> = code.lines().collect();
         let (mut broken, mut unused) = (Vec::new(), allowed.to_vec());
         for (line, path) in paths(&code) {
-            if !self.contains(&absolute(&path, &module)) || is_reexport(&lines[..line]) {
+            let is_only_reexported =
+                || is_reexport(&lines[..line]) && !uses_reexported_type(&lines, &path);
+            if !self.contains(&absolute(&path, &module)) || is_only_reexported() {
                 continue;
             }
             match path.split("::").find(|name| allowed.contains(name)) {
@@ -147,6 +126,18 @@ fn is_reexport(lines: &[&str]) -> bool {
     earlier
         .chain(lines.last())
         .any(|line| line.trim_start().starts_with("pub use "))
+}
+
+/// Whether `path` is a type in `compat`, and a line other than a re-export uses its bare name. A re-export is also an import.
+fn uses_reexported_type(lines: &[&str], path: &str) -> bool {
+    let name = path.rsplit("::").next().unwrap_or(path);
+    let has_name = |line: &str| {
+        let mut words = line.split(|c: char| !c.is_alphanumeric() && !"_:".contains(c));
+        words.any(|word| word.split(':').next() == Some(name))
+    };
+    path.contains("compat::")
+        && name.starts_with(char::is_uppercase)
+        && (0..lines.len()).any(|at| has_name(lines[at]) && !is_reexport(&lines[..=at]))
 }
 
 /// The name of the `pub mod name { .. }` around the last of `lines`, if there is one.

@@ -4,7 +4,7 @@ use super::{MaxmemoryPolicy, Settings};
 use crate::directive::TABLES;
 use crate::directive::row::row_named;
 use crate::kind::{Field, Kind};
-use crate::{Directive, Live, internal};
+use crate::{Directive, Live, internal, value};
 use std::sync::LazyLock;
 
 /// The TOML tables of [`directives`], in the order of the documentation, and what each is about.
@@ -101,13 +101,13 @@ fn kind<const INDEX: usize>() -> Kind {
         ($kind:ident.$member:tt) => {
             Field {
                 read: |settings: &Settings| {
-                    let Kind::$kind { $member: live, .. } = &live_row(INDEX).kind else {
+                    let value::Kind::$kind { $member: live, .. } = &live_row(INDEX).kind else {
                         return None;
                     };
                     (live.read)(&settings.to_live())
                 },
                 write: |settings, value| {
-                    if let Kind::$kind { $member: live, .. } = &live_row(INDEX).kind {
+                    if let value::Kind::$kind { $member: live, .. } = &live_row(INDEX).kind {
                         write(settings, live, value);
                     }
                 },
@@ -115,33 +115,33 @@ fn kind<const INDEX: usize>() -> Kind {
         };
     }
     match live_row(INDEX).kind {
-        Kind::Integer { min, max, unit, .. } => Kind::Integer {
+        value::Kind::Integer { min, max, unit, .. } => Kind::Integer {
             min,
             max,
             unit,
             field: field!(Integer.field),
         },
-        Kind::Memory { min, max, .. } => Kind::Memory {
+        value::Kind::Memory { min, max, .. } => Kind::Memory {
             min,
             max,
             field: field!(Memory.field),
         },
-        Kind::Choice { names, .. } => Kind::Choice {
+        value::Kind::Choice { names, .. } => Kind::Choice {
             names,
             field: field!(Choice.field),
         },
-        Kind::Text {
+        value::Kind::Text {
             max_bytes, what, ..
         } => Kind::Text {
             max_bytes,
             what,
             field: field!(Text.field),
         },
-        Kind::Mode(_) => Kind::Mode(field!(Mode.0)),
-        Kind::Switch(_) => Kind::Switch(field!(Switch.0)),
-        Kind::Addresses(_) => Kind::Addresses(field!(Addresses.0)),
-        Kind::OutputLimits(_) => Kind::OutputLimits(field!(OutputLimits.0)),
-        Kind::Notation { expects, .. } => Kind::Notation {
+        value::Kind::Mode(_) => Kind::Mode(field!(Mode.0)),
+        value::Kind::Switch(_) => Kind::Switch(field!(Switch.0)),
+        value::Kind::Addresses(_) => Kind::Addresses(field!(Addresses.0)),
+        value::Kind::OutputLimits(_) => Kind::OutputLimits(field!(OutputLimits.0)),
+        value::Kind::Notation { expects, .. } => Kind::Notation {
             parse: |settings, text| {
                 let mut live = settings.to_live();
                 live_row(INDEX).kind.set(&mut live, text)?;
@@ -154,7 +154,7 @@ fn kind<const INDEX: usize>() -> Kind {
     }
 }
 
-fn write<T>(settings: &mut Settings, field: &Field<T, internal::Settings>, value: T) {
+fn write<T>(settings: &mut Settings, field: &value::Field<T, internal::Settings>, value: T) {
     let mut live = settings.to_live();
     (field.write)(&mut live, value);
     *settings = Settings::from(&live);

@@ -3,10 +3,12 @@
 //! Each method converts to [`internal::Settings`](crate::internal::Settings), and calls the code that the server runs.
 
 mod conversion;
+mod definition;
 mod directives;
 mod methods;
 mod types;
 
+pub use definition::{Directive, Field, Kind};
 pub use directives::{Row, SECTIONS, directives, rows};
 pub use methods::rewritten;
 pub use types::{

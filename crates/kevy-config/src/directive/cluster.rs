@@ -1,10 +1,11 @@
 //! `[cluster]`: the shards as Redis Cluster nodes.
 
 use super::super::HandbackChoice;
-use super::super::kind::{Field, Kind};
+use super::definition::Directive;
 use super::fields::{choice, number, optional_number, optional_text, plain};
-use super::{Directive, Live, RESTART, ROW};
+use super::{Live, RESTART, ROW};
 use crate::internal::Settings;
+use crate::value::{Field, Kind};
 use kevy_proto::election::MAX_NODE_ID_BYTES;
 
 /// Longest host name (RFC 1035).

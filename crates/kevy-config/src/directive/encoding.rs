@@ -1,9 +1,10 @@
 //! `[encoding]`: the size limits of compact encodings. Existing values keep their encoding until they next change.
 
-use super::super::kind::{Field, Kind};
+use super::definition::Directive;
 use super::fields::number;
-use super::{Directive, I32_MAX, I64_MAX, ROW};
+use super::{I32_MAX, I64_MAX, ROW};
 use crate::internal::Settings;
+use crate::value::{Field, Kind};
 
 /// Accessors for a numeric encoding limit.
 macro_rules! limit {

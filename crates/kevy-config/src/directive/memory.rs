@@ -1,9 +1,10 @@
 //! The part of `[server]` about memory: limits, eviction and lazy freeing.
 
-use super::super::kind::{Field, Kind};
+use super::definition::Directive;
 use super::fields::{choice, number, plain};
-use super::{Directive, I32_MAX, Live, ROW};
+use super::{I32_MAX, Live, ROW};
 use crate::internal::Settings;
+use crate::value::{Field, Kind};
 use kevy_engine::keyspace::Policy;
 
 pub(super) static ROWS: &[Directive<Settings>] = &[

@@ -1,9 +1,10 @@
 //! `[metrics]`: the HTTP endpoint.
 
-use super::{Directive, Live, ROW};
+use super::definition::Directive;
+use super::{Live, ROW};
 use crate::internal::Settings;
-use crate::kind::{Invalid, Kind};
 use crate::metrics;
+use crate::value::{Invalid, Kind};
 
 pub(super) static ROWS: &[Directive<Settings>] = &[Directive {
     section: "metrics",

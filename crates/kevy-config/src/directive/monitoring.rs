@@ -1,11 +1,12 @@
 //! `[monitoring]`: slow commands, latencies, notifications.
 
-use super::super::kind::{Field, Kind};
 use super::super::monitoring::{parse_percentiles, percentiles_text};
 use super::super::notification;
+use super::definition::Directive;
 use super::fields::{number, plain};
-use super::{Directive, I64_MAX, ROW};
+use super::{I64_MAX, ROW};
 use crate::internal::Settings;
+use crate::value::{Field, Kind};
 
 pub(super) static ROWS: &[Directive<Settings>] = &[
     Directive {

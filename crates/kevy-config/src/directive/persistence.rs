@@ -1,12 +1,13 @@
 //! `[persistence]`: what survives a restart.
 
 use super::super::AppendFsync;
-use super::super::kind::{Field, Invalid, Kind};
 use super::super::save_points::{parse_save_points, save_points_text};
+use super::definition::Directive;
 use super::fields::{choice, number, plain};
-use super::{Directive, I32_MAX, I64_MAX, Live, ROW};
+use super::{I32_MAX, I64_MAX, Live, ROW};
 use crate::configuration::is_file_name;
 use crate::internal::Settings;
+use crate::value::{Field, Invalid, Kind};
 
 pub(super) static ROWS: &[Directive<Settings>] = &[
     Directive {

@@ -1,11 +1,12 @@
 //! `[replication]`: the node's role and its replication settings.
 
 use super::super::ReplicationRole;
-use super::super::kind::{Field, Kind};
 use super::super::replication::parse_upstream;
+use super::definition::Directive;
 use super::fields::{choice, number, optional_number, plain};
-use super::{Directive, I32_MAX, I64_MAX, Live, RESTART, ROW};
+use super::{I32_MAX, I64_MAX, Live, RESTART, ROW};
 use crate::internal::Settings;
+use crate::value::{Field, Kind};
 
 pub(super) static ROWS: &[Directive<Settings>] = &[
     Directive {

@@ -1,11 +1,12 @@
 //! The table of all settings, and how a row reads and writes its value.
 
+use super::definition::Directive;
 use super::{
-    Directive, cluster, encoding, memory, metrics, monitoring, persistence, replication, runtime,
-    search, server,
+    cluster, encoding, memory, metrics, monitoring, persistence, replication, runtime, search,
+    server,
 };
 use crate::internal::Settings;
-use crate::kind::{Invalid, Kind, optional_addresses};
+use crate::value::{Invalid, Kind, optional_addresses};
 
 /// One row of the table.
 pub type Row = &'static Directive<Settings>;

@@ -1,11 +1,12 @@
 //! The part of `[server]` about active shards, databases, background work and debugging.
 
+use super::definition::Directive;
 use super::fields::{number, plain};
-use super::{Directive, I32_MAX, Live, ROW};
+use super::{I32_MAX, Live, ROW};
 use crate::Permission;
 use crate::eviction::ClientMemory;
 use crate::internal::Settings;
-use crate::kind::{Field, Kind};
+use crate::value::{Field, Kind};
 use kevy_proto::log::MAX_DATABASES;
 
 pub(super) static ROWS: &[Directive<Settings>] = &[

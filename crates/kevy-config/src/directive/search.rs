@@ -1,9 +1,10 @@
 //! The part of `[server]` with the defaults of search queries.
 
+use super::ROW;
+use super::definition::Directive;
 use super::fields::number;
-use super::{Directive, ROW};
 use crate::internal::Settings;
-use crate::kind::{Field, Kind};
+use crate::value::{Field, Kind};
 
 const SCORERS: &[&str] = &[
     "BM25STD",

@@ -1,10 +1,11 @@
 //! `[server]`: sockets, shards, limits on clients, logs.
 
-use super::super::kind::{Field, Kind};
 use super::super::{LogFormat, LogLevel, MAX_SHARDS};
+use super::definition::Directive;
 use super::fields::{choice, number, optional_number, optional_text, plain};
-use super::{Directive, I32_MAX, I64_MAX, Live, RESTART, ROW};
+use super::{I32_MAX, I64_MAX, Live, RESTART, ROW};
 use crate::internal::Settings;
+use crate::value::{Field, Kind};
 
 /// Longest path of a Unix socket: `sun_path` holds 108 bytes, the last of them zero (unix(7)).
 const SOCKET_PATH_MAX_BYTES: usize = 107;

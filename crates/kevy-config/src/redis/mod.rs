@@ -10,11 +10,10 @@ use super::ReplicationRole;
 use super::configuration::is_file_name;
 use super::constants::CONSTANTS;
 use super::credentials;
-use super::directive::Directive;
 use super::fault::{Origin, nearest, plain, quoted};
-use super::kind::Kind;
 use super::replication::CLIENT_PORT_SCHEME;
 use super::sources::Draft;
+use super::value::Kind;
 use crate::directive::row::row_named;
 use crate::internal::rows;
 pub(super) use file::is_redis_conf;
@@ -76,7 +75,10 @@ pub fn is_for_tls(name: &str) -> bool {
 
 /// Whether the value of a directive may have several words.
 pub fn takes_several_words(name: &str) -> bool {
-    match Directive::by_name(name.as_bytes()).map(|row| &row.kind) {
+    // These settings have a notation of their own, but it is a single word.
+    let single = ["dbfilename", "maxmemory-clients", crate::metrics::NAME];
+    let row = row_named(&name.to_ascii_lowercase()).filter(|row| !single.contains(&row.name));
+    match row.map(|row| &row.kind) {
         Some(Kind::Addresses(_) | Kind::OutputLimits(_) | Kind::Notation { .. }) => true,
         Some(_) => false,
         None => matches!(

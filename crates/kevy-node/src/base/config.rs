@@ -80,6 +80,26 @@ pub struct ReplicationConfig {
     pub held_bytes: Option<usize>,
 }
 
+/// A host's function that raises its limit on open files for the `maxclients` of some settings, and returns how many clients fit.
+pub struct ClientFitter(Box<dyn Fn(&Settings) -> u32>);
+
+impl ClientFitter {
+    /// Wraps the function.
+    pub fn new(fit: impl Fn(&Settings) -> u32 + 'static) -> Self {
+        Self(Box::new(fit))
+    }
+
+    pub(super) fn fit(&self, settings: &Settings) -> u32 {
+        (self.0)(settings)
+    }
+}
+
+impl std::fmt::Debug for ClientFitter {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("ClientFitter")
+    }
+}
+
 /// The startup configuration of a member of a group that elects its primary.
 #[derive(Clone, Copy, Debug)]
 pub struct MemberConfig {

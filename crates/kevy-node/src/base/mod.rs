@@ -13,7 +13,9 @@ mod signals;
 mod spread;
 mod time;
 
-pub use config::{MemberConfig, ReplicationConfig, ScopesConfig, ShardConfig, Tuning};
+pub use config::{
+    ClientFitter, MemberConfig, ReplicationConfig, ScopesConfig, ShardConfig, Tuning,
+};
 pub use connection::{ConnectionKind, Peer, Slot};
 pub(crate) use events::NodeEvent;
 pub(crate) use injection::CHECKS_INVARIANTS;
@@ -29,7 +31,6 @@ pub(crate) use time::Lease;
 pub use memory::GroupMemory;
 pub(crate) use memory::{Followed, SharedGroup};
 
-use crate::compat::FitClients;
 use connection::Sockets;
 use kevy_config::ReplicationRole;
 use kevy_config::internal::Settings;
@@ -95,7 +96,7 @@ pub(crate) struct Env {
     sockets: Sockets,
     /// The shards to wake, without duplicates.
     wakes: Vec<ShardId>,
-    fit_clients: Option<FitClients>,
+    fit_clients: Option<ClientFitter>,
     injection: Injection,
     /// The fatal error that stops the shard, if any.
     failure: Option<String>,
@@ -370,10 +371,10 @@ impl Env {
 
     /// Asks the host to make room for the `maxclients` of `settings`. Returns how many clients fit, if the host has a limit.
     pub(crate) fn fit_clients(&self, settings: &Settings) -> Option<u32> {
-        self.fit_clients.map(|fit| fit(&settings.into()))
+        self.fit_clients.as_ref().map(|fitter| fitter.fit(settings))
     }
 
-    pub(crate) fn set_client_fitter(&mut self, fit: Option<FitClients>) {
+    pub(crate) fn set_client_fitter(&mut self, fit: Option<ClientFitter>) {
         self.fit_clients = fit;
     }
 

@@ -1,7 +1,7 @@
 //! The released interface for messages between shards. It converts each message to or from the type that shards use.
 
 use super::message::Message;
-use crate::base::Injection;
+use crate::base::{ClientFitter, Injection};
 use crate::internal;
 use crate::shard::Shard;
 use crate::shard::host::{Clock, Storage, Transport};
@@ -36,6 +36,13 @@ pub trait Mesh {
     #[doc(hidden)]
     fn injection(&mut self) -> Injection {
         Injection::default()
+    }
+}
+
+impl<H: Host> internal::Host for H {
+    fn fitter(&self) -> Option<ClientFitter> {
+        let fit = self.client_fitter()?;
+        Some(ClientFitter::new(move |settings| fit(&settings.into())))
     }
 }
 

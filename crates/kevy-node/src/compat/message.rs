@@ -191,9 +191,9 @@ impl From<Live> for Message {
             Live::Listen(connection, prefixes) => Self::Listen(connection, prefixes),
             Live::StopListening(connection) => Self::StopListening(connection),
             Live::MonitorLeft => Self::MonitorLeft,
-            Live::ToNode(message) => Self::ToNode(message),
-            Live::FromNode(message) => Self::FromNode(message),
-            Live::Scope(message) => Self::Scope(message),
+            Live::ToNode(message) => Self::ToNode(Box::new((*message).into())),
+            Live::FromNode(message) => Self::FromNode(Box::new((*message).into())),
+            Live::Scope(message) => Self::Scope(Box::new((*message).into())),
             Live::StopAsking(id) => Self::StopAsking(id),
             Live::Control(control) => Self::Control(control),
             Live::ShutDown => Self::ShutDown,
@@ -222,9 +222,18 @@ impl From<Message> for Live {
             Message::Listen(connection, prefixes) => Self::Listen(connection, prefixes),
             Message::StopListening(connection) => Self::StopListening(connection),
             Message::MonitorLeft => Self::MonitorLeft,
-            Message::ToNode(message) => Self::ToNode(message),
-            Message::FromNode(message) => Self::FromNode(message),
-            Message::Scope(message) => Self::Scope(message),
+            Message::ToNode(message) => message
+                .into_live()
+                .map(Box::new)
+                .map_or(Self::Wake, Self::ToNode),
+            Message::FromNode(message) => message
+                .into_live()
+                .map(Box::new)
+                .map_or(Self::Wake, Self::FromNode),
+            Message::Scope(message) => message
+                .into_live()
+                .map(Box::new)
+                .map_or(Self::Wake, Self::Scope),
             Message::StopAsking(id) => Self::StopAsking(id),
             Message::Control(control) => Self::Control(control),
             Message::ShutDown => Self::ShutDown,

@@ -3,9 +3,13 @@
 mod mesh;
 pub mod message;
 pub(crate) mod names;
+mod replication;
+mod scopes;
 mod settings;
 
 pub use mesh::{Host, Mesh};
+pub use replication::{NodeMessage, ShardMessage};
+pub use scopes::{ScopeMessage, StepResult};
 pub use settings::{FitClients, ShardConfig, resume_scopes, set_damage_aside};
 
 use crate::base::{ConnectionKind, Slot};

@@ -2,7 +2,7 @@
 
 use crate::base::process::Process;
 use crate::base::{self, GroupMemory, MemberConfig, ReplicationConfig, ScopesConfig, Tuning};
-use crate::exec::Restart;
+use crate::exec::restart::{Derived, Restart};
 use crate::shard::Shard;
 use crate::shard::healing::{DataSource, HealingError, set_damaged_files_aside};
 use crate::shard::switching::resume_removed_scopes;
@@ -10,6 +10,7 @@ use kevy_config::{Configuration, Settings, Startup};
 use kevy_log::{Disk, JournalConfig};
 use kevy_proto::ids::ShardId;
 use kevy_proto::time::Now;
+use std::any::Any;
 use std::sync::Arc;
 
 /// What a shard is told at its start.
@@ -85,6 +86,8 @@ impl Shard {
     }
 }
 
+impl Derived for Configuration {}
+
 impl Restart {
     /// What to start with: the settings that were in force.
     pub fn settings(&self) -> &Settings {
@@ -98,8 +101,10 @@ impl Restart {
 
     fn released(&self) -> &Configuration {
         let live = &self.settings;
-        self.released
-            .get_or_init(|| Box::new(Configuration::new(live.into(), live.into())))
+        let derived: &dyn Any = &**self
+            .derived
+            .get_or_init(|| Arc::new(Configuration::new(live.into(), live.into())));
+        derived.downcast_ref().expect("only this method sets it")
     }
 }
 

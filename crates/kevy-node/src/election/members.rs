@@ -1,7 +1,7 @@
 //! Applies a change of `[cluster] peers` in a group that elects its primary (decision 0023).
 
 use super::{Context, Elector};
-use crate::replication::ShardMessage;
+use crate::replication::messages::ShardMessage;
 use kevy_proto::time::Instant;
 
 impl Elector {

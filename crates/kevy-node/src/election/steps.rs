@@ -11,7 +11,8 @@
 use super::machine::{position_of, to_file};
 use super::report::{effect_of, publish};
 use super::{Context, Elector};
-use crate::replication::{Next, ShardMessage, Upstream};
+use crate::replication::messages::ShardMessage;
+use crate::replication::{Next, Upstream};
 use kevy_elect::group::Duty;
 use kevy_elect::{Effect, Missing};
 use kevy_proto::domain::{Placement, Position};

@@ -1,36 +1,16 @@
 //! Replication steps that pass through the shard's message queue, so that each runs after all earlier messages.
 //!
-//! Shard 0 sends them to itself, except for the lease, which goes to all shards. The unused variants are kept for
-//! programs written against earlier releases.
+//! Shard 0 sends them to itself, except for the lease, which goes to all shards.
 
 use super::change::Fence;
 use super::upstream::Upstream;
-use crate::compat::Commit;
 use kevy_proto::election::ShardPosition;
-use kevy_proto::ids::TransactionId;
-use kevy_proto::replication::{Epoch, HistoryId, Position};
+use kevy_proto::replication::{Epoch, HistoryId};
 use kevy_proto::time::Instant;
-use kevy_replicate::{Contained, PartNotice, TransactionKey};
 
 /// The report that a replication step has completed.
 #[derive(Clone, Debug)]
 pub enum NodeMessage {
-    /// Unused.
-    Part(PartNotice),
-    /// Unused.
-    Void(TransactionKey),
-    /// Unused.
-    Forgotten,
-    /// Unused.
-    Full,
-    /// Unused.
-    Position(Position),
-    /// Unused.
-    Contained(Contained, Option<HistoryId>),
-    /// Unused.
-    Syncing,
-    /// Unused.
-    SyncEnded,
     /// The node has stopped serving reads.
     Hidden,
     /// Everything logged before `Settle` is durable.
@@ -48,8 +28,6 @@ pub enum NodeMessage {
     Started(ShardPosition, bool),
     /// The log has advanced to this position.
     Reached(ShardPosition),
-    /// Unused.
-    Prepared(TransactionId, bool),
 }
 
 /// A step that replication is to take.
@@ -63,8 +41,6 @@ pub enum ShardMessage {
     Settle,
     /// Serve reads again.
     Show,
-    /// Unused.
-    WhereAreYou,
     /// Refuse new writes, and answer `Quiesced` once the running ones are logged.
     Fence(Fence),
     /// Accept writes again.
@@ -107,27 +83,5 @@ pub enum ShardMessage {
         branch: HistoryId,
         /// The election epoch of the new branch.
         epoch: Epoch,
-        /// Unused: always `None`.
-        opening: Option<Commit>,
-    },
-    /// Unused.
-    Prepare {
-        /// Identifies a set of cross-shard transactions that are applied together.
-        id: TransactionId,
-        /// The generation of the replica's receive buffer when the entries were received.
-        generation: u64,
-        /// The offset of the last transaction part.
-        up_to: u64,
-    },
-    /// Unused.
-    StartOver,
-    /// Unused.
-    LetGo {
-        /// Identifies a set of cross-shard transactions that are applied together.
-        id: TransactionId,
-        /// How the transactions are logged.
-        commit: Commit,
-        /// The offset of the last transaction part.
-        up_to: u64,
     },
 }

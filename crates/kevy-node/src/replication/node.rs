@@ -80,10 +80,6 @@ impl Replication {
     }
 
     /// Runs a replication step. All commits must be in the log.
-    #[expect(
-        clippy::wildcard_enum_match_arm,
-        reason = "the election's messages, and the retired ones"
-    )]
     pub(crate) fn take_shard_message(&mut self, cx: &mut Context<'_>, message: ShardMessage) {
         match message {
             ShardMessage::Hide => {
@@ -118,8 +114,10 @@ impl Replication {
             ShardMessage::CatchUp { upstream, epoch } => self.catch_up(cx.env, upstream, epoch),
             ShardMessage::StopFollowing => self.stop_following(cx.env),
             ShardMessage::Resume => self.resume_following(cx.env),
-            ShardMessage::Lead { branch, epoch, .. } => self.begin_to_lead(cx, branch, epoch),
-            other => debug_assert!(false, "replication does not get {other:?}"),
+            ShardMessage::Lead { branch, epoch } => self.begin_to_lead(cx, branch, epoch),
+            ShardMessage::Lease(_) | ShardMessage::Deposed { .. } => {
+                debug_assert!(false, "replication does not get {message:?}");
+            }
         }
     }
 }

@@ -133,11 +133,7 @@ impl Replication {
             let (high, low) = (cx.env.rng().next_u64(), cx.env.rng().next_u64());
             let random = HistoryId(u128::from(high) << 64 | u128::from(low));
             let branch = self.cut_over_branch(cx.env, low).unwrap_or(random);
-            self.take_next(ShardMessage::Lead {
-                branch,
-                epoch,
-                opening: None,
-            });
+            self.take_next(ShardMessage::Lead { branch, epoch });
         }
     }
 }

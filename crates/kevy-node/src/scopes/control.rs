@@ -188,7 +188,6 @@ impl Control {
 
     /// Handles a shard's confirmation that the log is flushed, or that none of its commands still runs under an earlier ownership of the
     /// scopes. The latter is passed on only once all shards have confirmed it.
-    #[expect(clippy::wildcard_enum_match_arm, reason = "the retired results")]
     pub(super) fn count(&mut self, shards: u16, result: &StepResult) {
         match *result {
             StepResult::Barrier(number) => {
@@ -198,7 +197,6 @@ impl Control {
                 }
             }
             StepResult::Flushed(kind, number) => self.member().handle_flushed(kind, number),
-            _ => {}
         }
     }
 

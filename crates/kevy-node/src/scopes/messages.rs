@@ -1,14 +1,8 @@
-//! Messages between shards about scopes. The hidden items are not sent: they are kept for programs written against release 0.1.0.
+//! Messages between shards about scopes, and their handling.
 
-#[doc(hidden)]
-pub use crate::compat::ScopeStep;
-use crate::compat::SyncFor;
-use crate::durability::Commit;
-use bytes::Bytes;
-use kevy_engine::keyspace::Cursor;
+use super::{Context, Control, Event, Scoping};
 use kevy_member::Durability;
-use kevy_proto::ids::TransactionId;
-use kevy_proto::scope::MoveId;
+use kevy_proto::ids::ShardId;
 use kevy_scope::{ScopeIndex, View};
 
 /// A message about scopes between the shards of one member.
@@ -26,28 +20,6 @@ pub enum ScopeMessage {
     Mark(u64),
     /// Confirm with this number once all commits so far have the given durability.
     Flush(Durability, u64),
-    #[doc(hidden)]
-    MarkOf(u64),
-    #[doc(hidden)]
-    Step(ScopeStep),
-    #[doc(hidden)]
-    Check(u64, ScopeIndex, Bytes),
-    #[doc(hidden)]
-    Stage(Bytes),
-    #[doc(hidden)]
-    Apply {
-        id: TransactionId,
-        scope: ScopeIndex,
-    },
-    #[doc(hidden)]
-    Commit {
-        commit: Commit,
-        holder: TransactionId,
-    },
-    #[doc(hidden)]
-    Sync(SyncFor),
-    #[doc(hidden)]
-    DropStaged,
 }
 
 /// A shard's confirmation to shard 0.
@@ -57,20 +29,53 @@ pub enum StepResult {
     Barrier(u64),
     /// Confirms a [`ScopeMessage::Flush`]: all earlier commits have this durability.
     Flushed(Durability, u64),
-    #[doc(hidden)]
-    Read {
-        id: MoveId,
-        items: Vec<Vec<u8>>,
-        next: Option<Cursor>,
-    },
-    #[doc(hidden)]
-    Dropped { next: Option<Cursor> },
-    #[doc(hidden)]
-    Checked(u64, Option<(Vec<u8>, String)>),
-    #[doc(hidden)]
-    Staged,
-    #[doc(hidden)]
-    Applied { has_effects: bool },
-    #[doc(hidden)]
-    Synced(SyncFor),
+}
+
+impl Scoping {
+    /// Handles a message about scopes from a shard. Before a `Flush` message, the caller must have logged all commits.
+    pub(crate) fn take_message(&mut self, cx: &mut Context<'_>, message: ScopeMessage) {
+        match (message, &mut self.control) {
+            (ScopeMessage::Started, _) => {
+                self.started += 1;
+                if self.started == cx.env.shards() {
+                    self.control = Control::new(cx, self.elected.take()).map(Box::new);
+                }
+            }
+            (ScopeMessage::FirstWrite(scope), Some(control)) => {
+                control.member().handle_first_write(scope, cx.env.clock());
+            }
+            (ScopeMessage::Stepped(result), Some(control)) => {
+                control.count(cx.env.shards(), &result);
+            }
+            (ScopeMessage::View(mut view), _) => {
+                view.extend_leases(|end| cx.env.lease_end(end));
+                self.take_view(view, cx.env.now().monotonic);
+            }
+            (ScopeMessage::Mark(number), _) => {
+                self.tell_scopes(ScopeMessage::Stepped(StepResult::Barrier(number)));
+            }
+            (ScopeMessage::Flush(kind, number), _) if let Some(log) = &mut cx.log => {
+                if kind == Durability::Forced {
+                    log.request_sync();
+                }
+                self.flushing.push((log.end(), kind, number));
+                self.confirm_flushes(cx);
+            }
+            (other, _) => debug_assert!(false, "this shard cannot handle {other:?}"),
+        }
+    }
+
+    pub(super) fn confirm_flushes(&mut self, cx: &Context<'_>) {
+        let Some(log) = &cx.log else {
+            return;
+        };
+        let done = self.flushing.extract_if(.., |(end, kind, _)| match kind {
+            Durability::Acknowledged => *end <= log.safe(),
+            Durability::Synced | Durability::Forced => *end <= log.stable(),
+        });
+        let results =
+            done.map(|(_, kind, number)| ScopeMessage::Stepped(StepResult::Flushed(kind, number)));
+        self.events
+            .extend(results.map(|result| Event::ToShard(ShardId(0), result)));
+    }
 }

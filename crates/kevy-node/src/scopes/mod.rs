@@ -11,16 +11,18 @@
 
 mod control;
 mod forwarding;
-mod messages;
+pub(crate) mod messages;
 mod requests;
 mod waiting;
 
 pub use crate::base::ScopesConfig;
+#[doc(hidden)]
+pub use crate::compat::ScopeStep;
+pub use crate::compat::{ScopeMessage, StepResult};
 pub(crate) use control::Control;
 pub use forwarding::is_of_forwarding;
 pub(crate) use forwarding::{Forwarding, Link};
 pub use kevy_member::{ScopesError, read_scopes};
-pub use messages::{ScopeMessage, ScopeStep, StepResult};
 pub use requests::ScopeRequest;
 
 use crate::base::{Caller, Env, Lease, Reply};
@@ -53,8 +55,8 @@ pub(crate) struct Context<'a> {
 /// An action that scopes request from their shard. Actions are carried out in order.
 #[derive(Debug)]
 pub(crate) enum Event {
-    ToShard(ShardId, ScopeMessage),
-    ToAllShards(ScopeMessage),
+    ToShard(ShardId, messages::ScopeMessage),
+    ToAllShards(messages::ScopeMessage),
     Reply(Caller, Reply),
     /// The ownership of scopes has changed, and perhaps the lease with it.
     ViewChanged,
@@ -277,64 +279,17 @@ impl Scoping {
         }
     }
 
-    /// Handles a message about scopes from a shard. Before a `Flush` message, the caller must have logged all commits.
-    pub(crate) fn take_message(&mut self, cx: &mut Context<'_>, message: ScopeMessage) {
-        match (message, &mut self.control) {
-            (ScopeMessage::Started, _) => {
-                self.started += 1;
-                if self.started == cx.env.shards() {
-                    self.control = Control::new(cx, self.elected.take()).map(Box::new);
-                }
-            }
-            (ScopeMessage::FirstWrite(scope), Some(control)) => {
-                control.member().handle_first_write(scope, cx.env.clock());
-            }
-            (ScopeMessage::Stepped(result), Some(control)) => {
-                control.count(cx.env.shards(), &result);
-            }
-            (ScopeMessage::View(mut view), _) => {
-                view.extend_leases(|end| cx.env.lease_end(end));
-                self.take_view(view, cx.env.now().monotonic);
-            }
-            (ScopeMessage::Mark(number), _) => {
-                self.tell_scopes(ScopeMessage::Stepped(StepResult::Barrier(number)));
-            }
-            (ScopeMessage::Flush(kind, number), _) if let Some(log) = &mut cx.log => {
-                if kind == Durability::Forced {
-                    log.request_sync();
-                }
-                self.flushing.push((log.end(), kind, number));
-                self.confirm_flushes(cx);
-            }
-            (retired, _) => debug_assert!(false, "no shard sends {retired:?}"),
-        }
-    }
-
-    fn confirm_flushes(&mut self, cx: &Context<'_>) {
-        let Some(log) = &cx.log else {
-            return;
-        };
-        let done = self.flushing.extract_if(.., |(end, kind, _)| match kind {
-            Durability::Acknowledged => *end <= log.safe(),
-            Durability::Synced | Durability::Forced => *end <= log.stable(),
-        });
-        let results =
-            done.map(|(_, kind, number)| ScopeMessage::Stepped(StepResult::Flushed(kind, number)));
-        self.events
-            .extend(results.map(|result| Event::ToShard(ShardId(0), result)));
-    }
-
     /// Reports to shard 0 that this shard has loaded. The caller must hold the latch of its store. Expiry is disabled for each key until
     /// this member writes the key's scope.
     pub(crate) fn begin_scopes(&mut self, cx: &mut Context<'_>, elected: Option<History>) {
         self.elected = elected;
         let foreign = self.router.foreign_keys(|_| false);
         cx.stores.own().keyspace.set_foreign_keys(foreign);
-        self.tell_scopes(ScopeMessage::Started);
+        self.tell_scopes(messages::ScopeMessage::Started);
     }
 
     /// Sends a message to shard 0.
-    fn tell_scopes(&mut self, message: ScopeMessage) {
+    fn tell_scopes(&mut self, message: messages::ScopeMessage) {
         self.events.push(Event::ToShard(ShardId(0), message));
     }
 

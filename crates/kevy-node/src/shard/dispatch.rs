@@ -3,7 +3,7 @@
 use super::Shard;
 use crate::exec::{Answer, Control, ControlMessage, ControlRequest, Message};
 use crate::replication::{Replication, Side};
-use crate::scopes::ScopeMessage;
+use crate::scopes::messages::ScopeMessage;
 use crate::store::Waiting;
 use kevy_proto::ids::{ShardId, TransactionId};
 

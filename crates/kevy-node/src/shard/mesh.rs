@@ -1,14 +1,15 @@
 //! The part of a host that carries messages between shards.
 
-use crate::base::Injection;
+use crate::base::{ClientFitter, Injection};
 use crate::exec::Message;
 use crate::shard::host::{Clock, Storage, Transport};
 use kevy_proto::ids::ShardId;
 
 /// Everything one shard's driver needs.
-pub trait Host: Transport + Mesh + Clock + Storage {}
-
-impl<H: Transport + Mesh + Clock + Storage> Host for H {}
+pub trait Host: Transport + Mesh + Clock + Storage {
+    /// The function that raises the host's connection limit, if the host has a limit. Called once.
+    fn fitter(&self) -> Option<ClientFitter>;
+}
 
 /// Messages between the shards of one process: bounded queues, first in first out per ordered pair of shards, never lost.
 pub trait Mesh {

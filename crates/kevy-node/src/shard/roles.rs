@@ -6,10 +6,10 @@ use crate::durability::Authority;
 use crate::election::ElectionState;
 use crate::exec::{Answer, ControlMessage};
 use crate::group::NOT_PRIMARY;
-use crate::replication::{
-    Context, ELECTED, LOADING, NodeMessage, Replication, RoleRequest, ShardMessage, SharedStreams,
-};
-use crate::scopes::{ScopeMessage, Scoping};
+use crate::replication::messages::{NodeMessage, ShardMessage};
+use crate::replication::{Context, ELECTED, LOADING, Replication, RoleRequest, SharedStreams};
+use crate::scopes::Scoping;
+use crate::scopes::messages::ScopeMessage;
 use kevy_proto::ids::ShardId;
 use kevy_proto::replication::Position;
 use kevy_proto::resp::ErrorReply;

@@ -60,7 +60,7 @@ impl Shard {
                 .restart
                 .set(Restart {
                     settings,
-                    released: std::sync::OnceLock::new(),
+                    derived: std::sync::OnceLock::new(),
                     exit,
                 })
                 .is_ok();

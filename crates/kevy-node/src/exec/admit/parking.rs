@@ -8,7 +8,7 @@ use crate::base::Slot;
 use crate::clients::{Session, State};
 use crate::exec::control::message::Message;
 use crate::exec::parse::command_table::Found;
-use crate::scopes::ScopeMessage;
+use crate::scopes::messages::ScopeMessage;
 use crate::shard::Shard;
 use crate::store::Access;
 use kevy_proto::ids::{ShardId, TransactionId};

@@ -8,7 +8,7 @@ use crate::exec::control::message::Message;
 use crate::exec::parse::command_table::{Found, Handler};
 use crate::exec::scripting::busy_error;
 use crate::replication::{LOADING, NOREPLICAS};
-use crate::scopes::ScopeMessage;
+use crate::scopes::messages::ScopeMessage;
 use crate::shard::Shard;
 use core::net::SocketAddr;
 use kevy_config::Permission;

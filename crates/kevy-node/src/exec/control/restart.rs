@@ -5,6 +5,9 @@ use crate::shard::Shard;
 use kevy_config::ReplicationRole;
 use kevy_config::internal::Settings;
 use kevy_scope::Exit;
+use std::any::Any;
+use std::panic::RefUnwindSafe;
+use std::sync::{Arc, OnceLock};
 use std::{fmt, io};
 
 /// The shards have stopped cleanly, and ask their host to open the data directory and start them again. It is the error that
@@ -12,11 +15,14 @@ use std::{fmt, io};
 #[derive(Clone, Debug)]
 pub struct Restart {
     pub(crate) settings: Settings,
-    /// The same settings as the older public `Configuration` type, converted on first use.
-    pub(crate) released: std::sync::OnceLock<Box<kevy_config::Configuration>>,
+    /// Keeps a value that was derived from `settings` alive, so that a method can lend it.
+    pub(crate) derived: OnceLock<Arc<dyn Derived>>,
     /// Set if the member switches from per-scope writers back to one elected primary.
     pub(crate) exit: Option<Exit>,
 }
+
+/// A value that a [`Restart`] can hold without losing any of its auto traits.
+pub(crate) trait Derived: Any + fmt::Debug + Send + Sync + RefUnwindSafe {}
 
 impl Restart {
     /// Extracts the restart request from `error`, if it carries one.

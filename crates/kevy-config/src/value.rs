@@ -3,13 +3,12 @@
 //! The messages of [`Invalid`] match redis-server 7.0 wherever Redis has the same error.
 
 use super::{OutputLimit, OutputLimits};
-use crate::compat::Settings;
 use core::fmt;
 use core::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 /// How a directive's value is written, what bounds it, and which field it sets.
 #[derive(Debug)]
-pub enum Kind<S = Settings> {
+pub enum Kind<S> {
     /// A decimal number.
     Integer {
         /// Smallest value.
@@ -67,7 +66,7 @@ pub enum Kind<S = Settings> {
 
 /// A field of `S`, read and written as a `T`.
 #[derive(Debug)]
-pub struct Field<T, S = Settings> {
+pub struct Field<T, S> {
     /// The value; `None`: not set.
     pub read: fn(&S) -> Option<T>,
     /// Stores a value that its kind has checked.
