@@ -30,6 +30,8 @@ mod contact;
 pub mod domain;
 pub mod election;
 pub mod group;
+#[doc(hidden)]
+pub mod heap;
 pub mod ids;
 pub mod lease;
 pub mod log;

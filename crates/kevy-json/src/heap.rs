@@ -4,13 +4,7 @@
 
 use alloc::vec::Vec;
 use core::ops::Range;
-
-/// Rounds `bytes` up to its size class, for an allocator with four classes per doubling.
-#[inline]
-pub(crate) fn allocated(bytes: usize) -> usize {
-    let mask = (1 << ((bytes.saturating_sub(1) | 32).ilog2() - 2)) - 1;
-    (bytes + mask) & !mask
-}
+pub(crate) use kevy_proto::heap::allocated;
 
 /// The bytes that an `Arc<T>` allocates, with its two counters.
 #[inline]
