@@ -93,11 +93,11 @@ pub use operation::{
 };
 pub use piece::{LoadProgress, Piece, TornTail};
 pub use pieces::FRAME_BYTES;
+#[doc(hidden)]
+pub use repair::cut_log_with;
 pub use repair::{
     Cut, KeptCopy, Remedy, RepairPlan, cut_log, forget_position, plan_repair, remedy,
 };
-#[doc(hidden)]
-pub use repair::{copy_aside, cut_copied_log};
 pub use replay::replay;
 #[doc(hidden)]
 pub use replay::{COMMANDS, Effect, Replayer, changes_libraries, prefetcher};

@@ -197,20 +197,23 @@ pub async fn cut_log(
     cut: &Cut,
     run: u64,
 ) -> Result<(), DirectoryFault> {
-    for copy in &cut.copies {
-        copy_aside(disk, copy).await?;
-    }
-    cut_copied_log(disk, inspection, cut, run).await
+    cut_log_with(disk, inspection, &mut cut.clone(), run, |_| Ok(false)).await
 }
 
-/// As [`cut_log`], once the caller has made all of [`Cut::copies`] durable.
+/// As [`cut_log`], but first offers each backup copy to `make_copy`, which returns whether it has made the copy durable itself.
 #[doc(hidden)]
-pub async fn cut_copied_log(
+pub async fn cut_log_with(
     disk: &mut impl Disk,
     inspection: &Inspection,
-    cut: &Cut,
+    cut: &mut Cut,
     run: u64,
+    make_copy: impl Fn(&mut KeptCopy) -> Result<bool, DirectoryFault>,
 ) -> Result<(), DirectoryFault> {
+    for copy in &mut cut.copies {
+        if !make_copy(copy)? {
+            copy_aside(disk, copy).await?;
+        }
+    }
     let files = Files {
         generation: inspection.layout.generation,
     };
@@ -300,8 +303,7 @@ fn empty_segment(manifest: &Manifest, run: u64) -> Bytes {
 }
 
 /// Makes one backup copy, durably.
-#[doc(hidden)]
-pub async fn copy_aside(disk: &mut impl Disk, copy: &KeptCopy) -> Result<(), DirectoryFault> {
+async fn copy_aside(disk: &mut impl Disk, copy: &KeptCopy) -> Result<(), DirectoryFault> {
     let mut done = 0;
     loop {
         let piece = DiskAction::Read {

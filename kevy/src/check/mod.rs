@@ -11,7 +11,7 @@ use crate::history;
 use crate::startup::{StartError, data_directory};
 use futures_lite::future::block_on;
 use kevy_log::fs::{FileDisk, original_length, sync_directory};
-use kevy_log::{copy_aside, cut_copied_log, forget_position, plan_repair};
+use kevy_log::{KeptCopy, cut_log_with, forget_position, plan_repair};
 use kevy_node::healing::mark_incomplete;
 use kevy_node::host::{Clock, Entropy};
 use kevy_node::log::{
@@ -196,26 +196,26 @@ fn is_compressed(path: &Path) -> bool {
 }
 
 fn cut_shard(directory: &Path, inspection: &Inspection, cut: &mut Cut) -> Result<(), CheckError> {
-    let disk = &mut FileDisk::new(directory);
-    for copy in &mut cut.copies {
-        let source = directory.join(&copy.file);
-        if !is_compressed(&source) {
-            block_on(copy_aside(disk, copy))?;
-            continue;
-        }
-        // Back up the whole compressed file unchanged. A decompressed copy would lack the damaged blocks, and might not fit on the disk.
-        copy.offset = 0;
-        copy.kept_in.push_str(".zstd");
-        let target = directory.join(&copy.kept_in);
-        std::fs::copy(source, &target)
-            .and_then(|_| File::open(&target)?.sync_all())
-            .and_then(|()| sync_directory(directory))
-            .map_err(|error| DirectoryFault::Disk(copy.kept_in.clone(), error.into()))?;
-    }
-    Ok(block_on(cut_copied_log(
-        disk,
-        inspection,
-        cut,
-        HostEntropy.next_u64(),
+    let make_copy = |copy: &mut KeptCopy| copy_if_compressed(directory, copy);
+    let (disk, run) = (&mut FileDisk::new(directory), HostEntropy.next_u64());
+    Ok(block_on(cut_log_with(
+        disk, inspection, cut, run, make_copy,
     ))?)
+}
+
+/// Backs up a whole compressed file unchanged. A decompressed copy would lack the damaged blocks, and might not fit on the disk.
+/// Returns whether the file is compressed.
+fn copy_if_compressed(directory: &Path, copy: &mut KeptCopy) -> Result<bool, DirectoryFault> {
+    let source = directory.join(&copy.file);
+    if !is_compressed(&source) {
+        return Ok(false);
+    }
+    copy.offset = 0;
+    copy.kept_in.push_str(".zstd");
+    let target = directory.join(&copy.kept_in);
+    std::fs::copy(source, &target)
+        .and_then(|_| File::open(&target)?.sync_all())
+        .and_then(|()| sync_directory(directory))
+        .map_err(|error| DirectoryFault::Disk(copy.kept_in.clone(), error.into()))?;
+    Ok(true)
 }
