@@ -2,6 +2,7 @@
 
 use crate::clock::Clock;
 use crate::config::Config;
+use crate::figures::Published;
 use crate::held::Held;
 use crate::log::{self, Access, Gate, Log};
 use crate::member::{Member, Writes};
@@ -45,6 +46,8 @@ pub(crate) struct Core {
     pub(crate) clock: Clock,
     pub(crate) map: SlotMap,
     pub(crate) shards: Box<[Mutex<Shard>]>,
+    /// The statistics that the holder of each shard's lock has published.
+    pub(crate) published: Box<[Published]>,
     pub(crate) waiters: Waiters,
     pub(crate) pubsub: PubSub,
     pub(crate) log: Option<Arc<Log>>,
@@ -112,6 +115,7 @@ impl Core {
         }
         Ok(Self {
             map: SlotMap::new(shards.len() as u16),
+            published: shards.iter().map(|_| Published::default()).collect(),
             shards: shards.into_iter().map(Mutex::new).collect(),
             clock,
             waiters: Waiters::default(),

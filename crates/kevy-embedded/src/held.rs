@@ -39,6 +39,8 @@ pub(crate) struct Held<'a> {
     ordered: Vec<Prefix>,
     /// The total change count of the held shards when they were locked.
     changes_before: u64,
+    /// Whether the statistics of some held shards are [published](crate::figures).
+    has_published: bool,
     /// Whether the locks were taken for a read. It is set only under `AppendFsync::Always`.
     pub(crate) is_read: bool,
     /// The time at which the commands under these locks run.
@@ -67,27 +69,40 @@ impl<'a> Held<'a> {
         first: usize,
         others: impl Iterator<Item = usize>,
     ) -> KevyResult<Self> {
-        let lock = |index| {
+        let pass_turnstile = |index| {
             if let Some(log) = &core.log {
                 log.turnstile.pass(index);
             }
-            (index, core.lock_shard(index))
         };
-        let first = lock(first);
-        let others: Vec<Guard<'a>> = others.map(lock).collect();
-        let is_broken = first.1.is_broken || others.iter().any(|(_, shard)| shard.is_broken);
-        if is_broken {
-            return Err(KevyError::Broken);
+        pass_turnstile(first);
+        let first = (first, core.lock_shard(first));
+        let mut locked: Vec<Guard<'a>> = Vec::with_capacity(others.size_hint().0);
+        let mut has_published = false;
+        for index in others {
+            pass_turnstile(index);
+            let shard = core.try_lock_shard(index).unwrap_or_else(|| {
+                // The shard's holder may be a transaction that needs the statistics of the shards locked so far.
+                for (index, shard) in std::iter::once(&first).chain(&locked) {
+                    core.published[*index].set(shard);
+                }
+                has_published = true;
+                core.lock_shard(index)
+            });
+            locked.push((index, shard));
         }
         let mut held = Self {
             core,
             first,
-            others,
+            others: locked,
             ordered: Vec::new(),
             changes_before: 0,
+            has_published,
             is_read: false,
             now: core.clock.now(),
         };
+        if held.shards().any(|(_, shard)| shard.is_broken) {
+            return Err(KevyError::Broken);
+        }
         let (needs_values, needs_keys) = (core.needs_values(), core.replica_needs_values());
         for (_, shard) in held.shards() {
             shard.keyspace.allow_derived_effects(!needs_values);
@@ -103,6 +118,17 @@ impl<'a> Held<'a> {
         }
         held.changes_before = held.changes();
         Ok(held)
+    }
+
+    /// [Publishes](crate::figures) the statistics of the held shards that a command with this `reach` may have changed.
+    pub(crate) fn publish_figures(&mut self, reach: &Reach) {
+        self.has_published = true;
+        let core = self.core;
+        for (index, shard) in self.shards() {
+            if !matches!(reach, Reach::One(only) if *only != index) {
+                core.published[index].set(shard);
+            }
+        }
     }
 
     fn effects(&self) -> impl Iterator<Item = &Effects> {
@@ -290,6 +316,17 @@ impl<'a> Held<'a> {
             Reach::Owners(_) | Reach::Each => {
                 crate::sharded::run(self, self.core.map, command, args)
             }
+        }
+    }
+}
+
+impl Drop for Held<'_> {
+    #[inline]
+    fn drop(&mut self) {
+        if self.has_published {
+            let core = self.core;
+            self.shards()
+                .for_each(|(index, _)| core.published[index].clear());
         }
     }
 }

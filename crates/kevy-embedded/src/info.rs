@@ -58,24 +58,24 @@ impl Info {
             ..Self::default()
         };
         for index in 0..core.shards.len() {
-            // Inside a transaction this thread holds some shard locks. Waiting for others out of order could deadlock, so skip the locked
-            // shards.
-            let shard = if core.is_in_transaction() {
-                core.try_lock_shard(index)
-            } else {
-                Some(core.lock_shard(index))
-            };
-            let Some(shard) = shard else { continue };
-            let hidden = shard.keyspace.hidden_len();
-            info.keys += shard.keyspace.len() - hidden;
-            info.expiring_keys += shard.keyspace.expires_len() - hidden;
-            info.used_memory_bytes += shard.keyspace.used_bytes();
-            info.changes += shard.effects.changes();
-            let stats = shard.keyspace.stats();
-            info.hits += stats.hits;
-            info.misses += stats.misses;
-            info.expired_keys += stats.expired;
-            info.evicted_keys += stats.evicted;
+            let [
+                keys,
+                expiring,
+                bytes,
+                changes,
+                hits,
+                misses,
+                expired,
+                evicted,
+            ] = crate::figures::read(core, index);
+            info.keys += keys as usize;
+            info.expiring_keys += expiring as usize;
+            info.used_memory_bytes += bytes as usize;
+            info.changes += changes;
+            info.hits += hits;
+            info.misses += misses;
+            info.expired_keys += expired;
+            info.evicted_keys += evicted;
         }
         info
     }

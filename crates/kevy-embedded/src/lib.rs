@@ -43,6 +43,7 @@ mod core;
 mod error;
 #[cfg(test)]
 mod explored;
+mod figures;
 mod held;
 mod indexes;
 mod info;

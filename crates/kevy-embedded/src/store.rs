@@ -403,7 +403,7 @@ impl Store {
 
     // ---- status --------------------------------------------------------------------------------------------------
 
-    /// Returns the store's statistics. Inside a transaction they leave out the shards that are locked.
+    /// Returns the store's statistics. Inside a transaction they include the changes that open transactions have made so far.
     ///
     /// ```
     /// use kevy_embedded::{Config, Store};

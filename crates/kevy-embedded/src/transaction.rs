@@ -69,6 +69,7 @@ impl<'s> Transaction<'s> {
                 .shards()
                 .all(|(_, shard)| shard.make_room(limit_bytes, policy, now));
         let gate = core.settle_within(&mut held);
+        held.publish_figures(&Reach::Each);
         let is_always = core.log.as_ref().is_some_and(|log| log.is_always);
         Ok(Self {
             core,
@@ -164,7 +165,9 @@ impl<'s> Transaction<'s> {
         if !self.has_room && self.core.is_full(held, command) {
             return Err(KevyError::OutOfMemory);
         }
-        decoded(&held.run(command, args, &reach)?)
+        let ran = held.run(command, args, &reach);
+        held.publish_figures(&reach);
+        decoded(&ran?)
     }
 
     /// Rolls back, and waits until the data that was read is durable, since the caller's error may reveal it.
