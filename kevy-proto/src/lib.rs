@@ -30,9 +30,12 @@ mod contact;
 pub mod domain;
 pub mod election;
 pub mod group;
+#[doc(hidden)]
+pub mod heap;
 pub mod ids;
 pub mod lease;
 pub mod log;
+mod mutants;
 pub mod number;
 #[doc(hidden)]
 pub mod pacing;

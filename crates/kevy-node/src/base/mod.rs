@@ -6,16 +6,19 @@ mod connection;
 pub mod events;
 mod injection;
 mod memory;
-mod mutants;
+pub(crate) mod mutants;
 pub mod process;
 mod sharing;
 mod signals;
 mod spread;
 mod time;
 
-pub use config::{MemberConfig, ReplicationConfig, ScopesConfig, ShardConfig, Tuning};
+pub use config::{
+    ClientFitter, MemberConfig, ReplicationConfig, ScopesConfig, ShardConfig, Tuning,
+};
 pub use connection::{ConnectionKind, Peer, Slot};
 pub(crate) use events::NodeEvent;
+pub(crate) use injection::CHECKS_INVARIANTS;
 pub use injection::Injection;
 pub use mutants::Mutation;
 pub(crate) use sharing::Sharing;
@@ -28,7 +31,6 @@ pub(crate) use time::Lease;
 pub use memory::GroupMemory;
 pub(crate) use memory::{Followed, SharedGroup};
 
-use crate::compat::FitClients;
 use connection::Sockets;
 use kevy_config::ReplicationRole;
 use kevy_config::internal::Settings;
@@ -37,6 +39,7 @@ use kevy_member::Router;
 use kevy_proto::election::NodeId;
 use kevy_proto::group::{Addressee, GroupId};
 use kevy_proto::ids::{ShardId, TransactionId};
+use kevy_proto::mutant;
 use kevy_proto::resp::ErrorReply;
 use kevy_proto::rng::Rng;
 use kevy_proto::slot::SlotMap;
@@ -93,7 +96,7 @@ pub(crate) struct Env {
     sockets: Sockets,
     /// The shards to wake, without duplicates.
     wakes: Vec<ShardId>,
-    fit_clients: Option<FitClients>,
+    fit_clients: Option<ClientFitter>,
     injection: Injection,
     /// The fatal error that stops the shard, if any.
     failure: Option<String>,
@@ -239,9 +242,8 @@ impl Env {
 
     /// Whether the node is unhealthy: a disk is full, failing or hung, or a shard is stuck.
     pub(crate) fn is_unhealthy(&self) -> bool {
-        let disks = &self.group.unhealthy_disks;
-        (self.is_stuck || disks.load(Ordering::Relaxed) > 0)
-            && !self.is_mutant(Mutation::IgnoredSickness)
+        mutant!(self, IgnoredSickness => return false);
+        self.is_stuck || self.group.unhealthy_disks.load(Ordering::Relaxed) > 0
     }
 
     #[inline]
@@ -369,10 +371,10 @@ impl Env {
 
     /// Asks the host to make room for the `maxclients` of `settings`. Returns how many clients fit, if the host has a limit.
     pub(crate) fn fit_clients(&self, settings: &Settings) -> Option<u32> {
-        self.fit_clients.map(|fit| fit(&settings.into()))
+        self.fit_clients.as_ref().map(|fitter| fitter.fit(settings))
     }
 
-    pub(crate) fn set_client_fitter(&mut self, fit: Option<FitClients>) {
+    pub(crate) fn set_client_fitter(&mut self, fit: Option<ClientFitter>) {
         self.fit_clients = fit;
     }
 
