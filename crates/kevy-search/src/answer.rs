@@ -169,7 +169,7 @@ fn write_hit(hit: &Hit, layout: Layout, projection: &Projection, out: &mut Encod
                 out.bulk(format!("#{}", DoubleBuffer::new().format(*number)).as_bytes());
             }
             Value::Text(text) => out.bulk(&[b"$", &**text].concat()),
-            Value::Missing | Value::Null | Value::List(_) => out.null(),
+            Value::Missing | Value::Null | Value::List(_) | Value::Matches(..) => out.null(),
         }
     }
     if layout.has_fields {

@@ -214,7 +214,10 @@ impl Projection {
                 hash.for_each(&mut |name, text| add(name, Value::Text(text.into())));
             }
             Content::Json(root) if self.lists_matches => {
-                add(b"$", list_matches(root, b"$", meter)?);
+                add(
+                    b"$",
+                    Value::Text([b"[", &root.to_text()[..], b"]"].concat().into()),
+                );
             }
             Content::Json(root) => add(b"$", Value::Text(root.to_text().into())),
         }
@@ -253,15 +256,16 @@ impl Projection {
 }
 
 fn list_matches(root: kevy_json::Value<'_>, path: &[u8], meter: &Meter<'_>) -> Result<Value> {
+    let matches = select(root, path)?;
+    let Some(first) = matches.first().copied().map(Value::from_json) else {
+        return Ok(Value::Missing);
+    };
     let mut text = Vec::new();
-    for value in select(root, path)? {
+    for value in matches {
         meter.allocate(value.memory_bytes())?;
         text.push(if text.is_empty() { b'[' } else { b',' });
         text.extend(value.to_text());
     }
-    if text.is_empty() {
-        return Ok(Value::Missing);
-    }
     text.push(b']');
-    Ok(Value::Text(text.into()))
+    Ok(Value::Matches(first.into(), text.into()))
 }

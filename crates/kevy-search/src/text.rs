@@ -116,6 +116,22 @@ pub(crate) fn unescape(text: &[u8]) -> Cow<'_, [u8]> {
     kept.collect()
 }
 
+/// Removes the escapes from a quoted tag or a parameter in a query. As in Redis, only punctuation and white space can be escaped there,
+/// so the backslash in `domain\user` stays.
+pub(crate) fn unescape_punctuation(text: &[u8]) -> Vec<u8> {
+    let (mut bytes, mut kept) = (
+        text.iter().copied().peekable(),
+        Vec::with_capacity(text.len()),
+    );
+    while let Some(byte) = bytes.next() {
+        let is_escaped = |next: &u8| {
+            byte == b'\\' && (next.is_ascii_punctuation() || next.is_ascii_whitespace())
+        };
+        kept.push(bytes.next_if(is_escaped).unwrap_or(byte));
+    }
+    kept
+}
+
 /// `text` in lower case. If it is not UTF-8, only its ASCII letters change.
 pub(crate) fn fold(text: &[u8]) -> Cow<'_, [u8]> {
     if text

@@ -22,6 +22,8 @@ pub(crate) enum Value {
     Stored(f64, Box<[u8]>),
     Text(Box<[u8]>),
     List(Box<[Self]>),
+    /// The result of a JSONPath in dialect 3. Expressions use the first match, and replies show the JSON array of all matches.
+    Matches(Box<Self>, Box<[u8]>),
 }
 
 impl Value {
@@ -64,12 +66,21 @@ impl Value {
         }
     }
 
+    /// The value that expressions and comparisons use in place of this one.
+    fn operand(&self) -> &Self {
+        if let Self::Matches(first, _) = self {
+            first
+        } else {
+            self
+        }
+    }
+
     pub(crate) fn is_absent(&self) -> bool {
-        matches!(self, Self::Missing | Self::Null)
+        matches!(self.operand(), Self::Missing | Self::Null)
     }
 
     pub(crate) fn is_number(&self) -> bool {
-        matches!(self, Self::Number(_) | Self::Stored(..))
+        matches!(self.operand(), Self::Number(_) | Self::Stored(..))
     }
 
     pub(crate) fn is_true(&self) -> bool {
@@ -78,6 +89,7 @@ impl Value {
             Self::Number(number) | Self::Stored(number, _) => *number != 0.0,
             Self::Text(text) => !text.is_empty(),
             Self::List(items) => !items.is_empty(),
+            Self::Matches(first, _) => first.is_true(),
         }
     }
 
@@ -86,6 +98,7 @@ impl Value {
         match self {
             Self::Number(number) | Self::Stored(number, _) => Some(*number),
             Self::Text(text) => float(text),
+            Self::Matches(first, _) => first.number(),
             Self::Missing | Self::Null | Self::List(_) => None,
         }
     }
@@ -94,6 +107,7 @@ impl Value {
         match self {
             Self::Number(number) => Some(format_number(*number).into_bytes().into()),
             Self::Text(text) | Self::Stored(_, text) => Some(Cow::Borrowed(text)),
+            Self::Matches(first, _) => first.text(),
             Self::Missing | Self::Null | Self::List(_) => None,
         }
     }
@@ -121,6 +135,7 @@ impl Value {
             + match self {
                 Self::Missing | Self::Null | Self::Number(_) => 0,
                 Self::Text(text) | Self::Stored(_, text) => text.len(),
+                Self::Matches(first, all) => first.memory_bytes() + all.len(),
                 Self::List(items) => items.iter().map(Self::memory_bytes).sum(),
             }
     }
@@ -129,6 +144,8 @@ impl Value {
         if let Self::List(items) = self {
             out.array(items.len());
             items.iter().for_each(|item| item.write(out));
+        } else if let Self::Matches(_, all) = self {
+            out.bulk(all);
         } else {
             out.bulk_or_null(self.text().as_deref());
         }
@@ -140,13 +157,14 @@ impl Value {
             Self::Text(_) => 1,
             Self::List(_) => 2,
             Self::Missing | Self::Null => 3,
+            Self::Matches(first, _) => first.type_rank(),
         }
     }
 }
 
 impl Ord for Value {
     fn cmp(&self, other: &Self) -> Ordering {
-        match (self, other) {
+        match (self.operand(), other.operand()) {
             (Self::Number(a) | Self::Stored(a, _), Self::Number(b) | Self::Stored(b, _)) => a
                 .partial_cmp(b)
                 .unwrap_or_else(|| a.is_nan().cmp(&b.is_nan())),

@@ -83,6 +83,10 @@ impl Flag {
 
 impl Field {
     pub(super) fn parse(path: &[u8], words: &mut Words<'_>, key_type: KeyType) -> Result<Self> {
+        // A legacy path such as `.name` would never match. Redis refuses it too, but accepts a plain name.
+        if key_type == KeyType::Json && path.starts_with(b".") {
+            return Err(quote("Invalid JSONPath '", path, "'"));
+        }
         if key_type == KeyType::Json && path.starts_with(b"$") {
             Path::parse(path, &Budget::of(None))
                 .map_err(|_| quote("Invalid JSONPath '", path, "'"))?;

@@ -1,11 +1,12 @@
 //! Where the words of an intersection stand in a document. As in Redis, positions run on from one text field to the next.
 
+use super::inverted::Occurrence;
 use super::select::Selector;
 use crate::Result;
 use crate::query::{Node, Proximity};
 
 struct Operand {
-    /// The field and the id of each term.
+    /// The field and the id of each term that this child of the intersection matches, in ascending order.
     terms: Vec<(usize, u32)>,
     /// Their sorted positions in the current document.
     positions: Vec<usize>,
@@ -35,6 +36,7 @@ impl<'a> Placement<'a> {
                 selector.meter.allocate(size_of_val(&*expanded))?;
                 terms.extend(expanded);
             }
+            terms.sort_unstable();
             operands.push(Operand {
                 terms,
                 positions: Vec::new(),
@@ -60,18 +62,36 @@ impl<'a> Placement<'a> {
         }
         for Operand { terms, positions } in &mut self.operands {
             positions.clear();
-            for &(field, term) in &*terms {
-                let occurrences = self
-                    .selector
-                    .inverted(field)
-                    .entry(id)
-                    .map_or(&[][..], |entry| entry.occurrences_of(term));
+            let mut rest = &terms[..];
+            while let [(field, _), ..] = *rest {
+                let (in_field, later) =
+                    rest.split_at(rest.partition_point(|(other, _)| *other == field));
+                rest = later;
+                let Some(entry) = self.selector.inverted(field).entry(id) else {
+                    continue;
+                };
                 let capacity = positions.capacity();
-                positions.extend(
-                    occurrences
+                let add = |run: &[Occurrence]| {
+                    positions.extend(
+                        run.iter()
+                            .map(|occurrence| self.starts[field] + occurrence.position as usize),
+                    )
+                };
+                // A prefix can match far more terms than the document has, so the shorter list is looked up in the longer one.
+                if in_field.len() <= entry.words() as usize {
+                    in_field
                         .iter()
-                        .map(|occurrence| self.starts[field] + occurrence.position as usize),
-                );
+                        .map(|(_, term)| entry.occurrences_of(*term))
+                        .for_each(add);
+                } else {
+                    entry
+                        .runs()
+                        .filter(|run| in_field.binary_search(&(field, run[0].term)).is_ok())
+                        .for_each(add);
+                }
+                self.selector
+                    .meter
+                    .spend(in_field.len().min(entry.words() as usize))?;
                 self.selector
                     .meter
                     .allocate((positions.capacity() - capacity) * size_of::<usize>())?;

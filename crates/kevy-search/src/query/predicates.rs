@@ -40,9 +40,9 @@ impl Parser<'_> {
                 "Cannot search by text field in an index with NOFIELDS",
             ));
         }
-        let searched = self
-            .context
-            .text_fields
+        let searched = scope
+            .fields
+            .unwrap_or(&self.context.text_fields)
             .iter()
             .copied()
             .filter(|field| fields.contains(&Ok(*field)))

@@ -5,9 +5,8 @@ use super::{Matcher, Node, Pattern, Proximity, Terms};
 use crate::Result;
 use crate::definition::Flag;
 use crate::limits::{MAX_FUZZY_BYTES, check};
-use crate::text::{STEM_MARK, fold, unescape, word_length};
+use crate::text::{STEM_MARK, fold, unescape, unescape_punctuation, word_length};
 use kevy_proto::resp::ErrorReply;
-use std::borrow::Cow;
 use std::sync::Arc;
 
 const MAX_EDITS: usize = 3;
@@ -75,7 +74,7 @@ impl<'a> Parser<'a> {
 
     fn folded_word(&mut self) -> Result<Vec<u8>> {
         let word = if let Some(value) = self.parameter()? {
-            value.into()
+            unescape_punctuation(value).into()
         } else if let Some(length) = self.scanner.number_length() {
             self.scanner.take(length).into()
         } else {
@@ -207,12 +206,12 @@ impl<'a> Parser<'a> {
         Ok(Matcher::Word(tag, Vec::new()))
     }
 
-    fn tag_text(&mut self) -> Result<Cow<'a, [u8]>> {
+    fn tag_text(&mut self) -> Result<Vec<u8>> {
         if let Some(value) = self.parameter()? {
-            return Ok(value.into());
+            return Ok(unescape_punctuation(value));
         }
         if let Some(text) = self.scanner.quoted() {
-            return Ok(unescape(text));
+            return Ok(unescape_punctuation(text));
         }
         // Unescaped white space between words stands for one space.
         let mut words = Vec::new();
@@ -228,7 +227,7 @@ impl<'a> Parser<'a> {
         if words.is_empty() {
             Err(self.scanner.error())
         } else {
-            Ok(words.join(&b' ').into())
+            Ok(words.join(&b' '))
         }
     }
 }

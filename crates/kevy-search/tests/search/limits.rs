@@ -150,3 +150,18 @@ fn memory_is_counted_within_a_fifth_and_released_with_the_keys() {
         assert_eq!(index.heap_bytes(), empty_bytes, "{field}");
     }
 }
+
+#[test]
+fn slop_with_a_wide_prefix_does_not_look_up_every_term_in_every_document() {
+    let mut stores = Stores::new(1, "SCHEMA t TEXT");
+    for id in 0..100 {
+        stores.put(
+            &id.to_string(),
+            &format!("t 'w{id} {} x'", ["", "gap"][id % 2]),
+            None,
+        );
+    }
+    // The query now fails if it takes enough steps to check its time limit.
+    stores.is_late = true;
+    assert_eq!(stores.run("FT.SEARCH i 'w* x' SLOP 0 LIMIT 0 0"), "[50]");
+}
