@@ -31,6 +31,8 @@ pub mod executor;
 pub mod glob;
 mod heap;
 pub mod hyperloglog;
+#[doc(hidden)]
+pub mod index_requests;
 pub mod keyspace;
 pub mod long_double;
 mod mover;

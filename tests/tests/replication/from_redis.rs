@@ -358,9 +358,11 @@ fn search_indexes_of_a_recorded_redis_are_applied_and_logged() {
         primary.attach(&kevy);
         let header = format!("${}\r\n", snapshot.len()).into_bytes();
         primary.write(&[header, snapshot, stream].concat());
+        primary.send("FT._ALTERIFNX books SKIPINITIALSCAN SCHEMA ADD added TAG");
         primary.send("SET done 1");
         let mut client = kevy.connect();
         process::poll(|| (client.run("GET done") == Reply::bulk("1")).then_some(())).unwrap();
+        assert_eq!(client.run("FT.TAGVALS books added").items(), []);
         kevy.await_log("Skipping the primary's FT.CREATE \"unsupported\"", 1);
         let (query, found) = (
             "FT.SEARCH library @genre:{Sea} NOCONTENT",

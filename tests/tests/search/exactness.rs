@@ -209,3 +209,53 @@ fn settings_give_queries_their_defaults() {
         "Invalid option 'NOGC'"
     );
 }
+
+#[test]
+fn a_client_of_another_database_can_neither_find_nor_delete_the_documents() {
+    for shards in [1, 2] {
+        let server = Spec::threads(shards).start();
+        let client = &mut server.connect();
+        run_all(
+            client,
+            &["FT.CREATE i SCHEMA t TAG", "HSET a t x", "SELECT 1"],
+        );
+        for reply in pipeline(
+            client,
+            &[
+                "FT.SEARCH i *",
+                "FT.AGGREGATE i *",
+                "FT.DROPINDEX i DD",
+                "FT.DROP i",
+            ],
+        ) {
+            assert_eq!(reply.error(), "ERR search indexes cover only database 0");
+        }
+        run_all(client, &["SELECT 0"]);
+        assert_eq!(found(client, "i *"), ["a"]);
+    }
+}
+
+#[test]
+fn a_large_offset_does_not_load_the_documents_that_it_skips() {
+    let server = Spec::threads(2).start();
+    let client = &mut server.connect();
+    run_all(
+        client,
+        &[
+            "FT.CREATE i SCHEMA n NUMERIC",
+            "EVAL for~n=0,300~do~redis.call('HSET',n,'n',n)~end 0",
+            "EVAL redis.call('HSET',0,'large',string.rep('x',2^20)) 0",
+        ],
+    );
+    // So many copies of the large field would exceed the limit on the size of results.
+    let copies: Vec<_> = (0..600).map(|name| format!("large AS {name}")).collect();
+    let page = run_all(
+        client,
+        &[format!(
+            "FT.SEARCH i * SORTBY n LIMIT 300 5 RETURN 1801 n {}",
+            copies.join(" ")
+        )],
+    );
+    assert_eq!(page.items().len(), 3);
+    assert_eq!(page.items()[2].at("n").text(), "300");
+}

@@ -2,9 +2,9 @@
 
 use super::catalog::Catalog;
 use crate::commands::is_option;
+use crate::index_requests::deletes_documents;
 use crate::keyspace::ExpiryMode;
 use crate::{Context, EventClasses};
-use alloc::vec::Vec;
 use kevy_proto::resp::{Args, ErrorReply};
 use kevy_search::{Definition, INDEX_EXISTS};
 
@@ -29,11 +29,9 @@ pub(super) fn create(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorRe
             return Err(ErrorReply::text("ERR a server has at most 1024 indexes"));
         }
         let index = catalog.add(Definition::parse(args)?);
-        // A replayed index is built later, from all keys: a snapshot does not say which of them were skipped.
-        match (is_replayed, index.definition().skips_initial_scan()) {
-            (true, _) => {}
-            (false, true) => index.skip_build(),
-            (false, false) => index.advance(keyspace),
+        // While a log is replayed, the build waits, so that no key is indexed twice.
+        if !is_replayed {
+            index.advance(keyspace);
         }
         Ok(index.definition().to_command())
     })?;
@@ -71,12 +69,6 @@ pub(super) fn update_synonyms(cx: &mut Context<'_>, args: Args<'_>) -> Result<()
     Ok(())
 }
 
-/// Whether a request is an `FT.DROPINDEX` or `FT.DROP` that also deletes the documents.
-pub(super) fn deletes_documents(args: Args<'_>) -> bool {
-    (is_option(args, 0, "FT.DROPINDEX") && is_option(args, 2, "DD"))
-        || (is_option(args, 0, "FT.DROP") && args.at(2).is_empty())
-}
-
 pub(super) fn drop_index(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
     let deletes = deletes_documents(args);
     // Some clients send an empty argument in place of no option.
@@ -87,6 +79,9 @@ pub(super) fn drop_index(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), Err
             "`",
         ));
     }
+    if deletes {
+        check_database(cx.keyspace.database())?;
+    }
     let dropped = cx.keyspace.with_catalog(|catalog, keyspace| {
         catalog.update(keyspace);
         let name = catalog.get(args.at(1))?.definition().name().to_vec();
@@ -94,7 +89,10 @@ pub(super) fn drop_index(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), Err
     });
     let dropped = dropped.ok_or(UNKNOWN_TO_DELETION)?;
     if deletes {
-        delete_documents(cx, dropped.index().keys().collect());
+        dropped
+            .index()
+            .keys()
+            .for_each(|key| _ = delete_key(cx, key));
     }
     emit(cx, "FT.DROPINDEX", [dropped.definition().name()]);
     cx.reply.ok();
@@ -103,17 +101,21 @@ pub(super) fn drop_index(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), Err
     Ok(())
 }
 
-/// Deletes the documents that this node writes.
-fn delete_documents(cx: &mut Context<'_>, keys: Vec<&[u8]>) {
-    cx.keyspace.in_database(0, |keyspace| {
-        for key in keys {
-            if !keyspace.is_foreign(key) && keyspace.remove(key, cx.now, cx.effects) {
-                keyspace.note_event(EventClasses::GENERIC, "del", key);
-                cx.effects
-                    .in_database(0, |effects| effects.emit(&[b"DEL", key]));
-            }
-        }
-    });
+/// Refuses access to an index's documents from another database than 0, whose client would take them for its own keys.
+pub(super) fn check_database(selected: u32) -> Result<(), ErrorReply> {
+    (selected == 0)
+        .then_some(())
+        .ok_or(ErrorReply::text("ERR search indexes cover only database 0"))
+}
+
+/// Deletes a key as `DEL` does, and returns whether it existed.
+fn delete_key(cx: &mut Context<'_>, key: &[u8]) -> bool {
+    let existed = cx.keyspace.remove(key, cx.now, cx.effects);
+    if existed {
+        cx.keyspace.note_event(EventClasses::GENERIC, "del", key);
+        cx.effects.emit(&[b"DEL", key]);
+    }
+    existed
 }
 
 /// `FT.DEL`, which changes no definition, and runs only in the shard of its key.
@@ -125,12 +127,7 @@ pub(super) fn delete_document(cx: &mut Context<'_>, args: Args<'_>) -> Result<()
         .catalog()
         .and_then(|catalog| catalog.get(args.at(1)))
         .ok_or(UNKNOWN_TO_DELETION)?;
-    let key = args.at(2);
-    let existed = cx.keyspace.remove(key, cx.now, cx.effects);
-    if existed {
-        cx.keyspace.note_event(EventClasses::GENERIC, "del", key);
-        cx.effects.emit(&[b"DEL", key]);
-    }
+    let existed = delete_key(cx, args.at(2));
     cx.reply.integer(existed.into());
     Ok(())
 }

@@ -78,12 +78,6 @@ impl Maintained {
         }
     }
 
-    /// Leaves the existing keys out of a new index.
-    pub(super) fn skip_build(&mut self) {
-        debug_assert!(matches!(self.build, Build::Waiting));
-        self.build = Build::Done;
-    }
-
     pub(super) fn redefine(&mut self, definition: Definition) {
         self.index.redefine(Arc::new(definition));
         self.bytes = self.index.heap_bytes();

@@ -5,7 +5,7 @@
 //! * `rows` declares the commands, `define` has those that change definitions, and `read` the others;
 //! * `catalog` holds one keyspace's indexes and `dictionaries`, and `maintained` builds one index and keeps it current;
 //! * `documents` shows keys to an index, and `query` runs a query in phases that the server can spread over cores;
-//! * `transfer` carries definitions outside of the log, and `redis_rdb` reads those of Redis.
+//! * `redis_rdb` reads the index definitions in Redis's RDB files.
 
 mod catalog;
 mod define;
@@ -16,17 +16,14 @@ mod query;
 mod read;
 mod redis_rdb;
 mod rows;
-mod transfer;
 
+pub use crate::index_requests::{RDB_FIELD, decode, encode, from_redis, is_redis_module, merge};
 pub(crate) use catalog::Catalog;
 pub use kevy_search::Part as Hits;
 pub use query::Query;
 pub(crate) use read::{execute, needed_index};
 pub(crate) use redis_rdb::definitions_in;
 pub(crate) use rows::COMMANDS;
-pub use transfer::{
-    RDB_FIELD, decode, encode, from_redis, is_alias_of, is_redis_module, merge, removal_of,
-};
 
 /// The module whose behaviour kevy follows.
 pub const MODULE: crate::types::Module = crate::types::Module {

@@ -13,6 +13,10 @@ use kevy_search::{
     Answer, Defaults, Definition, Env, Index, Request, Scorer, Statistics, unknown_index,
 };
 
+/// The largest offset of `LIMIT` at which the shards search in parallel. Each then also reads the documents that the offset skips,
+/// since it cannot know which of its hits are on the page.
+const MOST_SKIPPED_IN_PARALLEL: usize = 256;
+
 /// A parsed request for the documents of an index.
 #[derive(Debug)]
 pub struct Query {
@@ -72,8 +76,13 @@ impl Query {
         })
     }
 
+    /// Whether the query may use [`Query::search`] and [`Query::reply`]. Otherwise it must run with all shards locked.
+    pub fn runs_in_parallel(&self) -> bool {
+        !self.wants_cursor() && self.request.offset() <= MOST_SKIPPED_IN_PARALLEL
+    }
+
     /// Whether the reply opens a cursor, which [`Query::reply`] cannot do.
-    pub fn wants_cursor(&self) -> bool {
+    pub(super) fn wants_cursor(&self) -> bool {
         self.request.wants_cursor()
     }
 
@@ -107,6 +116,34 @@ impl Query {
         self.with_index(keyspace, self.counted_at.unwrap_or(now), |index, env| {
             let mut hits = index.search(&self.request, &self.statistics, env)?;
             index.load(&self.request, &mut hits, env).map(|()| hits)
+        })
+    }
+
+    /// Finds one shard's hits, without their fields. The shard must stay locked until [`Query::load`].
+    pub(super) fn find(
+        &self,
+        keyspace: &mut Keyspace,
+        now: UnixMillis,
+    ) -> Result<Hits, ErrorReply> {
+        self.with_index(keyspace, now, |index, env| {
+            index.search(&self.request, &self.statistics, env)
+        })
+    }
+
+    /// Drops the hits of all shards that are not on the requested page.
+    pub(super) fn trim(&self, hits: &mut [Hits]) {
+        self.request.trim(hits);
+    }
+
+    /// Reads the fields that the reply needs for one shard's hits.
+    pub(super) fn load(
+        &self,
+        keyspace: &mut Keyspace,
+        hits: &mut Hits,
+        now: UnixMillis,
+    ) -> Result<(), ErrorReply> {
+        self.with_index(keyspace, now, |index, env| {
+            index.load(&self.request, hits, env)
         })
     }
 

@@ -1,10 +1,11 @@
 //! Runs search commands on shards that are all locked, one shard after the other.
 
 use super::catalog::Catalog;
-use super::define::{UNKNOWN_INDEX, deletes_documents};
+use super::define::{UNKNOWN_INDEX, check_database};
 use super::query::Query;
 use crate::commands::is_option;
 use crate::executor::{QueryOptions, Ran, Request, Shards, run_everywhere};
+use crate::index_requests::deletes_documents;
 use crate::{Command, Context, Keyspace};
 use alloc::vec::Vec;
 use bytes::BytesMut;
@@ -34,13 +35,22 @@ pub(crate) fn execute(shards: &mut impl Shards, request: Request<'_>, out: &mut 
         built.inspect_err(|error| reply.error(error))?;
         return run_everywhere(shards, request, Join::Same, out);
     }
-    let read = locked.read(args, (options, request.now.unix), &mut reply);
+    let read = locked.read(
+        (args, request.database),
+        (options, request.now.unix),
+        &mut reply,
+    );
     read.map(|()| None).inspect_err(|error| reply.error(error))
 }
 
 /// Runs a command that only reads, on a keyspace that has all keys. It has no clock, and so no time limit.
 pub(super) fn read_unsharded(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
-    Locked::One(cx.keyspace).read(args, (QueryOptions::default(), cx.now.unix), &mut cx.reply)
+    let database = cx.keyspace.database();
+    Locked::One(cx.keyspace).read(
+        (args, database),
+        (QueryOptions::default(), cx.now.unix),
+        &mut cx.reply,
+    )
 }
 
 /// The name of the index that must be built before a request can run.
@@ -68,7 +78,7 @@ impl Locked<'_> {
     /// Writes a reply, or nothing if it fails.
     fn read(
         &mut self,
-        args: Args<'_>,
+        (args, database): (Args<'_>, u32),
         (options, now): (QueryOptions, UnixMillis),
         reply: &mut Encoder<'_>,
     ) -> Result<(), ErrorReply> {
@@ -107,6 +117,7 @@ impl Locked<'_> {
             })
         } else {
             let query = Query::parse(self.keyspace(0), args, options)?;
+            check_database(database)?;
             self.check_built(args.at(1))?;
             self.answer(query, now, reply)
         }
@@ -122,8 +133,12 @@ impl Locked<'_> {
             (0..self.count())
                 .try_for_each(|shard| query.add_statistics(self.keyspace(shard), now))?;
         }
-        let hits = (0..self.count()).map(|shard| query.search(self.keyspace(shard), now));
-        let hits = hits.collect::<Result<_, _>>()?;
+        let hits = (0..self.count()).map(|shard| query.find(self.keyspace(shard), now));
+        let mut hits = hits.collect::<Result<Vec<_>, _>>()?;
+        query.trim(&mut hits);
+        for (shard, hits) in (0..self.count()).zip(&mut hits) {
+            query.load(self.keyspace(shard), hits, now)?;
+        }
         if !query.wants_cursor() {
             return query.reply(hits, reply);
         }

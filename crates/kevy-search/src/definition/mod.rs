@@ -69,7 +69,6 @@ pub struct Definition {
     payload_field: Option<Vec<u8>>,
     stop_words: Option<BTreeSet<Vec<u8>>>,
     switches: Vec<Switch>,
-    skips_initial_scan: bool,
     fields: Vec<Field>,
 }
 
@@ -150,8 +149,8 @@ impl Definition {
                         .collect(),
                 );
             }
-            b"SKIPINITIALSCAN" => self.skips_initial_scan = true,
-            b"TEMPORARY" | b"INDEXALL" => return Err(unsupported(word)),
+            // `SKIPINITIALSCAN` would make results change with each restart or full sync, which index all keys.
+            b"SKIPINITIALSCAN" | b"TEMPORARY" | b"INDEXALL" => return Err(unsupported(word)),
             _ => self
                 .switches
                 .push(named(SWITCHES, word).ok_or_else(|| unknown(word))?),
@@ -270,10 +269,6 @@ impl Definition {
         self.fields
             .iter()
             .any(|field| matches!(field.kind(), FieldKind::Vector(_, Some(_))))
-    }
-
-    pub fn skips_initial_scan(&self) -> bool {
-        self.skips_initial_scan
     }
 
     /// Whether a key has the right prefix and type, and passes the filter.

@@ -176,6 +176,11 @@ impl Request {
         self.timeout_ms
     }
 
+    /// How many of the sorted matches `LIMIT` skips.
+    pub fn offset(&self) -> usize {
+        self.page.start
+    }
+
     pub fn wants_cursor(&self) -> bool {
         matches!(&self.command, Command::Aggregate(pipeline) if pipeline.has_cursor())
     }

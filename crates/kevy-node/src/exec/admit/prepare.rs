@@ -187,6 +187,7 @@ impl Shard {
         if !self.want_planned(reach, command, args) {
             // A batch of queries can be handed back after it has run, which a tracking client's order of replies does not allow.
             if command.kind() == Kind::Query
+                && session.selection.database == 0
                 && session.tracking.is_none()
                 && self.may_batch(session)
             {

@@ -88,7 +88,7 @@ impl Shard {
             self.admit_query(args).ok()?;
             Query::parse(keyspace, args, options)
                 .ok()
-                .filter(|query| query.suits(keyspace) && !query.wants_cursor())
+                .filter(|query| query.suits(keyspace) && query.runs_in_parallel())
         };
         // With scopes, a later query may have to be forwarded, which is decided for one request at a time.
         let most = if self.env.has_scopes() {

@@ -11,8 +11,8 @@ use kevy_proto::time::Instant;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// How long a request waits for an index before it is refused. Common clients give up after five seconds.
-const LONGEST_WAIT: Duration = Duration::from_secs(3);
+/// A request waits for the build of its index as long as `search-timeout` allows, but at least this long.
+const SHORTEST_WAIT: Duration = Duration::from_secs(3);
 const RETRY_INTERVAL: Duration = Duration::from_millis(20);
 /// With this many microseconds of work on vector graphs between two crons, writes are worth spreading over all cores.
 const SLOW_WRITES_WORK: usize = 10_000;
@@ -22,8 +22,8 @@ const SLOW_WRITES_WORK: usize = 10_000;
 pub(in crate::exec) struct Indexing {
     is_building: bool,
     are_writes_slow: bool,
-    /// The sessions that wait for an index, and until when.
-    waiting: BTreeMap<ConnectionId, Instant>,
+    /// The sessions that wait for an index, with the times of their first and their last attempt.
+    waiting: BTreeMap<ConnectionId, (Instant, Instant)>,
 }
 
 impl Indexing {
@@ -50,10 +50,10 @@ impl Shard {
         indexing.is_building = is_loaded && keyspace.continue_indexing();
         keyspace.expire_cursors(self.env.now().unix);
         indexing.are_writes_slow = keyspace.take_graph_work() >= SLOW_WRITES_WORK;
-        // A session that is still there has been refused by now.
+        // A session that has stopped retrying has disconnected.
         indexing
             .waiting
-            .retain(|_, until| now < *until + LONGEST_WAIT);
+            .retain(|_, (_, last)| now < *last + SHORTEST_WAIT);
     }
 
     pub(crate) fn is_indexing(&self) -> bool {
@@ -111,12 +111,13 @@ impl Shard {
                 };
             }
         }
-        let until = known.unwrap_or(now + LONGEST_WAIT);
-        if !must_wait || now >= until {
+        let first = known.map_or(now, |(first, _)| first);
+        let timeout = Duration::from_millis(self.env.settings().search.timeout_ms);
+        if !must_wait || (!timeout.is_zero() && now >= first + timeout.max(SHORTEST_WAIT)) {
             return false;
         }
         self.stores.release();
-        self.exec.indexing.waiting.insert(session.id, until);
+        self.exec.indexing.waiting.insert(session.id, (first, now));
         self.park_for(session, RETRY_INTERVAL);
         true
     }

@@ -1,8 +1,10 @@
-//! Definitions outside of the log: in RDB files, between members with scopes, and in the stream of a Redis.
+//! Encodes and translates the requests that define search indexes, for RDB files, other cluster members and replication from Redis.
+//! This module is also built without the feature `search`, since `kevy-member` uses it.
 //!
 //! A definition is the `FT.CREATE` of an index, the `FT.ALIASUPDATE` of an alias or the `FT.DICTADD` of a dictionary,
 //! as [`Keyspace::index_definitions`](crate::Keyspace::index_definitions) gives it.
 
+use crate::commands::is_option;
 use crate::rdb::file::ModuleId;
 use alloc::vec::Vec;
 use bytes::{Bytes, BytesMut};
@@ -48,15 +50,10 @@ pub fn removal_of(definition: Args<'_>) -> RequestBuffer {
         b"FT.DICTADD" => ("FT.DICTDEL", definition.len()),
         _ => ("FT.ALIASDEL", 1),
     };
-    renamed(definition, name, count)
-}
-
-/// The command `name` with the first `count` arguments of `request`.
-fn renamed(request: Args<'_>, name: &str, count: usize) -> RequestBuffer {
     RequestBuffer::from_slices(
         [name.as_bytes()]
             .into_iter()
-            .chain(request.skip(1).iter().take(count)),
+            .chain(definition.skip(1).iter().take(count)),
     )
 }
 
@@ -93,10 +90,22 @@ pub fn from_redis(args: Args<'_>) -> Option<RequestBuffer> {
     } else {
         args.len()
     };
-    Some(renamed(args, name, count))
+    // kevy has no `SKIPINITIALSCAN`. It indexes the skipped keys, as Redis does once it loads an RDB file.
+    let words = args.skip(1).iter().take(count).filter(|word| {
+        name.starts_with("FT.DICT") || !word.eq_ignore_ascii_case(b"SKIPINITIALSCAN")
+    });
+    Some(RequestBuffer::from_slices(
+        [name.as_bytes()].into_iter().chain(words),
+    ))
 }
 
 /// Whether the auxiliary RDB records with this id hold Redis's definitions.
 pub fn is_redis_module(id: ModuleId) -> bool {
     id == ModuleId::new("ft_index0", id.version())
+}
+
+/// Whether a request is an `FT.DROPINDEX` or `FT.DROP` that also deletes the documents.
+pub fn deletes_documents(args: Args<'_>) -> bool {
+    (is_option(args, 0, "FT.DROPINDEX") && is_option(args, 2, "DD"))
+        || (is_option(args, 0, "FT.DROP") && args.at(2).is_empty())
 }
