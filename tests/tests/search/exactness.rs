@@ -259,3 +259,19 @@ fn a_large_offset_does_not_load_the_documents_that_it_skips() {
     assert_eq!(page.items().len(), 3);
     assert_eq!(page.items()[2].at("n").text(), "300");
 }
+
+#[test]
+fn vectors_that_expire_together_leave_their_graph_in_several_steps() {
+    let server = Spec::threads(1).start();
+    let client = &mut server.connect();
+    run_all(
+        client,
+        &[
+            "FT.CREATE i SCHEMA v VECTOR HNSW 6 TYPE FLOAT32 DIM 1 DISTANCE_METRIC L2",
+            "EVAL for~n=1000,1099~do~redis.call('HSET',n,'v',n);redis.call('PEXPIRE',n,1)~end 0",
+        ],
+    );
+    kevy_tests::process::poll(|| (info_number(client, "expired_keys") == 100).then_some(()))
+        .expect("the keys expire");
+    assert!(info_number(client, "expired_time_cap_reached_count") >= 10);
+}

@@ -14,9 +14,13 @@ use core::mem::take;
 use kevy_proto::log::GRAPH;
 use kevy_proto::resp::{Args, RequestBuffer};
 
-/// A start must repeat the work on graphs that no snapshot holds. One microsecond of it brings the next snapshot as much closer
-/// as a derived effect that reads this many bytes.
-const READ_BYTES_PER_GRAPH_WORK: u64 = 128;
+/// A restart must repeat the work on HNSW graphs since the last snapshot, so that work counts towards the next one. A microsecond
+/// counts like a replayed command that reads this many bytes, which makes a second equal to 64 MB of log.
+const READ_BYTES_PER_GRAPH_WORK: u64 = 512;
+/// The estimated microseconds of work on HNSW graphs after which a step of active expiry ends.
+const EXPIRY_GRAPH_WORK: usize = 1000;
+/// How many keys expire between two checks of that work.
+const EXPIRED_PER_CHECK: usize = 8;
 
 #[derive(Debug, Default)]
 pub(super) struct Indexing {
@@ -80,6 +84,29 @@ impl Keyspace {
     /// Returns and resets the estimated microseconds that indexes with graphs have worked.
     pub fn take_graph_work(&mut self) -> usize {
         take(&mut self.indexing.graph_work)
+    }
+
+    /// Like [`Keyspace::expire_due`] with a budget of `most`, but stops after `least` keys if they are slow to remove from HNSW graphs.
+    pub fn expire_and_unindex(
+        &mut self,
+        now: kevy_proto::time::Now,
+        (least, most): (usize, usize),
+        effects: &mut Effects,
+    ) -> bool {
+        if !self.has_indexes() {
+            return self.expire_due(now, most, effects);
+        }
+        let before = self.indexing.graph_work;
+        for done in (0..most).step_by(EXPIRED_PER_CHECK) {
+            if !self.expire_due(now, EXPIRED_PER_CHECK, effects) {
+                return false;
+            }
+            self.update_indexes();
+            if done >= least && self.indexing.graph_work - before >= EXPIRY_GRAPH_WORK {
+                break;
+            }
+        }
+        true
     }
 
     /// Frees the cursors that have been idle for too long.

@@ -80,7 +80,7 @@ impl Maintained {
 
     pub(super) fn redefine(&mut self, definition: Definition) {
         self.index.redefine(Arc::new(definition));
-        self.bytes = self.index.heap_bytes();
+        self.update_counters();
     }
 
     /// Visits all keys again, for fields that were added.
@@ -101,19 +101,20 @@ impl Maintained {
         if entry.and_then(|entry| self.put(entry, documents)).is_none() {
             self.index.remove(key);
         }
-        self.bytes = self.index.heap_bytes();
+        self.update_counters();
     }
 
     /// Indexes `entry` if it is a document, and returns the work that took.
     fn put(&mut self, entry: &Entry, documents: Documents<'_>) -> Option<usize> {
         let deadline_ms = entry.deadline().map(|at| at.0.max(0).unsigned_abs());
-        let work = documents.visit(entry, |content| {
+        documents.visit(entry, |content| {
             self.index.put(entry.key(), content, deadline_ms)
-        })?;
-        if self.definition().has_graphs() {
-            self.graph_work += work;
-        }
-        Some(work)
+        })
+    }
+
+    fn update_counters(&mut self) {
+        self.bytes = self.index.heap_bytes();
+        self.graph_work += self.index.take_graph_work();
     }
 
     pub(super) fn take_graph_work(&mut self) -> usize {
@@ -128,7 +129,7 @@ impl Maintained {
             Build::Linking => self.link(),
             Build::Done => return,
         };
-        self.bytes = self.index.heap_bytes();
+        self.update_counters();
     }
 
     fn walk(&mut self, mut walk: Frontier, keyspace: &Keyspace) -> Build {
@@ -166,7 +167,7 @@ impl Maintained {
             if self.index.load_graphs(piece).is_err() {
                 *self = Self::new(Arc::clone(self.definition()));
             }
-            self.bytes = self.index.heap_bytes();
+            self.update_counters();
         }
     }
 

@@ -16,7 +16,7 @@ use xxhash_rust::xxh3::xxh3_128_with_seed;
 /// The positions between the strings of a JSON array, so that a phrase does not span two.
 const POSITIONS_BETWEEN_VALUES: u32 = 100;
 /// Converts the vectors that an insertion compares into units of work.
-const COMPARISONS_PER_MICROSECOND: usize = 8;
+pub(super) const COMPARISONS_PER_MICROSECOND: usize = 8;
 
 #[derive(Debug)]
 pub(super) enum Structure {

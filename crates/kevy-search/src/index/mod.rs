@@ -151,6 +151,12 @@ impl Index {
         summary
     }
 
+    /// Returns and resets the estimated microseconds spent on inserting into HNSW graphs and removing from them.
+    pub fn take_graph_work(&mut self) -> usize {
+        let vectors = self.fields.iter_mut().filter_map(FieldIndex::vectors_mut);
+        vectors.map(Vectors::take_comparisons).sum::<usize>() / field::COMPARISONS_PER_MICROSECOND
+    }
+
     /// Appends one piece of about `bytes` with links of the HNSW graphs. Keys may change between calls.
     /// Returns true, and appends nothing, when all have been saved.
     pub fn save_graphs(&self, cursor: &mut GraphCursor, bytes: usize, out: &mut Vec<u8>) -> bool {

@@ -34,6 +34,8 @@ pub(crate) struct Vectors {
     nodes: Column<SmallVec<[u32; 2]>>,
     owners: Column<Postings>,
     list_bytes: usize,
+    /// The vectors compared to change the graph since the last `take_comparisons`.
+    comparisons: usize,
 }
 
 impl Vectors {
@@ -45,6 +47,7 @@ impl Vectors {
             nodes: Column::default(),
             owners: Column::default(),
             list_bytes: 0,
+            comparisons: 0,
         }
     }
 
@@ -80,6 +83,7 @@ impl Vectors {
             nodes.push(node);
         }
         self.assign(id, nodes);
+        self.comparisons += comparisons;
         Some(comparisons)
     }
 
@@ -126,6 +130,8 @@ impl Vectors {
         let last = self.store.len() - 1;
         if let Some(graph) = &mut self.graph {
             graph.swap_remove(&self.store, node);
+            // The repair compares the node's neighbours with each other.
+            self.comparisons += graph.links().capacity(0).pow(2);
         }
         self.store.swap_remove(node);
         if let Some(owners) = self.owners.remove(last).filter(|_| node != last) {
@@ -174,12 +180,16 @@ impl Vectors {
         while work < LOADING_STEP_WORK
             && let (Some(restoration), Some(graph)) = (&mut self.restoration, &mut self.graph)
         {
-            match restoration.step(&self.store, graph) {
+            match restoration.step(&self.store, graph, &mut self.comparisons) {
                 Some(more) => work += more,
                 None => self.restoration = None,
             }
         }
         self.restoration.is_none()
+    }
+
+    pub(crate) fn take_comparisons(&mut self) -> usize {
+        std::mem::take(&mut self.comparisons)
     }
 
     pub(crate) fn heap_bytes(&self) -> usize {

@@ -67,8 +67,14 @@ impl Restoration {
         self.added.insert(checksum, false);
     }
 
-    /// Handles one node. Returns the work in vectors compared or links restored, or `None` when all is done.
-    pub(super) fn step(&mut self, store: &Store, graph: &mut Graph) -> Option<usize> {
+    /// Restores one node's saved links, or else connects a node that lacks them and adds to `comparisons`.
+    /// Returns the number of links restored or vectors compared, or `None` when all nodes are linked.
+    pub(super) fn step(
+        &mut self,
+        store: &Store,
+        graph: &mut Graph,
+        comparisons: &mut usize,
+    ) -> Option<usize> {
         if let Some((checksum, links)) = self.records.pop_first() {
             self.link_bytes -= size_of_val(&*links);
             if let Some(node) = store.with_checksum(checksum).next() {
@@ -85,13 +91,13 @@ impl Restoration {
             return Some(1 + links.len());
         }
         let (checksum, is_restored) = self.added.pop_first()?;
-        let mut work = 1;
+        let before = *comparisons;
         for node in store.with_checksum(checksum) {
             if !is_restored || graph.links().incoming(node, 0).is_empty() {
-                work += graph.connect(store, node);
+                *comparisons += graph.connect(store, node);
             }
         }
-        Some(work)
+        Some(1 + *comparisons - before)
     }
 
     pub(super) fn heap_bytes(&self) -> usize {

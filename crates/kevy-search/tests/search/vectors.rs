@@ -211,6 +211,7 @@ fn a_saved_graph_is_restored_link_for_link() {
     new.assert_recall(KNN, |_| true, 100);
     while !new.index().finish_loading() {}
     assert!(save(&mut new, |_| {}) == pieces);
+    assert_eq!(new.index().take_graph_work(), 0);
     assert!(new.index().load_graphs(&pieces[0][..20]).is_err());
 }
 
@@ -253,4 +254,17 @@ fn every_element_type_is_read_from_json_and_from_blobs() {
         ));
         assert_eq!(reply, format!("[1 k [d {distance}]]"), "{element}");
     }
+}
+
+#[test]
+fn inserting_the_vectors_that_a_saved_graph_lacks_counts_as_graph_work() {
+    let (mut old, mut new) = (Collection::new("L2", 0.0), Collection::new("L2", 0.0));
+    old.fill(0..50);
+    for piece in save(&mut old, |_| {}) {
+        new.index().load_graphs(&piece).unwrap();
+    }
+    new.fill(0..100);
+    assert_eq!(new.index().take_graph_work(), 0);
+    while !new.index().finish_loading() {}
+    assert!(new.index().take_graph_work() > old.index().take_graph_work());
 }
