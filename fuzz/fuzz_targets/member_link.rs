@@ -13,11 +13,11 @@ use kevy_elect::Membership;
 use kevy_engine::keyspace::{Expiry, ForeignKeys};
 use kevy_engine::{Effects, Keyspace};
 use kevy_log::DiskAction;
-use kevy_member::group::{Feeds, Host, Member, Recovered};
+use kevy_member::group::{Definitions, Feeds, Host, Member, Recovered};
 use kevy_member::{Action, LinkId, MemberConfig, Policy, Router, Stores};
 use kevy_proto::domain::{
-    Ballot, Copies, Copy, Frame, Heartbeat, Note, PREAMBLE, Position, Preferences, Regions,
-    Resignation, RoleName, State, Status,
+    Ballot, Copies, Copy, Frame, Heartbeat, NamedChange, Note, PREAMBLE, Position, Preferences,
+    Regions, Resignation, RoleName, State, Status,
 };
 use kevy_proto::election::NodeId;
 use kevy_proto::scope::SCOPE_MEMORY_FILE;
@@ -273,6 +273,12 @@ impl Stores for Store {
 impl Host for Store {
     fn log_commits(&mut self) -> bool {
         true
+    }
+
+    fn adopt_definition(&mut self, change: &NamedChange) -> bool {
+        Definitions::default()
+            .adopt(change, &mut |_| Ok(()))
+            .is_ok()
     }
 
     fn log_note(&mut self, _: &Note) {}

@@ -105,6 +105,7 @@ impl Core {
         let join = |scopes| Member::open(&config, scopes, log.as_deref(), clock.monotonic());
         let member = of_member.map(join).transpose()?;
         if let Some(member) = &member {
+            member.definitions().mirror(&shards[0].keyspace, None);
             let foreign = member.router.foreign_keys(|_| false);
             shards
                 .iter_mut()

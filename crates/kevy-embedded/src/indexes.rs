@@ -1,13 +1,15 @@
-//! Builds search indexes: in the background, and on the thread of a call that needs one.
+//! Builds search indexes: in the background, and on the thread of a call that needs one. In a cluster, shares their definitions.
 
 use crate::core::Core;
 use crate::error::KevyResult;
 use crate::held::Held;
 use crate::reach::Reach;
 use crate::shard::Ran;
+use kevy_engine::index_requests::deletes_documents;
 use kevy_engine::{Command, Keyspace};
 use kevy_proto::command::Kind;
-use kevy_proto::resp::Args;
+use kevy_proto::domain::NamedChange;
+use kevy_proto::resp::{Args, ErrorReply};
 
 impl Core {
     /// Takes one step of building an index in each shard. Returns whether there was any to take.
@@ -39,21 +41,55 @@ pub(crate) fn run(
     command: &Command,
     args: Args<'_>,
 ) -> KevyResult<Ran> {
-    for (_, shard) in held.shards() {
-        if let Some(member) = core
-            .member
-            .as_ref()
-            .filter(|_| command.kind() == Kind::Query)
-        {
-            member.admit_query(
-                shard
-                    .keyspace
-                    .index_prefixes(args.at(1))
-                    .unwrap_or_default(),
-            )?;
+    if let Some(member) = &core.member {
+        let prefixes = member.definitions().prefixes(args.at(1));
+        if command.kind() == Kind::Query {
+            member.admit_query(&prefixes)?;
+        } else if deletes_documents(args) {
+            member.admit_deletion(&prefixes, core.clock.monotonic())?;
         }
+    }
+    for (_, shard) in held.shards() {
         // A transaction cannot unlock its shards, so it completes the index under the locks.
         while shard.keyspace.build_index_for(command, args) {}
     }
-    crate::sharded::run(held, core.map, command, args)
+    let at = held.now.unix.0.unsigned_abs() * 1000;
+    run_and_share(core, held, command, args, Some(at))
+}
+
+/// Runs a search command, and offers any changed definition to the other members, with the Unix microseconds `at` as its time.
+fn run_and_share(
+    core: &Core,
+    held: &mut Held<'_>,
+    command: &Command,
+    args: Args<'_>,
+    at: Option<u64>,
+) -> KevyResult<Ran> {
+    let ran = crate::sharded::run(held, core.map, command, args)?;
+    if let Some(member) = core.member.as_ref().filter(|_| command.is_write()) {
+        member.definitions().mirror(&held.shard(0)?.keyspace, at);
+    }
+    Ok(ran)
+}
+
+/// Applies another member's change of a definition, with all shards locked. A store without the feature `search` ignores it.
+pub(crate) fn adopt(core: &Core, held: &mut Held<'_>, change: &NamedChange) {
+    let Some(member) = core.member.as_ref().filter(|_| cfg!(feature = "search")) else {
+        return;
+    };
+    let adopted = member.definitions().adopt(change, &mut |request| {
+        let command = kevy_log::COMMANDS.find(request.args())?;
+        let ran = run_and_share(core, held, command, request.args(), None);
+        ran.map(drop)
+            .map_err(|error| ErrorReply::Other(error.to_string().into()))
+    });
+    let reason = match adopted {
+        Ok(true) => return,
+        Ok(false) => "it is not known whose is newer".to_owned(),
+        Err(error) => error.to_string(),
+    };
+    tracing::warn!(
+        "Cannot apply another member's {:?}: {reason}. If this repeats, drop and create the index",
+        change.name
+    );
 }

@@ -5,7 +5,7 @@ use kevy_engine::Command;
 use kevy_engine::commands::sort_prefixes;
 use kevy_engine::keyspace::ForeignKeys;
 use kevy_proto::election::NodeId;
-use kevy_proto::resp::{Args, ErrorReply};
+use kevy_proto::resp::{Args, ErrorReply, RequestBuffer};
 use kevy_proto::time::Instant;
 use kevy_scope::{Answer, ScopeIndex, ScopeRole, ScopeTable, Touched, View};
 
@@ -166,6 +166,28 @@ impl Router {
             let prefix = &self.table.scope(scope).prefix;
             Err(ErrorReply::Other(format!("CROSSSCOPE the index covers keys of scope '{prefix}', of which this member has no copy").into()))
         })
+    }
+
+    /// Refuses to delete the documents of a search index over `prefixes` unless this member may write all of them.
+    ///
+    /// # Errors
+    /// The error that `DEL` would get for those keys.
+    #[doc(hidden)]
+    pub fn check_deletion(
+        &self,
+        view: &View,
+        prefixes: &[Vec<u8>],
+        now: Instant,
+    ) -> Result<(), Refusal> {
+        if prefixes.is_empty() {
+            return Ok(());
+        }
+        let request =
+            RequestBuffer::from_slices([&b"DEL"[..]].into_iter().chain(self.sample_keys(prefixes)));
+        let command = kevy_log::COMMANDS
+            .find(request.args())
+            .map_err(Refusal::Other)?;
+        self.check(view, command, request.args(), now).map(drop)
     }
 
     /// One key for each scope that has keys under `prefixes`, perhaps with repetitions.

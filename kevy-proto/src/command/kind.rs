@@ -121,6 +121,8 @@ pub enum Kind {
     Query,
     /// Continues a query of the search index at argument 2.
     QueryCursor,
+    /// Reports the size of the search index at argument 1.
+    DescribeIndex,
 }
 
 impl Kind {

@@ -15,8 +15,8 @@ use alloc::vec::Vec;
 use bytes::{Buf, Bytes, BytesMut};
 
 /// Names the protocol and its version. Earlier releases take it for an invalid frame, and close the connection.
-pub const PREAMBLE: [u8; 8] = *b"\xffKG\xff v3\n";
-/// The maximum frame length on a connection until its replication request is accepted.
+pub const PREAMBLE: [u8; 8] = *b"\xffKG\xff v4\n";
+/// The maximum frame length on a connection until its first heartbeat or its replication request is accepted.
 pub const MAX_CONTROL_BYTES: u64 = 2 * 1024 * 1024;
 const HEADER_BYTES: usize = 12;
 
@@ -49,13 +49,36 @@ pub enum Frame {
     Ack(u64, u64),
     /// A [`Frame::Keys`] whose entries are compressed with Zstandard.
     CompressedKeys(Bytes),
+    /// Between heartbeats to or from an embedded store: the last change of a search index, an alias or a dictionary.
+    Definition(NamedChange),
 }
 
 wire_enum!(Frame {
     0 => Heartbeat(heartbeat, announcement), 1 => Subscribe(subscription), 2 => Refused(reason), 3 => Credit(bytes),
     4 => Resume, 5 => FullSync(history), 6 => Keys(entries), 7 => Changes(entries), 8 => Synced(history),
-    9 => Records(records), 10 => Sync, 11 => Ack(applied, durable), 12 => CompressedKeys(data)
+    9 => Records(records), 10 => Sync, 11 => Ack(applied, durable), 12 => CompressedKeys(data),
+    13 => Definition(change)
 });
+
+/// The last change of a function library or a search definition, which all members share.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct NamedChange {
+    /// The name of the library, or the first two words of the definition's request.
+    pub name: String,
+    /// The time of the change in Unix microseconds, or 0 if it is unknown because every member has restarted since.
+    pub at: u64,
+    /// The library's source or the encoded request. `None` if it was deleted.
+    pub code: Option<Bytes>,
+}
+
+wire_struct!(NamedChange { name, at, code });
+
+impl NamedChange {
+    /// Whether the change concerns search. The name of a library has no dot.
+    pub fn is_definition(&self) -> bool {
+        self.name.starts_with("FT.")
+    }
+}
 
 /// A request to replicate or fetch a scope. It is the first frame of a replication stream.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -13,7 +13,9 @@ mod status;
 mod wire;
 
 pub use copies::{Contents, Copies, Note, Spool};
-pub use frame::{Frame, FrameFault, MAX_CONTROL_BYTES, PREAMBLE, Purpose, Subscription};
+pub use frame::{
+    Frame, FrameFault, MAX_CONTROL_BYTES, NamedChange, PREAMBLE, Purpose, Subscription,
+};
 pub use history::{History, Position};
 pub use regions::{Regions, Shape, Stem, enclosing};
 pub use state::{Ballot, MAX_STATE_BYTES, STATE_FORMAT, SavedKeys, State};

@@ -1,11 +1,11 @@
 //! Definitions in files, on replicas, among members with scopes, in embedded stores, and from Redis.
 
-use super::{found, run_all};
+use super::{found, keys_in, pipeline, run_all};
 use kevy_embedded::{Config, KevyError, Store};
 use kevy_tests::binary::repository;
 use kevy_tests::connection::Connection;
 use kevy_tests::members::Members;
-use kevy_tests::process::{Signal, poll};
+use kevy_tests::process::{LIMIT, Signal, poll};
 use kevy_tests::replicas::{Node, await_same};
 use kevy_tests::reply::Reply;
 use kevy_tests::server::{Redis, Spec, run_kevy};
@@ -227,6 +227,22 @@ fn members_with_scopes_share_definitions_and_answer_only_from_whole_copies() {
             .error()
             .starts_with("CROSSSCOPE")
     );
+    assert_eq!(client.run("FT.INFO bills").at("num_docs").integer(), 1);
+    assert_eq!(client.run("FT.INFO all").at("index_name").text(), "all");
+    for write in ["PING", "HSET bill:1 t x"] {
+        let replies = run_all(
+            client,
+            &["MULTI", write, "FT.SEARCH bills * NOCONTENT", "EXEC"],
+        );
+        assert_eq!(keys_in(&replies.items()[1]), ["bill:1"]);
+    }
+    assert!(
+        client
+            .run("FT.DROPINDEX bills DD")
+            .error()
+            .starts_with("MISDIRECTED")
+    );
+    assert!(client.run("FT.DROP all").error().starts_with("CROSSSCOPE"));
     run_all(client, &["READONLY"]);
     assert_eq!(
         client.run("FT.SEARCH bills *").error(),
@@ -252,11 +268,18 @@ fn members_with_scopes_share_definitions_and_answer_only_from_whole_copies() {
         members.await_reply(member, "FT._LIST", |reply| {
             reply.as_items() == Some(&[Reply::bulk("bills")])
         });
-        members.await_reply(member, "FT.INFO invoices", |info| {
-            info.at("attributes").items().len() == 2
-        });
+        let is_altered = || {
+            let info = &pipeline(
+                &mut members.connect(member),
+                &["READONLY", "FT.INFO invoices"],
+            )[1];
+            (info.at("attributes").items().len() == 2).then_some(())
+        };
+        poll(is_altered).expect("the member's own index has the new field");
         members.await_reply(member, "FT.SEARCH invoices @n:{1}", has(1));
     }
+    members.write(a, "FT.DROPINDEX bills DD");
+    assert_eq!(members.connect(a).run("EXISTS bill:1"), Reply::Integer(0));
 }
 
 #[test]
@@ -301,4 +324,62 @@ fn an_embedded_store_searches_rolls_back_and_shares_its_files_with_a_server() {
     }
     let server = Spec::threads(2).durable().start_in(data);
     check(&mut server.connect());
+}
+
+#[test]
+fn an_embedded_member_and_servers_share_definitions_in_both_directions() {
+    let (a, b, c) = (0, 1, 2);
+    let mut members = Members::new(3, 2, "");
+    members.set_scopes("bill:=a|b", "");
+    members.start_again(b);
+    members.start_again(c);
+    let config = Config::default()
+        .with_node_id("a")
+        .with_peers(&*members.table(a))
+        .with_scopes("bill:=a|b")
+        .with_shards(3)
+        .with_persist(members.directory(a).join("store"));
+    let await_list = |store: &Store, request: &[&str], expected: &[&str]| {
+        let call = kevy_embedded::Call::from_args(request).unwrap();
+        poll(|| {
+            store
+                .call::<Vec<String>>(&call)
+                .ok()
+                .filter(|list| list == expected)
+        })
+        .expect("the store gets the definition");
+    };
+    let store = Store::open(config.clone()).unwrap();
+    assert!(store.wait_for_scope(b"bill:", LIMIT).unwrap());
+    for line in [
+        "FT.CREATE bills PREFIX 1 bill: SCHEMA t TAG",
+        "FT.ALIASADD invoices bills",
+        "HSET bill:1 t x n y",
+    ] {
+        store.command(&line.split(' ').collect::<Vec<_>>()).unwrap();
+    }
+    members.write(c, "FT.ALTER invoices SCHEMA ADD n TAG");
+    members.write(c, "FT.CREATE other PREFIX 1 other: SCHEMA t TAG");
+    await_list(&store, &["FT.TAGVALS", "invoices", "n"], &["y"]);
+    await_list(&store, &["FT._LIST"], &["bills", "other"]);
+    assert!(store.command(&["FT.DROPINDEX", "other", "DD"]).is_err());
+
+    // The fallback takes over with the index, and the store catches up with the change that it has missed.
+    members.await_copy(b, "bill:", "standby");
+    drop(store);
+    members.write(b, "HSET bill:2 t x");
+    members.write(b, "FT.DROPINDEX other");
+    assert_eq!(
+        found(&mut members.connect(b), "invoices @t:{x}"),
+        ["bill:1", "bill:2"]
+    );
+    await_list(&Store::open(config).unwrap(), &["FT._LIST"], &["bills"]);
+
+    // With all other members down, the definition can only come from the server's own log.
+    members.kill(c);
+    members.kill(b);
+    members.start_again(b);
+    members.await_reply(b, "FT._LIST", |reply| {
+        reply.as_items() == Some(&[Reply::bulk("bills")])
+    });
 }

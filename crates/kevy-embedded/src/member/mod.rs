@@ -19,7 +19,7 @@ use bytes::Bytes;
 use host::Host;
 use kevy_engine::Command;
 use kevy_log::fs::FileDisk;
-use kevy_member::group::{Changed, Feeds, Member as Machine, Recovered};
+use kevy_member::group::{Changed, Definitions, Feeds, Member as Machine, Recovered};
 use kevy_member::{MemberConfig, Policy, Refusal, Router, read_scopes};
 use kevy_proto::domain::Note;
 use kevy_proto::resp::{Args, ErrorReply};
@@ -250,6 +250,22 @@ impl Member {
             .view
             .iter()
             .try_for_each(|view| self.router.check_query(view, prefixes))?)
+    }
+
+    /// Refuses to delete the documents of a search index over `prefixes` unless this store may write all of them.
+    pub(crate) fn admit_deletion(&self, prefixes: &[Vec<u8>], now: Instant) -> KevyResult<()> {
+        let checked = self.look(|state| {
+            state
+                .view
+                .iter()
+                .try_for_each(|view| self.router.check_deletion(view, prefixes, now))
+        });
+        checked.map_err(|refusal| self.error_of(refusal))
+    }
+
+    /// The search definitions that this store shares with the other members.
+    pub(crate) fn definitions(&self) -> &Definitions {
+        self.feeds.definitions()
     }
 
     fn error_of(&self, refusal: Refusal) -> KevyError {

@@ -6,7 +6,7 @@ use crate::shard::Shard;
 use bytes::Bytes;
 use kevy_engine::keyspace::ForeignKeys;
 use kevy_engine::{Effects, Keyspace};
-use kevy_proto::domain::Note;
+use kevy_proto::domain::{NamedChange, Note};
 
 /// All shards, locked together because the lock order does not allow taking them on demand.
 pub(super) struct Lent<'a> {
@@ -61,6 +61,12 @@ impl kevy_member::Stores for Lent<'_> {
 impl kevy_member::group::Host for Lent<'_> {
     /// Always succeeds. No commit can be waiting for the log, since a call keeps its shards locked until its changes are logged.
     fn log_commits(&mut self) -> bool {
+        true
+    }
+
+    /// Never asks for a retry, since a store applies definitions regardless of its lease and its memory limit.
+    fn adopt_definition(&mut self, change: &NamedChange) -> bool {
+        crate::indexes::adopt(self.core, &mut self.held, change);
         true
     }
 

@@ -127,7 +127,8 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         summary: "Describes an index, and the progress of its build.",
         syntax: "index",
         ..READS
-    },
+    }
+    .of(Kind::DescribeIndex),
     CommandSpec {
         name: "ft.search",
         arity: -3,

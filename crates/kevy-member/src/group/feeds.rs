@@ -3,6 +3,7 @@
 //! A commit only marks the scopes that it changed. The thread that turns commits into a log entry gives that entry the
 //! next offset in each of those scopes, and queues it here for the member.
 
+use super::Definitions;
 use super::table::shapes;
 use crate::keys::stem;
 use bytes::Bytes;
@@ -25,6 +26,7 @@ pub struct Feeds {
     /// For each scope, how many followers are within `min_replicas_max_lag_ms`.
     good: Box<[AtomicUsize]>,
     has_news: AtomicBool,
+    definitions: Definitions,
 }
 
 #[derive(Debug, Default)]
@@ -117,8 +119,14 @@ impl Feeds {
             }),
             good: table.iter().map(|_| AtomicUsize::new(0)).collect(),
             has_news: AtomicBool::new(false),
+            definitions: Definitions::default(),
             table,
         }
+    }
+
+    /// The search definitions that this member shares with the others.
+    pub fn definitions(&self) -> &Definitions {
+        &self.definitions
     }
 
     /// Adds the scopes that the write command `effect` modifies to `changed`.

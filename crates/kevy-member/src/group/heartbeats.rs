@@ -26,6 +26,8 @@ struct Peer {
     /// When the connection was established or, if there is none, when to connect again.
     since: Instant,
     was_down: bool,
+    /// The connection on which a heartbeat was sent since the last `poll_sent`.
+    sent_on: Option<LinkId>,
 }
 
 impl Heartbeats {
@@ -88,7 +90,7 @@ impl Heartbeats {
     /// Sends the heartbeats that are due. A congested connection is skipped, because the next
     /// heartbeat repeats the state.
     pub fn send(
-        &self,
+        &mut self,
         links: &mut Links,
         (group, identity): (&mut Group, &mut Identity),
         mut own: impl FnMut() -> Announcement,
@@ -102,8 +104,17 @@ impl Heartbeats {
             {
                 heartbeat.table = table;
                 links.send(link, &Frame::Heartbeat(heartbeat, announcement));
+                self.0[to].sent_on = Some(link);
             }
         }
+    }
+
+    /// The next member to which a heartbeat was sent since the last call, and the connection that carried it.
+    pub(super) fn poll_sent(&mut self) -> Option<(usize, LinkId)> {
+        self.0
+            .iter_mut()
+            .enumerate()
+            .find_map(|(index, peer)| Some((index, peer.sent_on.take()?)))
     }
 
     /// The next time at which a timer of the election `group` or of these connections is due.

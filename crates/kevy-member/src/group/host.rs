@@ -2,7 +2,7 @@
 
 use crate::Stores;
 use bytes::Bytes;
-use kevy_proto::domain::{Copies, History, Note};
+use kevy_proto::domain::{Copies, History, NamedChange, Note};
 
 /// The keys and the log of a server or an embedded store. All shards' stores are locked while the member [works](super::Member::work) with
 /// them.
@@ -17,6 +17,9 @@ pub trait Host: Stores {
     /// Logs the replication positions in `note`, a [`Note::Records`], followed by the unchanged `entry`. The entry replaces any writes
     /// recorded since the last commit or call. Returns the entry's offset in the log's backlog, if the host keeps one.
     fn log_record(&mut self, note: &Note, entry: &Bytes) -> Option<u64>;
+
+    /// Applies another member's change with [`Definitions::adopt`](super::Definitions::adopt). Returns false if it must be tried again.
+    fn adopt_definition(&mut self, change: &NamedChange) -> bool;
 }
 
 /// The replication state that the host recovered from its log at startup.

@@ -19,8 +19,8 @@ const INBOX_FRAMES: usize = 64 * 1024;
 /// Above this much unsent output, heartbeats and acknowledgements are skipped, since later ones supersede them.
 const OUTPUT_BYTES: usize = 64 * 1024;
 
-/// The longest frame of a stream, which may hold the largest transaction.
-const MAX_STREAM_FRAME_BYTES: u64 = 1 << 36;
+/// The longest frame from an identified member, which may hold the largest transaction.
+const MAX_MEMBER_FRAME_BYTES: u64 = 1 << 36;
 /// How many keep-alives an idle stream sends within its timeout.
 const KEEPALIVES: u32 = 4;
 
@@ -225,6 +225,10 @@ impl Links {
         self.outdated.take()
     }
 
+    pub(super) fn role(&self, id: LinkId) -> Option<Role> {
+        Some(self.by_id.get(&id)?.role)
+    }
+
     pub(super) fn is_connected(&self, id: LinkId) -> bool {
         self.by_id.get(&id).is_some_and(|link| link.is_connected)
     }
@@ -417,16 +421,13 @@ impl Link {
                 !Frame::decode_preamble(&mut self.input).map_err(|fault| fault.to_string())?;
         }
         let is_stream = self.role == Role::Stream;
+        let most_bytes = match self.role {
+            Role::Stream | Role::From(_) => MAX_MEMBER_FRAME_BYTES,
+            Role::Unknown | Role::To | Role::Closing => MAX_CONTROL_BYTES,
+        };
         while !self.is_new
-            && let Some(mut frame) = Frame::decode(
-                &mut self.input,
-                if is_stream {
-                    MAX_STREAM_FRAME_BYTES
-                } else {
-                    MAX_CONTROL_BYTES
-                },
-            )
-            .map_err(|fault| fault.to_string())?
+            && let Some(mut frame) =
+                Frame::decode(&mut self.input, most_bytes).map_err(|fault| fault.to_string())?
         {
             if !is_stream {
                 return Ok(Some(frame));

@@ -10,7 +10,9 @@
 //! These items are internal to kevy, and may change.
 
 mod backlog;
+mod change_times;
 mod context;
+mod definitions;
 mod feeds;
 mod follower;
 mod handover;
@@ -26,6 +28,8 @@ mod table;
 mod upgrade;
 mod view;
 
+pub use change_times::ChangeTimes;
+pub use definitions::Definitions;
 pub use feeds::{Changed, Feeds, Written};
 pub use heartbeats::Heartbeats;
 pub use host::{Host, Recovered};

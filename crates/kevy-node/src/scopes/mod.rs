@@ -134,6 +134,15 @@ impl Scoping {
             .check_query(self.view.as_ref().ok_or(STARTING)?, prefixes)
     }
 
+    /// Refuses to delete the documents of an index over `prefixes` unless this member may write all of those keys.
+    pub(crate) fn admit_deletion(&self, prefixes: &[Vec<u8>], now: Instant) -> Result<(), Refusal> {
+        self.router.check_deletion(
+            self.view.as_ref().ok_or(Refusal::Other(STARTING))?,
+            prefixes,
+            now,
+        )
+    }
+
     /// The scope of a key, if it may be read or written here at `now`.
     #[inline]
     pub(crate) fn admit_key(&self, key: &[u8], writes: bool, now: Instant) -> Option<ScopeIndex> {

@@ -19,7 +19,6 @@ pub(crate) use confinement::Confinement;
 pub(crate) use dry_run_vm::DryRunVm;
 pub use library_set::LibrarySet;
 pub(crate) use lookup::{NO_SCRIPT, check_keys};
-pub(crate) use sharing::LibraryChange;
 
 use crate::base::ShardConfig;
 use bytes::Bytes;
@@ -104,9 +103,7 @@ struct SharedLibraries {
     /// The name of the library that each recent version changed, newest first.
     recent: VecDeque<String>,
     /// With scopes: when each library was last loaded or deleted on any member, in Unix microseconds. It is not persisted.
-    changed_at: BTreeMap<String, u64>,
-    /// With scopes: the search indexes, which are shared like libraries.
-    definitions: sharing::Definitions,
+    changed_at: kevy_member::group::ChangeTimes,
 }
 
 impl Scripts {

@@ -44,13 +44,16 @@ impl Shard {
     /// Sends the libraries to the other members after a change, and in the cron. A new link gets
     /// all libraries, so a member that was down catches up.
     pub(super) fn send_libraries_to_members(&mut self) {
-        if !self.scripts.has_library_changes() {
+        let Some(definitions) = self.stores.feeds().map(|feeds| feeds.definitions()) else {
+            return;
+        };
+        if !self.scripts.has_library_changes() && definitions.version() == 0 {
             return;
         }
         let (members, now) = (self.other_servers(), self.env.now().monotonic);
         if let Some(links) = self.scopes.as_deref_mut().map(Scoping::forwarding_mut) {
             for member in members {
-                let send = |link: &mut Link| link.share_libraries(&self.scripts, now);
+                let send = |link: &mut Link| link.share_libraries(&self.scripts, definitions, now);
                 links.send(&mut self.env, (NOBODY, member), send);
             }
         }

@@ -80,8 +80,7 @@ impl Shard {
         self.stores.own().adopt_injection(&self.env);
         self.durability.count_changes(self.stores.own());
         if self.env.has_scopes() {
-            self.scripts
-                .mirror_definitions(&self.stores.own().keyspace, None);
+            self.mirror_definitions(None);
         }
         let recovered = self.durability.finish_loading(&self.env);
         self.start_replication(recovered);

@@ -31,6 +31,11 @@ impl Stores {
         self.shared.feeds.as_ref()
     }
 
+    /// The search definitions that are shared with other members. The server must have scopes.
+    pub(crate) fn shared_definitions(&self) -> &kevy_member::group::Definitions {
+        self.feeds().expect("the server has scopes").definitions()
+    }
+
     /// Records and returns the scopes that the uncommitted writes of the latched stores change. Call it just
     /// before committing. With `is_awaited`, replies wait for the followers of those scopes.
     pub(crate) fn note_changed_scopes(&mut self, is_awaited: bool) -> ScopeSet {

@@ -30,6 +30,11 @@ impl Member {
                 if let Err(reason) = self.subscribe(link, request) {
                     self.cx.links.refuse(link, reason.into());
                 }
+            } else if let Frame::Definition(change) = frame
+                && change.is_definition()
+                && matches!(self.cx.links.role(link), Some(Role::From(_)))
+            {
+                self.sharing.receive(change);
             } else {
                 self.cx.links.remove(link);
             }

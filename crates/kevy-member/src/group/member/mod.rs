@@ -6,6 +6,7 @@ mod files;
 mod leaving;
 mod operator;
 mod report;
+mod sharing;
 mod start;
 
 use super::context::Context;
@@ -34,6 +35,7 @@ pub struct Member {
     /// The state of each scope, in the order of the table.
     scopes: Vec<Scope>,
     heartbeats: Heartbeats,
+    sharing: sharing::Sharing,
     discovery: Discovery,
     /// The shared state of the pings that renew leases during slow commands, if enabled, and the count of its changes handled so far.
     keep_alives: Option<(Arc<KeepAlives>, u64)>,
@@ -139,6 +141,7 @@ impl Member {
         }
         if had_news {
             self.announce();
+            self.send_definitions();
         }
     }
 
@@ -170,6 +173,7 @@ impl Member {
     pub fn has_work(&self, may_write: bool) -> bool {
         matches!(self.phase, Phase::Surveying(_))
             || self.logs_each_key != self.sends_full_sync()
+            || (may_write && self.sharing.has_work(self.cx.now))
             || (self.is_running()
                 && self
                     .scopes
@@ -201,6 +205,9 @@ impl Member {
             self.survey(host);
         }
         host.commit();
+        if may_write && self.sharing.has_work(self.cx.now) {
+            self.sharing.work(host, self.cx.now);
+        }
     }
 
     fn sends_full_sync(&self) -> bool {

@@ -99,6 +99,7 @@ impl Member {
             scopes: table.iter().map(|(index, _)| Scope::new(index)).collect(),
             heartbeats: Heartbeats::new(router.membership()),
             discovery: Discovery::new(Announcement::default(), members),
+            sharing: super::sharing::Sharing::default(),
             keep_alives: None,
             files: Files::new(),
             view: None,

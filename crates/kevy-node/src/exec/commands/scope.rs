@@ -4,11 +4,11 @@ use super::{ADMIN, ALWAYS, Answered, HELP, NodeSpec, Outcome, ROW, help, is};
 use crate::clients::{Session, State};
 use crate::exec::control::query::{Answer, Finish, Query};
 use crate::scopes::ScopeRequest;
-use crate::scripting::LibraryChange;
 use crate::shard::Shard;
 use bytes::{Bytes, BytesMut};
 use kevy_engine::number::parse_i64;
 use kevy_proto::command::{Flags, Kind};
+use kevy_proto::domain::NamedChange;
 use kevy_proto::election::NodeId;
 use kevy_proto::group::Addressee;
 use kevy_proto::resp::{Args, Encoder, ErrorReply};
@@ -180,7 +180,7 @@ fn library(
         return Err(NOT_A_LINK);
     }
     let changed_at = parse_i64(args.at(3)).and_then(|number| u64::try_from(number).ok());
-    let change = LibraryChange {
+    let change = NamedChange {
         name: String::from_utf8_lossy(args.at(2)).into(),
         at: changed_at.ok_or(ErrorReply::NotInteger)?,
         code: args.get(4).map(Bytes::copy_from_slice),

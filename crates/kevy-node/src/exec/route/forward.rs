@@ -43,7 +43,13 @@ fn is_stateless(session: &Session, kind: command::Kind, args: Args<'_>) -> bool 
     if kind == command::Kind::Select {
         return parse_i64(args.at(1)) == Some(session.selection.database.into());
     }
-    kind.publishes() || matches!(kind, command::Kind::Stateless | command::Kind::Time)
+    kind.publishes()
+        || matches!(kind, command::Kind::Stateless | command::Kind::Time)
+        || reads_documents(kind)
+}
+
+fn reads_documents(kind: command::Kind) -> bool {
+    matches!(kind, command::Kind::Query | command::Kind::QueryCursor)
 }
 
 pub(in crate::exec) fn may_write(command: &Command) -> bool {
@@ -209,7 +215,7 @@ impl Shard {
             }
             _ if reads_own_copy(session, kind) => return None,
             (_, Handler::Engine(command), _) => {
-                samples = self.sample_keys_of_query(command, args);
+                samples = self.sample_keys_of_query(command.kind(), args);
                 keys.extend(samples.iter().map(Vec::as_slice));
                 push_keys(command, args, &mut keys);
             }
@@ -227,7 +233,9 @@ impl Shard {
         if let Some(hop) = watch.filter(|_| self.is_watch_lost(session)) {
             return Some(hop.member);
         }
-        let (keys, is_tied_here) = self.keys_of_queue(session, queue);
+        let samples = self.sample_keys_of_queue(queue);
+        let (mut keys, is_tied_here) = self.keys_of_queue(session, queue);
+        keys.extend(samples.iter().map(Vec::as_slice));
         let watched_at = watch.map(|hop| hop.member);
         let member = if keys.is_empty() {
             watched_at
@@ -253,6 +261,18 @@ impl Shard {
                 );
         }
         (keys, is_tied_here)
+    }
+
+    /// One key for each scope that the search queries of a transaction read.
+    fn sample_keys_of_queue(&self, queue: &Queue) -> Vec<Vec<u8>> {
+        let mut samples = Vec::new();
+        for queued in queue.iter() {
+            let kind = self.commands.found(queued.index).handler.kind();
+            if reads_documents(kind) {
+                samples.extend(self.sample_keys_of_query(kind, queued.request.args()));
+            }
+        }
+        samples
     }
 
     /// Whether another member writes some of `keys`, but the request cannot be forwarded to it as a whole.
@@ -295,15 +315,19 @@ impl Shard {
             }
             (Kind::Watch | Kind::Other, ..) => None,
             _ if reads_own_copy(session, kind) => None,
+            // `FT.INFO` of an index with several writers describes this member's copy.
+            _ if found.handler.kind() == command::Kind::DescribeIndex => None,
             // A write is left to the scope check, whose error names the writers.
             (_, Handler::Engine(command), _) if !command.is_write() => {
-                let samples = self.sample_keys_of_query(command, args);
+                let samples = self.sample_keys_of_query(command.kind(), args);
                 let mut keys = samples.iter().map(Vec::as_slice).collect();
                 push_keys(command, args, &mut keys);
                 self.is_split(&keys, false).then_some(READ_IS_SPLIT)
             }
             (_, Handler::Node(_), Some(queue)) => {
-                let (keys, is_tied_here) = self.keys_of_queue(session, queue);
+                let samples = self.sample_keys_of_queue(queue);
+                let (mut keys, is_tied_here) = self.keys_of_queue(session, queue);
+                keys.extend(samples.iter().map(Vec::as_slice));
                 let is_split =
                     session.forwarded.watch.is_some() || self.is_split(&keys, is_tied_here);
                 is_split.then(|| {
@@ -349,7 +373,7 @@ impl Shard {
         let needs_libraries = (queued().chain([args])).any(|request| {
             matches!(
                 self.commands.kind_of(request.at(0)),
-                command::Kind::Function | command::Kind::Query
+                command::Kind::Function | command::Kind::Query | command::Kind::DescribeIndex
             )
         });
         let (libraries, now) = (&self.scripts, self.env.now().monotonic);
@@ -359,7 +383,7 @@ impl Shard {
             link.use_version(version);
             link.use_database(database);
             if needs_libraries {
-                link.share_libraries(libraries, now);
+                link.share_libraries(libraries, self.stores.shared_definitions(), now);
             }
             for (digest, source) in &scripts {
                 // Load the script first: a `NOSCRIPT` error would leave a transaction partly applied.

@@ -9,7 +9,7 @@ use crate::store::Dependencies;
 use bytes::Bytes;
 use kevy_engine::keyspace::ForeignKeys;
 use kevy_engine::{Effects, Keyspace};
-use kevy_proto::domain::Note;
+use kevy_proto::domain::{NamedChange, Note};
 use kevy_proto::ids::ShardId;
 use std::time::Duration;
 
@@ -132,6 +132,10 @@ impl kevy_member::group::Host for Lent<'_> {
             || durability
                 .own_log()
                 .is_some_and(|mut log| log.collect(env, stores))
+    }
+
+    fn adopt_definition(&mut self, change: &NamedChange) -> bool {
+        self.0.adopt_library(change).is_ok()
     }
 
     fn log_note(&mut self, note: &Note) {

@@ -40,6 +40,9 @@ impl Shard {
         if command.kind() == Kind::Query {
             self.admit_query(args)
                 .inspect_err(|error| Encoder::new(out, version).error(error))?;
+        } else if command.kind() == Kind::DefineIndex {
+            self.admit_definition(args)
+                .inspect_err(|error| Encoder::new(out, version).error(error))?;
         }
         let mut plan = std::mem::take(&mut self.exec.plan);
         if matches!(command.placement, Placement::Split(_)) {
@@ -88,11 +91,11 @@ impl Shards for Latched<'_> {
         self.shard.env.rng()
     }
 
-    #[inline]
     fn query_options(&self) -> executor::QueryOptions {
         self.shard.query_options()
     }
 
+    #[inline]
     fn run_on(&mut self, id: ShardId, args: Args<'_>, out: &mut BytesMut) -> Ran {
         let (shard, call) = (&mut *self.shard, self.call.for_part());
         if self.is_flush {

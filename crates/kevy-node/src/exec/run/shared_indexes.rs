@@ -2,77 +2,80 @@
 //! every scope that its index covers.
 
 use crate::exec::control::ControlMessage;
-use crate::scripting::LibraryChange;
 use crate::shard::Shard;
 use bytes::BytesMut;
-use kevy_engine::{Command, search};
+use kevy_engine::index_requests::deletes_documents;
+use kevy_member::Refusal;
 use kevy_proto::command::Kind;
+use kevy_proto::domain::NamedChange;
 use kevy_proto::ids::ShardId;
 use kevy_proto::resp::{Args, ErrorReply, RequestBuffer, RespVersion};
+use std::sync::Arc;
 
 impl Shard {
     /// Refuses a query if this member lacks some of the keys that its index covers.
     pub(in crate::exec) fn admit_query(&self, args: Args<'_>) -> Result<(), ErrorReply> {
         self.scopes.as_ref().map_or(Ok(()), |scoping| {
-            scoping.admit_query(&self.scripts.index_prefixes(args.at(1)))
+            scoping.admit_query(&self.stores.shared_definitions().prefixes(args.at(1)))
         })
     }
 
-    /// One key for each scope that a query reads, by which it is forwarded like a read of those keys.
-    pub(in crate::exec) fn sample_keys_of_query(
-        &self,
-        command: &Command,
-        args: Args<'_>,
-    ) -> Vec<Vec<u8>> {
-        let (Some(router), kind @ (Kind::Query | Kind::QueryCursor)) =
-            (self.env.router(), command.kind())
+    /// Refuses `FT.DROPINDEX .. DD` if this member could delete only some of the documents.
+    pub(super) fn admit_definition(&self, args: Args<'_>) -> Result<(), ErrorReply> {
+        let Some(scoping) = self.scopes.as_ref().filter(|_| deletes_documents(args)) else {
+            return Ok(());
+        };
+        let prefixes = self.stores.shared_definitions().prefixes(args.at(1));
+        match scoping.admit_deletion(&prefixes, self.env.now().monotonic) {
+            // The check that every write passes will refuse a fallback's first write, and begin its take-over.
+            Ok(()) | Err(Refusal::FirstWrite(..)) => Ok(()),
+            Err(refusal) => Err(refusal.into()),
+        }
+    }
+
+    /// One key for each scope that a search command reads, by which it is forwarded like a read of those keys.
+    pub(in crate::exec) fn sample_keys_of_query(&self, kind: Kind, args: Args<'_>) -> Vec<Vec<u8>> {
+        let (Some(router), Kind::Query | Kind::QueryCursor | Kind::DescribeIndex) =
+            (self.env.router(), kind)
         else {
             return Vec::new();
         };
-        let prefixes =
-            self.scripts
-                .index_prefixes(args.at(if kind == Kind::Query { 1 } else { 2 }));
+        let name = args.at(if kind == Kind::QueryCursor { 2 } else { 1 });
+        let prefixes = self.stores.shared_definitions().prefixes(name);
         router.sample_keys(&prefixes).map(<[u8]>::to_vec).collect()
     }
 
-    /// Passes a client's change of the definitions on to the other members. All stores must be latched.
+    /// Updates the definitions that are sent to other members. `at` is the time of a client's change. This shard's store must be latched.
+    pub(crate) fn mirror_definitions(&self, at: Option<u64>) {
+        self.stores
+            .shared_definitions()
+            .mirror(&self.stores.latched(self.env.id()).keyspace, at);
+    }
+
+    /// Passes a change of the definitions on to the other members. All stores must be latched.
     pub(super) fn share_definitions(&mut self) {
-        if self.env.has_scopes() && !self.exec.unit.is_adopting {
-            let at = self.unix_micros().unsigned_abs();
-            self.scripts
-                .mirror_definitions(&self.stores.own().keyspace, Some(at));
-            self.send_control(ShardId(0), ControlMessage::LibrariesChanged);
+        if self.env.has_scopes() {
+            let at = (!self.exec.unit.is_adopting).then(|| self.unix_micros().unsigned_abs());
+            self.mirror_definitions(at);
+            if at.is_some() {
+                self.send_control(ShardId(0), ControlMessage::LibrariesChanged);
+            }
         }
     }
 
-    /// Applies another member's change of a definition if it is the later one. Returns false if that cannot be told.
+    /// Applies another member's change of a definition if it is the later one. Returns false if neither has a timestamp.
     /// All stores must be latched.
     pub(in crate::exec) fn adopt_definition(
         &mut self,
-        theirs: &LibraryChange,
+        theirs: &NamedChange,
     ) -> Result<bool, ErrorReply> {
-        let own = match self.scripts.outdated_by(theirs) {
-            Ok(own) => own.code.as_deref().and_then(search::decode),
-            Err(is_settled) => return Ok(is_settled),
-        };
-        let mut requests = Vec::from_iter(own.as_ref().map(|own| search::removal_of(own.args())));
-        if let Some(code) = &theirs.code {
-            let new = search::decode(code).ok_or(ErrorReply::Syntax)?;
-            // Dropping the outdated index also removes its aliases, which are shared separately.
-            let mut aliases = self.stores.own().keyspace.index_definitions();
-            aliases.retain(|known| search::is_alias_of(known.args(), new.args()));
-            requests.extend([new].into_iter().chain(aliases));
-        }
+        let feeds = Arc::clone(self.stores.feeds().ok_or(ErrorReply::Syntax)?);
         self.exec.unit.is_adopting = true;
-        let applied = requests
-            .iter()
-            .try_for_each(|request| self.define_index(request));
+        let adopted = feeds
+            .definitions()
+            .adopt(theirs, &mut |request| self.define_index(request));
         self.exec.unit.is_adopting = false;
-        self.scripts
-            .mirror_definitions(&self.stores.own().keyspace, None);
-        applied?;
-        self.scripts.note_adopted(theirs);
-        Ok(true)
+        adopted
     }
 
     /// Runs a change of the definitions that no client of this server has sent. All stores must be latched.

@@ -5,13 +5,14 @@
 
 use crate::exec::ControlMessage;
 use crate::exec::Intent;
-use crate::scripting::{LibraryChange, NO_SCRIPT, check_keys, digest_of};
+use crate::scripting::{NO_SCRIPT, check_keys, digest_of};
 use crate::shard::Shard;
 use bytes::BytesMut;
 use kevy_engine::CommandSpec;
 use kevy_engine::{Command, Context};
 use kevy_lua::Code;
 use kevy_proto::command::{Flags, Join, Keys, Kind, Placement, Spec, Tip};
+use kevy_proto::domain::NamedChange;
 use kevy_proto::ids::ShardId;
 use kevy_proto::resp::{Args, ErrorReply, RequestBuffer, RespVersion};
 
@@ -226,7 +227,7 @@ impl Shard {
     /// Applies another member's change of a function library or search index. All stores must be latched.
     pub(in crate::exec) fn adopt_library(
         &mut self,
-        change: &LibraryChange,
+        change: &NamedChange,
     ) -> Result<(), ErrorReply> {
         self.refusal(Intent::Write).map_or(Ok(()), Err)?;
         let mut logged = Vec::new();

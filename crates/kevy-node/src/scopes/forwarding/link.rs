@@ -3,6 +3,7 @@
 use crate::base::Slot;
 use crate::scripting::Scripts;
 use bytes::{Buf, BytesMut};
+use kevy_member::group::Definitions;
 use kevy_proto::group::Addressee;
 use kevy_proto::ids::ConnectionId;
 use kevy_proto::resp::{ReplyDecoder, RespVersion, encode_request};
@@ -121,17 +122,25 @@ impl Link {
         }
     }
 
-    /// Sends the function libraries that have changed since they were last sent.
-    pub(crate) fn share_libraries(&mut self, scripts: &Scripts, now: Instant) {
+    /// Sends the function libraries and search definitions, if any has changed since they were last sent.
+    pub(crate) fn share_libraries(
+        &mut self,
+        scripts: &Scripts,
+        definitions: &Definitions,
+        now: Instant,
+    ) {
         let known = self
             .libraries
             .filter(|(_, at)| !self.has_refused_library || now < *at + LIBRARIES_AGAIN_AFTER);
-        let Some((version, changes)) = scripts.library_changes(known.map(|(version, _)| version))
-        else {
+        let version = scripts.library_change_count() + definitions.version();
+        if known.is_some_and(|(sent, _)| sent == version) {
             return;
-        };
+        }
         (self.libraries, self.has_refused_library) = (Some((version, now)), false);
-        for change in changes {
+        for change in [scripts.library_changes(), definitions.last_changes()]
+            .into_iter()
+            .flatten()
+        {
             let at = change.at.to_string();
             let words = [
                 &b"SCOPE"[..],

@@ -1,0 +1,79 @@
+//! Decides between the members' versions of a function library or a search definition. For each name the last change wins.
+
+use bytes::Bytes;
+use kevy_proto::domain::NamedChange;
+use std::collections::BTreeMap;
+
+/// How many deleted names are remembered for members that are down.
+const MAX_DELETED: usize = 4096;
+
+/// The current source of each library, or the request of each definition, by name.
+pub(super) type Texts = BTreeMap<String, Bytes>;
+
+/// When each name was last set or deleted on any member, in Unix microseconds. It is not persisted.
+#[derive(Debug, Default)]
+pub struct ChangeTimes(BTreeMap<String, u64>);
+
+impl ChangeTimes {
+    /// Whether no change is recorded.
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Records the time of a change. It is always later than the previous one, even if the clocks disagree.
+    pub fn note(&mut self, texts: &Texts, name: &str, at: u64) {
+        let after = self
+            .0
+            .get(name)
+            .map_or(0, |before| before.saturating_add(1));
+        self.0.insert(name.into(), at.max(after));
+        if self.0.len() > texts.len() + MAX_DELETED {
+            let deleted = self.0.iter().filter(|(name, _)| !texts.contains_key(*name));
+            let oldest = deleted
+                .min_by_key(|(_, at)| **at)
+                .map(|(name, _)| name.clone());
+            self.0.remove(&oldest.unwrap_or_default());
+        }
+    }
+
+    fn last_change(&self, texts: &Texts, name: &str) -> NamedChange {
+        NamedChange {
+            name: name.into(),
+            at: self.0.get(name).copied().unwrap_or(0),
+            code: texts.get(name).cloned(),
+        }
+    }
+
+    /// The last change of each name. Deletions come first, since another library may have taken over the names of their functions.
+    pub fn last_changes(&self, texts: &Texts) -> Vec<NamedChange> {
+        let deleted = self.0.keys().filter(|name| !texts.contains_key(*name));
+        deleted
+            .chain(texts.keys())
+            .map(|name| self.last_change(texts, name))
+            .collect()
+    }
+
+    /// Returns this member's last change of the same name, if `theirs` must replace it.
+    ///
+    /// # Errors
+    /// If there is nothing to apply. The error is false if the versions differ and neither has a timestamp.
+    pub fn outdated_by(
+        &mut self,
+        texts: &Texts,
+        theirs: &NamedChange,
+    ) -> Result<NamedChange, bool> {
+        let own = self.last_change(texts, &theirs.name);
+        if theirs.at == 0 && own.at == 0 && own.code.is_some() {
+            return Err(own.code == theirs.code);
+        }
+        // Equal timestamps are ordered by source, so that all members choose the same winner.
+        if (theirs.at, &theirs.code) <= (own.at, &own.code) {
+            return Err(true);
+        }
+        if theirs.code == own.code {
+            self.note(texts, &theirs.name, theirs.at);
+            return Err(true);
+        }
+        Ok(own)
+    }
+}

@@ -1,0 +1,106 @@
+//! The search indexes, aliases and dictionaries that members share. They belong to no key prefix, so no replication stream has them.
+
+use super::change_times::{ChangeTimes, Texts};
+use kevy_engine::Keyspace;
+use kevy_engine::index_requests::{decode, encode, is_alias_of, removal_of};
+use kevy_proto::domain::NamedChange;
+use kevy_proto::resp::{ErrorReply, RequestBuffer};
+use parking_lot::Mutex;
+use std::collections::BTreeMap;
+
+/// A copy of the keyspace's search definitions with the times of their changes. It can be read without locking a shard.
+#[derive(Debug, Default)]
+pub struct Definitions(Mutex<State>);
+
+#[derive(Debug, Default)]
+struct State {
+    version: u64,
+    /// Each encoded definition, by its first two words.
+    texts: Texts,
+    times: ChangeTimes,
+    /// The key prefixes of each index and alias.
+    prefixes: BTreeMap<Vec<u8>, Vec<Vec<u8>>>,
+}
+
+impl Definitions {
+    /// A number that grows with each change. It is 0 until the first.
+    pub fn version(&self) -> u64 {
+        self.0.lock().version
+    }
+
+    /// The last change of each definition, in an order in which they can be applied.
+    pub fn last_changes(&self) -> Vec<NamedChange> {
+        let state = self.0.lock();
+        let mut changes = state.times.last_changes(&state.texts);
+        changes.sort_by_key(|change| change.name.starts_with("FT.ALIAS"));
+        changes
+    }
+
+    /// The key prefixes of the index with this name or alias. An unknown index has none.
+    pub fn prefixes(&self, name: &[u8]) -> Vec<Vec<u8>> {
+        self.0
+            .lock()
+            .prefixes
+            .get(name)
+            .cloned()
+            .unwrap_or_default()
+    }
+
+    /// Copies the definitions of `keyspace`. If a client of this member has changed them, `at` is the time in Unix microseconds.
+    pub fn mirror(&self, keyspace: &Keyspace, at: Option<u64>) {
+        let state = &mut *self.0.lock();
+        let old = std::mem::take(&mut state.texts);
+        state.prefixes.clear();
+        for definition in keyspace.index_definitions() {
+            let (verb, name) = (definition.args().at(0), definition.args().at(1));
+            state.texts.insert(
+                format!("{} {}", verb.escape_ascii(), name.escape_ascii()),
+                encode(&definition),
+            );
+            state.prefixes.insert(
+                name.to_vec(),
+                keyspace.index_prefixes(name).unwrap_or_default().to_vec(),
+            );
+        }
+        let new = &state.texts;
+        let removed = old.keys().filter(|name| !new.contains_key(*name));
+        for name in removed.chain(new.keys().filter(|name| old.get(*name) != new.get(*name))) {
+            state.version += 1;
+            if let Some(at) = at {
+                state.times.note(new, name, at);
+            }
+        }
+    }
+
+    /// Applies another member's change if it is the later one. Returns false if the versions differ and neither has a timestamp.
+    /// `run` must run a request on all shards, which the caller has locked, and then call [`Definitions::mirror`] without a time.
+    ///
+    /// # Errors
+    /// If the change is malformed, or a request fails.
+    pub fn adopt(
+        &self,
+        theirs: &NamedChange,
+        run: &mut dyn FnMut(&RequestBuffer) -> Result<(), ErrorReply>,
+    ) -> Result<bool, ErrorReply> {
+        let mut guard = self.0.lock();
+        let State { texts, times, .. } = &mut *guard;
+        let own = match times.outdated_by(texts, theirs) {
+            Ok(own) => own.code.as_deref().and_then(decode),
+            Err(is_settled) => return Ok(is_settled),
+        };
+        let mut requests = Vec::from_iter(own.map(|own| removal_of(own.args())));
+        if let Some(code) = &theirs.code {
+            let new = decode(code).ok_or(ErrorReply::Syntax)?;
+            requests.push(new.clone());
+            // Dropping the outdated index also removes its aliases, which are shared separately.
+            let known = texts.values().filter_map(|text| decode(text));
+            requests.extend(known.filter(|known| is_alias_of(known.args(), new.args())));
+        }
+        drop(guard);
+        requests.iter().try_for_each(run)?;
+        let state = &mut *self.0.lock();
+        state.times.note(&state.texts, &theirs.name, theirs.at);
+        state.version += 1;
+        Ok(true)
+    }
+}
