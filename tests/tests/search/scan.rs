@@ -14,12 +14,15 @@ const WORDS: [&str; 5] = ["red", "green", "blue", "black", "pink"];
 
 /// A vector has one element: a letter and three fixed bytes in a hash, or the same number in a JSON document.
 const DEFINITIONS: [&str; 2] = [
-    "FT.CREATE hash PREFIX 1 d: SCHEMA tag TAG number NUMERIC text TEXT vector VECTOR FLAT 6 TYPE FLOAT32 DIM 1 DISTANCE_METRIC L2",
-    "FT.CREATE ReJSON-RL ON JSON PREFIX 1 d: SCHEMA $.tag AS tag TAG $.number AS number NUMERIC $.text AS text TEXT \
+    "FT.CREATE hash PREFIX 1 d: SCHEMA tag TAG number NUMERIC INDEXMISSING text TEXT place GEO shape GEOSHAPE FLAT \
+     vector VECTOR FLAT 6 TYPE FLOAT32 DIM 1 DISTANCE_METRIC L2",
+    "FT.CREATE ReJSON-RL ON JSON PREFIX 1 d: SCHEMA $.tag AS tag TAG $.number AS number NUMERIC INDEXMISSING $.text AS text TEXT \
+     $.place AS place GEO $.shape AS shape GEOSHAPE FLAT \
      $.vector AS vector VECTOR HNSW 8 TYPE FLOAT32 DIM 1 DISTANCE_METRIC L2 EF_RUNTIME 100",
 ];
 
-/// Replies with the key, tag, number, text and vector of each document of a type. The indexes are named after the types.
+/// Replies with the key, tag, number, text, vector, longitude and x coordinate of each document of a type.
+/// The indexes are named after the types.
 const SCAN: &str = "local rows = {}
 for _, key in ipairs(redis.call('KEYS', 'd:*')) do
   if redis.call('TYPE', key).ok == ARGV[1] then
@@ -30,7 +33,8 @@ for _, key in ipairs(redis.call('KEYS', 'd:*')) do
       d.vector = d.vector and {(struct.unpack('<f', d.vector))}
     else d = cjson.decode(redis.call('JSON.GET', key)) end
     if next(d) or ARGV[1] == 'ReJSON-RL' then
-      rows[#rows + 1] = {key, d.tag or '', tonumber(d.number) or false, d.text or '', d.vector and d.vector[1] or false}
+      rows[#rows + 1] = {key, d.tag or '', tonumber(d.number) or false, d.text or '', d.vector and d.vector[1] or false,
+                    tonumber((d.place or ''):match('%d+')) or false, tonumber((d.shape or ''):match('%d+')) or false}
     end
   end
 end
@@ -64,17 +68,20 @@ fn random_write(rng: &mut Rng) -> String {
         format!("{}~{}", word(rng), word(rng)),
     );
     let ((bytes, element), ms) = (vector(rng), rng.u32(1..40));
-    let field = ["tag", "number", "text", "vector"][rng.usize(..4)];
+    let field = ["tag", "number", "text", "vector", "place", "shape"][rng.usize(..6)];
+    let x = rng.u8(..20);
     match rng.u8(..32) {
-        0..=5 => format!("HSET {key} tag {tag} number {number} text {text} vector {bytes}"),
+        0..=5 => format!(
+            "HSET {key} tag {tag} number {number} text {text} vector {bytes} place {x},0 shape POINT({x}~1)"
+        ),
         6..=11 => format!(
-            r#"JSON.SET {key} $ {{"tag":"{tag}","number":{number},"text":"{text}","vector":[{element}]}}"#
+            r#"JSON.SET {key} $ {{"tag":"{tag}","number":{number},"text":"{text}","vector":[{element}],"place":"{x},0","shape":"POINT({x}~1)"}}"#
         ),
         12 => format!("HSET {key} tag {tag}"),
         13 => format!("HINCRBY {key} number 1"),
         14 => format!("HDEL {key} {field}"),
         15 | 16 => format!("HPEXPIRE {key} {ms} FIELDS 1 {field}"),
-        17 => format!("HPEXPIRE {key} {ms} FIELDS 4 tag number text vector"),
+        17 => format!("HPEXPIRE {key} {ms} FIELDS 6 tag number text vector place shape"),
         18 => format!("JSON.NUMINCRBY {key} $.number 2"),
         19 => format!("JSON.DEL {key} $.{field}"),
         20 => format!(r#"JSON.MSET {key} $.tag "{tag}" {other} $.number {number}"#),
@@ -97,65 +104,106 @@ fn random_write(rng: &mut Rng) -> String {
 /// Tells whether a row of the scan matches.
 type Test = Box<dyn Fn(&[Reply]) -> bool>;
 
-fn random_filter(rng: &mut Rng, depth: u8) -> (String, Test) {
-    let (word, other, least) = (word(rng), word(rng), rng.i64(0..20));
-    match rng.u8(..if depth == 0 { 5 } else { 9 }) {
+/// A query on one field. `element` is that of the vector in the parameter `$v`.
+fn random_predicate(rng: &mut Rng, element: i64) -> (String, Test) {
+    let (word, other, number) = (word(rng), word(rng), rng.i64(0..20));
+    let has = |column: usize, part: &'static str| -> Test {
+        Box::new(move |row| row[column].text().contains(part))
+    };
+    let near = |column: usize, centre: i64| -> Test {
+        Box::new(move |row| {
+            row[column]
+                .as_integer()
+                .is_some_and(|value| (value - centre).abs() <= 4)
+        })
+    };
+    match rng.u8(..13) {
         0 => (
             format!("@tag:{{{word}|{other}}}"),
             Box::new(move |row| [word, other].contains(&&*row[1].text())),
         ),
-        1 => (
-            format!("@number:[{least}~({}]", least + 8),
-            Box::new(move |row| {
-                row[2]
-                    .as_integer()
-                    .is_some_and(|number| (least..least + 8).contains(&number))
-            }),
-        ),
+        1 => ("@tag:{bl*}".into(), has(1, "bl")),
         2 => (
-            format!("@text:{word}"),
-            Box::new(move |row| row[3].text().contains(word)),
+            format!("@number:[{number}~({}]", number + 9),
+            near(2, number + 4),
         ),
         3 => (
+            "ismissing(@number)".into(),
+            Box::new(|row| row[2].as_integer().is_none()),
+        ),
+        4 => (format!("@text:{word}"), has(3, word)),
+        5 => (
             format!("@text:\"{word}~{other}\""),
             Box::new(move |row| row[3].text() == format!("{word} {other}")),
         ),
-        4 => (
-            "@text:bl*".into(),
-            Box::new(|row| row[3].text().contains("bl")),
-        ),
-        operator => {
-            let ((left, is_left), (right, is_right)) =
-                (random_filter(rng, depth - 1), random_filter(rng, depth - 1));
-            match operator {
-                5 => (format!("(-({left}))"), Box::new(move |row| !is_left(row))),
-                6 => (
-                    format!("(({left})~({right}))"),
-                    Box::new(move |row| is_left(row) && is_right(row)),
-                ),
-                _ => (
-                    format!("(({left})|({right}))"),
-                    Box::new(move |row| is_left(row) || is_right(row)),
-                ),
-            }
-        }
+        6 => ("@text:bl*".into(), has(3, "bl")),
+        7 => ("@text:*k".into(), has(3, "k")),
+        8 => ("@text:w'*re?*'".into(), has(3, "re")),
+        9 => (format!("@text:%{word}x%"), has(3, word)),
+        10 => ("@vector:[VECTOR_RANGE~16~$v]".into(), near(4, element)),
+        // A degree on the equator is 111 km long.
+        11 => (format!("@place:[{number}~0~500~km]"), near(5, number)),
+        _ => ("@shape:[WITHIN~$area]".into(), near(6, 5)),
     }
 }
 
-/// Compares four queries with a scan, and returns how many documents matched their filter.
+fn random_filter(rng: &mut Rng, depth: u8, element: i64) -> (String, Test) {
+    if depth == 0 || rng.bool() {
+        return random_predicate(rng, element);
+    }
+    let [(left, is_left), (right, is_right)] =
+        [(); 2].map(|()| random_filter(rng, depth - 1, element));
+    match rng.u8(..4) {
+        0 => (format!("(-({left}))"), Box::new(move |row| !is_left(row))),
+        1 => (
+            format!("(({left})~({right}))"),
+            Box::new(move |row| is_left(row) && is_right(row)),
+        ),
+        _ => (
+            format!("(({left})|({right}))"),
+            Box::new(move |row| is_left(row) || is_right(row)),
+        ),
+    }
+}
+
+/// The expected reply to `SORTBY number LIMIT 1 3 RETURN 1 tag`, given the matching rows.
+fn sorted_page(mut rows: Vec<&[Reply]>) -> Vec<Reply> {
+    rows.sort_by_key(|row| (row[2].as_integer().unwrap_or(i64::MAX), row[0].text()));
+    let mut page = vec![Reply::Integer(rows.len() as i64)];
+    for row in rows.iter().skip(1).take(3) {
+        let fields = (!row[1].text().is_empty()).then(|| vec![Reply::bulk("tag"), row[1].clone()]);
+        page.extend([row[0].clone(), Reply::Array(fields.unwrap_or_default())]);
+    }
+    page
+}
+
+/// The expected reply to `FT.TAGVALS`.
+fn distinct_tags(rows: &[&[Reply]]) -> Vec<Reply> {
+    let mut words = WORDS;
+    words.sort_unstable();
+    words
+        .into_iter()
+        .map(Reply::bulk)
+        .filter(|tag| rows.iter().any(|row| row[1] == *tag))
+        .collect()
+}
+
+/// Compares six queries with a scan, and returns how many documents matched their filter.
 fn compare(client: &mut Connection, rng: &mut Rng) -> usize {
     let index = if rng.bool() { "hash" } else { "ReJSON-RL" };
-    let ((filter, matches), (bytes, element)) = (random_filter(rng, 2), vector(rng));
+    let (bytes, element) = vector(rng);
+    let (filter, matches) = random_filter(rng, 2, element);
+    let options = format!("PARAMS 4 v {bytes} area POLYGON((0~0,10~0,10~2,0~2,0~0)) DIALECT 2");
     let scan = format!("EVAL_RO {} 0 {index}", SCAN.replace(' ', "~"));
     let lines = [
         "MULTI".into(),
         scan.clone(),
         format!("FT.SEARCH {index} * NOCONTENT LIMIT 0 100"),
-        format!("FT.SEARCH {index} {filter} NOCONTENT LIMIT 0 100 DIALECT 2"),
-        format!(
-            "FT.SEARCH {index} ({filter})=>[KNN~3~@vector~$v] NOCONTENT PARAMS 2 v {bytes} DIALECT 2"
-        ),
-        format!("FT.AGGREGATE {index} {filter} GROUPBY 0 REDUCE SUM 1 @number AS sum DIALECT 2"),
+        format!("FT.SEARCH {index} {filter} NOCONTENT LIMIT 0 100 {options}"),
+        format!("FT.SEARCH {index} ({filter})=>[KNN~3~@vector~$v] NOCONTENT {options}"),
+        format!("FT.AGGREGATE {index} {filter} GROUPBY 0 REDUCE SUM 1 @number AS sum {options}"),
+        format!("FT.SEARCH {index} {filter} SORTBY number LIMIT 1 3 RETURN 1 tag {options}"),
+        format!("FT.TAGVALS {index} tag"),
         scan,
         "EXEC".into(),
     ];
@@ -165,9 +213,9 @@ fn compare(client: &mut Connection, rng: &mut Rng) -> usize {
         let replies = if is_atomic {
             run_all(client, &lines).items().to_vec()
         } else {
-            pipeline(client, &lines[1..7])
+            pipeline(client, &lines[1..9])
         };
-        if is_atomic || replies[0] == replies[5] {
+        if is_atomic || replies[0] == replies[7] {
             break replies;
         }
     };
@@ -175,7 +223,9 @@ fn compare(client: &mut Connection, rng: &mut Rng) -> usize {
     rows.sort_by_key(|row| row[0].text());
     let keys = |rows: &[&[Reply]]| rows.iter().map(|row| row[0].text()).collect::<Vec<_>>();
     assert_eq!(keys_in(&replies[1]), keys(&rows), "{}", lines[2]);
+    assert_eq!(replies[6].items(), distinct_tags(&rows));
     rows.retain(|row| matches(row));
+    assert_eq!(replies[5].items(), sorted_page(rows.clone()), "{filter}");
     assert_eq!(keys_in(&replies[2]), keys(&rows), "{}", lines[3]);
 
     let distance = |row: &&[Reply]| Some((row[4].as_integer()? - element).abs());
