@@ -9,7 +9,7 @@ use kevy_proto::resp::{DoubleBuffer, Encoder, RespVersion};
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-/// The result of a request. It does not refer to the stores.
+/// The merged result of a request. It owns its data, so it can be written without locking a shard.
 #[derive(Debug)]
 pub struct Answer(Body);
 
@@ -36,7 +36,7 @@ pub(crate) enum Body {
 /// The result of an aggregation.
 #[derive(Debug)]
 pub(crate) struct Table {
-    /// The number of rows before the last limit.
+    /// The total that the reply reports. It includes the rows that a final `LIMIT` has dropped.
     pub(crate) total: usize,
     pub(crate) rows: VecDeque<Row>,
     pub(crate) projection: Arc<Projection>,
@@ -144,7 +144,7 @@ fn write_results(
     out.array(0);
 }
 
-/// Names the next item in RESP3.
+/// Writes the map key of the next value in RESP3. RESP2 has only the values.
 fn label(name: &str, out: &mut Encoder<'_>) {
     if out.version() == RespVersion::V3 {
         out.simple(name);

@@ -14,7 +14,7 @@ pub(crate) fn shared_bytes(text: &[u8]) -> usize {
     (2 * size_of::<usize>() + text.len()).next_multiple_of(16)
 }
 
-/// A value for some of the ids.
+/// A sparse array, indexed by the id of a document, term or vector.
 #[derive(Debug)]
 pub(crate) struct Column<T> {
     pages: Vec<Option<Box<[Option<T>; PAGE_ITEMS]>>>,

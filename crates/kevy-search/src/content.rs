@@ -1,4 +1,4 @@
-//! How this crate reads the keys of a store.
+//! The traits through which this crate reads a shard's hashes and JSON documents.
 
 use crate::Result;
 use crate::value::Value;
@@ -6,17 +6,17 @@ use crate::words::float;
 use kevy_json::{Budget, Matches, Path};
 use std::borrow::Cow;
 
-/// What an index needs from its host to run a request.
+/// The time and the keys that the server or embedded store supplies for running a request.
 #[derive(Clone, Copy)]
 pub struct Env<'a> {
-    /// Documents with an earlier deadline are treated as absent.
+    /// The current Unix time. Documents that have expired by then are treated as absent.
     pub now_ms: u64,
     pub source: &'a dyn Source,
     /// Whether the request has used up its time.
     pub is_late: &'a dyn Fn() -> bool,
 }
 
-/// The keys of one store.
+/// The keys of one shard.
 pub trait Source {
     /// Calls `visit` with the value of `key`, if it is a hash or a JSON document.
     fn read(&self, key: &[u8], visit: &mut dyn FnMut(Content<'_>));

@@ -10,7 +10,7 @@ use std::ops::RangeInclusive;
 
 /// The radius that Redis's geo commands use.
 const EARTH_METRES: f64 = 6_372_797.560_856;
-/// The bits of a latitude within its band. A band is about 5 km wide.
+/// The low bits of a latitude. The high bits number its band, which is a strip around the earth about 5 km wide.
 const FINE_BITS: u32 = 20;
 const FINE_MASK: u64 = (1 << FINE_BITS) - 1;
 const UNITS: &[(&str, f64)] = &[("m", 1.0), ("km", 1000.0), ("mi", 1609.34), ("ft", 0.3048)];
@@ -95,7 +95,7 @@ impl Circle {
         self.centre.metres_to(Point::from_key(key)) <= self.metres
     }
 
-    /// The keys of the circle's bounding box.
+    /// The ranges of [`Point::key`] that cover the circle's bounding box.
     pub(crate) fn ranges(&self) -> Vec<RangeInclusive<u64>> {
         let Point {
             longitude,
@@ -114,7 +114,7 @@ impl Circle {
             .asin()
             .to_degrees();
         let mut ranges = Vec::new();
-        // The shifted copies cover what lies across the 180th meridian.
+        // Shifting the circle by a full turn each way covers any part of it that lies across the 180th meridian.
         for centre in [longitude - 360.0, longitude, longitude + 360.0] {
             if centre.abs() - width <= 180.0 {
                 let range = |band| {

@@ -2,15 +2,15 @@
 //!
 //! This crate is for kevy's own crates, and may change in any release.
 //!
-//! All stores share a [`Definition`], and each has an [`Index`] of its own keys. A [`Request`] runs in steps:
+//! All shards share a [`Definition`], and each has an [`Index`] of its own keys. A [`Request`] runs in steps:
 //!
 //! 1. If it [needs statistics](Request::needs_statistics), each index [adds its own](Index::add_statistics).
 //! 2. Each index [finds](Index::search) its best documents, as a [`Part`].
 //! 3. Optionally, [`Request::trim`] drops those that will not be returned.
-//! 4. Each index [loads](Index::load) the fields of its part. The store must not change between steps 2 and 4.
+//! 4. Each index [loads](Index::load) the fields of its part. The shard must not change between steps 2 and 4.
 //! 5. [`Request::merge`] combines the parts into an [`Answer`].
 //!
-//! Scores use the statistics of all stores, and ties are ordered by key. So an answer does not depend on how
+//! Scores use the statistics of all shards, and ties are ordered by key. So an answer does not depend on how
 //! the keys are divided, except for the neighbours that an HNSW graph misses.
 #![forbid(unsafe_code)]
 #![doc(hidden)]

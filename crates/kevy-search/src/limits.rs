@@ -4,11 +4,11 @@ use crate::Result;
 use kevy_proto::resp::ErrorReply;
 use std::cell::Cell;
 
-/// The fields of a schema, and the properties of a row.
+/// The most fields in a schema, and the most values in one result row.
 pub(crate) const MAX_FIELDS: usize = 1024;
 pub(crate) const MAX_DEFINITION_BYTES: usize = 1 << 20;
 pub(crate) const MAX_DIMENSIONS: usize = 32_768;
-/// The largest `M` of a graph.
+/// The largest `M` of an HNSW graph, which is the number of links of a new node.
 pub(crate) const MAX_DEGREE: usize = 512;
 pub(crate) const MAX_EF_CONSTRUCTION: usize = 4096;
 pub(crate) const MAX_SHAPE_POINTS: usize = 4096;
@@ -22,11 +22,11 @@ pub(crate) const MAX_OPERANDS: usize = 512;
 pub(crate) const MAX_STAGES: usize = 256;
 /// The length of a word whose similar words are searched, which takes quadratic time.
 pub(crate) const MAX_FUZZY_BYTES: usize = 256;
-/// The length of a term with wildcards, for the same reason.
+/// The length of a term with wildcards, since matching it can take quadratic time.
 pub(crate) const MAX_PATTERN_BYTES: usize = 1024;
 /// The results of `FT.SEARCH`, and the neighbours of `KNN`.
 pub(crate) const MAX_RESULTS: usize = 1_000_000;
-/// The memory of the rows that one step of a request creates, and that of all open cursors.
+/// The most memory for the result rows of one shard, for merging the shards' rows, and for all open cursors together.
 pub(crate) const MAX_ROW_BYTES: usize = 512 << 20;
 pub(crate) const MAX_CURSORS: usize = 1024;
 pub(crate) const MAX_CURSOR_IDLE_MS: u64 = 300_000;
@@ -44,7 +44,7 @@ pub(crate) fn check(subject: &str, amount: usize, limit: usize) -> Result<()> {
     Ok(())
 }
 
-/// Enforces the limits of time and memory on one step of a request.
+/// Counts the work and memory that a request uses in one shard or in the final merge, and fails when it exceeds a limit.
 pub(crate) struct Meter<'a> {
     is_late: &'a dyn Fn() -> bool,
     steps: Cell<usize>,

@@ -3,7 +3,7 @@
 use roaring::RoaringBitmap;
 use smallvec::SmallVec;
 
-/// The most documents that are kept in a list. Most terms are rare, and a bitmap takes three allocations.
+/// Up to this many ids are kept in a list instead of a bitmap. Most terms are rare, and a bitmap takes three allocations.
 const LIST_DOCUMENTS: usize = 32;
 /// Estimates of a bitmap's memory. Asking the bitmap would visit all its containers.
 const BITMAP_BYTES: usize = 160;
@@ -30,7 +30,7 @@ impl Postings {
         }
     }
 
-    /// Adds a document, and the change in memory to `heap_bytes`.
+    /// Adds a document, and updates the caller's memory counter `heap_bytes`.
     pub(crate) fn insert(&mut self, id: u32, heap_bytes: &mut usize) {
         *heap_bytes -= self.heap_bytes();
         match self {
@@ -47,7 +47,7 @@ impl Postings {
         *heap_bytes += self.heap_bytes();
     }
 
-    /// Removes a document, and the change in memory from `heap_bytes`.
+    /// Removes a document, and updates the caller's memory counter `heap_bytes`.
     pub(crate) fn remove(&mut self, id: u32, heap_bytes: &mut usize) {
         *heap_bytes -= self.heap_bytes();
         match self {

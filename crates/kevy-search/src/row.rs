@@ -1,4 +1,4 @@
-//! The properties that a request loads for each document.
+//! Result rows. A *property* is a named column of the results, and a [`Projection`] lists the properties and their sources.
 
 use crate::Result;
 use crate::content::{Content, select};
@@ -11,7 +11,7 @@ use kevy_proto::resp::Encoder;
 pub(crate) struct Row {
     /// A value for each *slot*, which is the position of a property in its [`Projection`].
     pub(crate) values: Vec<Value>,
-    /// The document's other fields, if all are loaded.
+    /// The fields that the request does not name, if it loads the whole document.
     others: Vec<(Box<[u8]>, Value)>,
 }
 
@@ -53,7 +53,7 @@ impl Row {
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Measure {
     Score,
-    /// From the vector clause at this position.
+    /// The distance that the `KNN` or `VECTOR_RANGE` clause at this position of `Query::vectors` has computed.
     Distance(usize),
 }
 
@@ -66,12 +66,12 @@ pub(crate) enum Origin {
         is_numeric: bool,
         is_folded: bool,
     },
-    /// A later stage sets the value.
+    /// `APPLY` or `GROUPBY` sets the value.
     Computed,
 }
 
 impl Origin {
-    /// The key, a field of the schema, or any field or path of the document.
+    /// Resolves a name in `LOAD` or `RETURN`: to a field of the schema, to `__key`, or else to any hash field or JSONPath.
     pub(crate) fn of(definition: &Definition, source: &[u8]) -> Self {
         match definition.field(source) {
             Some((_, field)) => Self::Stored {
@@ -99,7 +99,7 @@ pub(crate) struct Projection {
     loads_all: bool,
     /// From dialect 3 on, a JSONPath gives the array of all its matches.
     lists_matches: bool,
-    /// The slot of the payload, which a reply does not list among the fields.
+    /// The position of the `PAYLOAD_FIELD` in `properties`. A reply does not list it among the fields.
     payload: Option<usize>,
 }
 
@@ -124,7 +124,7 @@ impl Projection {
         self.properties.iter().position(|(other, _)| other == name)
     }
 
-    /// Adds a property unless there is one of that name, and returns its slot.
+    /// Adds a result column unless there is one of that name, and returns its position in a row.
     pub(crate) fn add(&mut self, name: &[u8], origin: Origin) -> Result<usize> {
         if let Some(slot) = self.slot(name) {
             return Ok(slot);
@@ -169,7 +169,7 @@ impl Projection {
                 .any(|(_, origin)| matches!(origin, Origin::Stored { .. }))
     }
 
-    /// A row with the values that do not come from the document.
+    /// Creates a row with only the key, the score and the distances filled in. [`Self::read`] adds the document's fields.
     pub(crate) fn row(&self, key: &[u8], measure: &dyn Fn(Measure) -> Option<f64>) -> Row {
         let values = self.properties.iter().map(|(_, origin)| match origin {
             Origin::Key => Value::Text(key.into()),

@@ -6,7 +6,7 @@ use crate::limits::{MAX_SHAPE_POINTS, Meter};
 type Point = [f64; 2];
 type Edge = [Point; 2];
 
-/// A point counts as on an edge within this share of its coordinates, which allows for rounding.
+/// The relative error within which a point counts as lying on an edge, to allow for rounding.
 const TOLERANCE: f64 = 1e-13;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -116,7 +116,7 @@ impl Shape {
 
     fn is_within(&self, other: &Self, meter: &Meter<'_>) -> Result<bool> {
         if other.edges.len() == 1 {
-            // The bounding boxes overlap, so two points are equal.
+            // `other` is a point, which can contain only an equal point. The caller has checked that the bounding boxes overlap.
             return Ok(self.edges.len() == 1);
         }
         // If no edge of `other` enters this shape, its whole interior lies on the same side as one inner point.
@@ -175,7 +175,8 @@ impl Shape {
     }
 
     fn inner_point(&self) -> Point {
-        // A line between the two lowest heights of corners passes through no corner.
+        // Choose a horizontal line between the two lowest vertices, so that it hits no vertex. It is inside the shape between its first
+        // two crossings.
         let heights = self
             .edges
             .iter()
@@ -216,7 +217,7 @@ fn is_on_edge([a, b]: Edge, point: Point) -> bool {
     }) && side([a, b], point).abs() <= slack * (b[0] - a[0]).hypot(b[1] - a[1])
 }
 
-/// The share of `edge` that lies before the point at which `other` meets it.
+/// Where `other` crosses `edge`, as a fraction of the length of `edge`.
 fn cut(edge: Edge, other: Edge) -> Option<f64> {
     let [before, after] = edge.map(|point| side(other, point));
     (before * after < 0.0 && side(edge, other[0]) * side(edge, other[1]) <= 0.0)

@@ -4,7 +4,7 @@ use frostem::{Algorithm, Stemmer};
 use std::borrow::Cow;
 use unicode_segmentation::UnicodeSegmentation;
 
-/// Precedes a stem in the dictionary, so that exact searches do not find it. No word contains this byte.
+/// The byte that precedes a stem among an index's terms, so that exact searches do not find it. No word contains this byte.
 pub(crate) const STEM_MARK: u8 = 0;
 /// The lengths in bytes of the words that are stemmed.
 const STEMMED_BYTES: std::ops::RangeInclusive<usize> = 4..=128;

@@ -13,7 +13,7 @@ const DIGITS: i32 = 12;
 /// Values are ordered by type first: numbers, texts, lists, and then absent values.
 #[derive(Clone, Debug, Default)]
 pub(crate) enum Value {
-    /// A property that a reply leaves out.
+    /// The document lacks this field. Unlike a null, it is left out of replies.
     #[default]
     Missing,
     Null,

@@ -138,7 +138,7 @@ pub(crate) fn unknown(word: &[u8]) -> ErrorReply {
     quote("Unknown argument `", word, "`")
 }
 
-/// Refuses an option that Redis has.
+/// The error for an option that Redis supports and kevy does not.
 pub(crate) fn unsupported(word: &[u8]) -> ErrorReply {
     quote("ERR `", word, "` is not supported")
 }

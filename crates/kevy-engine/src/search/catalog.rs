@@ -12,20 +12,20 @@ use core::mem::{replace, take};
 use kevy_proto::resp::RequestBuffer;
 use kevy_search::{Cursors, Definition};
 
-/// The methods that take a keyspace need its database 0 selected.
+/// The caller must select database 0 in any keyspace that it passes to these methods.
 #[derive(Debug, Default)]
 pub(crate) struct Catalog {
     indexes: BTreeMap<Vec<u8>, Maintained>,
     /// The index of each alias. Invariant: that index exists.
     aliases: BTreeMap<Vec<u8>, Vec<u8>>,
     dictionaries: Dictionaries,
-    /// The documents that the running unit may have changed. Each is indexed once, however often it changes.
+    /// The keys that the running command, transaction or script may have changed. Each is indexed once at its end.
     changed: BTreeSet<Vec<u8>>,
     /// The hashes that the last query indexed without their expired fields.
     with_expired_fields: BTreeSet<Vec<u8>>,
-    /// Counts the steps of builds, which take turns so that a large index does not hold up a small one.
+    /// Chooses the index whose build advances next. Builds take turns, so that a large index does not hold up a small one.
     steps: usize,
-    /// The cursors of all shards are in the first shard's catalog.
+    /// The open cursors of `FT.AGGREGATE`. Only the first shard's catalog has any.
     cursors: Cursors,
 }
 
@@ -137,7 +137,7 @@ impl Catalog {
             + self.cursors.heap_bytes()
     }
 
-    /// Returns and resets the work that the indexes with graphs have done, in estimated microseconds.
+    /// Returns and resets the estimated microseconds that the indexes have spent on changing their HNSW graphs.
     pub(crate) fn take_graph_work(&mut self) -> usize {
         self.indexes
             .values_mut()
@@ -167,7 +167,7 @@ impl Catalog {
         }
     }
 
-    /// Makes the indexes exact for a query at `now_ms`.
+    /// Prepares the indexes for a query at `now_ms`: applies pending changes, and takes expired hash fields out.
     pub(super) fn update_at(&mut self, keyspace: &Keyspace, now_ms: i64) {
         self.update(keyspace);
         // An expired field stays in its hash until expiry reaches it, or the primary deletes it. The hashes of the last query
@@ -192,14 +192,14 @@ impl Catalog {
         self.get(name).is_some_and(|index| !index.is_built())
     }
 
-    /// Takes one step of the build of the index `name`.
+    /// Indexes a few more of the existing keys, if the index `name` is still being built.
     pub(crate) fn advance(&mut self, name: &[u8], keyspace: &Keyspace) {
         if let Some(index) = self.get_mut(name) {
             index.advance(keyspace);
         }
     }
 
-    /// Takes one step of some build. Returns false if there was none to take.
+    /// Advances one of the indexes that are still being built. Returns false if all are complete.
     pub(crate) fn advance_any(&mut self, keyspace: &Keyspace) -> bool {
         let mut building: Vec<_> = self
             .indexes
@@ -218,7 +218,8 @@ impl Catalog {
             .for_each(|index| index.set_saving(is_saving));
     }
 
-    /// The name of an index and the next piece of its graphs, while the running snapshot needs any.
+    /// Serializes the next chunk of an HNSW graph for the running snapshot, and returns it with its index's name. Returns `None` after
+    /// the last.
     pub(crate) fn save_graphs(&mut self, keyspace: &Keyspace) -> Option<(Vec<u8>, Vec<u8>)> {
         self.indexes.iter_mut().find_map(|(name, index)| {
             index

@@ -1,4 +1,4 @@
-//! The commands that change definitions. Each runs in every shard, with the same result, and emits one effect without a key.
+//! The commands that change indexes, aliases and dictionaries. Each runs in every shard with the same result, and is logged once.
 
 use super::catalog::Catalog;
 use crate::commands::is_option;
@@ -8,7 +8,7 @@ use crate::{Context, EventClasses};
 use kevy_proto::resp::{Args, ErrorReply};
 use kevy_search::{Definition, INDEX_EXISTS};
 
-/// Every write of a document is compared with the prefixes of every index.
+/// The number of indexes is limited because each written key is compared with the prefixes of all of them.
 const MOST_INDEXES: usize = 1024;
 const MOST_ALIASES: usize = 4096;
 const LONGEST_ALIAS_BYTES: usize = 1024;
@@ -208,7 +208,7 @@ fn is_replayed(cx: &Context<'_>) -> bool {
     cx.keyspace.expiry_mode() == ExpiryMode::Ignore
 }
 
-/// Emits the command's effect, which concerns no client that watches or caches keys.
+/// Records the command for the log and the replicas. It changes no key, so it does not affect `WATCH` or client-side caching.
 fn emit<'a>(cx: &mut Context<'_>, name: &'a str, arguments: impl IntoIterator<Item = &'a [u8]>) {
     cx.effects.in_database(0, |effects| {
         effects.unnoticed(|effects| effects.emit_with_tail(&[name.as_bytes()], arguments));

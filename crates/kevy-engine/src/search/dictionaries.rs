@@ -1,11 +1,11 @@
-//! Named sets of words, which `FT.SPELLCHECK` includes or excludes. They are kept and shared like definitions.
+//! Named sets of words, which `FT.SPELLCHECK` includes or excludes. They are logged and replicated like index definitions.
 
 use crate::heap::allocated;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use kevy_proto::resp::{Args, ErrorReply, RequestBuffer};
 
-/// Every shard has a copy of the dictionaries, and a snapshot writes them in one step.
+/// The total size is limited because every shard has a copy of the dictionaries, and a snapshot writes them without a pause.
 const MOST_BYTES: usize = 16 << 20;
 const MOST_DICTIONARIES: usize = 1024;
 

@@ -1,4 +1,4 @@
-//! Shows hashes and JSON documents to an index.
+//! Lets `kevy-search` read the hashes and JSON documents of a keyspace.
 
 use crate::Keyspace;
 use crate::keyspace::{Entry, HIDDEN_AT};
@@ -31,7 +31,7 @@ impl<'a> Documents<'a> {
 
     /// Calls `visit` with the contents of `entry`, if that is a document.
     pub(super) fn visit<R>(self, entry: &Entry, visit: impl FnOnce(Content<'_>) -> R) -> Option<R> {
-        // A large value that arrives in pieces is indexed once, when it is whole.
+        // This deadline marks a large value that is still being copied or loaded in chunks. It is indexed when it is complete.
         if entry.deadline() == Some(HIDDEN_AT) {
             return None;
         }
@@ -44,7 +44,7 @@ impl<'a> Documents<'a> {
     }
 }
 
-/// Whether `entry` has a type that indexes take.
+/// Whether `entry` is a hash or a JSON document.
 pub(super) fn is_document(entry: &Entry) -> bool {
     hash_of(entry).is_some() || entry.module_value::<Document>().is_ok()
 }

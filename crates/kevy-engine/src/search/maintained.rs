@@ -1,4 +1,4 @@
-//! One index of one keyspace, with the state of its build and of saving its graphs.
+//! One shard's index, with the progress of its *build*, which indexes the existing keys in short steps, and of saving its HNSW graphs.
 
 use super::documents::Documents;
 use crate::Keyspace;
@@ -9,7 +9,7 @@ use core::mem::{replace, take};
 use core::ops::ControlFlow;
 use kevy_search::{Definition, GraphCursor, Index};
 
-/// The work of one step of a build, in the microseconds that `Index::put` estimates.
+/// One step of building an index ends after this many microseconds, as `Index::put` estimates them.
 const STEP_WORK: usize = 1000;
 /// The most keys that one step looks at.
 const STEP_KEYS: usize = 256;
@@ -20,13 +20,13 @@ const GRAPH_PIECE_BYTES: usize = 64 * 1024;
 pub(super) struct Maintained {
     index: Index,
     build: Build,
-    /// The index's `heap_bytes`, which is too slow to ask of every index at every write.
+    /// The cached result of `Index::heap_bytes`, since the sizes of all indexes are added up after every write.
     bytes: usize,
-    /// Whether the build has saved graphs to take links from.
+    /// Whether HNSW links were loaded from a snapshot, and have not all been restored yet.
     has_loaded_graphs: bool,
-    /// Set while the running snapshot still needs some of the graphs.
+    /// How far the running snapshot has saved the HNSW graphs. `None` if there is nothing left to save.
     saving: Option<GraphCursor>,
-    /// The work on graphs since the last `take_graph_work`.
+    /// The estimated microseconds spent on changing HNSW graphs since the last `take_graph_work`.
     graph_work: usize,
 }
 
@@ -35,7 +35,7 @@ enum Build {
     /// The index is empty and ignores writes, so that loading a log indexes no key twice.
     Waiting,
     Walking(Frontier),
-    /// All keys are indexed, and the vectors are getting their saved links, or new ones.
+    /// All keys are indexed, and the HNSW graphs are being linked, with the links from the snapshot where possible.
     Linking,
     Done,
 }
@@ -83,7 +83,7 @@ impl Maintained {
         self.update_counters();
     }
 
-    /// Visits all keys again, for fields that were added.
+    /// Restarts the build, so that the fields that `FT.ALTER` has added are indexed for existing keys.
     pub(super) fn restart_walk(&mut self, keyspace: &Keyspace) {
         if !matches!(self.build, Build::Waiting) {
             self.build = Build::Walking(keyspace.begin_walk());
@@ -104,7 +104,7 @@ impl Maintained {
         self.update_counters();
     }
 
-    /// Indexes `entry` if it is a document, and returns the work that took.
+    /// Indexes `entry` if it is a hash or a JSON document, and returns the estimated microseconds that took.
     fn put(&mut self, entry: &Entry, documents: Documents<'_>) -> Option<usize> {
         let deadline_ms = entry.deadline().map(|at| at.0.max(0).unsigned_abs());
         documents.visit(entry, |content| {
@@ -160,7 +160,8 @@ impl Maintained {
         }
     }
 
-    /// Takes a piece of saved graphs, before the build. They only save time, so the index starts afresh if it cannot use them.
+    /// Loads a chunk of HNSW links from a snapshot, unless the build has begun. If it is malformed, the links loaded so far are
+    /// discarded, and the build computes new ones.
     pub(super) fn load_graphs(&mut self, piece: &[u8]) {
         if matches!(self.build, Build::Waiting) {
             self.has_loaded_graphs = true;
@@ -175,11 +176,11 @@ impl Maintained {
         self.saving = (is_saving && self.definition().has_graphs()).then(GraphCursor::default);
     }
 
-    /// The next piece of the graphs for the running snapshot, which may be empty. Returns `None` after the last.
+    /// Serializes the next chunk of HNSW links for the running snapshot. The chunk may be empty. Returns `None` after the last.
     pub(super) fn save_graphs(&mut self, keyspace: &Keyspace) -> Option<Vec<u8>> {
         let (cursor, mut piece) = (self.saving.as_mut()?, Vec::new());
         if self.has_loaded_graphs {
-            // The snapshot replaces the one that the graphs came from, so it waits until the index has taken all their links.
+            // Finish restoring the links from the previous snapshot first. The new snapshot replaces it, and would otherwise lack them.
             self.advance(keyspace);
         } else if self
             .index

@@ -25,7 +25,7 @@ pub(crate) use read::{execute, needed_index};
 pub(crate) use redis_rdb::definitions_in;
 pub(crate) use rows::COMMANDS;
 
-/// The module whose behaviour kevy follows.
+/// The Redis module whose behaviour kevy follows, as `MODULE LIST` shows it.
 pub const MODULE: crate::types::Module = crate::types::Module {
     name: "search",
     version: 21005,

@@ -26,7 +26,7 @@ pub struct Query {
     request: Request,
     /// The counts of words over all shards, which make scores independent of the number of shards.
     statistics: Statistics,
-    /// The time of the statistics, at which the query must then run.
+    /// When `statistics` were counted. The search uses the same time, so that the same keys count as expired.
     counted_at: Option<UnixMillis>,
     clock: Option<fn() -> Instant>,
     began: Instant,
@@ -64,7 +64,8 @@ impl Query {
         })
     }
 
-    /// Whether `keyspace` has built the index, and still defines it as when the query was parsed. The phases require that.
+    /// Whether `keyspace` has built the index, and still defines it as when the query was parsed. The caller must check this before it
+    /// counts words or searches there.
     pub fn suits(&self, keyspace: &Keyspace) -> bool {
         let index = keyspace
             .catalog()
@@ -86,7 +87,8 @@ impl Query {
         self.request.wants_cursor()
     }
 
-    /// Whether [`Query::add_statistics`] must see all shards, in the state in which they will be searched.
+    /// Whether the query computes scores. The caller must then call [`Query::add_statistics`] for every shard, and allow no write until
+    /// that shard is searched.
     pub fn needs_statistics(&self) -> bool {
         self.request.needs_statistics()
     }

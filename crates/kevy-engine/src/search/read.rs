@@ -30,7 +30,7 @@ pub(crate) fn execute(shards: &mut impl Shards, request: Request<'_>, out: &mut 
     let (options, mut reply) = (shards.query_options(), Encoder::new(out, request.version));
     let mut locked = Locked::All(shards, request.map.shards());
     if command.is_write() {
-        // A command that failed in a later shard could not be undone in the earlier ones.
+        // Check all shards before changing any: a failure in a later shard could not be undone in the earlier ones.
         let built = needed_index(command, args).map_or(Ok(()), |name| locked.check_built(name));
         built.inspect_err(|error| reply.error(error))?;
         return run_everywhere(shards, request, Join::Same, out);
@@ -75,7 +75,7 @@ impl Locked<'_> {
         }
     }
 
-    /// Writes a reply, or nothing if it fails.
+    /// Runs a read-only search command and writes its reply. After an error, nothing has been written.
     fn read(
         &mut self,
         (args, database): (Args<'_>, u32),
@@ -147,7 +147,7 @@ impl Locked<'_> {
             .with_catalog(|catalog, _| catalog.cursors().open(answer, now.0.unsigned_abs(), reply))
     }
 
-    /// Fails if the index is still being built. Each shard first takes one step, which completes a small index.
+    /// Fails if the index is still being built. It first advances the build once in each shard, which completes a small index.
     fn check_built(&mut self, name: &[u8]) -> Result<(), ErrorReply> {
         for shard in 0..self.count() {
             let is_building = self.keyspace(shard).with_catalog(|catalog, keyspace| {

@@ -13,13 +13,13 @@ use alloc::string::ToString;
 use alloc::vec::Vec;
 use kevy_proto::resp::RequestBuffer;
 
-/// The encoding that was observed. A later one is accepted if its record has the same layout to the end.
+/// The encoding version that Redis's search module 2.10 writes. A later one is accepted if its whole record parses the same way.
 const VERSION: u16 = 23;
 
 /// The limit on the name of an index and on a synonym, each of which is copied into many requests.
 const LONGEST_NAME_BYTES: usize = 1024;
 
-/// The options that are in force if their flag is clear.
+/// The options of `FT.CREATE` that apply if their bit in the index's flags is 0.
 const ABSENT_FLAGS: [(u64, &str); 4] = [
     (0x1, "NOOFFSETS"),
     (0x2, "NOFIELDS"),
@@ -43,7 +43,7 @@ const FIELD_OPTIONS: [(u64, &str); 8] = [
     (0x4, "NOINDEX"),
 ];
 
-/// The names of the values of enumerations, in the order of their numbers.
+/// The RDB file stores a language, vector type or metric as its position in one of these lists.
 const LANGUAGES: &str = "english arabic basque catalan chinese danish dutch finnish french german greek hindi hungarian italian indonesian irish \
     lithuanian nepali norwegian portuguese romanian russian spanish swedish tamil turkish armenian serbian yiddish";
 const ELEMENT_TYPES: &str = "FLOAT32 FLOAT64 BFLOAT16 FLOAT16";

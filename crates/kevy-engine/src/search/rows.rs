@@ -1,4 +1,4 @@
-//! The rows of the search commands. Except for `FT.DEL`, they name no keys, and need all shards.
+//! The command table's entries for `FT.*`. Except for `FT.DEL`, these commands name no keys, and need all shards.
 
 use super::{MODULE, define, read};
 use crate::CommandSpec;

@@ -10,7 +10,7 @@ use crate::words::float;
 use std::borrow::Cow;
 use std::cmp::Ordering;
 
-/// Gives the slot of a property.
+/// Maps the name in `@name` to the position of its value in a row.
 pub(super) type Resolve<'a> = dyn FnMut(&[u8]) -> Result<usize> + 'a;
 
 #[derive(Clone, Debug)]
@@ -27,7 +27,7 @@ pub(crate) enum Expression {
 pub(crate) enum Operator {
     Or,
     And,
-    /// Its argument is `None` for values that cannot be compared.
+    /// Tests the ordering of two operands, which is `None` if they cannot be compared.
     Comparison(fn(Option<Ordering>) -> bool),
     Arithmetic(fn(f64, f64) -> f64),
 }
@@ -137,7 +137,7 @@ impl Expression {
     }
 }
 
-/// A text is compared with a number as the number that it spells.
+/// Compares two operands. If either is a number, the other is parsed as a number too.
 fn compare(a: &Value, b: &Value) -> Option<Ordering> {
     if a.is_number() || b.is_number() {
         return a.number()?.partial_cmp(&b.number()?);

@@ -19,12 +19,12 @@ type Arguments<'a> = &'a [Cow<'a, Value>];
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Function {
     Exists,
-    /// Evaluates only one of its branches.
+    /// `case(condition, a, b)`, which evaluates only the chosen branch.
     Case,
     Format,
     Math(fn(f64) -> f64),
     Calendar(fn(&Zoned) -> i64),
-    /// Is not called if an argument is absent.
+    /// A function whose result is null, without a call, if any argument is missing or null.
     Strict(fn(Arguments<'_>, &Meter<'_>) -> Result<Value>),
 }
 
@@ -175,7 +175,7 @@ fn starts_with(args: Arguments<'_>, _: &Meter<'_>) -> Result<Value> {
     ))
 }
 
-/// Occurrences may overlap.
+/// `contains(text, part)`: counts the occurrences of `part`, including overlapping ones.
 fn count_occurrences(args: Arguments<'_>, meter: &Meter<'_>) -> Result<Value> {
     let (whole, part) = (text(&args[0])?, text(&args[1])?);
     let mut count = 0.0;

@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 pub(super) struct Grouping {
     pub(super) keys: Vec<usize>,
     pub(super) reducers: Vec<Reducer>,
-    /// The slots of a new row: its keys, its reducers, and what later stages add.
+    /// The number of values in an output row: the group's keys, the reducers' results, and those that later `APPLY` steps add.
     pub(super) slots: usize,
 }
 
@@ -30,7 +30,7 @@ impl Grouping {
                     [] | [Value::Missing] => &[Value::Null],
                     items => items,
                 });
-            // The number of a combination has one digit for each list.
+            // Enumerate the Cartesian product of the lists, by reading `combination` as a number with one digit for each list.
             for mut combination in 0..lists.clone().map(<[_]>::len).fold(1, usize::saturating_mul) {
                 key.clear();
                 for items in lists.clone() {
@@ -66,16 +66,16 @@ impl Grouping {
     }
 }
 
-/// The first item of each variant is the slot that it reads.
+/// A `REDUCE` function. The first field of each variant is the position of its input value in a row.
 #[derive(Debug)]
 pub(super) enum Reducer {
     Count,
     CountDistinct(usize),
-    /// A function of at least one number.
+    /// `SUM`, `MIN`, `MAX`, `AVG` or `STDDEV`. The function is never called with an empty slice.
     Statistic(usize, fn(&[f64]) -> f64),
     Quantile(usize, f64),
     List(usize),
-    /// With the slot that orders the rows, and whether it is descending.
+    /// `FIRST_VALUE`. With `BY`, it also has the position of the value to sort by, and whether the order is descending.
     First(usize, Option<(usize, bool)>),
     Sample(usize, usize),
 }

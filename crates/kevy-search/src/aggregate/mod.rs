@@ -1,7 +1,7 @@
 //! The pipeline of `FT.AGGREGATE`.
 //!
-//! Each store loads its rows and runs the leading `APPLY` and `FILTER` stages. The other stages see all rows in
-//! the order of their keys, so that sums and first values do not depend on the number of stores.
+//! Each shard loads its rows and runs the leading `APPLY` and `FILTER` stages. The other stages see all rows in
+//! the order of their keys, so that sums and first values do not depend on the number of shards.
 
 mod expression;
 mod functions;
@@ -34,7 +34,7 @@ pub(crate) struct Pipeline {
 
 #[derive(Debug)]
 enum Stage {
-    /// Sets a slot.
+    /// Stores the expression's result at this position of each row.
     Apply(usize, Expression),
     Filter(Expression),
     Group(Grouping),
@@ -44,7 +44,7 @@ enum Stage {
 /// `SORTBY` and `LIMIT`, which form one stage in either order.
 #[derive(Debug, Default)]
 struct Arrangement {
-    /// Each slot, and whether it is descending.
+    /// The row position of each sort key, and whether its order is descending.
     keys: Vec<(usize, bool)>,
     page: Option<Range<usize>>,
 }

@@ -1,4 +1,4 @@
-//! Turns the steps of an aggregation into stages, which refer to properties by slot.
+//! Compiles the parsed steps of `FT.AGGREGATE` into executable stages, resolving each `@name` to a position in a row.
 
 use super::group::{Grouping, Reducer};
 use super::step::Reduction;
@@ -17,14 +17,14 @@ const DEFAULT_SORTED_ROWS: usize = 10;
 struct Planner<'a> {
     definition: &'a Definition,
     pipeline: Pipeline,
-    /// The properties of the rows at the current step.
+    /// The columns that the rows have at the step that is being compiled.
     current: Projection,
-    /// The properties of the documents, once a `GROUPBY` has replaced them.
+    /// The columns to load from the documents. It is set at the first `GROUPBY`, whose output has other columns.
     loaded: Option<Arc<Projection>>,
 }
 
 impl Pipeline {
-    /// Also returns what must be loaded, which starts with the query's `distances`.
+    /// Compiles `steps`. Returns the columns to load for each document, starting with the query's vector `distances`, and the pipeline.
     pub(crate) fn new(
         definition: &Definition,
         distances: Projection,
@@ -125,7 +125,7 @@ impl Planner<'_> {
         Ok(())
     }
 
-    /// The slot of a property. Before the first `GROUPBY`, a field of the schema is loaded when it is first used.
+    /// The position of the column `name` in a row. Before the first `GROUPBY`, a field of the schema is loaded when it is first used.
     fn resolve(&mut self, name: &[u8]) -> Result<usize> {
         let name = bare(name);
         if let Some(slot) = self.current.slot(name) {
@@ -181,7 +181,8 @@ impl Planner<'_> {
         Ok(())
     }
 
-    /// Ends the current set of properties, and tells whatever creates those rows how many slots they need.
+    /// Switches to the columns `next`, and returns the previous ones. Those are now final, so they are recorded for the `GROUPBY` or
+    /// the document load that creates their rows.
     fn replace_properties(&mut self, next: Projection) -> Arc<Projection> {
         let ended = Arc::new(std::mem::replace(&mut self.current, next));
         match self

@@ -14,7 +14,7 @@ pub(crate) enum Step<'a> {
     },
     Filter(&'a [u8]),
     Group(Words<'a>, Vec<Reduction<'a>>),
-    /// With a `MAX` of zero if there is none.
+    /// The arguments of `SORTBY`, and its `MAX`, or 0 without one.
     Sort(Words<'a>, usize),
     Limit(Range<usize>),
     AddScores,

@@ -26,7 +26,7 @@ pub(crate) enum FieldKind {
     Numeric,
     Geo,
     Shape,
-    /// A `FLAT` field has no graph.
+    /// The format of the vectors, and the HNSW options, which are `None` for a `FLAT` field.
     Vector(Space, Option<GraphOptions>),
 }
 
@@ -55,7 +55,7 @@ pub(crate) enum Flag {
     IndexMissing,
 }
 
-/// In the order of `FT.INFO`.
+/// The keywords of a field's flags, in the order in which `FT.INFO` lists them.
 pub(super) const FLAGS: &[(&str, Flag)] = &[
     ("CASESENSITIVE", Flag::CaseSensitive),
     ("SORTABLE", Flag::Sortable),

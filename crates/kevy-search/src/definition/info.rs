@@ -7,13 +7,13 @@ use crate::vector::{Element, Metric};
 use crate::words::name_of;
 use kevy_proto::resp::{Encoder, RespVersion};
 
-/// The sizes of an index in one store, or their sums.
+/// The counters that `FT.INFO` reports, for one shard or summed over all.
 #[derive(Clone, Debug, Default)]
 pub struct Summary {
     pub(crate) documents: usize,
     /// The documents that were ever added.
     pub(crate) insertions: usize,
-    /// A term counts once for each field and store that has it.
+    /// A term counts once for each field and shard that has it.
     pub(crate) terms: usize,
     /// The pairs of a term and a document.
     pub(crate) records: usize,
@@ -24,7 +24,7 @@ pub struct Summary {
     pub(crate) document_bytes: usize,
     pub(crate) key_bytes: usize,
     pub(crate) failures: usize,
-    /// The reason and the key.
+    /// Why a document last failed to be indexed, and its key.
     pub(crate) last_failure: Option<(&'static str, Vec<u8>)>,
 }
 

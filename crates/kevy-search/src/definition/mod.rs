@@ -255,7 +255,7 @@ impl Definition {
         self.key_type
     }
 
-    /// At least one prefix. The empty one covers all keys.
+    /// The prefixes of the indexed keys. An index over all keys has one empty prefix.
     pub fn prefixes(&self) -> &[Vec<u8>] {
         &self.prefixes
     }

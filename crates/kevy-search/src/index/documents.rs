@@ -87,7 +87,7 @@ impl Documents {
         self.ids_by_key.iter().map(|(key, id)| (&**key, *id))
     }
 
-    /// The documents whose deadline has passed, but which the store has not removed yet.
+    /// The documents whose deadline has passed, but which the shard has not removed yet.
     pub(super) fn expired(&self, now_ms: u64) -> impl Iterator<Item = u32> {
         self.deadlines.range(..(now_ms, 0)).map(|(_, id)| *id)
     }

@@ -13,14 +13,14 @@ use crate::text::{Language, STEM_MARK, fold};
 use crate::vector::Vectors;
 use xxhash_rust::xxh3::xxh3_128_with_seed;
 
-/// The positions between the strings of a JSON array, so that a phrase does not span two.
+/// The gap in word positions between the strings of a JSON array, so that a phrase cannot match across two of them.
 const POSITIONS_BETWEEN_VALUES: u32 = 100;
-/// Converts the vectors that an insertion compares into units of work.
+/// About how many vector comparisons take a microsecond. It converts work on HNSW graphs into time.
 pub(super) const COMPARISONS_PER_MICROSECOND: usize = 8;
 
 #[derive(Debug)]
 pub(super) enum Structure {
-    /// With a digest of each document's text, which spares analysing it when another field changes.
+    /// The column has a hash of each document's text, so that unchanged text is not tokenized again.
     Text(Inverted, Column<[u8; 16]>),
     Tag(Inverted),
     Numeric(Ordered),
@@ -57,7 +57,7 @@ impl FieldIndex {
         }
     }
 
-    /// Indexes the field of a document. Returns the work done, or why the value is invalid.
+    /// Indexes the field of a document. Returns the estimated microseconds that took, or why the value is invalid.
     pub(super) fn put(
         &mut self,
         id: u32,

@@ -18,12 +18,12 @@ pub(super) struct Occurrence {
     pub(super) position: u32,
 }
 
-/// One field of one document.
+/// The terms in one field of one document, with their word positions.
 #[derive(Debug, Default)]
 pub(super) struct Entry {
-    /// Sorted once the entry is in the index.
+    /// `Inverted::set` sorts them by term and position.
     occurrences: SmallVec<[Occurrence; 2]>,
-    /// The words without stop words and stems.
+    /// The number of words, not counting stop words or the stems added beside words.
     words: u32,
     /// The position after the last word.
     end: u32,
@@ -157,7 +157,7 @@ impl Inverted {
         self.entries.get(id)
     }
 
-    /// The words of all documents.
+    /// The total number of words that all documents have in this field.
     pub(super) fn words(&self) -> usize {
         self.words
     }

@@ -1,4 +1,4 @@
-//! One store's index.
+//! One shard's index.
 
 mod documents;
 mod extract;
@@ -23,7 +23,8 @@ use field::FieldIndex;
 use kevy_proto::resp::ErrorReply;
 use std::sync::Arc;
 
-/// The first byte of a saved piece. The field's position (2 bytes) and the records of `vector::saved` follow.
+/// The format version, which starts each chunk of saved HNSW links. The field's position in the schema (2 bytes) and the records of
+/// `vector::saved` follow.
 const GRAPH_FORMAT: u8 = 1;
 /// How much of a key that could not be indexed is kept for `FT.INFO`.
 const FAILED_KEY_BYTES: usize = 256;
@@ -32,7 +33,7 @@ const FAILED_KEY_BYTES: usize = 256;
 pub struct Index {
     definition: Arc<Definition>,
     documents: Documents,
-    /// In the order of the schema.
+    /// The index of each field, in the order of the schema.
     fields: Vec<FieldIndex>,
     failures: usize,
     last_failure: Option<(&'static str, Vec<u8>)>,
@@ -128,7 +129,7 @@ impl Index {
         self.documents.in_key_order().map(|(key, _)| key)
     }
 
-    /// An estimate from counters, so its time does not depend on the number of keys.
+    /// The estimated memory of the index. It comes from counters, so the call's cost does not depend on the number of keys.
     pub fn heap_bytes(&self) -> usize {
         self.sizes().total_bytes()
     }
@@ -179,7 +180,8 @@ impl Index {
         true
     }
 
-    /// Takes a saved piece. From then on, vectors are scanned instead of linked until [`Self::finish_loading`] returns true.
+    /// Loads a chunk that [`Self::save_graphs`] wrote. Until [`Self::finish_loading`] returns true, new vectors stay unlinked, and
+    /// queries compare all vectors.
     pub fn load_graphs(&mut self, piece: &[u8]) -> Result<()> {
         let loaded = match piece {
             [] => Some(()),
@@ -194,7 +196,7 @@ impl Index {
         loaded.ok_or(ErrorReply::text("ERR invalid piece of a saved graph"))
     }
 
-    /// Takes a bounded step of linking the vectors, after all keys have been put. Returns whether all are linked.
+    /// Links some more vectors into the loaded HNSW graphs. Call it after all keys have been added, until it returns true.
     pub fn finish_loading(&mut self) -> bool {
         self.fields
             .iter_mut()

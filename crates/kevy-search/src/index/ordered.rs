@@ -12,7 +12,7 @@ use std::ops::RangeInclusive;
 pub(super) type Keys = SmallVec<[u64; 1]>;
 
 const SIGN: u64 = 1 << 63;
-/// Ids are marked in a plain bit array instead of being sorted, if it has fewer bytes than this for each of them.
+/// `bitmap_of` sets bits in a plain array instead of sorting the ids, if the array needs fewer than this many bytes per id.
 const DENSE_BYTES_PER_ID: usize = 16;
 
 /// A key that sorts like the number.
@@ -71,7 +71,7 @@ impl Ordered {
         })
     }
 
-    /// The candidates that have an accepted key. All such keys lie in `ranges`.
+    /// The documents among `candidates` that have a value for which `accepts` is true. `ranges` must cover all such values.
     pub(super) fn select(
         &self,
         ranges: &[RangeInclusive<u64>],

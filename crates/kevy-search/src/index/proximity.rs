@@ -1,4 +1,5 @@
-//! Where the words of an intersection stand in a document. As in Redis, positions run on from one text field to the next.
+//! Checks the distances between a query's words in a document, for phrases, `SLOP` and `INORDER`. As in Redis, word positions continue
+//! from one text field to the next.
 
 use super::inverted::Occurrence;
 use super::select::Selector;
@@ -49,7 +50,7 @@ impl<'a> Placement<'a> {
         })
     }
 
-    /// The positions of each operand that has any.
+    /// The word positions in document `id` of each operand of the intersection. Operands that do not occur are left out.
     fn locate(&mut self, id: u32) -> Result<Vec<&[usize]>> {
         let mut start = 0;
         for field in self.selector.index.definition.text_fields() {
@@ -141,7 +142,8 @@ impl<'a> Placement<'a> {
         Ok(false)
     }
 
-    /// What the older scorers divide by: the Euclidean norm of the least gaps between neighbouring operands, rounded down.
+    /// The divisor by which `TFIDF` and `BM25` penalize words that are far apart: the Euclidean norm of the smallest gaps between
+    /// neighbouring operands, rounded down.
     pub(super) fn penalty(&mut self, id: u32) -> Result<f64> {
         let gap = |from: &[usize], to| {
             from.iter()

@@ -52,7 +52,7 @@ struct Scoring<'a> {
     selector: &'a Selector<'a>,
     scorer: Scorer,
     statistics: &'a Statistics,
-    /// The matches in ascending order, and what their frequencies are normalized by.
+    /// The ids of the matching documents in ascending order. `norms` has the length normalization of each, for its term frequencies.
     ids: Vec<u32>,
     norms: Vec<f64>,
 }
@@ -131,7 +131,7 @@ impl Selector<'_> {
 }
 
 impl Scoring<'_> {
-    /// Adds the share of a node to the `sums` of the documents that match it.
+    /// Adds a query node's contribution to the scores in `sums`, for the documents that match it.
     fn add(
         &self,
         node: &Node,
@@ -193,7 +193,7 @@ impl Scoring<'_> {
         let selector = self.selector;
         let definition = &selector.index.definition;
         let has_frequencies = leaf.is_text && !definition.has(Switch::NoFrequencies);
-        // Terms are added in the order of their texts, so that every store rounds a sum in the same way.
+        // Terms are added in the order of their texts, so that every shard rounds a sum in the same way.
         let text = |(field, term): &(usize, u32)| selector.inverted(*field).text(*term);
         let mut terms = selector.expand(leaf)?;
         terms.sort_by_key(text);

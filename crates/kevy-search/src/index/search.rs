@@ -1,4 +1,4 @@
-//! The steps of a request that run on each store.
+//! The steps of a request that run on each shard.
 
 use super::ordered::number_of;
 use super::select::Selector;
@@ -15,9 +15,10 @@ use roaring::RoaringBitmap;
 use std::borrow::Cow;
 use std::sync::Arc;
 
-/// Matches are read off an ordered index if that should take this many times fewer steps than there are matches.
+/// `shortlist` finds the first results by walking a sorted index, if that is expected to be this many times cheaper than ranking all
+/// matches.
 const ORDERED_WALK_GAIN: usize = 2;
-/// Without scores, most matches are compared by key. So many keys are requested from memory in advance.
+/// How many keys ahead the ranking loop prefetches. Without scores, it spends its time on comparing keys.
 const KEYS_AHEAD: usize = 4;
 
 impl Index {
@@ -92,7 +93,7 @@ impl Index {
         })
     }
 
-    /// Reads the fields of the part's documents.
+    /// Reads the requested fields of the documents that [`Index::search`] has found.
     pub fn load(&self, request: &Request, part: &mut Part, env: &Env<'_>) -> Result<()> {
         let meter = Meter::new(env.is_late);
         let projection = request.projection();
@@ -128,7 +129,7 @@ impl Index {
         })
     }
 
-    /// The distance that a vector clause yields for a document, given the one that `KNN` has found.
+    /// A document's distance from the vector of a clause. It is `knn_distance` for `KNN`, and is computed for `VECTOR_RANGE`.
     fn distance(
         &self,
         request: &Request,
@@ -147,7 +148,7 @@ impl Index {
     }
 }
 
-/// Chooses the best of one store's matches.
+/// Chooses the best of one shard's matches.
 struct Ranker<'a> {
     selector: &'a Selector<'a>,
     request: &'a Request,
@@ -156,7 +157,8 @@ struct Ranker<'a> {
 }
 
 impl Ranker<'_> {
-    /// A few matches that include the best ones, if an index has them in the wanted order and they are common in it.
+    /// Narrows `matches` to a few that include the requested page, by walking the keys or a numeric field in sorted order. Returns
+    /// `None` if the order is another one, or matches are too rare for that to pay.
     fn shortlist(&self, matches: &RoaringBitmap) -> Option<RoaringBitmap> {
         let (index, wanted, count) = (
             self.selector.index,

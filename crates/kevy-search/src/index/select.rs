@@ -16,12 +16,12 @@ use roaring::RoaringBitmap;
 use smallvec::SmallVec;
 use std::borrow::Cow;
 
-/// The children of an intersection are counted up to this at first, and then up to growing multiples.
+/// To find the rarest child of an intersection, each child's matches are counted up to this limit, which grows if all reach it.
 const FIRST_COUNT_LIMIT: usize = 32;
 /// The documents on which the filter of `KNN` is tried, to estimate the share that it accepts.
 const SAMPLED_DOCUMENTS: usize = 48;
 const MAX_OVERSAMPLING: usize = 10;
-/// In a smaller index, listing the matches is cheap enough.
+/// `KNN` filters after the search only if the index has this many documents per wanted neighbour. Otherwise filtering first is cheap.
 const OVERSAMPLED_DOCUMENTS_PER_NEIGHBOUR: usize = 200;
 
 /// One query on one index.
@@ -70,7 +70,8 @@ impl<'a> Selector<'a> {
             .nearest(count)
     }
 
-    /// If the filter has ranges and accepts many documents: twice the number of documents for each one that it accepts.
+    /// The factor by which `KNN` should fetch more neighbours in order to filter them afterwards. A sample of the documents decides.
+    /// Returns `None` if it is better to filter first.
     fn oversampling(&self, count: usize, candidates: &RoaringBitmap) -> Result<Option<usize>> {
         if !self.query.root.has_ranges()
             || candidates.len() < (count * OVERSAMPLED_DOCUMENTS_PER_NEIGHBOUR) as u64
@@ -202,7 +203,8 @@ impl<'a> Selector<'a> {
         self.filter(&found, &mut |id| placement.satisfies(id, proximity))
     }
 
-    /// An upper bound on the matches if that is below `limit`. Otherwise it is higher for nodes that cost more to evaluate.
+    /// Estimates a node's matches, to order the children of an intersection. Ranges are counted only up to `limit`. Nodes that are
+    /// costly to evaluate get a high estimate, so that they run last.
     fn count(&self, node: &Node, limit: usize) -> Result<usize> {
         let (fields, all) = (&self.index.fields, self.index.len());
         let walk = |field: usize, ranges: &[_]| {

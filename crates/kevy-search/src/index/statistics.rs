@@ -8,15 +8,15 @@ use roaring::RoaringBitmap;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// A tag with its field, or a word of any text field.
+/// Identifies a term. A tag has its field's position. A word has `None`, since it is counted over all text fields.
 type TermKey = (Option<usize>, Arc<[u8]>);
 
 #[derive(Clone, Debug, Default)]
 pub struct Statistics {
     documents: usize,
-    /// The words in each text field.
+    /// The total number of words in each text field, by the field's position.
     words: BTreeMap<usize, usize>,
-    /// The documents that have each of the query's terms.
+    /// For each of the query's terms, the number of documents that have it.
     frequencies: BTreeMap<TermKey, usize>,
 }
 

@@ -78,7 +78,7 @@ impl Node {
             || self.children().iter().any(Self::has_ranges)
     }
 
-    /// Whether the query prefers some of its matches, instead of only filtering.
+    /// Whether the query has words, weights or optional parts, so that its results are ordered by score.
     pub(crate) fn is_ranking(&self) -> bool {
         matches!(
             self,
@@ -90,7 +90,7 @@ impl Node {
 /// How the words of an intersection must be placed in a document.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Proximity {
-    /// The most other words between them.
+    /// `SLOP`: how many other words may lie between the query's words.
     pub(crate) slop: Option<usize>,
     pub(crate) is_ordered: bool,
 }
@@ -124,7 +124,7 @@ pub(crate) enum Matcher {
 }
 
 impl Matcher {
-    /// Whether it matches a word of a text, whose stem is given with its mark.
+    /// Whether a document's `word` matches. `stem` is the word's stem, preceded by `STEM_MARK`.
     pub(crate) fn matches(&self, word: &[u8], stem: &[u8]) -> bool {
         match self {
             Self::Word(own, variants) => {
@@ -173,9 +173,9 @@ impl Bound {
 pub(crate) struct VectorClause {
     pub(crate) field: usize,
     pub(crate) target: Vector,
-    /// Infinite for `KNN`.
+    /// The radius of `VECTOR_RANGE`. It is infinite for `KNN`.
     pub(crate) radius: f64,
     pub(crate) tuning: Tuning,
-    /// The property under which results carry their distance.
+    /// The name under which results show their distance, as given by `AS` or `$YIELD_DISTANCE_AS`.
     pub(crate) name: Option<Vec<u8>>,
 }

@@ -32,7 +32,7 @@ pub(crate) struct Context<'a> {
 /// A part of a query, or `None` if it consists of stop words.
 pub(super) type Parsed = Result<Option<Node>>;
 
-/// What the enclosing operators say about the words within them.
+/// The settings that words inherit from the operators around them.
 #[derive(Clone, Copy)]
 pub(super) struct Scope<'a> {
     /// The fields of an enclosing `@field:`.
@@ -195,7 +195,7 @@ impl<'a> Parser<'a> {
     fn with_attributes(&mut self, mut node: Option<Node>) -> Parsed {
         let mut weight = None;
         self.attributes(&mut |parser, name, value| {
-            // Placement means nothing for a single word.
+            // `$slop` and `$inorder` affect only an intersection. On other nodes they are parsed and have no effect.
             let unused = &mut Proximity::default();
             let proximity = if let Some(Node::And(_, proximity)) = &mut node {
                 proximity

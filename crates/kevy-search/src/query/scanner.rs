@@ -142,7 +142,7 @@ impl<'a> Scanner<'a> {
             .is_some_and(|byte| is_word_byte(*byte))
     }
 
-    /// Notes that the parser recurses.
+    /// Counts one more level of nesting, and fails above the limit.
     pub(crate) fn enter(&mut self) -> Result<()> {
         self.depth += 1;
         check("Depth of the query", self.depth, MAX_DEPTH)

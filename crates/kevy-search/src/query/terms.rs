@@ -116,7 +116,8 @@ impl<'a> Parser<'a> {
         self.all_of(children, Proximity::PHRASE)
     }
 
-    /// The stem and the synonyms of a word. A word that is its own stem is indexed without the mark, so both forms count.
+    /// The other terms that a query word matches: its stem and its synonyms. The stem is listed with and without `STEM_MARK`, since a
+    /// word that equals its stem is indexed only as itself.
     fn variants(&mut self, word: &[u8]) -> Result<Vec<Vec<u8>>> {
         let stem = self.context.language.stem(word);
         let mut variants = vec![[&[STEM_MARK], &*stem].concat(), stem.into()];

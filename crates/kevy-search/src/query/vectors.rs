@@ -10,7 +10,7 @@ use crate::vector::Tuning;
 use crate::words::{integer, invalid, keyword, named, non_negative, quote};
 use kevy_proto::resp::ErrorReply;
 
-/// Whether each `HYBRID_POLICY` scans.
+/// The values of `HYBRID_POLICY`, and whether each compares all candidates instead of searching the HNSW graph.
 const POLICIES: &[(&str, bool)] = &[("ADHOC_BF", true), ("BATCHES", false)];
 
 impl Parser<'_> {
@@ -41,7 +41,7 @@ impl Parser<'_> {
         self.add_clause(name, radius).map(Node::VectorRange)
     }
 
-    /// Reads the parameter that holds the target, and returns the position of the new clause.
+    /// Reads the parameter that holds the query vector, and returns the new clause's position in `vectors`.
     fn add_clause(&mut self, name: &[u8], radius: f64) -> Result<usize> {
         let field = self.resolve(name, "VECTOR")?;
         let Some((field, FieldKind::Vector(space, _))) =

@@ -10,7 +10,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::ops::Range;
 
-/// `LEN` counts words of this length, with their separators.
+/// The assumed length of a word with its separator, which converts `SUMMARIZE LEN` from words to bytes.
 const WORD_BYTES: usize = 6;
 /// Matches with more words than this between them start a new fragment.
 const MAX_GAP_WORDS: usize = 8;
@@ -161,7 +161,8 @@ impl Excerpts {
     }
 }
 
-/// What remains of a margin, read from its outer end, without the word that may have been cut and its separators.
+/// The length of the text beside a match, without its outermost word, which may be incomplete, and the separators next to that word.
+/// `margin` must run from the outer end towards the match.
 fn trimmed_length<'a>(margin: impl Iterator<Item = &'a u8>) -> usize {
     margin
         .skip_while(|byte| is_word_byte(**byte))

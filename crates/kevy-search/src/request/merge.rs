@@ -1,4 +1,4 @@
-//! Combines what the stores have found.
+//! Combines what the shards have found.
 
 use super::{Command, Request};
 use crate::Result;
@@ -10,13 +10,13 @@ use crate::value::Value;
 use std::cmp::Ordering;
 use std::sync::Arc;
 
-/// One store's share of an answer.
+/// One shard's share of an answer.
 #[derive(Debug, Default)]
 pub struct Part {
     /// The number of matches, of which `hits` are the best.
     pub(crate) total: usize,
     pub(crate) hits: Vec<Hit>,
-    /// Only for requests about terms.
+    /// The terms found for `FT.TAGVALS` or `FT.SPELLCHECK`. It is empty for other commands.
     pub(crate) statistics: Statistics,
     /// Whether `hits` has been reduced to those on the page.
     pub(crate) is_trimmed: bool,
@@ -25,13 +25,13 @@ pub struct Part {
 #[derive(Debug)]
 pub(crate) struct Hit {
     pub(crate) key: Arc<[u8]>,
-    /// The document's id in its own store.
+    /// The document's id in its own shard.
     pub(crate) id: u32,
     pub(crate) rank: Rank,
     pub(crate) row: Row,
 }
 
-/// What decides the place of a match, besides its key.
+/// The values by which results are sorted. The key breaks ties.
 #[derive(Debug)]
 pub(crate) struct Rank {
     /// The value of `SORTBY`.
@@ -65,7 +65,7 @@ impl Request {
         })
     }
 
-    /// Drops the hits that are not on the requested page, so that they need not be loaded. It needs all parts.
+    /// Drops the hits that are outside of `LIMIT`, so that they need not be loaded. `parts` must have the results of all shards.
     pub fn trim(&self, parts: &mut [Part]) {
         if self.page == (0..usize::MAX) && self.query.neighbours.is_none() {
             return;
@@ -75,7 +75,7 @@ impl Request {
         }
     }
 
-    /// Empties the parts, and returns the page in order. Each hit has the position of its part.
+    /// Takes all shards' hits, and returns those within `LIMIT` in sorted order, each with the index in `parts` that it came from.
     fn take_page(&self, parts: &mut [Part]) -> Vec<(usize, Hit)> {
         let mut hits = Vec::with_capacity(parts.iter().map(|part| part.hits.len()).sum());
         let skipped = if parts.iter().any(|part| part.is_trimmed) {
@@ -102,7 +102,8 @@ impl Request {
         hits
     }
 
-    /// Makes the excerpts of one store, or runs the first stages of an aggregation. After `KNN`, those stages wait until the neighbours are chosen.
+    /// Applies `HIGHLIGHT` and `SUMMARIZE`, or the leading `APPLY` and `FILTER` steps, to one shard's hits. With `KNN`, those steps run
+    /// only after the merge has chosen the nearest hits.
     pub(crate) fn process_part(&self, part: &mut Part, meter: &Meter<'_>) -> Result<()> {
         if let Command::Search(_, excerpts) = &self.command {
             for field in excerpts.fields() {

@@ -59,13 +59,13 @@ pub struct Request {
     definition: Arc<Definition>,
     command: Command,
     query: Query,
-    /// The only keys that may match.
+    /// The keys of `INKEYS` or `FT.MGET`. If set, no other key matches.
     keys: Option<Vec<Vec<u8>>>,
     /// `None` if the answer does not depend on scores.
     scorer: Option<Scorer>,
     payload: Option<Vec<u8>>,
     order: Order,
-    /// The positions of the sorted matches that are loaded.
+    /// The range of the sorted matches that `LIMIT` selects.
     page: Range<usize>,
     projection: Arc<Projection>,
     timeout_ms: u64,
@@ -102,7 +102,8 @@ impl Request {
 
     fn aggregate<'a>(mut options: Options<'a>, mut words: Words<'a>) -> Result<Self> {
         let text = words.value("FT.AGGREGATE")?;
-        // The stages may use distances that the query names, and the query needs options that follow the stages.
+        // Collect the steps first, and compile them last. They may use distances that the query names, and parsing the query needs
+        // options such as `PARAMS`, which may follow the steps.
         let mut steps = Vec::new();
         while let Some(word) = words.next() {
             if !options.parse(word, &mut words)? {
@@ -204,7 +205,7 @@ impl Request {
             && matches!(self.command, Command::Search(..))
     }
 
-    /// The most matches that one store can contribute.
+    /// The most matches that one shard can contribute.
     pub(crate) fn wanted(&self) -> usize {
         if self.page.is_empty() {
             0

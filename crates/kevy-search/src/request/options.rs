@@ -93,7 +93,7 @@ impl<'a> Options<'a> {
             b"INKEYS" => self.keys = Some(words.list("INKEYS")?),
             b"PAYLOAD" => self.payload = Some(words.value("PAYLOAD")?),
             b"TIMEOUT" => self.timeout_ms = words.integer("TIMEOUT")? as u64,
-            // The count is always exact, which satisfies both.
+            // These options say whether the total must be exact. It always is.
             b"WITHCOUNT" | b"WITHOUTCOUNT" => {}
             b"FORMAT" if words.accept("STRING") => {}
             b"FORMAT" | b"EXPANDER" | b"EXPLAINSCORE" => {
@@ -116,7 +116,7 @@ impl<'a> Options<'a> {
         Query::parse(text, &self.context)
     }
 
-    /// A projection of those distances of a query whose names are wanted.
+    /// The result columns for the query's named vector distances, limited to the names that `is_wanted` accepts.
     pub(super) fn distances(
         &self,
         query: &Query,

@@ -25,7 +25,7 @@ pub(super) struct Spelling {
 #[derive(Debug)]
 pub(crate) struct Correction {
     pub(crate) word: Vec<u8>,
-    /// Each with the share of the documents that have it, highest first.
+    /// Each suggested word with the fraction of the documents that have it, most frequent first.
     pub(crate) suggestions: Vec<(f64, Vec<u8>)>,
 }
 
@@ -54,7 +54,7 @@ pub(super) fn parse<'a>(mut options: Options<'a>, mut words: Words<'a>) -> Resul
     if !(1..=MAX_DISTANCE).contains(&spelling.edits) {
         return Err(invalid("DISTANCE"));
     }
-    // The statistics of a fuzzy query for the same words hold all candidates.
+    // Turn each word into a fuzzy query. The terms that the shards count for it are the possible suggestions.
     let mut similar = Vec::new();
     for leaf in options.query(text)?.root.positive_terms() {
         if let Terms {

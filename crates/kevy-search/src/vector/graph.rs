@@ -8,14 +8,14 @@ use super::walk::{Near, Walk};
 use std::cell::Cell;
 
 const MAX_LEVEL: usize = 15;
-/// Pruning spares the links to a node that has no more than this many, so that it stays reachable.
+/// When a node has too many links, it keeps those to nodes with at most this many incoming links, so that they stay reachable.
 const MIN_INCOMING: usize = 2;
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) struct GraphOptions {
     /// `M`: the links of a new node at each level.
     pub(crate) degree: usize,
-    /// The widths of the beam in insertions and in queries.
+    /// How many nearest candidates a search keeps: `EF_CONSTRUCTION` in insertions, and `EF_RUNTIME` in queries.
     pub(crate) ef_construction: usize,
     pub(crate) ef_runtime: usize,
     /// The share of its radius by which a range query looks further.
@@ -104,7 +104,7 @@ impl Graph {
         comparisons.get()
     }
 
-    /// Adds a saved link, if both nodes reach its level and there is room.
+    /// Adds a link from a snapshot, if both nodes exist at its level and `from` has room for it.
     pub(super) fn restore_link(&mut self, from: u32, to: u32, level: usize) -> bool {
         level <= self.links.top_level(from).min(self.links.top_level(to))
             && self.links.add(from, to, level)
@@ -149,7 +149,7 @@ impl Graph {
         }
     }
 
-    /// Removes a node, and gives its number to the last one. The store must do the same afterwards.
+    /// Removes a node, and gives its number to the last one. The caller must call `Store::swap_remove` afterwards.
     pub(super) fn swap_remove(&mut self, store: &Store, node: u32) {
         let last = store.len() - 1;
         self.entry.take_if(|entry| *entry == node);

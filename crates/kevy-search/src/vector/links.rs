@@ -8,7 +8,7 @@ const LINK_BYTES: usize = 6;
 
 #[derive(Clone, Debug, Default)]
 struct Layer {
-    /// Unused at level 0.
+    /// Empty at level 0, whose outgoing links are in `Links::base`.
     outgoing: Vec<u32>,
     incoming: Vec<u32>,
 }

@@ -30,7 +30,7 @@ pub(crate) struct Vectors {
     store: Store,
     graph: Option<Graph>,
     restoration: Option<Restoration>,
-    /// The nodes of each document, and the documents of each node.
+    /// Each distinct vector has a node number. `nodes` maps a document to its vectors, and `owners` a vector to its documents.
     nodes: Column<SmallVec<[u32; 2]>>,
     owners: Column<Postings>,
     list_bytes: usize,
@@ -166,7 +166,7 @@ impl Vectors {
         end
     }
 
-    /// Returns `None` if the records are malformed, or if the field has no graph.
+    /// Loads HNSW links that [`Self::save`] wrote. Returns `None` if they are malformed, or if the field has no graph.
     pub(crate) fn load(&mut self, records: &[u8]) -> Option<()> {
         self.graph.as_ref()?;
         self.restoration

@@ -10,9 +10,9 @@ use std::cell::Cell;
 
 /// Up to this many candidates are always scanned.
 const SCANNED_CANDIDATES: usize = 512;
-/// What a graph search costs for each place in its beam, in vectors scanned.
+/// A graph search costs about as much as scanning this many vectors for each candidate that it keeps (`EF_RUNTIME`).
 const COST_PER_WIDTH: usize = 32;
-/// The beam of a range query starts with this width.
+/// A range query first searches for this many neighbours, and for more if too many of them are within its radius.
 const FIRST_RANGE_WIDTH: usize = 64;
 
 /// The options of a query that trade time for recall.
@@ -20,13 +20,13 @@ const FIRST_RANGE_WIDTH: usize = 64;
 pub(crate) struct Tuning {
     pub(crate) ef_runtime: Option<usize>,
     pub(crate) epsilon: Option<f64>,
-    /// `BATCH_SIZE`: the least width of the beam.
+    /// `BATCH_SIZE`: the least number of candidates that a graph search keeps.
     pub(crate) min_width: usize,
     /// `HYBRID_POLICY`: whether to scan, regardless of the cost.
     pub(crate) scans: Option<bool>,
 }
 
-/// A query on one store's vectors.
+/// A query on one shard's vectors.
 pub(crate) struct Probe<'a> {
     pub(crate) vectors: &'a Vectors,
     pub(crate) target: &'a Vector,
@@ -40,7 +40,7 @@ pub(crate) struct Probe<'a> {
 type Found = (f64, u32);
 
 impl Probe<'_> {
-    /// The same query with a beam that is `factor` times as wide.
+    /// The same query with `factor` times the `EF_RUNTIME`.
     pub(crate) fn widened(mut self, factor: usize) -> Self {
         let width = self
             .tuning
@@ -78,7 +78,7 @@ impl Probe<'_> {
         let mut width = FIRST_RANGE_WIDTH;
         let mut nodes = loop {
             match self.search_graph(width) {
-                // A beam misses most at its far end, so half of it must lie outside the range.
+                // A graph search is least reliable for its farthest results, so half of the results must lie outside the radius.
                 Some(nodes) if nodes[width / 2].0 > reach => break nodes,
                 Some(_) => width *= 4,
                 None => break self.scan(usize::MAX, radius)?,
@@ -143,7 +143,8 @@ impl Probe<'_> {
                 break;
             }
             let (found, error) = self.rerank(&beam, count);
-            // If the estimates err by as much as the distances differ, they cannot have steered the search.
+            // The first pass uses quantized vectors. If their error is large compared with the spread of the distances, the search is
+            // repeated with exact ones.
             if is_exact
                 || 4.0 * error <= f64::from(beam[beam.len() - 1].distance() - beam[0].distance())
             {
@@ -208,7 +209,8 @@ impl Probe<'_> {
         Ok(found)
     }
 
-    /// The accepted owners of the sorted `nodes`, each with its least distance.
+    /// The documents that have one of the vectors `nodes` and pass the filter, each with its least distance. `nodes` must be sorted by
+    /// distance.
     fn documents(&self, nodes: &[Found]) -> Vec<Found> {
         let mut documents = Vec::with_capacity(nodes.len());
         for (distance, node) in nodes {

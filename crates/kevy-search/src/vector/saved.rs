@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 
 type SavedLink = [u8; 9];
 
-/// A node is connected anew if it has lost more than one in this many links.
+/// A node is inserted like a new one if one in this many of its saved links cannot be restored.
 const TOLERATED_LOSS: usize = 4;
 
 pub(super) fn write_record(store: &Store, graph: &Graph, node: u32, out: &mut Vec<u8>) {
@@ -38,7 +38,7 @@ pub(super) fn write_record(store: &Store, graph: &Graph, node: u32, out: &mut Ve
 pub(super) struct Restoration {
     records: BTreeMap<u64, Box<[SavedLink]>>,
     link_bytes: usize,
-    /// The nodes that were added meanwhile, and whether each has got its saved links back.
+    /// The checksums of the vectors that were added during loading, and whether the saved links of each have been restored.
     added: BTreeMap<u64, bool>,
 }
 

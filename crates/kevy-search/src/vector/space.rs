@@ -8,11 +8,11 @@ use simsimd::SpatialSimilarity;
 
 /// The dimensions that are converted to `f32` at a time.
 const BLOCK: usize = 128;
-/// A code starts with the four numbers of its [`Header`].
+/// A quantized vector (a code) starts with the four numbers of its [`Header`].
 const HEADER_BYTES: usize = 16;
-/// An estimate is used if its expected error is at most this share of the squared Euclidean distance.
+/// A distance between quantized vectors is used if its expected error is at most this fraction of the squared Euclidean distance.
 const ESTIMATE_TOLERANCE: f32 = 0.005;
-/// This share of a vector's length is added to its code's error, to cover the rounding of `f32` arithmetic.
+/// This fraction of a vector's length is added to its quantization error, to cover the rounding of `f32` arithmetic.
 const ARITHMETIC_ERROR: f64 = 0.001;
 const LARGEST_FLOAT16: f64 = 65504.0;
 
@@ -57,7 +57,8 @@ impl Element {
         }
     }
 
-    /// Converts `blob` into the start of `out`. Halves are widened, since some processors' kernels would sum them in half precision.
+    /// Converts `blob` to `f32` at the start of `out`. On some processors, the SIMD routines for 16-bit floats would sum them
+    /// imprecisely.
     fn widen<'a>(self, blob: &[u8], out: &'a mut [f32]) -> &'a [f32] {
         fn convert<'a, const N: usize>(
             blob: &[u8],
@@ -105,7 +106,7 @@ impl Metric {
     ];
 }
 
-/// A vector as clients send it, and its code.
+/// A vector as clients send it (`blob`), and quantized to one byte per dimension (`code`).
 #[derive(Clone, Debug)]
 pub(crate) struct Vector {
     blob: Vec<u8>,
@@ -127,12 +128,13 @@ pub(super) struct View<'a> {
     pub(super) code: &'a [i8],
 }
 
-/// A code stands for its bytes times `scale`. With [`Metric::Cosine`], that approximates the vector scaled to length 1.
+/// Describes a quantized vector, whose elements are its bytes times `scale`. With [`Metric::Cosine`], it approximates the original
+/// vector scaled to length 1.
 struct Header {
     scale: f32,
-    /// The squared length of what the code stands for.
+    /// The squared length of the quantized vector.
     square: f32,
-    /// A bound on the Euclidean distance between that and the vector.
+    /// A bound on the Euclidean distance between the quantized vector and the one that it approximates.
     error: f32,
     /// The squared length of the original vector.
     blob_square: f32,
@@ -197,7 +199,7 @@ impl Space {
             code_square += f64::from(*byte).powi(2);
             error_square += (steps - f64::from(*byte)).powi(2);
         }
-        // The error of a zero vector is NaN. Every comparison with it fails, so its code is never trusted.
+        // For a zero vector, `error` becomes NaN. Every comparison with NaN is false, so exact distances are used for that vector.
         let scale = if self.metric == Metric::Cosine {
             square.sqrt().recip()
         } else {
@@ -239,7 +241,7 @@ impl Space {
         }
     }
 
-    /// Applies a kernel to two vectors in single precision.
+    /// Computes a dot product or a squared distance in `f32`, by summing the SIMD routine `kernel` over blocks of both vectors.
     fn sum(&self, a: &[u8], b: &[u8], kernel: fn(&[f32], &[f32]) -> Option<f64>) -> f64 {
         let (mut left, mut right) = ([0.0; BLOCK], [0.0; BLOCK]);
         let block_bytes = BLOCK * self.element.bytes();
@@ -271,7 +273,7 @@ impl Space {
         }
     }
 
-    /// The distance according to two codes, unless they are too coarse for vectors that are so close.
+    /// The distance between two quantized vectors. Returns `None` if they are so close that the quantization error would matter.
     #[inline]
     pub(super) fn estimate(&self, a: &[i8], b: &[i8]) -> Option<f32> {
         let (a, b, product) = multiply(a, b);
@@ -287,7 +289,7 @@ impl Space {
         })
     }
 
-    /// Whether two codes prove that the distance of their vectors exceeds `limit`.
+    /// Whether two quantized vectors prove that the exact distance of their originals exceeds `limit`.
     #[inline]
     pub(super) fn is_beyond(&self, a: &[i8], b: &[i8], limit: f64) -> bool {
         let (a, b, product) = multiply(a, b);
@@ -310,7 +312,7 @@ impl Space {
     }
 }
 
-/// The headers of two codes, and their inner product.
+/// The headers of two quantized vectors, and their inner product.
 #[inline]
 fn multiply(a: &[i8], b: &[i8]) -> (Header, Header, f32) {
     let product = i8::dot(&a[HEADER_BYTES..], &b[HEADER_BYTES..]).expect("the codes have one size");

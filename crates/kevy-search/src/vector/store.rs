@@ -81,7 +81,7 @@ impl Store {
         self.space.distance(target, self.view(node))
     }
 
-    /// A distance that is good enough to steer a search.
+    /// The approximate distance from the quantized vectors, or the exact one where that would be too imprecise.
     #[inline]
     pub(super) fn estimate(&self, target: View<'_>, node: u32) -> f32 {
         self.space

@@ -6,7 +6,7 @@ use super::store::Store;
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
-/// How many codes are requested from memory ahead of the one that is compared.
+/// How many quantized vectors are prefetched ahead of the one that is being compared.
 pub(super) const PREFETCH_AHEAD: usize = 4;
 
 /// A node and its distance, packed so that they compare as one integer, nearest first.
@@ -37,11 +37,11 @@ fn flip_negative(bits: i32) -> i32 {
 pub(super) struct Walk<'a> {
     pub(super) store: &'a Store,
     pub(super) target: View<'a>,
-    /// Whether to compare the original vectors instead of their codes.
+    /// Whether to compare the original vectors instead of the quantized ones.
     pub(super) is_exact: bool,
     /// Which nodes may be results. The search passes through the others, so a filter does not cut the graph apart.
     pub(super) accepts: Option<&'a dyn Fn(u32) -> bool>,
-    /// Is told of each batch of comparisons, and returns false to give the search up.
+    /// Called with the number of vectors that are about to be compared. If it returns false, the search is abandoned.
     pub(super) may_compare: &'a dyn Fn(usize) -> bool,
 }
 

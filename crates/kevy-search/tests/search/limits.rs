@@ -54,7 +54,7 @@ fn oversized_queries_are_refused() {
 }
 
 #[test]
-fn a_late_query_fails_instead_of_answering_in_part() {
+fn a_query_that_times_out_fails_instead_of_returning_partial_results() {
     let mut stores = Stores::new(
         1,
         "SCHEMA t TEXT n NUMERIC v VECTOR FLAT 6 TYPE FLOAT32 DIM 1 DISTANCE_METRIC L2",
@@ -119,7 +119,7 @@ fn a_cursor_ends_when_it_is_exhausted_deleted_or_idle() {
 }
 
 #[test]
-fn memory_is_counted_within_a_fifth_and_released_with_the_keys() {
+fn estimated_memory_is_within_20_percent_of_allocated_and_is_released_with_the_keys() {
     let graph = "v VECTOR HNSW 8 TYPE FLOAT32 DIM 3 DISTANCE_METRIC L2 EF_CONSTRUCTION 16";
     for field in [
         "t TEXT NOSTEM",

@@ -1,4 +1,4 @@
-//! Tests the crate through its public interface, with maps in place of stores.
+//! Tests the crate through its public interface, with maps in place of shards.
 
 mod limits;
 mod replies;

@@ -1,4 +1,4 @@
-//! Runs `replies.txt` on one and on three stores.
+//! Runs `replies.txt` on one and on three shards.
 //!
 //! `CREATE options` starts an empty index, and `PUT key value` stores a key. Other lines have the form `request -> reply`.
 //! A request is a command, `RESP3` and a command, or `FIND query`, which lists the keys of the matches.

@@ -1,4 +1,4 @@
-//! Compares random queries with a scan of the documents, amid writes and expiry, on one and on four stores.
+//! Compares random queries with a scan of the documents, amid writes and expiry, on one and on four shards.
 
 use crate::stores::Stores;
 use kevy_proto::rng::Rng;
@@ -79,7 +79,7 @@ impl Document {
         (self.vector[0] - 1).pow(2) + (self.vector[1] - 2).pow(2)
     }
 
-    /// By the spherical law of cosines, which the crate does not use.
+    /// The distance to `place` by the spherical law of cosines, as an independent check of the crate's haversine formula.
     fn kilometres_to(&self, place: [i32; 2]) -> f64 {
         let [[x1, y1], [x2, y2]] =
             [self.place, place].map(|place| place.map(|degrees| f64::from(degrees).to_radians()));
@@ -182,7 +182,7 @@ fn list(total: usize, items: impl Iterator<Item = String>) -> String {
     )
 }
 
-/// Runs a command on both hosts, and returns the reply on which they agree.
+/// Runs a command with one shard and with four, checks that the replies are equal, and returns one.
 fn run(hosts: &[Stores; 2], line: &str) -> String {
     let [one, four] = hosts
         .each_ref()
@@ -299,7 +299,7 @@ fn check_bm25(hosts: &[Stores; 2], live: &[(&String, &Document)], word: &str) {
 }
 
 #[test]
-fn queries_equal_a_scan_on_any_number_of_stores() {
+fn queries_equal_a_scan_on_one_and_on_four_shards() {
     for seed in 0..8 {
         let mut dice = Dice(Rng::from_seed(seed));
         let mut hosts = [1, 4].map(|count| Stores::new(count, SCHEMA));

@@ -1,4 +1,4 @@
-//! A host for one index, whose keys are divided among several stores.
+//! A stand-in for the server, with one index whose keys are divided among several shards.
 
 use bytes::BytesMut;
 use kevy_json::{Document, Strictness};
@@ -116,7 +116,7 @@ impl Stores {
             .iter()
             .map(|index| index.search(&request, &statistics, &env))
             .collect::<Result<_, _>>()?;
-        // Trimming is optional, so about half of the requests go without it.
+        // `Request::trim` must not change the answer, so about half of the requests run without it.
         if line.len().is_multiple_of(2) {
             request.trim(&mut parts);
         }

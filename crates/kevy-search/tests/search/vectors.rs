@@ -17,7 +17,7 @@ struct Collection {
     stores: Stores,
     vectors: BTreeMap<u64, Vector>,
     metric: &'static str,
-    /// Is added to every number. A large one makes the 8-bit codes useless.
+    /// A constant added to every element. A large one makes 8-bit quantization too coarse, which forces exact distances.
     offset: f32,
 }
 
@@ -131,7 +131,7 @@ impl Collection {
 const KNN: &str = "*=>[KNN 10 @v $v HYBRID_POLICY BATCHES]";
 
 #[test]
-fn scans_are_exact_and_graphs_nearly_so_for_each_metric() {
+fn brute_force_has_full_recall_and_hnsw_95_percent_for_each_metric() {
     for (metric, offset) in [("L2", 0.0), ("L2", 1000.0), ("COSINE", 0.0), ("IP", 0.0)] {
         let mut collection = Collection::new(metric, offset);
         collection.fill(0..COUNT / 2);
@@ -170,7 +170,7 @@ fn deletions_keep_recall() {
 }
 
 #[test]
-fn copies_of_one_vector_are_all_found_and_hide_no_others() {
+fn duplicate_vectors_are_found_and_do_not_lower_the_recall_of_others() {
     let mut collection = Collection::new("L2", 0.0);
     (5000..5500).for_each(|id| _ = collection.put(id, [0.0; DIMENSIONS]));
     collection.fill(0..1000);
@@ -202,7 +202,8 @@ fn a_saved_graph_is_restored_link_for_link() {
     pieces
         .iter()
         .for_each(|piece| new.index().load_graphs(piece).unwrap());
-    // Loading defers nodes in the order of their checksums, so a graph that was built anew would differ.
+    // Without the saved links, the nodes would be inserted in checksum order, which gives another graph. So equal saved bytes show that
+    // the links were restored.
     let loading_work = new.fill(0..1000);
     assert!(
         2 * loading_work < building_work,
@@ -216,7 +217,7 @@ fn a_saved_graph_is_restored_link_for_link() {
 }
 
 #[test]
-fn an_outdated_saved_graph_is_repaired() {
+fn a_loaded_graph_keeps_recall_if_keys_changed_after_it_was_saved() {
     let (mut old, mut new) = (Collection::new("L2", 0.0), Collection::new("L2", 0.0));
     old.fill(0..1500);
     let mut removed = 0..;
