@@ -203,6 +203,26 @@ fn a_redis_without_the_module_follows_a_server_with_indexes() {
     await_keys(2);
 }
 
+/// Checks a member that forwards requests, and has no copy of the one document of the index `bills`.
+fn check_index_of_other_writer(client: &mut Connection) {
+    assert_eq!(client.run("FT.INFO bills").at("num_docs").integer(), 1);
+    assert_eq!(client.run("FT.INFO all").at("index_name").text(), "all");
+    for write in ["PING", "HSET bill:1 t x"] {
+        let replies = run_all(
+            client,
+            &["MULTI", write, "FT.SEARCH bills * NOCONTENT", "EXEC"],
+        );
+        assert_eq!(keys_in(&replies.items()[1]), ["bill:1"]);
+    }
+    assert!(
+        client
+            .run("FT.DROPINDEX bills DD")
+            .error()
+            .starts_with("MISDIRECTED")
+    );
+    assert!(client.run("FT.DROP all").error().starts_with("CROSSSCOPE"));
+}
+
 #[test]
 fn members_with_scopes_share_definitions_and_answer_only_from_whole_copies() {
     let (a, b, c) = (0, 1, 2);
@@ -227,22 +247,7 @@ fn members_with_scopes_share_definitions_and_answer_only_from_whole_copies() {
             .error()
             .starts_with("CROSSSCOPE")
     );
-    assert_eq!(client.run("FT.INFO bills").at("num_docs").integer(), 1);
-    assert_eq!(client.run("FT.INFO all").at("index_name").text(), "all");
-    for write in ["PING", "HSET bill:1 t x"] {
-        let replies = run_all(
-            client,
-            &["MULTI", write, "FT.SEARCH bills * NOCONTENT", "EXEC"],
-        );
-        assert_eq!(keys_in(&replies.items()[1]), ["bill:1"]);
-    }
-    assert!(
-        client
-            .run("FT.DROPINDEX bills DD")
-            .error()
-            .starts_with("MISDIRECTED")
-    );
-    assert!(client.run("FT.DROP all").error().starts_with("CROSSSCOPE"));
+    check_index_of_other_writer(client);
     run_all(client, &["READONLY"]);
     assert_eq!(
         client.run("FT.SEARCH bills *").error(),
@@ -335,7 +340,7 @@ fn an_embedded_member_and_servers_share_definitions_in_both_directions() {
     members.start_again(c);
     let config = Config::default()
         .with_node_id("a")
-        .with_peers(&*members.table(a))
+        .with_peers(&members.table(a))
         .with_scopes("bill:=a|b")
         .with_shards(3)
         .with_persist(members.directory(a).join("store"));
@@ -367,7 +372,7 @@ fn an_embedded_member_and_servers_share_definitions_in_both_directions() {
     // The fallback takes over with the index, and the store catches up with the change that it has missed.
     members.await_copy(b, "bill:", "standby");
     drop(store);
-    members.write(b, "HSET bill:2 t x");
+    members.write(b, "HMSET bill:2 t x");
     members.write(b, "FT.DROPINDEX other");
     assert_eq!(
         found(&mut members.connect(b), "invoices @t:{x}"),

@@ -64,7 +64,7 @@ impl kevy_member::group::Host for Lent<'_> {
         true
     }
 
-    /// Never asks for a retry, since a store applies definitions regardless of its lease and its memory limit.
+    /// Never asks for a retry, since a store fails only on a definition that it can never apply.
     fn adopt_definition(&mut self, change: &NamedChange) -> bool {
         crate::indexes::adopt(self.core, &mut self.held, change);
         true

@@ -76,7 +76,7 @@ impl<'a> Placement<'a> {
                     positions.extend(
                         run.iter()
                             .map(|occurrence| self.starts[field] + occurrence.position as usize),
-                    )
+                    );
                 };
                 // A prefix can match far more terms than the document has, so the shorter list is looked up in the longer one.
                 if in_field.len() <= entry.words() as usize {

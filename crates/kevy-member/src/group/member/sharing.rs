@@ -8,7 +8,7 @@ use kevy_proto::time::Instant;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-/// The delay before a change is applied again after it failed, for example because this member has lost its lease.
+/// The delay before a change is applied again after it failed, for example because the disk was full.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Default)]

@@ -5,7 +5,6 @@ use crate::exec::control::ControlMessage;
 use crate::shard::Shard;
 use bytes::BytesMut;
 use kevy_engine::index_requests::deletes_documents;
-use kevy_member::Refusal;
 use kevy_proto::command::Kind;
 use kevy_proto::domain::NamedChange;
 use kevy_proto::ids::ShardId;
@@ -26,11 +25,7 @@ impl Shard {
             return Ok(());
         };
         let prefixes = self.stores.shared_definitions().prefixes(args.at(1));
-        match scoping.admit_deletion(&prefixes, self.env.now().monotonic) {
-            // The check that every write passes will refuse a fallback's first write, and begin its take-over.
-            Ok(()) | Err(Refusal::FirstWrite(..)) => Ok(()),
-            Err(refusal) => Err(refusal.into()),
-        }
+        Ok(scoping.admit_deletion(&prefixes, self.env.now().monotonic)?)
     }
 
     /// One key for each scope that a search command reads, by which it is forwarded like a read of those keys.
