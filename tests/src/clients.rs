@@ -69,7 +69,7 @@ pub fn succeed(command: Command) -> String {
     let shown = format!("{command:?}");
     let directory = TempDir::new().expect("a temporary directory");
     let mut process = Process::spawn("client", command, directory.path());
-    let status = process.wait();
+    let status = process.wait_despite_load();
     assert!(status.success(), "{shown}\n{status}\n{}", process.words());
     process.stdout()
 }

@@ -88,6 +88,33 @@ impl Process {
         status.unwrap_or_else(|| panic!("{} did not end\n{}", self.name, self.words()))
     }
 
+    /// Like [`Process::wait`], but the time in which the main thread waits for a free core does not count towards [`LIMIT`].
+    /// A client that needs seconds of CPU time would otherwise fail whenever other tests keep the machine busy.
+    ///
+    /// # Panics
+    /// If the process has run or slept for [`LIMIT`] without ending.
+    pub fn wait_despite_load(&mut self) -> ExitStatus {
+        let began = Instant::now();
+        loop {
+            if let Some(status) = self.exited() {
+                return status;
+            }
+            let is_in_time =
+                began.elapsed() < LIMIT || began.elapsed() < LIMIT + self.time_in_run_queue();
+            assert!(is_in_time, "{} did not end\n{}", self.name, self.words());
+            std::thread::sleep(Duration::from_millis(5));
+        }
+    }
+
+    fn time_in_run_queue(&self) -> Duration {
+        let numbers = read_lossy(format!("/proc/{}/schedstat", self.pid()).as_ref());
+        let nanos = numbers
+            .split(' ')
+            .nth(1)
+            .and_then(|nanos| nanos.parse().ok());
+        Duration::from_nanos(nanos.unwrap_or(0))
+    }
+
     /// What it wrote to its standard output.
     pub fn stdout(&self) -> String {
         read_lossy(&self.stdout)
