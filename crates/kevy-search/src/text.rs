@@ -4,7 +4,7 @@ use frostem::{Algorithm, Stemmer};
 use std::borrow::Cow;
 use unicode_segmentation::UnicodeSegmentation;
 
-/// Precedes a stem in the dictionary, so that exact searches do not find it. No word contains this byte.
+/// The byte that precedes a stem among an index's terms, so that exact searches do not find it. No word contains this byte.
 pub(crate) const STEM_MARK: u8 = 0;
 /// The lengths in bytes of the words that are stemmed.
 const STEMMED_BYTES: std::ops::RangeInclusive<usize> = 4..=128;
@@ -114,6 +114,22 @@ pub(crate) fn unescape(text: &[u8]) -> Cow<'_, [u8]> {
         !is_escape
     });
     kept.collect()
+}
+
+/// Removes the escapes from a quoted tag or a parameter in a query. As in Redis, only punctuation and white space can be escaped there,
+/// so the backslash in `domain\user` stays.
+pub(crate) fn unescape_punctuation(text: &[u8]) -> Vec<u8> {
+    let (mut bytes, mut kept) = (
+        text.iter().copied().peekable(),
+        Vec::with_capacity(text.len()),
+    );
+    while let Some(byte) = bytes.next() {
+        let is_escaped = |next: &u8| {
+            byte == b'\\' && (next.is_ascii_punctuation() || next.is_ascii_whitespace())
+        };
+        kept.push(bytes.next_if(is_escaped).unwrap_or(byte));
+    }
+    kept
 }
 
 /// `text` in lower case. If it is not UTF-8, only its ASCII letters change.

@@ -13,6 +13,10 @@ use kevy_search::{
     Answer, Defaults, Definition, Env, Index, Request, Scorer, Statistics, unknown_index,
 };
 
+/// The largest offset of `LIMIT` at which the shards search in parallel. Each then also reads the documents that the offset skips,
+/// since it cannot know which of its hits are on the page.
+const MOST_SKIPPED_IN_PARALLEL: usize = 256;
+
 /// A parsed request for the documents of an index.
 #[derive(Debug)]
 pub struct Query {
@@ -22,7 +26,7 @@ pub struct Query {
     request: Request,
     /// The counts of words over all shards, which make scores independent of the number of shards.
     statistics: Statistics,
-    /// The time of the statistics, at which the query must then run.
+    /// When `statistics` were counted. The search uses the same time, so that the same keys count as expired.
     counted_at: Option<UnixMillis>,
     clock: Option<fn() -> Instant>,
     began: Instant,
@@ -60,7 +64,8 @@ impl Query {
         })
     }
 
-    /// Whether `keyspace` has built the index, and still defines it as when the query was parsed. The phases require that.
+    /// Whether `keyspace` has built the index, and still defines it as when the query was parsed. The caller must check this before it
+    /// counts words or searches there.
     pub fn suits(&self, keyspace: &Keyspace) -> bool {
         let index = keyspace
             .catalog()
@@ -72,12 +77,18 @@ impl Query {
         })
     }
 
+    /// Whether the query may use [`Query::search`] and [`Query::reply`]. Otherwise it must run with all shards locked.
+    pub fn runs_in_parallel(&self) -> bool {
+        !self.wants_cursor() && self.request.offset() <= MOST_SKIPPED_IN_PARALLEL
+    }
+
     /// Whether the reply opens a cursor, which [`Query::reply`] cannot do.
-    pub fn wants_cursor(&self) -> bool {
+    pub(super) fn wants_cursor(&self) -> bool {
         self.request.wants_cursor()
     }
 
-    /// Whether [`Query::add_statistics`] must see all shards, in the state in which they will be searched.
+    /// Whether the query computes scores. The caller must then call [`Query::add_statistics`] for every shard, and allow no write until
+    /// that shard is searched.
     pub fn needs_statistics(&self) -> bool {
         self.request.needs_statistics()
     }
@@ -107,6 +118,34 @@ impl Query {
         self.with_index(keyspace, self.counted_at.unwrap_or(now), |index, env| {
             let mut hits = index.search(&self.request, &self.statistics, env)?;
             index.load(&self.request, &mut hits, env).map(|()| hits)
+        })
+    }
+
+    /// Finds one shard's hits, without their fields. The shard must stay locked until [`Query::load`].
+    pub(super) fn find(
+        &self,
+        keyspace: &mut Keyspace,
+        now: UnixMillis,
+    ) -> Result<Hits, ErrorReply> {
+        self.with_index(keyspace, now, |index, env| {
+            index.search(&self.request, &self.statistics, env)
+        })
+    }
+
+    /// Drops the hits of all shards that are not on the requested page.
+    pub(super) fn trim(&self, hits: &mut [Hits]) {
+        self.request.trim(hits);
+    }
+
+    /// Reads the fields that the reply needs for one shard's hits.
+    pub(super) fn load(
+        &self,
+        keyspace: &mut Keyspace,
+        hits: &mut Hits,
+        now: UnixMillis,
+    ) -> Result<(), ErrorReply> {
+        self.with_index(keyspace, now, |index, env| {
+            index.load(&self.request, hits, env)
         })
     }
 

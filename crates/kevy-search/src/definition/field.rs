@@ -26,7 +26,7 @@ pub(crate) enum FieldKind {
     Numeric,
     Geo,
     Shape,
-    /// A `FLAT` field has no graph.
+    /// The format of the vectors, and the HNSW options, which are `None` for a `FLAT` field.
     Vector(Space, Option<GraphOptions>),
 }
 
@@ -55,7 +55,7 @@ pub(crate) enum Flag {
     IndexMissing,
 }
 
-/// In the order of `FT.INFO`.
+/// The keywords of a field's flags, in the order in which `FT.INFO` lists them.
 pub(super) const FLAGS: &[(&str, Flag)] = &[
     ("CASESENSITIVE", Flag::CaseSensitive),
     ("SORTABLE", Flag::Sortable),
@@ -83,6 +83,10 @@ impl Flag {
 
 impl Field {
     pub(super) fn parse(path: &[u8], words: &mut Words<'_>, key_type: KeyType) -> Result<Self> {
+        // A legacy path such as `.name` would never match. Redis refuses it too, but accepts a plain name.
+        if key_type == KeyType::Json && path.starts_with(b".") {
+            return Err(quote("Invalid JSONPath '", path, "'"));
+        }
         if key_type == KeyType::Json && path.starts_with(b"$") {
             Path::parse(path, &Budget::of(None))
                 .map_err(|_| quote("Invalid JSONPath '", path, "'"))?;

@@ -69,7 +69,6 @@ pub struct Definition {
     payload_field: Option<Vec<u8>>,
     stop_words: Option<BTreeSet<Vec<u8>>>,
     switches: Vec<Switch>,
-    skips_initial_scan: bool,
     fields: Vec<Field>,
 }
 
@@ -150,8 +149,8 @@ impl Definition {
                         .collect(),
                 );
             }
-            b"SKIPINITIALSCAN" => self.skips_initial_scan = true,
-            b"TEMPORARY" | b"INDEXALL" => return Err(unsupported(word)),
+            // `SKIPINITIALSCAN` would make results change with each restart or full sync, which index all keys.
+            b"SKIPINITIALSCAN" | b"TEMPORARY" | b"INDEXALL" => return Err(unsupported(word)),
             _ => self
                 .switches
                 .push(named(SWITCHES, word).ok_or_else(|| unknown(word))?),
@@ -256,7 +255,7 @@ impl Definition {
         self.key_type
     }
 
-    /// At least one prefix. The empty one covers all keys.
+    /// The prefixes of the indexed keys. An index over all keys has one empty prefix.
     pub fn prefixes(&self) -> &[Vec<u8>] {
         &self.prefixes
     }
@@ -270,10 +269,6 @@ impl Definition {
         self.fields
             .iter()
             .any(|field| matches!(field.kind(), FieldKind::Vector(_, Some(_))))
-    }
-
-    pub fn skips_initial_scan(&self) -> bool {
-        self.skips_initial_scan
     }
 
     /// Whether a key has the right prefix and type, and passes the filter.

@@ -30,10 +30,12 @@ pub(crate) struct Vectors {
     store: Store,
     graph: Option<Graph>,
     restoration: Option<Restoration>,
-    /// The nodes of each document, and the documents of each node.
+    /// Each distinct vector has a node number. `nodes` maps a document to its vectors, and `owners` a vector to its documents.
     nodes: Column<SmallVec<[u32; 2]>>,
     owners: Column<Postings>,
     list_bytes: usize,
+    /// The vectors compared to change the graph since the last `take_comparisons`.
+    comparisons: usize,
 }
 
 impl Vectors {
@@ -45,6 +47,7 @@ impl Vectors {
             nodes: Column::default(),
             owners: Column::default(),
             list_bytes: 0,
+            comparisons: 0,
         }
     }
 
@@ -80,6 +83,7 @@ impl Vectors {
             nodes.push(node);
         }
         self.assign(id, nodes);
+        self.comparisons += comparisons;
         Some(comparisons)
     }
 
@@ -126,6 +130,8 @@ impl Vectors {
         let last = self.store.len() - 1;
         if let Some(graph) = &mut self.graph {
             graph.swap_remove(&self.store, node);
+            // The repair compares the node's neighbours with each other.
+            self.comparisons += graph.links().capacity(0).pow(2);
         }
         self.store.swap_remove(node);
         if let Some(owners) = self.owners.remove(last).filter(|_| node != last) {
@@ -160,7 +166,7 @@ impl Vectors {
         end
     }
 
-    /// Returns `None` if the records are malformed, or if the field has no graph.
+    /// Loads HNSW links that [`Self::save`] wrote. Returns `None` if they are malformed, or if the field has no graph.
     pub(crate) fn load(&mut self, records: &[u8]) -> Option<()> {
         self.graph.as_ref()?;
         self.restoration
@@ -174,12 +180,16 @@ impl Vectors {
         while work < LOADING_STEP_WORK
             && let (Some(restoration), Some(graph)) = (&mut self.restoration, &mut self.graph)
         {
-            match restoration.step(&self.store, graph) {
+            match restoration.step(&self.store, graph, &mut self.comparisons) {
                 Some(more) => work += more,
                 None => self.restoration = None,
             }
         }
         self.restoration.is_none()
+    }
+
+    pub(crate) fn take_comparisons(&mut self) -> usize {
+        std::mem::take(&mut self.comparisons)
     }
 
     pub(crate) fn heap_bytes(&self) -> usize {

@@ -188,6 +188,7 @@ impl Shard {
             // Queue a search query in a batch, which runs on all shards in parallel whatever `store` says. The query is retried if its
             // index changes meanwhile. A retry would reorder replies and invalidations, so `CLIENT TRACKING` clients are excluded.
             if command.kind() == Kind::Query
+                && session.selection.database == 0
                 && session.tracking.is_none()
                 && self.may_batch(session)
             {

@@ -90,7 +90,7 @@ impl Shard {
             self.admit_query(args).ok()?;
             Query::parse(keyspace, args, options)
                 .ok()
-                .filter(|query| query.suits(keyspace) && !query.wants_cursor())
+                .filter(|query| query.suits(keyspace) && query.runs_in_parallel())
         };
         // If key prefixes have their own writers (scopes), take one query at a time, since each may have to be forwarded to another
         // member.
