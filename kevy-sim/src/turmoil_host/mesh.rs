@@ -4,10 +4,10 @@
 use crate::marks::{Mark, Marks};
 use crate::swarm::Options;
 use crate::trace::{Event, Trace};
+use kevy_node::message::Message;
 use kevy_node::shard::Mutation;
 use kevy_proto::ids::ShardId;
 use kevy_proto::rng::Rng;
-use std::any::Any;
 use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -113,27 +113,6 @@ impl Sabotage {
     }
 }
 
-/// A message in a queue. The mesh looks only at its kind.
-#[derive(Debug)]
-pub(crate) struct Envelope {
-    /// The kind of the message, as traces name it.
-    kind: &'static str,
-    message: Box<dyn Any>,
-}
-
-impl Envelope {
-    pub(crate) fn new(kind: &'static str, message: impl Any) -> Self {
-        Self {
-            kind,
-            message: Box::new(message),
-        }
-    }
-
-    pub(crate) fn open<M: Any>(self) -> M {
-        *self.message.downcast().expect("all shards send one type")
-    }
-}
-
 /// The queues between all shards.
 #[derive(Debug)]
 pub(crate) struct Queues {
@@ -154,7 +133,7 @@ struct Inner {
 #[derive(Debug)]
 struct Queued {
     deliver_at: Duration,
-    message: Envelope,
+    message: Message,
 }
 
 impl Queues {
@@ -178,10 +157,10 @@ impl Queues {
         &self,
         now: Duration,
         (from, to): (ShardId, ShardId),
-        message: Envelope,
+        message: Message,
         trace: &Trace,
         marks: &Marks,
-    ) -> Result<(), Envelope> {
+    ) -> Result<(), Message> {
         let mut inner = self.inner.borrow_mut();
         let pair = self.pair(from, to);
         if inner.queues[pair].len() >= self.capacity {
@@ -191,7 +170,7 @@ impl Queues {
             return Err(message);
         }
         let (from, to) = (from.0, to.0);
-        let kind = message.kind;
+        let kind = kind(&message);
         trace.record(now, Event::Queued { from, to, kind });
 
         if self.loses(&message) {
@@ -213,7 +192,7 @@ impl Queues {
         now: Duration,
         to: ShardId,
         trace: &Trace,
-    ) -> Option<(ShardId, Envelope)> {
+    ) -> Option<(ShardId, Message)> {
         let mut inner = self.inner.borrow_mut();
         let Inner { rng, queues, .. } = &mut *inner;
         let is_ready = |from: &ShardId| {
@@ -234,7 +213,7 @@ impl Queues {
         let event = Event::Delivered {
             from: from.0,
             to: to.0,
-            kind: queued.message.kind,
+            kind: kind(&queued.message),
         };
         trace.record(now, event);
         Some((from, queued.message))
@@ -261,12 +240,75 @@ impl Queues {
         from.index() * usize::from(self.shards) + to.index()
     }
 
-    fn loses(&self, message: &Envelope) -> bool {
+    fn loses(&self, message: &Message) -> bool {
         matches!(
-            (self.sabotage, message.kind),
-            (Some(Sabotage::LostReleases), "release" | "wake")
-                | (Some(Sabotage::LostReplies), "dispatched")
+            (self.sabotage, message),
+            (
+                Some(Sabotage::LostReleases),
+                Message::Release(_) | Message::Wake
+            ) | (Some(Sabotage::LostReplies), Message::Dispatched(_))
         )
+    }
+}
+
+/// The kind of a message, as traces name it.
+pub fn kind(message: &Message) -> &'static str {
+    match message {
+        Message::Join(_) => "join",
+        Message::Dispatch(_) => "dispatch",
+        Message::Dispatched(_) => "dispatched",
+        Message::Wake => "wake",
+        Message::Requests(_) => "requests",
+        Message::Replies(_) => "replies",
+        Message::Lock(_) => "lock",
+        Message::Granted(..) => "granted",
+        Message::Refused(_) => "refused",
+        Message::Denied(..) => "denied",
+        Message::Run(_) => "run",
+        Message::Ran(..) => "ran",
+        Message::WatchHit(_) => "watch-hit",
+        Message::RunHeld(_) => "run-held",
+        Message::Lend(..) => "lend",
+        Message::Lent(..) => "lent",
+        Message::Offer(_) => "offer",
+        Message::Served(_) => "served",
+        Message::WokenServed(_) => "woken-served",
+        Message::StopWaiting(_) => "stop-waiting",
+        Message::ScanOn(_) => "scan-on",
+        Message::Unwatch(_) => "unwatch",
+        Message::Notify(_) => "notify",
+        Message::Invalidate(_) => "invalidate",
+        Message::Listen(..) => "listen",
+        Message::StopListening(_) => "stop-listening",
+        Message::Monitor(_) => "monitor",
+        Message::MonitorLeft => "monitor-left",
+        Message::Restore(..) => "restore",
+        Message::Release(_) => "release",
+        Message::Commit(_) => "commit",
+        Message::Settle(_) => "settle",
+        Message::Durable(_) => "durable",
+        Message::AwaitSettled(..) => "await-settled",
+        Message::AllSettled(_) => "all-settled",
+        Message::Surveyed(_) => "surveyed",
+        Message::Opened => "opened",
+        Message::Ready => "ready",
+        Message::Ask(..) => "ask",
+        Message::Told(..) => "told",
+        Message::Script(_) => "script",
+        Message::ScriptNeedsAll(_) => "script-needs-all",
+        Message::Slow(_) => "slow",
+        Message::Unreplicated(_) => "unreplicated",
+        Message::Disconnect => "disconnect",
+        Message::ToNode(_) => "to-node",
+        Message::FromNode(_) => "from-node",
+        Message::Scope(_) => "scope",
+        Message::StopAsking(_) => "stop-asking",
+        Message::AskHowFar(_) => "ask-how-far",
+        Message::HowFar(..) => "how-far",
+        Message::SoFar(..) => "so-far",
+        Message::Control(_) => "control",
+        Message::ShutDown => "shut-down",
+        Message::Goodbye => "goodbye",
     }
 }
 
@@ -275,8 +317,12 @@ mod tests {
     use super::*;
     use crate::workloads::Workload;
 
-    fn release(sequence: u64) -> Envelope {
-        Envelope::new("release", sequence)
+    fn release(sequence: u64) -> Message {
+        let coordinator = ShardId(0);
+        Message::Release(kevy_proto::ids::TransactionId {
+            coordinator,
+            sequence,
+        })
     }
 
     fn sequences(sabotage: Option<Sabotage>) -> Vec<u64> {
@@ -297,7 +343,10 @@ mod tests {
         let mut received = Vec::new();
         while let Some((from, message)) = queues.receive(Duration::ZERO, ShardId(1), &trace) {
             assert_eq!(from, ShardId(0));
-            received.push(message.open());
+            let Message::Release(transaction) = message else {
+                panic!("another message came out");
+            };
+            received.push(transaction.sequence);
         }
         received
     }

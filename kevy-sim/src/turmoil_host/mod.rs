@@ -4,7 +4,6 @@
 //! shard accepts, when a shard stands still) is drawn from generators that the seed started.
 
 mod clock;
-mod compat;
 mod connecting;
 mod connection;
 mod disk;
@@ -20,12 +19,11 @@ mod starting;
 mod table;
 
 pub use clock::{NodeClock, SeededEntropy, UNIX_START_MILLIS};
-pub use compat::kind;
 pub(crate) use connection::segment_bytes;
 pub use disk::{Crash, DiskFaults, SimulatedDisk};
 pub(crate) use gray::{Sickness, Slow};
 pub use listen::{ELECTION_PORT, MAIN_PORT, replication_port, shard_port};
-pub use mesh::Sabotage;
+pub use mesh::{Sabotage, kind};
 pub use shard_host::ShardHost;
 
 use crate::client::Context;

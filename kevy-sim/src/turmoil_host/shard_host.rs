@@ -6,7 +6,6 @@ use super::Process;
 use super::connecting;
 use super::connection::Connection;
 use super::ending::Ending;
-use super::mesh::Envelope;
 use super::overhearing::Overheard;
 use super::table::{Entry, Table};
 use crate::marks::Mark;
@@ -15,9 +14,10 @@ use crate::trace;
 use crate::world::{simulated_time, sleep, spawn, timeout, yield_now};
 use kevy_node::election::is_of_election;
 use kevy_node::host::{
-    Clock, ConnectionKind, Event, KeepAlive, Load, Peer, Received, Sent, Slot, Spread, Transport,
-    WaitLimit,
+    Clock, ConnectionKind, Event, KeepAlive, Load, Mesh, Peer, Received, Sent, Slot, Spread,
+    Transport, WaitLimit,
 };
+use kevy_node::message::Message;
 use kevy_node::shard::Injection;
 use kevy_proto::ids::ShardId;
 use kevy_proto::rng::Rng;
@@ -401,10 +401,10 @@ impl Transport for ShardHost {
     }
 }
 
-impl ShardHost {
+impl Mesh for ShardHost {
     /// Simulated shards take turns, so no latch is ever taken when another asks. The seed says when one seems to be,
     /// and when a few requests make a batch.
-    pub(super) fn draw_injection(&mut self) -> Injection {
+    fn injection(&mut self) -> Injection {
         let mut rng = Rng::from_seed(self.rng.next_u64());
         let permille = [0, 50, 300, 900][rng.below(4) as usize];
         let marks = Rc::clone(&self.process.marks);
@@ -428,7 +428,7 @@ impl ShardHost {
             .with_large_value_bytes(self.process.options.large_value_bytes())
     }
 
-    pub(super) fn send_envelope(&mut self, to: ShardId, message: Envelope) -> Result<(), Envelope> {
+    fn send_message(&mut self, to: ShardId, message: Message) -> Result<(), Message> {
         let Process {
             queues,
             trace,
@@ -442,7 +442,7 @@ impl ShardHost {
         Ok(())
     }
 
-    pub(super) fn receive_envelope(&mut self) -> Option<(ShardId, Envelope)> {
+    fn receive_message(&mut self) -> Option<(ShardId, Message)> {
         let Process { queues, trace, .. } = &*self.process;
         let (from, message) = queues.receive(simulated_time(), self.shard, trace)?;
         if queues.has_room_for_one(from, self.shard) {
