@@ -50,12 +50,12 @@ fn fetched(offset: usize, dumps: &[&[u8]]) -> Vec<u8> {
     .concat()
 }
 
-fn assert_document(kevy: &Node, database: u32, key: &str, text: &str) {
+fn assert_document(kevy: &Node, database: u32, name: &str, text: &str) {
     let mut client = kevy.connect();
     run(&mut client, &format!("SELECT {database}"));
-    assert_eq!(client.ask(&["JSON.GET", key]).text(), text);
+    assert_eq!(client.ask(&["JSON.GET", name]).text(), text);
     assert_eq!(
-        client.ask(&["PEXPIRETIME", key]),
+        client.ask(&["PEXPIRETIME", name]),
         Reply::Integer(4_000_000_000_000)
     );
 }
