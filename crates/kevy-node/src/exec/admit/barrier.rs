@@ -18,7 +18,8 @@ use kevy_proto::resp::Args;
 /// hold a `SUBSCRIBE`. A session is in a list at most once, and a shard has one barrier under way at most.
 #[derive(Debug, Default)]
 pub(in crate::exec) struct Barrier {
-    /// False with a single shard, and until the event loop first reports that it has polled the connections.
+    /// Whether a `PUBLISH` may be delayed at all. False with a single shard, and until the event loop first
+    /// reports that it has polled the connections.
     is_enabled: bool,
     /// Sessions whose `PUBLISH` waits until all shards have read their connections: in the next round, and in the current one.
     next: Vec<(ConnectionId, Slot)>,

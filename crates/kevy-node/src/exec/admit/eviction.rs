@@ -35,7 +35,8 @@ impl Shard {
 
     #[inline]
     fn excess_bytes(&self, dataset_bytes: u64) -> u64 {
-        // Even an empty server is above a limit of a few bytes, as Redis is.
+        // Count the store's own size, so that even an empty server exceeds a `maxmemory` of a few
+        // bytes, as Redis does.
         let bytes = size_of::<Store>() as u64 + self.footprint_bytes(dataset_bytes);
         bytes.saturating_sub(self.env.settings().server.maxmemory)
     }

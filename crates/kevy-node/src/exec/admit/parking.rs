@@ -22,7 +22,8 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(1);
 /// changes.
 const SCOPE_RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
-/// How often sessions look for the new primary.
+/// How often a `SENTINEL` request for the primary's address is retried while the primary is being
+/// replaced.
 const SUCCESSOR_RETRY_INTERVAL: Duration = Duration::from_millis(5);
 
 /// The sessions of one shard that wait to retry a request, for example because a reload has locked a store.

@@ -152,7 +152,8 @@ impl Shard {
             if next != Next::Unit || self.begin_unit() {
                 return Ok(next);
             }
-            // Clients may block and functions may change while the latches are released, so the loop determines the required locks again.
+            // The request also needs the global lock, and taking it releases the latches. Clients may block and functions may change
+            // meanwhile, so the loop determines the required locks again.
             self.acquire_in_order()?;
         }
     }
@@ -185,8 +186,9 @@ impl Shard {
         }
         let version = self.scripts.version();
         if !self.want_planned(reach, command, args) {
-            // Queue a search query in a batch, which runs on all shards in parallel whatever `store` says. The query is retried if its
-            // index changes meanwhile. A retry would reorder replies and invalidations, so `CLIENT TRACKING` clients are excluded.
+            // A search query needs every store. Batching it lets all shards search in parallel, so `store` below is only a
+            // placeholder. `CLIENT TRACKING` clients are excluded: a batched query is retried if its index changes, which would
+            // reorder their replies and invalidations.
             if command.kind() == Kind::Query
                 && session.selection.database == 0
                 && session.tracking.is_none()
@@ -291,7 +293,8 @@ impl Shard {
 
     /// The locks needed to serve the clients that the current command may unblock.
     fn needs_of_waiters(&self, session: &Session, command: &Command, args: Args<'_>) -> Needs {
-        // Even a script that uses only its declared keys may `COPY` one into another database.
+        // These commands may write the key in another database, and unblock clients there. That
+        // includes every script, since it may `COPY` a declared key.
         let reaches_databases = matches!(command.kind(), Kind::Move | Kind::Copy)
             || command.flags.contains(Flags::RUNS_SCRIPT);
         let needs = |&(position, id): &(usize, ShardId)| {
@@ -337,7 +340,8 @@ impl Shard {
             {
                 self.share_permit()?;
             }
-            // Run all queued batch work first: its keyspace events must not reach this later subscription.
+            // Keyspace events of earlier writes must not reach this subscription. Locking all stores runs
+            // their queued writes first.
             (Kind::Subscribe, None) if notifies(&self.env) => {
                 self.acquire_all_for(Exclusive::Command)?;
             }

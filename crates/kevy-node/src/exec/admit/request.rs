@@ -132,8 +132,8 @@ impl Shard {
             Handler::Engine(row) => self.role_refusal(row.is_write()),
             Handler::Node(row) if row.flags.contains(Flags::LOADING) => None,
             Handler::Node(row) if row.is_write() => self.role_refusal(true),
-            // `REPLICAOF` stays allowed: it is the only way to recover from a snapshot that could
-            // not be loaded.
+            // `REPLICAOF` is never refused with `LOADING` here: it is the only way to recover if
+            // the Redis primary's snapshot could not be loaded.
             Handler::Node(row) if row.kind() == Kind::ReplicaOf && self.follows_redis() => None,
             Handler::Node(_) => self.role().is_hidden().then_some(LOADING),
         };
@@ -181,7 +181,8 @@ impl Shard {
     fn admit_by_scopes(&mut self, session: &mut Session, found: Found, args: Args<'_>) -> Admitted {
         let is_exec = found.handler.kind() == Kind::Exec;
         if self.may_forward(session) {
-            // The member that runs a transaction is chosen only at `EXEC`.
+            // Do not check a command that is only being queued: `EXEC` may forward the whole
+            // transaction to another member.
             if session.queue.is_some() && !is_exec {
                 return Ok(());
             }

@@ -40,7 +40,8 @@ pub(super) struct Collector<'a> {
     caller: Caller,
     map: SlotMap,
     input: &'a [u8],
-    /// Turns a position in `input` into one in the batch, by wrapping addition.
+    /// The requests are copied from `input` into the batch's buffer. Adding this (with wrapping) to
+    /// an offset in `input` gives the offset of the copy.
     shift: usize,
     /// The index in `batch.requests` of the `MULTI` whose commands are being added.
     multi: Option<usize>,
@@ -138,7 +139,8 @@ impl Shard {
             return end.map_or(0, |end| end - first.start);
         }
         if may_take_long {
-            // Give this slow request a batch of its own. A batch with writes to several stores delays all logging until it has finished.
+            // Submit the requests collected so far, so that they do not share a batch with this slow one. If they write to several
+            // stores, all logging waits until their batch has finished.
             self.submit_batch();
         }
         let count = self.select_requests(session, window, input);

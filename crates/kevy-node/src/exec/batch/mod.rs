@@ -55,7 +55,8 @@ const FULL_COST: usize = 128;
 /// With at least this many readable connections, even unpipelined requests are batched together. With fewer,
 /// each store gets too few requests to be worth sending.
 const MANY_CONNECTIONS: usize = 64;
-/// Replaces `MANY_CONNECTIONS` if some active shards accept no connections.
+/// The lower threshold that replaces `MANY_CONNECTIONS` if some active shards accept no
+/// connections, and only run other shards' requests.
 const MANY_BESIDE_COMPUTE_ONLY: usize = 16;
 /// With more than `FEW_SHARDS` active shards, one pipeline is spread too thinly to be worth sending to the stores, unless each gets work
 /// worth `PAYING_COST` key lookups.
@@ -175,7 +176,8 @@ struct Request {
 enum Reply {
     /// The next reply of this store.
     Whole(ShardId),
-    /// The joined replies of this many stores.
+    /// The partial replies of a command that was split over stores, such as `MGET`: how to combine
+    /// them, and how many there are.
     Joined(Join, u16),
     /// The replies to `MULTI` and to this many queued commands, and the array header of `EXEC`.
     Multi(u16),

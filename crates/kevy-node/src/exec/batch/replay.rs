@@ -285,8 +285,9 @@ impl Shard {
                 }
             }
             Route::Borrowing(host) => {
-                // Send earlier keyspace events before a rename, since the new key's event is recorded in another store and must not
-                // overtake them. A `DERIVE` waits, because the next record may still name its event.
+                // This write uses keys of several stores. If it is a rename, send the pending keyspace events first, or the new key's
+                // event in another store could overtake them. If it is a `DERIVE`, which computes one key from others, keep them pending:
+                // the next log record may supply its event's name.
                 let is_rename = split_effect(effect).1.at(0) != DERIVE;
                 if is_rename {
                     self.announce_routed(target);
@@ -364,7 +365,8 @@ impl Shard {
         let is_lending = self.stores.is_exclusive() && self.shards() > 1;
         let (store, effects) = self.stores.with_effects(id);
         effects.want(store.is_observed() || is_lending);
-        // Clients cannot see the chunks of a value that precede its `RENAME`, so reads need not wait until they are logged.
+        // Make reads of this store wait until these writes are logged. Chunks of a large value that is being renamed are exempt, since
+        // clients cannot see them before the `RENAME`.
         if !is_hidden_piece(*requests) {
             store.log.show(epoch);
         }

@@ -17,7 +17,8 @@ use std::mem::take;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The store whose reply buffer takes the merged replies.
+/// The search results of all stores are merged into one reply, which is written to this store's
+/// reply buffer.
 const MERGED: ShardId = ShardId(0);
 /// Once a batch has this many search queries, no other connection adds to it, since each query waits for all the others.
 const QUERIES_PER_BATCH: usize = 8;

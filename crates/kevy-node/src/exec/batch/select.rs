@@ -17,7 +17,8 @@ use kevy_engine::types::ModuleType;
 use kevy_proto::ids::ShardId;
 use kevy_proto::resp::{Args, Decoder};
 
-/// A shorter pipeline is quicker to run directly.
+/// The fewest pipelined requests that are worth batching. A shorter pipeline is quicker to run
+/// directly.
 pub(super) const FEWEST_REQUESTS: usize = 8;
 /// A longer request is not batched, since copying it costs as much as running it.
 pub(super) const LONGEST_REQUEST_BYTES: usize = 16 * 1024;
@@ -95,7 +96,8 @@ impl Shard {
         if window.len() < shortest && !is_forced {
             return 0;
         }
-        // With one active shard nothing runs on another core, and only writes gain by a batch: each store commits them together.
+        // With one active shard, a batch does not run in parallel. It then pays off only for writes, which each store commits
+        // together.
         if self.env.spread().active_shards == 1
             && !is_forced
             && !(0..window.len()).any(|at| window.get(at).traits.may_write)

@@ -18,7 +18,8 @@ use std::sync::atomic::AtomicUsize;
 pub(super) const QUEUED_PARTS: usize = 1024;
 /// The lowest cost, in key lookups, at which a store's part of a batch is worth waking that store's shard for.
 pub(super) const OWNER_COST: usize = 48;
-/// The estimated growth of memory for each byte of requests.
+/// How many bytes the dataset is assumed to grow for each byte of requests, when a batch is checked
+/// against `maxmemory`.
 const GROWTH_PER_BYTE: u64 = 16;
 /// Scripts that could exhaust the memory run in batches only while `maxmemory` divided by this number is free.
 const SCRIPT_ROOM_PART: u64 = 16;

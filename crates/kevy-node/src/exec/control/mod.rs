@@ -39,7 +39,7 @@ pub(crate) enum ControlMessage {
     WritesHeld,
     /// Begin or end holding clients' writes for a handover.
     Hold(bool),
-    /// A handover has ended: end the wait, and disconnect the clients.
+    /// The primary role has been handed over: stop pausing writes, and disconnect the clients.
     ReleaseClients,
     /// To shard 0: this member has been replaced as the primary, or has become the primary.
     NoteNewPrimary,
@@ -57,7 +57,8 @@ pub(crate) enum ControlMessage {
     CutLinks(Side),
     /// A step of replicating from a Redis primary.
     Redis(RedisStep),
-    /// Take this step of a save or a log switch, and answer with `Answer`.
+    /// Take this step of saving the RDB file or of turning the log on or off, and reply with
+    /// `Answer`.
     Keep(TransactionId, DirectoryPhase),
 }
 

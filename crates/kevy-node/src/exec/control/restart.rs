@@ -15,7 +15,8 @@ use std::{fmt, io};
 #[derive(Clone, Debug)]
 pub struct Restart {
     pub(crate) settings: Settings,
-    /// Keeps a value that was derived from `settings` alive, so that a method can lend it.
+    /// Caches `settings` converted to another type, so that an accessor can return a reference to
+    /// the result.
     pub(crate) derived: OnceLock<Arc<dyn Derived>>,
     /// Set if the member switches from per-scope writers back to one elected primary.
     pub(crate) exit: Option<Exit>,

@@ -262,7 +262,8 @@ impl Shard {
         (keys, is_tied_here)
     }
 
-    /// One key for each scope that the search queries of a transaction read.
+    /// Returns a representative key for each scope (key prefix) that a transaction's search queries
+    /// cover, to decide where to forward it.
     fn sample_keys_of_queue(&self, queue: &Queue) -> Vec<Vec<u8>> {
         let mut samples = Vec::new();
         for queued in queue.iter() {
@@ -314,9 +315,11 @@ impl Shard {
             }
             (Kind::Watch | Kind::Other, ..) => None,
             _ if reads_own_copy(session, kind) => None,
-            // `FT.INFO` of an index with several writers describes this member's copy.
+            // `FT.INFO` is not refused if several members write the index's keys. It then describes
+            // this member's copy of the index.
             _ if found.handler.kind() == command::Kind::DescribeIndex => None,
-            // A write is left to the scope check, whose error names the writers.
+            // Only reads are refused here. A write to other members' keys is refused by
+            // `admit_keys`, whose error names those members.
             (_, Handler::Engine(command), _) if !command.is_write() => {
                 let samples = self.sample_keys_of_query(command.kind(), args);
                 let mut keys = samples.iter().map(Vec::as_slice).collect();

@@ -213,7 +213,8 @@ impl Shard {
             is_refused: false,
         };
         self.measure_by_name(waiter.command.name);
-        // The unblocked client's reply precedes the invalidations that it causes.
+        // Note the position in the outgoing messages now, so that the client's reply can be
+        // inserted before the invalidations that its command causes.
         let place = self.clients.next_mail_place();
         let admitted = self.admit_access(waiter.command.flags, false);
         if let Err(error) = admitted.and_then(|()| self.admit_keys(waiter.command, args)) {

@@ -51,7 +51,8 @@ impl Shard {
         indexing.is_building = is_loaded && keyspace.continue_indexing();
         keyspace.expire_cursors(self.env.now().unix);
         indexing.are_writes_slow = keyspace.take_graph_work() >= SLOW_WRITES_WORK;
-        // A session that has stopped retrying has disconnected.
+        // Forget the sessions that waited for an index but no longer retry their request: they have
+        // disconnected.
         indexing
             .waiting
             .retain(|_, (_, last)| now < *last + SHORTEST_WAIT);

@@ -121,7 +121,8 @@ impl Shard {
         wait: impl Fn(&mut Stores) -> Result<bool, Unavailable>,
     ) -> Result<(), Unavailable> {
         self.metrics.stats().lock_waits += 1;
-        // Waiting is not part of a command's duration.
+        // Stop the stopwatch, so that the wait for a lock does not count towards a command's
+        // duration.
         self.metrics.settle_stopwatch(&self.env);
         let waited = loop {
             match wait(&mut self.stores) {

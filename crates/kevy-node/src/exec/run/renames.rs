@@ -33,14 +33,15 @@ pub(in crate::exec) const RENAMES_PER_REQUEST: usize = 8;
 const ATTEMPTS: u32 = 3;
 /// How many chunks of a large renamed value may be logged but not yet durable or replicated. Other clients' replies wait behind them.
 const UNSETTLED_PIECES: usize = 4;
-/// How long a session pauses after a step that made no progress.
+/// How long a large rename waits before it tries again, when it could not log another chunk of its
+/// value.
 const REST: Duration = Duration::from_millis(1);
 
 /// The sessions of one shard whose `RENAME` or `MOVE` waits while its large value is logged in chunks. Each is listed at most once.
 #[derive(Debug, Default)]
 pub(in crate::exec) struct Renames {
     waiting: VecDeque<Waiter>,
-    /// Counts steps, so that sessions take turns.
+    /// A round-robin counter that picks the waiting session whose next chunk is logged.
     steps: usize,
     /// The session whose wait has ended, and whose request is running now.
     admitted: Option<ConnectionId>,

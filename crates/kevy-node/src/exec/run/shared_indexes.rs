@@ -28,7 +28,8 @@ impl Shard {
         Ok(scoping.admit_deletion(&prefixes, self.env.now().monotonic)?)
     }
 
-    /// One key for each scope that a search command reads, by which it is forwarded like a read of those keys.
+    /// Returns a representative key for each scope (key prefix) that a search command's index covers. The
+    /// command names no keys, so these decide which member it is forwarded to.
     pub(in crate::exec) fn sample_keys_of_query(&self, kind: Kind, args: Args<'_>) -> Vec<Vec<u8>> {
         let (Some(router), Kind::Query | Kind::QueryCursor | Kind::DescribeIndex) =
             (self.env.router(), kind)
@@ -40,14 +41,16 @@ impl Shard {
         router.sample_keys(&prefixes).map(<[u8]>::to_vec).collect()
     }
 
-    /// Updates the definitions that are sent to other members. `at` is the time of a client's change. This shard's store must be latched.
+    /// Copies the search index definitions from this shard's store, which the caller must have latched, to the list that is sent to other
+    /// members. `at` is the time of the change, if a client made it.
     pub(crate) fn mirror_definitions(&self, at: Option<u64>) {
         self.stores
             .shared_definitions()
             .mirror(&self.stores.latched(self.env.id()).keyspace, at);
     }
 
-    /// Passes a change of the definitions on to the other members. All stores must be latched.
+    /// Passes a change of the search index definitions on to the other members. All stores must be
+    /// latched.
     pub(super) fn share_definitions(&mut self) {
         if self.env.has_scopes() {
             let at = (!self.exec.unit.is_adopting).then(|| self.unix_micros().unsigned_abs());
@@ -58,8 +61,8 @@ impl Shard {
         }
     }
 
-    /// Applies another member's change of a definition if it is the later one. Returns false if neither has a timestamp.
-    /// All stores must be latched.
+    /// Applies another member's change of a search index definition, if it is newer than the local definition. Returns
+    /// false if neither has a timestamp. All stores must be latched.
     pub(in crate::exec) fn adopt_definition(
         &mut self,
         theirs: &NamedChange,

@@ -37,7 +37,8 @@ pub(in crate::exec) struct Applier {
     /// The database that the stream has selected. It is kept across a partial resync.
     database: u32,
     snapshot: Option<Box<Snapshot>>,
-    /// See [`newer::limits_entries_read`].
+    /// Whether the primary's Redis version caps the `ENTRIESREAD` option of `XGROUP`; see
+    /// [`newer::limits_entries_read`].
     limits_entries_read: bool,
     is_valkey: bool,
     late: Lookups,
@@ -116,7 +117,9 @@ impl Shard {
                 Work::SnapshotEnd => self.load_snapshot(None),
                 Work::Requests(requests) => {
                     spent_bytes += requests.iter().map(RequestBuffer::len_bytes).sum::<usize>();
-                    // The poll may have skipped heartbeats, and so reached the offset of fetched documents.
+                    // A JSON document that was fetched from the primary must be stored at a certain stream
+                    // offset. Polling may have reached that offset by skipping heartbeats, so store such
+                    // documents before the requests run.
                     self.store_fetched_documents()
                         .and_then(|()| self.apply_requests(&requests))
                 }
@@ -195,7 +198,8 @@ impl Shard {
 
     fn take_item(&mut self, item: Item<'_>) -> Result<(), String> {
         match item {
-            // A primary that is a replica itself passes its stream on as it is, without a `SELECT` at the start.
+            // This field names the database in which the command stream starts. A primary that is itself a
+            // replica relays its stream without an initial `SELECT`.
             Item::Aux { name, value } if *name == *b"repl-stream-db" => {
                 if let Ok(number @ 0..) = integer(&value) {
                     self.exec.upstream.database = self.database_of(number as u64)?;
@@ -271,7 +275,7 @@ impl Shard {
         if let Some(entry) = keyspace.held(&item.key) {
             entry.emit_effects(effects);
         }
-        // As in Redis, loading sends no keyspace notifications.
+        // Discard the recorded events: as in Redis, loading sends no keyspace notifications.
         keyspace.take_events();
         self.record_effects(id);
     }
@@ -406,7 +410,9 @@ impl Shard {
             self.stores.effects().take_ambiguity(),
             reply.strip_prefix(b"-"),
         );
-        // A JSON command fails here if its document awaits a fetch, or if its path has the syntax of a later Redis.
+        // If a JSON command failed or may have had another result than on the primary, fetch the document from the
+        // primary. It can fail here because the local document is already out of date, or because its path uses the
+        // syntax of a later Redis.
         let is_refetched = (is_ambiguous || error.is_some())
             && command.group == "json"
             && self.refetch_documents(command.keys, args);

@@ -8,7 +8,8 @@ use kevy_proto::command::Keys;
 use kevy_proto::resp::{Args, RequestBuffer};
 
 impl Shard {
-    /// Schedules a fetch of the command's documents. Returns false if one is missing here, since a fetch only replaces values.
+    /// Schedules a fetch of the command's JSON documents from the Redis primary, because the local result may differ from the
+    /// primary's. Returns false if one is missing here, since a fetch only replaces values.
     pub(super) fn refetch_documents(&mut self, keys: Keys, args: Args<'_>) -> bool {
         let mut positions = Vec::new();
         keys.positions(args, &mut positions);
@@ -28,7 +29,8 @@ impl Shard {
         })
     }
 
-    /// Replaces documents with the fetched values that are due. They keep their deadlines, which the stream carries exactly.
+    /// Overwrites local JSON documents with the values fetched from the primary, once replication has caught up with those
+    /// values. Each key keeps its local expiry time, which was replicated correctly.
     pub(super) fn store_fetched_documents(&mut self) -> Result<(), String> {
         let Some(replication) = &mut self.replication else {
             return Ok(());
@@ -53,7 +55,8 @@ impl Shard {
         result
     }
 
-    /// After a command that moves or copies keys, schedules the pending fetches for the new names too.
+    /// If a replicated command moves or copies a JSON document that still has to be fetched from the
+    /// primary, schedules a fetch of the destination key too.
     pub(super) fn track_documents(&mut self, name: &str, args: Args<'_>) {
         let (database, destination) =
             (self.exec.upstream.database, self.destination_of(name, args));

@@ -14,7 +14,8 @@ use std::time::Duration;
 const LOOKUP_DELAY: Duration = Duration::from_millis(100);
 /// The delay after a failed lookup, and the interval for rechecking the fields that the primary reported missing.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
-/// The size limit of one lookup, as the sum of [`FieldId::bytes`].
+/// The size limit of one request that asks the primary whether hash fields exist, as the sum of
+/// [`FieldId::bytes`].
 const LOOKUP_BYTES: usize = 512 * 1024;
 /// If the primary cannot be asked whether a hash field has expired, the field counts as alive once the primary has not deleted it for
 /// this long.
@@ -24,7 +25,7 @@ const REMOVAL_MS: i64 = 2000;
 #[derive(Debug, Default)]
 pub(super) struct Lookups {
     fields: LateFields,
-    /// The fields of the lookup that is under way.
+    /// The hash fields that the primary is currently being asked about.
     asked: Vec<FieldId>,
     next_at: Option<Instant>,
     /// Whether the running request was produced by [`LateFields`], and so must not be deferred again.
