@@ -13,7 +13,7 @@ use std::time::Duration;
 
 /// How many backups a process sends at a time.
 const BACKUPS_MAX: usize = 4;
-/// How long a client may read nothing: Redis's default `repl-timeout`.
+/// A backup fails if its client reads nothing for this long. It is Redis's default `repl-timeout`.
 const STALL_MAX: Duration = Duration::from_mins(1);
 
 /// An RDB dump that is being sent to a client.
@@ -50,8 +50,8 @@ impl Durability {
         let mut random = || env.rng().next_u64();
         let mark = format!("{:016x}{:016x}{:08x}", random(), random(), random() as u32);
         let held = (!session.sync.knows_mark).then(Held::default);
-        // A client that expects the length first gets an empty line, which it skips. Like a reply, this output waits until the dumped
-        // writes are durable and replicated, and so holds back the file behind it.
+        // Some output must be queued now: like any reply it waits until the dumped writes are durable and replicated, and so holds
+        // back the file. If the header needs the file's length, which is not known yet, send an empty line, which the client skips.
         let header = if held.is_some() {
             "\n".into()
         } else {

@@ -22,7 +22,8 @@ use std::time::Duration;
 
 /// Under `everysec` nothing is acknowledged while a commit of this age is not durable. That bounds what a power loss costs.
 const POWER_LOSS_WINDOW: Duration = Duration::from_secs(2);
-/// Commits within this interval share one timestamp for `POWER_LOSS_WINDOW`.
+/// To enforce `POWER_LOSS_WINDOW`, the log remembers when each unsynced commit was made. Commits
+/// within this interval share one timestamp.
 const AGE_RESOLUTION: Duration = Duration::from_millis(50);
 /// How many sets of commit buffers are kept for reuse by later group commits.
 const SPARE_EPOCHS: usize = 2;
@@ -41,7 +42,8 @@ pub(super) struct Unsettled {
     epochs: VecDeque<LoggedEpoch>,
     /// Under `everysec`: since when the log up to each position has waited to become durable.
     ages: VecDeque<(Instant, u64)>,
-    /// The first and last group commit in `epochs` when the other shards were last told which keys have unacknowledged writes.
+    /// While the log is stalled, the keys with unacknowledged writes are published to all shards. This is the range of group
+    /// commits that was last published, so that the keys are not collected again needlessly.
     told_keys: Option<(u64, u64)>,
     /// Callers to answer once the log is durable up to their position, in order.
     callers: VecDeque<(u64, Caller)>,
@@ -137,8 +139,8 @@ impl Log {
 
     fn log_closed(&mut self, env: &Env, stores: &Stores, mut closed: Closed, scopes: Changed) {
         let epoch = closed.epoch();
-        // Some entries, such as those from the primary, are logged directly. They count as part of the group commit that was being filled
-        // then.
+        // Entries from the primary bypass the stores' commit buffers, and are in the log already. If any arrived during this group
+        // commit, count them among its changes, so that reads of their keys wait for it too.
         let mut changes = if epoch == self.unsettled.forced {
             std::mem::take(&mut self.unsettled.direct)
         } else {
@@ -364,7 +366,8 @@ impl Log {
         if std::mem::replace(&mut self.unsettled.told_keys, range) != range {
             watermark.set_unstable_keys(range.and_then(|_| self.unstable_keys()));
         }
-        // A full disk may stay full for hours. Only under `always` do clients wait for it; otherwise they are disconnected.
+        // A full disk may stay full for hours, so give up on acknowledging the pending writes, which disconnects their
+        // clients. Only under `appendfsync always` do clients keep waiting.
         if let Some((_, last)) = range
             && self
                 .fault()

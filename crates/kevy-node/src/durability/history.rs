@@ -10,7 +10,7 @@ use std::collections::VecDeque;
 use std::io::ErrorKind;
 use std::sync::Arc;
 
-/// How many reads may wait. A backup asks for one at a time.
+/// How many `BACKUP.READ` requests may be queued. A backup asks for one at a time.
 const MOST_READS: usize = 64;
 
 /// A byte range of a snapshot or a log segment.

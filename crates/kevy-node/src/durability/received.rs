@@ -12,8 +12,8 @@ use kevy_proto::replication::Position;
 use super::Log;
 use crate::base::Env;
 
-/// The file is created only once this much has arrived. Each snapshot starts a new log segment, and a flapping link
-/// must not start one on every attempt.
+/// The replica creates its snapshot file only once this much of the primary's snapshot has arrived. Each snapshot
+/// starts a new log segment, and a flapping link must not start one on every attempt.
 const LEAST_BYTES: usize = 256 * 1024;
 /// Once the file exists, the primary's stream is not read while this many bytes are waiting for the disk.
 const BACKPRESSURE_BYTES: usize = 4 * 1024 * 1024;

@@ -219,7 +219,8 @@ impl Log {
         }
         if is_done {
             reading.is_loading = true;
-            // No transaction needs a rollback: this run applied all of its entries, and earlier rollbacks are recorded in the log.
+            // The empty `Judgement` tells the loader to roll back no transaction: this process applied all entries that it logged,
+            // and earlier rollbacks are recorded in the log.
             reading.loader.begin_load(&Judgement::default());
         }
         reading.is_busy = false;

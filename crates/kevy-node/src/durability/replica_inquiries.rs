@@ -19,14 +19,16 @@ use std::time::Duration;
 
 /// The bit that marks an outgoing connection's number as a probe of a replica's version. The lower bits are a counter.
 const INQUIRY: u64 = 1 << 57;
+/// The commands that are sent to a replica to infer its version from which of them it knows.
 /// `PEXPIRETIME` came with Redis 7.0, and `HPERSIST` with 7.4.
 const VERSION_PROBES: [&str; 2] = ["PEXPIRETIME", "HPERSIST"];
 /// How long a replica's `PSYNC` waits for the answers to the version probe.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
-/// The pause after a failed full sync. It doubles with each further failure, up to the longest.
+/// How long a replica must wait after a failed full sync before it gets another. The wait doubles
+/// with each further failure, up to `LONGEST_PAUSE`.
 const FIRST_PAUSE: Duration = Duration::from_secs(1);
 const LONGEST_PAUSE: Duration = Duration::from_mins(1);
-/// For how many replicas failures are remembered, and for how long.
+/// For how many replicas failed full syncs are remembered, and for how long.
 const MOST_REMEMBERED: usize = 8 * MOST_REPLICAS;
 const REMEMBERED_FOR: Duration = Duration::from_mins(10);
 

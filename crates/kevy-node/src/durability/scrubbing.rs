@@ -48,7 +48,8 @@ impl Durability {
     /// Grants the background file check its read budget for `interval`, and requests a snapshot if it has
     /// found a damaged file. Called by the cron.
     pub(crate) fn pace_scrub(&mut self, env: &Env, interval: Duration) {
-        // While the log is being switched on or off there is no layout file to check.
+        // Check files only while the log is fully on. While it is being switched on or off,
+        // `kevy.layout` does not describe them.
         let counts = !self.saves_dumps() && !self.is_closing();
         let Scrubbing { scrub, is_damaged } = &mut self.scrubbing;
         let log = (self.is_owner && counts)

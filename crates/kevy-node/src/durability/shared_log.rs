@@ -222,7 +222,8 @@ impl Durability {
     /// The journal's next disk operation. Any shard may write and sync the log, but only shard 0 creates and removes files.
     pub(crate) fn poll_journal(&mut self, env: &Env) -> Option<DiskOperation> {
         let now = env.now().monotonic;
-        // The shard that used the log last starts its next write or sync, because shard 0 may be in a slow command.
+        // Besides shard 0 (`is_owner`), a shard polls the journal if it has just used the log or its timer is due.
+        // So writes and syncs go on while shard 0 is in a slow command.
         if !(self.is_owner || self.has_log_work || self.log_deadline.is_some_and(|at| at <= now)) {
             return None;
         }
@@ -231,7 +232,8 @@ impl Durability {
         *self.lock_count.get_mut() += 1;
         let mut log = self.shared.log.lock().filter(|log| !log.is_stopped)?;
         let operation = if self.has_torn_tail() {
-            // A torn tail is still being saved, so no segment may be created. Removals may run, since the copy may need their disk space.
+            // Startup is still copying the log's half-written tail to a separate file, so no segment may be created yet. Only file
+            // removals may run, since the copy may need their disk space.
             Some(log.journal.poll_removal()?)
         } else if self.is_owner {
             log.journal.poll_operation(now)

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 /// How long a shutdown keeps retrying a failing disk after its deadline for clients has passed.
 const LOG_GRACE: Duration = Duration::from_secs(5);
-/// The last part of `LOG_GRACE`, which is long enough for one more attempt.
+/// The time at the end of `LOG_GRACE` that is reserved for one last attempt to write the log.
 const LAST_RETRY: Duration = kevy_log::RETRY_AFTER.saturating_mul(2);
 
 /// Why a snapshot is taken.
@@ -271,7 +271,8 @@ impl Log {
             report.last_save_seconds = now.unix.0 / 1000;
             control.changes_saved = control.changes_before;
         }
-        // A client that asked during this snapshot waits for the next one.
+        // Answer the waiting clients only if no further snapshot is requested. A client that asked
+        // during this one needs the next, since this one may lack its writes.
         if control.wanted.is_none() {
             let callers = std::mem::take(&mut control.callers);
             let failed = usize::from(fault.is_some());

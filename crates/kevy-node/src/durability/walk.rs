@@ -28,7 +28,8 @@ const REST_FACTOR: u32 = 3;
 const STRETCH_MAX: u32 = 128;
 /// The most snapshot steps, of a few keys each, that run within [`TIME_PER_TURN`].
 const STEPS_PER_TURN: usize = 32;
-/// A snapshot suspends the use of huge pages, unless the keys' memory grows by more than this (one huge page) while it runs.
+/// A snapshot turns huge pages off while it runs. If the keys' memory grows by more than this (one huge page) meanwhile, it
+/// stops doing so, since small pages would slow down lookups of the new keys.
 const SMALL_PAGES_BYTES: usize = 2 * 1024 * 1024;
 /// How many bytes of serialized keys may wait for shard 0, and how long a shard pauses its snapshot when there are more.
 const QUEUED_BYTES: usize = 512 * 1024;
@@ -220,7 +221,7 @@ impl SharedWalk {
 
     fn add(&self, number: u64, effects: Effects, progress: SnapshotProgress) {
         let mut queue = self.queue.lock();
-        // The snapshot may have ended while this step ran without the queue's lock.
+        // Drop these keys if their snapshot has ended while they were being serialized.
         if self.number.load(SeqCst) != number {
             return;
         }
@@ -297,7 +298,9 @@ impl Durability {
             walker.leave(store);
             return false;
         }
-        // Even while the snapshot is paused, the old values of keys that clients change are buffered.
+        // Pause the scan while its output cannot be written. The store still buffers the old values
+        // of keys that clients change, so `is_full` makes clients wait once that buffer reaches its
+        // limit.
         walker.is_paused = queue.awaits_segment || queue.bytes >= QUEUED_BYTES;
         walker.is_full =
             walker.is_paused && queue.purpose == Purpose::File && is_at_limit(env, store);

@@ -145,7 +145,7 @@ impl Shard {
                 Next::Batch(to) => {
                     position += self.queue_for_owner((session, &decoder), &mut window, input, to);
                 }
-                // The request is decoded again once it may run.
+                // Leave the request in the input. It is decoded again when the session resumes.
                 Next::Wait => break,
             }
         }

@@ -130,7 +130,8 @@ impl Shard {
                 self.env.sockets().pass_on(slot, ShardId(0), peer);
                 return self.env.sockets().close(slot);
             }
-            // Another shard may already be serving clients, so the peer is kept waiting instead of being turned away.
+            // This shard is about to finish startup, and others may be serving clients already. So keep the
+            // connection until then, instead of closing it.
             ConnectionKind::Election | ConnectionKind::Replication
                 if self.durability.is_about_to_serve() =>
             {

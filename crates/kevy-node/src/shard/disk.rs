@@ -143,7 +143,8 @@ impl Shard {
         }
 
         self.stores.begin_collection();
-        // If another shard is writing the log, it collects these commits when its write ends.
+        // If another shard is writing the log, return: it logs this shard's buffered commits too
+        // when its write ends.
         if !is_first && !self.durability.has_log_fault() && self.durability.leave_to_writer() {
             return;
         }
@@ -192,7 +193,8 @@ impl Shard {
                 || self.env.has_scopes());
         if is_wanted != self.durability.awaits_replicas() {
             if !is_primary {
-                // The next primary decides the fate of writes that have not reached the replicas.
+                // This node has become a replica, so it cannot acknowledge the writes that still
+                // wait for replicas. They survive only if the new primary has them.
                 self.give_up_on_replicas();
             }
             self.with_log(|log, _, _| log.set_awaits_replicas(is_wanted));

@@ -278,7 +278,7 @@ impl Driver {
         if self.events.is_empty() {
             return;
         }
-        // Most turns have one event.
+        // A single event is the usual case, and is cheaper to move with `pop` than with `drain`.
         if self.events.len() > 1 {
             self.pending.borrow_mut().extend(self.events.drain(..));
         } else if let Some(event) = self.events.pop() {

@@ -15,7 +15,8 @@ impl Shard {
         if let Some(request) = self.take_replay_fault(Target::Stream(0)) {
             self.with_replication(|replication, cx| replication.note_rejected(cx, &request));
         }
-        // The snapshot chunks of one event-loop turn are queued together, because the shards that apply them are woken only at its end.
+        // `chunks` collects consecutive chunks of the primary's snapshot, so that they are queued for the stores together. Queueing
+        // each at once would gain nothing, since the other shards are woken only at the end of this event-loop iteration.
         let mut chunks = None;
         while let Some(taken) = self.with_replication(Replication::take_effects) {
             if let Some(mut sorter) = chunks.take_if(|_| !matches!(taken, Taken::SnapshotChunk(_)))
@@ -116,7 +117,8 @@ impl Shard {
         if self.with_replication(Replication::poll_installed) == Some(true) {
             self.latch_all();
             self.with_own_log(|log, _, _| log.forget_copies());
-            // The snapshot gets an unknown position. The real one is logged when the node serves reads again.
+            // Save the newly received keys to disk, with their replication position marked as unknown. The
+            // real position is logged when the node serves reads again.
             self.begin_saving(SaveKind::Rewrite, Some(&Position::doubtful()));
         }
         self.stores.release();

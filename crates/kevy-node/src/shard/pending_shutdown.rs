@@ -17,8 +17,8 @@ const ROUND_INTERVAL: Duration = Duration::from_millis(10);
 /// How long a handover waits for all replicas. After that one follower is enough, so a slow one does not hold up writes.
 const STRAGGLER_WAIT: Duration = Duration::from_millis(200);
 
-/// How long a member stays up so that standbys can take over its scopes with its vote. The wait is short, since they
-/// may be shutting down too.
+/// How long a stopping member stays up, so that it can vote for the members that take over its scopes (key
+/// prefixes). The wait is short, since they may be shutting down too.
 const SUCCESSOR_WAIT: Duration = Duration::from_secs(1);
 
 /// A shutdown that waits for replicas, on shard 0.
@@ -171,7 +171,8 @@ impl Shard {
         };
         pending_shutdown.awaited -= 1;
         pending_shutdown.is_replica_behind |= is_replica_behind;
-        // The first round only pauses writes, so its answers about replicas may be out of date.
+        // Decide only when all shards have reported, and not in the first round: writes were still
+        // being paused then, so a replica that seemed up to date may have fallen behind.
         if pending_shutdown.awaited > 0 || pending_shutdown.rounds < 2 {
             return;
         }

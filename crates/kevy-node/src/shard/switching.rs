@@ -35,7 +35,9 @@ pub async fn resume_removed_scopes(
         Memory::Known(memory) => !memory.forgotten,
         Memory::Stored(state) => !state.memory.forgotten,
     };
-    // Release 0.1.0-2 leaves `SCOPE_MEMORY_FILE` behind, and does not write `WRITERS_FILE`.
+    // Release 0.1.0-2 does not remove `SCOPE_MEMORY_FILE` when it stops using scopes, and never
+    // writes `WRITERS_FILE`. So if there has been an election and `WRITERS_FILE` is missing, the
+    // scope state read above is stale.
     let is_left_behind =
         epoch(disk).await? > Epoch(0) && read(disk, WRITERS_FILE, 1).await?.is_none();
     if has_joined && !is_left_behind {
@@ -45,7 +47,8 @@ pub async fn resume_removed_scopes(
         settings.cluster.scopes = Some(String::new());
         return Ok(());
     }
-    // Keep `WRITERS_FILE` for one more run. It tells the election to wait for the last primary, which may still be running with scopes.
+    // Remove only the scope state, and keep `WRITERS_FILE` for one more run. It tells the election to wait for the last primary, which
+    // may still be running with scopes.
     remove(disk, SCOPE_MEMORY_FILE).await
 }
 
@@ -97,7 +100,8 @@ async fn keep_data(
         (file.list.members, file.list.next) = (vec![membership.own().id], Vec::new());
         replace(disk, GROUP_FILE, file.encode()).await?;
     }
-    // Continue the election epochs from the last term of the scopes. Those terms began above every epoch in the log, so none is reused.
+    // Elections resume now, and must not reuse an epoch number that is in the log. So start at no less than `term`, the last term of a
+    // scope's writer, since those terms began above every such epoch.
     let ballot = Ballot {
         epoch: epoch(disk).await?.max(Epoch(term.0)),
         vote: Vote::None,

@@ -161,7 +161,8 @@ impl Store {
 /// Shrinks a map that is less than an eighth full. A small map is left alone, since it would soon grow again.
 pub(super) fn shrink<K: Eq + Hash, V>(map: &mut HashMap<K, V, impl BuildHasher>) {
     const KEPT_BYTES: usize = 4096;
-    // Removals lower `capacity`, so the size of the allocation is the measure.
+    // Compare the allocated bytes and not `capacity()`, which removals can lower although they free
+    // no memory.
     if map.allocation_size() > KEPT_BYTES.max(8 * map.len() * size_of::<(K, V)>()) {
         map.shrink_to(2 * map.len());
     }

@@ -269,7 +269,8 @@ impl Stores {
             if latch.guard.is_none() {
                 return false;
             }
-            // With a single shard the guard is never released, which avoids the atomic operations.
+            // `locked` lists the latches to release later. A single shard keeps its latch for good,
+            // which avoids the atomic operations.
             if self.shared.table.len() > 1 {
                 self.locked.push(id);
                 *self.counts[Sharing::ForeignLatches as usize].get_mut() +=

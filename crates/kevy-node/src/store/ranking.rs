@@ -14,7 +14,8 @@ use std::cmp::{Ordering, Reverse};
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicI64, AtomicU32, AtomicU64, AtomicUsize};
 
-/// The eviction score of a store whose keys have to be sampled first.
+/// The eviction score of a store that has no current sample of its keys. It is the highest score,
+/// so that store is picked and sampled next.
 const UNKNOWN: i64 = i64::MAX;
 /// Each store counts its evictions relative to its size, so that stores evict evenly. The count grows by this much when a store evicts as
 /// many keys as it holds.
@@ -22,7 +23,8 @@ const TURNOVER: u64 = 1 << 24;
 /// How far one store's relative eviction count may run ahead of another's when their keys are equally good to evict. A store that has
 /// fallen behind has to make up at most four times this amount.
 const LEAD: u64 = TURNOVER / 64;
-/// A store that has grown by its size divided by this number may have better keys to evict than its last sample showed.
+/// A store's keys are sampled again for eviction once their number has grown by this fraction (1/32), since the new
+/// keys may be better candidates.
 const GROWTH_PART: usize = 32;
 
 /// The memory use and eviction scores of all stores. Maintained only under `maxmemory`.

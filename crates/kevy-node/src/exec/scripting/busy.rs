@@ -45,7 +45,8 @@ impl Active<'_, '_> {
         signals.report(shard.env.id(), script.clone());
         shard.refuse_parts(&busy_error(script.is_function));
         shard.serve_while_busy();
-        // As in Redis, `TIME` stands still only until a script is slow.
+        // Drop the cached reply of `TIME`. As in Redis, time stands still in a script only until it
+        // exceeds `busy-reply-threshold`.
         shard.exec.unit.unix_micros = None;
         signals.report(shard.env.id(), script)
     }

@@ -112,7 +112,8 @@ impl Shard {
             })
         })?;
         let flags = found.handler.flags();
-        // Blocking commands do not wait here, as in `MULTI`.
+        // A script may call a blocking command such as `BLPOP` despite its `NOSCRIPT` flag. It then
+        // returns at once, as in `MULTI`.
         let pops = matches!(found.handler, Handler::Engine(_)) && flags.contains(Flags::BLOCKING);
         if flags.contains(Flags::NOSCRIPT) && !pops {
             return Err(NOT_ALLOWED);

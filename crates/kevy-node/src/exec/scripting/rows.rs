@@ -204,7 +204,8 @@ impl Shard {
             Kind::Function => self.call_function(command, args, version, out),
             _ => {
                 let mut logged = Vec::new();
-                // The timestamp is in microseconds, since a client can change one library on two
+                // With scopes, any member may change a library, and the latest change wins. The
+                // timestamp is in microseconds, since a client can change one library on two
                 // members within a millisecond.
                 let at = (self.env.has_scopes()).then(|| self.unix_micros().unsigned_abs());
                 let may_repeat = self.exec.unit.is_node_local || at.is_some();

@@ -130,7 +130,8 @@ impl Shard {
                 "ERR Can not execute a script with write flag using *_ro command.",
             ));
         }
-        // In a batch, the sending shard has already made this check.
+        // Refuse the script if the node refuses writes. For a batched script (`is_admitted`), the
+        // shard that queued it has checked that already.
         if !self.exec.unit.is_admitted
             && let Some(refusal) = self.refusal(Intent::Write)
         {

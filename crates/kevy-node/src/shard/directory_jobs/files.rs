@@ -13,7 +13,7 @@ use std::time::Duration;
 
 /// The dump pauses once this many bytes are waiting for the disk.
 const UNWRITTEN_BYTES: usize = 1024 * 1024;
-/// How long save points wait after a failure, as in Redis.
+/// How long automatic saves (the `save` setting) pause after a failed one, as in Redis.
 const RETRY_AFTER_FAILURE: Duration = Duration::from_secs(5);
 /// The delay before a dump is retried while the stores do not hold a complete dataset.
 const RETRY_AFTER_CHANGE: Duration = Duration::from_millis(1);
@@ -48,8 +48,8 @@ pub(super) fn sweep(listing: &Listing) -> Vec<Step> {
     let stale = listing.names.iter().filter(is_stale);
     let mut steps: Vec<_> = stale.map(|name| remove(name)).collect();
     if listing.names.iter().any(|name| name == UNFINISHED_FILE) {
-        // Creating the marker file again syncs the directory. So the removal of the stale log files is durable before the marker that
-        // excuses them is removed.
+        // The marker file tells the next start that stray log files are harmless, so their removal must be durable before its own.
+        // Creating the marker again achieves that, because it syncs the directory.
         steps.extend([create(UNFINISHED_FILE), remove(UNFINISHED_FILE)]);
     }
     steps

@@ -110,7 +110,8 @@ impl DirectoryJobs {
 
     fn start(&mut self, file: &str, action: DiskAction) {
         self.is_disk_busy = true;
-        // `DiskTask::Scopes` is free to use here, since a server with scopes never saves dumps or switches its log.
+        // The task only tags the operation, so that its result is routed back here. `DiskTask::Scopes` is free to
+        // use here, since a server with scopes never saves dumps or switches its log.
         self.operation = Some(DiskOperation {
             task: DiskTask::Scopes,
             file: file.into(),

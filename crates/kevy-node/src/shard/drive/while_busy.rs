@@ -75,7 +75,8 @@ fn handle_while_busy<H: Host>(
                 return Some(Event::Readable(slot));
             }
         }
-        // A half-finished script must not be saved, so it runs to its end, as in Redis.
+        // The shutdown will save an RDB file, which must not hold a script's partial writes. So
+        // defer it until the script ends, as Redis does.
         Event::ShutdownRequested if shard.durability.has_save_points(&shard.env) => {
             return Some(event);
         }
