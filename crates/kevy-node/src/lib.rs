@@ -32,7 +32,8 @@ pub mod scripting;
 pub mod shard;
 mod store;
 
-// `mutant!` looks for the bugs at this path.
+// The `mutant!` macro, which injects bugs for the simulator, expects the enum of those bugs at the
+// crate root.
 use base::mutants;
 
 #[doc(hidden)]

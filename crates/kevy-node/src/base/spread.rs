@@ -20,7 +20,7 @@ pub struct Spread {
     /// The number of shards that serve connections, counted from shard 0. The other shards sleep, and active shards lock and access their
     /// keys directly.
     pub active_shards: u16,
-    /// Why that many are active, in one word for `INFO`.
+    /// The reason for the value of `active_shards`, in one word for `INFO`.
     pub reason: &'static str,
     /// The core to which this shard is pinned at present.
     pub core: Option<usize>,

@@ -185,7 +185,8 @@ impl Clients {
         let Some(blocked) = &session.blocked else {
             return false;
         };
-        // Remove the deadline even if the client was served already: the slot may have a new session by the deadline.
+        // Remove the timeout even if the client was served already. It is keyed by slot, and could otherwise fire for
+        // a later connection in that slot.
         self.blocking.remove_deadline(blocked, session.slot);
         let is_cancelled = blocked.cancel(&mut self.leftovers);
         if is_cancelled {

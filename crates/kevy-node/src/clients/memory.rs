@@ -10,7 +10,8 @@ use std::sync::atomic::Ordering::SeqCst;
 
 /// A session's memory is counted in multiples of this size, so that most requests do not change the count.
 const STEP_BYTES: usize = 1024;
-/// A shard evicts its own largest client unless another shard's is larger by over 1/8, since the other shard would have to be woken.
+/// When `maxmemory-clients` is exceeded, a shard disconnects its own largest client, unless another shard has one that is larger by
+/// more than this fraction (1/8). That avoids waking the other shard.
 const TOLERANCE_PART: usize = 8;
 /// If a shard has more clients than this, `INFO` reports their buffers as of the last cron.
 const CLIENTS_READ_AT_ONCE: usize = 64;

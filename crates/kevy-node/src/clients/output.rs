@@ -47,7 +47,8 @@ impl Output {
     }
 
     pub(super) fn append(&mut self, bytes: BytesMut) {
-        // A large reply that would only be copied becomes the buffer itself.
+        // If the buffer is empty, take over a large reply's allocation instead of copying its
+        // bytes.
         if self.tail.is_empty() && bytes.len() > KEPT_BYTES {
             self.tail = bytes;
         } else {
@@ -55,7 +56,8 @@ impl Output {
         }
     }
 
-    /// Inserts bytes at ascending offsets of the tail.
+    /// Inserts large shared values into the buffered output without copying them. Their offsets
+    /// refer to `tail`, and must ascend.
     pub(super) fn attach(&mut self, attachments: impl Iterator<Item = Attachment>) {
         let mut closed = 0;
         for Attachment { offset, bytes } in attachments {

@@ -22,7 +22,7 @@ pub struct ReplyOrder {
     waiting_bytes: usize,
     /// One more than the highest request number whose reply is complete.
     completed_end: u64,
-    /// Bytes of the output that were sent and forgotten.
+    /// The total number of bytes sent so far. The offsets in `free_end` and `held` include them.
     sent: u64,
     /// The offset up to which output may be sent. Invariant: it lies between `sent` and the end of the output.
     free_end: u64,

@@ -28,7 +28,7 @@ pub trait Mesh {
         false
     }
 
-    /// Removes those of `shards` that have certainly read all that has arrived for them so far, without waking them.
+    /// Keeps only the `shards` that may have unread input. Does not wake any shard.
     #[doc(hidden)]
     fn retain_busy(&self, _shards: &mut Vec<ShardId>) {}
 

@@ -29,19 +29,20 @@ pub use crate::store::lock_table::{Access, Claim};
     reason = "the hidden variants are retired ones"
 )]
 pub enum Message {
-    /// From shard 0, before anything else: what the shards share.
+    /// Shard 0's first message, with the state that all shards share.
     Join(Arc<Shared>),
     /// To shard 0: run these scripts.
     Dispatch(Pipelines),
-    /// A part of your batch has run.
+    /// Returns the replies to requests that the receiver had queued for a store.
     Dispatched(Pipelines),
-    /// Take a turn: there is a part to run, mail, something to log, or a reply that need not wait any longer.
+    /// Wakes the receiver's event loop, because it has requests to run, messages to deliver, commits to log,
+    /// or a reply to send.
     Wake,
-    /// Queue a claim on your store.
+    /// Requests a lock on the receiver's store. The receiver answers with `Granted`.
     Lock(Box<Lock>),
-    /// The claim is held.
+    /// The requested store lock is now held.
     Granted(TransactionId, Lent),
-    /// End the claim.
+    /// Releases a store lock taken with `Lock`.
     Release(TransactionId),
     #[doc(hidden)]
     Surveyed(Box<Survey>),
@@ -53,19 +54,19 @@ pub enum Message {
     Ask(TransactionId, Query),
     /// The answer to a query.
     Told(TransactionId, Box<Answer>),
-    /// No shard sends this any more: invalidations are mail.
+    /// Unused: `CLIENT TRACKING` invalidations now go through the shards' shared mailboxes.
     Invalidate(Vec<Invalidation>),
     /// A connection listens for changes of keys that begin with these prefixes.
     Listen(ConnectionId, Vec<Bytes>),
-    /// A connection listens for changes no more.
+    /// Removes all `BCAST` prefixes of a connection.
     StopListening(ConnectionId),
-    /// The sender has one monitor less.
+    /// A `MONITOR` session of the sender has ended.
     MonitorLeft,
     /// A message for the node's replication control, on shard 0.
     ToNode(Box<NodeMessage>),
     /// An instruction from the node's replication control.
     FromNode(Box<ShardMessage>),
-    /// Something about scopes.
+    /// A message about scopes, the key prefixes with their own writers.
     Scope(Box<ScopeMessage>),
     /// Cancels a query that waits for replicas.
     StopAsking(TransactionId),
@@ -74,11 +75,11 @@ pub enum Message {
     HowFar(ShardId, u64),
     #[doc(hidden)]
     SoFar(u64, u64),
-    /// Something about a shutdown or a failover.
+    /// An internal control message, such as a step of a shutdown or a failover.
     Control(Box<Control>),
     /// The process is to stop.
     ShutDown,
-    /// The sender has no sessions left: it needs nobody any more.
+    /// The sender has no sessions left, and needs no further answers from other shards.
     Goodbye,
 
     // No shard sends the rest, nor the hidden ones above. They are kept for programs written against earlier releases.
@@ -144,7 +145,7 @@ pub enum Message {
     AskHowFar(u64),
 }
 
-/// A request for a claim on a store. Only `transaction` and `claim` are read.
+/// A request to lock a store. Only `transaction` and `claim` are read.
 #[derive(Debug)]
 pub struct Lock {
     /// The transaction.
@@ -238,7 +239,8 @@ impl From<Message> for Live {
             Message::Control(control) => Self::Control(control),
             Message::ShutDown => Self::ShutDown,
             Message::Goodbye => Self::Goodbye,
-            // Of the others, shards send only `Wake`. The retired ones also just make the receiver take a turn.
+            // This arm covers `Wake` itself, and the variants that shards no longer send. Those only wake the
+            // receiver too.
             _ => Self::Wake,
         }
     }

@@ -194,7 +194,7 @@ pub struct Held {
     pub asker: Asker,
 }
 
-/// Entries on their way back.
+/// Unused: keys that a transaction borrowed from another shard, and now returns to it.
 #[derive(Debug)]
 pub struct Restored {
     /// The transaction.
@@ -240,7 +240,7 @@ impl Restored {
     }
 }
 
-/// What came of a part.
+/// Unused: the result of running a transaction's commands on one shard.
 #[derive(Debug)]
 pub struct Partial {
     /// Its encoded reply.
@@ -276,7 +276,7 @@ pub struct Waiter {
     pub sources: usize,
 }
 
-/// An entry that came of use, on its way to the shard of a blocked session. Its key stays locked.
+/// Unused: a value that may unblock a client, sent to that client's shard. Its key stays locked.
 #[derive(Debug)]
 pub struct Offer {
     /// Names the offer: the entry comes back under it.
@@ -298,7 +298,7 @@ pub struct Served {
     pub reply: BytesMut,
 }
 
-/// A blocked session makes itself known to an owner of its keys.
+/// Unused: registers a blocked client with a shard that owns some of its keys.
 #[derive(Debug)]
 pub struct Registration {
     /// The session.
@@ -318,7 +318,7 @@ pub const SPARE_BATCHES: usize = 64;
 #[non_exhaustive]
 pub struct ScanOn;
 
-/// What comes with a grant. Always empty.
+/// The payload of `Message::Granted`. Always empty.
 #[derive(Debug, Default)]
 pub struct Lent {
     /// For each key its entry, if there is one.

@@ -13,7 +13,7 @@ use kevy_proto::time::Now;
 use std::any::Any;
 use std::sync::Arc;
 
-/// What a shard is told at its start.
+/// The startup configuration of a shard.
 #[derive(Clone, Debug)]
 pub struct ShardConfig {
     /// The shard's number.
@@ -26,13 +26,13 @@ pub struct ShardConfig {
     pub process: Process,
     /// When it starts.
     pub now: Now,
-    /// Its files; without any it keeps everything in memory only.
+    /// The configuration of the log. Without one, the data is kept only in memory.
     pub journal: Option<JournalConfig>,
     /// The node's identity in replication.
     pub replication: ReplicationConfig,
     /// Set if the node is a member of a group that elects its primary.
     pub election: Option<MemberConfig>,
-    /// What the node remembers of scopes, if there are any.
+    /// The stored state and timing of scopes, if any are configured.
     pub scopes: Option<ScopesConfig>,
 }
 
@@ -109,7 +109,8 @@ impl Restart {
 }
 
 impl DataSource {
-    /// `None` for a node that has nobody to ask.
+    /// Where a node with these settings can fetch its data again. `None` if it has no other node to
+    /// resync from.
     pub fn of(settings: &Settings) -> Option<Self> {
         Self::for_settings(&settings.into())
     }
@@ -118,8 +119,7 @@ impl DataSource {
 /// After a failed start: if files are damaged and `source` may have the data, sets them aside and returns where they are. The
 /// host then starts the node again.
 ///
-/// # Errors
-/// If the disk fails, or has damaged too many copies already.
+/// # Errors XX
 pub async fn set_damage_aside(
     disk: &mut impl Disk,
     source: DataSource,

@@ -16,7 +16,7 @@ impl Eq for Histogram {}
 impl Histogram {
     /// Counts `times` durations of `nanos` nanoseconds each.
     pub fn record(&mut self, nanos: u64, times: u64) {
-        // The histogram grows as needed, so nothing is out of range.
+        // The result is ignored: the histogram grows as needed, so no value is out of range.
         _ = self.buckets().record_n(nanos.min(MAX_NANOS), times);
     }
 

@@ -104,7 +104,8 @@ fn shortened(args: Args<'_>) -> Vec<Vec<u8>> {
             .collect();
     }
     let count = args.len();
-    // If arguments are dropped, the last place is kept for their count.
+    // If there are too many arguments, keep one fewer than the limit, to leave room for the "... (N
+    // more arguments)" entry.
     let kept = if count > MAX_ARGUMENTS {
         MAX_ARGUMENTS - 1
     } else {

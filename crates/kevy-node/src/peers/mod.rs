@@ -9,7 +9,9 @@ use kevy_member::group::Links;
 use kevy_member::{Action, LinkId};
 use std::collections::{BTreeMap, VecDeque};
 
-/// Tag bits that turn a member link's id into a connection number. Replication connections have neither bit.
+/// The host identifies each outgoing connection by a number. For a link to another member, that is the
+/// link's id with one of these two tag bits set, depending on whether scopes are configured. Replication
+/// connections have neither bit.
 const WITHOUT_SCOPES: u64 = 1 << 62;
 const WITH_SCOPES: u64 = 1 << 61;
 

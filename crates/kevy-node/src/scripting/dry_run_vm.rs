@@ -41,7 +41,8 @@ impl DryRunVm {
             let (_, library) = scripts.libraries.library_of(args.at(1))?;
             (args.at(1), library.code.clone())
         };
-        // Comparing pointers suffices: a source that is held here cannot be freed or moved.
+        // Compile again only if the source has changed. Comparing addresses suffices: `known` keeps
+        // the old source alive, so no other can have its address.
         let is_same = |(known, _): &(Bytes, _)| known.as_ptr() == source.as_ptr();
         if !self.known.get(name).is_some_and(is_same) {
             if self.known.len() >= KNOWN_SOURCES {

@@ -28,7 +28,8 @@ impl Scripts {
     pub(crate) fn load_script(&mut self, source: &[u8]) -> Result<String, ErrorReply> {
         let (code, digest) = (self.learn_script(source)?, self.recent.digest(source));
         self.change_cache(|cache| {
-            // Another shard may have evicted the script meanwhile.
+            // `learn_script` has just cached the script. Add it again, since another shard may have
+            // evicted it meanwhile.
             cache.add(digest, Bytes::copy_from_slice(source), code.flags());
             cache.keep(digest);
         });
@@ -76,7 +77,8 @@ impl Scripts {
         let digest = if command.kind() == Kind::EvalSha {
             digest_of(script)
         } else {
-            // Longer scripts are skipped: their digests are not cached, so they would be hashed twice.
+            // Do not look up an `EVAL` script longer than `RECENT_SCRIPT_BYTES`. Its SHA-1 is not
+            // cached, so it would be computed both here and when the script runs.
             (command.kind() == Kind::Eval && script.len() <= RECENT_SCRIPT_BYTES)
                 .then(|| self.recent.digest(script))
         };
@@ -101,7 +103,8 @@ impl Scripts {
     /// Drops this shard's copies of the scripts that the cache has forgotten, without waiting for the next call.
     pub(crate) fn release_forgotten(&mut self) {
         if self.known_version != self.cache_version() {
-            // Any lookup refreshes the local state, so a dummy digest will do.
+            // `look_up` drops this shard's outdated entries as a side effect, so call it with a
+            // dummy digest.
             self.look_up(&[0; size_of::<Digest>()]);
         }
     }

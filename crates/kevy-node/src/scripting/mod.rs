@@ -60,7 +60,8 @@ pub(crate) struct Scripts {
     /// Whether `libraries` equals the shared libraries at `libraries_version`. It does not after a change from the log or the primary,
     /// which is applied to only one shard's copy.
     mirrors_libraries: bool,
-    /// How often the cache had been flushed when `vm` last ran a script.
+    /// The number of `SCRIPT FLUSH` calls that this shard has seen. When the shared count differs,
+    /// `vm` must drop its compiled scripts.
     flushes: u64,
     is_running: bool,
 }

@@ -55,7 +55,8 @@ impl Scripts {
         };
         let loaded = change("load", &[b"LOAD", b"REPLACE", code], Some(theirs.at));
         if loaded.is_err() && own.code.is_some() {
-            // Two libraries may have swapped a function name. Deleting the outdated library lets both load when they are sent again.
+            // The load fails if another local library still defines one of the function names. If two libraries have swapped names,
+            // each would block the other forever. So delete this one's outdated version; both then load when they are sent again.
             change("delete", &delete, None)?;
         }
         loaded.map(|()| true)

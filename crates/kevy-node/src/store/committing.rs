@@ -141,7 +141,8 @@ impl Stores {
         committing.has_large_commits |= before < EARLY_LOG_BYTES && after >= EARLY_LOG_BYTES;
         committing.owes_collection = true;
         if before == 0 {
-            // The store's buffer was empty, so the commit has added it to the shared list of non-empty buffers.
+            // For the contention statistics of `INFO`: the first commit to an empty buffer writes to shared
+            // memory, since it adds the store to the list of those with commits.
             self.count(Sharing::CounterWrites);
         }
         epoch
@@ -205,7 +206,8 @@ impl Stores {
             closed.clear();
         }
         self.watermark().set_unstable_keys(None);
-        // Every shard rechecks its held replies afterwards, so none has to be woken here.
+        // Mark all commits as safe to acknowledge. The wake-up callback does nothing, because every
+        // shard rechecks its waiting replies when writes resume.
         self.watermark().settle(closed.epoch(), |_| {});
     }
 }

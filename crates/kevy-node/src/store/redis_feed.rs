@@ -39,7 +39,7 @@ pub(crate) struct OpenFeed {
     pub(crate) feed: Feed,
     /// The latest group commit (epoch) with a write in the stream. Replicas get the stream only once it is safely logged.
     pub(crate) epoch: u64,
-    /// The shards that have served a replica.
+    /// The shards that have served a Redis replica. They are woken when the stream grows.
     readers: Vec<ShardId>,
     pacer: Pacer,
 }
@@ -50,7 +50,8 @@ pub(super) struct Tap {
     generation: u64,
     segment: Segment,
     stale: StaleKeys,
-    /// The time passed to replayed commands, whose results do not depend on it.
+    /// The time with which `take_restored` runs a `RESTORE` on a scratch keyspace. The call needs
+    /// one, but its result does not depend on it.
     now: Now,
 }
 

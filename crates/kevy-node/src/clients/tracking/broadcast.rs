@@ -50,7 +50,7 @@ impl Changes {
 #[derive(Debug)]
 pub(crate) struct Broadcast {
     keys: Vec<(Bytes, Option<ConnectionId>)>,
-    /// The array of the keys, which is the same in all versions of RESP.
+    /// `keys` encoded as a RESP array. RESP2 and RESP3 encode it alike, so all listeners share it.
     encoded: Bytes,
     /// The connections that changed the keys. Under `NOLOOP` each needs a separate message without its own changes.
     causes: BTreeSet<ConnectionId>,

@@ -85,7 +85,8 @@ fn configure(
     for at in (1..args.len()).step_by(2) {
         let (option, value) = (args.at(at), args.at(at + 1));
         match &option.to_ascii_lowercase()[..] {
-            // A replica does not send its version, but this capability implies Redis 8 or later.
+            // Redis does not announce its version. But only Redis 8 and later send this capability,
+            // so the replica supports hash field expiry.
             b"capa" if is(value, "rdb-channel-repl") => {
                 role_request.knows_field_deadlines = Some(true);
             }

@@ -313,7 +313,8 @@ fn get_keys_in_slot(
         return Ok(Outcome::Replied);
     }
     let finish = Finish::new(|_, _, answers, reply| {
-        // Only the owner of the slot has keys in it.
+        // Concatenating all shards' answers cannot exceed `limit`, since only the slot's owner has
+        // keys in it.
         let keys: Vec<Vec<u8>> = answers.into_iter().flat_map(Answer::keys).collect();
         reply.array(keys.len());
         keys.iter().for_each(|key| reply.bulk(key));

@@ -210,7 +210,8 @@ impl Shard {
     /// eviction policy and encoding limits, are applied separately by `Store::configure`.
     pub(crate) fn configure(&mut self) {
         let mut settings = self.env.shared_settings().lock().clone();
-        // `appendonly` changes only when the log actually begins or ends.
+        // Keep the current `appendonly` value. It is updated later, when the log has actually been
+        // opened or closed.
         settings.persistence.aof = self.env.settings().persistence.aof;
         let log_level = settings.server.loglevel;
         if log_level != self.env.settings().server.loglevel

@@ -143,7 +143,8 @@ pub(super) fn cut_links(side: Side) -> Outcome {
             Side::Primary => is_linked.into(),
         };
         if count > 0 {
-            // Messages between shards are ordered, so every shard handles this before the client's next query.
+            // The reply need not wait until the links are closed. Messages between shards are ordered, so
+            // every shard closes them before it answers this client's next command.
             shard.broadcast_control(ControlMessage::CutLinks(side));
         }
         reply.length(count);
@@ -231,7 +232,8 @@ fn wait(
              configured to be writable (which is not the default) writes to replicas are just local and are not propagated.",
         ));
     }
-    // A command within `EXEC` cannot block, so it replies with the current state.
+    // `State::Blocked` means that this `WAIT` runs within `EXEC`. It cannot block there, so it
+    // replies with the current number of replicas.
 
     if session.state == State::Blocked {
         let count = shard.good_replicas() + current_followers(shard, session);

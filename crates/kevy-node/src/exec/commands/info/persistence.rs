@@ -61,7 +61,8 @@ fn snapshot_fields(shard: &Shard, total: &Total, reports: &[SaveReport]) -> Fiel
             seconds(running(reports, SaveKind::Save)),
         ),
         ("rdb_saves", sum(reports, |r| r.saves)),
-        // Keys that have expired are loaded too, because the log may extend their deadlines.
+        // This is always 0: loading keeps expired keys, because a later log entry may extend their
+        // TTL.
         ("rdb_last_load_keys_expired", "0".to_owned()),
         (
             "rdb_last_load_keys_loaded",

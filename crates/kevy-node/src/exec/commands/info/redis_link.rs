@@ -7,7 +7,7 @@ pub(super) fn progress(report: &RedisReport) -> Vec<(&'static str, String)> {
     let (status, mut fields) = (&report.status, Vec::new());
     if status.state == "sync" {
         let (read, total) = (status.progress.read_bytes, status.progress.total_bytes);
-        // As in Redis, the size of a diskless transfer is 0.
+        // The size of a diskless transfer is not known in advance. As in Redis, it is shown as 0.
         let all = total.unwrap_or(0);
         let percent = if all == 0 {
             0.0

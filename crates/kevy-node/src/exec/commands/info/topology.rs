@@ -26,7 +26,8 @@ pub(super) fn shards(shard: &Shard, total: &Total) -> String {
     );
     // Under `appendfsync no` the sync lag is unknown, since the kernel decides when to write back.
     let syncs = shard.env.settings().persistence.appendfsync != AppendFsync::No;
-    // The shards share one log, on which shard 0 reports.
+    // There is one log for all shards, and only shard 0's summary has its figures. They are
+    // repeated in every shard's line.
     let log = total
         .summaries
         .first()
