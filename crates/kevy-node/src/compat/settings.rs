@@ -119,7 +119,8 @@ impl DataSource {
 /// After a failed start: if files are damaged and `source` may have the data, sets them aside and returns where they are. The
 /// host then starts the node again.
 ///
-/// # Errors XX
+/// # Errors
+/// If the disk fails, or too many directories of damaged files already exist.
 pub async fn set_damage_aside(
     disk: &mut impl Disk,
     source: DataSource,
