@@ -138,7 +138,7 @@ pub enum Report {
     OpenedWithout {
         /// The epoch.
         epoch: Epoch,
-        /// The voters.
+        /// The voters whose extra entries were not fetched.
         voters: Vec<NodeId>,
     },
     /// The election winner could not fetch log entries that a majority has, and resigned before it accepted writes.
@@ -160,7 +160,7 @@ pub enum Report {
     },
     /// A message from a member with a different member list was ignored.
     OtherTable {
-        /// Who sent it.
+        /// The member that sent the message.
         member: NodeId,
     },
     /// A message from a non-member, or addressed to another member, was ignored.

@@ -230,7 +230,7 @@ fn same_address(members: &[Member]) -> Option<(NodeId, NodeId)> {
     })
 }
 
-/// The checksum covers only names, because members may know each other by different addresses.
+/// The checksum by which members compare their member lists. It omits addresses, since members may know each other by different ones.
 pub(crate) fn checksum_of(names: &[NodeId]) -> u32 {
     checksum(join_names(names).as_bytes())
 }

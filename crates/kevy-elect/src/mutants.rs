@@ -14,7 +14,7 @@ pub enum Mutation {
     None,
     /// Messages are sent before the epoch and vote that they report are durable.
     PersistAfterAnswer,
-    /// Votes of an earlier candidacy count in a later one.
+    /// Injected bug: votes of an earlier candidacy count in a later one.
     CountOldVotes,
     /// A primary acknowledges client writes without holding a lease.
     SkipLease,
@@ -48,7 +48,7 @@ pub enum Mutation {
     ElectPastBetter,
     /// An election winner accepts writes although no reachable member is known to have every acknowledged write.
     TakeOverStale,
-    /// A writer relies on an in-sync set before a majority has stored it.
+    /// Injected bug: a writer changes the set of followers that writes wait for before a majority has stored the new set.
     UnstoredInSyncSet,
     /// An election winner does not fetch the keys of a prefix that was removed from `scopes`.
     SkipMerge,

@@ -24,7 +24,8 @@ pub struct Reconfiguration {
     down_after: Duration,
     list: MemberList,
     is_durable: bool,
-    /// The time by which every lease and candidacy under an earlier member list has ended.
+    /// The time by which every lease and candidacy under an earlier member list has ended. The next membership change must wait until
+    /// then.
     settled_at: Instant,
     is_ready: bool,
     /// The member list that each member last reported, and when, by member index.
@@ -153,7 +154,8 @@ impl Reconfiguration {
         status
     }
 
-    /// The group member that is missing from the `peers` setting of member `to`. If `to` lost its data directory, it needs this address.
+    /// The group member that member `to` has left out of its `peers` setting, if any. Its address is sent to `to`, which has no other way
+    /// to learn it after losing its data directory.
     pub fn missing_from(&self, to: usize) -> Option<&Member> {
         let configured = self.heard[to].as_ref()?.0.configured;
         let list = &self.list;

@@ -19,9 +19,9 @@ pub enum Action {
     Close(LinkId),
     /// From now on, serve, redirect or refuse commands according to this view of who writes each scope.
     Publish(View),
-    /// Wait for the commands that were allowed under the previous `Publish` to finish, and then call `handle_barrier`.
+    /// Wait for the commands that were admitted under an earlier `Publish` to finish, and then call `handle_barrier` with this number.
     Barrier(u64),
-    /// Call `handle_flushed` once all writes committed so far have reached this level of durability.
+    /// Call `handle_flushed` with this number once all writes committed so far have reached this level of durability.
     Flush(Durability, u64),
     /// Followers have acknowledged writes: wake whoever waits for them.
     Acknowledged,

@@ -58,7 +58,7 @@ pub struct Identity {
     redis: Option<String>,
     /// The last member of another group that was heard, and when.
     stranger: Option<(NodeId, Instant)>,
-    /// When the file was last rewritten to test the disk, until that has succeeded.
+    /// When a rewrite of `group.meta` was requested to test whether the disk works. Cleared once the write has succeeded.
     probed_at: Option<Instant>,
     drive_at: Instant,
     report_at: Instant,
@@ -96,7 +96,7 @@ enum GroupClaim {
 }
 
 impl Identity {
-    /// Creates the identity, and begins to read its file. `entropy` must differ at each start.
+    /// Creates the identity, and begins to read the stored group id from `group.meta`. `entropy` must differ at each start.
     pub fn new(membership: Membership, down_after: Duration, entropy: u64) -> Self {
         let (mut rng, mut file) = (Rng::from_seed(entropy), SmallFile::default());
         file.read(GROUP_FILE, MAX_GROUP_FILE_BYTES);
@@ -158,8 +158,7 @@ impl Identity {
         &self.members
     }
 
-    /// The members whose votes count. There are none until the file is read. The quorum may change
-    /// with each call that takes `&mut self`.
+    /// The members whose votes count. There are none until `group.meta` is read. Any call that takes `&mut self` may change them.
     pub fn quorum(&self) -> Quorum {
         match self.state {
             State::Reading => Quorum::new(self.membership.own_index(), [None].into_iter()),
@@ -433,7 +432,7 @@ impl Identity {
         }
     }
 
-    /// Whether an operation on the file is under way.
+    /// Whether a read or write of `group.meta` is under way.
     pub fn is_busy(&self) -> bool {
         self.file.is_busy()
     }
@@ -445,12 +444,12 @@ impl Identity {
         Some(operation)
     }
 
-    /// Handles the result of the file operation.
+    /// Handles the result of a read or write of `group.meta`.
     pub fn handle_disk(&mut self, result: &DiskResult, now: Instant) {
         match self.file.handle(result, now) {
             Some(SmallFileEvent::Read(bytes)) => self.recall(&bytes, now),
             Some(SmallFileEvent::Replaced) => {
-                // `writing` is empty if this member adopted a different group id during the write, which makes the written list obsolete.
+                // `writing` is the member list just stored. It was cleared if this member has since adopted a different group id.
                 if let Some(list) = self.writing.take() {
                     self.members.handle_stored(&list, now);
                     if let State::Drawn(group) = self.state {

@@ -274,7 +274,8 @@ impl Keys<'_> {
         }
         self.stores.set_flushing(true);
         let is_applied = (0..self.stores.count()).all(|index| {
-            // Let the keyspace log the changes anew, since this member's own replicas may need them key by key.
+            // Log the effects that the keyspace produces, rather than the received command. This member's own replicas may need the flush
+            // or swap as a change of each key.
             let (keyspace, effects) = self.stores.get(index);
             let applied = replayer
                 .inner

@@ -113,7 +113,7 @@ impl Router {
         command.keys.positions(args, &mut positions);
         let mut touched = self.table.touched(positions.iter().map(|at| args.at(*at)));
         let answer = if command.group == "scripting" {
-            // A script is checked at each of its calls: it need not use the keys that it declares.
+            // Always let a script start, since it need not use the keys that it declares. Each `redis.call` is checked instead.
             Ok(Answer::Here)
         } else if !command.is_write() {
             view.answer_all_reads(&touched)
@@ -190,7 +190,8 @@ impl Router {
         self.check(view, command, request.args(), now).map(drop)
     }
 
-    /// One key for each scope that has keys under `prefixes`, perhaps with repetitions.
+    /// Yields a representative key for each scope that overlaps `prefixes`, perhaps with repetitions. That lets a check of keys cover
+    /// whole prefixes.
     #[doc(hidden)]
     pub fn sample_keys<'a>(
         &'a self,

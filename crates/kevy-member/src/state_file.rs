@@ -49,7 +49,8 @@ pub async fn read_scopes(disk: &mut impl Disk) -> Result<Memory, ScopesError> {
     match ScopeState::decode(&bytes) {
         Ok(state) if state.copies.is_empty() => Ok(Memory::Known(state.memory)),
         Ok(state) => Ok(Memory::Stored(state)),
-        // The file has the current format, which `group::Member` reads by itself.
+        // `Memory` can hold only the older formats. A file of the current format is not damaged, so leave it in place: `group::Member`
+        // reads it later.
         Err(_) if State::decode(&bytes).is_some() => Ok(Memory::Lost),
         Err(ScopeMemoryFault::Version(version)) => Err(ScopesError::Newer(version)),
         Err(_) => {

@@ -94,8 +94,8 @@ impl View {
         }
     }
 
-    /// The other member that writes all of these scopes, if there is one. A redirection may name an intermediate
-    /// member, but this never does.
+    /// The other member that writes all of these scopes, if there is one. This is the actual writer, whereas `-MISDIRECTED` may name the
+    /// configured writer, which redirects again.
     pub fn foreign_writer(&self, touched: &Touched) -> Option<NodeId> {
         let mut writers = touched.scopes.iter().map(|scope| {
             let scope_view = self.scope_views[scope.index()];

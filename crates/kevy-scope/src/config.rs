@@ -113,35 +113,36 @@ pub enum Mutation {
     LeaseFromArrival,
     /// A member grants a lease to a fallback within `down_after` of hearing from the current writer.
     ForgetDownAfter,
-    /// A member treats a lease grant as durable, and never writes it.
+    /// Injected bug: a member relies on a lease grant without having stored it on disk.
     ForgetGrant,
-    /// A fallback treats the record of its first write as durable, and never writes it.
+    /// Injected bug: a fallback accepts writes without first storing on disk that it has taken over.
     ForgetFirstWrite,
-    /// A source treats the commit of a move as durable, and never writes it.
+    /// Injected bug: the source of a scope move does not store on disk that the move is committed.
     ForgetCommit,
     /// The source of a scope move commits it when it has sent everything, before the target has said `+OK`.
     CommitBeforeOk,
-    /// A returning writer gets the scope back although the fallback accepted writes.
+    /// Injected bug: a returning writer gets the scope back without the writes that its fallback has accepted.
     GiveAfterWrites,
     /// The target of a move applies the received keys once they are complete, before the source has committed.
     ApplyWhenSealed,
     /// The target of a move drops the received keys on any source heartbeat that omits the move, even an outdated one.
     TrustOldWords,
-    /// A fallback takes over a scope without having replicated it.
+    /// Injected bug: a fallback takes over a scope without having replicated it.
     TakeOverEmpty,
     /// A member with outdated data may take over.
     TakeOverStale,
-    /// Under `min_replicas_to_write` the writer counts any follower, and does not wait for its standbys.
+    /// Injected bug: a write is acknowledged once any `min_replicas_to_write` followers have it, without also waiting for the followers
+    /// that may take over as the writer.
     SkipStandbys,
     /// A resync overwrites a former writer's unreplicated keys without saving them to a file.
     DiscardTail,
     /// A full sync omits the writes to keys that it has sent already.
     SkipRecordsInSync,
-    /// A full sync omits the last chunk of a large collection.
+    /// Injected bug: a full sync omits the last chunk of a large collection.
     SkipLastPiece,
     /// A full sync does not cancel a running `RENAME` of a large value, although the follower lacks its first chunks.
     KeepStagingsInSync,
-    /// Members vote for each other although their `scopes` settings assign different keys to the scope.
+    /// Injected bug: members vote for each other although their `scopes` settings assign different keys to the scope.
     IgnorePrefixes,
     /// A scope accepts writes without first fetching the keys of a nested prefix that was removed from `scopes`.
     SkipMerge,

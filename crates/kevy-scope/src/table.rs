@@ -177,7 +177,8 @@ impl ScopeTable {
         let after = self
             .named()
             .partition_point(|scope| scope.prefix.as_bytes() <= key);
-        // Any prefix that matches the key is also a prefix of the last table entry that sorts at or before the key.
+        // Start at the last prefix that sorts at or before the key. Every prefix that matches the key is also a prefix of that one, so
+        // following the `enclosing` links finds the longest match.
         let mut candidate = after.checked_sub(1).map(|at| ScopeIndex(at as u16));
         while let Some(index) = candidate {
             let scope = self.scope(index);

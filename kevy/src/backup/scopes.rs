@@ -54,7 +54,7 @@ struct Part {
     wanted: Vec<Vec<u8>>,
 }
 
-/// Writes the file to `out`, and returns its size.
+/// Merges the members' scopes into one RDB file, writes it to `out`, and returns its size.
 pub(super) fn gather(backup: &Backup, out: &mut dyn Write) -> Result<u64, TransferError> {
     let (mut parts, libraries) = open_parts(backup)?;
     let version = match (parts.iter().map(|part| part.version).max(), backup.target) {
@@ -132,7 +132,8 @@ fn open_parts(backup: &Backup) -> Result<(Vec<Part>, Vec<Vec<u8>>), TransferErro
     Ok((parts, libraries(probes)))
 }
 
-/// Merges the members' function libraries, which are not replicated between them. On a name conflict, the first member's wins.
+/// Merges the members' function libraries, which belong to no scope and may differ between members. On a name conflict, the first member's
+/// wins.
 fn libraries(probes: Vec<Part>) -> Vec<Vec<u8>> {
     let mut by_name = BTreeMap::new();
     for probe in probes {
@@ -251,17 +252,17 @@ impl Part {
                 self.holdings
                     .extend(holding.map(|holding| (value.into_owned(), holding)));
             }
-            // The records of module values are copied without being decoded.
+            // `Unsupported` keys, such as module values, are kept too, since a key's raw bytes are copied without decoding its value.
             Step::Item(
                 Item::Key(KeyItem { key, .. }) | Item::Unsupported(UnsupportedKey { key, .. }),
             ) => {
-                // The map is sorted bytewise, so the last matching prefix is the longest.
+                // A key belongs to the scope with the longest matching prefix. In the sorted map, that is the last match.
                 let scope = self.holdings.keys().rfind(|prefix| key.starts_with(prefix));
                 is_wanted = scope.is_some_and(|scope| self.wanted.binary_search(scope).is_ok());
             }
             Step::Item(_) => {}
         }
-        // The raw bytes of a key's record include the expiry opcode that precedes it.
+        // Take all input consumed since the previous item. For a key, that includes the expiry opcode before it, so its TTL is copied too.
         let end = self.bytes.len() - self.reader.rest().len();
         let record = &self.bytes[std::mem::replace(&mut self.used, end)..end];
         if let Some(writer) = writer.filter(|_| is_wanted) {

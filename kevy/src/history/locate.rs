@@ -53,7 +53,7 @@ fn covering(sources: Vec<Source>, time: u64) -> Outcome<(Vec<Located>, String)> 
                 .collect();
             return Err(format!("the clock was set back, and showed {} more than once: before the positions {}. Choose one with `kevy log`, and give --before", show(time), positions.join(" and ")).into());
         }
-        // A live data directory cannot cover a time in the future.
+        // `last` is `u64::MAX` for a data directory, whose log is open-ended. Still reject a `time` in the future.
         timeline.cuts.retain(|_| last != u64::MAX || time <= now());
         ranges.append(&mut timeline.ranges);
         located.extend(timeline.cuts.pop().map(|cut| Located {
@@ -115,7 +115,9 @@ pub(super) fn at_time(mut sources: Vec<Source>, mut time: u64) -> Outcome<Vec<Lo
     }
 }
 
-/// Locates the position given with `--before`. The other sources of a backup are restored to the timestamp of that position.
+/// Finds the restore points for `--before <position>`. A backup has several logs (`sources`), one per `track-*` subdirectory, and the
+/// position names one of them. That log is replayed up to the position, and each of the rest up to the time at which the position was
+/// logged.
 pub(super) fn before_position(mut sources: Vec<Source>, text: &str) -> Outcome<Vec<Located>> {
     let unknown = || {
         format!(
@@ -206,7 +208,8 @@ pub(super) fn rebuild(mut located: Vec<Located>, opener: &Opener) -> Outcome<Vec
         .filter(|(index, _)| chosen.values().any(|chosen| chosen == index))
     {
         let mut state = track.restore(Some(opener))?;
-        // The map is sorted bytewise, so the last matching prefix is the longest.
+        // Keep only the keys whose scope is restored from this server. A key's scope is its longest matching prefix, which is the last
+        // match in the sorted map.
         retain(&mut state, |entry| {
             chosen
                 .iter()

@@ -73,8 +73,8 @@ struct Report {
     is_trusted: bool,
 }
 
-/// Whether an election winner may fetch this member's data. A member that may have lost its data could now hold another group's. That can
-/// be ruled out only by checking its history against the last writer's in-sync set.
+/// Whether an election winner may fetch the data of the member that sent `status`. An untrusted member may run on another group's data
+/// directory. Only groups with scopes can detect that, since their stored in-sync sets name the last writer's replication history.
 pub(super) fn is_usable(peers: &Peers, status: &Status) -> bool {
     status.ballot.is_trusted || peers.has_in_sync_sets()
 }
@@ -174,7 +174,8 @@ impl Domain {
 
     fn next_step(&self, peers: &Peers, state: &CatchingUp) -> Step {
         let (regions, mut awaited) = (self.regions(), None);
-        // Wait for a full sync that is still being applied locally, unless its data is incomplete, which waiting would not change.
+        // If this member is still applying a full sync, wait for it before accepting writes. Do not wait for one that arrived only in
+        // part, because it will never complete.
         let will_be_whole =
             |copy: &Copy| copy.is_installing && !(peers.has_in_sync_sets() && copy.is_partial());
         let mut is_waiting =
@@ -236,7 +237,8 @@ impl Domain {
         if position > self.local.copies.get(stem).position {
             return true;
         }
-        // The member's last heartbeat may be out of date. A hand-over's successor is known to have all writes, and need not wait.
+        // A member that has not reported in this term may be further ahead than its last heartbeat said, so wait up to `down_after` for
+        // it. Skip the wait if the old writer chose this member as its successor, and so sent it all writes.
         let may_be_ahead = heard.is_none_or(|heard| {
             let is_follower = heard.status.role != RoleName::Recovering && position.is_some();
             is_follower && heard.status.ballot.term < self.term() && peers.is_connected(index)
@@ -298,7 +300,8 @@ impl Domain {
             .filter(can_supply)
             .max_by_key(|report| report.copy.position)
             .expect("this member reports");
-        // During a rolling change of `scopes`, a writer with the other setting keeps writing unreplicated until its lease ends.
+        // While members restart one by one with a new `scopes` setting, a writer whose setting differs from ours cannot replicate to us,
+        // but writes until its lease ends. Do not take over if such a member has newer data.
         let is_ahead = |index: &usize| {
             let status = self
                 .differing_status_of(peers, *index)
@@ -353,13 +356,14 @@ impl Domain {
             }
             _ if covered.iter().any(|report| report.copy.is_forced) => true,
             Some(set) if set.start.term > 0 => {
-                // If all members have answered, no newer data exists. But data older than the in-sync set is known to
-                // lack writes, and the writer's disk may still be recovered, so in that case an operator must decide.
+                // Without a member of the in-sync set, `best` is still accepted if all members have answered, since no newer data exists.
+                // But data older than `set.end` is known to lack writes that may yet be recovered from the writer's disk, so an operator
+                // must decide.
                 let writer_has_keys = covered.iter().any(|report| {
                     peers.id(report.index) == set.writer && report.copy.has_unknown_keys
                 });
-                // If no member has a replication position, rely on the last writer's keys only if nobody has a half-synced copy. That
-                // copy may be all that is left of the scope's real data.
+                // `best` is `None` if no member has a replication position. The last writer's keys then count as complete, unless some
+                // member has an unfinished full sync, which may be all that is left of the scope's real data.
                 let is_undisputed =
                     writer_has_keys && !covered.iter().any(|report| report.copy.is_partial());
                 let is_last_copy = best.map_or(is_undisputed, |best| best >= set.end);

@@ -42,9 +42,9 @@ pub struct Domain {
     pub(super) goal: Option<(Position, Instant)>,
     /// This member durably has all writes made before this time.
     pub(super) caught_up_at: Option<Instant>,
-    /// The last term in which a refused vote was logged.
+    /// The last term in which this member logged that it refused a vote. It limits that message to one per term.
     pub(super) refused_in: u64,
-    /// The last announced state. A change triggers an immediate heartbeat.
+    /// The election state that was last announced to the other members. A change triggers an immediate heartbeat.
     announced: Option<(RoleName, bool, Resignation, Preferences)>,
     events: VecDeque<Event>,
 }
@@ -83,7 +83,8 @@ pub struct Local {
     pub preferences: Preferences,
     /// This member must not stand for election, not even as the target of a hand-over.
     pub is_withdrawn: bool,
-    /// A full sync is loaded and is being made durable. The position is about to jump, so the member waits with its vote.
+    /// A full sync is loaded and is being made durable. The local replication position is about to jump, so this member delays its vote,
+    /// which depends on comparing that position with the candidate's.
     pub is_finishing_sync: bool,
     /// The term in which some thread of the server may still be acknowledging writes. While it is set, this member does not announce that
     /// it has resigned that term.
@@ -141,7 +142,8 @@ impl Domain {
         let ballot = stored.clone().unwrap_or_else(|| Ballot::lost(stem));
         mutant!(peers, IncompleteCopyVotes if stored.is_some(),
             ballot = Ballot { is_trusted: true, ..ballot });
-        // A restarted writer has no lease. Announcing its resignation frees the others to vote, so it is re-elected without delay.
+        // If this member was the writer before the restart, it starts as having resigned that term, since its lease is gone. The others
+        // may then vote without waiting for the lease to expire, so it is re-elected at once.
         let last = ballot.in_sync.only().and_then(Option::as_ref);
         let own_term = last
             .filter(|set| set.writer == peers.own_id() && set.shape == shape)

@@ -23,7 +23,7 @@ pub(super) struct Heard {
 pub(super) struct Leader {
     pub(super) index: usize,
     pub(super) term: u64,
-    /// The winner accepts followers.
+    /// The winner has become the writer, so followers may replicate from it.
     pub(super) is_open: bool,
     /// The promise to vote for nobody else, and the number of the leader's heartbeat round that it answers.
     pub(super) promise: Promise,
@@ -140,8 +140,8 @@ impl Domain {
                 .ballot
                 .in_sync
                 .zip(theirs, |own, other| own.max(other).clone());
-            // Only an election winner creates an in-sync set (the list of members with every acknowledged write). So the set's term had a
-            // winner, perhaps under another `scopes` setting.
+            // Move to the term of the newest in-sync set (the members with every acknowledged write), if it is higher than ours. Only an
+            // election winner creates such a set, so that term has had a winner, perhaps under another `scopes` setting.
             let newest = self
                 .ballot
                 .in_sync
@@ -192,7 +192,8 @@ impl Domain {
         });
         // The election is decided, so the candidacy backoff is no longer needed.
         (self.role, self.backoff_until) = (Role::FOLLOWER, self.backoff_until.min(peers.now));
-        // Keep the catch-up goal fixed until it is reached, because under load the writer is ahead at every heartbeat.
+        // The goal is the writer's position that this member must reach to count as caught up. Do not replace a pending goal: under load
+        // the writer is ahead at every heartbeat, so it would never be reached.
         if is_open && self.goal.is_none() {
             self.goal = status.copies.outer().position.zip(sent_after);
         }

@@ -46,8 +46,9 @@ pub struct Config {
     pub own: usize,
     /// The key prefix of each scope, which has its own election. The empty prefix stands for the keys outside any scope.
     pub stems: Vec<Stem>,
-    /// The replication port, set in a group without scopes. Writes then wait for a number of members, and an election winner catches up
-    /// with a majority. With scopes, writes wait for an in-sync set, and a winner catches up with any one member of it.
+    /// The replication port in a group without scopes, and `None` in one with scopes, so it also selects the election rules. Without
+    /// scopes, writes wait for a number of members, and a winner catches up with a majority. With scopes, writes wait for a stored list of
+    /// members (the in-sync set), and a winner catches up with any one of them.
     pub stream_port: Option<u16>,
     /// The timeouts.
     pub timing: Timing,
@@ -140,7 +141,8 @@ impl Group {
             };
             mutant!(self.peers, IgnoreShapes if theirs != *stems,
                 same = theirs.iter().position(|stem| *stem == stems[index]));
-            // Votes count only among members that assign the same keys to the scope, so that each key has one majority at most.
+            // The sender takes part in this scope's election only if its `scopes` setting gives the scope the same keys, so that no key
+            // gets two writers. Otherwise only its replication state is recorded.
             if let Some(same) = same.filter(|_| is_same_mode) {
                 if domain.hear(
                     &self.peers,

@@ -169,8 +169,8 @@ impl Peers {
         self.config.stream_port.is_none()
     }
 
-    /// Records a heartbeat. If it acknowledges one that this process sent, returns the send time of ours, which precedes that of the
-    /// peer's.
+    /// Records a heartbeat from member `from`. If it acknowledges one of our heartbeats, returns when ours was sent. That is a lower
+    /// bound, on the local clock, for when the peer sent its own.
     pub(super) fn hear(
         &mut self,
         from: usize,

@@ -32,7 +32,8 @@ impl Domain {
             .leader
             .is_some_and(|leader| leader.term > resigned && leader.promise.is_active(peers.now));
         mutant!(peers, ForgetDownAfter, is_bound = false);
-        // A restart forgets promises not to vote. They all expire within `down_after`, and are void if the last leader resigned.
+        // Before a restart, this member may have promised a leader to vote for nobody else. So it does not vote for `down_after` after
+        // starting, unless the previous term's leader is known to have resigned.
         let may_be_bound = peers.heartbeats.is_starting(peers.now)
             && (resigned == 0 || resigned < term.saturating_sub(1));
         // In a group without scopes, a winner must catch up with a majority of members that have lost no data. So a member that may have
@@ -62,8 +63,9 @@ impl Domain {
         let Some((position, id)) = candidates.max() else {
             return;
         };
-        // Without scopes any member may stand, so electing the one with the newest data is quicker than fetching that data. This member's
-        // position is final only once the term is stored, but a hand-over's successor is known to have every write.
+        // Without scopes, refuse a candidate that is behind this member: electing the newest data is quicker than fetching it. The local
+        // position can still grow until the term is stored, so the vote waits for that, unless the candidate is the old writer's chosen
+        // successor, which has every write.
         let is_successor = self.successor().is_some_and(|successor| successor.id == id);
         let is_behind = position < self.local.copies.outer().position;
         mutant!(peers, VoteForBehind | OpenBeforeCatchUp if !peers.has_in_sync_sets(),
@@ -166,7 +168,8 @@ impl Domain {
         // Wait one time slot for each preferred member, so that candidates do not split the vote.
         let stagger = timing.election_timeout / peers.config().members.len() as u32
             * preferred.clone().count() as u32;
-        // A member of a higher priority may have just started, and be unable to stand for `down_after`.
+        // Give a rival with a higher priority (a lower number) a head start of `down_after`. If it has just restarted, it cannot stand
+        // sooner.
         let for_priority = if preferred.clone().any(|rival| rival.0 < own.0) {
             timing.down_after
         } else if self.expects_last_writer(peers) {
@@ -177,8 +180,8 @@ impl Domain {
         Some(since.max(self.backoff_until) + for_successor.max(for_priority) + stagger)
     }
 
-    /// Whether this member has just started and not yet heard from the last writer. When all members start together,
-    /// that writer's resignation can arrive through a third member before its own heartbeat.
+    /// Whether this member has just started and not yet heard from the last writer, and so should give it time to be re-elected. When all
+    /// members start together, that writer's resignation can arrive through a third member before its own heartbeat.
     fn expects_last_writer(&self, peers: &Peers) -> bool {
         let last = self.in_sync().and_then(|set| peers.index_of(&set.writer));
         peers.heartbeats.is_starting(peers.now)
@@ -196,8 +199,8 @@ impl Domain {
         if self.stands_at(peers).is_none_or(|at| peers.now < at) {
             return;
         }
-        // Data may carry a higher term than any member's election state, as when a group gets its first scope. The new term must exceed
-        // those too.
+        // Choose a term above those in all members' replication positions too. They can exceed every stored election term, as when a group
+        // gets its first scope.
         let others = peers
             .others()
             .filter_map(|index| self.status_of(peers, index));

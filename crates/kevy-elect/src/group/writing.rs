@@ -129,7 +129,8 @@ impl Domain {
         let Some(set) = self.writer().and_then(|writer| writer.proposed.as_ref()) else {
             return;
         };
-        // A member that has stored the in-sync set in this term will report it with any later vote.
+        // The proposed set takes effect once a majority has stored it in this term. Voters report their stored set, so every later
+        // election winner then learns of it.
         let has_stored = |ballot: &Ballot| {
             ballot.term == self.term()
                 && ballot.in_sync.only().and_then(Option::as_ref) == Some(set)

@@ -20,7 +20,7 @@ const TAIL_BYTES: (usize, usize) = (4 * 1024 * 1024, 16 * 1024 * 1024);
 const TAIL_PART: usize = 8;
 /// The spacing in bytes of the sparse index into the on-disk backlog, and that index's maximum length.
 const INDEX: (usize, usize) = (512 * 1024, 4096);
-/// The length of one read from a segment.
+/// How many bytes of the on-disk backlog are read at a time.
 const READ_BYTES: usize = 512 * 1024;
 
 pub(super) type Record = (Position, Bytes);
@@ -142,8 +142,8 @@ impl Tail {
 }
 
 impl Context {
-    /// Drops a scope's oldest backlog entries from memory. Each `(offset, bytes)` in `needs` keeps a follower's entries after `offset`, as
-    /// long as memory use is within `bytes`. Returns whether `needs` kept any entry.
+    /// Drops a scope's oldest backlog entries from memory until it is within its limit. `needs` has an `(offset, bytes)` pair per
+    /// follower, which raises the limit to `bytes` for the entries after `offset`. Returns whether a follower's need stopped the trimming.
     pub(super) fn trim_tail(&mut self, scope: ScopeIndex, needs: &[(u64, usize)]) -> bool {
         let limit = TAIL_BYTES
             .0
@@ -153,7 +153,8 @@ impl Context {
         while tail.bytes > limit
             && let Some((oldest, _)) = tail.records.front()
         {
-            // Leave the oldest entry out of the total, since a single entry may exceed any limit.
+            // Compare a follower's byte limit with the backlog size without the oldest entry. Otherwise a single entry above the limit
+            // would be dropped before the follower could get it.
             let rest = tail.bytes - cost(&oldest.entry);
             if needs
                 .iter()

@@ -4,10 +4,10 @@ use bytes::Bytes;
 use kevy_proto::domain::NamedChange;
 use std::collections::BTreeMap;
 
-/// How many deleted names are remembered for members that are down.
+/// How many deletions of libraries or search definitions are remembered, so that a member that was down learns of them when it returns.
 const MAX_DELETED: usize = 4096;
 
-/// The current source of each library, or the request of each definition, by name.
+/// The source code of each function library, or the command that creates each search definition, by name.
 pub(super) type Texts = BTreeMap<String, Bytes>;
 
 /// When each name was last set or deleted on any member, in Unix microseconds. It is not persisted.
@@ -55,8 +55,8 @@ impl ChangeTimes {
 
     /// Returns this member's last change of the same name, if `theirs` must replace it.
     ///
-    /// # Errors
-    /// If there is nothing to apply. The error is false if the versions differ and neither has a timestamp.
+    /// If `theirs` must not be applied. `Err(true)` means that the local version is equal or newer. `Err(false)` means an unresolved
+    /// conflict: the versions differ, and neither has a timestamp.
     pub fn outdated_by(
         &mut self,
         texts: &Texts,
@@ -66,7 +66,7 @@ impl ChangeTimes {
         if theirs.at == 0 && own.at == 0 && own.code.is_some() {
             return Err(own.code == theirs.code);
         }
-        // Equal timestamps are ordered by source, so that all members choose the same winner.
+        // If the timestamps are equal, compare the texts, so that all members keep the same version.
         if (theirs.at, &theirs.code) <= (own.at, &own.code) {
             return Err(true);
         }

@@ -231,7 +231,7 @@ impl Context {
         );
     }
 
-    /// Moves newly logged client writes into the scope's backlog. With `awaits`, the next write wakes the member.
+    /// Moves newly logged client writes into the scope's backlog. With `awaits`, the next logged write wakes this member's event loop.
     pub(super) fn take_written(&mut self, scope: ScopeIndex, awaits: bool) {
         for record in self.feeds.take(scope, awaits) {
             self.copies[scope.index()].push(record, false);

@@ -15,7 +15,7 @@ pub struct Definitions(Mutex<State>);
 #[derive(Debug, Default)]
 struct State {
     version: u64,
-    /// Each encoded definition, by its first two words.
+    /// The encoded command that creates each definition, keyed by its first two words, such as `FT.CREATE myindex`.
     texts: Texts,
     times: ChangeTimes,
     /// The key prefixes of each index and alias.
@@ -92,7 +92,7 @@ impl Definitions {
         if let Some(code) = &theirs.code {
             let new = decode(code).ok_or(ErrorReply::Syntax)?;
             requests.push(new.clone());
-            // Dropping the outdated index also removes its aliases, which are shared separately.
+            // Dropping the outdated index also removes its aliases. The incoming change does not include them, so add them again.
             let known = texts.values().filter_map(|text| decode(text));
             requests.extend(known.filter(|known| is_alias_of(known.args(), new.args())));
         }

@@ -14,7 +14,8 @@ use kevy_scope::{ScopeIndex, ScopeTable};
 use parking_lot::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
-/// The maximum bytes queued while a slow command blocks the member. Beyond that, older entries must be read back from the log.
+/// The maximum bytes of log entries queued for replication, which pile up while a slow command blocks the thread that sends them. Beyond
+/// that, queued entries are dropped, and must be read back from the log on disk.
 const QUEUED_BYTES: usize = 256 * 1024 * 1024;
 
 /// The replication state that a member shares with the threads that execute writes.

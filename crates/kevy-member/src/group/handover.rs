@@ -16,7 +16,7 @@ use kevy_scope::moving::{MoveFault, MovePhase, Outcome};
 use kevy_scope::{Effect, MoveReport, ScopeIndex};
 use std::time::Duration;
 
-/// Writes stop once the target lags by no more than this, or its lag no longer shrinks.
+/// A hand-over pauses client writes once its target lags by no more than this, or the lag no longer shrinks.
 const CAUGHT_UP_WITHIN: Duration = Duration::from_millis(50);
 
 #[derive(Debug)]
@@ -49,7 +49,8 @@ enum Stage {
 
 #[derive(Debug)]
 struct Copying {
-    /// The target's progress, and when that last changed.
+    /// The target's last seen replication progress. The hand-over is aborted if it does not change for `quiesce_limit` after
+    /// `progress_at`.
     progress: Option<(u64, Option<u64>)>,
     progress_at: Instant,
     /// The current catch-up round: the offset that the target must reach, and when the round began.
@@ -105,7 +106,7 @@ impl Handover {
         matches!(self.stage, Stage::Electing)
     }
 
-    /// Reports the progress of the move. The `outcome` field is only a placeholder.
+    /// Reports the progress of the running move. It has no outcome yet, so callers must ignore or replace the `outcome` field.
     pub(super) fn status(&self, now: Instant) -> MoveReport {
         MoveReport {
             id: MoveId(self.term),

@@ -14,8 +14,9 @@ pub trait Host: Stores {
     /// Logs a change of the scopes' replication state, ahead of any commits that are not logged yet.
     fn log_note(&mut self, note: &Note);
 
-    /// Logs the replication positions in `note`, a [`Note::Records`], followed by the unchanged `entry`. The entry replaces any writes
-    /// recorded since the last commit or call. Returns the entry's offset in the log's backlog, if the host keeps one.
+    /// Logs the replication positions in `note`, a [`Note::Records`], followed by `entry` exactly as the writer sent it. The writes
+    /// recorded locally since the last commit or call came from applying `entry`, and are not logged again. Returns the entry's offset in
+    /// the log's backlog, if the host keeps one.
     fn log_record(&mut self, note: &Note, entry: &Bytes) -> Option<u64>;
 
     /// Applies another member's change with [`Definitions::adopt`](super::Definitions::adopt). Returns false if it must be tried again.

@@ -336,7 +336,7 @@ impl Links {
                 continue;
             }
             link.encode_keys();
-            // Flow control credit for log entries goes out with their acknowledgement, which follows them soon.
+            // Return flow control credit if much is owed, if it is urgent or can share a packet with other output, or as a keep-alive.
             let is_due = link.owed >= WINDOW_BYTES / 8
                 || (link.owed > 0 && (link.is_credit_due || !link.output.is_empty()))
                 || link.credited_at + down_after / KEEPALIVES <= now;

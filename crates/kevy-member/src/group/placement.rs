@@ -107,7 +107,8 @@ impl Intent {
         match domain.in_sync() {
             _ if cx.is_unscoped(scope) && !cx.config.duties.may_be_primary => None,
             _ if self.is_forced() => Some(Priority::Forced),
-            // The group had no scopes before. The member with the newest data serves each scope until it has moved to its writer.
+            // There is replicated data but no last writer, so the group had no scopes before. The member with the newest data serves each
+            // scope until the scope has moved to its configured writer.
             None if has_position => Some(Priority::Incumbent),
             None => (row.writer == own || may_be_primary).then_some(Priority::Standby),
             Some(set) if set.writer == own && (set.start.term == 0 || is_standby(cx, scope)) => {
@@ -224,8 +225,8 @@ pub(super) fn placement(cx: &Context, scope: ScopeIndex) -> Placement {
     }
 }
 
-/// The member against whose `maxmemory` a scope counts when this member starts writing it: the configured writer if
-/// this member holds it only temporarily. `None` for the keys outside any scope, which every server keeps.
+/// The member whose `maxmemory` budget a scope is charged to when this member starts writing it. That is the configured writer if this
+/// member only stands in, so that a takeover causes no evictions. `None` for the keys outside any scope, which every server keeps.
 pub(super) fn share_of(cx: &Context, scope: ScopeIndex) -> Option<NodeId> {
     let (placement, configured) = (placement(cx, scope), cx.row(scope).writer);
     let is_temporary = placement.is_takeover || placement.configured != Some(configured);

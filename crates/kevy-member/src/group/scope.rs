@@ -39,13 +39,15 @@ pub(super) struct Scope {
 pub(super) struct Term {
     pub(super) source: Source,
     pub(super) changes: Changes,
-    /// The member against whose `maxmemory` the scope's keys count.
+    /// The member whose `maxmemory` budget the scope's keys are charged to. While this member only stands in, that is the configured
+    /// writer.
     pub(super) share: Option<NodeId>,
     /// The number of the log sync that makes the term's first entry durable.
     flush: u64,
     /// Set when this member stops being the writer. Identifies the wait until no thread can still acknowledge writes of this term.
     closing: Option<u64>,
-    /// After a change of `scopes`: the member that the scope will move to next, and until when clients are told to retry.
+    /// Set if this member only passes the scope on after a change of `scopes`. Holds the next writer, and the time until which clients are
+    /// told to retry their writes.
     pub(super) in_transit: Option<(NodeId, Instant)>,
 }
 
@@ -364,8 +366,8 @@ impl Scope {
         });
     }
 
-    /// The next writer, if this member holds the scope only to pass it on after a change of `scopes`. Clients wait for
-    /// that move, so a small scope has no interim writer.
+    /// The member that the scope moves to next, if this one was elected only to pass it on after a change of `scopes`. Clients are told to
+    /// retry for a while, so if the move is quick, this member never accepts a write.
     fn next_writer(&self, cx: &Context) -> Option<NodeId> {
         let (scope, configured) = (self.index, cx.row(self.index).writer);
         if cx.router.table().len() == 1 {

@@ -9,8 +9,8 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 const RETRY_AFTER: Duration = Duration::from_secs(1);
-/// A resync saves unreplicated keys to a file. More than [`MOST_COPIES_ASIDE`] such files are kept only up to this number and this total
-/// size.
+/// Limits on the files in which resyncs back up unreplicated keys, as `(count, total bytes)`. If either is exceeded, old files are
+/// deleted, but never to fewer than [`MOST_COPIES_ASIDE`].
 const SMALL_FILES: (usize, u64) = (256, 16 * 1024 * 1024);
 
 #[derive(Debug, Default)]

@@ -23,7 +23,8 @@ pub(super) fn shapes(table: &ScopeTable) -> Vec<Shape> {
     all.iter().map(|stem| Shape::of(stem, &all)).collect()
 }
 
-/// Selects the keys of a scope, or of one prefix within it. `table` has extra prefixes, so that the selection is exactly one scope.
+/// Selects the keys of a scope, or of one prefix within it. `table` is the scope table extended by the prefixes in `region`, so that a key
+/// is selected exactly if its lookup gives `index`.
 #[derive(Clone, Debug)]
 pub(super) struct Selection {
     pub(super) region: Regions<bool>,

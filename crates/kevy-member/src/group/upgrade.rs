@@ -26,7 +26,8 @@ pub(super) fn convert(
 ) -> (State, Vec<Regions<Contents>>) {
     let mut copies = old.copies.clone();
     if copies.is_empty() {
-        // Format 1 did not replicate scopes. The first writer merges the keys of all members.
+        // Format 1 of `scopes.meta` has no replication state, so mark each scope's as unknown. The first elected writer then merges the
+        // keys of all members.
         copies = table
             .iter()
             .map(|(_, row)| (row.prefix.clone(), CopyState::default()))
@@ -66,7 +67,8 @@ fn convert_scope(
     let configured = table
         .find(prefix.as_bytes())
         .map(|scope| table.scope(scope).writer);
-    // The old file may have no entry for a scope that is still in its first term.
+    // Find the term in which this member wrote the scope, if it did. The old file may omit a scope that is still in term 0, which belongs
+    // to its configured writer.
     let record = old
         .memory
         .scopes

@@ -15,7 +15,8 @@ impl Scope {
         let scope_role = match &self.handover {
             // Clients are told to retry on this member until the hand-over's target knows that it is the next writer.
             Some(handover) if handover.has_stopped_writes() => ScopeRole::Moving(handover.to().id),
-            // `Moving` without a lease tells the shards to abandon the pending replies, since this member no longer leads.
+            // This member has just stopped being the writer. Publishing `Moving` without a lease makes the shards abandon the replies to
+            // writes that are not acknowledged yet.
             _ if self.is_closing(cx) => ScopeRole::Moving(cx.own()),
             _ if domain.leads() => self.role_of_winner(cx, before),
             _ if is_vacant => ScopeRole::Fenced,
@@ -134,7 +135,8 @@ impl Scope {
                 ScopeRole::Fenced
             };
         }
-        // Members with no role in the scope redirect to its configured writer while that is up, even after a move.
+        // Redirect to the configured writer while it is up, even after a move, since it redirects onwards. Name the actual `holder` if
+        // this member is the configured writer or the fallback, if the fallback holds the scope, or if there is no leader.
         let fallback = row.fallback.filter(|id| cx.peers().index_of(id).is_some());
         let knows_better = row.writer == own
             || [Some(own), Some(holder)].contains(&fallback)

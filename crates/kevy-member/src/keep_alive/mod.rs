@@ -23,8 +23,8 @@ const STUCK_AFTER_DOWNS: u32 = 6;
 pub struct KeepAlives {
     /// When each shard last began an iteration of its event loop.
     turns: Box<[Turn]>,
-    /// Incremented under the lock, before a connection reads the clock to record a ping. So a thread that reads the
-    /// clock and then finds this unchanged has seen every ping from before that reading.
+    /// A change counter that lets readers skip locking `state` when no ping has arrived. A connection increments it under the lock, before
+    /// it reads the clock to record a ping. So a thread that reads the clock and then finds it unchanged has missed no earlier ping.
     changes: AtomicU64,
     state: Mutex<State>,
 }
@@ -71,7 +71,8 @@ struct Held {
     names: Vec<(usize, u64)>,
     leases: Vec<Lease>,
     quorum: Quorum,
-    /// Any lease that the shards may still rely on, but that is no longer in `names`, expires by this time.
+    /// The latest expiry of the leases that were published before `names` last changed. A shard that knows an expiry up to this time may
+    /// still hold such an outdated lease, so pings must not extend it.
     others_end: Instant,
 }
 

@@ -83,8 +83,8 @@ impl Elector {
             return None;
         }
         self.ballot = Writing::UnderWay(ballot);
-        // `hollow` means that this member needs a resync. Do not store that in a directory that belongs to another member, for whom it is
-        // still valid.
+        // `hollow` means that this member needs a resync. Do not store it while running on another member's data directory (`misplaced`):
+        // the data is still complete for that member, if it gets the directory back.
         let ballot = Ballot {
             hollow: ballot.hollow && self.misplaced.is_none(),
             ..ballot

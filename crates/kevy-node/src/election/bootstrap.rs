@@ -128,8 +128,8 @@ impl Elector {
             }
         }
         holders.retain(|(_, branches)| !branches.is_empty());
-        // A member that has begun an election no longer announces its replication ids. So if one is in a later epoch, it may have data
-        // although it seems empty.
+        // `holders` lists the members that announce replication ids, which a member stops doing once an election has begun. So also assume
+        // that there is data if some member's log position is ahead of ours.
         bootstrap.may_have_data = !are_all_heard || !holders.is_empty() || is_anyone_ahead;
         let are_related = holders.iter().all(|(_, one)| {
             holders

@@ -301,7 +301,7 @@ impl Elector {
         {
             return self.end_handover(cx, &handover, leader == Some(handover.target));
         } else if handover.probe_at.is_some_and(|at| at <= now) {
-            // The target usually catches up quickly, so it is probed often at first.
+            // Ask the target for its position again. It usually catches up quickly, so the interval starts short and grows with the wait.
             self.probe(self.members().id(handover.target), Instant::default(), now);
             handover.probe_at =
                 Some(now + PROBE_EVERY.max(now.saturating_since(handover.since) / 4));

@@ -84,7 +84,8 @@ impl Elector {
         self.domain().status_of(self.members(), index)
     }
 
-    /// The log position of a member. Data that no elected primary has written to counts as empty if that member needs a resync.
+    /// The log position of the member at `index`, if it is up. If that member needs a resync and no elected primary has written to its
+    /// data (term 0), the data may not be this group's, and counts as empty.
     pub(super) fn position_at(&self, index: usize) -> Option<Position> {
         let status = self.status(index)?;
         let is_foreign = |position: &Position| {

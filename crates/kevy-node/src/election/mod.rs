@@ -65,7 +65,7 @@ pub(crate) struct Context<'a> {
 /// A restart of the shards that the election asks for.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Event {
-    /// Restart to roll a partial sync back.
+    /// Restart to undo an unfinished full sync, and return to the data from before it.
     RollBack,
     /// Restart to add a member that is not in the current member list.
     ExtendTable,
@@ -103,9 +103,10 @@ pub(crate) struct Elector {
     target: Option<ShardPosition>,
     /// This member has begun to replicate from another in this run.
     has_fetched: bool,
-    /// Since when this member has been partially synced without a primary.
+    /// Since when this member has had an unfinished full sync and no primary. After an election timeout, it rolls the sync back.
     stranded_since: Option<Instant>,
-    /// The log position at which a full sync stopped reads. `None` while the node serves them.
+    /// Set while a full sync is replacing the data and reads are refused. Holds the log position from before the sync, which is the one
+    /// reported to the election meanwhile.
     hidden_at: Option<ShardPosition>,
     handover: Option<handover::Handover>,
     /// This member sends no heartbeats, so that a member with a healthy disk takes over.
@@ -113,8 +114,8 @@ pub(crate) struct Elector {
     /// When this primary's right to write (its lease) expires, as last sent to the shards.
     reported_lease: Option<Instant>,
     reported_voters: Vec<NodeId>,
-    /// The version of the state that the keep-alive connections to other members update, when it was last read. A change means that they
-    /// may have renewed the primary's lease.
+    /// The change counter of the shared `KeepAlives` when it was last read. A new value means that pings may have renewed the primary's
+    /// lease.
     contacts_seen: u64,
     discovery: Discovery,
     identity: Identity,

@@ -13,8 +13,8 @@ impl Elector {
     pub(super) fn note_hidden(&mut self) {
         self.has_news = true;
 
-        // Nothing has been fetched since startup, so the previous run left this incomplete sync. That is handled as data loss instead,
-        // unless an operator has started a new cluster on the data.
+        // If this process has not replicated yet, the unfinished sync is left over from the previous run, so there is no earlier position
+        // to remember. Startup has already treated that as data loss, unless an operator started a new cluster on the data.
         if !self.has_fetched {
             return;
         }

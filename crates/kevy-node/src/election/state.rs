@@ -12,7 +12,8 @@ use kevy_proto::resp::ErrorReply;
 use kevy_proto::time::Instant;
 use std::time::Duration;
 
-/// The minimum interval between reports of the log position, except during a catch-up. It can delay a hand-over to this member.
+/// The minimum interval at which the election is told this node's log position, except during a catch-up. A `FAILOVER` to this node waits
+/// for that position, so it can be delayed by this much.
 const TELL_EVERY: Duration = Duration::from_millis(25);
 
 /// The election state of one shard.

@@ -262,8 +262,8 @@ impl Elector {
                 cx.replication.take_next(ShardMessage::Seal(ballot.epoch));
             }
             Some(Step::Lead(epoch) | Step::Follow(_, epoch)) => {
-                // The node already left its old role for this epoch. Storing another vote in the same epoch
-                // must not stop its writes or replication again, since nothing would resume them.
+                // Record that the node has left its old role for this epoch. A later `Persist` in the same epoch then only writes the
+                // vote. Otherwise it would stop writes or replication again, and nothing would resume them.
                 self.sealed = self.sealed.max(epoch);
                 // The new primary is announced only now, so that followers and clients do not connect before it is ready.
                 if self.epoch() == epoch && self.domain().duty() == Duty::Open {

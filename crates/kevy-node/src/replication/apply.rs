@@ -129,7 +129,8 @@ impl Replication {
         std::mem::take(&mut self.pending).into()
     }
 
-    /// Requeues entries that cannot be applied now. With an `env` they are retried soon, and otherwise once the log has recovered.
+    /// Requeues entries from the primary that cannot be applied now. Pass `env` to set a timer for a prompt retry, or `None` if they must
+    /// wait until the log accepts writes again.
     pub(crate) fn return_pending(&mut self, entries: Vec<Incoming>, env: Option<&Env>) {
         self.pending = entries.into();
         self.apply_at = env.map(|env| env.now().monotonic + APPLY_AGAIN_AFTER);

@@ -7,7 +7,7 @@ use bytes::{Bytes, BytesMut};
 use kevy_proto::resp::{encode_request, reply_length};
 use kevy_replicate::psync::LONGEST_STEP_BYTES;
 
-/// The size limit of a reply without documents.
+/// The size limit of another server's reply to a query. Queries that fetch JSON documents have a larger one.
 const MAX_REPLY_BYTES: usize = 64 * 1024;
 /// The bit that distinguishes the number of a query connection from that of a replication connection.
 pub(super) const QUESTION: u64 = 1 << 63;
@@ -107,7 +107,7 @@ impl Replication {
                     question.missing_replies -= 1;
                 }
                 Ok(None) => break,
-                // The server does not speak RESP, which the handler of the answer reports.
+                // The reply is not valid RESP, so stop waiting for more. The query's handler gets the bytes, and reports the error.
                 Err(_) => question.missing_replies = 0,
             }
         }

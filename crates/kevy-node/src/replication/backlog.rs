@@ -28,7 +28,7 @@ pub(super) struct DiskBacklog {
     limit_bytes: u64,
     range: Option<BacklogRange>,
     superseded_bytes: u64,
-    /// Another node may have replicated entries since this process started.
+    /// Another node may have replicated entries since this process started, so a backlog is worth keeping for partial resyncs.
     is_shared: bool,
 }
 

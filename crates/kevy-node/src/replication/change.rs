@@ -241,7 +241,8 @@ impl Replication {
                 NodeMessage::HandedOver,
                 RoleRequest::FailOver { host, port, .. },
             ) => {
-                // Once asked, the target may become primary at any moment, so only its answer can decide the outcome.
+                // The target has all writes, so promote it. It may become primary as soon as the request is sent, so `FAILOVER ABORT` is
+                // no longer possible.
                 let address = address(host, *port);
                 change.step = Step::Promoting(upstream);
                 self.ask_node(cx.env, &address, &["REPLICAOF", "NO", "ONE"]);
@@ -318,8 +319,8 @@ impl Replication {
             return self.fail_change(INCOMPLETE);
         }
         if !self.node.serves_consistent_state() && !cx.catch_up.has_fetched_all {
-            // After winning, this node fetched missing entries from a voter and gave up on it. The voter has since sent incomplete data
-            // after all, so this node cannot become primary.
+            // This election winner gave up fetching missing entries from a voter, but part of a full sync from that voter arrived
+            // afterwards. The local data is now incomplete, so resign instead of becoming primary.
             self.tell_election(Notice::CannotLead(epoch));
             return self.end_change(Ok(()));
         }

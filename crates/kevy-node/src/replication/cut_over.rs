@@ -7,7 +7,8 @@
 use super::upstream::Upstream;
 use kevy_proto::replication::HistoryId;
 
-/// The high 32 bits of the history ids that mark where an elected primary starts and stops following a Redis.
+/// Tags in the high 32 bits of a replication id. An elected primary switches to a `LINKED` id when it starts replicating from a Redis, and
+/// to an `UNLINKED` id when it stops, so that its successor knows whether to continue.
 const LINKED: u128 = 0x4c49_4e4b;
 const UNLINKED: u128 = 0x4355_544f;
 

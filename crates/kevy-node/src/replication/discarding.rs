@@ -33,7 +33,8 @@ impl SharedDiscards {
         self.done.lock().clone()
     }
 
-    /// Resets `is_copy_in_use`, which is determined again while the node makes its new state durable.
+    /// Called when the node begins to make a full sync durable. It then checks anew whether the log still needs files from before the
+    /// sync.
     pub(super) fn begin_settling(&self) {
         self.is_copy_in_use.store(false, SeqCst);
     }
@@ -52,7 +53,8 @@ pub(super) fn redis_branch(random: u128) -> HistoryId {
 /// Why the data at `offset` of `history` must be preserved before `new` replaces it. `None` if `new` contains all of its writes.
 fn judge(history: &History, offset: u64, new: &Position) -> Option<AsideReason> {
     let branches = history.branches();
-    // An offset at which a new primary took over belongs both to the old replication id (branch) and to those that start there.
+    // Check whether the primary's history continues ours at `offset`. If a failover happened exactly there, the offset belongs to both the
+    // old and the new replication id (branch), so try each branch that includes it.
     let is_contained = branches.iter().enumerate().any(|(at, branch)| {
         let end = branches.get(at + 1).map_or(u64::MAX, |next| next.start);
         let (id, epoch) = (Some(branch.id), Some(branch.epoch));
@@ -92,13 +94,15 @@ impl Replication {
         }
     }
 
-    /// Returns false, and requests a snapshot, while the log still uses old files that are about to be moved away.
+    /// Returns whether a full sync may be finalized. If the files from before the sync must be moved away as a backup, but the log still
+    /// needs them, requests a snapshot that supersedes them, and returns false.
     pub(super) fn leave_old_files(&self, env: &Env, log: &mut Log) -> bool {
         let discards = &self.shared.discards;
         if !log.uses_pinned_files() {
             return true;
         }
-        // An incoming snapshot must not be held up here. The node makes its state durable again after installing it.
+        // Do not wait if the old files need not be kept, or if another snapshot is arriving from the primary. Waiting would block that
+        // snapshot, and this check runs again once it is installed.
         if self.install.is_some() || discards.reason.lock().is_none() {
             discards.is_copy_in_use.store(true, SeqCst);
             return true;

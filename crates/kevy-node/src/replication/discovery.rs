@@ -16,7 +16,8 @@ use kevy_proto::time::Instant;
 use kevy_replicate::{Finder, FinderEffect, LinkId};
 use std::time::Duration;
 
-/// The highest bit in the number of a connection that probes for the primary.
+/// A tag bit in the number of an outgoing connection. It marks a probe, which asks a group member who the primary is. The bits above it
+/// are 0, and those below identify the probe.
 const PROBE: u64 = 1 << 59;
 /// How often a member refreshes the member list for non-member replicas. A change of its lease is reported at once.
 const REFRESH_INTERVAL: Duration = Duration::from_millis(100);

@@ -130,7 +130,8 @@ impl Replication {
                     stats.refused_partial_syncs += u64::from(offset > 0);
                 }
                 SourceEvent::FellOut { .. } => stats.full_syncs += 1,
-                // Waiting clients are answered once all input of this event-loop iteration has been read.
+                // Nothing to do or log for an acknowledgement. Clients in `WAIT` are answered later, once all input of this event-loop
+                // iteration has been read.
                 SourceEvent::Acknowledged => continue,
                 SourceEvent::Forked { .. }
                 | SourceEvent::SnapshotOutrun { .. }

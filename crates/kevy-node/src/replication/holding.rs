@@ -6,7 +6,8 @@ use crate::store::Stores;
 use kevy_proto::time::Instant;
 use std::time::Duration;
 
-/// How long a primary that has stepped down waits to learn its successor, and a new one for its replicas.
+/// The longest that client writes stay paused after a failover: on the old primary until it follows its successor, and on the new one
+/// until its replicas have connected.
 const HOLD_LIMIT: Duration = Duration::from_secs(3);
 
 /// What writes wait for.
@@ -74,7 +75,7 @@ impl Replication {
         let is_overdue = self
             .hold_deadline()
             .is_some_and(|until| until <= env.now().monotonic);
-        // The other shards refuse writes until shard 0 has published that they are allowed.
+        // Also wait until shard 0 has told the other shards to accept writes. Before that, they would refuse the resumed writes.
         let is_open =
             self.shared.good_replicas() >= wanted && stores.published_admission().writes.is_none();
         let is_met = match hold {

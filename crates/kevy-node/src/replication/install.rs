@@ -121,8 +121,8 @@ impl Replication {
         matches!(self.install.as_deref(), Some(Install::Loading(_)))
     }
 
-    /// Swaps the snapshot's reader with `other`, so that the caller can load keys into all stores. Returns false if no
-    /// snapshot is arriving.
+    /// Lends out the decoder of the arriving snapshot, so that the caller can use it without borrowing `self`. Pass an empty placeholder
+    /// as `other` to take the decoder, and call again to put it back. Returns false if no snapshot is arriving.
     pub(crate) fn swap_incoming(&mut self, other: &mut IncomingKeys) -> bool {
         let Some(Install::Loading(incoming)) = self.install.as_deref_mut() else {
             return false;
@@ -242,8 +242,8 @@ impl Replication {
         false
     }
 
-    /// Handles the end of a snapshot file. If it held the installed state, the stream resumes on success, and the write
-    /// is retried on failure.
+    /// Called when the writing of a snapshot file has ended, successfully if `is_adopted`. If it saved the keys of a full sync,
+    /// replication resumes on success, and the save is retried on failure.
     pub(crate) fn install_written(&mut self, env: &Env, is_adopted: bool) {
         let Some(Install::Writing(position)) = self.install.as_deref() else {
             return;
@@ -257,7 +257,8 @@ impl Replication {
         self.source.adopt(position.history, position.offset, true);
         (self.is_partially_synced, self.is_diverged) = (false, false);
         if let Some(sink) = self.sink_mut() {
-            // Do not acknowledge the snapshot as durable yet. That needs its replication position, which is logged before reads resume.
+            // Report the snapshot as installed, but not yet as durable. It is usable after a crash only together with its replication
+            // position, which is logged later, before reads resume.
             sink.installed(env.now().monotonic);
         }
         self.restart_marks(position.offset);

@@ -14,9 +14,9 @@ use kevy_replicate::psync::Psync;
 use kevy_replicate::{LinkId, Share, Sink, Source};
 use std::collections::{BTreeMap, VecDeque};
 
-/// The most output that is taken from a state machine at a time.
+/// The most bytes of the replication stream that are moved into a replica's output buffer at a time.
 const ROOM_BYTES: usize = 64 * 1024;
-/// How many entries may wait for the stores before no more are read.
+/// How many received entries may wait to be applied before a replica stops reading from its primary.
 const PENDING_ENTRIES: usize = 1024;
 
 /// The connections of replication.

@@ -22,8 +22,8 @@ pub(crate) struct Marks {
 }
 
 impl Marks {
-    /// Records that entry `offset` ends at log position `end`. Only the last entry of a turn is kept, since they become
-    /// durable together.
+    /// Records that stream entry `offset` ends at log position `end`. Only the last entry of each event-loop iteration (turn) is kept,
+    /// since they all become durable together.
     fn note(&mut self, end: u64, offset: u64, is_new_turn: bool) {
         if self.is_void {
             return;
@@ -107,8 +107,8 @@ impl Replication {
             self.source.has_links() && !(self.is_replica() || awaits_replicas || has_waits);
         // Replicas are sent nothing that the primary could lose in a restart.
         let safe = (self.marks.offset_at(log.safe()), log.safe());
-        // Entries are delayed briefly so that several share a send. Limit them, so that they stay in the in-memory part of even a small
-        // backlog.
+        // Entries are delayed briefly so that several share a send. Cap the delayed bytes well below the in-memory backlog, so that they
+        // need not be read back from disk.
         let most_bytes = if is_paced {
             SEND_BYTES.min(tail_bytes(cx.env) as u64 / 4)
         } else {

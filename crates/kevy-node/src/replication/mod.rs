@@ -145,11 +145,11 @@ pub(crate) struct Replication {
     is_position_unknown: bool,
     /// The log position that must be durable before the node takes the next step of a full sync.
     settling_at: Option<u64>,
-    /// Writes are refused for a while.
+    /// Why writes are refused during a role change. `None` at other times.
     fence: Option<Fence>,
     /// Writes wait during a change of primary, instead of being refused.
     hold: Option<holding::Hold>,
-    /// The replica that must catch up before it takes over.
+    /// During a `FAILOVER`: the replica that becomes primary once it has caught up.
     hands_over_to: Option<Target>,
     /// The node has stopped reading from the primary, and is applying the remaining entries.
     is_stopping: bool,
@@ -170,7 +170,7 @@ pub(crate) struct SharedStreams {
     role: role::SharedRole,
     pub(crate) redis: SharedRedis,
     pub(crate) discards: SharedDiscards,
-    /// The last identified upstream, if it replicates over its client port.
+    /// The primary's address, if its `INFO` showed that it serves replication on its client port instead of a separate one.
     client_port: Mutex<Option<Upstream>>,
 }
 
@@ -298,7 +298,8 @@ impl Replication {
         match &self.role {
             Role::Primary => Some(applied()),
             Role::Replica(_) if self.is_hidden_everywhere || self.is_diverged => None,
-            // Data that awaits a full sync keeps its position until it is actually replaced.
+            // The sink has no position while it asks for a full sync. The old keys are intact until the snapshot replaces them, so report
+            // their position.
             Role::Replica(following) => following.sink.position().cloned().or_else(|| {
                 Some(if self.source.history().is_unknown() {
                     Position::empty()

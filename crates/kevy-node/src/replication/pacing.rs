@@ -27,7 +27,8 @@ impl Pacing {
     ) -> u64 {
         let is_due =
             now >= self.pacer.ready_at() || position.saturating_sub(self.released.1) >= most_bytes;
-        // The offset can decrease, because a failed sync moves the safe end of the log back.
+        // Release new entries only when a send is due, but apply a lower `offset` at once. It decreases when a failed fsync makes logged
+        // entries unsafe to send.
         if offset < self.released.0 || (offset > self.released.0 && is_due) {
             self.released = (offset, position);
             self.pacer.note_send(now);
@@ -36,7 +37,8 @@ impl Pacing {
         self.released.0
     }
 
-    /// When [`Pacing::release`] has to be called again. Until then no other shard needs to report new entries.
+    /// When the batching delay ends, and [`Pacing::release`] must be called again. Until then, other shards need not wake shard 0 when
+    /// they log new entries.
     pub(super) fn deadline(&self) -> Option<Instant> {
         self.rests_until
     }

@@ -80,7 +80,7 @@ impl SharedRedis {
 pub(super) struct Redis {
     /// The address of the Redis primary's client port.
     upstream: Upstream,
-    /// The protocol's state machine, on shard 0.
+    /// The replica's side of the Redis `PSYNC` protocol.
     psync: Option<Box<Psync>>,
     loaded_keys: u64,
     ambiguous_commands: u64,
@@ -98,7 +98,7 @@ pub(super) struct Redis {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Load {
-    /// The keys are consistent: either a state of the Redis, or those from before the link.
+    /// No snapshot is half loaded: the keys are either a consistent copy of the Redis, or still those from before `REPLICAOF`.
     Whole,
     Partial,
     /// The snapshot is applied. The Redis stream resumes once the group has replicated it.
@@ -191,7 +191,7 @@ impl Replication {
             && self.redis_upstream().is_some_and(is_it)
     }
 
-    /// On shard 0: whether the link has stopped at something that this node cannot apply.
+    /// On shard 0: whether replication from the Redis has halted, for example at a command or data type that kevy does not support.
     pub(crate) fn has_halted_link(&self) -> bool {
         self.psync().is_some_and(Psync::is_halted)
     }
@@ -311,7 +311,8 @@ impl Replication {
             self.abandon_full_sync();
             self.restart_discovery(cx.env, None);
         }
-        // The state machine is kept, because the new Redis may accept a partial resync of the previous one's stream.
+        // When switching from one Redis to another, keep the `PSYNC` state, because the new server may accept a partial resync from the
+        // same offset.
         if let Some(psync) = self.psync_mut() {
             psync.restart(anew, cx.env.now().monotonic);
         }

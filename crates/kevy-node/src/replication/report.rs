@@ -43,7 +43,7 @@ pub enum ReportedRole {
     Replica {
         /// The primary; `None` while none is elected.
         upstream: Option<Upstream>,
-        /// The connection.
+        /// The status of the connection to the primary.
         link: SinkStatus,
         /// The time since the replica was last known to be up to date.
         staleness: Option<Duration>,

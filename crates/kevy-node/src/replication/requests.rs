@@ -13,7 +13,7 @@ use kevy_replicate::psync::IDENTIFY;
 use std::cmp::Reverse;
 use std::time::Duration;
 
-/// How long another node may take to answer.
+/// How long the server named in `REPLICAOF` or `FAILOVER` may take to answer the query that identifies it.
 const ASK_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A requested role change.
@@ -56,7 +56,7 @@ impl Replication {
         }
         let now = env.now().monotonic;
         let is_replica = self.is_replica();
-        // The node must not stop following while only a part of a snapshot is loaded.
+        // `REPLICAOF NO ONE` is refused below while a snapshot from a Redis is only partly loaded.
         let (is_incomplete, follows_redis) = (self.lacks_redis_snapshot(), self.follows_redis());
         let is_followed = matches!(role_request, RoleRequest::Follow { host, port } if self.follows_redis_at(host, *port));
         if self.node.change.is_some() {

@@ -78,7 +78,7 @@ impl NodeRole {
         self.0 & Self::IS_LINK_DOWN != 0
     }
 
-    /// Whether its link to a Redis has stopped at something that it cannot apply.
+    /// Whether replication from a Redis has halted, for example at a command or data type that kevy does not support.
     pub(crate) fn is_halted(self) -> bool {
         self.0 & Self::IS_HALTED != 0
     }
@@ -159,7 +159,7 @@ impl Replication {
             .iter()
             .map(|(is_so, bit)| u16::from(*is_so) * bit)
             .sum();
-        // Every request reads these, so they are written only when they change.
+        // All shards read these atomics on every request. Store only changed values, to avoid invalidating their cache line.
         let good_replicas = self.source.good_replicas(now, env.max_lag());
         if shared.good_replicas.load(Relaxed) != good_replicas {
             shared.good_replicas.store(good_replicas, SeqCst);

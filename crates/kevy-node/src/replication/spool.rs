@@ -14,7 +14,7 @@ pub const SPOOL_FILE: &str = "kevy.syncing";
 const PIECE_BYTES: usize = 1 << 20;
 /// Each disk read fetches as much of the snapshot as this many event-loop iterations load.
 const TURNS_PER_READ: usize = 8;
-/// How much of a name, a key or an error is quoted.
+/// The most bytes of a key or other text from the Redis that are quoted in an error message.
 const QUOTED_BYTES: usize = 128;
 
 #[derive(Debug, Default)]
@@ -39,7 +39,7 @@ pub(super) struct Spool {
     read_bytes: usize,
     /// An old spool file has to be removed before any other operation.
     is_stale: bool,
-    /// Set while an operation is under way: whether it belongs to the present snapshot.
+    /// `Some` while a disk operation is running. The flag is false if the operation is for a discarded snapshot, so its result is ignored.
     operation: Option<bool>,
 }
 

@@ -60,8 +60,8 @@ impl Replication {
                 }
                 upstream
             }
-            // A node configured with another role can have an upstream too: after a restart for `REPLICAOF`, or if a
-            // replica's ports were taken.
+            // `upstream` overrides the configured role. It is set when the shards restart to carry out `REPLICAOF`, or for a replica whose
+            // replication ports were already in use.
             _ if let Some(upstream) = settings.upstream.take() => Upstream::parse(&upstream),
             ReplicationRole::Primary => return Some(Self::start_as_primary(cx, shared, recovered)),
             ReplicationRole::Standalone => {
@@ -181,7 +181,8 @@ impl Replication {
         let mut replica = Self::new(cx, shared, history, offset);
         let address = upstream.as_ref().map(Upstream::to_string);
         replica.source.follow(address);
-        // A node whose files were repaired may lack writes that it has acknowledged.
+        // `hollow` in the stored election state means that this node may lack writes that it has acknowledged, for example after a repair.
+        // It then offers the primary no position, which forces a full sync.
         let ballot = stored_ballot(cx);
         let is_incomplete = ballot.is_some_and(|ballot| ballot.hollow);
         replica.is_incomplete =

@@ -70,7 +70,7 @@ impl FollowerWait {
 pub struct Token {
     /// The primary's replication id (history branch) when the token was made.
     pub branch: HistoryId,
-    /// The offset of the last entry, as the only element.
+    /// The replication offset to wait for, as the only element. It is a list because earlier releases had one stream per shard.
     pub offsets: Vec<u64>,
 }
 
@@ -297,7 +297,7 @@ impl ReplicaWait {
                 offset,
                 position,
             } => {
-                // A log that was switched off meanwhile will sync nothing more.
+                // If `appendonly` was turned off during the wait, no local fsync will ever come, so stop waiting for one.
                 let is_here = !here || log.is_none_or(|log| log.stable() >= position);
                 is_here
                     && source.map_or(0, |source| source.durable_on(offset)) + followers(true)

@@ -10,7 +10,8 @@ use kevy_scope::{ScopeIndex, View};
 pub enum ScopeMessage {
     /// To shard 0: the sender has finished loading.
     Started,
-    /// To shard 0: a write came to a scope that this member has taken over.
+    /// To shard 0: a client wants to write to a scope for which this member was elected as the fallback. That makes it start its term as
+    /// the writer.
     FirstWrite(ScopeIndex),
     /// To shard 0: the sender has completed a `Mark` or a `Flush` request.
     Stepped(StepResult),

@@ -46,7 +46,7 @@ pub(crate) struct Context<'a> {
     pub(crate) env: &'a mut Env,
     pub(crate) stores: &'a mut Stores,
     pub(crate) peers: &'a mut crate::peers::Peers,
-    /// Set on shard 0.
+    /// The write-ahead log on shard 0, and `None` on the other shards.
     pub(crate) log: Option<&'a mut Log>,
     /// How many replicas outside the cluster count for `min_replicas_to_write`.
     pub(crate) outside_replicas: usize,
@@ -324,8 +324,8 @@ impl Scoping {
                 // Until the outcome of the move is known, this member counts as the writer, so the scope's writes still need the lease.
                 ScopeRole::Moving(_) if view.is_leased(scope) => {}
                 ScopeRole::Moving(_) | ScopeRole::Elsewhere(_) => {
-                    // Tell a planned `MOVE-SCOPE` from a takeover, which can lose writes. A completed move first appears as `Moving`
-                    // without a lease.
+                    // If this member was the writer, it has now lost the scope: by a planned move if the role was already `Moving` to the
+                    // same other member, and otherwise by a takeover, which can lose unreplicated writes.
                     let is_moved = matches!(after, ScopeRole::Moving(to) if to != own);
                     was_superseded |= *held && !(is_moved && before == Some(after));
                     *held = false;

@@ -9,7 +9,7 @@ use kevy_proto::time::Instant;
 use kevy_scope::{Answer, ScopeIndex, ScopeRole, View};
 use std::time::Duration;
 
-/// How long requests wait for one change of writer.
+/// The longest that a request waits while its scope moves to another writer. After that it gets an error.
 const WAIT_LIMIT: Duration = Duration::from_secs(10);
 /// How long a write waits at most for a lease to be renewed after a slow command.
 const RENEWAL_LIMIT: Duration = Duration::from_millis(500);
@@ -79,9 +79,9 @@ impl Scoping {
         now < self.waits.latest.waits_until.max(self.waits.renewal_until)
     }
 
-    /// Makes writes wait briefly instead of failing, when this member's right to write a scope (its lease) seems to have expired during a
-    /// slow command. Background pings have renewed it, but if the member has gained or lost a scope since, only shard 0 can tell the
-    /// shards so.
+    /// Makes writes wait briefly instead of failing, when this shard's copy of a lease (the right to write a scope) has expired during a
+    /// slow command. Keep-alive pings have probably renewed the lease, but if this member has gained or lost a scope meanwhile, the shard
+    /// must wait for shard 0 to publish the new expiry.
     pub(crate) fn await_renewal(&mut self, now: Instant) {
         self.waits.renewal_until = now + RENEWAL_LIMIT;
     }

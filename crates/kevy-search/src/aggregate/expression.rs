@@ -18,7 +18,8 @@ pub(crate) enum Expression {
     Constant(Value),
     Slot(usize),
     Not(Box<Self>),
-    /// Operators that apply from left to right. A list keeps long chains from nesting deeply.
+    /// A first operand and `(operator, operand)` pairs, evaluated from left to right. A flat list avoids deep recursion on
+    /// `a + b + c + ...`.
     Chain(Box<Self>, Vec<(Operator, Self)>),
     Call(Function, Vec<Self>),
 }
@@ -152,7 +153,7 @@ struct Parser<'a, 'r> {
 }
 
 impl Parser<'_, '_> {
-    /// Reads operands and the operators of at least the given precedence between them.
+    /// Parses an expression by precedence climbing. It stops at the first operator whose precedence is below `least`.
     fn chain(&mut self, least: u8) -> Result<Expression> {
         self.scanner.enter()?;
         let (first, mut rest) = (self.operand()?, Vec::new());

@@ -112,7 +112,8 @@ fn text(value: &Value) -> Result<Cow<'_, [u8]>> {
         .ok_or(ErrorReply::text("Could not convert value to a string"))
 }
 
-/// An optional argument that is a format or a set of characters.
+/// Returns the argument at `position`, or `default` if it is omitted. It is a time format or a set of characters for `split`, and its
+/// length is limited.
 fn pattern<'a>(args: Arguments<'a>, position: usize, default: &'a str) -> Result<Cow<'a, [u8]>> {
     let pattern = args
         .get(position)
@@ -186,7 +187,7 @@ fn count_occurrences(args: Arguments<'_>, meter: &Meter<'_>) -> Result<Value> {
     Ok(Value::Number(count))
 }
 
-/// A negative offset counts from the end, and a negative length leaves that many bytes out at the end.
+/// `substr(text, offset, length)`. A negative offset counts from the end, and a negative length leaves that many bytes out at the end.
 fn substring(args: Arguments<'_>, meter: &Meter<'_>) -> Result<Value> {
     let place = |number: f64, length: usize| {
         length.min(if number < 0.0 {
@@ -238,7 +239,8 @@ fn format(args: Arguments<'_>, meter: &Meter<'_>) -> Result<Value> {
     Ok(Value::Text(formatted.into()))
 }
 
-/// The metres between two points, to a centimetre. Each point is a text or two numbers.
+/// `geodistance(...)`: the distance between two points in metres, rounded to centimetres. Each point is one `"lon,lat"` string or two
+/// numbers.
 fn geo_distance(args: Arguments<'_>) -> Value {
     let mut values = args.iter();
     let mut point = || {

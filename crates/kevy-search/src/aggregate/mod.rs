@@ -78,7 +78,7 @@ impl Pipeline {
         self.adds_scores
     }
 
-    /// How many matches the pipeline looks at. That is all, unless it starts with a plain `LIMIT`.
+    /// How many matching documents the query must supply: all of them, unless a `LIMIT` comes before any filtering, grouping or sorting.
     pub(crate) fn wanted(&self) -> usize {
         match self
             .stages

@@ -181,8 +181,9 @@ impl Planner<'_> {
         Ok(())
     }
 
-    /// Switches to the columns `next`, and returns the previous ones. Those are now final, so they are recorded for the `GROUPBY` or
-    /// the document load that creates their rows.
+    /// Starts a new set of columns, `next`, at a `GROUPBY` or at the end of the pipeline, and returns the previous set. No `APPLY` can add
+    /// to that set any more, so the stage that creates its rows (the previous `GROUPBY`, or else document loading) now learns how wide
+    /// they are.
     fn replace_properties(&mut self, next: Projection) -> Arc<Projection> {
         let ended = Arc::new(std::mem::replace(&mut self.current, next));
         match self

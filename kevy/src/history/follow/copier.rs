@@ -14,8 +14,8 @@ use std::path::{Path, PathBuf};
 
 /// The temporary name of a backup subdirectory (*track*) until its snapshot is complete, and again while it is being deleted.
 const UNFINISHED: &str = "unfinished.tmp";
-/// Backup subdirectories can only be deleted whole, so a new one is started at the server's next snapshot once the current one is old
-/// enough. That age is `--keep` divided by the first number, but at most the second, in milliseconds.
+/// `(divisor, maximum in ms)`: once a backup subdirectory is older than `min(--keep / divisor, maximum)`, a new one is started at the
+/// server's next snapshot. That lets old data expire, since subdirectories can only be deleted whole.
 const TRACK_AGE: (u64, u64) = (4, 6 * 3600 * 1000);
 
 pub(super) struct Copier {
@@ -104,7 +104,8 @@ impl Copier {
             head.generation,
             snapshot,
         )) {
-            // An old snapshot may be damaged, since the server's background checksum scrub skips it, so fall back to the newest.
+            // Copying an older snapshot failed although the server still answers. The file may be damaged, since the server does not
+            // verify old snapshots in the background, so retry with the newest.
             Err(_) if snapshot != head.snapshot && self.remote.head().is_ok() => {
                 return self.begin_track(head, head.snapshot);
             }

@@ -52,7 +52,7 @@ enum Input {
 #[derive(Debug)]
 enum Phase {
     Applying,
-    /// The remaining old keys are being deleted. The scope's replication state then becomes this value.
+    /// The local keys that the full sync did not replace are being deleted. Holds the replication state that the scope gets afterwards.
     Finishing(Contents),
     /// All keys are replaced, and the final log sync that makes them durable is pending.
     Flushing,
@@ -176,7 +176,8 @@ impl Install {
         (self.phase, self.next) = (Phase::Finishing(contents), None);
     }
 
-    /// Abandons a failed full sync. The remaining old keys are deleted in the usual way, so unreplicated ones are first saved to a file.
+    /// Abandons a failed full sync. The local keys that it has not replaced yet are deleted, after any with unreplicated writes have been
+    /// saved to a file.
     fn fail(&mut self, cx: &Context, reason: &str) {
         tracing::error!(
             "The full sync of scope '{}' has failed: {reason}",
@@ -309,7 +310,8 @@ impl Install {
     }
 
     fn complete(&mut self, cx: &mut Context, host: &mut dyn Host) {
-        // The new replication state must be logged after all changes to the keys.
+        // Log all pending key changes before the new replication state, so that a crash cannot leave an incomplete sync marked as
+        // complete.
         if host.log_commits()
             && let Phase::Finishing(contents) = std::mem::replace(&mut self.phase, Phase::Flushing)
         {

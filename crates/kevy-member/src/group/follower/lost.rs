@@ -14,7 +14,8 @@ use std::collections::BTreeSet;
 pub(super) enum LostKeys {
     #[default]
     None,
-    /// The keys written between the point where the histories diverged and this offset. The backlog's size bounds their number.
+    /// The keys written locally since the two replication histories diverged, and the offset up to which the backlog has been searched for
+    /// them. The backlog's size bounds their number.
     Listed(BTreeSet<Name>, u64),
     /// Any key whose value differs, because the diverged writes are unknown or include a flush or `SWAPDB`.
     Any,
@@ -33,8 +34,8 @@ impl LostKeys {
         let has_diverged = old.any(|contents| match contents {
             Contents::Empty | Contents::Partial | Contents::Installing(_) => false,
             Contents::Unknown => true,
-            // An earlier full sync was interrupted, so the local offset is unknown. Only the writer that sent it is sure to have all
-            // local writes.
+            // An earlier full sync was interrupted, so the local offset is unknown. Assume that writes may be lost, unless the new sync
+            // comes from the same writer's stream (`branch`).
             Contents::Loading(branch) => {
                 purpose != Purpose::Follow || new.position().branch != *branch
             }

@@ -19,10 +19,10 @@ use kevy_proto::time::Now;
 use kevy_scope::ScopeIndex;
 use std::collections::BTreeSet;
 
-/// How much of a large value is gathered for one write and sync of the file.
+/// How many bytes of a large value are buffered for each write and fsync of the file that backs up unreplicated keys.
 const LARGE_WRITE_BYTES: usize = 1024 * 1024;
-/// An old value of up to this many chunks is compared with the new one, and saved to a file, in one step. The limit is above one chunk
-/// because a value that the writer sends whole may take more memory here.
+/// A local value of up to this many transfer chunks counts as small: it is compared with its replacement and backed up in one step. The
+/// limit is above 1 because a value that fits into one chunk on the sender may take more memory here.
 const SMALL_PIECES: usize = 4;
 
 #[derive(Debug)]
@@ -36,8 +36,8 @@ pub(super) struct Resync {
     is_finished: bool,
     lost: LostKeys,
     saved: Option<SavedKeys>,
-    /// The pending write to the file that saves keys with unreplicated writes, and how many of those keys may be deleted once it
-    /// completes. The count is 0 if the next frame overwrites the keys instead.
+    /// The number of the pending write to the backup file of unreplicated keys, and how many keys at the front of `old` may be deleted
+    /// once it completes. The count is 0 if the next frame overwrites the keys instead.
     saving: Option<(u64, usize)>,
     large: Option<Box<LargeDump>>,
     comparison: Option<Comparison>,
@@ -215,7 +215,8 @@ impl Resync {
         !self.save(cx, dump, 0, keys.now)
     }
 
-    /// Starts saving `key` to the file in chunks. Returns false if the key is gone or cannot be split.
+    /// Starts backing up the large value of `key` to the file of unreplicated keys, in chunks. Returns false if the key is gone or cannot
+    /// be split.
     fn begin_large(&mut self, keys: &mut Keys<'_>, key: &Name, is_compared: bool) -> bool {
         let mut effects = Effects::on();
         if alive(keys, key).is_some()
@@ -235,7 +236,8 @@ impl Resync {
         self.large.is_some()
     }
 
-    /// Saves the next chunk of a large value. Deletes the key once all chunks are durable.
+    /// Appends the next chunk of a large value to the file of unreplicated keys. Once all chunks are durable, deletes the key from the
+    /// keyspace.
     fn save_piece(&mut self, cx: &mut Context, keys: &mut Keys<'_>, mut large: Box<LargeDump>) {
         self.saving = None;
         let key = &Name::of_transfer(&large.transfer);
@@ -270,7 +272,9 @@ impl Resync {
         self.large = Some(large);
     }
 
-    /// Hashes an incoming chunk of the large key that was saved last. If the whole value is unchanged, removes it from the file again.
+    /// Checks whether the full sync really changes the large value that was just backed up to the file of unreplicated keys. Each call
+    /// hashes one incoming chunk, and empty `entries` end the value. If the old and new hashes match, nothing was lost, so the backup of
+    /// that value is truncated from the file.
     fn compare(&mut self, cx: &mut Context, entries: &[u8], are_keys: bool) {
         let Some(mut comparison) = self.comparison.take_if(|_| !are_keys) else {
             return;
@@ -286,7 +290,7 @@ impl Resync {
         }
     }
 
-    /// Truncates the file at `offset`, or removes it if `offset` is 0.
+    /// Truncates the backup file of unreplicated keys at `offset`, or removes it if `offset` is 0.
     fn cut(&mut self, cx: &mut Context, offset: u64) {
         if let Some(saved) = self.saved.take_if(|_| offset == 0) {
             cx.storage.remove_file(&saved);
@@ -322,7 +326,8 @@ impl Resync {
                     continue;
                 }
             } else {
-                // The writer never sent this key, so it did not exist there before these writes. Delete the old local value first.
+                // These are writes made during the full sync. A key still in `old` was never sent, so it did not exist on the writer
+                // before them. Delete its stale local value first.
                 requests.for_each(|effect| {
                     if let Some(key) = Name::of_effect(effect).filter(|key| self.old.remove(key)) {
                         keys.delete(&key);
@@ -391,7 +396,8 @@ impl Dump {
     }
 }
 
-/// Encodes logged writes as RESP commands. The output ends with database 0 selected, so that the file can be truncated after it.
+/// Encodes logged writes as RESP commands for `redis-cli --pipe`. The output switches back to database 0 at its end, so that each call's
+/// output can be replayed regardless of what precedes it in the file.
 fn encode_for_replay(database: u32, effects: &Effects, out: &mut BytesMut) {
     let select = |number: u32, out: &mut BytesMut| {
         if database != 0 {

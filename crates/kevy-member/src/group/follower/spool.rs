@@ -9,9 +9,10 @@ use kevy_proto::domain::{Frame, History, Shape};
 use kevy_scope::ScopeIndex;
 use std::io::ErrorKind;
 
-/// The size of one read, and the approximate size of one write.
+/// The size of one read from the spool file, and the approximate size of one write to it.
 const BLOCK_BYTES: usize = 1024 * 1024;
-/// The file is fsynced after this many bytes, because a long fsync would delay storing the member's votes.
+/// The spool file is fsynced after this many bytes, to keep each fsync short. A member runs one file operation at a time, so a long fsync
+/// would delay storing its election votes.
 const SYNC_BYTES: u64 = 8 * 1024 * 1024;
 
 pub(in crate::group) fn file_of(shape: Shape) -> String {

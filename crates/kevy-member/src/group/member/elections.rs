@@ -9,7 +9,7 @@ use kevy_proto::domain::{Contents, RoleName};
 use kevy_proto::scope::Term;
 use kevy_scope::{Effect, Report, ScopeIndex, ScopeRole, View};
 
-/// The term number that users see, which counts from 0.
+/// Converts an election term, which counts from 1, to the number shown in logs and `SCOPE LIST`, which counts from 0.
 pub(super) fn shown(term: u64) -> Term {
     Term(term.saturating_sub(1))
 }
@@ -157,8 +157,8 @@ impl Member {
             healthy().any(|index| cx.is_candidate(scope.index, index))
                 && healthy().any(|index| cx.domain(scope.index).awaits(&peers.id(index)))
         };
-        // One more round of heartbeats goes out first, so that the others learn of the fault and
-        // test their own disks.
+        // Go silent only from the second call that finds this member unhealthy. One more round of heartbeats then reports the fault, so
+        // that the others test their own disks.
         let is_unhealthy = peers.is_unhealthy(peers.own());
         let was_unhealthy = std::mem::replace(&mut self.was_unhealthy, is_unhealthy);
         let is_yielding = was_unhealthy

@@ -19,7 +19,8 @@ impl Member {
         let has_left =
             |index: &usize| peers.stream_port(*index).is_some() && !peers.is_down(*index);
         let has_begun = peers.others().any(|index| has_left(&index));
-        // No scope has ever had a writer. None can get one while a member runs without scopes, since the first term needs all members.
+        // No in-sync set is stored, so no scope has ever had a writer. Leave as soon as another member has left: the first election needs
+        // all members, so it can no longer succeed.
         if domain.durable()?.in_sync.values().all(Option::is_none) {
             return (has_begun && domain.unsaved().is_none() && !domain.leads())
                 .then_some(Exit::Unchanged);
@@ -45,7 +46,8 @@ impl Member {
         let rank = |index, position| (position, peers.id(index) == set.writer, index);
         let may_leave = statuses.into_iter().any(|(index, status)| {
             let position = status.copies.only().and_then(|copy| copy.position);
-            // Once some members have restarted without scopes, the rest may lack the majority to elect a writer.
+            // Normally, leave only while replicating from a writer. But once some members have restarted without scopes, the rest may lack
+            // the majority to elect one, so do not wait for it.
             let is_due = if status.role == RoleName::Writer {
                 state.follower.is_streaming()
             } else {

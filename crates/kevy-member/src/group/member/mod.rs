@@ -64,8 +64,8 @@ enum Phase {
     /// `scopes.meta` is being read.
     Reading(Recovered),
     Surveying(Survey),
-    /// Waiting for the log sync with this number to make the scopes' replication positions durable. An old `scopes.meta` must not be
-    /// replaced before that.
+    /// Waiting for the log sync with this number to make the scopes' replication positions durable. Until then, a `scopes.meta` from an
+    /// earlier release may be their only record, and must not be replaced.
     Flushing(u64),
     Running,
 }
@@ -119,7 +119,8 @@ impl Member {
         }
         let cx = &mut self.cx;
         cx.links.drive(cx.timing().down_after, now);
-        // Queue these actions last, so that the shards apply the routing changes published above before them.
+        // Queue barriers, the `MOVE-SCOPE` result and flushes last. Actions run in order, and the shards must first learn of any change of
+        // writer that `drive_scopes` has queued.
         cx.actions
             .extend(cx.barriers.poll().into_iter().chain(cx.move_result.take()));
         cx.actions.extend(std::iter::from_fn(|| cx.flushes.poll()));
@@ -184,7 +185,8 @@ impl Member {
 
     /// Does one bounded step of each task that needs access to the keyspace.
     pub fn work(&mut self, host: &mut dyn Host, may_write: bool, now: Now) {
-        // A full sync needs flushes and `SWAPDB` logged key by key. Switch before its first step, which skips all earlier log entries.
+        // While a full sync is being sent, `FLUSH*` and `SWAPDB` must be logged as a change of each key. Switch that on before the sync
+        // takes its first step below. It ignores the entries logged before that step.
         if self.logs_each_key != self.sends_full_sync() {
             self.logs_each_key = !self.logs_each_key;
             for index in 0..host.count() {

@@ -52,7 +52,8 @@ impl Member {
             .is_some_and(|(_, term)| self.discovery.request_failover(Epoch(term.0), now))
     }
 
-    /// Handles a failover request from another member, which has already answered its client.
+    /// Handles another member's request that this member, the primary of `term`, hand over. Errors are ignored, because the requesting
+    /// member has already answered its client.
     pub(super) fn take_failover_request(&mut self, term: u64) {
         let own = self.cx.own();
         if self.serving_primary(self.cx.now) == Some((own, Term(term)))
@@ -286,7 +287,8 @@ impl Member {
         let cx = &mut self.cx;
         let region = Regions::select(cx.domain(scope).regions().into_iter(), &stem);
         if cx.copy(scope).contents().get(&stem).is_partial() {
-            // The keys get the lowest possible replication position, so that an election winner can fetch them.
+            // An unfinished full sync has no replication position. Declare it complete at the lowest possible position, so that an
+            // election winner can fetch the keys.
             let position = Position {
                 branch: cx.rng.next_u64() | 1,
                 ..Position::default()
@@ -312,7 +314,8 @@ impl Member {
 
     fn check_takeover(&self, scope: ScopeIndex, stem: &Stem) -> Result<(), String> {
         let (cx, domain, peers) = (&self.cx, self.cx.domain(scope), self.cx.peers());
-        // Ignore a member that runs without scopes in term 0. It has no data, because it has left scope mode or lost its disk.
+        // Refuse the takeover while a member with a different `scopes` setting is up. The exception is one that runs without scopes in
+        // term 0: it has no data, because it has left scope mode or lost its disk.
         let differs = |index: &usize| {
             domain
                 .differing_status_of(peers, *index)

@@ -64,7 +64,8 @@ impl Member {
         while version > 0
             && let Some((member, link)) = self.heartbeats.poll_sent()
         {
-            // Only servers have keep-alive connections.
+            // Skip the peer if both ends are servers, which share definitions over their client ports. Unlike embedded stores, servers
+            // have keep-alive connections, which is how they are recognized here.
             let are_both_servers = self.keep_alives.is_some()
                 && self.discovery.heard()[member]
                     .as_ref()

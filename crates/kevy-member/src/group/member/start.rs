@@ -25,7 +25,7 @@ use kevy_scope::ScopeIndex;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-/// Each member may have one unidentified connection per scope, plus this many.
+/// Sizes the limit on accepted connections whose peer has not identified itself yet: for each member, one per scope plus this many.
 const SPARE_LINKS_PER_MEMBER: usize = 4;
 
 /// A keyspace scan that finds out which of the scopes without a known replication state are empty.
@@ -151,7 +151,8 @@ impl Member {
         let old = ScopeState::decode(file)
             .ok()
             .map(|old| upgrade::convert(&old, cx.router.table(), cx.rng.next_u64() | 1));
-        // Ignore an old file if the log was last written without scopes: release 0.1.0-2 did not delete it when `scopes` was removed.
+        // `old` is set if `scopes.meta` has the format of release 0.1.0-2, which did not delete the file when `scopes` was removed.
+        // `recovered.elected` is set if the server last ran without scopes. The file is stale then, so use it only if that is `None`.
         let (converted, old_contents) = old.filter(|_| recovered.elected.is_none()).unzip();
         let logged = recovered
             .copies
@@ -199,7 +200,7 @@ impl Member {
     /// Adopts the stored state. Returns the terms and votes that are valid for this member.
     fn take_state(&mut self, mut state: State) -> Vec<Ballot> {
         let (cx, owner) = (&mut self.cx, state.node);
-        // A file of unreplicated keys with size 0 was being written during a crash. A nonzero size marks it as complete.
+        // A recorded size of 0 marks a backup file of unreplicated keys as still being written. None is after a restart, so raise it to 1.
         state
             .saved
             .iter_mut()
@@ -219,8 +220,8 @@ impl Member {
              Unless that is meant as a hand-back, check which volume each member has"
         );
         self.directory_of = Some(owner);
-        // The log's positions are valid for any member that runs on this directory, but the votes and acknowledgements
-        // were another member's.
+        // The directory came from another member. Its data stays valid, but that member's votes and acknowledgements are not ours, so
+        // discard them.
         for ballot in &mut state.ballots {
             let stem = ballot.in_sync.stem().clone();
             let scope = self

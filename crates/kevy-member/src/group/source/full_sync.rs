@@ -39,7 +39,7 @@ pub(super) struct FullSync {
 /// The large values that the scan has found but not sent yet.
 #[derive(Debug, Default)]
 struct LargeKeys {
-    /// The keys to send. There are several only if they share a cursor position.
+    /// The keys to send. The scan stops at the first large value, so there are several only if they share a position of the scan cursor.
     keys: Vec<Name>,
     /// The transfer of the last of `keys`.
     transfer: Option<Transfer>,
@@ -200,7 +200,8 @@ impl FullSync {
                 self.keys += 1;
                 self.large.pop();
             }
-            // The transfer was invalidated, so pending writes may not apply to the chunks sent. Skip them, and send the key again.
+            // The chunked read of the value was invalidated, so the follower must delete the chunks that it has. The key stays in
+            // `large.keys`, so its pending writes are skipped, and it is sent again.
             TransferProgress::Lost => effects.in_database(transfer.database(), |effects| {
                 effects.emit(&[b"DEL", transfer.key()]);
             }),

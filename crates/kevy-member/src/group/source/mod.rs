@@ -320,7 +320,8 @@ impl Source {
             return None;
         }
         if self.followers[index].joins_at.is_none() {
-            // First make writes wait for this follower, then read the end offset. It covers every write acknowledged without the follower.
+            // Any `Some` in `joins_at` makes `publish_acks` hold client replies for this follower, hence the placeholder. The offset that
+            // it returns covers every write acknowledged without the follower, which must reach that offset to join.
             self.followers[index].joins_at = Some(u64::MAX);
             self.followers[index].joins_at = Some(self.publish_acks(cx));
         }

@@ -135,7 +135,7 @@ impl Subscriber {
     pub(in crate::group) fn drive(&mut self, cx: &mut Context, is_paused: bool) -> Result<(), End> {
         while let Some(frame) = cx.links.pop(self.link) {
             match (frame, &self.phase) {
-                // This acknowledgement was sent before the full sync began.
+                // Ignore an acknowledgement from before the full sync, since it refers to data that the sync replaces.
                 (Frame::Ack(applied, _), _) if applied < self.synced_at => {}
                 (Frame::Ack(applied, durable), Phase::Streaming)
                     if applied.max(durable) <= self.sent =>
@@ -159,7 +159,8 @@ impl Subscriber {
                 match self.send_records(cx) {
                     Ok(true) => {}
                     Ok(false) => break,
-                    // The backlog overflowed right after a full sync, so another full sync would not catch up either.
+                    // `has_reserve` means that the follower has not caught up since its full sync. The backlog overflowed even so, and
+                    // would again after another full sync, so give up.
                     Err(gone) if self.has_reserve => return Err(gone.into()),
                     Err(Gone) => {
                         self.begin_full_sync(cx);

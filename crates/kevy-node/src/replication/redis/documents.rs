@@ -76,7 +76,8 @@ impl Replication {
         }
     }
 
-    /// Whether the stream has reached the offset of the fetched documents. A cut-over ends the stream, so it takes them as they are.
+    /// Whether the JSON documents fetched from the Redis should replace the local ones now, because replication has reached the offset at
+    /// which they were read. During a promotion no more commands will arrive, so they are due regardless.
     pub(super) fn has_due_documents(&self) -> bool {
         let fetched_at = self
             .redis

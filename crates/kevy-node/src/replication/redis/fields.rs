@@ -9,7 +9,7 @@ use kevy_proto::resp::encode_request;
 use kevy_proto::time::Instant;
 use std::time::Duration;
 
-/// The timeout for the answer. A promotion waits for a pending lookup.
+/// How long the Redis may take to answer the `HEXISTS` queries. It is short because `REPLICAOF NO ONE` waits for a pending lookup.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The state of a field lookup. At most one runs at a time.
@@ -47,7 +47,7 @@ impl Replication {
         }
     }
 
-    /// Whether the answer is still awaited.
+    /// Whether the Redis has yet to answer the `HEXISTS` queries of [`Self::look_fields_up`].
     pub(crate) fn is_looking_fields_up(&self) -> bool {
         self.field_lookup_deadline().is_some()
     }

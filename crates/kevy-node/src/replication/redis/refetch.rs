@@ -12,13 +12,13 @@ use kevy_replicate::psync::Offset;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// The link stops if more documents are suspect at once.
+/// Replication from the Redis halts if more JSON documents than this are waiting to be fetched again.
 const MAX_SUSPECTS: usize = 4 << 20;
-/// The link stops after this many failed fetches in a row.
+/// Replication from the Redis halts after this many failed fetches of documents in a row.
 const MAX_FAILURES: u32 = 5;
-/// A fetch takes documents until they reach this size, since the Redis serves nobody else during the transaction.
+/// The approximate total size of the documents in one fetch. A fetch is a `MULTI` of `DUMP`s, which blocks the Redis's other clients.
 const BATCH_BYTES: usize = 1 << 20;
-/// The least size with which a document counts towards [`BATCH_BYTES`].
+/// Smaller documents count as this size towards [`BATCH_BYTES`], which bounds the number of keys in a fetch.
 const MIN_DOCUMENT_BYTES: usize = 256;
 /// The pause between fetches, which bounds the load that a frequently changed document puts on the Redis.
 const INTERVAL: Duration = Duration::from_millis(100);
@@ -29,10 +29,10 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 /// A database number and a key.
 pub(crate) type KeyId = (u32, Vec<u8>);
 
-/// The suspect documents, and the one fetch that may be under way.
+/// The JSON documents that may differ from those on the upstream Redis (*suspects*), and the state of fetching them again.
 #[derive(Debug, Default)]
 pub(crate) struct Refetch {
-    /// The memory of each suspect document.
+    /// The size in bytes of each document to fetch, which is used to limit the size of a batch.
     suspects: BTreeMap<KeyId, usize>,
     /// The keys of the current or last fetch.
     batch: Vec<KeyId>,
@@ -48,7 +48,8 @@ pub(crate) struct Refetch {
 enum Phase {
     #[default]
     Idle,
-    /// The answer is awaited until this time. Meanwhile the stream is not applied, or it could pass the answer's offset.
+    /// A fetch was sent, and times out at this time. Replicated commands are not applied meanwhile, since they could pass the replication
+    /// offset at which the documents are read.
     Asking(Instant),
     /// The `DUMP` payloads of `batch` at an offset. A key that has expired or was removed has none.
     Fetched(Offset, Vec<Option<Bytes>>),
@@ -60,14 +61,15 @@ impl Refetch {
             .insert(key, memory_bytes.max(MIN_DOCUMENT_BYTES));
     }
 
-    /// Makes the destination of a `RENAME`, `COPY` or `MOVE` suspect if its source is.
+    /// After a `RENAME`, `COPY` or `MOVE` of a document that must be fetched again from the Redis, marks the destination key for fetching
+    /// too.
     pub(crate) fn copy_key(&mut self, from: (u32, &[u8]), to: (u32, &[u8])) {
         if let Some(bytes) = self.suspects.get(&(from.0, from.1.to_vec())) {
             self.add((to.0, to.1.to_vec()), *bytes);
         }
     }
 
-    /// Makes each suspect key of one database suspect in the other too.
+    /// After `SWAPDB`, marks each key that must be fetched again in either database for fetching in both.
     pub(crate) fn swap_databases(&mut self, one: u32, other: u32) {
         for ((database, key), bytes) in self.suspects.clone() {
             if database == one || database == other {
@@ -133,7 +135,8 @@ impl Refetch {
         count
     }
 
-    /// Takes the replies to the requests of [`Self::begin`], or the reason why there are none. `applied` is the link's position.
+    /// Handles the Redis's replies to the requests of [`Self::begin`], or a connection error. `applied` is the replication offset that
+    /// this node has reached, which must not be past the one at which the documents were read.
     pub(super) fn handle_answer(
         &mut self,
         answer: Result<&[u8], &str>,
@@ -167,7 +170,8 @@ impl Refetch {
         }
     }
 
-    /// Why the documents cannot be fetched, once no attempt is left. A cut-over does not wait for retries.
+    /// The reason to give up fetching documents, if too many are pending or no retry is left. During a promotion (`is_cutting_over`), the
+    /// first failure is final.
     pub(super) fn failure(&self, is_cutting_over: bool) -> Option<String> {
         if self.suspects.len() > MAX_SUSPECTS {
             return Some(format!("more than {MAX_SUSPECTS} are waiting"));
@@ -176,7 +180,7 @@ impl Refetch {
         (self.failures >= attempts).then(|| self.last_error.clone())
     }
 
-    /// The offset at which the fetched values apply.
+    /// The Redis's replication offset at which the fetched documents were read, and at which they must replace the local ones.
     pub(super) fn fetched_at(&self) -> Option<u64> {
         if let Phase::Fetched(offset, _) = &self.phase {
             Some(offset.bytes)
@@ -185,7 +189,7 @@ impl Refetch {
         }
     }
 
-    /// Returns the fetched values, whose keys are no longer suspect.
+    /// Returns the `DUMP` payloads of the fetched documents, and removes their keys from the set to fetch.
     pub(super) fn take_fetched(&mut self, applied: Option<&Offset>) -> Vec<(KeyId, Bytes)> {
         match std::mem::take(&mut self.phase) {
             Phase::Fetched(offset, payloads)
@@ -199,7 +203,8 @@ impl Refetch {
                     .filter_map(|(key, payload)| Some((key, payload?)))
                     .collect()
             }
-            // After a failover of the Redis the offset may stand for other writes, so the keys are fetched again.
+            // The Redis's replication id has changed since the fetch, so the offsets are not comparable. Drop the values. Their keys stay
+            // in `suspects`, and are fetched again.
             Phase::Fetched(..) => Vec::new(),
             Phase::Idle | Phase::Asking(_) => unreachable!("the caller has checked `fetched_at`"),
         }

@@ -15,7 +15,7 @@ use kevy_replicate::psync::{Effect, Psync, Work};
 
 /// How many applied groups of commands are tracked separately until they are logged. Further ones are merged into the last.
 const UNLOGGED_UNITS: usize = 64;
-/// How much of a snapshot a turn checks or loads.
+/// How many bytes of a Redis snapshot are validated or loaded in one event-loop iteration.
 const SNAPSHOT_BYTES_PER_TURN: usize = 128 * 1024;
 
 impl Replication {
@@ -65,7 +65,7 @@ impl Replication {
                 psync.halt(reason, now);
             }
         }
-        // The link has abandoned the snapshot, so the spooled part is useless.
+        // The transfer of the snapshot was aborted, so discard the part in the spool file, and ask for a full sync next time.
         if let Some(psync) = self.redis.as_deref_mut().and_then(Redis::psync_mut)
             && !(self.spool.is_idle() || psync.is_loading() || psync.is_installing())
         {
@@ -177,7 +177,7 @@ impl Replication {
         })
     }
 
-    /// Reports to the link whether the last work was applied.
+    /// Reports whether the data from [`Self::poll_redis_work`] was applied. An error halts replication from the Redis.
     pub(crate) fn end_redis_work(&mut self, env: &Env, result: Result<(), String>) {
         match (self.psync_mut(), result) {
             (Some(psync), Ok(())) => psync.applied(),

@@ -11,7 +11,8 @@ use kevy_proto::time::Instant;
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
-/// How many scripts a link remembers having loaded at its member. Beyond that they are loaded again.
+/// How many SHA1 digests of scripts already sent with `SCRIPT LOAD` a connection remembers. At this limit it forgets them all, and sends
+/// each script again when needed.
 const LOADED_SCRIPTS: usize = 1024;
 /// The delay before function libraries are resent after the member has refused them, for example because its disk fails.
 const LIBRARIES_AGAIN_AFTER: Duration = Duration::from_secs(1);

@@ -12,10 +12,11 @@ use kevy_proto::ids::ConnectionId;
 use kevy_proto::mutant;
 use std::collections::{BTreeMap, VecDeque};
 
-/// The highest bit in the number of a forwarding connection.
+/// A tag bit in the number of an outgoing connection. It marks one that forwards a client's commands to another member. The bits above it
+/// are 0, and those below are a counter.
 const FORWARDING: u64 = 1 << 60;
-/// The limits on concurrent connection attempts, per member and in total. The host allows only a few, and the links
-/// between members need them too.
+/// The limits on concurrent connection attempts for forwarding, per member and in total. The server runs only a few attempts at once, and
+/// some must remain for heartbeats and replication.
 const CONNECTS_PER_MEMBER: usize = 2;
 const CONNECTS: usize = 6;
 
