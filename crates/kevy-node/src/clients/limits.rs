@@ -49,7 +49,7 @@ impl Clients {
         let is_idle = |session: &&Session| {
             session.state == State::Open
                 && session.forwarded.pending.is_none()
-                && !session.subscribed.any()
+                && !(session.subscribed.any() || session.is_monitor)
                 && now.saturating_since(session.client.last_request).as_secs() >= timeout
         };
         let sessions = self.sessions().take_while(|_| timeout > 0);

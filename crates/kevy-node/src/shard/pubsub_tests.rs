@@ -397,11 +397,13 @@ fn a_subscriber_that_does_not_read_is_closed_at_the_pubsub_output_limit() {
 }
 
 #[test]
-fn subscribers_are_exempt_from_the_idle_timeout() {
+fn subscribers_and_monitors_are_exempt_from_the_idle_timeout() {
     let mut process = Process::new(1, 8);
     let subscriber = connect(&mut process, 0, 0);
     let idle = connect(&mut process, 0, 1);
     process.ask(idle, "CONFIG SET timeout 5");
+    let monitor = connect(&mut process, 0, 2);
+    process.ask(monitor, "MONITOR");
     process.ask(subscriber, "SUBSCRIBE a");
     let later = Instant::from_nanos(60_000_000_000);
     process.shards[0].handle_time(Now {
