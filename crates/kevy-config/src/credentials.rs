@@ -4,7 +4,7 @@ use super::live::failed;
 use super::redis;
 use super::rewrite::with_toml_key;
 use core::fmt::{self, Write as _};
-use kevy_proto::resp::ErrorReply;
+use kevy_proto::resp::{Args, ErrorReply};
 use toml_edit::Value;
 
 /// The Redis and Valkey names of the password setting, then those of the user setting. They are also keys in `[replication]`.
@@ -19,6 +19,20 @@ pub struct Credentials([Vec<u8>; 2]);
 pub fn position(name: &[u8]) -> Option<usize> {
     let is_it = |known: &&str| name.eq_ignore_ascii_case(known.as_bytes());
     NAMES.iter().position(|names| names.iter().any(is_it))
+}
+
+/// Argument `at` of a request as `MONITOR` and `SLOWLOG` show it: user names and passwords are replaced.
+#[doc(hidden)]
+pub fn redacted(args: Args<'_>, at: usize) -> &[u8] {
+    let is = |at, word: &[u8]| args.at(at).eq_ignore_ascii_case(word);
+    let is_secret = (at > 0 && is(0, b"auth"))
+        || (at > 2 && is(0, b"hello") && (is(at - 1, b"auth") || is(at - 2, b"auth")))
+        || (at > 2 && is(0, b"config") && position(args.at(at - 1)).is_some());
+    if is_secret {
+        b"(redacted)"
+    } else {
+        args.at(at)
+    }
 }
 
 impl Credentials {

@@ -93,10 +93,9 @@ impl Clients {
 fn write_line(out: &mut BytesMut, now: Now, (database, address): (u32, &str), args: Args<'_>) {
     let (seconds, micros) = unix_micros(now);
     let _ = write!(out, "+{seconds}.{micros:06} [{database} {address}]");
-    for (index, arg) in args.iter().enumerate() {
-        let secret = index > 0 && args.at(0).eq_ignore_ascii_case(b"auth");
+    for at in 0..args.len() {
         out.put_slice(b" ");
-        write_quoted(out, if secret { b"(redacted)" } else { arg });
+        write_quoted(out, kevy_config::credentials::redacted(args, at));
     }
     out.put_slice(b"\r\n");
 }

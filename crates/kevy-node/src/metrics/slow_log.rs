@@ -95,14 +95,6 @@ impl Metrics {
 
 /// Truncates the arguments for the slow log, and redacts passwords.
 fn shortened(args: Args<'_>) -> Vec<Vec<u8>> {
-    if args.at(0).eq_ignore_ascii_case(b"auth") {
-        let hidden = args.iter().skip(1).map(|_| b"(redacted)".to_vec());
-        return [args.at(0).to_vec()]
-            .into_iter()
-            .chain(hidden)
-            .take(MAX_ARGUMENTS)
-            .collect();
-    }
     let count = args.len();
     // If there are too many arguments, keep one fewer than the limit, to leave room for the "... (N
     // more arguments)" entry.
@@ -111,14 +103,8 @@ fn shortened(args: Args<'_>) -> Vec<Vec<u8>> {
     } else {
         count
     };
-    let mut arguments: Vec<Vec<u8>> = args.iter().take(kept).map(shortened_argument).collect();
-    if args.at(0).eq_ignore_ascii_case(b"config") {
-        for at in
-            (3..kept).filter(|at| kevy_config::credentials::position(args.at(at - 1)).is_some())
-        {
-            arguments[at] = b"(redacted)".to_vec();
-        }
-    }
+    let shown = (0..kept).map(|at| kevy_config::credentials::redacted(args, at));
+    let mut arguments: Vec<Vec<u8>> = shown.map(shortened_argument).collect();
     if kept < count {
         arguments.push(format!("... ({} more arguments)", count - kept).into_bytes());
     }
@@ -183,6 +169,13 @@ mod tests {
         );
         assert_eq!(cut(&[&b"x"[..]; 32]).len(), 32);
         assert_eq!(cut(&[b"auth", b"secret"])[1], b"(redacted)");
+        let hello = cut(&[
+            b"HELLO", b"3", b"AUTH", b"user", b"secret", b"SETNAME", b"name",
+        ]);
+        assert_eq!(
+            hello.join(&b' '),
+            b"HELLO 3 AUTH (redacted) (redacted) SETNAME name"
+        );
         assert_eq!(
             cut(&[b"config", b"set", b"masterauth", b"secret"])[3],
             b"(redacted)"
