@@ -162,7 +162,7 @@ mod tests {
             Kind::Notation { .. } => "10 20",
         };
         for row in directives() {
-            let mut settings = Settings::default();
+            let mut settings = crate::Settings::default();
             row.kind.set(&mut settings, other_value(row)).unwrap();
             let changed =
                 |other: &&Directive| other.kind.toml_text(&settings) != other.default_toml();

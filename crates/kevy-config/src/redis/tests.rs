@@ -1,7 +1,7 @@
 use super::*;
-use crate::directives;
 use crate::rewrite::rewritten;
 use crate::{AppendFsync, ConfigFile, Configuration, Inputs, SavePoint, Settings};
+use crate::{Directive, directives};
 
 fn file(name: &str, text: &str) -> ConfigFile {
     let (name, text) = (name.into(), text.into());
