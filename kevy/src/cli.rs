@@ -165,7 +165,8 @@ pub(crate) fn task() -> Task {
 fn parse(words: impl IntoIterator<Item = OsString>) -> Result<CommandLine, clap::Error> {
     let is_subcommand = |word: &str| word == "help" || Subtask::has_subcommand(word);
     let mut words: Vec<OsString> = words.into_iter().collect();
-    // clap knows the settings' flags only on the main command, so move `check-config` after them.
+    // clap accepts the settings' flags only before a subcommand, so rewrite `kevy check-config --port 1` as `kevy --port 1
+    // check-config`.
     let is_setting =
         |word: &OsString| word.as_encoded_bytes().starts_with(b"--") && word != "--help";
     if words.get(1).is_some_and(|word| word == "check-config") && words.iter().any(is_setting) {

@@ -207,7 +207,7 @@ fn publish(partial: &Path, path: &Path) -> Result<(), TransferError> {
     // A hard link fails if the name exists, whereas a rename would replace a file that was created meanwhile.
     match fs::hard_link(partial, path) {
         Ok(()) => fs::remove_file(partial),
-        // FAT, many network shares and mounted buckets have no hard links.
+        // FAT, many network shares and mounted buckets have no hard links, so fall back to a rename if `path` is still free.
         Err(_) if path.symlink_metadata().is_err() => fs::rename(partial, path),
         Err(error) => Err(error),
     }

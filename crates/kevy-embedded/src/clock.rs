@@ -4,7 +4,8 @@ use kevy_proto::time::{Instant, Now, UnixMillis};
 use rustix::time::{ClockId, clock_gettime};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-/// This clock keeps running during a suspend, so a cluster member that wakes up finds its write lease expired.
+/// The clock for timeouts and leases. `CLOCK_BOOTTIME` keeps running during a suspend, so a cluster member that wakes up finds
+/// its write lease expired.
 #[cfg(target_os = "linux")]
 const MONOTONIC: ClockId = ClockId::Boottime;
 #[cfg(not(target_os = "linux"))]

@@ -46,7 +46,8 @@ pub(crate) struct Core {
     pub(crate) clock: Clock,
     pub(crate) map: SlotMap,
     pub(crate) shards: Box<[Mutex<Shard>]>,
-    /// The statistics that the holder of each shard's lock has published.
+    /// A lock-free copy of each locked shard's statistics, for `Store::info` inside a transaction, where waiting for the lock
+    /// could deadlock.
     pub(crate) published: Box<[Published]>,
     pub(crate) waiters: Waiters,
     pub(crate) pubsub: PubSub,
@@ -223,7 +224,7 @@ impl Core {
         let settled = self.settle(held);
         self.wait(&seen)?;
         let ran = ran?;
-        // A failing disk refuses only writes. Durable data can still be read.
+        // Report a log error (`settled`) only for a write, so that reads keep working while the disk fails.
         if command.is_write() {
             settled?;
             self.confirm(&writes)?;

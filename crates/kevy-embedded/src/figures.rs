@@ -44,7 +44,8 @@ fn figures_of(shard: &Shard) -> Figures {
     ]
 }
 
-/// The figures of a locked shard. Only the lock's holder writes them. The alignment keeps shards from sharing a cache line.
+/// A copy of a locked shard's statistics that other threads can read without the lock. Only the lock's holder writes it. The
+/// alignment keeps shards from sharing a cache line.
 #[derive(Debug, Default)]
 #[repr(align(128))]
 pub(crate) struct Published {
@@ -60,7 +61,8 @@ impl Published {
         self.is_set.store(true, Release);
     }
 
-    /// Withdraws the figures. The holder must call this before it unlocks the shard.
+    /// Marks this copy of the shard's statistics as invalid. The thread that holds the shard's lock must call this before it
+    /// unlocks.
     pub(crate) fn clear(&self) {
         self.is_set.store(false, Release);
     }

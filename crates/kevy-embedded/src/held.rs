@@ -39,9 +39,11 @@ pub(crate) struct Held<'a> {
     ordered: Vec<Prefix>,
     /// The total change count of the held shards when they were locked.
     changes_before: u64,
-    /// Whether the statistics of some held shards are [published](crate::figures).
+    /// Whether the statistics of some locked shards were [copied for lock-free reading](crate::figures). The copies must be
+    /// invalidated before the shards are unlocked.
     has_published: bool,
-    /// Whether the locks were taken for a read. It is set only under `AppendFsync::Always`.
+    /// Whether the locks were taken for a read command under `AppendFsync::Always`. A read waits only for the fsync of the keys
+    /// that it uses, and not for all unsynced changes in its shards.
     pub(crate) is_read: bool,
     /// The time at which the commands under these locks run.
     pub(crate) now: Now,
@@ -58,7 +60,8 @@ impl<'a> Held<'a> {
         others: impl Iterator<Item = usize>,
     ) -> KevyResult<Self> {
         let held = Self::lock_even_if_closed(core, first, others)?;
-        // Checked under the locks, so that a concurrent close either waits for this call or is seen by it.
+        // Check for shutdown only after locking. Shutdown sets its flag and then locks each shard, so it either waits for this
+        // call or makes it fail here.
         core.check_open()?;
         Ok(held)
     }
@@ -81,7 +84,8 @@ impl<'a> Held<'a> {
         for index in others {
             pass_turnstile(index);
             let shard = core.try_lock_shard(index).unwrap_or_else(|| {
-                // The shard's holder may be a transaction that needs the statistics of the shards locked so far.
+                // Before blocking, make the statistics of the shards locked so far readable without their locks. The thread that
+                // holds this shard may be calling `Store::info` in a transaction, and would otherwise wait for them forever.
                 for (index, shard) in std::iter::once(&first).chain(&locked) {
                     core.published[*index].set(shard);
                 }

@@ -50,7 +50,8 @@ pub(crate) fn run(
         }
     }
     for (_, shard) in held.shards() {
-        // A transaction cannot unlock its shards, so it completes the index under the locks.
+        // Finish building the search index that the command needs. Other queries do that before they take the locks, but a query
+        // in a transaction already holds them.
         while shard.keyspace.build_index_for(command, args) {}
     }
     let at = held.now.unix.0.unsigned_abs() * 1000;

@@ -151,7 +151,8 @@ impl Store {
         let shard = held.shard(owner)?;
         let found = shard.keyspace.string(key, now, &mut shard.effects);
         let value = found.map(|value| value.map(<[u8]>::to_vec));
-        // A log failure is ignored, so that durable data stays readable while the disk fails.
+        // Log the key's removal if it had expired, and unlock the shard. A log error is ignored, so that reads work while the
+        // disk fails.
         let _ = core.settle(held);
         core.wait(&seen)?;
         Ok(value?)

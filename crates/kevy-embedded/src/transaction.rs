@@ -44,7 +44,8 @@ pub struct Transaction<'s> {
     /// The previous values of the changed keys, for a rollback.
     before: HashMap<Vec<u8>, Option<Detached>, RandomState>,
     writes: Writes,
-    /// Whether eviction is enabled and memory was within its limit when the transaction began. As in Redis, it may then exceed the limit.
+    /// Whether the transaction's commands skip the out-of-memory check. As in Redis, they do if eviction is enabled and memory
+    /// was within its limit when the transaction began.
     has_room: bool,
     /// Under `AppendFsync::Always`, the log position that covers the earlier writes that this transaction can read.
     seen: Option<Gate>,

@@ -80,7 +80,8 @@ pub async fn set_aside(
     while let Some(name) = names.next() {
         let to = path(number, &name);
         match perform(disk, &name, DiskAction::Rename { to }).await {
-            // A background thread may have replaced a segment with its compressed copy, which has another name.
+            // A background thread may have replaced a segment with its compressed copy, which has another name. So if a file has
+            // vanished, list the remaining files again.
             Err(DirectoryFault::Disk(file, fault)) if fault.kind == ErrorKind::NotFound => {
                 names = names_to_move(disk, first).await?.into_iter();
                 if names.as_slice().contains(&name) {

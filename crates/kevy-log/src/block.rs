@@ -22,9 +22,10 @@ const PREFIX: &[u8] = b"\x06\x05BLOCK";
 const ENTRY_BYTES: RangeInclusive<usize> = 256..=512 * 1024;
 /// The maximum compression ratio, enforced by padding. It bounds the memory and time that a reader spends per chunk of input.
 const MOST_RATIO: usize = 16;
-/// A shorter run of similar keys does not pay for entropy tables of its own.
+/// The minimum length of a run of keys with the same type or prefix for which Zstandard starts new entropy tables. For a shorter
+/// run, the tables take more space than they save.
 const RUN_BYTES: usize = 2048;
-/// Zstandard's fastest level that also encodes the literals.
+/// The compression level: Zstandard's fastest one that also entropy-codes the bytes for which it finds no match.
 pub(crate) const LEVEL: i32 = 1;
 
 /// Compresses the commands that rebuild one shard's keys into snapshot blocks.
@@ -107,7 +108,7 @@ fn ends_of_runs(effects: &Requests<'_>) -> Vec<usize> {
     effects.walk(|effect, encoded| {
         let command = split_effect(effect).1;
         let (name, key) = (command.at(0), command.at(1));
-        // Deadlines and access times follow keys of any type.
+        // Commands that set a key's expiry or access time follow keys of any type, so they do not end a run of similar keys.
         if !matches!(name, b"PEXPIREAT" | b"ACCESS") {
             let prefix = &key[..key.iter().position(|byte| *byte == b':').unwrap_or(0)];
             for ((current, start), next) in runs.iter_mut().zip([name, prefix]) {

@@ -13,9 +13,11 @@ const MAGIC: u32 = 0x184d_2a5b;
 pub const HEADER_BYTES: usize = 20;
 /// The original bytes in one block. Larger blocks hardly compress better, and every read expands whole blocks.
 const BLOCK_BYTES: u64 = 512 * 1024;
-/// The index has the file offset of each block, and of the end of the last one.
+/// The size of one entry in a compressed segment's index, which holds the file offset of each block and of the end of the last
+/// one.
 const OFFSET_BYTES: u64 = 8;
-/// A segment that a start still needs is compressed only from this length on. Shorter ones take little room, since there are few.
+/// The minimum length at which a log segment that recovery still needs is compressed. Shorter segments are few, so compressing
+/// them would save little.
 pub const LEAST_LIVE_BYTES: u64 = crate::SEGMENT_BYTES / 4;
 
 fn index_bytes(length: u64) -> u64 {
@@ -25,7 +27,8 @@ fn index_bytes(length: u64) -> u64 {
 fn header(length: u64) -> Vec<u8> {
     let mut header = Vec::new();
     header.put_u32_le(MAGIC);
-    // The size of a skippable frame does not count its first two fields.
+    // The header and the index form a Zstandard skippable frame, whose size excludes the 8 bytes of the magic number and this
+    // field.
     header.put_u32_le((HEADER_BYTES as u64 - 8 + index_bytes(length)) as u32);
     header.put_u64_le(length);
     header.put_u32_le(checksum(&header));
@@ -131,7 +134,8 @@ fn read_frame(
         2 * OFFSET_BYTES as usize,
     )?;
     match (entry.try_get_u64_le(), entry.try_get_u64_le()) {
-        // A system call would refuse an offset near 2^63, and the damage would look like a failing disk.
+        // Reject implausible offsets from a damaged index without reading. A read near 2^63 would fail in the kernel, and the
+        // damage would look like a failing disk.
         (Ok(start), Ok(end))
             if start < end && end - start <= 2 * BLOCK_BYTES && end < u64::MAX / 4 =>
         {

@@ -70,7 +70,8 @@ impl<'a> Dependencies<'a> {
 
     fn note(&mut self, decided: &mut Decided, run: u64, frame: &Frame<'_>, entry: &Entry<'_>) {
         let position = frame.position;
-        // An interrupted repair may have appended a frame of rollback decisions. Exclude it, or it would pass for truncated data.
+        // An interrupted repair may have truncated this log and appended a frame that records rollbacks. Treat the log as ending
+        // before that frame, or its bytes would seem to be the removed writes on which other logs depend.
         let is_last = position + frame.len_bytes() as u64 == self.end;
         if is_last && frame.epoch == 0 && Decision::of(entry).is_some() {
             self.end = position;
@@ -140,8 +141,8 @@ impl<'a> Dependencies<'a> {
         };
         let is_later = |own| match holder.place_of(own) {
             Some(place) => holder.place_of(run) < Some(place),
-            // The other log (`holder`) has no file from the server run that took this snapshot. Either it lost those files, or its own
-            // snapshot replaced them.
+            // `holder`, the log with the transaction, has no file from the server run that took this shard's snapshot. If it lost
+            // those files, that run came after the transaction. If its own snapshot replaced them, the run came before.
             None => holder.snapshot_run().is_none() || self.shard.is_whole(),
         };
         self.shard.snapshot_runs.iter().any(has)
@@ -154,7 +155,8 @@ impl<'a> Dependencies<'a> {
         if let Some(part) = self.parts.get(&name) {
             return part.position.saturating_add(1);
         }
-        // If a later server run continued without this shard's writes of the transaction, they were missing before the current damage.
+        // This log lacks its writes of the transaction. If the server restarted and kept logging without them, the current damage
+        // did not cause that loss, so the transaction requires nothing of this log.
         let went_on = self.epochs.iter().any(|(run, latest)| {
             let places = self.place_of(name.0).zip(self.place_of(*run));
             places.map_or(*latest > epoch, |(of_part, other)| of_part < other)

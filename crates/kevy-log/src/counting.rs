@@ -7,7 +7,8 @@ use kevy_proto::replication::Position;
 #[derive(Debug, Default)]
 pub(super) struct Counting {
     position: Option<Position>,
-    /// An entry after the last logged position was skipped.
+    /// Whether replay has skipped a rolled-back entry since the last logged replication position. If it applies a later entry,
+    /// the data matches no replication offset.
     has_gap: bool,
 }
 

@@ -96,7 +96,7 @@ pub(super) fn to_be_kept(
     cut: &FileInspection,
     stays: bool,
 ) -> Result<Vec<Decision>, u64> {
-    // A single shard has no cross-shard transactions that could be half lost.
+    // Rollbacks concern only cross-shard transactions, so a directory with a single log has none to preserve.
     if all.len() < 2 {
         return Ok(Vec::new());
     }
@@ -140,7 +140,8 @@ fn later_runs(all: &[ShardInspection], run: u64) -> Vec<u64> {
             }
         }
     }
-    // A log that a repair truncated before `run` also lacks `run`, but holds only earlier runs.
+    // The loop counted all server runs as later in a log that lacks `run`. That is wrong if a repair truncated the log before
+    // `run`, so remove the runs that another log shows to be earlier.
     later.retain(|run| !earlier.contains(run));
     later
 }

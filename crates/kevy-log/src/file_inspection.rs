@@ -102,7 +102,7 @@ pub(super) type Met<'a> = Option<(&'a Frame<'a>, &'a Entry<'a>)>;
 /// Reads and verifies one file in chunks.
 pub(super) struct FileReader {
     expected: Expected,
-    /// Only the last segment may be torn.
+    /// Whether this is the log's last segment, the only file in which an incomplete final write does not count as damage.
     is_last: bool,
     header: Option<SegmentHeader>,
     /// The bytes that have been read but not yet decoded.
@@ -220,7 +220,8 @@ impl FileReader {
             }
         }
         self.bytes = bytes;
-        // Frames after a fault are counted only for a log. In a snapshot they are useless, and it may be large.
+        // Stop decoding a snapshot at its first bad frame: the rest is useless, and may be too large to buffer. The rest of a log
+        // segment stays buffered, so that its readable frames can be counted for the report.
         if let (FileKind::Snapshot, Some(fault)) = (header.kind, fault)
             && fault != FrameFault::Short
         {

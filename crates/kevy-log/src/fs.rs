@@ -12,7 +12,8 @@ pub const LOCK_FILE: &str = "kevy.lock";
 /// An upper bound on the digits of a pid.
 const LONGEST_PID: u64 = 20;
 
-/// Linux's `EIO` and `ENODATA` for a bad sector, and `EBADMSG` and `EUCLEAN` for a file system's own checksums.
+/// The Linux error numbers with which a read reports lost data: `EIO` and `ENODATA` for a bad sector, and `EBADMSG` and `EUCLEAN`
+/// for a mismatch in the file system's own checksums.
 const LOST_DATA: [i32; 4] = [5, 61, 74, 117];
 
 /// A [`Disk`] that accesses one directory with blocking system calls.
@@ -27,7 +28,8 @@ pub struct FileDisk {
 struct OpenFile {
     name: String,
     file: File,
-    /// The file's directory entry is durable.
+    /// Whether the directory has been synced since this file was opened. The file's name is then durable, so `fdatasync`
+    /// suffices.
     is_named: bool,
 }
 
@@ -192,7 +194,8 @@ pub fn read_open(file: &File, name: &str, offset: u64, length: usize) -> io::Res
 
 fn read_stored(mut file: &File, offset: u64, length: usize) -> io::Result<Bytes> {
     let mut content = Vec::new();
-    // A seek past the file system's largest size fails, but a read there only finds the end of the file.
+    // Return no bytes for an offset beyond the end of the file, without seeking: a seek past the largest possible file size would
+    // fail.
     if let Some(rest @ 1..) = file.metadata()?.len().checked_sub(offset) {
         content.reserve(rest.min(length as u64) as usize);
         file.seek(SeekFrom::Start(offset))?;
@@ -294,8 +297,8 @@ impl DirectoryLock {
 }
 
 impl Drop for DirectoryLock {
-    /// Closing the file is not enough: a child process shares the lock from `fork` until `exec`. For the same reason a child
-    /// must not unlock it.
+    /// Unlocks explicitly, because closing the file leaves it locked while a forked child still has the descriptor. A child that
+    /// drops this value must not unlock, since that would release the parent's lock.
     fn drop(&mut self) {
         if self.pid == std::process::id() {
             let _ = self.file.unlock();

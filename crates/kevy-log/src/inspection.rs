@@ -268,7 +268,7 @@ async fn inspect_shard(
             inspection
                 .decisions
                 .extend(of_run.filter(|_| header.kind == FileKind::Log));
-            // Entries after a fault are ignored.
+            // Recovery cannot use the files that follow a damaged one, so their transactions are not recorded.
             if is_whole {
                 note(&mut inspection, header, met);
             }

@@ -346,7 +346,7 @@ impl Loader {
             return Ok(());
         };
         let Manifest { shard, shards, .. } = self.manifest;
-        // The snapshot, if there is one, comes before the segments.
+        // Derive the expected file number from the index in `files`, which lists the snapshot, if any, before the segments.
         let before = usize::from(self.manifest.snapshot.is_some());
         let segments_before = self.at.saturating_sub(before) as u64;
         let number = match kind {

@@ -46,7 +46,8 @@ pub struct Cut {
     decisions: Vec<Decision>,
     /// The log position of the truncation.
     position: u64,
-    /// The log has damage after the truncation point. The manifest is then replaced last, so that the log never looks intact too early.
+    /// Whether the log has damage after the truncation point. The segment is then truncated before the manifest is replaced, so
+    /// that a crash between the two steps cannot leave a half-repaired log that looks intact.
     is_before_damage: bool,
     /// The files that are removed or truncated, with the names of their backup copies.
     pub copies: Vec<KeptCopy>,

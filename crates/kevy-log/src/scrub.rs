@@ -236,7 +236,8 @@ impl Pass {
         piece: &[u8],
     ) -> Result<bool, LoadReason> {
         let manifest = self.image.manifest;
-        // Only the last segment has a known length. Earlier ones are checked against the position in the next segment's header.
+        // The expected file length is known for the snapshot and the last segment. The length of an earlier segment is checked
+        // later, against the start position in the next segment's header.
         let length = match kind {
             FileKind::Snapshot => Some(self.snapshot_bytes),
             FileKind::Log => {

@@ -229,8 +229,9 @@ impl Survey {
                 }
             }
             Some(ends) => {
-                // A recovery has rolled back the entries that needed more of the other logs than existed. Still require what did exist:
-                // those logs may lose their unsynced tails before that recovery completes.
+                // An earlier recovery found the logs ending at `ends`, and rolled back the entries that depended on anything
+                // later. So cap this log's dependencies at `ends`. They cannot be cleared, because a crash during that recovery
+                // may have shortened the other logs further.
                 for (shard, needed) in &mut self.needs {
                     *needed = ends
                         .0

@@ -14,10 +14,10 @@ use std::time::Duration;
 
 /// The delay before a failed disk operation is retried.
 pub const RETRY_AFTER: Duration = Duration::from_secs(1);
-/// Unused: entries are written without delay.
+/// Unused, and kept only for API compatibility. Log entries are written without delay.
 #[doc(hidden)]
 pub const WRITE_DELAY: Duration = Duration::from_millis(10);
-/// Unused, as [`WRITE_DELAY`].
+/// Unused, and kept only for API compatibility. Log writes have no minimum size.
 #[doc(hidden)]
 pub const WRITE_BYTES: usize = 64 * 1024;
 /// How many bytes of several frames are joined for one write.
@@ -29,7 +29,7 @@ const EARLY_SYNC_BYTES: u64 = 2 * 1024 * 1024;
 /// Under `appendfsync always`, the next sync is delayed by the last one's duration divided by this. The clients that were just answered
 /// can then get their next writes into it. Otherwise clients split into two groups that alternate, and every write waits for two syncs.
 const REGROUP_PART: u32 = 8;
-/// The upper limit of that wait between syncs.
+/// Under `appendfsync always`, the longest time for which an fsync is delayed so that more writes can share it.
 const REGROUP_DELAY: Duration = Duration::from_micros(500);
 
 /// When the log is synced to disk (`appendfsync`).
@@ -98,7 +98,7 @@ pub struct LogWriter {
     sync_up_to: u64,
     /// When to retry after a failed operation.
     retry_at: Option<Instant>,
-    /// No sync has succeeded since one failed. A write to the page cache does not show that the disk works.
+    /// Whether the last fsync failed. Only a successful fsync clears this, since a write may just have reached the page cache.
     has_failed_sync: bool,
 }
 
@@ -396,7 +396,8 @@ impl LogWriter {
         if !succeeded {
             return self.fail(now);
         }
-        // If a failed sync has moved `written` back meanwhile, this write must be repeated.
+        // A failed fsync may have rewound `written` while this write was in flight. The write then does not count, and is
+        // repeated along with the earlier data.
         if start == self.written {
             self.written = end;
             self.retry_at = None;
@@ -416,7 +417,7 @@ impl LogWriter {
             return self.fail(now);
         }
         self.advance_synced(end);
-        // A successful sync of earlier data does not clear the failure of a later write.
+        // Cancel the retry only if no frame is left to write. Otherwise a write may have failed after this fsync began.
         if self.written == self.roll_at.unwrap_or(self.sealed) {
             self.retry_at = None;
         }

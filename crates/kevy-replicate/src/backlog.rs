@@ -59,7 +59,7 @@ impl Backlog {
     /// Appends an entry and returns its offset. Drops the oldest entries to stay within the limit.
     pub fn push(&mut self, epoch: Epoch, payload: Bytes) -> u64 {
         if payload.len() > MAX_ENTRY_BYTES {
-            // The entry is too large to send, so no replica can continue from an earlier one.
+            // The entry is too large to send, so no partial resync can get past it. Empty the backlog, which forces a full sync.
             self.clear(self.last_offset + 1);
             return self.last_offset;
         }

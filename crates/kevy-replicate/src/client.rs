@@ -124,7 +124,7 @@ pub struct ReplicaClient {
     /// The position of the last returned entry, or of the last complete snapshot.
     position: Position,
     loading: Option<(u64, SnapshotDigest)>,
-    /// The reader's state belongs to the primary's history.
+    /// Whether entries can be applied to the reader's data: the primary has accepted a partial resync, or a snapshot is complete.
     continues: bool,
     acked: Option<u64>,
     acked_at: Instant,
@@ -317,7 +317,7 @@ impl ReplicaClient {
         let mut out = BytesMut::new();
         push_ack(&mut out, offset, None);
         match self.stream.write_all(&out) {
-            // The primary has closed the connection, but its last messages must still be read.
+            // Ignore that the primary has closed the connection, so that the messages it sent before that are still read.
             Err(error) if is_end(&error) => {}
             written => written?,
         }

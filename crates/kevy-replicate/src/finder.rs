@@ -17,20 +17,21 @@ use kevy_proto::time::Instant;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-/// How often the members are asked.
+/// How often a replica without a primary asks the group's members who the primary is.
 const PROBE_INTERVAL: Duration = Duration::from_millis(500);
-/// The connect timeout. It is longer than the host's own, so that attempts do not pile up.
+/// The timeout for connecting to a member. It is longer than the I/O layer's connect timeout, so that an attempt has ended before
+/// the next one starts.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(6);
-/// The timeout for a member's answer. Release 0.1.0 never answers.
+/// How long a member may take to say who the primary is. A member that runs release 0.1.0 never answers.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long to wait for a better answer after one that does not identify the primary for certain.
 const DECISION_DELAY: Duration = Duration::from_secs(1);
-/// How long the upstream has to answer before stored or configured members are asked. It has priority, because it may
-/// have left their cluster.
+/// How long a starting replica waits for its configured upstream before it asks other known members for the primary. The upstream
+/// goes first, because it may no longer be in the same group as those members.
 const UPSTREAM_GRACE: Duration = Duration::from_secs(1);
-/// How many probes are under way at most.
+/// The maximum number of members that are asked for the primary at the same time.
 const MAX_PROBES: usize = 12;
-/// The largest answer.
+/// The size limit for a member's reply, which names the primary and lists the members.
 const ANSWER_LIMITS: StreamLimits = StreamLimits {
     entry_bytes: 32 * 1024,
     chunk_bytes: 0,
@@ -68,7 +69,7 @@ pub struct Finder {
     ask_at: Option<Instant>,
     probes: BTreeMap<LinkId, Probe>,
     last_link: u64,
-    /// The best answer so far, and when it is acted on.
+    /// The most likely primary according to the members' replies so far, and when to switch to it unless a better reply arrives.
     best: Option<(Candidate, Instant)>,
     effects: VecDeque<FinderEffect>,
 }
@@ -167,8 +168,8 @@ impl Finder {
     /// Checks the replication link, asks the members for the primary if the link has none, and picks a new upstream. Call it once per
     /// event-loop iteration, while `sink` replicates from [`Finder::upstream`].
     pub fn advance(&mut self, sink: &mut Sink, now: Instant) {
-        // Remember the group that the upstream announces. That can change within one group: it includes the member's name only while the
-        // group has scopes.
+        // Store the identity that the upstream announces, if it is the first or still matches the stored one. It is a group id,
+        // plus the member's name if the group has per-prefix writers (scopes), so it changes when scopes are switched on or off.
         if let Some(found) = sink.upstream_group()
             && self
                 .group
@@ -272,7 +273,8 @@ impl Finder {
     /// Merges a received member list. The list of a primary with a lease is backed by a majority, so it replaces the
     /// old one. Other lists only add addresses.
     fn learn(&mut self, from: &Address, members: &mut Members) {
-        // Loopback addresses in the list refer to the answering member's machine, not to this one.
+        // Loopback addresses in the list refer to the answering member's machine, not to this one. So replace them with the host
+        // at which that member was reached.
         for address in members.addresses.iter_mut().chain(&mut members.primary) {
             if is_loopback(&address.host) && !is_loopback(&from.host) {
                 address.host.clone_from(&from.host);
@@ -300,8 +302,8 @@ impl Finder {
         let Some(address) = leads.then_some(from).or(named) else {
             return;
         };
-        // Only one member can be a primary that accepts writes, so its answer is normally final. But in an unchanged epoch it may be the
-        // current upstream under another address, so wait for the upstream's own answer.
+        // Switch at once to a member that says that it is the primary, since only one can. But if no new election has taken
+        // place, it may be the current upstream under another address, so give the upstream time to answer too.
         let is_settled = leads && (is_newer || address == self.upstream);
         let at = if is_settled {
             now

@@ -106,7 +106,8 @@ pub fn resolve(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
             .spawn(move || {
                 let addresses = look_up(&name, port);
                 names().pending.remove(&name);
-                // The caller may have stopped waiting.
+                // Sending fails if the caller has timed out. That is harmless, since `look_up` has cached the addresses for the
+                // next call.
                 let _ = sender.send(addresses);
             });
         if started.is_err() {

@@ -11,8 +11,8 @@ const MAX_MESSAGES: usize = 16;
 
 pub(crate) const STRANGER: &str = "The server at the upstream's address";
 
-/// Whether a server that identifies itself as `found` is the `expected` one. A server that announces only its group
-/// checks the member name itself.
+/// Whether a server that identifies itself as `found` is the `expected` one. If either has no member name, only the groups are
+/// compared: the server itself refuses a handshake that names another member.
 pub(crate) fn is_expected(expected: Addressee, found: Addressee) -> bool {
     found.check(Some(expected)).is_ok() || expected.check(Some(found)).is_ok()
 }

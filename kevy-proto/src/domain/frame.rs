@@ -14,7 +14,8 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use bytes::{Buf, Bytes, BytesMut};
 
-/// Names the protocol and its version. Earlier releases take it for an invalid frame, and close the connection.
+/// The first bytes on a connection between members, which identify the protocol and its version. Earlier releases read them as an
+/// invalid frame, and close the connection.
 pub const PREAMBLE: [u8; 8] = *b"\xffKG\xff v4\n";
 /// The maximum frame length on a connection until its first heartbeat or its replication request is accepted.
 pub const MAX_CONTROL_BYTES: u64 = 2 * 1024 * 1024;
@@ -49,7 +50,8 @@ pub enum Frame {
     Ack(u64, u64),
     /// A [`Frame::Keys`] whose entries are compressed with Zstandard.
     CompressedKeys(Bytes),
-    /// Between heartbeats to or from an embedded store: the last change of a search index, an alias or a dictionary.
+    /// The latest change to a search index, alias or dictionary. It is sent on heartbeat connections to or from an embedded
+    /// store.
     Definition(NamedChange),
 }
 
@@ -74,7 +76,8 @@ pub struct NamedChange {
 wire_struct!(NamedChange { name, at, code });
 
 impl NamedChange {
-    /// Whether the change concerns search. The name of a library has no dot.
+    /// Whether this changes a search definition and not a function library. No library's name starts with `FT.`, since it cannot
+    /// contain a dot.
     pub fn is_definition(&self) -> bool {
         self.name.starts_with("FT.")
     }

@@ -42,7 +42,8 @@ pub struct History {
     position: Position,
     /// The last position that this history includes from each earlier writer's term (branch), oldest first.
     ancestors: Vec<Position>,
-    /// The earliest offset from which a follower can resume. Data sets were merged at this offset, so an older follower needs a full sync.
+    /// The offset at which this history was created, for example by merging the keys of several scopes. Replaying log entries
+    /// cannot reproduce that step, so a follower at an earlier offset needs a full sync.
     base: u64,
 }
 

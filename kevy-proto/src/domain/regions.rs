@@ -39,7 +39,8 @@ impl Shape {
         let mut parts: Vec<_> = inner
             .filter(|other| other.starts_with(stem) && *other != stem)
             .collect();
-        // After sorting, each prefix is directly followed by those nested in it, which do not affect this scope's keys.
+        // `parts` holds the prefixes of the scopes inside this one. Keep only the outermost: once `a:b:` is excluded from `a:`, a
+        // scope `a:b:c:` excludes no further keys, and must not change the checksum.
         parts.sort_unstable();
         parts.dedup_by(|later, earlier| later.starts_with(*earlier));
         parts.extend([stem, "="]);

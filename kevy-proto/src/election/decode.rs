@@ -139,7 +139,7 @@ impl<'a> Fields<'a> {
         Ok(self.array(tag)?.map(u64::from_le_bytes))
     }
 
-    /// An epoch that is left out is 0.
+    /// Reads the election epoch in field `tag`. A missing field means 0, since the encoder omits that value.
     fn epoch(&self, tag: u8) -> Result<Epoch, FrameFault> {
         Ok(Epoch(self.number(tag)?.unwrap_or_default()))
     }

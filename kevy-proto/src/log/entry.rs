@@ -53,8 +53,8 @@ pub enum Entry<'a> {
     EarlierRunsSettled,
     /// The replication position at this point of the log. Each later `Effects` or `Part` entry adds one to the offset.
     Position(Position),
-    /// Replication offsets of other shards. In a snapshot for a replica, they were read at or after the start of the snapshot. In a log,
-    /// the following entries are valid only if the other shards' logs reach these offsets.
+    /// Positions in other shards' logs. In a snapshot for a replica, they are replication offsets, read at or after the start of
+    /// the snapshot. In a log, they are byte positions that the other logs must reach for the following entries to be valid.
     Reached(Vec<(ShardId, u64)>),
     /// The first entry of a snapshot: the transaction state of the log that it replaces, for each process run in order.
     SnapshotBegin(Vec<SurveyedRun>),
@@ -214,7 +214,7 @@ pub fn push_position(out: &mut BytesMut, position: &Position) {
     out.extend_from_slice(history.as_bytes());
 }
 
-/// Appends an [`Entry::Reached`] with the replication offsets of other shards.
+/// Appends an [`Entry::Reached`] with the given positions in other shards' logs.
 pub fn push_reached(out: &mut BytesMut, shards: &[(ShardId, u64)]) {
     out.extend_from_slice(&[REACHED]);
     push_number(out, shards.len() as u64);
@@ -280,7 +280,7 @@ fn push_requests<'a>(out: &mut BytesMut, requests: impl ExactSizeIterator<Item =
 #[inline]
 fn push_number(out: &mut BytesMut, number: u64) {
     match number {
-        // Most lengths take one byte, and a copy of a known size needs no function call.
+        // Fast path for the usual one-byte LEB128 number: appending a fixed-size array avoids a call to `memcpy`.
         ..0x80 => out.extend_from_slice(&[number as u8]),
         _ => push_long_number(out, number),
     }

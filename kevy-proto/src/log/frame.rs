@@ -54,8 +54,8 @@ pub enum Verdict {
     },
 }
 
-/// Builds the header to write before `entries` at `position` of the log. `synced` is the position up to which the log is known to be
-/// durable, and `epoch` is the logical time of the entries.
+/// Builds the header to write before `entries` at `position` of the log. `synced` is the position up to which the log is known to
+/// be durable, and `epoch` is the timestamp of the entries ([`Frame::epoch`]).
 ///
 /// # Panics
 /// If the entries are longer than 4 GiB. The length field would overflow and corrupt the log.
@@ -113,7 +113,8 @@ pub fn decode_frame(bytes: &[u8], position: u64) -> Result<Frame<'_>, FrameFault
 /// A crash may leave any mixture of old and new bytes in the unsynced range, including intact frames after torn ones. Corruption is proven
 /// only by a later frame whose `synced` lies beyond the invalid frame's position.
 pub fn judge_fault(bytes: &[u8], position: u64) -> Verdict {
-    // A frame records its own position, so arbitrary bytes are very unlikely to pass for one.
+    // Try every later byte offset as the start of a frame. A frame header contains its own log position, so that cheap check
+    // rules out nearly all offsets before the checksum is computed.
     let starts = 1..bytes.len().saturating_sub(FRAME_HEADER_BYTES);
     let witness = starts
         .filter(|start| u64_at(bytes, start + 8) == position + *start as u64)

@@ -78,7 +78,7 @@ pub(super) mod tag {
     pub(crate) const ECHO: u8 = 33;
     pub(crate) const BLANK: u8 = 34;
     pub(crate) const WORD: u8 = 35;
-    /// Optional; readers skip tags that they do not know.
+    /// The sender's group id and client addresses. Earlier releases skip this field, as they do any unknown tag.
     pub(crate) const ANNOUNCEMENT: u8 = 36;
 }
 

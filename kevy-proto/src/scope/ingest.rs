@@ -77,7 +77,7 @@ pub(super) const HEAD_BYTES: usize = 10;
 pub(super) const TAIL_BYTES: usize = 4;
 /// The size of an item's header: two lengths and the expiry time.
 pub const ITEM_HEAD_BYTES: usize = 16;
-/// No deadline.
+/// The value that is encoded in place of the expiry time of a key without a TTL.
 pub(super) const NEVER: i64 = i64::MIN;
 
 /// The most items of one frame.

@@ -106,7 +106,7 @@ pub enum LinkFrame {
     /// One entry for each key, which rebuilds it. For a large collection the entry is only a `DEL`, and the contents follow in
     /// [`LinkFrame::Records`] frames at the current offset, terminated by an empty one.
     Keys(Bytes),
-    /// One entry for each atomic write, up to an offset.
+    /// The scope's replication offset after this frame, and one log entry for each atomic write in it.
     Records(u64, Bytes),
     /// All keys were sent: the copy is the state at this offset.
     Synced(u64),

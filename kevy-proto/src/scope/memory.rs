@@ -38,7 +38,8 @@ use core::fmt::{self, Write};
 pub const SCOPE_MEMORY_FILE: &str = "scopes.meta";
 /// The maximum length of the file.
 pub const MAX_SCOPE_MEMORY_BYTES: usize = 2 * MAX_SCOPES * 512;
-/// Exceeds `MAX_SCOPES`, because the file also keeps scopes that were removed from the configuration.
+/// The maximum number of scopes in `scopes.meta`. It exceeds `MAX_SCOPES`, because the file also keeps scopes that were removed
+/// from the configuration.
 const MAX_RECORDS: usize = 2 * MAX_SCOPES + 1;
 
 const TITLE: &str = "kevy scopes ";
@@ -68,7 +69,7 @@ pub struct ScopeRecord {
     pub given: Option<Given>,
     /// The member has all keys as of this term.
     pub data: Option<Term>,
-    /// The member took over from the scope's writer in this term.
+    /// Set if this member took the scope over without a handover: the election term of the writer that it replaced.
     pub over: Option<Term>,
     /// An unfinished scope move to this member, whose keys are received but not applied yet.
     pub staged: Option<Staged>,

@@ -24,7 +24,8 @@ const BATCH_KEYS: usize = 256;
 const DIFFERENCES: u64 = 1000;
 /// The maximum number of keys that are listed as "kept changing".
 const NAMED_CHANGING: u64 = 20;
-/// The minimum tolerance for TTLs, which is otherwise `--wait`. TTLs drift because Redis 6 replicates some as relative durations.
+/// A key's TTLs on the two servers count as equal if they differ by at most `--wait` or this, whichever is longer. TTLs drift
+/// because Redis 6 replicates some as relative durations.
 const LEAST_SLACK: Duration = Duration::from_secs(1);
 const RECHECK_INTERVAL: Duration = Duration::from_millis(20);
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
@@ -133,7 +134,8 @@ impl Comparison {
                 server.call(&[b"SELECT", database.to_string().as_bytes()])?;
             }
         }
-        // The second scan only looks for keys that the first server lacks.
+        // Scan each server in turn. The first server's keys are compared in full, so the scan of the second only has to find keys
+        // that the first lacks.
         for (side, first) in [(0, Probe::Type), (1, Probe::Origin)] {
             let (mut cursor, mut count) = (Some(0), 1);
             while let Some(at) = cursor.filter(|_| self.differences < DIFFERENCES) {

@@ -18,7 +18,8 @@ pub(super) const ELEMENTS: usize = 256;
 pub(super) const STRING_BYTES: usize = 64 * 1024;
 /// The `SAMPLES` argument of `MEMORY USAGE`. It is large enough to cover all elements or nodes of a small value.
 const SAMPLES: usize = 4096;
-/// Errors that only say that a key has changed since the last request.
+/// Error replies which mean that a key was changed or deleted between two requests. They cause a recheck of the key, whereas
+/// other errors end the comparison.
 const CHANGED: [&str; 4] = ["WRONGTYPE", "NOGROUP", "ERR no such key", "ERR not found"];
 /// The fields of `BF.INFO` that do not depend on the server.
 const FILTER_COUNTS: &[&str] = &["Capacity", "Number of items inserted", "Expansion rate"];
@@ -83,7 +84,7 @@ pub(super) struct Mismatch {
     what: &'static str,
     /// The index of the server that has the key, if only one does.
     pub(super) only_on: Option<usize>,
-    /// A hash of both replies.
+    /// A hash of both servers' replies. If it differs at the next check, the key is still being written.
     digest: u64,
 }
 
@@ -216,11 +217,12 @@ impl Probe {
             )
         };
         Ok(match (self, &reply) {
-            // On a server without `HPEXPIRETIME`, no field has a TTL.
+            // A server without `HPEXPIRETIME` has no field TTLs, so substitute the reply for "no TTL" (-1) for each field.
             (Self::FieldDeadlines(names), _) if is_unknown_command(&reply) => {
                 Reply::Array(vec![Reply::Integer(-1); names.len()])
             }
-            // A server may forbid `MEMORY USAGE`. Its values are then read in pages that start at one element.
+            // Tolerate an error reply here, since a server may forbid `MEMORY USAGE`. A value of unknown size is read in pages
+            // that start at one element.
             (Self::Size(_), _) => reply,
             (_, Reply::Error(error))
                 if CHANGED
@@ -315,7 +317,7 @@ impl Probe {
             (Self::TimeToLive, Reply::Integer(one @ 0..), Reply::Integer(other @ 0..)) => {
                 Duration::from_millis(one.abs_diff(*other)) <= slack
             }
-            // Redis 6 lacks some of the counters.
+            // Redis 6 lacks some fields of `XINFO STREAM`, so compare only those that both servers report.
             (Self::StreamCounters, Reply::Array(one), Reply::Array(other)) => {
                 let mut pairs = one.iter().zip(other);
                 pairs.all(|(one, other)| one == other || [one, other].contains(&&Reply::Null))
@@ -336,7 +338,8 @@ impl Probe {
                 .collect(),
             Self::Size(shape) | Self::Count(shape) => shape.probes(),
             Self::Fields(names) => {
-                // A scan may name fields that have expired. They have no value.
+                // `HSCAN` may return expired fields, for which `HMGET` then returns nil. Compare the TTLs of the remaining fields
+                // only.
                 let live = names
                     .iter()
                     .zip(all)

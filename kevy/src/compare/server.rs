@@ -62,7 +62,8 @@ impl Server {
                 server.fault("it refuses the password: check REDISCLI_AUTH and --user")
             })?;
         }
-        // Keep these reads from updating LRU and LFU data, which would affect eviction. Redis before 7.2 replies with an error.
+        // Keep the comparison from updating the keys' LRU and LFU data, which would affect eviction. The reply is ignored,
+        // because Redis before 7.2 lacks this command.
         server.ask(&[b"CLIENT", b"NO-TOUCH", b"ON"])?;
         server.has_pexpiretime = !is_unknown_command(&server.ask(&[b"PEXPIRETIME", b""])?);
         server.has_smismember = !is_unknown_command(&server.ask(&[b"SMISMEMBER", b"", b""])?);

@@ -29,7 +29,8 @@ struct Inbox<C> {
     bell: Bell,
 }
 
-/// Allocates indexes in a shard's connection table. It is shared, so that another shard can reserve one for a connection that it moves.
+/// Allocates indexes in a shard's connection table. It is shared, so that another shard can reserve one for a connection that it
+/// moves. It holds the freed indexes, and the lowest index that was never used.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Slots(Arc<Mutex<(Vec<Slot>, u32)>>);
 

@@ -341,8 +341,8 @@ fn ends(socket: &Socket) -> io::Result<Option<(SocketAddr, SocketAddr)>> {
     };
     let local = socket.local_addr()?.as_socket();
     let ends = peer.zip(local);
-    // A socket can connect to itself if nobody listens on the target port and the kernel picks that
-    // port as the source.
+    // A socket can connect to itself if nobody listens on the target port and the kernel picks that port as the source. Report
+    // that as a refused connection.
     if ends.is_some_and(|(peer, local)| peer == local) {
         return Err(io::Error::from(io::ErrorKind::ConnectionRefused));
     }

@@ -14,7 +14,8 @@ const SCHEDSTAT: &str = "/proc/thread-self/schedstat";
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(2);
 /// The sampling interval under lasting contention.
 const LASTING_INTERVAL: Duration = Duration::from_millis(20);
-/// A sample older than this is out of date.
+/// The longest gap between two readings of `schedstat` that can still show contention. Over a longer gap, the thread's waits for
+/// its core may be long past.
 const SAMPLE_AGE: Duration = Duration::from_millis(50);
 /// The core counts as contended if the thread waits for it for more than 1/N of the time, for this N.
 const CONTENDED_ONE_IN: u64 = 10;
@@ -85,7 +86,8 @@ impl Contention {
             self.contended_until = now + self.hold.as_nanos() as u64;
             self.hold = (self.hold * 2).min(HOLD.1);
         } else if now > self.contended_until + self.hold.as_nanos() as u64 {
-            // The core has been free for as long as it was contended, so the backoff is reset.
+            // No other thread has competed for the core for a while, so reset `hold`, the time for which the next contended
+            // sample counts.
             self.hold = HOLD.0;
         }
     }

@@ -47,7 +47,8 @@ struct Shared {
 #[derive(Clone, Debug)]
 struct OpenFile {
     file: Rc<BufferedFile>,
-    /// The file is new, so its directory entry may not be durable.
+    /// Whether the file was created and has not been synced yet. Its first sync must also sync the directory, to make the name
+    /// durable.
     is_new: bool,
 }
 

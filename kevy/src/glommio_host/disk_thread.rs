@@ -79,7 +79,8 @@ impl DiskThread {
             let task = operation.task;
             return (self.ends.0.send(Event::Disk { task, result })).expect("this has both ends");
         }
-        // After this operation the name may refer to another file, so cached handles are dropped.
+        // A rename or removal changes which file a name refers to, so close the cached handle of the log segment if it has either
+        // name.
         if let DiskAction::Rename { to } = &operation.action {
             self.segment.close(to);
         }

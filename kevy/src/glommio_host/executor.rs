@@ -51,7 +51,7 @@ pub(crate) async fn give_way() {
         let mut timer = Timer::new(delay);
         if poll_once(&mut timer).await.is_none() {
             suspend().await;
-            // Yielding lets the tasks that were woken together with this one run first.
+            // Yield once more, so that the file I/O tasks that glommio has just woken run before the shard's event loop resumes.
             return yield_now().await;
         }
         delay *= 2;

@@ -75,7 +75,8 @@ impl Idleness {
         let (poller, is_idle) = &*self.pollers[self.own];
         if !has_events {
             is_idle.store(true, SeqCst);
-            // As `epoll_wait` does, this waits for whole milliseconds.
+            // Round the timeout up to whole milliseconds, so that this `poll` sleeps as long as the `epoll_wait` that it
+            // replaces.
             let timeout = Duration::from_millis(timeout.as_micros().div_ceil(1000) as u64);
             let timeout = Timespec::try_from(timeout).unwrap_or_default();
             if poll(&mut [PollFd::new(poller, PollFlags::IN)], Some(&timeout)) == Ok(0) {

@@ -72,7 +72,8 @@ use std::time::{Duration, Instant};
 use syncer::Syncer;
 use wakeups::Wakeups;
 
-/// The longest sleep. Wake-ups should make it unnecessary, but it bounds the delay if one is lost.
+/// The longest time for which an idle shard sleeps. New work normally wakes it, so this only bounds the delay if a wake-up is
+/// lost.
 pub(crate) const LONGEST_PARK: Duration = Duration::from_millis(100);
 
 /// The inputs of [`GlommioHost::new`]. Unlike the I/O layer that they build, they can be sent to the shard's thread.
@@ -119,7 +120,7 @@ pub(crate) struct GlommioHost {
     clock: HostClock,
     outstanding: Outstanding,
     wakeups: Wakeups,
-    /// At most one of this field and the next is set, depending on the runtime.
+    /// File I/O through `io_uring`, if the shard runs on glommio. On a plain thread, `disk_thread` is set instead.
     disk: Option<GlommioDisk>,
     disk_thread: Option<DiskThread>,
     syncer: Option<Syncer>,
@@ -202,7 +203,7 @@ impl GlommioHost {
 
 impl Transport for GlommioHost {
     fn poll_events(&mut self, events: &mut Vec<Event>) {
-        // The error is ignored, since the next wait reports a broken poller.
+        // Ignore an `epoll_wait` error here. The next call of `wait` gets the same error, and can return it.
         let _ = self.collect(Duration::ZERO, events);
     }
 

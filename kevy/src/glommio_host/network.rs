@@ -108,7 +108,7 @@ pub(crate) struct Network {
     has_accept_fault: bool,
     connections: Vec<Option<Connection>>,
     free: Slots,
-    /// The slots of connections closed in this loop iteration. They can be reused from the next one.
+    /// The table indexes of connections closed in this loop iteration. Pending events may name them, so reuse waits for the next.
     closed: Vec<Slot>,
     /// The connections whose EOF has arrived but was not consumed by their last read. epoll will not report it again.
     unread_ends: Vec<Slot>,

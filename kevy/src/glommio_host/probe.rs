@@ -48,7 +48,7 @@ pub(crate) enum Unfit {
 /// # Errors
 /// If `io_uring` is unavailable or too old, or `RLIMIT_MEMLOCK` is too low.
 pub(crate) fn check_uring() -> Result<(), Unfit> {
-    // The rings of all shards count against the limit on locked memory.
+    // Raise the soft `RLIMIT_MEMLOCK` to the hard limit, because the `io_uring` rings of all shards count against it.
     let maximum = getrlimit(Resource::Memlock).maximum;
     let _ = setrlimit(
         Resource::Memlock,

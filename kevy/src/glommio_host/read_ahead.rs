@@ -10,7 +10,8 @@ use std::ops::Range;
 
 /// The maximum number of bytes read ahead per connection. Connections whose last read was larger are skipped: they would need two reads.
 pub(super) const AHEAD_BYTES: usize = 512;
-/// The number of ready connections from which reading ahead pays off.
+/// Requests are read in a batch, before any of them runs, only if at least this many connections are ready. With fewer,
+/// prefetching their keys together gains too little.
 pub(super) const FEWEST_CONNECTIONS: usize = 4;
 /// How many unused buffers are kept.
 const SPARE_BUFFERS: usize = 256;

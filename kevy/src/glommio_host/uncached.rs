@@ -26,7 +26,7 @@ pub(super) fn perform(directory: &Path, name: &str, action: DiskAction) -> DiskR
         })
     };
     let result = read(libc::O_DIRECT).or_else(|error| match error.raw_os_error() {
-        // The file system has no direct I/O.
+        // The file system does not support `O_DIRECT`, so retry through the page cache.
         Some(libc::EINVAL) => read(0),
         _ => Err(error),
     });

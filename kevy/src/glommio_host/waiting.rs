@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 const DISK_INTERVAL: Duration = Duration::from_micros(200);
 /// After a long loop iteration, a shard waits for file I/O for up to 1/N of that iteration's duration.
 const DISK_SHARE: u32 = 16;
-/// The upper limit of that wait for file I/O.
+/// The longest time for which a busy shard pauses between two loop iterations to let pending file I/O finish.
 const LONGEST_DISK_WAIT: Duration = Duration::from_millis(5);
 /// A wait shorter than this is assumed to have found work without sleeping.
 const SHORTEST_SLEEP: Duration = Duration::from_micros(15);
@@ -49,8 +49,8 @@ impl GlommioHost {
         let turn = self.clock.monotonic() - self.turn_began;
         self.wakeups.arm();
         executor::give_way().await;
-        // A file operation needs several `io_uring` round trips. After a long loop iteration, wait briefly so
-        // that each does not cost a whole one.
+        // A file operation needs several `io_uring` round trips, and advances by only one per event-loop iteration. If iterations
+        // are slow, wait briefly here, so that the operation can finish sooner.
         let share = (turn / DISK_SHARE).min(LONGEST_DISK_WAIT);
         if share >= DISK_INTERVAL
             && self.outstanding.any()
@@ -191,7 +191,8 @@ impl GlommioHost {
         let timeout = timeout.min(LONGEST_PARK);
         self.mesh.doorbell().flag().announce();
         let woken = if self.mesh.has_messages() {
-            // Do not sleep, but still poll the sockets, because the shard relies on every wait to do so.
+            // Another shard's message has arrived, so do not sleep. Still poll the sockets, since the caller expects every wait
+            // to report their events.
             self.collect(Duration::ZERO, events)
         } else if self.outstanding.any() {
             self.park_in_glommio(timeout, events).await

@@ -19,7 +19,7 @@ use std::io::Read;
 use std::path::Path;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-/// The auxiliary records that kevy begins an RDB file with lie within this many bytes.
+/// How much of an RDB file is read to find its `kevy-ver` and `ctime` fields, which show whether and when kevy wrote it.
 const HEAD_BYTES: u64 = 256;
 
 /// With the log on, imports RDB or AOF files if the directory has no kevy data. With the log off, returns the data to start with.
@@ -60,8 +60,8 @@ pub(crate) fn load_at_start(
     let (keyspaces, mut libraries) =
         block_on(load_with_libraries(&mut FileDisk::new(path), &opener))
             .map_err(|fault| refusal(fault.to_string()))?;
-    // A loaded log may be deleted by the next save, unless an interrupted resync has left a `kevy.checkpoint` that refers to its files.
-    // In that case the save must move both to a subdirectory instead.
+    // The log's keys are now in memory, so allow the next RDB save to delete the log. The exception is a log that the
+    // `kevy.checkpoint` of an interrupted resync refers to: the save then moves both to a subdirectory.
     if !path
         .join(CHECKPOINT_FILE)
         .metadata()
@@ -89,7 +89,8 @@ fn by_precedence(directory: &Path, settings: &Settings) -> Result<Vec<String>, S
     let Some(saved) = saved_by_kevy(&dump).filter(|_| changed <= last_change(&dump)) else {
         return Ok(names);
     };
-    // Refuse to guess which file is newer: if the directory was copied, the modification times may be in any order.
+    // The Redis file was modified after the save time stored inside kevy's RDB file, although the RDB file has the later
+    // modification time. Copying the directory can cause that, so refuse to guess which data is newer.
     if changed > Some(saved) && !directory.join(LAYOUT_FILE).exists() {
         return Err(format!(
             "it is not clear whether {} or {other} has the newer data: move the older one away",

@@ -118,7 +118,7 @@ impl Loader {
             {
                 return Err(TransferError::Empty(path.to_owned()));
             }
-            // An empty incremental file has nothing to load.
+            // An empty AOF is valid: Redis creates an empty incremental file at each rewrite.
             return Ok(());
         };
         if first.starts_with(b"*") || first.starts_with(b"#") {
@@ -340,7 +340,8 @@ impl Loader {
             self.define_index(&request);
             return Ok(());
         }
-        // `FLUSHALL` also empties the chosen database, whichever one is selected.
+        // With `--database`, skip the commands of other databases. `FLUSHALL` is the exception, since it empties the imported one
+        // too.
         if !self.is_wanted() && !is(b"FLUSHALL") {
             let elsewhere = self.report.elsewhere.entry(self.current).or_default();
             elsewhere.requests += 1;

@@ -72,7 +72,8 @@ pub(super) fn make<T>(
         .and_then(|()| remove_data(directory))
         .map_err(fault(directory))?;
     let made = write();
-    // If the cleanup fails, the marker stays with the leftovers, and the original error is reported.
+    // After a failed import, remove its files. If that fails too, keep the marker file, which identifies them as an unfinished
+    // import.
     if made.is_ok() || remove_data(directory).is_ok() {
         remove_marker(directory);
     }

@@ -80,7 +80,8 @@ unsafe impl GlobalAlloc for Allocator {
                 }
                 None => mi_realloc(block.cast(), size).cast(),
                 class if class == Class::of(layout.size()) => block,
-                // Move the block by hand, since mimalloc's `realloc` would keep a block of up to twice the size.
+                // The size class changes, so allocate and copy. When shrinking, mimalloc's `realloc` would keep a block of up to
+                // twice the new size.
                 Some(_) => {
                     let moved = allocate(size);
                     if !moved.is_null() {

@@ -95,7 +95,8 @@ fn reclaim(queued: &Receiver<Garbage>, shared: &Shared, shards: u16) {
             let limit_bytes = shared.limit_bytes.load(Relaxed);
             let mut huge_pages = shared.huge_pages();
             huge_pages.adjust(resident_bytes, limit_bytes, shards);
-            // Clear the flag under the lock, so that a shard that sees it cleared suspends huge pages only after this `resume`.
+            // Allow huge pages again if no shard has asked to suspend them since the last check. The `huge_pages` lock is held,
+            // so a request that arrives right now takes effect after this `resume`, and is not undone by it.
             if !shared.has_suspension.swap(false, Relaxed) {
                 huge_pages.resume();
             }

@@ -21,7 +21,8 @@ const CLASSES: usize = 36;
 
 thread_local! {
     static CACHE: ThreadCache = const { ThreadCache::new() };
-    /// The destructor is a separate thread-local, so that accessing the cache needs no check for one.
+    /// Frees the blocks in `CACHE` when the thread exits. If `CACHE` had this destructor itself, every access would have to check
+    /// whether it has already run.
     static AT_EXIT: CloseOnDrop = const { CloseOnDrop };
 }
 

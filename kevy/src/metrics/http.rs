@@ -95,7 +95,8 @@ impl Server {
     pub(super) fn run(mut self, answer: impl Fn(&str) -> Response, shards: impl Fn() -> usize) {
         let mut events = Events::with_capacity(CONNECTIONS);
         loop {
-            // There are so few sockets that all are tried after any event, or after a signal.
+            // The poll only serves to sleep, so its result is ignored. There are so few sockets that all are tried after each
+            // wake-up.
             _ = self.poll.poll(&mut events, Some(TICK));
             while let Ok((stream, _)) = self.listener.accept() {
                 let ceiling = Reserve::new(shards(), false).ceiling(ConnectionKind::Main);
@@ -156,7 +157,8 @@ impl Connection {
                 self.stream.shutdown(Shutdown::Write)?;
             }
         }
-        // Closing with unread input would reset the connection, and lose the response.
+        // Discard input until the client closes. Closing first with unread input would send a TCP reset, which could discard the
+        // response.
         match self.stream.read(&mut buffer)? {
             0 => Ok(()),
             _ => Err(io::ErrorKind::WouldBlock.into()),

@@ -22,7 +22,7 @@ pub(crate) fn start(level: LogLevel, format: LogFormat) {
         .log_internal_errors(false)
         .with_ansi(io::stderr().is_terminal())
         .with_writer(io::stderr);
-    // The only error is that there is a subscriber already.
+    // Ignore the error, which only means that logging has already been started.
     let _ = match format {
         LogFormat::Text => tracing_subscriber::registry()
             .with(filter)

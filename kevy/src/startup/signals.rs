@@ -64,7 +64,7 @@ fn start_thread() -> io::Result<()> {
     std::thread::Builder::new()
         .name("signals".into())
         .spawn(move || {
-            // Each signal is one byte.
+            // The signal handlers write one byte to this socket for each SIGTERM or SIGINT.
             let mut byte = [0];
             while signals.read_exact(&mut byte).is_ok() {
                 let current = CURRENT.lock().unwrap_or_else(PoisonError::into_inner);
@@ -92,8 +92,8 @@ fn is_signalled(doorbells: &[Doorbell]) -> bool {
 /// Makes every shard shut down without waiting for replicas. Called by each shard that ends.
 pub(crate) fn stop_all(doorbells: &[Doorbell]) {
     static TOLD: Once = Once::new();
-    // Report stopping only after a signal. Otherwise the shards may restart, and systemd kills a service that keeps
-    // running after that report.
+    // Send `STOPPING=1` to systemd only if a signal caused this stop. Otherwise the shards may be restarted within this process,
+    // and systemd kills a service that keeps running after that message.
     if is_signalled(doorbells) {
         TOLD.call_once(|| notify(State::Stopping));
     }

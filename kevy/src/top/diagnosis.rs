@@ -345,7 +345,8 @@ impl Report {
 
     fn examine_writers(&mut self, answers: &Answers) {
         let is_editing = self.differences.contains_key(SCOPES);
-        // `SCOPE TAKEOVER` may lose writes, so it is advised only when nothing else can help.
+        // While the `scopes` setting is being changed or members are still starting, a scope may lack a writer only temporarily.
+        // Advise finishing that step instead of `SCOPE TAKEOVER`, which may lose writes.
         let patience = if is_editing {
             Some(FINISH_EDIT)
         } else if infos(answers).any(|(_, info)| info.is_set("scopes_starting")) {
@@ -480,7 +481,7 @@ fn comparable(name: &str, value: &str, is_member: bool) -> Option<String> {
         .map(str::trim)
         .filter(|entry| !entry.is_empty());
     let mut entries: Vec<_> = match name {
-        // Members may know each other by different addresses.
+        // Compare only the member names in `peers`, since members may know each other by different addresses.
         PEERS => entries
             .filter_map(|entry| entry.split('@').next())
             .collect(),

@@ -22,7 +22,7 @@ struct Server {
     endpoint: Endpoint,
     /// Its `node_id`, if it is a member.
     name: Option<String>,
-    /// An embedded store has no port for clients.
+    /// Whether the member is an embedded store, which has no client port and so cannot be polled.
     is_embedded: bool,
     connection: Option<BufReader<Box<dyn Connection>>>,
     last: Option<(Instant, Info)>,

@@ -231,7 +231,7 @@ pub(super) fn table(
             .iter()
             .map(|(cells, _)| cells[index].chars().count())
             .max();
-        // The width is capped, since a format width is limited to 16 bits.
+        // Cap the column width, since a server may send very long text and `format!` panics on a width above 65535.
         (index, name.starts_with('<'), width.unwrap_or(0).min(255))
     });
     let mut columns: Vec<_> = columns.collect();

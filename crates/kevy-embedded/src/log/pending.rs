@@ -67,7 +67,8 @@ fn changed_keys(shard: &Shard) -> Option<HashSet<Vec<u8>>> {
 impl Log {
     /// Records which keys a call changed. The changes are durable once the log is synced up to `end`.
     pub(super) fn note_pending(&self, held: &mut Held<'_>, end: u64) {
-        // A read changes nothing but expired keys, whose removal need not be durable.
+        // Only under `AppendFsync::Always` do later reads wait for these changes to be synced. Changes made by a read are exempt,
+        // since it only removes expired keys.
         if !self.is_always || held.is_read {
             return;
         }

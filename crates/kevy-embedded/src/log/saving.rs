@@ -45,7 +45,8 @@ impl Snapshots {
 /// Gives the log thread priority for one shard's lock. That thread uses only `try_lock`, so under load it would otherwise starve.
 #[derive(Debug, Default)]
 pub(crate) struct Turnstile {
-    /// The index plus 1 of the shard that the log thread is trying to lock while it holds `passage`, or 0. It is only a hint.
+    /// The index plus 1 of the shard that the log thread is trying to lock, or 0. Other threads that want that shard first wait
+    /// for `passage`, which the log thread holds meanwhile. A stale value affects only fairness.
     closed: AtomicUsize,
     passage: Mutex<()>,
 }

@@ -63,8 +63,8 @@ struct ViewState {
 /// The requests and results that calling threads exchange with the member's thread.
 #[derive(Debug, Default)]
 struct Requests {
-    /// The key prefixes (scopes) that this store has taken over from another member, and in which a caller now wants to make the first
-    /// write. It has no duplicates.
+    /// The key prefixes (scopes) that this store has taken over from another member, and in which a caller now wants to write.
+    /// The member's thread must handle such a request before the first write is accepted. The list has no duplicates.
     first_writes: Vec<ScopeIndex>,
     /// Whether a caller is waiting in `move_scope`. It receives the outcome through `move_result`.
     is_moving: bool,

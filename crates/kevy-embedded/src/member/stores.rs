@@ -59,12 +59,14 @@ impl kevy_member::Stores for Lent<'_> {
 }
 
 impl kevy_member::group::Host for Lent<'_> {
-    /// Always succeeds. No commit can be waiting for the log, since a call keeps its shards locked until its changes are logged.
+    /// Reports that all committed writes are in the log. That is always true here: a call keeps its shards locked until its
+    /// changes are logged, and this thread holds all shards.
     fn log_commits(&mut self) -> bool {
         true
     }
 
-    /// Never asks for a retry, since a store fails only on a definition that it can never apply.
+    /// Applies another member's change to a search index definition. Always returns `true` (do not retry), since an embedded
+    /// store fails only on a definition that it can never apply.
     fn adopt_definition(&mut self, change: &NamedChange) -> bool {
         crate::indexes::adopt(self.core, &mut self.held, change);
         true

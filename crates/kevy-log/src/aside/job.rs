@@ -113,8 +113,8 @@ impl AsideJob {
     }
 }
 
-/// Whether an error is passed to the job without a retry: a file is missing, or an operator has modified an older
-/// `kevy.replaced.*` directory.
+/// Whether a failed file operation is not worth retrying: the file is missing, or an older `kevy.replaced.*` directory cannot be
+/// listed or removed because an operator has modified it.
 fn is_final(fault: &DiskFault, file: &str, action: &DiskAction) -> bool {
     let is_of_older_copy =
         *action == DiskAction::Remove || (file.ends_with('/') && file != crate::ALL_ENTRIES);

@@ -93,7 +93,8 @@ impl Index {
         let Some((state, limit_bytes)) = self.state.as_ref().zip(self.limit_bytes) else {
             return false;
         };
-        // The backlog may exceed its limit during a full sync. The interval then grows too, which bounds the number of seek points.
+        // `stretch` is the distance between two seek points. A full sync may let the backlog exceed its limit, so the distance
+        // grows with the actual size, which bounds the number of seek points.
         let stretch = limit_bytes.max(self.bytes(position)) / STRETCHES;
         let last = self.points.back();
         let is_due = last.is_none_or(|last| position - last.position > stretch);

@@ -68,7 +68,8 @@ async fn write(
     loaded: Loaded,
     opener: &Opener,
 ) -> Result<usize, DirectoryFault> {
-    // Replication offsets can be summed for a single log, but cannot be divided among several.
+    // Keep the replication position only when converting to a single log: the old logs' offsets can be summed, but the sum cannot
+    // be divided among several new logs.
     let position = position::merge(&loaded.positions).filter(|_| layout.shards == 1);
     // The new files get their own run id (the id of one server start). With this process's id, a later crash could be mistaken for the
     // clean shutdown that the converted files record.
@@ -104,7 +105,7 @@ async fn give_up(disk: &mut impl Disk, old: Layout, mut fault: DirectoryFault) -
     if read_layout(disk).await != Ok(Some(old)) {
         return fault;
     }
-    // The next start removes what cannot be removed now.
+    // Ignore errors, because the next startup also removes the files of an unfinished conversion.
     let _ = clean(disk, old).await;
     if let DirectoryFault::Disk(_, cause) = &mut fault
         && cause.is_lack_of_room()

@@ -80,8 +80,8 @@ impl<N: Default> Lanes<N> {
             let epoch = self.open();
             self.pins[parity(epoch)].fetch_add(count, SeqCst);
             order();
-            // The logging thread reads this count after opening the next batch. If the same batch is still open, it will see the
-            // increment.
+            // Check that the batch was not closed before the increment above. The logging thread reads `pins` only after opening
+            // the next batch, so if this one is still open, that thread will see the increment. Otherwise undo it and retry.
             if self.open() == epoch {
                 return epoch;
             }

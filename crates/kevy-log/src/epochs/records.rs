@@ -16,7 +16,8 @@ pub struct Records {
     bytes: BytesMut,
     /// The number of buffered commands, including those in `long`.
     count: u64,
-    /// Commands that arrived in their own large buffer. They are copied to `bytes` only if more follow; until then `bytes` is empty.
+    /// A large buffer of commands that was taken over whole, to avoid a copy. While it is set, `bytes` is empty. If more commands
+    /// are appended, its content is first copied to `bytes`.
     long: Option<RequestList>,
     marks: Vec<Mark>,
 }

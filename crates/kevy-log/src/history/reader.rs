@@ -25,7 +25,8 @@ pub(super) struct FrameReader {
     pub(super) position: u64,
     /// The length of the frame that was last returned to the caller. Its bytes are still in the buffer.
     lent: usize,
-    /// A crash may have torn the file, or it is being written.
+    /// Whether an incomplete last frame counts as the end of the file instead of damage. Set for the log's last segment, which a
+    /// crash may have torn or a server may still be writing.
     pub(super) may_be_torn: bool,
     /// Why the bytes after the last intact frame could not be decoded, if the file has a torn tail.
     pub(super) tear: Option<FrameFault>,

@@ -9,7 +9,8 @@ use std::fmt;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-/// The minimum size limit of the history when no size is configured.
+/// Unless a size is configured, the files kept for point-in-time recovery may take space in proportion to the data, but always at
+/// least this much.
 const LEAST_BYTES: u64 = 1 << 30;
 /// The maximum number of files in the history. Every startup and snapshot begins a segment, so files can be tiny.
 const MOST_FILES: usize = 10_000;
@@ -50,7 +51,8 @@ pub struct Archive {
 
 #[derive(Debug, Default)]
 struct Shared {
-    /// The limits, set only while the node has a log. Otherwise the directory may belong to another process.
+    /// The retention limits. `None` while the log is switched off: no files are deleted then, because the directory may belong to
+    /// another process.
     limits: Option<Limits>,
     needs_room: bool,
     summary: Summary,
@@ -241,7 +243,7 @@ impl fmt::Debug for Archive {
 /// with the free disk space, so that the temporary copy cannot fill the disk.
 fn worth_compressing(files: &[File], free_bytes: u64) -> impl Iterator<Item = &File> {
     let sizes = LEAST_LIVE_BYTES..free_bytes / ROOM_FACTOR;
-    // The last file is the open segment.
+    // Skip the last file, which is the segment that is still being written.
     let closed = files.iter().rev().skip(1);
     closed.filter(move |file| {
         file.name.is_segment && file.name.form == Form::Live && sizes.contains(&file.bytes)

@@ -45,7 +45,8 @@ pub struct Timeline {
     pub cuts: Vec<Cut>,
     /// The faults found. Each ends a restorable time range, and the next range begins at the next snapshot.
     pub faults: Vec<DirectoryFault>,
-    /// How many of the faults lie before the last range. The others hide writes that are newer than any restore point.
+    /// How many of `faults` precede the newest restorable time range. Any further fault means that the newest writes cannot be
+    /// restored.
     pub earlier_faults: usize,
     /// The log ends with a frame that cannot be read, as a crash may leave it.
     pub torn_tail: Option<DirectoryFault>,
@@ -63,7 +64,8 @@ struct Scan {
     clock: Option<u64>,
     joiner: Joiner,
     is_stopped: bool,
-    /// The last frame marks a clean shutdown, or is followed by a torn frame.
+    /// Whether the log so far ends with a clean shutdown or a torn frame. If so, it is not assumed to be complete up to the
+    /// present.
     has_ended: bool,
 }
 

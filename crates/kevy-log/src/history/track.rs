@@ -304,7 +304,8 @@ impl Track {
         }
         let mut reader =
             FrameReader::open(server, Name::segment(generation, self.header.segment)).await?;
-        // If the server's directory was restored, repaired or reset, the same file names now hold different frames.
+        // If the server's directory was restored, repaired or reset, the same file names now hold different frames. Detect that
+        // by the run id and the last copied frame, and end this backup.
         if reader.header.run != self.header.run || !self.verify(server, &mut reader).await? {
             return Ok(Followed::Ended(head.snapshot));
         }

@@ -133,7 +133,8 @@ impl Journal {
     /// Schedules an empty snapshot for a log that began without keys. Without it, point-in-time recovery could not tell that log from one
     /// whose snapshot is lost.
     fn keep_empty_beginning(&mut self) {
-        // A log enabled at runtime has no segment 1, and did not start from an empty keyspace.
+        // Only a log with segment 1 is known to have started without keys. A log enabled by `CONFIG SET appendonly yes` has no
+        // such segment.
         let has_first_segment = self.retention.index.first_segment() == Some((1, 0));
         if self.keeps_history() && has_first_segment && self.config.manifest.snapshot.is_none() {
             let name = Name::snapshot(self.config.files.generation, 1).with(Form::Kept);

@@ -35,7 +35,8 @@ impl Journal {
     /// Advances the replication offset. Call it before appending each entry that contains writes.
     #[inline]
     pub fn count_entry(&mut self) {
-        // The previous entry may be replication metadata about this one. A backlog read must not start between the two.
+        // Let backlog reads start at this entry, unless replication metadata about it was logged just before (`pending`). A read
+        // that started here would miss that metadata.
         if self.notes.pending.is_none() {
             self.offer_seek_point();
         }

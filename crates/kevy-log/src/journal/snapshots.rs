@@ -46,7 +46,8 @@ impl Journal {
             self.retention.index.note_position(position);
         }
         self.retention.snapshot_state = self.stream_position().cloned();
-        // A server that is not replicating passes no position, but its log may still track one.
+        // If the caller passed no replication position because the server is not replicating now, store the one that the log has
+        // tracked.
         let replicated = replicated.or(self.retention.snapshot_state.as_ref());
         let mut snapshot = SnapshotWriter::new(file, &header, &runs, settled, replicated);
         if let Some(copies) = self.copies() {

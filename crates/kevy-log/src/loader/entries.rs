@@ -31,7 +31,8 @@ impl Loader {
             self.reader.keys = Some(*keys);
         }
         match self.pass {
-            // In a snapshot `Reached` entries hold replication offsets, not dependencies on other logs.
+            // The first pass collects dependencies on other shards' logs from `Reached` entries. Skip those in a snapshot, where
+            // the same entry type holds replication offsets instead.
             Pass::Survey if kind == FileKind::Snapshot && matches!(entry, Entry::Reached(_)) => {}
             Pass::Survey => {
                 self.note_what_does_not_count(entry, frame.position);

@@ -25,7 +25,8 @@ pub const MOST_REPLICAS: usize = 32;
 const AWAY_MAX: Duration = Duration::from_hours(1);
 /// Redis's default `repl-ping-replica-period`.
 const PING_INTERVAL: Duration = Duration::from_secs(10);
-/// After this long without writes, replicas are asked for their offsets. Otherwise they report once a second.
+/// After this long without writes, `REPLCONF GETACK` asks the replicas for their offsets. Unasked, they report only once a
+/// second.
 const QUIET: Duration = Duration::from_millis(20);
 /// The longest request of a replica.
 const REQUEST_BYTES: usize = 1024;
@@ -49,7 +50,8 @@ impl Lags {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum State {
     Dumping,
-    /// The replica loads its dump. Nothing is sent, or it would miss the dump's end marker.
+    /// The RDB dump is sent, and the replica is loading it. No commands are sent until its first `ACK`, because bytes right after
+    /// the dump would make it miss the EOF marker.
     Loading,
     Streaming,
     Away,
@@ -111,7 +113,8 @@ pub struct Feed {
     end: u64,
     /// The stream offset after the last write.
     writes_end: u64,
-    /// The stream offset after the last write that changed a hash field's deadline.
+    /// The stream offset after the last write that changed a hash field's deadline. A replica without hash field expiry can only
+    /// be served from here on.
     field_deadlines_end: u64,
     module_ends: ModuleEnds,
     /// For each store: its batches of commands that still wait for the matching batches of other stores.

@@ -10,7 +10,7 @@ const REPLY_BYTES: usize = 64 * 1024;
 const QUOTED_BYTES: usize = 200;
 /// The length of a replication ID.
 const ID_BYTES: usize = 40;
-/// Valkey sends deadlines of hash fields only to a replica of at least this version.
+/// The version that kevy claims in `REPLCONF version`. Valkey sends hash field TTLs only to a replica of at least this version.
 const VALKEY_VERSION: &[u8] = b"9.0.0";
 
 /// The request whose reply [`identify`] reads.
@@ -138,7 +138,7 @@ impl Handshaking {
     }
 }
 
-/// Omits the requests, because they hold the password.
+/// Prints only the names of the handshake steps, because the encoded `AUTH` request contains the password.
 impl std::fmt::Debug for Handshaking {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let steps = self.0.iter().map(|(step, _)| step);

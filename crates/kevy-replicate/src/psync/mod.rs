@@ -76,7 +76,7 @@ pub struct Psync {
     handed: Option<u64>,
     /// The offset up to which the caller has logged the applied commands. Acknowledgements do not exceed it.
     logged_bytes: u64,
-    /// The offset of the last `GETACK`.
+    /// The stream offset of the primary's last `REPLCONF GETACK`. Until the log reaches it, any progress is acknowledged at once.
     asked_bytes: u64,
     link: LinkId,
     /// Whether the connection is open. Buffered input is still applied after it has closed.
@@ -86,7 +86,8 @@ pub struct Psync {
     is_identified: bool,
     /// The kevy group that this replica follows. If it is set, a Redis at the address is the wrong server.
     group: Option<Addressee>,
-    /// The input holds no complete chunk, request or transaction.
+    /// Whether parsing needs more bytes, because `input` holds no complete RDB chunk, request or transaction. The socket is then
+    /// read even beyond `INPUT_BYTES`.
     is_starved: bool,
     is_heartbeat_due: bool,
     input: BytesMut,

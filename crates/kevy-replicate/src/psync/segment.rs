@@ -15,7 +15,8 @@ pub struct Segment {
     /// replica far less.
     run: BytesMut,
     run_keys: usize,
-    /// The database of the last `SELECT`. `None` where another store's commands may be inserted, so that it must be selected again.
+    /// The database of the last `SELECT` in `bytes`. It is reset wherever the merged stream may insert another shard's commands,
+    /// which could select a different database.
     database: Option<u32>,
     /// The byte ranges of the commands that all stores run together: those on whole databases and on function
     /// libraries. Every store has the same ones, in the same order.

@@ -56,7 +56,8 @@ pub struct PartNotice {
     pub generation: u64,
 }
 
-/// Classifies an entry by whether it has to wait for other shards.
+/// Classifies a replicated entry by whether it can be applied alone, or must wait for other shards' writes of the same
+/// transaction.
 pub(super) enum Class {
     /// The entry concerns this shard alone.
     Plain,
@@ -84,8 +85,8 @@ impl Class {
             },
             Entry::Dropped { transactions, .. } => Self::Dropped(transactions),
             Entry::Skipped { .. } => Self::Skipped,
-            // These kinds are never streamed: snapshots and positions have their own messages, and
-            // entries are not split.
+            // These entry types are invalid in the replication stream: snapshots and positions have their own messages, and an
+            // entry is never sent in fragments.
             Entry::Position(_)
             | Entry::Reached(_)
             | Entry::SnapshotBegin(_)

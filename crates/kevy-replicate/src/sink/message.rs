@@ -13,7 +13,8 @@ use kevy_proto::replication::{
 };
 use kevy_proto::time::Instant;
 
-/// A full sync is requested if this many bytes of entries arrive without a consistency marker (cut).
+/// The limit on received entries that wait for the primary to mark a point at which all shards' streams are consistent (a cut).
+/// Beyond it, the replica gives up and requests a full sync.
 const UNCUT_BYTES: u64 = 4 << 30;
 
 /// A snapshot on its way.
@@ -169,7 +170,8 @@ impl Sink {
             return;
         }
         if self.installing.is_some() {
-            // The previous snapshot is still being installed. Reconnect and ask again later.
+            // A new full sync cannot start while the previous one's snapshot is being installed, so drop the link and reconnect
+            // later.
             return self.lose(SinkReport::OutOfPlace, now);
         }
         if matches!(self.state, State::Loading(_)) {
@@ -201,7 +203,7 @@ impl Sink {
             return;
         };
         if !matches!(self.state, State::Streaming) {
-            // No entries arrive while the primary prepares a snapshot, so this is no stall.
+            // No entries arrive while the primary prepares a snapshot, so let its heartbeats reset the stall timeout.
             if matches!(self.state, State::AwaitingSnapshot(_)) {
                 self.progress_at = now;
             }
@@ -230,7 +232,8 @@ impl Sink {
             self.duplicates += 1;
             return;
         }
-        // A gap only drops the link: the applied state is still valid, so the stream can resume from it.
+        // Entries are missing before this one. Reconnect without forcing a full sync, since the data applied so far is still
+        // valid.
         if got > expected {
             return self.lose(SinkReport::OffsetGap { expected, got }, now);
         }

@@ -39,7 +39,7 @@ use std::time::Duration;
 
 /// A replica acknowledges its offset at least this often.
 pub const ACK_INTERVAL: Duration = Duration::from_secs(1);
-/// Room for an acknowledgement, so that it is allocated once.
+/// The buffer capacity for encoding one `REPLCONF ACK` without reallocating.
 const ACK_BYTES: usize = 128;
 /// How many parts of transactions may wait for other shards' parts.
 pub const MAX_HELD_PARTS: usize = 4096;
@@ -49,7 +49,8 @@ pub const MAX_HELD_PARTS: usize = 4096;
 pub struct UpstreamFilter {
     /// The lowest epoch of a primary that is accepted.
     pub floor: Epoch,
-    /// The epoch in which this node was elected, while it catches up from a voter.
+    /// Set while this node has won an election, but must first fetch missing writes from a member that voted for it. Holds the
+    /// epoch of that election.
     pub catch_up: Option<Epoch>,
 }
 
@@ -405,7 +406,8 @@ impl Sink {
         let Some(position) = &mut self.position else {
             return;
         };
-        // Past `ack_limit` a new acknowledgement would repeat the last one, so it waits until the limit advances.
+        // Acknowledged offsets are capped at `ack_limit`, the last entry in this replica's log. If the previous offset had
+        // already reached the cap, another acknowledgement would tell the primary nothing new.
         let is_news = std::mem::replace(&mut position.offset, offset) < self.ack_limit;
         if let Some((_, at)) = self.mark.take_if(|(mark, _)| *mark <= offset) {
             self.fresh_at = self.fresh_at.max(Some(at));
@@ -446,7 +448,8 @@ impl Sink {
         self.installing = None;
         self.end_handed = false;
         self.distrust(SinkReport::SnapshotDamaged, now);
-        // The snapshot arrived intact, so the next one will probably fail too, and each costs the primary a scan of all keys.
+        // Wait the maximum delay before reconnecting. The snapshot was rejected despite a correct checksum, so the next one will
+        // probably fail too, and each costs the primary a scan of all keys.
         self.state = State::Resting {
             until: now + self.config.reconnect_max,
         };

@@ -21,7 +21,8 @@ impl Source {
     pub(super) fn open(&mut self, link: LinkId, open: Link) {
         let listener = open.listener;
         self.links.insert(link, open);
-        // The limit applies per listener, because a client that reads each shard's keys separately connects to all of them.
+        // Each shard has its own replication port. Limit the connections per port, because a client that reads each shard's keys
+        // separately connects to all of them.
         let of_listener = self.links.values().filter(|link| link.listener == listener);
         if of_listener.count() > self.max_links() {
             self.close(link, CloseReason::TooMany);
@@ -29,7 +30,8 @@ impl Source {
     }
 
     fn max_links(&self) -> usize {
-        // Each replica may still have a dead connection, and a few other clients may connect.
+        // Allow two connections per replica, since its old one may not have timed out when it reconnects, plus a few for other
+        // clients.
         2 * self.config.max_replicas + 8
     }
 

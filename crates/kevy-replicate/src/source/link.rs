@@ -112,9 +112,11 @@ pub(super) struct Link {
     /// A heartbeat must be sent. It is a flag, so that heartbeats do not pile up on a stalled connection.
     pub(super) is_heartbeat_due: bool,
     pub(super) snapshot_attempts: u32,
-    /// The snapshot bytes sent. Set from the start of a full sync until the replica has caught up.
+    /// The snapshot bytes sent. Set from the start of a full sync until the replica has caught up. The backlog may grow by this
+    /// much more to keep the writes that the replica needs next.
     pub(super) synced_bytes: Option<usize>,
-    /// The replica has been silent since it fell out of the backlog. It may be hung, so the backlog does not grow for it.
+    /// Whether the replica has sent no acknowledgement since it fell too far behind for the backlog. It may be hung, so the
+    /// backlog does not exceed its size limit for this replica's full sync.
     pub(super) is_suspect: bool,
     /// The number of heartbeat intervals since the connection last accepted bytes.
     pub(super) stalled_beats: u32,

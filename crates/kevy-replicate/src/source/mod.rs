@@ -225,7 +225,8 @@ pub struct Source {
     sync_reserve_bytes: Option<usize>,
     /// The consistency markers of the newest history branch: at most one for each entry of the backlog.
     cuts: VecDeque<CutRange>,
-    /// The shard whose keys the last snapshot held, or `None` if it held all keys.
+    /// The shard whose keys the last snapshot held, or `None` if it held all keys. Waiting full syncs are served round-robin,
+    /// starting after this shard.
     last_snapshot_view: Option<ShardId>,
 }
 

@@ -151,7 +151,8 @@ impl Source {
 
     /// Ends the extra backlog allowance of a replica that has loaded its snapshot, if the normal limit now suffices.
     pub(super) fn release_reserve(&mut self, id: LinkId) {
-        // Trim the backlog first, since it still holds the entries that were sent after the last write.
+        // The backlog is normally trimmed when an entry is added, so it may still hold entries that this replica has received
+        // since. Trim it now, to see whether it fits its normal limit.
         self.reserve_for_syncs();
         self.drop_fallen();
         let needs_log_reserve =

@@ -4,7 +4,7 @@ use super::{LinkId, Source};
 use crate::Share;
 use bytes::Bytes;
 
-/// With less room than this on any connection, the snapshot pauses.
+/// Generating a full sync's snapshot pauses while any receiving replica has less free space than this in its output buffer.
 const MIN_ROOM_BYTES: usize = 256 * 1024;
 
 /// A snapshot on its way to replicas. A source has one at a time. Connections that close, or fall out of the backlog, are skipped.

@@ -84,7 +84,7 @@ impl Source {
             link.queue(out.freeze());
         } else if matches!(link.state, LinkState::Live) {
             let room = room.min(BATCH_BYTES);
-            // Publications whose preceding entries have been sent go before further entries.
+            // Keep pub/sub messages in order with writes: send those published before the next log entry first.
             match link.publications.take_due(link.next, room) {
                 Some(pushes) => link.queue(pushes),
                 None => self.refill_entries(id, room),
@@ -109,8 +109,8 @@ impl Source {
                 break;
             };
             if !link.capabilities.derive && needs_other_keys(&entry.payload) {
-                // The replica cannot apply this entry, which was written before it connected. It gets a snapshot, which
-                // also replaces this batch.
+                // This entry computes a key from other keys, as `SUNIONSTORE` does, which this replica cannot replay. It was
+                // logged in that form before the replica connected. Discard the batch, and start a full sync instead.
                 let event = fall_out(link, &mut self.slots, self.backlog.last_offset() + 1);
                 self.events.push_back(event);
                 return self.refill(id, room);

@@ -71,8 +71,8 @@ impl Link {
             return Ok(());
         };
         let shards = handshake.shards.unwrap_or(listener.shards);
-        // Tell replicas from other clients of the stream. A server sends `PORT`. An embedded replica asks for the member list, and learns
-        // the shard count from its first stream.
+        // Only external readers may get one shard's stream, so recognize replicas by their handshake. A server sends its shard
+        // count and `PORT`. An embedded replica may not know the shard count yet, but asks for the member list.
         let is_replica = (handshake.shards.is_some() && handshake.port.is_some())
             || self.capabilities.members
             || self.capabilities.cuts;

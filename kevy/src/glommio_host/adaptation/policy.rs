@@ -9,7 +9,8 @@ use std::time::Duration;
 
 /// A shard that is busy for this fraction of the time is saturated.
 const SATURATED: f64 = 0.85;
-/// Below this load the shards are no longer saturated, so lower throughput after adding one may only mean that a burst has ended.
+/// Shards that are busy for less than this fraction of the time are clearly not saturated. The gap to `SATURATED` is hysteresis:
+/// only below this load does a burst count as over, which resets the backoff against activating more shards.
 const RELAXED: f64 = 0.75;
 /// While the only active shard is below this load, the controller stops sampling and sleeps.
 pub(super) const WATCHED: f64 = 0.5;
@@ -25,7 +26,7 @@ const SPARE_TO_SPREAD: f64 = 0.35;
 const SPARE_TO_STAY: (f64, f64) = (0.2, 0.4);
 /// The granularity of the kernel's idle time. A short window can overstate idle time by this much.
 const IDLE_RESOLUTION: Duration = Duration::from_millis(10);
-/// The shortest sampling window that can establish saturation.
+/// The shards must be saturated for at least this long before more are activated.
 const SHORT_WINDOW: Duration = Duration::from_millis(35);
 /// How long added shards run before their throughput is judged.
 const TRIAL: Duration = Duration::from_millis(150);
@@ -131,7 +132,8 @@ pub(super) struct Policy {
     /// The samples since the last change, oldest first, as far back as [`LONG_WINDOW`].
     samples: VecDeque<Sample>,
     change: Option<Change>,
-    /// The throughput that was measured with the added shards, if they were just deactivated again.
+    /// Set if newly added shards were just deactivated for lowering the throughput: the commands per second with them. It is
+    /// compared with the throughput without them, to check that decision.
     undone_rate: Option<f64>,
     spreading: Backoff,
     gathering: Backoff,
@@ -192,7 +194,8 @@ impl Policy {
             return Vec::new();
         }
         if let Some(undone) = self.undone_rate.take_if(|_| whole.length >= RETRIAL) {
-            // If the throughput did not recover with fewer shards, the workload had changed (values may have grown), so end the backoff.
+            // The added shards were deactivated because throughput had fallen. If it is even lower without them, the cause was a
+            // change in the workload, so allow adding shards again at once.
             if whole.commands_per_second < undone {
                 self.spreading.until = now;
             }
@@ -300,7 +303,8 @@ impl Policy {
             return false;
         }
         if window.client_load >= RELAXED && self.spreading.last.is_zero() {
-            // More shards that are all busy are rarely slower. More likely the commands became costlier as the data grew, so retry soon.
+            // Throughput fell although the added shards were busy too. Probably the commands became costlier as the data grew,
+            // and the shards were not the cause. So try adding them again soon, without the full backoff.
             self.spreading.note_doubt(now);
         } else {
             self.spreading.note_mistake(now);

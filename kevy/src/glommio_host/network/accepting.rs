@@ -64,7 +64,9 @@ impl Network {
                     }
                     self.admit(accepted, door, is_surplus, events);
                     if is_surplus {
-                        // Stop here, so that the shard rejects and closes this surplus connection before the next one is accepted.
+                        // This client's socket occupies a file descriptor that is reserved for the log and for peers. Stop
+                        // accepting until the shard has rejected and closed it, so that further clients cannot use up the
+                        // reserve.
                         break;
                     }
                 }

@@ -7,7 +7,8 @@ use kevy_proto::ids::ShardId;
 use mio::unix::SourceFd;
 use rustix::fd::AsRawFd;
 
-/// The cost of one system call, expressed as an equivalent number of request bytes.
+/// Each read or write adds this many bytes to a connection's measured traffic, so that load balancing also accounts for the cost
+/// of the system call.
 const CALL_BYTES: usize = 512;
 /// When rebalancing shards, a connection may move if its traffic is at most this multiple of the traffic still to be moved. At 2, the
 /// move would only reverse the imbalance.
@@ -133,7 +134,8 @@ impl Network {
             self.connections.get_mut(slot.index())?,
         );
         let (own, emptiest) = (balancer.own(), balancer.emptiest());
-        // The client may have been blocked for a long time since the destination was chosen, so validate it again.
+        // The destination shard may have been chosen long ago, if the client was blocked. Check that the move still suits the
+        // current set of active shards and their client counts.
         let to = match place.as_mut()?.destination.take()? {
             Destination::Shard(to) if balancer.is_target(to) => to,
             _ if !balancer.is_target(own) => emptiest,
