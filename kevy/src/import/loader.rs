@@ -153,8 +153,9 @@ impl Loader {
         loop {
             let step = match reader.next_of_any_type().map_err(fault)? {
                 KeyStep::Key(key) => {
-                    self.take_key(key)?;
-                    self.place_if_many(goes_on || !is_last)?;
+                    let is_followed = goes_on || !is_last;
+                    self.take_key(key, is_followed)?;
+                    self.place_if_many(is_followed)?;
                     continue;
                 }
                 KeyStep::Indexes(requests) => {
@@ -252,10 +253,11 @@ impl Loader {
         Ok(())
     }
 
-    fn take_key(&mut self, key: LoadedKey<'_>) -> Result<(), TransferError> {
+    /// Loads a key of an RDB file. If AOF commands follow, an expired key stays until [`Self::finish`], since they may extend its deadline.
+    fn take_key(&mut self, key: LoadedKey<'_>, is_followed: bool) -> Result<(), TransferError> {
         if !self.is_wanted() {
             self.report.elsewhere.entry(self.current).or_default().keys += 1;
-        } else if key.deadline.is_some_and(|at| at <= self.now.unix) {
+        } else if !is_followed && key.deadline.is_some_and(|at| at <= self.now.unix) {
             self.report.expired += 1;
         } else if self.keyspace.held(&key.key).is_some() {
             return Err(TransferError::KeyTwice);

@@ -204,6 +204,27 @@ fn aof_import_drops_expired_keys_only_after_replaying_all_commands() {
 }
 
 #[test]
+fn aof_commands_apply_to_keys_whose_deadline_in_the_rdb_base_has_passed() {
+    let past = |key: &[u8]| [b"\xfc", &1_i64.to_le_bytes()[..], b"\0\x01", key, b"\x01v"].concat();
+    let base = rdb(&[PREAMBLE, &past(b"a"), &past(b"b"), &past(b"c")]);
+    let tail = requests(&["PERSIST a", "PEXPIREAT b 1800000000000", "APPEND c w"]);
+    assert_eq!(
+        streamed(&[&base[..], &tail].concat()).unwrap(),
+        ["a=v", "b=v"]
+    );
+
+    let manifest = b"file base.rdb seq 1 type b\nfile incr.aof seq 1 type i\n";
+    let files = directory(&[
+        ("base.rdb", &base),
+        ("incr.aof", &tail),
+        ("appendonly.aof.manifest", manifest),
+    ]);
+    let (keyspace, report) = load(files.path(), None).unwrap();
+    assert_eq!(keys(&keyspace), ["a=v", "b=v"]);
+    assert_eq!(report.expired, 1);
+}
+
+#[test]
 fn an_append_only_file_may_begin_with_an_rdb_file() {
     let tail = requests(&["SELECT 0", "APPEND a w"]);
     let both = [rdb(&[PREAMBLE, KEY]), tail.clone()].concat();
