@@ -83,3 +83,13 @@ fn two_blocked_threads_get_one_element_each() {
 fn a_blocked_thread_gets_an_element_from_either_of_two_writers() {
     explore(2, 1, 1);
 }
+
+#[test]
+fn a_blocked_command_times_out_although_other_writes_keep_waking_it() {
+    loom::model(|| {
+        let waiters = Waiters::default();
+        let mut waiter = waiters.enter();
+        waiters.wake();
+        assert!(!waiter.wait(Some(std::time::Instant::now())));
+    });
+}

@@ -51,6 +51,10 @@ impl Waiters {
 impl Waiter<'_> {
     /// Waits until a write has happened since `enter` or the previous `wait`. Returns `false` if `deadline` passes first.
     pub(crate) fn wait(&mut self, deadline: Option<Instant>) -> bool {
+        // Without this check, constant writes to other keys would keep a command waiting beyond its timeout.
+        if deadline.is_some_and(|deadline| deadline <= Instant::now()) {
+            return false;
+        }
         let mut generation = self.waiters.lock();
         while *generation == self.seen {
             let moved = &self.waiters.moved;
