@@ -394,10 +394,12 @@ impl Loader {
             command,
             args,
         };
-        self.replayer
-            .apply_effect(&mut self.keyspace, &mut self.effects, effect, self.now)
-            .map_err(Refusal::Reply)?;
-        if self.effects.take_ambiguity() {
+        let result =
+            self.replayer
+                .apply_effect(&mut self.keyspace, &mut self.effects, effect, self.now);
+        let is_ambiguous = self.effects.take_ambiguity();
+        // A JSON command can fail because an earlier one had another result here, or because its path has the syntax of a later Redis.
+        if is_ambiguous || (result.is_err() && command.group == "json") {
             if command.group == "json" && self.skipped.is_none() {
                 return Err(Refusal::Ambiguous);
             }
@@ -412,8 +414,9 @@ impl Loader {
                 )
             };
             self.report.ambiguous.get_or_insert_with(first).0 += 1;
+            return Ok(());
         }
-        Ok(())
+        result.map_err(Refusal::Reply)
     }
 
     fn is_wanted(&self) -> bool {

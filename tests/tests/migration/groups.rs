@@ -21,6 +21,10 @@ fn all_members_get_the_keys_and_keep_them_through_a_crash_after_the_cut_over() {
         ("slave".into(), "0".into())
     );
     await_offset(port, redis.port());
+    // The manual's cut-over script compares these offsets.
+    let has_all =
+        || (client.run("ROLE").items()[4] == redis.connect().run("ROLE").items()[1]).then_some(());
+    kevy_tests::process::poll(has_all).expect("ROLE shows the offset of the Redis");
     members
         .ports()
         .into_iter()

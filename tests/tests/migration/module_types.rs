@@ -131,6 +131,7 @@ fn an_import_refuses_json_commands_whose_result_depends_on_the_module_version() 
         ("$.list[1,10]", true),
         (r#"$["a","a1"]"#, true),
         ("$..a", true),
+        ("$.list[?(!@.a)]", true),
         ("$[?(@.a==1)]", true),
         (r#"$[" b"]"#, true),
         (r#"$["a\\b"]"#, true),
@@ -146,10 +147,7 @@ fn an_import_refuses_json_commands_whose_result_depends_on_the_module_version() 
         let ended = run_kevy(&["import", &file, "--dir", &data], &[]);
         assert_eq!(ended.code != Some(0), is_ambiguous, "{path}: {ended:?}");
         if is_ambiguous {
-            assert!(
-                ended.stderr.contains("Run BGREWRITEAOF or SAVE"),
-                "{ended:?}"
-            );
+            assert!(ended.stderr.contains("Run BGREWRITEAOF"), "{ended:?}");
             let ended = run_kevy(
                 &["import", &file, "--dir", &data, "--skip-unsupported"],
                 &[],

@@ -35,7 +35,7 @@ impl Refusal {
                 };
             }
             Self::Ambiguous => format!(
-                "its result for \"{}\" depends on the version of Redis's JSON module. Run BGREWRITEAOF or SAVE on the Redis and import again, or accept kevy's result with `kevy import --skip-unsupported`",
+                "its result for \"{}\" depends on the version of Redis's JSON module. Run BGREWRITEAOF on the Redis and import again, import a dump instead, or accept kevy's result with `kevy import --skip-unsupported`",
                 args.at(1).escape_ascii()
             ),
             Self::Misplaced => "it is not valid in an append-only file".into(),

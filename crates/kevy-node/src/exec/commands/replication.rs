@@ -173,7 +173,7 @@ fn role(shard: &mut Shard, session: &mut Session, _: Args<'_>, reply: &mut Bytes
                 reply.bulk(host.as_bytes());
                 reply.integer(i64::from(port));
                 reply.bulk(link.state.as_bytes());
-                reply.integer(offset.cast_signed());
+                reply.integer(link.offset.cast_signed());
             }
             ReportedRole::Alone | ReportedRole::Primary => {
                 let of_kevy = connected_replicas(&report)

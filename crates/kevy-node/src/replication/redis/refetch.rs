@@ -20,8 +20,10 @@ const MAX_FAILURES: u32 = 5;
 const BATCH_BYTES: usize = 1 << 20;
 /// Smaller documents count as this size towards [`BATCH_BYTES`], which bounds the number of keys in a fetch.
 const MIN_DOCUMENT_BYTES: usize = 256;
-/// The pause between fetches, which bounds the load that a frequently changed document puts on the Redis.
+/// The least pause after a fetch that took all suspect documents, so that one fetch covers many writes.
 const INTERVAL: Duration = Duration::from_millis(100);
+/// While the Redis takes writes, a pause of this many times its duration follows each fetch, up to [`RETRY_DELAY`].
+const PAUSE_FACTOR: u32 = 9;
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// How long the Redis may take to answer. Each [`BATCH_BYTES`] of documents add [`INTERVAL`].
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
@@ -39,7 +41,10 @@ pub(crate) struct Refetch {
     /// The first suspect key that did not fit into `batch`. The next fetch starts there, so that every key gets its turn.
     cursor: Option<KeyId>,
     phase: Phase,
+    began_at: Instant,
     next_at: Instant,
+    /// The replication offset in the last answer.
+    last_offset: u64,
     failures: u32,
     last_error: String,
 }
@@ -110,6 +115,7 @@ impl Refetch {
             count += 1;
         };
         self.batch.clear();
+        self.began_at = now;
         send(&[b"MULTI"]);
         send(&[b"INFO", b"replication"]);
         for (id, bytes) in self
@@ -153,11 +159,16 @@ impl Refetch {
                         applied.id == offset.id && applied.bytes <= offset.bytes
                     }) =>
             {
-                self.next_at = if self.cursor.is_some() {
-                    now
+                let takes_writes =
+                    std::mem::replace(&mut self.last_offset, offset.bytes) != offset.bytes;
+                let least = if self.cursor.is_some() {
+                    Duration::ZERO
                 } else {
-                    now + INTERVAL
+                    INTERVAL
                 };
+                let pause =
+                    (now.saturating_since(self.began_at) * PAUSE_FACTOR).clamp(least, RETRY_DELAY);
+                self.next_at = if takes_writes { now + pause } else { now };
                 (self.phase, self.failures) = (Phase::Fetched(offset, payloads), 0);
             }
             other => {
@@ -259,6 +270,20 @@ mod tests {
         refetch.add((0, b"hot".into()), BATCH_BYTES);
         refetch.begin(Instant::default(), &mut BytesMut::new());
         refetch.handle_answer(Ok(answer), Some(applied), Instant::default());
+    }
+
+    #[test]
+    fn a_slow_fetch_delays_the_next_unless_the_redis_has_stopped_writing() {
+        let (mut refetch, at) = (Refetch::default(), |ms| {
+            Instant::default() + Duration::from_millis(ms)
+        });
+        for (began, next) in [(0, 500), (500, 550)] {
+            refetch.add((0, b"key".into()), 0);
+            refetch.begin(at(began), &mut BytesMut::new());
+            refetch.handle_answer(Ok(ANSWER), Some(&offset("a", 7)), at(began + 50));
+            refetch.take_fetched(Some(&offset("a", 7)));
+            assert_eq!(refetch.next_at, at(next));
+        }
     }
 
     #[test]
