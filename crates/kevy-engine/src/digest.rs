@@ -110,7 +110,8 @@ impl TransferDigest {
             b"RPUSH" => (1, true),
             _ => (effect.len().max(1), name != b"HPEXPIREAT"),
         };
-        // A command with no arguments after its key is still hashed once.
+        // Hash each element (`words` arguments) after the command name and key. `max(3)` makes the loop run once for a
+        // command with no such arguments.
         for start in (2..effect.len().max(3)).step_by(words) {
             self.ordered += u64::from(is_ordered);
             let form = Form::default()

@@ -64,7 +64,8 @@ fn is_hexadecimal(text: &[u8]) -> bool {
 }
 
 fn decimal(text: &[u8]) -> Option<f64> {
-    // `strtod` rejects a second sign, which Rust's parser would take for the first.
+    // The caller has stripped the sign, so a sign here is a second one, as in `--1`. `strtod` rejects that, but Rust's
+    // parser would accept the remaining `-1`.
     if matches!(text.first(), Some(b'+' | b'-')) {
         return None;
     }
@@ -89,8 +90,8 @@ fn hexadecimal(text: &[u8]) -> Option<f64> {
         match char::from(byte).to_digit(16) {
             Some(digit) => {
                 digits += 1;
-                // Dropped digits set the lowest bit (a sticky bit), which is enough for correct
-                // rounding.
+                // Once the mantissa is full, further digits are dropped. A nonzero one sets the lowest bit (a sticky
+                // bit), which is enough for correct rounding.
                 if mantissa >> 58 == 0 {
                     mantissa = mantissa << 4 | u64::from(digit);
                     exponent -= if after_point { 4 } else { 0 };

@@ -171,8 +171,8 @@ impl Effects {
         self.list.requests()
     }
 
-    /// Moves the collected effects out together with their buffer. Returns `None` if much of the
-    /// buffer is unused.
+    /// Moves the collected log commands out together with their buffer, to avoid a copy. Returns `None` and keeps them
+    /// if much of the buffer is unused, since handing it over would waste memory.
     #[doc(hidden)]
     pub fn take_encoded(&mut self) -> Option<RequestList> {
         if self.list.is_sparse() {

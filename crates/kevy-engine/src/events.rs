@@ -135,7 +135,8 @@ pub(crate) enum Change {
     Edit,
     /// The command created a new key, replacing any old one.
     Create,
-    /// Any other change. The replica drops all events that applying the change caused.
+    /// Any other change, such as the result of `SUNIONSTORE`. The replica publishes only the event that the primary
+    /// named, and drops the events of the replicated commands, such as `del` and `sadd`.
     Replace,
 }
 
@@ -216,7 +217,8 @@ pub(crate) struct Events {
     /// A key that was deleted because it became empty. Its `del` event is deferred until after the
     /// event of the command that emptied it.
     emptied: Option<Vec<u8>>,
-    /// On a replica: for each replicated command, the index in `noted` of its first event.
+    /// On a replica: for each replicated command, the index in `noted` of its first event. `relabel` uses it to find
+    /// the events to replace with the event that the primary published.
     starts: Vec<usize>,
 }
 

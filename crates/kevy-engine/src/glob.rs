@@ -26,7 +26,7 @@ pub fn matches(pattern: &[u8], text: &[u8]) -> bool {
         } else if pattern.is_empty() {
             return true;
         }
-        // Let the last `*` take one more byte.
+        // The match failed here. Backtrack to the last `*`, let it consume one more byte of the text, and try again.
         let Some((after_star, [_, rest @ ..])) = retry else {
             return false;
         };

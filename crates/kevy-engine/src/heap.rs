@@ -28,7 +28,7 @@ pub(crate) fn grow<T>(items: &mut Vec<T>, more: usize) {
 #[inline]
 pub(crate) fn shrink<T>(items: &mut Vec<T>) -> bool {
     let (len, capacity) = (items.len(), items.capacity());
-    // A slack of two items keeps a short vector from being reallocated at every change.
+    // The `+ 2` tolerates two more spare items, so that a short vector is not reallocated at every change.
     let is_oversized = capacity > len + len / 2 + 2 || (len == 0 && capacity > 0);
     if is_oversized {
         items.shrink_to(fitting::<T>(len));

@@ -193,8 +193,8 @@ pub fn count(bytes: &[u8]) -> Result<i64, Corrupted> {
 
 /// Estimates how many different elements `registers` have seen.
 pub fn count_registers(registers: &[u8]) -> i64 {
-    // Use eight histograms: neighbouring registers are often equal, and increments of one counter
-    // would wait for each other.
+    // Count the register values in eight histograms, and add those up at the end. Neighbouring registers are often
+    // equal, and the CPU cannot overlap consecutive increments of the same counter.
     let mut histograms = [[0; estimate::VALUES]; 8];
     let (groups, rest) = registers.as_chunks::<8>();
     let mut add = |counts: &[u8]| {

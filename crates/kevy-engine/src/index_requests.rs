@@ -10,10 +10,12 @@ use alloc::vec::Vec;
 use bytes::{Bytes, BytesMut};
 use kevy_proto::resp::{Args, Decoded, Decoder, RequestBuffer, encode_request};
 
-/// The auxiliary field of an RDB file that holds one [encoded](encode) definition. Redis ignores it.
+/// The name of the RDB auxiliary field in which kevy saves one [encoded](encode) definition of a search index, alias or
+/// dictionary. Redis ignores the field.
 pub const RDB_FIELD: &[u8] = b"kevy-index";
 
-/// The commands in Redis's stream and append-only files, after `FT.`, each with the command that has its effect.
+/// Maps the search commands that Redis writes to its replication stream and AOF (named here without `FT.`) to the
+/// equivalent kevy commands.
 const PROPAGATED: [(&str, &str); 10] = [
     ("_CREATEIFNX", "FT.CREATE"),
     ("_ALTERIFNX", "FT.ALTER"),
@@ -27,14 +29,14 @@ const PROPAGATED: [(&str, &str); 10] = [
     ("DICTDEL", "FT.DICTDEL"),
 ];
 
-/// Encodes a definition as a RESP request.
+/// Encodes a command that defines a search index, alias or dictionary, such as `FT.CREATE`, in RESP.
 pub fn encode(definition: &RequestBuffer) -> Bytes {
     let mut bytes = BytesMut::new();
     encode_request(definition.args().iter(), &mut bytes);
     bytes.freeze()
 }
 
-/// Reverses [`encode`]. Returns `None` for any request that is no definition.
+/// Reverses [`encode`]. Returns `None` unless `bytes` is exactly one `FT.CREATE`, `FT.ALIASUPDATE` or `FT.DICTADD`.
 pub fn decode(bytes: &[u8]) -> Option<RequestBuffer> {
     let mut decoder = Decoder::new();
     let is_whole = matches!(decoder.decode(bytes), Ok(Decoded::Request { consumed }) if consumed == bytes.len());
@@ -62,7 +64,8 @@ pub fn is_alias_of(alias: Args<'_>, index: Args<'_>) -> bool {
     alias.at(0) == b"FT.ALIASUPDATE" && index.at(0) == b"FT.CREATE" && alias.at(2) == index.at(1)
 }
 
-/// Appends the definitions of `more` whose names `all` lacks.
+/// Merges two lists of search definitions, such as `FT.CREATE` commands. Appends each one from `more`, unless `all`
+/// already has one with the same command and name.
 pub fn merge(all: &mut Vec<RequestBuffer>, more: impl IntoIterator<Item = RequestBuffer>) {
     for definition in more {
         if !all.iter().any(|known| {
@@ -77,20 +80,23 @@ pub fn merge(all: &mut Vec<RequestBuffer>, more: impl IntoIterator<Item = Reques
     }
 }
 
-/// Translates a command that Redis has propagated, if it changes the state of its search module and no key.
+/// Translates a search command from Redis's replication stream or AOF, such as `FT._CREATEIFNX`, to kevy's equivalent.
+/// Returns `None` for commands that are not in `PROPAGATED`.
 pub fn from_redis(args: Args<'_>) -> Option<RequestBuffer> {
     let (family, given) = args.at(0).split_at_checked(3)?;
     let mut known = PROPAGATED
         .into_iter()
         .take_while(|_| family.eq_ignore_ascii_case(b"FT."));
     let (_, name) = known.find(|(sent, _)| given.eq_ignore_ascii_case(sent.as_bytes()))?;
-    // Redis sends a `DEL` for each document of a dropped index, so the options of the drop do not matter.
+    // For `FT.DROPINDEX`, keep only the index name. An option to delete the documents is not needed, because Redis
+    // propagates a `DEL` for each of them.
     let count = if name == "FT.DROPINDEX" {
         1
     } else {
         args.len()
     };
-    // kevy has no `SKIPINITIALSCAN`. It indexes the skipped keys, as Redis does once it loads an RDB file.
+    // Remove the `SKIPINITIALSCAN` option, which kevy lacks. Existing keys are then indexed too, as in Redis after it
+    // loads an RDB file. In `FT.DICT*` commands the same word is a dictionary term, and stays.
     let words = args.skip(1).iter().take(count).filter(|word| {
         name.starts_with("FT.DICT") || !word.eq_ignore_ascii_case(b"SKIPINITIALSCAN")
     });
@@ -99,7 +105,7 @@ pub fn from_redis(args: Args<'_>) -> Option<RequestBuffer> {
     ))
 }
 
-/// Whether the auxiliary RDB records with this id hold Redis's definitions.
+/// Whether `id` identifies Redis's search module, which saves its index definitions in auxiliary RDB records.
 pub fn is_redis_module(id: ModuleId) -> bool {
     id == ModuleId::new("ft_index0", id.version())
 }

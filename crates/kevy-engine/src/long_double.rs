@@ -17,7 +17,7 @@ const FRACTION_DIGITS: usize = 17;
 const FRACTION_UNIT: u128 = 100_000_000_000_000_000;
 /// Exponent of the smallest number above zero, 2^-16445.
 const MIN_EXPONENT: i64 = -16445;
-/// Exponent of the largest mantissa: all numbers are below 2^16384.
+/// The largest binary exponent of a finite number. With a 64-bit integer mantissa, it keeps all numbers below 2^16384.
 const MAX_EXPONENT: i64 = 16384 - 64;
 /// Decimal numbers from ten to the power of this on are infinite.
 const MAX_DECIMAL_EXPONENT: i64 = 4940;
@@ -178,7 +178,8 @@ fn parse_decimal(text: &[u8]) -> Option<Magnitude> {
     if !(MIN_DECIMAL_EXPONENT..=MAX_DECIMAL_EXPONENT).contains(&size) {
         return None;
     }
-    // The checks above bound the exponent by the length of the text and the largest number.
+    // The digits are multiplied or divided by `10^scale`. That power is affordable, because the range check above and
+    // the limit on the text's length bound the exponent.
     let scale = exponent.unsigned_abs() as usize;
     in_range(if exponent >= 0 {
         let mut number = Natural::from_digits(digits);
@@ -210,7 +211,8 @@ fn divide_long(mut number: Natural, scale: usize) -> Magnitude {
     divisor.multiply_power_of_ten(scale);
     let wanted = divisor.bit_length() + QUOTIENT_BITS;
     let shift = wanted.saturating_sub(number.bit_length());
-    // A number much longer than its divisor is divided by a shifted divisor instead: the quotient stays short.
+    // Scale the operands so that the quotient has about `QUOTIENT_BITS` bits. If the dividend is too short, it is
+    // shifted left by `shift`; if it is too long, the divisor is shifted left by `surplus`.
     let surplus = number.bit_length().saturating_sub(wanted);
     number.shift_left(shift);
     divisor.shift_left(surplus);
@@ -322,7 +324,8 @@ fn add(one: (bool, Magnitude), other: (bool, Magnitude)) -> Option<LongDouble> {
     let bits = if one_negative == other_negative {
         large + small
     } else {
-        // Subtract the bits that alignment shifted out too: borrow one, and keep the remainder flag set for rounding.
+        // `rest` means that `small` lost nonzero bits in the shift, so the true difference is slightly below `large -
+        // small`. Subtract one more; `rest` then tells `round` that a fraction remains.
         large - small - u128::from(rest)
     };
     Some(LongDouble {

@@ -9,11 +9,11 @@ use alloc::boxed::Box;
 use alloc::vec::Vec;
 use core::any::Any;
 
-/// A step ends once it has looked at this many allocations, or moved this many bytes.
+/// One defragmentation step ends after inspecting `STEP_VISITS` allocations or moving `STEP_BYTES` bytes.
 const STEP_VISITS: usize = 1280;
 const STEP_BYTES: usize = 1024 * 1024;
-/// A hard limit on the bytes moved per step, needed because a step cannot pause within
-/// [`Mover::part`]. Further allocations are left to the next pass.
+/// A hard limit on the bytes that one defragmentation step moves. A step can overshoot `STEP_BYTES`, because it pauses
+/// only between chunks of a value ([`Mover::part`]). Beyond this limit, it leaves allocations to the next pass.
 const MOST_STEP_BYTES: usize = 4 * STEP_BYTES;
 /// Defragmentation skips allocations above this size, because they have pages of their own.
 const LARGEST_MOVED_BYTES: usize = 512 * 1024;
@@ -22,7 +22,8 @@ const LARGEST_MOVED_BYTES: usize = 512 * 1024;
 pub(crate) struct Mover<'a> {
     /// Tells whether an allocation is on a sparse page, given an empty slice at its address.
     is_sparse: &'a dyn Fn(&[u8]) -> bool,
-    /// The old allocations, freed when the step ends. Otherwise each copy would reuse the block that the previous one freed.
+    /// The allocations that this step has copied, kept until the step ends. If each were freed at once, the next copy
+    /// could reuse its block and land on the same sparse page.
     originals: Vec<Box<dyn Any>>,
     visits: usize,
     stayed: usize,

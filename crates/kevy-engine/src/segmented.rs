@@ -28,8 +28,8 @@ pub(crate) use scan::spread_ranges;
 pub(crate) use segment::Fingerprint;
 use segment::{SEGMENT_ENTRIES, Segment, hash_of};
 
-/// A full segment with more entries than this is split. Otherwise tombstones fill it, and its index
-/// is rebuilt.
+/// When a segment has no room for an insertion, it is split if it has more live entries than this. Otherwise tombstones
+/// of deleted entries take up the room, and rebuilding its index is enough.
 const SPLIT_ABOVE: usize = SEGMENT_ENTRIES / 8 * 7;
 /// Two sibling segments merge when they hold at most this many entries together.
 const MERGE_BELOW: usize = SEGMENT_ENTRIES / 4;
@@ -44,8 +44,8 @@ pub(crate) const POSITIONS: u64 = 1 << POSITION_BITS;
 /// The most bits of a hash that the directory uses: more segments than memory holds.
 const MAX_DEPTH: u32 = 32;
 
-/// Allocation sizes that the vector of segments avoids. mimalloc reserves 4 MB for such a block,
-/// and huge pages make all of it resident.
+/// The vector of segments skips these allocation sizes when it grows. mimalloc reserves 4 MB for a block in this range,
+/// and huge pages make all of that resident.
 const SPARSE_BYTES: Range<usize> = 80 * 1024..572 * 1024;
 
 /// Loops over a segment's keys prefetch this many keys ahead, so that the cache misses overlap.
@@ -177,7 +177,7 @@ impl<E: Keyed> SegmentedTable<E> {
         self.segments[self.segment_of(hash) as usize].prefetch_slot(hash);
     }
 
-    /// Prefetches the place that a new entry with `hash` would get.
+    /// Prefetches the memory to which a new entry with `hash` would be written: the end of its segment's entries.
     pub(crate) fn prefetch_vacancy(&self, hash: u64) {
         let entries = self.segments[self.segment_of(hash) as usize].entries();
         crate::raw::prefetch_address(entries.as_ptr_range().end.cast());

@@ -132,7 +132,8 @@ impl<K: Ord + Clone, V> SortedMap<K, V> {
         let left = chunk.len();
         if let Some(rest) = &mut self.rest {
             rest.len -= 1;
-            // Merging chunks costs several searches, so it is tried only each time a sparse chunk's length halves.
+            // Try to merge the chunk with its neighbours once it is at most a quarter full. An attempt costs several
+            // searches, so make it only when the chunk's length is a power of two or zero.
             if left <= Self::CHUNK_ITEMS / 4 && left.count_ones() <= 1 {
                 self.merge_around(&key);
             }

@@ -130,7 +130,7 @@ pub(crate) fn timeout(text: &[u8], now: Now) -> Result<Option<Duration>, ErrorRe
     if exact_ms <= -1.0 {
         return Err(ErrorReply::text("ERR timeout is negative"));
     }
-    // The cast rounds a non-negative number down.
+    // Round up to whole milliseconds: the cast truncates, so add one if it dropped a fraction.
     let floor_ms = exact_ms as u64;
     let timeout_ms = floor_ms.saturating_add(u64::from((floor_ms as f64) < exact_ms));
     if timeout_ms > (i64::MAX - now.unix.0.max(0)).unsigned_abs() {

@@ -43,7 +43,7 @@ pub struct Request<'a> {
 pub struct QueryOptions {
     /// Without a clock, queries have no time limit.
     pub clock: Option<fn() -> Instant>,
-    /// The defaults of `TIMEOUT`, `DIALECT` and `SCORER`.
+    /// The defaults for queries without a `TIMEOUT` option and, in the next two fields, without `DIALECT` or `SCORER`.
     pub timeout_ms: u64,
     pub dialect: u8,
     pub scorer: &'static str,
@@ -134,7 +134,8 @@ fn run_key_by_key(
     let Plan {
         keys, spans, reply, ..
     } = plan;
-    // Each run gets the arguments before the first key, and one key with the values that follow it.
+    // Split `MSET a 1 b 2` into `MSET a 1` and `MSET b 2`. `first` is the position of the first key, and `step` is the
+    // number of arguments per key.
     let (first, step) = (keys[0].0, keys[1].0 - keys[0].0);
     let (mark, mut sum, mut ran) = (out.len(), 0, Ok(None));
     if how == Join::ByPosition {
@@ -177,7 +178,8 @@ fn run_together(
 ) -> Ran {
     let host = keys[0].1;
     let foreign = || keys.iter().filter(|(_, id)| *id != host);
-    // The destination key of `COPY` must be moved to the executing shard too, and the `DB` option may place it in another database.
+    // Choose the database in which keys are moved to `host`, the shard that runs the command. For `COPY` the moved key
+    // is the destination, which the `DB` option may place in another database.
     let other = (request.command.kind() == Kind::Copy).then(|| copy_database(request.args));
     let database = other.flatten().unwrap_or(request.database);
     shards.keyspace(host).select(database);
@@ -213,7 +215,8 @@ pub(crate) fn run_everywhere(
     let mut parts = Vec::new();
     for id in (0..request.map.shards()).map(ShardId) {
         let mut reply = BytesMut::new();
-        // An error in the arguments is already reported by the first shard.
+        // Stop at the first error, and make it the whole reply. Invalid arguments fail on the first shard, before any
+        // shard has changed.
         shards
             .run_on(id, request.args, &mut reply)
             .inspect_err(|_| out.extend_from_slice(&reply))?;

@@ -22,10 +22,12 @@ pub(super) const TICKS_PER_SECOND: u32 = 4;
 const MOST_IDLE_SECONDS: u32 = CLOCK_MASK / TICKS_PER_SECOND;
 /// The counter of a new key under LFU, so that it is not evicted at once.
 pub(super) const FIRST_COUNT: u8 = 5;
-/// The stored access time wraps around. One that is up to this many minutes in the future counts as recent instead of very old.
+/// A key's stored access time wraps around, so a time slightly in the future (after a clock change, say) would look
+/// very old. A time up to this many minutes in the future therefore counts as recent.
 pub(super) const READING_MINUTES: u32 = 24 * 60;
-/// Eviction prefers large keys, except among those used within this many LRU clock ticks. There are so many such keys that ranking them
-/// by size would make the mix of sizes oscillate and fragment the heap.
+/// Eviction prefers large keys, but ignores the size of keys used within this many LRU clock ticks. So many keys are
+/// that recent that ranking them by size would make the cache swing between small and large keys, and fragment the
+/// heap.
 const RECENT_TICKS: u32 = TICKS_PER_SECOND;
 /// Breaks ties in LFU eviction: a key that was used only once has its idle time multiplied by this factor, so it is evicted sooner than an
 /// older key whose counter has decayed to the same value.
@@ -75,8 +77,8 @@ pub(super) struct Tracker {
     decay_minutes: u32,
     /// The state of `allkeys-tinylfu`, if enabled. Invariant: set only under [`AccessTracking::Lfu`].
     pub(super) tiny: Option<Box<TinyLfu>>,
-    /// Whether an eviction policy was configured. If not, the keyspace only converts files, and
-    /// tracks whichever kind of access data the input file has.
+    /// Whether LRU or LFU tracking has been selected. A keyspace that only converts files has no eviction policy, so it
+    /// switches to LFU when it loads the first key with an LFU counter.
     is_chosen: bool,
     /// Whether snapshots and RDB dumps store each key's idle time or frequency.
     pub(super) is_saved: bool,
@@ -126,7 +128,8 @@ impl Tracker {
         self.written.iter_mut().for_each(Vec::clear);
     }
 
-    /// Counts one access, under LFU with a probability that falls as the counter rises.
+    /// Counts one access to `entry`, and returns its new LFU data. Under plain LFU, the chance of incrementing the
+    /// counter falls as the counter rises.
     #[inline(never)]
     fn counted(&mut self, entry: &Entry, now: UnixMillis, rng: &mut Rng) -> u32 {
         let clock = entry.clock();
@@ -185,7 +188,8 @@ impl AccessReader {
         }
     }
 
-    /// Converts an eviction score back to an idle time. Returns `None` unless the policy is LRU.
+    /// Converts a score from `rank` back to the key's idle time, in LRU clock ticks. Returns `None` unless the policy
+    /// is LRU.
     #[inline]
     pub(super) fn idle_ticks(&self, score: i64) -> Option<u32> {
         matches!(self.meaning, Meaning::Lru).then(|| (score + unix_ticks(self.now)) as u32)
@@ -384,7 +388,8 @@ impl Keyspace {
         }
     }
 
-    /// Switches to frequency tracking because the file has counters. Keys that were loaded without one count as new.
+    /// Switches to LFU tracking when the file being loaded turns out to have LFU counters. The keys loaded so far had
+    /// none, so they get the counter of a new key.
     fn begin_counting(&mut self, now: UnixMillis) {
         self.set_access_tracking(AccessTracking::Lfu);
         self.tracker.is_saved = true;

@@ -74,7 +74,7 @@ impl Parts<'_> {
     }
 }
 
-/// Where key and value lie; decoded once per access.
+/// The offsets of the key and the value in a short string's allocation. They are decoded once per access.
 #[derive(Clone, Copy)]
 struct Layout {
     key_start: usize,

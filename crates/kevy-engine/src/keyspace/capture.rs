@@ -14,8 +14,9 @@ use kevy_proto::time::UnixMillis;
 pub(super) struct Capture {
     /// The number of entries that have been written completely.
     entries: u64,
-    /// Commands to write before all keys in the snapshot. A `RENAME` of a large value first logs it under a temporary key. These commands
-    /// recreate the temporary keys of the renames that this snapshot cancelled, so that replicas still get a `DEL` for them.
+    /// Commands that the snapshot's first step outputs. A `RENAME` of a large value first logs it under a temporary
+    /// key, and a snapshot cancels such renames. These commands recreate the temporary keys, already expired, so that
+    /// replicas still get a `DEL` for them after a restart.
     head: Effects,
     /// Databases that were flushed before the snapshot finished them. Their keys are kept here until they are written.
     pub(super) flushed: Vec<Database>,
@@ -149,9 +150,9 @@ impl Keyspace {
         selected.into_iter().chain(other.map(|found| found.0)).min()
     }
 
-    /// Removes all keys of the selected database. If other databases have keys, a running snapshot
-    /// retains the removed ones and continues. Otherwise frequent flushes of a small database could
-    /// prevent a large one from ever being saved.
+    /// Removes all keys of the selected database. If other databases have keys, a running snapshot keeps the removed
+    /// keys and continues. Cancelling it instead would let frequent flushes of a small database keep a large one from
+    /// ever being saved.
     pub(super) fn discard_database(&mut self) {
         if self.others.is_empty() && !self.is_staging_elsewhere() {
             return self.discard_all();

@@ -127,7 +127,8 @@ impl Others {
             .map(|(number, database)| (*number, &**database))
     }
 
-    /// Iterates over the databases, for changes that do not affect the cached totals.
+    /// Iterates mutably over the unselected databases. The caller must not change their key counts or memory usage,
+    /// because `self` caches the totals.
     pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = &mut Database> {
         self.by_number.values_mut().map(|database| &mut **database)
     }

@@ -43,9 +43,9 @@ pub(crate) struct Derivation<'a> {
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Reads {
     All,
-    /// The command looks the elements of the smallest input up in the others.
+    /// The command looks up each element of its smallest input in the other inputs, as an intersection does.
     Smallest,
-    /// The command looks the elements of the first input up in the others.
+    /// The command looks up each element of its first input in the other inputs, as a difference does.
     First,
     /// The command reads only as much of its input as it stores in its result.
     Result,
@@ -68,7 +68,8 @@ impl Keyspace {
 
     /// Whether a command such as `SUNIONSTORE` may be logged itself, instead of its result of size `bytes`.
     pub(super) fn may_derive(&self, bytes: usize) -> bool {
-        // In `Hide` mode (on a replica), an expired input key is ignored but not deleted, so a replay would include it in the result.
+        // `Hide` mode (on a replica) must log the result: it skips an expired input key without deleting it, so a
+        // replay of the command would read that key and compute a different result.
         self.deriving.is_allowed
             && self.expiry_mode != ExpiryMode::Hide
             && self.is_worth_deriving(bytes)
@@ -82,7 +83,8 @@ impl Keyspace {
     /// that the deletion of expired inputs is logged first.
     pub(crate) fn derives(&mut self, bytes: usize, from: Derivation<'_>) -> bool {
         let derives = self.may_derive(bytes);
-        // Replayed requests add to the estimated recovery cost too: a replica logs them, and after recovery they are still in the log.
+        // `read_bytes` estimates how much a restart must read to rerun the logged commands. A command that is being
+        // replayed counts too: a replica logs it, and after recovery it is still in the log.
         let is_replayed = self.expiry_mode == ExpiryMode::Ignore && self.is_worth_deriving(bytes);
         if derives || is_replayed {
             self.deriving.read_bytes += self.bytes_read_by(from).max(bytes) as u64;

@@ -51,7 +51,8 @@ impl DumpReader {
 pub enum DumpProgress {
     /// There is more to come.
     Running,
-    /// The last record is not complete. Its rest must come before the records of any other keyspace.
+    /// The returned bytes end in the middle of a key's RDB record. The caller must fetch the rest of that record before
+    /// it writes records from another shard to the same file.
     InRecord,
     /// All records have been returned.
     Complete,
@@ -306,8 +307,8 @@ impl Walk {
 
     /// Encodes or queues the next few entries. Returns whether the end of the table was reached.
     fn step(&mut self, keyspace: &mut Keyspace, backlog: &mut Backlog) -> bool {
-        // Simulations lower `large_value_bytes` to exercise incremental writing, so use it to
-        // shorten the steps as well.
+        // Limit the number of entries per step. Simulations set `large_value_bytes` very low, and the `min` then makes
+        // even a small table take several steps.
         let count = ENTRIES_PER_STEP.min(keyspace.large_value_bytes);
         let Some(table) = keyspace.walked_table(self.table) else {
             debug_assert!(

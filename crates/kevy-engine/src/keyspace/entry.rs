@@ -79,7 +79,7 @@ impl Encoding {
 pub enum Entry {
     /// A string that has not been edited in place, or any large string.
     String(Blob),
-    /// Everything else, which grows in place.
+    /// A collection, a module value such as JSON, or a small string that has been edited in place.
     Object(Box<Object>),
 }
 

@@ -59,7 +59,8 @@ impl Keyspace {
         });
         self.note_event(EventClasses::EVICTED, "evicted", entry.key());
         self.discard(entry);
-        // The caller evicts until enough memory is free, which includes that of the indexes.
+        // Remove the key from the search indexes now. The caller evicts until `used_bytes` is low enough, and that
+        // figure includes the indexes' memory.
         self.update_indexes();
         true
     }

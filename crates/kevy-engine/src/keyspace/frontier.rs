@@ -29,8 +29,8 @@ impl Frontier {
     pub(super) fn new(table: &SegmentedTable<Entry>) -> Self {
         Self {
             next: 0,
-            // Use a different hash seed. The skipped keys lie ahead of the cursor, so under the main table's seed they would cluster in
-            // the high hashes.
+            // Seed the table of skipped keys differently from the main table; the hashed text is arbitrary. All skipped
+            // keys lie ahead of the cursor, so under the same seed they would cluster in the high hashes.
             skipped: SegmentedTable::new(table.hash(b"left out")),
         }
     }
@@ -78,8 +78,8 @@ impl Frontier {
         }
     }
 
-    /// Like `advance`, but continues to the end of the table segment, because even a short step
-    /// must hash and sort all of a segment's keys.
+    /// Like `advance`, but continues to the end of the current hash table segment. That is cheaper than several short
+    /// steps, each of which would hash and sort all of the segment's keys.
     pub(super) fn advance_segment(
         &mut self,
         table: &SegmentedTable<Entry>,
@@ -130,7 +130,9 @@ impl Frontier {
             let is_due = self.skipped.remove_by_key(entry.key()).is_none();
             if is_due && write(entry).is_break() && passed < entries.len() {
                 self.next = position(table.hash(entries[passed].key()));
-                // Entries with the same hash position as the new cursor would be visited again by the next step, so mark them as skipped.
+                // `write` ended the step early, so the next step starts at the first unwritten entry's hash position.
+                // Entries already written may share that position; mark them as skipped so that they are not written
+                // twice.
                 for entry in entries[..passed].iter().rev() {
                     if !self.skip(table.hash(entry.key()), entry.key()) {
                         break;

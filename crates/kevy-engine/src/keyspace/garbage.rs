@@ -10,9 +10,8 @@ use core::mem::take;
 
 /// Values of at least this size are too slow to free or serialize inline, during a command.
 pub(crate) const LARGE_VALUE_BYTES: usize = 16 * 1024;
-/// Values queued for freeing may total the keyspace's size when the queue was last empty, plus this
-/// much. Further values are freed inline, which bounds the memory of a script that builds and
-/// deletes values in a loop.
+/// The queue for lazy freeing holds at most this many bytes more than the keyspace used when the queue was last empty.
+/// Further values are freed inline, which bounds the memory of a script that builds and deletes values in a loop.
 const GARBAGE_SLACK_BYTES: usize = 64 * 1024 * 1024;
 
 /// A deleted value or flushed database. Dropping it frees the memory.

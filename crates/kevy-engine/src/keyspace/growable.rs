@@ -118,8 +118,8 @@ fn make_growable(entry: &mut Entry, length: usize, is_large: bool) {
     let bytes = match entry {
         Entry::String(blob) => {
             if let Some(long) = blob.as_long_mut() {
-                // If a reply shares the bytes, copy them now, before memory accounting reads the capacity. The copy may have less
-                // capacity.
+                // `edit` copies the bytes if an unsent reply still shares them. Trigger that copy now, because it may
+                // have less capacity, and the caller is about to measure the entry's memory.
                 long.edit();
                 return;
             }

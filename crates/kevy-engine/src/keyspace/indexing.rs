@@ -15,12 +15,13 @@ use core::mem::take;
 use kevy_proto::log::GRAPH;
 use kevy_proto::resp::{Args, RequestBuffer};
 
-/// A restart must repeat the work on HNSW graphs since the last snapshot, so that work counts towards the next one. A microsecond
-/// counts like a replayed command that reads this many bytes, which makes a second equal to 64 MB of log.
+/// Converts microseconds spent updating vector indexes (HNSW graphs) into bytes of estimated replay cost. A restart
+/// must repeat the updates made since the last snapshot, so they make the next snapshot due sooner. At this rate, one
+/// second of updates counts like 64 MB of log.
 const READ_BYTES_PER_GRAPH_WORK: u64 = 512;
 /// The estimated microseconds of work on HNSW graphs after which a step of active expiry ends.
 const EXPIRY_GRAPH_WORK: usize = 1000;
-/// How many keys expire between two checks of that work.
+/// How many keys active expiry removes between two checks of the `EXPIRY_GRAPH_WORK` limit.
 const EXPIRED_PER_CHECK: usize = 8;
 
 #[derive(Debug, Default)]

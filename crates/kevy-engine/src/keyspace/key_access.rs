@@ -107,8 +107,8 @@ impl<'a> KeyAccess<'a> {
             && blob.overwrite(parts)
         {
             if deadline != parts.deadline {
-                // A long string can gain or lose its deadline in place, so account for its record
-                // in the deadline index here.
+                // Overwriting a long string in place can add or remove its expiry. Adjust `used_bytes` for the record
+                // that an expiring key has in the deadline index (`RECORD_BYTES`).
                 keyspace.used_bytes += usize::from(parts.deadline.is_some()) * RECORD_BYTES;
                 keyspace.used_bytes -= usize::from(deadline.is_some()) * RECORD_BYTES;
                 keyspace.deadline_changed(self.hash, deadline, parts.deadline);

@@ -29,8 +29,8 @@ pub(super) struct Borrowed {
 }
 
 impl Keyspace {
-    /// Removes an entry to lend it to another shard. Until [`Keyspace::take_back`], this keyspace
-    /// may only be used to lend more entries.
+    /// Removes an entry so that another shard can use it for one multi-key command. Until [`Keyspace::take_back`]
+    /// returns the entry, this keyspace may only be used to lend more entries.
     pub fn lend(&mut self, key: &[u8]) -> Option<Loan> {
         let hash = self.table.hash(key);
         let place = self.find(hash, key)?;

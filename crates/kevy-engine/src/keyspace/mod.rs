@@ -172,7 +172,8 @@ pub struct Keyspace {
     longest_replayed_bytes: usize,
     sorts_sets: bool,
     eviction_samples: u32,
-    /// Set while a snapshot has not written all of the selected database.
+    /// The running snapshot's progress in the selected database. `None` if no snapshot is running, or it has finished
+    /// this database.
     snapshot: Option<Box<Snapshot>>,
     /// The state of the running snapshot that all databases share, or `None` if no snapshot is running.
     capture: Option<Box<capture::Capture>>,

@@ -24,7 +24,7 @@ const NO_DEADLINE: i64 = i64::MIN;
 #[derive(Clone, Debug)]
 pub struct Object(Layout);
 
-/// `[the length of an inline key: 6 bits][LRU or LFU data: 26]`
+/// Four bytes that pack the length of an inline key (the high 6 bits) and the key's LRU or LFU data (the low 26).
 type Word = [u8; 4];
 
 /// The ways to store an object's key, deadline and value. One flat enum needs only one discriminant byte, unlike nested ones. Deadlines
@@ -147,7 +147,8 @@ impl Object {
         body!(&self.0).map_or_else(|tiny| T::view_list(&tiny.list), StoredValue::collection)
     }
 
-    /// As [`Object::collection`], to be changed. [`Object::repack`] must follow a change of a list.
+    /// Like [`Object::collection`], but mutable. After changing a list, the caller must call [`Object::repack`], since
+    /// the list's size decides whether it is stored inline.
     #[inline]
     pub(super) fn collection_mut<T: Collection>(&mut self) -> Option<&mut T> {
         match body!(&mut self.0) {

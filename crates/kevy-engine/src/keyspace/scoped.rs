@@ -68,8 +68,9 @@ impl Keyspace {
     fn discard_unspared(&mut self, spared: &ForeignKeys, mut databases: Vec<u32>) {
         let mut whole = databases.clone();
         whole.retain(|database| !self.holds_spared(spared, *database));
-        // Dropping a whole table is fast, but the memory usage of each key prefix must then be recounted, unless only one prefix has
-        // keys.
+        // `whole` lists the databases with no key to keep. Dropping their tables is faster than deleting each key, but
+        // forces a recount of the memory per key prefix, unless only one prefix has keys. So drop them only if no
+        // recount is needed, or it costs less than the deletions.
         let stays_counted = self.attribute_to_only_prefix();
         if stays_counted || self.len_of(&whole) * COUNTS_PER_DELETION >= self.len() {
             for database in &whole {

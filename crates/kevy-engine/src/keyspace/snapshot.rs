@@ -19,7 +19,8 @@ use core::ops::{ControlFlow, RangeInclusive};
 
 /// A snapshot step has a budget counted in keys. Writing one chunk of a large value costs as much as this many keys.
 const ENTRIES_PER_PIECE: usize = 64;
-/// From this many keys on, a snapshot step takes a whole table segment, up to about `SEGMENT_STEP_BYTES`.
+/// In a database with at least this many keys, one snapshot step writes a whole hash table segment instead of the
+/// requested number of keys. It may stop early after about `SEGMENT_STEP_BYTES`.
 const MANY_KEYS: usize = 4096;
 const SEGMENT_COUNTS: RangeInclusive<usize> = 64..=256;
 const SEGMENT_STEP_BYTES: usize = 64 * 1024;
@@ -67,8 +68,8 @@ impl Extras {
 /// What is left to write of a large value.
 #[derive(Debug)]
 enum Rest {
-    /// The value is written in one step, at the latest just before it changes, because it is a
-    /// single allocation or too small to split.
+    /// The whole value is still unwritten, because it is a single allocation or too small to split. The snapshot writes
+    /// it in one step, at the latest just before a command changes it.
     Whole,
     /// The value is written in pieces, under the key that it had when the snapshot began.
     Pieces(Transfer),
@@ -179,7 +180,8 @@ impl Keyspace {
         }
     }
 
-    /// Writes about `bytes` of one large value. Returns the unused part of that budget.
+    /// Writes about `bytes` of one of the large values that the snapshot has started but not finished. Returns how many
+    /// of the `bytes` are left for the next value.
     fn write_unfinished(&mut self, snapshot: &mut Snapshot, bytes: usize) -> usize {
         if let Some((mut entry, mut rest)) = snapshot.removed.pop() {
             if !snapshot.write_piece(&mut entry, &mut rest, bytes) {

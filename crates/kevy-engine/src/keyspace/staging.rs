@@ -22,8 +22,8 @@ use kevy_proto::slot::{hash_part, slot_of};
 /// Separates the destination key from the random digits in the name of a rename's temporary key. The key prefixes that are assigned to
 /// nodes (scopes) cannot contain `=`, so the same node owns both keys.
 const STAGING_MARK: &str = "=kevy:renaming:";
-/// The number of hexadecimal digits at the end of the name, and how many of them are chosen to
-/// produce the right hash slot.
+/// A large rename's temporary key ends in `DIGITS` random hexadecimal digits. The last `SLOT_DIGITS` of them may be
+/// adjusted to put the key in the destination's hash slot.
 const DIGITS: usize = 32;
 const SLOT_DIGITS: usize = 6;
 /// A `RENAME` of a large value first logs it in chunks under a temporary key. This limits the number of such keys per destination shard.
@@ -230,7 +230,8 @@ impl Keyspace {
         for outgoing in outgoing.filter(|outgoing| outgoing.is_from(database, key)) {
             outgoing.keep_change(request, piece_bytes);
         }
-        // Stop tracking a rename's temporary key once it has been renamed or deleted.
+        // A logged write to a rename's temporary key is its final `RENAME` or its `DEL`. Either ends the rename, so
+        // stop tracking it.
         for incoming in stagings
             .incoming
             .extract_if(.., |incoming| *incoming.key.name == *key)
@@ -437,7 +438,8 @@ impl Outgoing {
         self.room_bytes += bytes.len();
         let (commands, mut positions) = (CommandIndex::default(), Vec::new());
         Requests::encoded(count, &bytes).for_each(|effect| {
-            // A logged command may name its key twice, as a rotation by `LMOVE` does.
+            // Replace the source key with the temporary key at every key position. There may be two, as in `LMOVE list
+            // list`.
             positions.clear();
             if let Ok(command) = commands.find(effect) {
                 command.keys.positions(effect, &mut positions);

@@ -10,15 +10,18 @@ use super::access::{CLOCK_MASK, FIRST_COUNT};
 use alloc::vec;
 use alloc::vec::Vec;
 
-/// Access counts decay on a logical clock (the age), and halve every this many units. This is also 1.0 in their fixed-point format.
+/// Access counts decay on a logical clock (the age), and halve each time it advances by this much. Counts are stored as
+/// `log2(count) * HALF_LIFE`, so decay is a subtraction.
 const HALF_LIFE: i32 = 1 << HALF_LIFE_BITS;
 const HALF_LIFE_BITS: u32 = 10;
-/// Caps a key's access count at about 6, so that formerly popular keys can be evicted soon.
+/// The highest access count of a key, as `log2(count) * HALF_LIFE`: 2^2.5, or about 6. The cap is low so that formerly
+/// popular keys can be evicted soon.
 const MOST_WEIGHT: i32 = 5 * HALF_LIFE / 2;
-/// The bounds, as logarithms, on what one access adds to a key's count: from 1/16 for the largest keys to 3 for the smallest. So any key
-/// that is used enough reaches the highest count.
+/// The least and the most that one access adds to a key's count, as `log2(amount) * HALF_LIFE`: 1/16 for the largest
+/// keys, and about 3 for the smallest. The lower bound lets even a huge key reach the highest count.
 const STEP_WEIGHTS: (i32, i32) = (-4 * HALF_LIFE, 3 * HALF_LIFE / 2);
-/// How far another shard's logical clock for the decay of access counts may be ahead of this shard's.
+/// A tolerance for decoding access counts. They are stored relative to a logical clock, and a key may have been updated
+/// on a shard whose copy of that clock is ahead by up to this much.
 const AHEAD: i32 = 4 * HALF_LIFE;
 /// Access counts halve after this many ticks of logical time per cached key. Each eviction adds one tick.
 const TICKS_PER_KEY: u64 = 16;
@@ -31,7 +34,8 @@ const USUAL_REUSE_RATE: f64 = 1.0 / 6.0;
 const MOST_REUSE_FACTOR: f64 = 3.0;
 /// The flag in a key's eviction data (its clock) that says that the key was accessed at least twice.
 const REUSED: u32 = 1;
-/// How many low bits of an evicted key's data are dropped when `history` stores it. That leaves a resolution of an eighth of a half-life.
+/// An evicted key's encoded access count is shifted right by this many bits to fit the one-byte `Slot::stamp`. That
+/// leaves a resolution of an eighth of a half-life.
 const STAMP_SHIFT: u32 = HALF_LIFE_BITS - 3;
 /// A key that is re-added after eviction starts afresh if the logarithm of its remembered count has decayed below this.
 const FORGOTTEN_WEIGHT: i32 = -6 * HALF_LIFE;
@@ -44,15 +48,16 @@ pub(super) struct TinyLfu {
     age: u32,
     /// The logical time from evictions and second accesses that `take_ageing` has not yet reported.
     ticks: u64,
-    /// The number of evictions minus the number of second accesses to new keys. Such an access decays all access counts only while this
-    /// is positive, so nothing decays until the cache is full.
+    /// Each eviction increments this, and each second access to a new key decrements it. Such accesses speed up the
+    /// decay of access counts only while this is positive, so nothing decays before the cache is full and evicts.
     displaced: usize,
     /// A decaying count of second accesses to new keys, over about the time that it takes to evict
     /// half of the cache.
     recent_reuses: f64,
     /// The number of evictions that `recent_reuses` covers.
     window: f64,
-    /// The logarithm of the mean size of keys, once there are some.
+    /// The logarithm of the mean entry size, or `None` while the keyspace is empty. An access to a larger key than this
+    /// counts for less.
     usual_size: Option<i32>,
     /// The access counts of recently evicted keys, by hash. There is at most one slot per cached
     /// key.
@@ -155,9 +160,9 @@ impl TinyLfu {
 }
 
 impl Keyspace {
-    /// Returns how far this shard's accesses and evictions since the last call advance the logical
-    /// clock that decays the counts on all shards. `keys` is their total number of keys. Also
-    /// refreshes the mean key size.
+    /// Returns the decay of access counts that this shard's evictions and accesses have caused since the last call. The
+    /// caller adds it to the logical clock that all shards share (see `set_age`). `keys` is the number of keys on all
+    /// shards. Also refreshes the mean key size.
     pub fn take_ageing(&mut self, keys: u64) -> u32 {
         let usual_bytes = self.used_bytes().checked_div(self.len());
         let Some(tiny) = &mut self.tracker.tiny else {

@@ -175,7 +175,8 @@ pub fn is_hidden_piece(effects: Requests<'_>) -> bool {
             let (database, request) = split_effect(effect);
             let key = key_of_effect(effect).unwrap_or_default();
             let first = first.get_or_insert_with(|| (database, key.to_vec()));
-            // The first chunk of a large value starts with a `DEL`, which may remove a value that clients can see, so it is not hidden.
+            // Every command must be on the same key, and none may be a `DEL`. The first chunk of a large value starts
+            // with a `DEL` of the old value, which is a change that clients can see.
             is_piece &= (first.0, &first.1[..]) == (database, key) && request.at(0) != b"DEL";
             ends_hidden = request.at(0) == b"PEXPIREAT" && request.get(2) == Some(HIDDEN);
         });

@@ -14,8 +14,8 @@ const VICTIMS: usize = 32;
 /// For each victim, this multiple of `maxmemory-samples` keys is compared. Sampling adjacent keys is much cheaper than
 /// random ones.
 const SAMPLE_FACTOR: usize = 3;
-/// When scores are tied, at most one in this many sampled keys is evicted, so that size can still
-/// break the tie.
+/// When many sampled keys have about the same eviction score, up to one in this many of the sample is evicted at once.
+/// Evicting all of the tied keys would leave no room to prefer the large ones.
 const TIED_PART: usize = 5;
 /// Under LRU, a key's size scales its idle time by at most `1 / SIZE_PART`, so size decides only
 /// between keys of similar age.
@@ -47,8 +47,9 @@ impl Victims {
         self.cut
     }
 
-    /// The score that another shard's victims must reach for that shard to evict in parallel with this one. With n victims here, it is the
-    /// score of about the 3n-th best candidate.
+    /// The eviction score that another shard's victims must reach for that shard to evict in parallel with this one. It
+    /// is more lenient than the last victim's score: with n victims, it is the score of about the 3n-th candidate in
+    /// eviction order.
     pub fn bar(&self) -> i64 {
         self.bar
     }
@@ -108,8 +109,8 @@ impl Keyspace {
             // until it is sampled.
             usual * 2
         } else if policy.tracking() == AccessTracking::Lfu {
-            // A new key is evicted as soon as it is sampled, so larger samples would leave new hot keys too little time
-            // to gain counts.
+            // Plain LFU uses a smaller sample. A new key has a low counter and is evicted as soon as it is sampled, so
+            // a large sample would leave new hot keys too little time to gain counts.
             (usual * 2 / 5).max(SAMPLE_FACTOR)
         } else {
             usual
@@ -137,7 +138,8 @@ impl Keyspace {
         if per_victim == 1 {
             crate::segmented::draw_to_front(&mut sample.candidates, VICTIMS, &mut rng);
         } else {
-            // Break ties from a random start. The newest key moves into a victim's position, and would otherwise be evicted next.
+            // Rotate the candidates randomly, so that table order does not break ties. A removal moves the newest key
+            // into the freed table position, and that key would otherwise be evicted next.
             let first = rng.below(sample.candidates.len().max(1) as u64);
             sample.candidates.rotate_left(first as usize);
         }
@@ -153,7 +155,8 @@ impl Sample<'_> {
             self.take_deadlines(VICTIMS * SAMPLE_FACTOR, |_| true);
             return self.wanted;
         }
-        // The deadline index has no random access, so sampling it costs a full pass plus a lookup for each candidate.
+        // If few keys have an expiry, a `volatile-*` policy finds them faster in the deadline index than in the table.
+        // Compare the two costs: the index has no random access, so it needs a full pass plus a lookup per candidate.
         let by_deadlines = expiring + self.wanted * LOOKUP_COST;
         if self.policy.wants_expiry() && by_deadlines < self.wanted * keys / self.eligible {
             let (salt, share) = (

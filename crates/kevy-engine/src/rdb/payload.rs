@@ -20,7 +20,7 @@ use kevy_proto::resp::ErrorReply;
 /// The newest RDB version that kevy 0.1.0 reads. Payloads in the log must not be newer.
 const VERSION_LOGGED: u16 = 12;
 const BAD_FORMAT: ErrorReply = ErrorReply::text("ERR Bad data format");
-/// Version and checksum.
+/// The size of a `DUMP` payload's footer: a 2-byte RDB version and an 8-byte checksum.
 const FOOTER_BYTES: usize = 10;
 
 /// How payloads and files are checked: CRC-64 as Redis has it.
@@ -120,8 +120,9 @@ pub(crate) fn restore<'a>(
     }
     match &decoded {
         Decoded::Collection(value) if !kind.may_be_logged() => {
-            // Re-encode with an older RDB type, and store the value decoded from that: encoding may
-            // reorder fields, and a replay must produce the same value.
+            // Older kevy releases could not read this RDB type from the log, so re-encode the value with an older type.
+            // Then decode it again and return that copy: encoding may reorder fields, and the stored value must equal
+            // the one that a log replay produces.
             let older = Encoded::for_log(value).ok_or(BAD_FORMAT)?;
             let Some(Decoded::Collection(value)) =
                 decode(older.kind, &mut Reader::new(&older.bytes), limits)

@@ -61,7 +61,8 @@ impl Pieces {
     }
 }
 
-/// The incremental encoder of a value that is not of a module type. Dropping it stops the value from saving old data for it.
+/// The incremental RDB encoder of a string or a built-in collection. While it exists, writes to the value first save
+/// the old data that it has not encoded yet.
 #[derive(Debug)]
 pub(crate) struct CorePieces {
     reader: Reader,
@@ -72,8 +73,8 @@ pub(crate) struct CorePieces {
     first_deadline: i64,
     /// The bytes to append after the last element, such as a stream's groups.
     trailer: Vec<u8>,
-    /// A scratch buffer, empty between calls. It is reused because a new one would be reallocated
-    /// many times for each piece.
+    /// A scratch buffer for the commands, such as `RPUSH`, that rebuild the next chunk of the value. `put_elements`
+    /// converts them to RDB. It is kept between calls only to reuse its allocation.
     effects: Effects,
 }
 

@@ -26,8 +26,8 @@ const ID_BYTES: usize = 16;
 
 /// Reads a stream; `None` if it is damaged.
 pub(super) fn decode(kind: Kind, reader: &mut Reader<'_>) -> Option<Stream> {
-    // Collect the blocks first, since the ids that they are validated against come later in the
-    // input.
+    // Buffer the stream's listpack nodes. They are validated against the stream's last id and counters, which follow
+    // them in the input.
     let mut nodes = Vec::new();
     for _ in 0..reader.length()? {
         nodes.push(node(reader)?);
@@ -119,7 +119,8 @@ fn group(kind: Kind, reader: &mut Reader<'_>, entries: &Entries) -> Option<Group
             group.assign_to_nobody(id, pending.remove(&id)?.1);
         }
     }
-    // Every pending entry must belong to a consumer.
+    // Reading the consumers removed their entries from `pending`. An entry that is left has no owner, so the input is
+    // corrupt.
     pending.is_empty().then_some(group)
 }
 

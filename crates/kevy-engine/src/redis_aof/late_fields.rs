@@ -15,7 +15,8 @@ use alloc::vec::Vec;
 use kevy_proto::resp::{Args, RequestBuffer};
 use kevy_proto::time::UnixMillis;
 
-/// How far the primary's clock may be ahead of this node's.
+/// The assumed bound on how far the primary's clock is ahead of this replica's. A hash field that expires here within
+/// this time may already have expired on the primary.
 const CLOCK_SKEW_MS: i64 = 50;
 /// The memory limit for deferred deadline changes.
 const MOST_BYTES: usize = 16 * 1024 * 1024;
@@ -42,8 +43,8 @@ struct Change {
     /// The new deadline, which applies if the field had not expired on the primary.
     wanted: Option<i64>,
     arrival: UnixMillis,
-    /// Whether the primary has been queried for the field under its current key, so that its answer
-    /// applies to this change.
+    /// Whether this replica has asked the primary if the hash field exists. It is cleared when the answer would no
+    /// longer apply, for example after the key is renamed.
     is_asked: bool,
 }
 
@@ -121,8 +122,8 @@ impl LateFields {
         let Some(hash) = hash_at(keyspace, key) else {
             return Screened::Whole;
         };
-        // Drop obsolete deferred changes first. Otherwise they would look valid again if this
-        // request restores the field's old deadline.
+        // Drop any deferred change to these fields that a later write has superseded. A deferred change counts as valid
+        // while its field has the same deadline, so this request could otherwise revive it by restoring that deadline.
         if !self.is_empty() {
             for name in change.names.iter() {
                 self.revalidate(keyspace, &FieldId::new(database, key, name));
@@ -138,8 +139,9 @@ impl LateFields {
             return Screened::Whole;
         }
 
-        // The primary propagates a request only if at least one of its fields was unexpired. So the field with the latest deadline was
-        // unexpired, and needs no confirmation. This does not hold if a field's deadline is itself unconfirmed.
+        // Find the latest deadline among the named fields. The primary propagates a request only if one of its fields
+        // was unexpired, so the field with that deadline can be changed without asking the primary. A field whose
+        // deadline is absent or still unconfirmed counts as `i64::MAX`.
         let waiting_for = |late: &Self, name| late.change_of(&FieldId::new(database, key, name));
         let latest = fields.clone().map(|(name, held)| match held {
             Some(at) if waiting_for(self, name).is_none() => at,

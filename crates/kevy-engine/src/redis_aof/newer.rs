@@ -115,7 +115,8 @@ pub fn count_delivery(keyspace: &mut Keyspace, now: Now, args: Args<'_>, effects
             })
         })
     };
-    // An error is ignored here, since the `XCLAIM` itself reports a wrong key or group.
+    // If the group advanced, log its new last id and entries-read counter. A missing group or a wrong type is ignored
+    // here, because the `XCLAIM` itself reports it.
     if let Ok(Some(Some(Some(read)))) = keyspace.edit(key, now, effects, advance) {
         let id = id.text();
         effects.emit(&[
@@ -182,8 +183,8 @@ pub fn xnack(
     let released = keyspace.edit(key, now, effects, release)?.flatten();
     let released = released.ok_or(ErrorReply::text("NOGROUP No such key or consumer group"))?;
     if released.iter().any(|one| one.is_deleted) {
-        // Log the whole stream, because replaying an `XCLAIM` would drop a pending entry that was
-        // deleted from the stream.
+        // `XNACK` is normally logged as one `XCLAIM` per entry. But `XCLAIM` drops a pending entry that was deleted
+        // from the stream, so in that case log the whole stream instead.
         if let Some(entry) = keyspace.held(key) {
             entry.emit_effects(effects);
         }
@@ -215,7 +216,8 @@ struct Released {
 #[derive(Debug, Default)]
 struct Nack {
     ids: Vec<StreamId>,
-    /// The count of deliveries, if it is set.
+    /// The delivery count to give each released entry, from `RETRYCOUNT` or `FATAL`. With `None`, it follows from the
+    /// entry's current count.
     deliveries: Option<i64>,
     /// `SILENT`: the delivery count is decremented.
     is_silent: bool,

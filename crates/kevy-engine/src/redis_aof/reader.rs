@@ -5,7 +5,8 @@ use alloc::vec::Vec;
 use core::mem;
 use kevy_proto::resp::{Args, Decoded, Decoder, Limits, ProtocolError, RequestBuffer};
 
-/// The most that the requests of one transaction may hold: all of them are in memory until its end is seen.
+/// The maximum total size of the commands between `MULTI` and `EXEC`. The reader buffers all of them until it reaches
+/// the `EXEC`.
 pub const LONGEST_TRANSACTION_BYTES: usize = 4 << 30;
 
 /// The longest annotation; Redis's have less than 30 bytes.
@@ -88,8 +89,8 @@ impl AofReader {
             start: 0,
             offset,
             decoder: Decoder::with_limits(Limits {
-                // There is no practical limit, because Redis reloads whatever it once accepted, regardless of its
-                // current settings.
+                // Lift the limits on request size. Redis loads every request in its AOF, even one that its current
+                // settings would reject.
                 bulk_bytes: usize::MAX / 2,
                 arguments: usize::MAX / 2,
                 ..Limits::default()

@@ -133,7 +133,8 @@ pub(crate) trait RdbEncoder: Portable {
     fn write_piece(&mut self, bytes: usize, out: &mut ModuleWriter<'_>) -> Piece;
 }
 
-/// The auto traits of the public type `Keyspace`, which everything in it must therefore have.
+/// The traits that everything stored in a `Keyspace` must implement, so that this public type stays `Send`, `Sync` and
+/// unwind safe.
 pub(crate) trait Portable: Debug + Send + Sync + UnwindSafe + RefUnwindSafe {}
 
 impl<T: Debug + Send + Sync + UnwindSafe + RefUnwindSafe> Portable for T {}

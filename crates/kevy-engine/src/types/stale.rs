@@ -72,7 +72,8 @@ impl StaleKeys {
     pub fn resend(&mut self, keyspace: &mut Keyspace, effects: &mut Effects) {
         self.0.retain(|(database, key)| {
             keyspace.in_database(*database, |keyspace| {
-                // A large value that is logged in chunks is absent or hidden until its last chunk, so it must be resent later.
+                // Keep the key in the set for a later call if its value is not complete yet. A large value that is
+                // logged in chunks is absent, or hidden by the deadline `HIDDEN_AT`, until its last chunk.
                 let Some(entry) = keyspace
                     .held(key)
                     .filter(|entry| entry.deadline() != Some(HIDDEN_AT))

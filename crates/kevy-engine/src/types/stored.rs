@@ -9,8 +9,8 @@ use crate::value::capture::{AnyCapture, Capturable, Capture, CaptureState, Piece
 use alloc::boxed::Box;
 use core::any::Any;
 
-/// A value that is emitted at once is still split into commands of about this size, so that none
-/// exceeds a reader's `proto-max-bulk-len`.
+/// The approximate maximum size of each command that rebuilds a module value. Larger values are split, so that no
+/// argument exceeds the `proto-max-bulk-len` of a replica.
 const COMMAND_BYTES: usize = 1 << 20;
 
 /// A value of any module type, with the state of the snapshots and transfers that are reading it.

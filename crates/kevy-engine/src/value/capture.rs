@@ -14,8 +14,8 @@ use alloc::boxed::Box;
 use alloc::sync::{Arc, Weak};
 use alloc::vec::Vec;
 
-/// The minimum bytes that an element counts for in a serialization step's budget, since the work for short elements depends on their
-/// number.
+/// When a large collection is serialized in steps with a byte budget, each element counts as at least this many bytes.
+/// Otherwise a step over tiny elements would take too long.
 pub(super) const LEAST_ELEMENT_BYTES: usize = 256;
 
 /// The handle of a snapshot or transfer that reads a large value. After it is dropped, the value
@@ -134,8 +134,8 @@ impl<T: CaptureState> Capture<T> {
         self.all().next().is_some()
     }
 
-    /// Passes removed data to `keep` for each running snapshot or transfer. The last one gets ownership, so a single snapshot needs no
-    /// copy.
+    /// Calls `keep` with data that was just removed from the collection, once for each snapshot or transfer that is
+    /// reading it. The last call gets ownership, so a single snapshot needs no copy.
     #[inline]
     pub(super) fn offer<V: Clone>(&mut self, removed: V, mut keep: impl FnMut(&mut T, Cow<'_, V>)) {
         let mut states = self.all();
@@ -203,8 +203,8 @@ pub(super) struct TableCapture {
     key: Box<[u8]>,
     /// The next scan position to visit.
     next: u64,
-    /// Elements from `next` on that the scan must skip, because they were changed or added after it
-    /// began. There may be millions.
+    /// The names of elements that were changed or added before the scan reached them, and that it must therefore skip.
+    /// There may be millions, so they are kept in a table that grows incrementally.
     left_out: Option<SegmentedTable<Box<[u8]>>>,
     /// The commands that rebuild the old versions of changed elements.
     replaced: Effects,
@@ -238,8 +238,8 @@ impl TableCapture {
         if position(table.hash(name)) < self.next {
             return;
         }
-        // Derive another secret hash seed. Skipped names lie ahead of the cursor, so under the table's own seed they would cluster in the
-        // high hashes.
+        // Give the table of skipped names its own secret hash seed, derived by hashing the key. Those names all lie
+        // ahead of the scan, so under the seed of `table` they would cluster in the high hashes.
         let new = || SegmentedTable::new(table.hash(&self.key));
         let left_out = self.left_out.get_or_insert_with(new);
         if let (hash, None) = left_out.place_of(name) {

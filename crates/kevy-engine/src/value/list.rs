@@ -40,7 +40,8 @@ pub enum End {
 /// A list.
 #[derive(Debug)]
 pub struct List {
-    /// The contents are one pointer wide, to keep the list's own allocation small.
+    /// Either the bytes of a few short elements, or boxed list nodes. `Thin` holds either in one pointer, which keeps
+    /// `List` small.
     form: Thin<Pieces>,
 }
 
@@ -232,8 +233,8 @@ impl List {
             End::Right => index + 1,
         };
         let limit = Limit::of(limits);
-        // If `grow` converts the list to a quicklist, all elements stay in one node, so the
-        // position remains valid.
+        // `grow` may convert the list to a quicklist. That puts all elements in node 0, so the node `number` and the
+        // `index` found above stay valid.
         self.grow(core::iter::once(element), limit);
         match self.pieces_mut() {
             Pieces::Small(packed) => packed.insert(index, element),

@@ -31,17 +31,18 @@ pub trait Collection: Sized {
     /// The collection in `value`, if it is of this type.
     fn view(value: &Value) -> Option<&Self>;
 
-    /// As [`Collection::view`], to be changed.
+    /// Like [`Collection::view`], but returns a mutable reference.
     fn view_mut(value: &mut Value) -> Option<&mut Self>;
 
-    /// Returns the list if `Self` is [`List`], and otherwise `None`.
+    /// Returns the list if `Self` is [`List`], and otherwise `None`. Very short lists are stored without a [`Value`]
+    /// around them, so [`Collection::view`] cannot reach them.
     #[doc(hidden)]
     #[inline]
     fn view_list(_list: &List) -> Option<&Self> {
         None
     }
 
-    /// As [`Collection::view_list`], to be changed.
+    /// Like [`Collection::view_list`], but returns a mutable reference.
     #[doc(hidden)]
     #[inline]
     fn view_list_mut(_list: &mut List) -> Option<&mut Self> {

@@ -207,7 +207,8 @@ impl Entries {
         if id == self.last_id() {
             return Some(self.added());
         }
-        // Apart from the last id, the counter can be derived only for ids up to the first entry, and only if `XDEL` has left no gaps.
+        // If `XDEL` has left no gaps, all removed entries precede the first remaining one, so the counter is known for
+        // ids up to that entry. For a later id, the entries before it would have to be counted, so return `None`.
         let gapless = self.max_deleted_id() < self.first_id();
         let before_first = self.added() - self.len() as i64;
         match id.cmp(&self.first_id()) {

@@ -129,7 +129,8 @@ impl Capturable for LongString {
     fn begin_capture(&mut self, reader: &Reader, first: &mut Effects, _: &mut Effects) {
         let (length, mut digits) = (self.bytes.len(), itoa::Buffer::new());
         first.emit(&[b"SET", reader.key(), b""]);
-        // This empty `SETRANGE` changes no data. It lets a replay allocate the whole string at once.
+        // `SETRANGE key <length> ""` changes no data. When kevy replays it, it reserves the full length, so that the
+        // `APPEND`s that follow need not reallocate.
         first.emit(&[
             b"SETRANGE",
             reader.key(),

@@ -57,7 +57,7 @@ impl Large {
         }
     }
 
-    /// Encodes all that is left.
+    /// Encodes the rest of the large value in `entry` at once, so that the dump no longer needs the entry.
     fn finish(&mut self, entry: &mut Entry) {
         self.source = loop {
             let out = self.records.bytes_mut();

@@ -40,7 +40,8 @@ const PENDING: Part = Each(&[ID, TIME, Number]);
 /// The layouts of a stream group's consumers, without and with their active times.
 const CONSUMERS: Part = Each(&[Text, TIME, Each(&[ID])]);
 const ACTIVE_CONSUMERS: Part = Each(&[Text, TIME, TIME, Each(&[ID])]);
-/// What every stream begins with, and the counters that follow since the second format.
+/// The layout of a stream's nodes, length and last id. Since Redis 7.0, `COUNTERS` follows: the first id, the highest
+/// deleted id and the number of entries ever added.
 const ENTRIES: Part = All(&[NODES, Number, Number, Number]);
 const COUNTERS: Part = All(&[Number; 5]);
 const ACTIVE_GROUP: Part = All(&[Text, Number, Number, Number, PENDING, ACTIVE_CONSUMERS]);

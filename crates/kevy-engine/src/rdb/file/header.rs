@@ -7,7 +7,7 @@ use core::ops::RangeInclusive;
 /// Bytes of the magic and the version.
 pub(super) const BYTES: usize = 9;
 
-/// Each magic, and the versions of it that are read.
+/// The magic strings that an RDB file may start with, each with the range of RDB versions that kevy accepts after it.
 const FORMATS: [(&[u8], RangeInclusive<u16>); 2] = [
     (b"REDIS", 2..=VALKEY_VERSION - 1),
     (b"VALKEY", VALKEY_VERSION..=999),

@@ -42,7 +42,8 @@ pub struct FileReader {
     /// The checksum of the bytes that have left the buffer.
     digest: crc_fast::Digest,
     attributes: Attributes,
-    /// The active times of the next key's stream consumers.
+    /// When each consumer of the next key, a stream, last received an entry. kevy saves these times in an auxiliary
+    /// field before the key, because Redis 7.0's stream format has no place for them.
     active_times: Vec<u8>,
     version: u16,
     database: u64,
@@ -78,9 +79,10 @@ enum Record {
     /// A record that concerns no key.
     Plain(Plain),
     Key(Kind),
-    /// A key with a module value, which is an error. Only the key and the module id are parsed.
+    /// A key with a module value that this reader cannot skip, so reading fails. The key and the module id are parsed
+    /// for the error message.
     ModuleValue,
-    /// A key with an array value, which is an error. Only the key is parsed.
+    /// A key with a Redis array, a type that kevy lacks, so reading fails. The key is parsed for the error message.
     ArrayValue,
     /// A key of an unsupported type, whose value is skipped.
     Unsupported,

@@ -69,7 +69,7 @@ pub struct FileWriter {
 
 #[cfg(feature = "search")]
 impl FileWriter {
-    /// Writes the definitions of search indexes, in fields that Redis ignores.
+    /// Writes the commands that define search indexes as auxiliary RDB fields, which Redis ignores.
     #[doc(hidden)]
     pub fn indexes(&mut self, definitions: &[kevy_proto::resp::RequestBuffer]) {
         for definition in definitions {

@@ -261,7 +261,8 @@ fn add(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
     add_items(cx, (args, args.skip(2)), Some(DEFAULTS), |added| {
         outcome = added;
     })?;
-    // Redis also propagates a `BF.ADD` that it has refused, so its replay must not fail.
+    // Redis propagates a `BF.ADD` even if the filter was full and refused the item. So when replaying a log or
+    // replication stream, report the item as not added instead of failing.
     if outcome.is_err() && is_replayed(cx) {
         outcome = Ok(false);
     }

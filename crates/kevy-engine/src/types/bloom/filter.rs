@@ -11,9 +11,11 @@ use alloc::vec::Vec;
 
 /// The most bytes of all layers together: about three billion items at an error rate of 1 %.
 pub(super) const MOST_BYTES: u64 = 4 << 30;
-/// The maximum number of sub-filters (layers). Each needs one more hash function than the one before, so the same limit applies.
+/// The maximum number of sub-filters (layers). Each uses one more hash function than the one before, so there cannot be
+/// more layers than `MOST_HASHES`.
 pub(super) const MOST_LAYERS: usize = MOST_HASHES as usize;
-/// The most sub-filters that Redis can load from a dump. Only replayed commands, which may come from Redis, can exceed this.
+/// The most sub-filters that Redis can load from a dump. A client cannot grow a filter beyond this, but commands
+/// replayed from a Redis primary or AOF can.
 const MOST_PORTABLE_LAYERS: usize = 999;
 
 /// What happens when the last layer is full.
@@ -179,7 +181,7 @@ impl Filter {
             .for_each(|layer| layer.bits_mut().relocate(mover));
     }
 
-    /// The last layer holds the most items, so the search starts there.
+    /// Whether any sub-filter contains the item. The search starts at the last one, which is the largest.
     fn contains_hash(&self, hash: ItemHash) -> bool {
         self.layers.iter().rev().any(|layer| layer.contains(hash))
     }

@@ -110,7 +110,8 @@ pub(super) struct Layer {
 }
 
 impl Layer {
-    /// A layer whose bits are all zero. `items` is not zero if its bits are about to be loaded.
+    /// Creates a sub-filter whose bits are all zero. `items` is 0 for a new one, or the saved item count if the caller
+    /// will load the bits from a dump.
     pub(super) fn new(shape: Shape, items: u64) -> Self {
         debug_assert!(shape.is_valid());
         Self {
@@ -146,8 +147,8 @@ impl Layer {
 
     pub(super) fn add(&mut self, hash: ItemHash) {
         debug_assert!(!self.is_full());
-        // Prefetch all bits first. Each write checks its page's reference count atomically, so the cache misses would otherwise not
-        // overlap.
+        // Prefetch the memory of all bits before setting any, so that the cache misses overlap. `set` performs an
+        // atomic operation (`Arc::make_mut`), which would make the CPU wait for each miss in turn.
         self.shape
             .bits_of(hash)
             .for_each(|bit| self.bits.prefetch(bit));

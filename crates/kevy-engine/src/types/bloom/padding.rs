@@ -20,13 +20,15 @@ pub(super) fn pad(shape: Shape, older: &[Layer], is_scaling: bool) -> Shape {
     let requested = (first_rate * if is_scaling { 2.0 } else { 1.0 }).max(LOWEST_RATE);
     let spent: f64 = older.iter().map(|layer| estimate(layer.shape())).sum();
     let left = requested * (1.0 + TOLERANCE) - spent;
-    // A filter loaded from Redis may already exceed its error rate. Enlarging a later sub-filter cannot fix that.
+    // The older sub-filters already exceed the requested error rate, which can happen in a filter loaded from Redis.
+    // Enlarging the new one cannot fix that, so keep Redis's size.
     if left < -requested * TOLERANCE {
         return shape;
     }
     let left = left.max(requested * TOLERANCE / 10.0);
-    // Choose the fraction of the remaining error budget that this sub-filter may use, at Redis's size and if enlarged (padded). An
-    // enlarged one uses little, so that the bigger sub-filters after it can keep Redis's sizes.
+    // `left` is the error rate that the older sub-filters have not used up. The new one keeps Redis's size if it uses
+    // at most `unpadded_share` of that. Otherwise it grows until it uses only `padded_share`, which leaves enough for
+    // the bigger sub-filters after it to keep Redis's sizes.
     let (unpadded_share, padded_share) = match (is_scaling, older.len()) {
         (false, _) => (1.0, 0.75),
         (true, 0) => (0.75, 0.25),

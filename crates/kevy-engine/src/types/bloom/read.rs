@@ -12,8 +12,8 @@ use alloc::vec::Vec;
 use kevy_proto::command::Flags;
 use kevy_proto::resp::{Args, Encoder, ErrorReply, RespVersion};
 
-/// The first command in this list is used to test whether a replica supports these filters. It must be `BF.SCANDUMP`, because Valkey's
-/// Bloom module cannot load them and lacks that command.
+/// `BF.SCANDUMP` must come first, because kevy asks whether a replica knows the first command to decide if it can load
+/// kevy's Bloom filters. Valkey's Bloom module cannot load them, and lacks that command.
 pub(super) const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "bf.scandump",
@@ -81,7 +81,8 @@ const READ: CommandSpec = CommandSpec {
 
 /// The longest chunk of `BF.SCANDUMP`, as in Redis.
 const CHUNK_BYTES: usize = 16 << 20;
-/// What Redis's `BF.INFO` adds to the size of the bit arrays, once and for each layer.
+/// The fixed overheads, per filter and per sub-filter, that Redis adds to the bit arrays in the `Size` field of
+/// `BF.INFO`.
 const FILTER_OVERHEAD_BYTES: u64 = 32;
 const LAYER_OVERHEAD_BYTES: u64 = 64;
 

@@ -42,7 +42,8 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
 ];
 
 pub(super) const NOT_AN_ARRAY: &str = " or not an array";
-/// The cost of inserting one element, in the steps of a `Budget`.
+/// The work that inserting one array element counts for in the `Budget`, which limits how long one JSON command can
+/// run.
 const INSERT_STEPS: usize = 8;
 
 fn is_array(value: Value<'_>) -> bool {
@@ -137,12 +138,13 @@ fn arrpop(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
             "Legacy paths are supported only with FORMAT STRINGS",
         ));
     }
-    // Redis pops the last element if the index is no integer.
+    // An index that is missing or not an integer means the last element, as in Redis.
     let index = parse_index(rest.at(1)).unwrap_or(-1);
     let mut digits = itoa::Buffer::new();
     let operands = [digits.format(index).as_bytes()];
     let popped = write(cx, args.at(1), |writer| {
-        // For a legacy path an empty array is a match too, which replies null instead of an error.
+        // With a legacy path (one without `$`), finding no array is an error, but popping from an empty array must
+        // reply null. So empty arrays count as matches there.
         let accepts: fn(Value<'_>) -> bool = if Path::is_legacy(path) {
             is_array
         } else {

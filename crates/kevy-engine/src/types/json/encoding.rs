@@ -23,7 +23,8 @@ impl ModuleValue for Document {
         Stored::new(self.clone())
     }
 
-    /// Redis reorders the members of an object when it deletes one.
+    /// Sorts the members of all objects, so that documents can be compared with Redis's. Redis reorders an object's
+    /// members when it deletes one.
     fn canonical(&self) -> Box<Stored> {
         Stored::new(self.root().to_sorted())
     }
@@ -53,7 +54,8 @@ impl Rebuilder for CommandPieces {
     }
 }
 
-/// A string begins with its length, so a long text is printed twice instead of being held in memory.
+/// Writes a document's JSON text as one RDB string, in chunks. An RDB string starts with its length, so a long text is
+/// generated twice instead of being held in memory: first to measure it, then to write it.
 #[derive(Debug)]
 struct TextEncoder {
     measuring: Option<TextPieces>,

@@ -54,12 +54,13 @@ pub(super) enum Format {
     TypedScalars,
     /// `FORMAT EXPAND`: all values have their RESP3 types.
     Typed,
-    /// `JSON.RESP`: an array or object is a list that begins with its bracket.
+    /// `JSON.RESP`: an array or object becomes a RESP array whose first element is `[` or `{`.
     Bracketed,
 }
 
 impl Format {
-    /// The format called `word`. Commands differ in what they call `Text`.
+    /// Parses the argument of a `FORMAT` option. `text` is the command's name for plain JSON text: `STRING` or
+    /// `STRINGS`.
     pub(super) fn named(word: &[u8], text: &[u8]) -> Result<Self, ErrorReply> {
         match word {
             b"EXPAND" => Ok(Self::Typed),
@@ -127,7 +128,8 @@ fn reply_text(reply: &mut Encoder<'_>, text: Vec<u8>) {
     }
 }
 
-/// Selects the matches of `path`, or only the first, and pays for replying with them.
+/// Selects the matches of `path`, or only the first, and charges their size to the command's limit on reply size in
+/// `budget`.
 fn select<'v>(
     document: &'v Document,
     path: &[u8],
@@ -152,7 +154,7 @@ fn get(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
             _ if is(b"INDENT") => layout.indent = value()?,
             _ if is(b"NEWLINE") => layout.newline = value()?,
             _ if is(b"SPACE") => layout.space = value()?,
-            // Old clients ask for what is now the default.
+            // Old clients still send `NOESCAPE`. It asks for the default behaviour, so it is accepted and ignored.
             _ if is(b"NOESCAPE") => {}
             _ if is(b"FORMAT") && cx.reply.version() == RespVersion::V2 => {
                 return Err(FORMAT_NEEDS_RESP3);
@@ -184,7 +186,8 @@ fn get(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
     Ok(())
 }
 
-/// The text for one path, or `None` for a legacy path without a match.
+/// Builds the JSON text that `JSON.GET` returns for one path. Returns `None` if a legacy path (one without `$`) matches
+/// nothing.
 fn print_path(
     document: &Document,
     path: &[u8],
@@ -200,7 +203,8 @@ fn print_path(
     Ok(Some(printer.into_text()))
 }
 
-/// An object with a member for each path. One JSONPath among them makes every member a list.
+/// Builds the reply to a `JSON.GET` with several paths: a JSON object that maps each path to its result. If any path is
+/// a JSONPath (`$...`), every result is an array of matches.
 fn print_paths(
     document: &Document,
     paths: &[&[u8]],
@@ -217,7 +221,7 @@ fn print_paths(
             Ok(values) if is_legacy && values.is_empty() => {
                 return Err(no_match_as_given(path, ""));
             }
-            // Redis leaves an invalid path out.
+            // As in Redis, a path with a syntax error is omitted from the reply instead of failing the command.
             Err(error) if kevy_json::is_syntax_error(&error) => {}
             values => members.push((*path, values?)),
         }

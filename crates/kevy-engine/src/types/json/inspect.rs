@@ -65,14 +65,15 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
 
 const NOT_AN_OBJECT: &str = " or not an object";
 
-/// Why [`inspect`] has not replied. All but `KeyForList` concern only legacy paths.
+/// Why [`inspect`] found nothing to report, so that each command can choose its own reply or error. All variants but
+/// `KeyForList` occur only with legacy paths (those without `$`).
 enum Miss {
     /// The key is missing, and the path is a JSONPath.
     KeyForList,
     Key,
     Syntax(ErrorReply),
     Match,
-    /// The first match has this other type.
+    /// The path's first match has this JSON type instead of the type that the command needs.
     Kind(Kind),
 }
 

@@ -56,7 +56,8 @@ pub(super) static TYPE: ModuleType = ModuleType {
     decode: encoding::decode,
 };
 
-/// The default rows of commands that read, change and enlarge a document.
+/// The default metadata of the JSON commands that only read a document. `CHANGES` and `ENLARGES` adapt it for writes,
+/// and for writes that add data.
 const READS: CommandSpec = CommandSpec {
     arity: -2,
     flags: Flags::READONLY,
@@ -71,7 +72,8 @@ const CHANGES: CommandSpec = CommandSpec {
 };
 const ENLARGES: CommandSpec = CommandSpec {
     arity: -4,
-    // A path with many matches stores many copies of the value.
+    // `AMPLIFIES` marks a command that can allocate far more than its request's size. Here, a path with many matches
+    // stores many copies of the value.
     flags: Flags::WRITE.with(Flags::DENYOOM).with(Flags::AMPLIFIES),
     complexity: "O(N + M) for N values that the path visits and M bytes written",
     ..READS
@@ -81,15 +83,17 @@ const WRONG_TYPE: ErrorReply = ErrorReply::text("Existing key has wrong Redis ty
 const NO_KEY: ErrorReply =
     ErrorReply::text("ERR could not perform this operation on a key that doesn't exist");
 
-/// The legacy path of the root, which is the default.
+/// The document's root in the legacy path syntax. Commands use it when no path is given.
 const ROOT: &[u8] = b".";
 
-/// Whether a path certainly has no wildcard, filter, slice, union or recursive descent. It is not parsed, so some plain paths fail too.
+/// Whether a path certainly has no wildcard, filter, slice, union or recursive descent. This only looks for their
+/// characters, so it also returns false if a quoted member name contains one.
 fn has_one_match_at_most(path: &[u8]) -> bool {
     !path.iter().any(|byte| b"*?:,".contains(byte)) && !path.windows(2).any(|pair| pair == b"..")
 }
 
-/// Whether Redis's module reads the names in a path as kevy does. It keeps their escapes, and drops their leading spaces.
+/// Whether Redis's JSON module reads the quoted member names in `path` as kevy does. Redis does not decode backslash
+/// escapes, and drops a name's leading spaces, so either makes this false.
 fn has_portable_names(path: &[u8]) -> bool {
     let mut open_quote = None;
     for (at, byte) in path.iter().enumerate() {
@@ -104,12 +108,14 @@ fn has_portable_names(path: &[u8]) -> bool {
     true
 }
 
-/// Whether Redis's module certainly writes to the same places through a path, in any document. It skips members in filters.
+/// Whether a write through `path` certainly changes the same values in Redis's JSON module as in kevy. A path with a
+/// filter (`?`) may not, because Redis skips the object members that a filter matches.
 fn is_portable_path(path: &[u8]) -> bool {
     !path.contains(&b'?') && has_portable_names(path)
 }
 
-/// Whether an effect may delete several values. Redis's module then spares `a10` if `a1` matches too, taking it for a part of `a1`.
+/// Whether a logged command is a `JSON.DEL` whose path may match several values. Redis may then get another result: if
+/// both `a1` and `a10` match, it mistakes `a10` for a child of `a1` and does not delete it.
 fn may_delete_several(effect: Args<'_>) -> bool {
     effect.at(0) == b"JSON.DEL"
         && Path::parse(effect.at(2), &Budget::UNLIMITED)
@@ -120,7 +126,8 @@ fn path_at(args: Args<'_>, position: usize) -> &[u8] {
     args.get(position).unwrap_or(ROOT)
 }
 
-/// Looks a document up for reading. Also returns the reply, which the result keeps the caller from borrowing.
+/// Looks up the document at `key` for reading. Also returns the reply encoder, because the caller cannot borrow it from
+/// `cx` while it holds the document.
 fn read<'c, 'a>(
     cx: &'c mut Context<'a>,
     key: &[u8],
@@ -140,7 +147,8 @@ fn strictness(cx: &Context<'_>) -> Strictness {
     }
 }
 
-/// Parses a value that a command computes with. Unlike for a value to store, Redis's error has a code.
+/// Parses a JSON operand, such as the increment of `JSON.NUMINCRBY`. A syntax error gets the prefix `ERR`, which Redis
+/// uses here but not for the value of `JSON.SET`.
 fn parse_operand(text: &[u8], strictness: Strictness) -> Result<Parsed, ErrorReply> {
     kevy_json::parse(text, strictness, None).map_err(|error| {
         if let ErrorReply::Quoting(text) = &error {
@@ -159,7 +167,8 @@ fn wrong_arity(name: &str) -> ErrorReply {
     ErrorReply::WrongArity(name.to_string())
 }
 
-/// The error for a legacy path without a suitable match. `or_else` continues the sentence.
+/// The error "Path '...' does not exist" for a legacy path, which it quotes in JSONPath form. `or_else` is a suffix
+/// such as " or not an array".
 fn no_match(path: &[u8], or_else: &str) -> ErrorReply {
     no_match_as_given(&Path::modernize(path), or_else)
 }

@@ -92,7 +92,8 @@ impl Operation {
         strictness: Strictness,
     ) -> Result<Number, ErrorReply> {
         if let (Number::Integer(left), Number::Integer(right)) = (left, right) {
-            // A Redis primary lets integers wrap around, so its replica must too.
+            // Integer overflow is an error for clients. But a replayed command wraps around, because it may come from a
+            // Redis primary, which has stored the wrapped result.
             return match (self.on_integers)(left, right) {
                 (_, true) if strictness != Strictness::Replayed => {
                     Err(ErrorReply::text("ERR numeric overflow"))
@@ -121,7 +122,8 @@ fn compute(cx: &mut Context<'_>, args: Args<'_>, operation: &Operation) -> Resul
             .as_number();
         let operand = operand.ok_or(ErrorReply::text("bad input number"))?;
         let (root, _) = writer.root()?;
-        // A number that the path matches twice is changed twice.
+        // A path such as `$[0,0]` matches the same number twice. Group the matches by location, so that each repeat
+        // applies the operation to the previous result.
         for repeats in targets
             .list()
             .chunk_by(|left, right| left.location() == right.location())
@@ -145,7 +147,8 @@ fn compute(cx: &mut Context<'_>, args: Args<'_>, operation: &Operation) -> Resul
         Ok(results)
     })?;
     if cx.reply.version() == RespVersion::V3 {
-        // In RESP3 the reply is a list even for a legacy path.
+        // In RESP3 the reply is an array even for a legacy path. Passing `$` instead of the real path selects that
+        // form.
         reply_results(&mut cx.reply, b"$", results, reply_number);
         return Ok(());
     }

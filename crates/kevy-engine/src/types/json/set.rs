@@ -64,7 +64,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
     },
 ];
 
-/// The cost of merging one member, in the steps of a `Budget`.
+/// The work that merging one object member counts for in the `Budget`, which limits how long one JSON command can run.
 const MEMBER_STEPS: usize = 8;
 
 /// What a command may do where its path has a match, and where it has none.
@@ -81,7 +81,8 @@ enum Mode {
 /// Where a value will be stored.
 enum Place<'a> {
     Root,
-    /// In place of the targets, or as their new member of this name.
+    /// Inside the document. Without a name, the value replaces or is merged into each matched value. With a name, the
+    /// matches are objects, and each gets the value as a new member of that name.
     Within(Targets, Option<Cow<'a, [u8]>>),
 }
 
@@ -94,7 +95,8 @@ fn set(cx: &mut Context<'_>, args: Args<'_>, is_merge: bool) -> Result<(), Error
     let (mode, precision) = options(args.skip(4), event, mode)?;
     let is_stored = write(cx, args.at(1), |writer| {
         let value = kevy_json::parse(args.at(3), writer.strictness(), precision)?;
-        // The rounded numbers are logged, since only newer versions of Redis know `FPHA`.
+        // The `FPHA` option rounds floats to a lower precision. Log the rounded value instead of the option, which
+        // older Redis replicas do not know.
         let rounded = precision.map(|_| value.document.root().to_text());
         let operands = [rounded.as_deref().unwrap_or(args.at(3))];
         let effect = Effect::new(name, event, args.at(2), &operands);
@@ -151,7 +153,8 @@ fn options(
     Ok((mode, precision))
 }
 
-/// Finds where `value` goes, if anywhere, and checks the limits.
+/// Finds where in the document `path` stores `value`, and checks the limits on size, depth and work. Returns `None` if
+/// nothing is to be stored, for example because of `NX` or `XX`.
 fn find_place<'a>(
     writer: &mut Writer<'_>,
     path: &'a [u8],
@@ -181,7 +184,8 @@ fn find_place<'a>(
     if targets.matches() > 0 && mode != Mode::Add {
         if mode == Mode::MergeOrAdd && value.document.root().kind() == Kind::Object {
             budget.grow(targets.matches(), bytes, 0)?;
-            // Each member of a patch is an edit of its own, which costs far more than a copy.
+            // Merging edits the document once per member of the patch, which costs far more than copying the patch.
+            // Charge that to the command's work limit for each match after the first.
             budget.spend(
                 (targets.matches() - 1) * MEMBER_STEPS * members_of(value.document.root()),
             )?;
@@ -227,7 +231,8 @@ fn put(
     });
 }
 
-/// As in Redis, all paths are resolved before the first change. A place that an earlier change removes is skipped.
+/// `JSON.MSET`. As in Redis, all paths are resolved before the first change. A match is skipped if an earlier change of
+/// the same command has removed it.
 fn mset(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
     if args.len() % 3 != 1 {
         return Err(wrong_arity("json.mset"));
@@ -235,7 +240,8 @@ fn mset(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
     let (mut changes, mut budgets) = (Vec::new(), BTreeMap::new());
     for at in (1..args.len()).step_by(3) {
         write(cx, args.at(at), |writer| {
-            // All changes of one document share a budget.
+            // If the command has named this key before, continue with the remaining work and size budget. Repeating a
+            // key must not multiply its limits.
             if let Some(left) = budgets.remove(args.at(at)) {
                 *writer.budget() = left;
             }
@@ -268,7 +274,8 @@ fn mset_effect<'a>(value: &'a [&'a [u8]; 1]) -> Effect<'a> {
     Effect::new("JSON.SET", "json.mset", b"", value)
 }
 
-/// Returns one path for each place that `path` stands for now, and what is to be done there.
+/// Expands a `JSON.MSET` path into one exact path per match in the current document. Also returns whether `value` is to
+/// be added or to replace a value there.
 fn resolve(
     writer: &mut Writer<'_>,
     path: &[u8],

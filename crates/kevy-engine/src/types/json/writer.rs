@@ -15,7 +15,8 @@ pub(super) struct Effect<'a> {
     event: &'static str,
     path: &'a [u8],
     operands: &'a [&'a [u8]],
-    /// The last name of `path`, if the targets are the objects that get this member.
+    /// The member's name, if the command adds a new member to objects, as `b` in `JSON.SET key $.a.b 1`. The matched
+    /// values are then the parent objects, so this name is appended to their paths in the log.
     new_member: Option<&'a [u8]>,
 }
 
@@ -95,7 +96,8 @@ impl Writer<'_> {
         &mut self.budget
     }
 
-    /// The root of the document, and the budget for searching it.
+    /// The root of the document, and the command's remaining work budget, which evaluating a path consumes. Fails if
+    /// the key does not exist.
     pub(super) fn root(&mut self) -> Result<(Value<'_>, &mut Budget), ErrorReply> {
         match self.access.module_value::<Document>()? {
             Some(document) => Ok((document.root(), &mut self.budget)),
@@ -103,7 +105,8 @@ impl Writer<'_> {
         }
     }
 
-    /// Flags a write whose targets Redis's module may resolve differently. A link to a Redis then fetches the document, and an import stops.
+    /// Flags a replayed write whose path may have matched other values in Redis's JSON module than the `targets` found
+    /// here. A replica of a Redis then fetches the whole document from it, and an import stops.
     pub(super) fn note_targets(&mut self, path: &[u8], targets: &Targets) {
         if self.strictness == Strictness::Replayed
             && (targets.overlaps()
@@ -125,13 +128,15 @@ impl Writer<'_> {
         Ok(targets)
     }
 
-    /// For each target, a path with which `effect` applies to nothing else.
+    /// Builds a path for each matched value in `targets` that matches only that value, so that the command `effect` can
+    /// be logged once per match.
     pub(super) fn exact_paths(
         &mut self,
         effect: &Effect<'_>,
         targets: &Targets,
     ) -> Result<Vec<Vec<u8>>, ErrorReply> {
-        // The log will repeat the key and the operands with each path.
+        // The log gets one command per match, each repeating the key and the operands. Charge those extra bytes to the
+        // command's budget.
         let repeated_bytes = effect
             .operands
             .iter()
@@ -174,7 +179,8 @@ impl Writer<'_> {
         if targets.list().is_empty() {
             return Ok(());
         }
-        // Redis's module spares `a10` if `a1` is deleted too.
+        // If a `JSON.DEL` matches two names of which one is a prefix of the other, such as `a1` and `a10`, Redis
+        // deletes only `a1`. kevy deletes both, so flag that this replayed command may differ from its source.
         if targets.list().len() > 1
             && self.strictness == Strictness::Replayed
             && effect.name == "JSON.DEL"
@@ -182,9 +188,10 @@ impl Writer<'_> {
         {
             self.effects.note_ambiguity();
         }
-        // Some targets are logged one by one, so that a Redis replica gets the same result. Redis
-        // misses matches within changed matches, cannot write through a filter on members or an escape, and
-        // refuses non-ASCII names after a dot. It also spares every replica the search of a filter.
+        // Log one command per match, with an exact path, if a Redis replica could resolve the original path
+        // differently. Redis misses matches nested in changed matches, cannot write through an escape or a filter on
+        // object members, and refuses non-ASCII names after a dot. Exact paths also save every replica from evaluating
+        // a filter again.
         let is_unportable = |byte: &u8| matches!(byte, b'?' | b'\\') || !byte.is_ascii();
         let needs_exact_paths = targets.overlaps() || effect.path.iter().any(is_unportable);
         let paths = needs_exact_paths
@@ -220,7 +227,8 @@ impl Writer<'_> {
         }
     }
 
-    /// Deletes the key. This is logged as `DEL`, by which staged renames and syncs know that a value is gone.
+    /// Deletes the key. This is logged as `DEL` instead of `JSON.DEL`, because a rename or sync that is copying a large
+    /// value watches the log for `DEL` to learn that the value is gone.
     pub(super) fn delete(&mut self) {
         self.access.remove();
         self.access.note_event(EventClasses::MODULE, "json.del");
@@ -229,13 +237,14 @@ impl Writer<'_> {
         });
     }
 
-    /// Logs `effect`, and notes its event.
+    /// Logs the command `effect` with its original path, and queues its keyspace event.
     pub(super) fn log(&mut self, effect: &Effect<'_>) {
         self.access.note_event(EventClasses::MODULE, effect.event);
         self.emit(effect, effect.path);
     }
 
-    /// Logs `effect` once for each of `paths`, and notes one event, which replicas publish too.
+    /// Logs the command `effect` once for each of `paths`. Queues a single keyspace event for all of them, and tells
+    /// replicas to do the same.
     pub(super) fn log_each(&mut self, effect: &Effect<'_>, paths: &[Vec<u8>]) {
         self.access.note_event(EventClasses::MODULE, effect.event);
         let first = self.effects.len();

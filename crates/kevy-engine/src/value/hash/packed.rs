@@ -185,7 +185,7 @@ impl Packed {
         }
         bytes.extend_from_slice(after);
         self.0 = bytes.into();
-        // The removed field may have been the last one with a deadline.
+        // Clear `HAS_DEADLINES` if the field that was removed or replaced was the last one with a deadline.
         if may_lose_deadlines && self.iter().all(|field| field.deadline.is_none()) {
             self.0[0] &= !(HAS_DEADLINES as u8);
         }

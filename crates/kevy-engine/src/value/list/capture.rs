@@ -8,8 +8,8 @@ use crate::value::emit_in_batches;
 use alloc::collections::{BTreeMap, VecDeque};
 use core::ops::Range;
 
-/// Marks a list node that needs no copy-on-write, because it is new, already saved or already
-/// emitted.
+/// The value in `ListCapture::origins` for a list node that a snapshot does not need, because the node is new, already
+/// copied or already written.
 const UNNEEDED: u32 = u32::MAX;
 
 /// Tracks changes to a list's nodes while a snapshot or transfer reads the list.

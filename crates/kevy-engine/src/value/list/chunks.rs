@@ -136,8 +136,8 @@ impl Chunks {
             });
             return;
         }
-        // The end node is about to become an interior node, which rarely changes, so free its spare
-        // capacity.
+        // The node at this end is full, so the element goes into a new node. Free the full node's spare capacity first,
+        // since interior nodes rarely change.
         if number < self.pieces.len() {
             self.change(number, Packed::shrink_to_fit);
         }
@@ -170,7 +170,8 @@ impl Chunks {
             return;
         }
         let (mut number, mut index) = self.locate(range.start);
-        // Only the first and the last node can be removed in part. Those in `whole` are dropped together at the end.
+        // `whole` collects the numbers of the nodes that lie entirely in the range; they are dropped together after the
+        // loop. Only the first and the last node can lose just some of their elements.
         let mut whole = number..number;
         while left > 0 {
             let here = (self.pieces[number].len() - index).min(left);

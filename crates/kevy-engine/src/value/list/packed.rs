@@ -263,8 +263,9 @@ impl Packed {
             return true;
         }
         let length = self.data().len();
-        // If there is spare capacity at the back, the list is probably used as a queue. Move up to an eighth of its length of that
-        // capacity to the front, so that pushes rarely copy the data.
+        // Reallocate with free space in front. Spare capacity at the back suggests a queue (`LPUSH` and `RPOP`), so
+        // give that much extra to the front, up to an eighth of the data's size. Later pushes then rarely copy the
+        // data.
         let spare = (self.bytes.capacity() - self.bytes.len()).min(length / 8);
         let Ok(start) = u32::try_from(allocated(length + room + spare) - length) else {
             return false;

@@ -12,7 +12,8 @@ use crate::varint::varint_len;
 /// The maximum number of elements in a tiny list, and their maximum total size.
 const MOST_ELEMENTS: usize = 16;
 const MOST_BYTES: usize = 896;
-/// The bit of the tag which says that all elements have one length. The bits below it are the number of elements.
+/// A flag in the tag that is stored with a tiny list's pointer: all elements have the same length. The lower five bits
+/// of the tag hold the number of elements.
 const ONE_LENGTH: u8 = 32;
 
 /// A borrowed view of a tiny list.

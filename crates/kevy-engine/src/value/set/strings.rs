@@ -28,7 +28,8 @@ pub(super) const MOST: usize = u16::MAX as usize;
 pub(super) struct Strings<'a> {
     count: u16,
     data: &'a [u8],
-    /// If all strings have the same length: that length, and the size of its encoding.
+    /// If all strings have the same length: that length, and the size of the varint that stores it once at the start of
+    /// `data`.
     one_length: Option<(usize, usize)>,
 }
 

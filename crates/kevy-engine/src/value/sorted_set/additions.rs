@@ -47,7 +47,8 @@ fn emit_addition(key: &[u8], elements: &[(&[u8], f64)], effects: &mut Effects) {
             }
             effects.emit(&request);
         }
-        // Changes are not being logged or replicated, so skip formatting the scores and only count the change.
+        // Nothing is being logged or replicated, so skip formatting the scores. Emitting an empty command still
+        // increments the count of changes.
         _ => effects.emit(&[]),
     }
 }

@@ -153,7 +153,8 @@ impl Large {
             let order = order(&self.members, first.id);
             self.ranking.remove(left, &order, &mut ids);
         }
-        // Remove high ids first. A removal renumbers the last member, which then cannot be one that is still to be removed.
+        // Now remove the members from the hash table, highest id first. Each removal gives the freed id to the member
+        // with the highest id, so another order could invalidate ids that are still in the list.
         ids.sort_unstable_by(|a, b| b.cmp(a));
         ids.into_iter().for_each(|id| self.forget(id));
     }

@@ -28,7 +28,8 @@ use core::ops::Range;
 const COLUMN_MASK: u8 = 7;
 /// Header flag: all members have the same length.
 const EQUAL_LENGTHS: u8 = 8;
-/// Header flag: a base score is stored. Otherwise the base is 0.
+/// Header flag: the lowest score is stored as a base, and all scores as offsets from it. Without the flag, the base is
+/// 0.
 const HAS_BASE: u8 = 16;
 /// Header flag: the set has exceeded the listpack limits, so it reports `skiplist`.
 const IS_OUTGROWN: u8 = 32;

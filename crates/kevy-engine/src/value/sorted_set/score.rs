@@ -14,7 +14,7 @@ use core::cmp::Ordering;
 const SMALL_BELOW: u8 = 192;
 /// The tag that precedes a full 8-byte double.
 const WHOLE: u8 = 255;
-/// The decimal divisors that a tag can select.
+/// A score such as 1.25 is stored as an integer (125) and the index of its divisor (100) in this list.
 const SCALES: [f64; 4] = [1.0, 10.0, 100.0, 1000.0];
 /// The maximum size of a scaled integer. Seven bytes hold the 53 bits that a double represents
 /// exactly.
@@ -30,7 +30,7 @@ pub(super) fn compare(a: f64, b: f64) -> Ordering {
 /// Normalizes -0 to 0, as Redis's listpack encoding does. Redis's skiplist keeps -0, but kevy never
 /// does: a replica that adds the elements in another order could otherwise store a different score.
 pub(super) fn stored(score: f64) -> f64 {
-    // Zero plus -0 is 0; every other number stays.
+    // In IEEE 754, `-0.0 + 0.0` is `0.0`, and adding zero leaves every other number unchanged.
     score + 0.0
 }
 

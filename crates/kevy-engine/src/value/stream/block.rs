@@ -216,7 +216,8 @@ impl Block {
             values_at: at,
         };
         let elements = if same { count } else { 2 * count };
-        // Skip one more element: the count that ends the entry.
+        // Find the next entry by skipping this entry's listpack elements. The range is inclusive because each entry
+        // ends with one extra element, its element count.
         for _ in 0..=elements {
             at = element::read(bytes, at)?.1;
         }

@@ -133,7 +133,8 @@ impl Capturable for Stream {
         effects: &mut Effects,
     ) -> Option<Piece> {
         let (capture, blocks) = (self.entries.capture.get(reader)?, &self.entries.blocks);
-        // A pending entry counts double in the step's work budget, because it costs a lookup and a long `XCLAIM`.
+        // Convert the step's byte budget to a number of pending entries (`count`). Each counts as two small elements,
+        // because it costs a lookup and a long `XCLAIM`.
         let (of, count) = (
             (&self.groups, reader.key()),
             bytes.div_ceil(2 * LEAST_ELEMENT_BYTES),

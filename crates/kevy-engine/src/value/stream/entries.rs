@@ -188,7 +188,8 @@ impl Entries {
         }
     }
 
-    /// Resets the highest deleted id after deletions that must not raise it.
+    /// Sets the stream's highest deleted id back to `id`. `delete` raises it as `XDEL` does, which a caller that
+    /// deletes entries to trim the stream must undo.
     pub(crate) fn restore_max_deleted_id(&mut self, id: StreamId) {
         self.max_deleted_id = id;
     }
@@ -233,7 +234,8 @@ impl Entries {
                 self.length -= live;
                 continue;
             }
-            // An approximate trim removes only whole blocks.
+            // Only some entries of this block are to be trimmed. An approximate trim (`~`) removes only whole blocks,
+            // so it leaves them.
             if !trim.approximately {
                 self.trim_block(base, trim.keep);
             }

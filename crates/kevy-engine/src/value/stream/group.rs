@@ -19,7 +19,7 @@ pub struct Group {
     pending: SortedMap<StreamId, Pending>,
     /// The consumers by number, with `None` for removed ones. Invariant: the last is not `None`.
     consumers: Vec<Option<Consumer>>,
-    /// Invariant: `consumers` has no `None` before this place.
+    /// Where the search for a free slot in `consumers` starts. Invariant: there is no `None` before this index.
     first_free: usize,
     numbers: SortedMap<Name, ConsumerNumber>,
     /// The sum of the consumers' [`Consumer::heap_bytes`].
@@ -27,8 +27,8 @@ pub struct Group {
     /// An index of the pending entries by delivery time, except those found to be deleted from the
     /// stream. Few groups use `XREADGROUP .. CLAIM`, so the first such read builds it.
     by_time: Option<Box<SortedMap<(i64, StreamId), ()>>>,
-    /// The previous state of each pending id that the current change touches, in order. Set only
-    /// while a snapshot or transfer reads the stream.
+    /// The old state of each pending entry that the running command has changed, in order. `Stream::edit_group` passes
+    /// it to the snapshots and transfers that are reading the stream, and leaves it `None` if there are none.
     pub(super) replaced: Option<Box<Replaced>>,
 }
 

@@ -62,7 +62,7 @@ impl StreamId {
     }
 }
 
-/// Two numbers of twenty digits and a minus.
+/// The maximum length of an id as text: two 20-digit numbers and the `-` between them.
 const LONGEST_BYTES: usize = 41;
 
 /// The text of an id, without an allocation.

@@ -21,7 +21,8 @@ struct GroupCapture {
     name: Name,
     /// The consumers' names, by number.
     consumers: Vec<Option<Name>>,
-    /// The highest id that was pending.
+    /// The group's highest pending id when serialization began. Higher ids became pending later, and are not
+    /// serialized.
     last: StreamId,
     /// The original state of each id that has changed since serialization began. `None` means that
     /// it was not pending.
@@ -29,8 +30,8 @@ struct GroupCapture {
     /// Whether the group was destroyed. All its pending entries are then in `saved`, and a new
     /// group with the same name is ignored.
     is_destroyed: bool,
-    /// The pending ids whose stream entries were deleted. The first pass emits them, so the second
-    /// skips them.
+    /// The pending ids whose stream entries were deleted. `emit_gone` has already written them, so `emit_rest` skips
+    /// them.
     gone: BTreeSet<StreamId>,
 }
 

@@ -18,7 +18,7 @@ pub(super) fn nodes_added<V>(key: StreamId, others: &SortedMap<StreamId, V>) -> 
     let after = others.range(key..).next().map(|(id, _)| *id);
     let shared = |other: &StreamId| shared_bytes(&bytes, &other.to_be_bytes());
     let Some(nearest) = before.into_iter().chain(after).max_by_key(shared) else {
-        // The first key's bytes go into the root, so only its leaf is new.
+        // The tree is empty. Its root node stores the bytes of the first key, so only a leaf is added.
         return 1;
     };
     let depth = shared(&nearest);
@@ -38,8 +38,8 @@ fn shared_bytes(a: &[u8; DEPTH], b: &[u8; DEPTH]) -> usize {
 fn branches_of<V>(key: StreamId, keys: &SortedMap<StreamId, V>) -> u32 {
     let bytes = key.to_be_bytes();
     let mut branches = 0;
-    // Search outwards in both directions. Each step skips the keys that share the prefix just
-    // found, so the next neighbour shares fewer bytes.
+    // Another key branches off at the length of the prefix that it shares with `key`. Visit the lower keys and then the
+    // higher ones, nearest first, and after each jump past all keys that branch off at the same depth.
     let (mut lowest, mut highest) = (Some(key), Some(key));
     while let Some((other, _)) = lowest.and_then(|below| keys.range(..below).next_back()) {
         let shared = shared_bytes(&bytes, &other.to_be_bytes());

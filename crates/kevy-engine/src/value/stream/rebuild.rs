@@ -163,8 +163,8 @@ pub(super) fn emit_ids(stream: &Stream, key: &[u8], effects: &mut Effects) {
     let entries = &stream.entries;
     let mut digits = itoa::Buffer::new();
     let (last, deleted) = (entries.last_id(), entries.max_deleted_id());
-    // `XSETID` refuses a last id below a given `MAXDELETEDID`. So set the higher id first, and
-    // lower it in a request without that option.
+    // A stream's last id can be below its highest deleted id, but `XSETID` rejects that combination in one command. So
+    // set the last id to the higher of the two, and lower it with a second `XSETID` without `MAXDELETEDID`.
     let highest = last.max(deleted);
     effects.emit(&[
         b"XSETID",

@@ -52,8 +52,8 @@ impl Keyspace {
         else {
             return false;
         };
-        // Ignore a missing group or consumer: a large stream is written incrementally, so it may
-        // have been created after the snapshot began.
+        // A missing group or consumer is ignored. A snapshot reads the times only after it has written all of a large
+        // stream, so it may name a consumer that was created after the snapshot began.
         let restore = |stream: &mut Stream, _: &EncodingLimits| {
             stream.edit_group(request.at(2), |_, group| {
                 group.set_times(

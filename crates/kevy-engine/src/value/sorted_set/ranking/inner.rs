@@ -27,7 +27,8 @@ impl Inner {
             let neighbour = self.children.get(*other);
             neighbour.is_some_and(|it| it.count as usize + NEIGHBOUR_ROOM <= LEAF_ELEMENTS)
         };
-        // For the first child the left index wraps around, and `has_room` finds no such neighbour.
+        // Try the right neighbour, then the left. If `at` is 0, the left index wraps to `usize::MAX`, which `has_room`
+        // rejects as out of bounds.
         let Some(other) = [at + 1, at.wrapping_sub(1)].into_iter().find(has_room) else {
             return false;
         };
@@ -47,7 +48,8 @@ impl Inner {
             return None;
         }
         if at == CHILDREN {
-            // An append splits at the end, so that ascending insertions leave full nodes.
+            // The node is full and the new child goes last. Give the child a new node instead of splitting in half, so
+            // that ascending insertions leave full nodes.
             return Some(Self {
                 children: Vec::from_iter([child]),
             });

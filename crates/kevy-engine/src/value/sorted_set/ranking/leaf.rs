@@ -39,7 +39,8 @@ impl Leaf {
             self.put(at, element);
             return None;
         }
-        // An append splits at the end, so that ascending insertions leave full leaves.
+        // Split the full leaf in half. But if the new element goes last, it alone starts the new leaf, so that
+        // ascending insertions leave full leaves.
         let middle = if at == LEAF_ELEMENTS {
             LEAF_ELEMENTS
         } else {
