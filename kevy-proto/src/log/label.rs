@@ -12,6 +12,10 @@ use bytes::BytesMut;
 /// The command name of a log entry that only names a keyspace notification.
 pub const LABEL: &[u8] = b"EVENT";
 
+/// The names of the labels that end each step of loading a Redis's snapshot, and its last step. A restore must not stop between them.
+#[doc(hidden)]
+pub const LOAD_LABELS: [&[u8]; 2] = [b"loading", b"loaded"];
+
 /// Whether a logged command is an `EVENT` label, which names a keyspace notification and changes no key.
 #[inline]
 pub fn is_label(effect: Args<'_>) -> bool {

@@ -47,6 +47,8 @@ pub use frame::{
     judge_fault,
 };
 pub use frames::{Frames, SegmentEnd};
+#[doc(hidden)]
+pub use label::LOAD_LABELS;
 pub use label::{LABEL, is_label, without_labels};
 #[doc(hidden)]
 pub use scoped::{SCOPED, Scoped};

@@ -5,6 +5,7 @@ use crate::maintenance::await_status;
 use kevy_tests::contents::fill;
 use kevy_tests::members::Members;
 use kevy_tests::reply::Reply;
+use kevy_tests::server::run_kevy;
 
 #[test]
 fn all_members_get_the_keys_and_keep_them_through_a_crash_after_the_cut_over() {
@@ -35,6 +36,44 @@ fn all_members_get_the_keys_and_keep_them_through_a_crash_after_the_cut_over() {
     assert_eq!(client.run("WAIT 2 9000"), Reply::Integer(2));
     members.kill(primary);
     assert_equal(redis.port(), members.port(members.primary_but(primary)));
+}
+
+#[test]
+fn no_member_restores_a_half_loaded_snapshot_of_the_redis() {
+    let (redis, members) = (
+        redis(&["--enable-debug-command", "local"]),
+        Members::start(2, 2, ""),
+    );
+    run_all(redis.port(), "DEBUG POPULATE 30000");
+    follow(members.port(members.primary()), redis.port());
+    run_all(redis.port(), "SET after 1");
+    for index in 0..2 {
+        members.await_reply(index, "GET after", |reply| *reply == Reply::bulk("1"));
+        let directory = members.directory(index).to_str().unwrap();
+        let read =
+            || Some(run_kevy(&["log", directory], &[]).stdout).filter(|log| log.contains("after"));
+        let log = kevy_tests::process::poll(read).unwrap();
+        let restore_before = |line: Option<&str>| {
+            let position = line.unwrap().split(' ').nth(1).unwrap();
+            run_kevy(
+                &[
+                    "restore", "--from", directory, "--before", position, "--rdb", "out.rdb",
+                ],
+                &[],
+            )
+        };
+        let (during, after) = (
+            restore_before(log.lines().nth(25_000)),
+            restore_before(log.lines().last()),
+        );
+        assert!(
+            during
+                .stderr
+                .contains("not a position that can be restored"),
+            "{during:?}"
+        );
+        assert!(after.stdout.contains("30000 keys"), "{after:?}");
+    }
 }
 
 #[test]

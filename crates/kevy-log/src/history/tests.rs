@@ -402,3 +402,34 @@ fn times_after_a_torn_tail_cannot_be_restored() {
         ["abcde", ""]
     );
 }
+
+#[test]
+fn no_time_during_the_load_of_a_redis_snapshot_can_be_restored() {
+    let load = |node: &mut Node, time: u64, command: &[&[u8]], label: &[u8]| {
+        let mut effects = Effects::on();
+        effects.emit(command);
+        effects.emit(&[b"EVENT", b"", b"0", label]);
+        node.journal
+            .append(NOW, time * 1000, |out| push_effects(out, effects.iter()));
+        node.drain();
+    };
+    let mut node = Node::start(MemoryDisk::default(), 1);
+    let restorable = |node: &mut Node| {
+        [19, 20, 35, 45, 50].map(|time| states(&mut node.disk, Moment::Until(time * 1000)).pop())
+    };
+    node.write(10, "a");
+    load(&mut node, 20, &[b"FLUSHALL"], b"loading");
+    node.snapshot(30, "");
+    load(&mut node, 40, &[b"SET", b"x", b"1"], b"loading");
+    assert_eq!(
+        restorable(&mut node),
+        [Some("a".into()), None, None, None, None]
+    );
+    load(&mut node, 50, &[b"SET", b"y", b"1"], b"loaded");
+    // The history now begins with the snapshot from the middle of the load.
+    node.trim(3630);
+    assert_eq!(
+        restorable(&mut node),
+        [None, None, None, None, Some("xy".into())]
+    );
+}

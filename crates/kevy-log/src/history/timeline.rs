@@ -6,7 +6,7 @@ use super::reader::FrameReader;
 use super::{Form, Listing, Name};
 use crate::pieces::Joiner;
 use crate::{DirectoryFault, Disk, LoadReason};
-use kevy_proto::log::{Entries, Entry, Frame, FrameFault, Requests};
+use kevy_proto::log::{Entries, Entry, Frame, FrameFault, LOAD_LABELS, Requests, is_label};
 
 /// Backward clock steps of up to this many milliseconds are ignored, because threads read the clock at slightly different times.
 const CLOCK_SLACK_MS: u64 = 1000;
@@ -67,6 +67,8 @@ struct Scan {
     /// Whether the log so far ends with a clean shutdown or a torn frame. If so, it is not assumed to be complete up to the
     /// present.
     has_ended: bool,
+    /// The keys are only a part of a Redis's snapshot, so they cannot be restored.
+    is_loading: bool,
 }
 
 impl Timeline {
@@ -160,22 +162,59 @@ impl Scan {
             && let Some(frame) = reader.next(disk).await?
         {
             self.pass_frame(&frame);
-            let Some(visit) = &mut visit else { continue };
-            let mut position = frame.position;
+            let (mut position, mut is_loading, mut flushes) =
+                (frame.position, self.is_loading, false);
+            let mut is_partial = false;
             let read = self.joiner.read(frame.entries, |entry| {
                 if let Entry::Effects(requests) | Entry::Part(_, requests) = entry {
-                    self.is_stopped = self.is_stopped || !visit(frame.epoch, position, requests);
+                    if let Some(visit) = &mut visit {
+                        self.is_stopped =
+                            self.is_stopped || !visit(frame.epoch, position, requests);
+                    }
+                    is_partial |= is_loading && self.moment == Some(Moment::Before(position));
+                    is_loading = false;
+                    requests.for_each(|effect| {
+                        flushes |= effect.at(0) == b"FLUSHALL";
+                        if is_label(effect) && LOAD_LABELS.contains(&effect.at(3)) {
+                            is_loading = effect.at(3) == LOAD_LABELS[0];
+                        }
+                    });
                     position += 1;
                 }
                 Ok(())
             });
             read.map_err(|fault| reader.fault(LoadReason::Entry(fault)))?;
+            if is_partial {
+                self.timeline.cuts.clear();
+            }
+            self.set_loading(is_loading, flushes, frame.epoch);
         }
         self.has_ended |= reader.tear.is_some();
         // A truncated frame is no fault here, since the server may still be writing it.
         let tear = reader.tear.filter(|fault| *fault != FrameFault::Short);
         self.timeline.torn_tail = tear.map(|fault| reader.fault(LoadReason::Damaged(fault)));
         Ok(())
+    }
+
+    /// Leaves a gap in the restorable times while a Redis's snapshot is loaded. A load begins with a frame that `flushes` all keys.
+    fn set_loading(&mut self, is_loading: bool, flushes: bool, time: u64) {
+        if std::mem::replace(&mut self.is_loading, is_loading) == is_loading {
+            return;
+        }
+        if !is_loading {
+            return self.pass(time);
+        }
+        let Some((first, last)) = self.clock.take().and_then(|_| self.timeline.ranges.pop()) else {
+            return;
+        };
+        if flushes && first < last {
+            self.timeline.ranges.push((first, last - 1));
+        } else {
+            // The range began with a snapshot of kevy's own that was taken during the load.
+            self.timeline
+                .cuts
+                .retain(|cut| !(first..=last).contains(&cut.time));
+        }
     }
 
     fn pass_frame(&mut self, frame: &Frame<'_>) {
@@ -200,7 +239,7 @@ impl Scan {
 
     /// Extends the current restorable time range to `time`, up to which the data has not changed.
     fn pass(&mut self, time: u64) {
-        if time == 0 || self.part.is_none() {
+        if time == 0 || self.part.is_none() || self.is_loading {
             return;
         }
         let (Some(last), Some(range)) = (self.clock, self.timeline.ranges.last_mut()) else {
@@ -240,6 +279,6 @@ impl Scan {
         {
             self.cut(self.next.1, last);
         }
-        (self.part, self.joiner) = (None, Joiner::default());
+        (self.part, self.joiner, self.is_loading) = (None, Joiner::default(), false);
     }
 }

@@ -19,6 +19,7 @@ use kevy_engine::rdb::file::{FileReader, Item, KeyStep, LoadedKey, Step};
 use kevy_engine::redis_aof::newer;
 use kevy_engine::{Effects, Keyspace, search};
 use kevy_proto::command::Kind;
+use kevy_proto::log::{LABEL, LOAD_LABELS};
 use kevy_proto::resp::{Args, RequestBuffer, RespVersion};
 use kevy_proto::time::Now;
 use kevy_replicate::psync::Work;
@@ -84,7 +85,11 @@ impl Shard {
             self.exec.upstream.is_at_work = true;
             // Expiry is off meanwhile: a key that existed on the primary must exist here too.
             self.set_expiry_modes(ExpiryMode::Ignore);
+            let was_loading = self.exec.upstream.snapshot.is_some();
             self.apply_share();
+            if was_loading || self.exec.upstream.snapshot.is_some() {
+                self.label_load();
+            }
             self.set_expiry_modes(ExpiryMode::Hide);
             let mut commits = Dependencies::default();
             self.end_unit(&mut commits);
@@ -194,6 +199,22 @@ impl Shard {
         }
         self.exec.upstream.snapshot = (!is_whole).then_some(snapshot);
         Ok(())
+    }
+
+    /// Logs whether the keys are only a part of the primary's snapshot, so that `kevy restore` skips such states.
+    fn label_load(&mut self) {
+        let [loading, loaded] = LOAD_LABELS;
+        let name = if self.exec.upstream.snapshot.is_some() {
+            loading
+        } else {
+            loaded
+        };
+        let id = self.env.map().owner_of_key(b"");
+        let (_, effects) = self.stores.with_effects(id);
+        effects.set_database(0);
+        effects.want(true);
+        effects.emit_unnoticed(&[LABEL, b"", b"0", name]);
+        self.record_effects(id);
     }
 
     fn take_item(&mut self, item: Item<'_>) -> Result<(), String> {
