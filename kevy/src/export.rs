@@ -3,7 +3,9 @@
 use crate::glommio_host::clock::HostClock;
 use crate::glommio_host::entropy::HostEntropy;
 use crate::startup::data_directory;
-use crate::transfer::{Progress, ProgressDisk, STANDARD_STREAM, TransferError, say};
+use crate::transfer::{
+    Progress, ProgressDisk, STANDARD_STREAM, TransferError, say, warn_of_missing_scopes,
+};
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use futures_lite::future::block_on;
@@ -11,7 +13,7 @@ use kevy_engine::Keyspace;
 use kevy_engine::keyspace::Entry;
 use kevy_engine::rdb::file::{FileVersion, FileWriter};
 use kevy_node::host::{Clock, Entropy};
-use kevy_node::log::{LAYOUT_FILE, Opener, load_with_libraries};
+use kevy_node::log::{LAYOUT_FILE, Opener, load_with_scopes};
 use kevy_node::scripting::LibrarySet;
 use kevy_proto::time::UnixMillis;
 use std::collections::BTreeSet;
@@ -102,8 +104,9 @@ impl Export {
         };
         let mut progress = Progress::new("export: reading", self.size_bytes()?);
         let mut disk = ProgressDisk::new(&self.dir, &mut progress, 0);
-        let (keyspaces, changes) = block_on(load_with_libraries(&mut disk, &opener))
+        let (keyspaces, changes, copies) = block_on(load_with_scopes(&mut disk, &opener))
             .map_err(|fault| TransferError::data(&self.dir, &fault))?;
+        warn_of_missing_scopes(copies.as_ref());
         let mut contents = Contents {
             keyspaces,
             target: self.target,

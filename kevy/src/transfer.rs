@@ -7,6 +7,7 @@ use kevy_engine::redis_aof::{AofFault, ManifestFault};
 use kevy_log::fs::FileDisk;
 use kevy_node::host::Disk;
 use kevy_node::log::{DirectoryFault, DiskAction, DiskFault, DiskResult};
+use kevy_proto::domain::{Contents, Copies};
 use kevy_proto::resp::ErrorReply;
 use std::fs::File;
 use std::io::{self, Read, Write};
@@ -335,6 +336,19 @@ pub(crate) fn say(words: &str) -> ExitCode {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => ExitCode::SUCCESS,
         Err(_) => ExitCode::FAILURE,
+    }
+}
+
+/// Warns of each scope whose keys a member's directory lacks, wholly or in part.
+pub(crate) fn warn_of_missing_scopes(copies: Option<&Copies>) {
+    for (_, regions) in copies.iter().flat_map(|copies| &copies.0) {
+        if regions.only().and_then(Contents::history).is_none() {
+            let prefix = regions.stem().to_string();
+            let prefix = if prefix.is_empty() { "*" } else { &prefix };
+            eprintln!(
+                "kevy: warning: this member had no complete copy of scope '{prefix}'. Take that scope from its writer's directory"
+            );
+        }
     }
 }
 

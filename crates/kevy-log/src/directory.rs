@@ -21,6 +21,7 @@ use crate::conversion::convert;
 use bytes::Bytes;
 use kevy_engine::Keyspace;
 use kevy_engine::keyspace::ExpiryMode;
+use kevy_proto::domain::Copies;
 use kevy_proto::ids::ShardId;
 use kevy_proto::log::{FileKind, SegmentHeader};
 use kevy_proto::replication::Position;
@@ -93,10 +94,20 @@ pub async fn load_with_libraries(
     disk: &mut impl Disk,
     opener: &Opener,
 ) -> Result<(Vec<Keyspace>, Vec<RequestBuffer>), DirectoryFault> {
+    let (keyspaces, libraries, _) = load_with_scopes(disk, opener).await?;
+    Ok((keyspaces, libraries))
+}
+
+/// Like [`load_with_libraries`], but also returns the state of each scope's copy, if the directory is that of a member with scopes.
+#[doc(hidden)]
+pub async fn load_with_scopes(
+    disk: &mut impl Disk,
+    opener: &Opener,
+) -> Result<(Vec<Keyspace>, Vec<RequestBuffer>, Option<Copies>), DirectoryFault> {
     let layout = read_layout(disk).await?;
     let layout = layout.ok_or_else(|| DirectoryFault::Missing(LAYOUT_FILE.to_owned()))?;
     let loaded = load(disk, layout, opener, |_, _| {}).await?;
-    Ok((loaded.keyspaces, loaded.libraries))
+    Ok((loaded.keyspaces, loaded.libraries, loaded.copies))
 }
 
 pub(super) fn files(layout: Layout) -> Files {
@@ -246,6 +257,8 @@ pub(super) struct Loaded {
     pub(super) positions: Vec<Option<Position>>,
     /// All logs end with a clean shutdown.
     pub(super) is_closed: bool,
+    /// The state of each scope's copy, on a member with scopes.
+    pub(super) copies: Option<Copies>,
 }
 
 /// Loads every shard's files. Reports progress by calling `report` with the shard index and its key count so far.
@@ -290,6 +303,7 @@ pub(super) async fn load(
         let report = |_, keys| report(index, keys);
         loaded.libraries = run_pass(disk, loader, end_of(index), target, report).await?;
         loaded.keyspaces.push(keyspace);
+        loaded.copies = loader.copies().cloned();
         loaded.positions.push(loader.replicated().cloned());
     }
     Ok(loaded)

@@ -76,7 +76,8 @@ pub use compat::names::ScrubNews;
 #[expect(deprecated, reason = "released items keep their paths")]
 pub use compat::{IncomingSnapshot, ReceivedSnapshot};
 pub use directory::{
-    DirectoryFault, Opener, load_directory, load_with_libraries, open_directory, run_pass,
+    DirectoryFault, Opener, load_directory, load_with_libraries, load_with_scopes, open_directory,
+    run_pass,
 };
 pub use directory_writer::DirectoryWriter;
 pub use disk::{Disk, at_once};

@@ -3,11 +3,15 @@
 use super::Outcome;
 use super::source::{Source, show_ranges};
 use super::time::{LATEST, now, show};
-use crate::transfer::Progress;
+use crate::transfer::{Progress, warn_of_missing_scopes};
 use kevy_log::history::{Cut, Moment, State, Timeline, restore};
 use kevy_log::{Opener, at_once};
 use kevy_proto::domain::Contents;
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
+
+/// A backup polls its servers in turn. One whose log ends more than this many milliseconds before another's was unreachable.
+const POLL_SLACK_MS: u64 = 5000;
 
 /// One server's snapshots and log, with the point up to which to replay it.
 pub(super) struct Located {
@@ -65,8 +69,8 @@ fn covering(sources: Vec<Source>, time: u64) -> Outcome<(Vec<Located>, String)> 
     Ok((located, show_ranges(ranges)))
 }
 
-/// The latest time to which any of the `sources` can be restored. Fails if damage hides later writes.
-fn latest(sources: &mut [Source]) -> Outcome<u64> {
+/// The latest time to which any of the `sources` can be restored, and any damage that hides later writes.
+fn latest(sources: &mut [Source]) -> (u64, Option<String>) {
     let end_of = |source: &mut Source| match source.bounds().1 {
         0 | u64::MAX => {
             let timeline = at_once(Timeline::scan(
@@ -87,16 +91,12 @@ fn latest(sources: &mut [Source]) -> Outcome<u64> {
         }
         end => (end, None),
     };
-    match sources.iter_mut().map(end_of).max().unwrap_or_default() {
-        (end, Some(fault)) => Err(format!("the latest writes cannot be restored: {fault}. For the keys before the damage, give --until {}", show(end)).into()),
-        (end, None) => Ok(end),
-    }
+    sources.iter_mut().map(end_of).max().unwrap_or_default()
 }
 
-pub(super) fn at_time(mut sources: Vec<Source>, mut time: u64) -> Outcome<Vec<Located>> {
+pub(super) fn at_time(sources: Vec<Source>, time: u64) -> Outcome<Vec<Located>> {
     if time == LATEST {
-        time = latest(&mut sources)?;
-        eprintln!("kevy: restoring the keys of {}", show(time));
+        return at_ends(sources);
     }
     match covering(sources, time)? {
         (located, ranges) if located.is_empty() => Err(format!(
@@ -104,15 +104,38 @@ pub(super) fn at_time(mut sources: Vec<Source>, mut time: u64) -> Outcome<Vec<Lo
             show(time)
         )
         .into()),
-        (located, _) => {
-            if located.iter().all(|source| source.cut.may_be_stale) {
-                eprintln!(
-                    "kevy: warning: the server may have been down or cut off at that time. If another server took writes then, restore from that one"
-                );
+        (located, _) => Ok(located),
+    }
+}
+
+/// Finds the end of each server's log. The logs in a backup end at different times, and with scopes each may be needed.
+fn at_ends(sources: Vec<Source>) -> Outcome<Vec<Located>> {
+    let mut servers: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    for source in sources {
+        servers
+            .entry(source.server().to_owned())
+            .or_default()
+            .push(source);
+    }
+    let mut servers: Vec<_> = servers
+        .into_values()
+        .map(|mut sources| (latest(&mut sources), sources))
+        .collect();
+    servers.sort_by_key(|((end, _), _)| Reverse(*end));
+    let (newest, mut located) = (servers[0].0.0, Vec::new());
+    for ((end, fault), sources) in servers {
+        match fault {
+            Some(fault) if end == newest => {
+                return Err(format!("the latest writes cannot be restored: {fault}. For the keys before the damage, give --until {}", show(end)).into());
             }
-            Ok(located)
+            None if end == newest => located.extend(at_time(sources, end)?),
+            // `choose` fails if a scope needs a log that is left out here.
+            None => located.extend(at_time(sources, end).unwrap_or_default()),
+            Some(_) => {}
         }
     }
+    eprintln!("kevy: restoring the keys of {}", show(newest));
+    Ok(located)
 }
 
 /// Finds the restore points for `--before <position>`. A backup has several logs (`sources`), one per `track-*` subdirectory, and the
@@ -151,6 +174,11 @@ pub(super) fn before_position(mut sources: Vec<Source>, text: &str) -> Outcome<V
 
 impl Located {
     fn restore(&mut self, opener: Option<&Opener>) -> Outcome<State> {
+        if self.cut.may_be_stale && opener.is_some() {
+            eprintln!(
+                "kevy: warning: the server may have been down or cut off at that time. If another server took writes then, restore from that one"
+            );
+        }
         let files = &mut self.source.files;
         files.progress = Some(Progress::new(
             if opener.is_some() {
@@ -193,12 +221,7 @@ pub(super) fn rebuild(mut located: Vec<Located>, opener: &Opener) -> Outcome<Vec
         && only.source.prefix.is_empty()
     {
         let state = only.restore(Some(opener))?;
-        for (stem, _) in ranks(&state).iter().filter(|(_, rank)| rank.is_none()) {
-            eprintln!(
-                "kevy: warning: this member had no complete copy of scope '{}' then. Restore that scope from its writer's directory",
-                shown(stem)
-            );
-        }
+        warn_of_missing_scopes(state.copies());
         return Ok(vec![state]);
     }
     let (chosen, mut states) = (choose(&mut located)?, Vec::new());
@@ -229,23 +252,46 @@ fn choose(located: &mut [Located]) -> Outcome<BTreeMap<String, usize>> {
         .iter_mut()
         .map(|track| Ok(ranks(&track.restore(None)?)))
         .collect::<Outcome<Vec<_>>>()?;
-    if all.iter().any(|ranks| !ranks.keys().eq(all[0].keys())) {
+    // With `--until latest` the logs end at different times. An outdated one supplies only scopes that no current one has.
+    let times = located.iter().map(|track| track.cut.time);
+    let (newest, table) = times
+        .zip(&all)
+        .max()
+        .expect("some log covers the restore point");
+    let slack = if table.len() > 1 { POLL_SLACK_MS } else { 0 };
+    let is_current = |index: usize| located[index].cut.time + slack >= newest;
+    let has_same_scopes = |index: &usize| all[*index].keys().eq(table.keys());
+    if (0..all.len()).any(|index| is_current(index) && !has_same_scopes(&index)) {
         return Err(format!("the members had different scopes then. {REMEDY}").into());
     }
     let best = |stem: &String| {
-        let copies = all
-            .iter()
-            .enumerate()
-            .filter_map(|(index, ranks)| Some((located[index].is_named, ranks[stem]?, index)));
+        let copies = (0..all.len()).filter(has_same_scopes).filter_map(|index| {
+            // A server that restarted from an older directory claims the time that it was down, so it loses a tie.
+            let Located { is_named, cut, .. } = &located[index];
+            Some((
+                is_named,
+                is_current(index),
+                all[index][stem]?,
+                !cut.may_be_stale,
+                index,
+            ))
+        });
         let (.., index) = copies.max().ok_or_else(|| {
             format!(
                 "no track has a complete copy of scope '{}' then. {REMEDY}",
                 shown(stem)
             )
         })?;
+        if !is_current(index) {
+            eprintln!(
+                "kevy: warning: the backup of scope '{}' ends at {}",
+                shown(stem),
+                show(located[index].cut.time)
+            );
+        }
         Ok((stem.clone(), index))
     };
-    all[0].keys().map(best).collect()
+    table.keys().map(best).collect()
 }
 
 fn shown(stem: &str) -> &str {

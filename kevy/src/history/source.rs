@@ -95,6 +95,11 @@ impl Source {
         })
     }
 
+    /// The server in the name of a backup's subdirectory. It is empty for a data directory.
+    pub(super) fn server(&self) -> &str {
+        self.prefix.splitn(3, '-').nth(2).unwrap_or_default()
+    }
+
     /// The earliest time that the source covers, and the time up to which it is known to be complete.
     pub(super) fn bounds(&mut self) -> (u64, u64) {
         at_once(self.listing.bounds(&mut self.files))

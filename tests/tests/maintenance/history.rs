@@ -1,5 +1,7 @@
 //! Going back to an earlier time, from a data directory and from a backup that follows.
 
+mod tracks;
+
 use super::{await_status, stop};
 use kevy_tests::members::Members;
 use kevy_tests::process::{Process, Signal, poll};
@@ -300,34 +302,6 @@ fn a_backup_follows_through_a_failover_and_its_own_restart() {
     assert!(
         checked.code == Some(1) && checked.stdout.contains("compressed data is damaged"),
         "{checked:?}"
-    );
-}
-
-#[test]
-fn a_backup_covers_scopes_that_no_member_has_together() {
-    let (members, parent) = (
-        Members::start_with_scopes(3, 1, ("a:=a, b:=b, c:=c", ""), ""),
-        TempDir::new().unwrap(),
-    );
-    for index in 0..3 {
-        members.write(index, &format!("SET {}:1 v", Members::name(index)));
-    }
-    let backup = parent.path().join("backup");
-    let _process = follow(&backup, members.port(0), &[]);
-    members.write(members.writer_of("other"), "SET other v");
-    now();
-    members.connect(1).run("DEL b:1");
-    assert_eq!(
-        keys(&restored(&backup, &["--until", &now()])),
-        "a:1 c:1 other"
-    );
-    let line = log(&backup, &["--command", "del", "--match", "b:*"]);
-    assert_eq!(
-        keys(&restored(
-            &backup,
-            &["--before", line.split(' ').nth(1).unwrap()]
-        )),
-        "a:1 b:1 c:1 other"
     );
 }
 
