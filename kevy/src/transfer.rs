@@ -144,6 +144,9 @@ pub(crate) enum TransferError {
     /// A file holds a key more than once.
     #[error("the file holds a duplicate key: it is damaged, and Redis would not load it either")]
     KeyTwice,
+    /// Commands follow an RDB file that is not marked as the preamble of an append-only file.
+    #[error("{}: commands follow the RDB data. Name the file *.aof to replay them, or *.rdb to ignore them", .0.display())]
+    UnmarkedCommands(PathBuf),
     /// A key cannot be represented in the requested RDB version.
     #[error(transparent)]
     NeedsNewer(#[from] NeedsNewer),

@@ -149,7 +149,9 @@ impl Loader {
         };
         let mut reader = FileReader::new(self.keyspace.encoding_limits());
         reader.push(first);
-        let mut goes_on = false;
+        // A dump that was copied to `appendonly.aof` has no mark that commands follow, so the name counts too.
+        let name = path.file_name().unwrap_or_default().to_string_lossy();
+        let mut goes_on = name.contains(".aof") && !name.contains(".rdb");
         loop {
             let step = match reader.next_of_any_type().map_err(fault)? {
                 KeyStep::Key(key) => {
@@ -180,6 +182,11 @@ impl Loader {
                 },
                 Step::Ended if goes_on => {
                     return Ok(Some((reader.offset(), reader.rest().to_vec())));
+                }
+                Step::Ended
+                    if matches!(reader.rest(), [b'*' | b'#', ..]) && !name.contains(".rdb") =>
+                {
+                    return Err(TransferError::UnmarkedCommands(path));
                 }
                 Step::Ended => {
                     self.report.trailing_bytes +=

@@ -229,12 +229,19 @@ fn an_append_only_file_may_begin_with_an_rdb_file() {
     let tail = requests(&["SELECT 0", "APPEND a w"]);
     let both = [rdb(&[PREAMBLE, KEY]), tail.clone()].concat();
     assert_eq!(one(&both, None).unwrap().0, ["a=vw"]);
-    // Without the AOF preamble flag, the requests count as trailing bytes of an RDB file.
-    let (keys, report) = one(&[rdb(&[KEY]), tail.clone()].concat(), None).unwrap();
-    assert_eq!(
-        (keys, report.trailing_bytes),
-        (vec!["a=v".to_owned()], tail.len() as u64)
-    );
+    // Without the AOF preamble flag, the file's name decides what the requests are.
+    let unmarked = [rdb(&[KEY]), tail.clone()].concat();
+    assert!(refused(&unmarked).contains("commands follow the RDB data"));
+    for (name, expected, trailing_bytes) in
+        [("x.aof", "a=vw", 0), ("x.rdb", "a=v", tail.len() as u64)]
+    {
+        let (keyspace, report) =
+            load(&directory(&[(name, &unmarked)]).path().join(name), None).unwrap();
+        assert_eq!(
+            (keys(&keyspace), report.trailing_bytes),
+            (vec![expected.to_owned()], trailing_bytes)
+        );
+    }
 }
 
 #[test]
