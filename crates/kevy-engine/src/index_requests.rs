@@ -96,10 +96,14 @@ pub fn from_redis(args: Args<'_>) -> Option<RequestBuffer> {
         args.len()
     };
     // Remove the `SKIPINITIALSCAN` option, which kevy lacks. Existing keys are then indexed too, as in Redis after it
-    // loads an RDB file. In `FT.DICT*` commands the same word is a dictionary term, and stays.
-    let words = args.skip(1).iter().take(count).filter(|word| {
-        name.starts_with("FT.DICT") || !word.eq_ignore_ascii_case(b"SKIPINITIALSCAN")
-    });
+    // loads an RDB file. Options stand between the index's name and `SCHEMA`; elsewhere the word is a name.
+    let schema = (2..args.len())
+        .find(|at| matches!(name, "FT.CREATE" | "FT.ALTER") && is_option(args, *at, "SCHEMA"));
+    let skipped = (2..schema.unwrap_or(0)).find(|at| is_option(args, *at, "SKIPINITIALSCAN"));
+    let words = (1..args.len())
+        .take(count)
+        .filter(|at| Some(*at) != skipped)
+        .map(|at| args.at(at));
     Some(RequestBuffer::from_slices(
         [name.as_bytes()].into_iter().chain(words),
     ))

@@ -359,7 +359,9 @@ fn search_indexes_of_a_recorded_redis_are_applied_and_logged() {
         primary.attach(&kevy);
         let header = format!("${}\r\n", snapshot.len()).into_bytes();
         primary.write(&[header, snapshot, stream].concat());
-        primary.send("FT._ALTERIFNX books SKIPINITIALSCAN SCHEMA ADD added TAG");
+        primary.send(
+            "FT._ALTERIFNX books SKIPINITIALSCAN SCHEMA ADD skipinitialscan AS other TAG added TAG",
+        );
         primary.send("SET done 1");
         let mut client = kevy.connect();
         process::poll(|| (client.run("GET done") == Reply::bulk("1")).then_some(())).unwrap();
