@@ -183,12 +183,10 @@ impl Loader {
                 Step::Ended if goes_on => {
                     return Ok(Some((reader.offset(), reader.rest().to_vec())));
                 }
-                Step::Ended
-                    if matches!(reader.rest(), [b'*' | b'#', ..]) && !name.contains(".rdb") =>
-                {
-                    return Err(TransferError::UnmarkedCommands(path));
-                }
                 Step::Ended => {
+                    if matches!(reader.rest(), [b'*' | b'#', ..]) && !name.contains(".rdb") {
+                        return Err(TransferError::UnmarkedCommands(path));
+                    }
                     self.report.trailing_bytes +=
                         reader.rest().len() as u64 + pieces.skip_rest()?;
                     return Ok(None);

@@ -264,7 +264,7 @@ fn writes_rolled_back_by_an_interrupted_recovery_stay_rolled_back_and_later_writ
 }
 
 #[test]
-fn a_log_that_loses_data_after_an_interrupted_recovery_makes_the_next_recovery_roll_back_more() {
+fn if_one_log_loses_a_write_after_an_interrupted_recovery_later_writes_in_other_logs_are_dropped() {
     let mut logs = Logs::new();
     logs.write(2, "unsynced");
     logs.write(0, "later");

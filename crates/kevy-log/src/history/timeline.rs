@@ -164,12 +164,12 @@ impl Scan {
             self.pass_frame(&frame);
             let (mut position, mut is_loading, mut flushes) =
                 (frame.position, self.is_loading, false);
-            let mut is_partial = false;
+            // `is_partial` is set if the requested position lies within the load of a snapshot.
+            let (time, mut is_partial) = (frame.epoch, false);
             let read = self.joiner.read(frame.entries, |entry| {
                 if let Entry::Effects(requests) | Entry::Part(_, requests) = entry {
                     if let Some(visit) = &mut visit {
-                        self.is_stopped =
-                            self.is_stopped || !visit(frame.epoch, position, requests);
+                        self.is_stopped = self.is_stopped || !visit(time, position, requests);
                     }
                     is_partial |= is_loading && self.moment == Some(Moment::Before(position));
                     is_loading = false;
@@ -187,7 +187,7 @@ impl Scan {
             if is_partial {
                 self.timeline.cuts.clear();
             }
-            self.set_loading(is_loading, flushes, frame.epoch);
+            self.set_loading(is_loading, flushes, time);
         }
         self.has_ended |= reader.tear.is_some();
         // A truncated frame is no fault here, since the server may still be writing it.

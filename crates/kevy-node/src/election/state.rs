@@ -164,7 +164,7 @@ impl ElectionState {
         self.lease_end = self.lease_end.map(extend);
     }
 
-    /// Records the position of the loaded data. `is_lost` says that the log has lost its position.
+    /// Records the position of the loaded data. `is_lost` is set if the log no longer tells its replication offset.
     pub(crate) fn tell_started(&mut self, replication: &mut Replication, is_lost: bool) {
         let position = replication.shard_position();
         (self.told, self.synced) = (position, position);

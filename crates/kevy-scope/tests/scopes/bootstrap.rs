@@ -89,7 +89,8 @@ fn enabling_scopes_starts_each_from_the_member_with_the_newest_data() {
 fn re_enabling_scopes_keeps_the_newest_data_even_if_an_empty_member_has_an_old_scopes_meta_file() {
     let mut earlier = World::new(options("p:=a|b, q:=b", 1));
     earlier.pass(8_000);
-    // `b` re-enabled `scopes` early. It learned the scopes' last data versions (generations), but no terms.
+    // Build the `scopes.meta` of an empty member that got `scopes` before the others. It has heard the version of each scope's data,
+    // but has no record of any election.
     let mut heard = earlier.sites[B].file.clone().expect("it has joined");
     heard.memory.forgotten = true;
     heard.memory.scopes.clear();
