@@ -82,8 +82,9 @@ pub(super) fn drop_index(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), Err
     if deletes {
         check_database(cx.keyspace.database())?;
     }
+    let now_ms = cx.now.unix.0;
     let dropped = cx.keyspace.with_catalog(|catalog, keyspace| {
-        catalog.update(keyspace);
+        catalog.update_at(keyspace, now_ms);
         let name = catalog.get(args.at(1))?.definition().name().to_vec();
         catalog.remove(&name)
     });

@@ -123,6 +123,14 @@ impl Field {
 
     /// Returns false if the next argument is no option of this field.
     fn parse_option(&mut self, words: &mut Words<'_>) -> Result<bool> {
+        // A type is never the value of an option, so `weight NUMERIC` is the next field.
+        let mut ahead = *words;
+        let mut accepts = |names: &[&str]| names.iter().any(|name| ahead.accept(name));
+        if accepts(&["WEIGHT", "PHONETIC", "SEPARATOR"])
+            && accepts(&["AS", "TEXT", "TAG", "NUMERIC", "GEO", "GEOSHAPE", "VECTOR"])
+        {
+            return Ok(false);
+        }
         if self.kind == FieldKind::Text && words.accept("WEIGHT") {
             self.weight = non_negative(words.value("WEIGHT")?, "WEIGHT")?;
         } else if self.kind == FieldKind::Text && words.accept("PHONETIC") {
