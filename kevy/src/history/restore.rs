@@ -7,14 +7,18 @@ use crate::export::{Contents, Target, write_keys, write_new_file};
 use crate::import::{Import, refuse_used, write_directory};
 use crate::transfer::{STANDARD_STREAM, TransferError, say};
 use bytes::BytesMut;
+use kevy_engine::keyspace::Entry;
 use kevy_engine::rdb::payload;
 use kevy_engine::{Keyspace, glob};
-use kevy_proto::resp::encode_request;
+use kevy_proto::resp::{MAX_BULK_BYTES, RequestBuffer, encode_request};
 use kevy_proto::time::UnixMillis;
 use std::ffi::OsString;
 use std::io::{self, BufWriter, Write};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
+
+/// `--commands` writes values of this size last. It is a quarter of the least `proto-max-bulk-len`.
+const LARGE_VALUE_BYTES: usize = 256 * 1024;
 
 /// What to restore, and where to.
 #[derive(Debug, clap::Args)]
@@ -176,36 +180,68 @@ impl Restore {
         file: &mut dyn Write,
         now: UnixMillis,
     ) -> io::Result<()> {
-        let (mut file, mut out, mut selected) = (BufWriter::new(file), BytesMut::new(), 0);
-        for keyspace in keyspaces {
-            for (database, entry) in keyspace.databases().into_iter().flat_map(|number| {
-                keyspace
-                    .entries_of(number)
-                    .map(move |entry| (number, entry))
-            }) {
-                // Skip a hash whose fields have all expired, since it has no value to dump.
-                let Some(payload) = payload::for_redis(entry, now.0) else {
-                    continue;
+        let (mut file, mut out, mut definitions) =
+            (BufWriter::new(file), BytesMut::new(), Vec::new());
+        kevy_engine::search::merge(
+            &mut definitions,
+            keyspaces.iter().flat_map(Keyspace::index_definitions),
+        );
+        for args in definitions.iter().map(RequestBuffer::args) {
+            let name = match args.at(0) {
+                b"FT.ALIASUPDATE" if !self.replace => b"FT.ALIASADD",
+                name => name,
+            };
+            encode_request(
+                (0..args.len()).map(|at| if at == 0 { name } else { args.at(at) }),
+                &mut out,
+            );
+        }
+        file.write_all(&out)?;
+
+        let entries = || {
+            keyspaces.iter().flat_map(|keyspace| {
+                let of_database = move |number| {
+                    keyspace
+                        .entries_of(number)
+                        .map(move |entry| (number, entry))
                 };
-                out.clear();
-                if std::mem::replace(&mut selected, database) != database {
-                    encode_request([b"SELECT", database.to_string().as_bytes()], &mut out);
-                }
-                let deadline = entry.deadline().map_or(0, |at| at.0).to_string();
-                let words = [
-                    b"RESTORE",
-                    entry.key(),
-                    deadline.as_bytes(),
-                    &payload,
-                    b"ABSTTL",
-                    b"REPLACE",
-                ];
-                encode_request(
-                    words.into_iter().take(5 + usize::from(self.replace)),
-                    &mut out,
+                keyspace.databases().into_iter().flat_map(of_database)
+            })
+        };
+        // A value above `proto-max-bulk-len` ends the connection. The largest values come last, so that it costs no other key.
+        let is_large = |(_, entry): &(u32, &Entry)| entry.memory_bytes() >= LARGE_VALUE_BYTES;
+        let (mut large, mut selected): (Vec<_>, _) = (entries().filter(is_large).collect(), 0);
+        large.sort_by_key(|(_, entry)| entry.memory_bytes());
+        for (database, entry) in entries().filter(|entry| !is_large(entry)).chain(large) {
+            // Skip a hash whose fields have all expired, since it has no value to dump.
+            let Some(payload) = payload::for_redis(entry, now.0) else {
+                continue;
+            };
+            if payload.len() > MAX_BULK_BYTES {
+                eprintln!(
+                    "kevy: warning: \"{}\" has {} bytes. Raise the server's proto-max-bulk-len and client-query-buffer-limit above that, or restore with --dir",
+                    entry.key().escape_ascii(),
+                    payload.len()
                 );
-                file.write_all(&out)?;
             }
+            out.clear();
+            if std::mem::replace(&mut selected, database) != database {
+                encode_request([b"SELECT", database.to_string().as_bytes()], &mut out);
+            }
+            let deadline = entry.deadline().map_or(0, |at| at.0).to_string();
+            let words = [
+                b"RESTORE",
+                entry.key(),
+                deadline.as_bytes(),
+                &payload,
+                b"ABSTTL",
+                b"REPLACE",
+            ];
+            encode_request(
+                words.into_iter().take(5 + usize::from(self.replace)),
+                &mut out,
+            );
+            file.write_all(&out)?;
         }
         file.flush()
     }

@@ -172,6 +172,34 @@ fn a_restore_takes_the_matching_keys_that_have_not_expired_since() {
 }
 
 #[test]
+fn the_commands_that_undo_a_flush_create_the_indexes_first_and_large_values_last() {
+    let server = Spec::threads(2).durable().start();
+    let mut client = server.connect();
+    for line in [
+        "FT.CREATE i SCHEMA t TAG",
+        "FT.ALIASADD alias i",
+        "SETRANGE large 300000 x",
+        "SELECT 1",
+        "SET small x",
+    ] {
+        client.run(line);
+    }
+    let (time, output) = (now(), TempDir::new().unwrap());
+    client.run("FLUSHALL");
+    let file = output.path().join("commands");
+    restore(
+        server.directory(),
+        &["--until", &time, "--commands", text(&file)],
+    );
+    let commands = fs::read(file).unwrap().escape_ascii().to_string();
+    assert!(
+        ["FT.CREATE", "FT.ALIASADD", "small", "large"]
+            .map(|word| commands.find(word).expect(word))
+            .is_sorted()
+    );
+}
+
+#[test]
 fn the_log_is_filtered_and_keeps_keys_and_values_as_text() {
     let server = Spec::threads(2).durable().start();
     let mut client = server.connect();
