@@ -20,6 +20,8 @@ pub(super) struct Located {
     /// `--before` named a position in this server's log. It is preferred to more up-to-date logs, which may contain the write to be
     /// undone.
     is_named: bool,
+    /// The log ends before the requested time. It can still have more of a scope than a follower that lagged when its writer failed.
+    ends_early: bool,
 }
 
 fn scan(source: &mut Source, moment: Moment) -> Timeline {
@@ -37,7 +39,7 @@ fn scan(source: &mut Source, moment: Moment) -> Timeline {
 /// Returns the servers' logs (sources) that can be restored to `time`, and a description of the time ranges of all sources for error
 /// messages.
 fn covering(sources: Vec<Source>, time: u64) -> Outcome<(Vec<Located>, String)> {
-    let (mut located, mut ranges) = (Vec::new(), Vec::new());
+    let (mut located, mut ranges, mut ended) = (Vec::<Located>::new(), Vec::new(), Vec::new());
     for mut source in sources {
         // Check the cheap time bounds before scanning, since a backup can hold weeks of logs.
         let (first, last) = source.bounds();
@@ -46,6 +48,7 @@ fn covering(sources: Vec<Source>, time: u64) -> Outcome<(Vec<Located>, String)> 
             && !(first..=last).contains(&time)
         {
             ranges.push((first, last));
+            ended.extend((last < time).then_some((last, source)));
             continue;
         }
         let mut timeline = scan(&mut source, Moment::Until(time));
@@ -64,7 +67,23 @@ fn covering(sources: Vec<Source>, time: u64) -> Outcome<(Vec<Located>, String)> 
             source,
             cut,
             is_named: false,
+            ends_early: false,
         }));
+    }
+    // Add the last log of each server that has none for `time`.
+    ended.sort_by_key(|(last, _)| Reverse(*last));
+    for (last, source) in ended {
+        if !located.is_empty()
+            && located
+                .iter()
+                .all(|other| other.source.server() != source.server())
+        {
+            let found = covering(vec![source], last).unwrap_or_default().0;
+            located.extend(found.into_iter().map(|found| Located {
+                ends_early: true,
+                ..found
+            }));
+        }
     }
     Ok((located, show_ranges(ranges)))
 }
@@ -168,6 +187,7 @@ pub(super) fn before_position(mut sources: Vec<Source>, text: &str) -> Outcome<V
         source,
         cut,
         is_named: true,
+        ends_early: false,
     });
     Ok(located)
 }
@@ -225,6 +245,11 @@ pub(super) fn rebuild(mut located: Vec<Located>, opener: &Opener) -> Outcome<Vec
         return Ok(vec![state]);
     }
     let (chosen, mut states) = (choose(&mut located)?, Vec::new());
+    // All members share the functions and search indexes, so those come from the newest log, or the one that `--before` names.
+    let newest = chosen
+        .values()
+        .rev()
+        .max_by_key(|index| (located[**index].is_named, located[**index].cut.time));
     for (index, track) in located
         .iter_mut()
         .enumerate()
@@ -239,7 +264,13 @@ pub(super) fn rebuild(mut located: Vec<Located>, opener: &Opener) -> Outcome<Vec
                 .rfind(|(stem, _)| entry.key().starts_with(stem.as_bytes()))
                 .is_some_and(|(_, chosen)| *chosen == index)
         });
-        state.libraries.retain(|_| chosen.get("") == Some(&index));
+        if newest != Some(&index) {
+            state.libraries.clear();
+            state
+                .keyspace
+                .iter_mut()
+                .for_each(kevy_engine::Keyspace::drop_indexes);
+        }
         states.push(state);
     }
     Ok(states)
@@ -250,33 +281,43 @@ fn choose(located: &mut [Located]) -> Outcome<BTreeMap<String, usize>> {
     const REMEDY: &str = "Choose another time, or give the directory of one track as --from";
     let all = located
         .iter_mut()
-        .map(|track| Ok(ranks(&track.restore(None)?)))
+        .map(|track| match track.restore(None) {
+            Err(_) if track.ends_early => Ok(BTreeMap::new()),
+            state => Ok(ranks(&state?)),
+        })
         .collect::<Outcome<Vec<_>>>()?;
-    // With `--until latest` the logs end at different times. An outdated one supplies only scopes that no current one has.
+    // The logs may end at different times. Without scopes only the newest counts, since servers outside a group share no epochs.
     let times = located.iter().map(|track| track.cut.time);
     let (newest, table) = times
         .zip(&all)
         .max()
         .expect("some log covers the restore point");
-    let slack = if table.len() > 1 { POLL_SLACK_MS } else { 0 };
-    let is_current = |index: usize| located[index].cut.time + slack >= newest;
+    let has_scopes = table.len() > 1;
+    let slack = if has_scopes { POLL_SLACK_MS } else { 0 };
+    let is_current =
+        |index: usize| !located[index].ends_early && located[index].cut.time + slack >= newest;
     let has_same_scopes = |index: &usize| all[*index].keys().eq(table.keys());
     if (0..all.len()).any(|index| is_current(index) && !has_same_scopes(&index)) {
         return Err(format!("the members had different scopes then. {REMEDY}").into());
     }
     let best = |stem: &String| {
-        let copies = (0..all.len()).filter(has_same_scopes).filter_map(|index| {
-            // A server that restarted from an older directory claims the time that it was down, so it loses a tie.
-            let Located { is_named, cut, .. } = &located[index];
-            Some((
-                is_named,
-                is_current(index),
-                all[index][stem]?,
-                !cut.may_be_stale,
-                index,
-            ))
+        let copies = (0..all.len()).filter(|index| {
+            has_same_scopes(index)
+                && all[*index][stem].is_some()
+                && (has_scopes || is_current(*index))
         });
-        let (.., index) = copies.max().ok_or_else(|| {
+        let is_covered = copies.clone().any(|index| !located[index].ends_early);
+        let best = copies.max_by_key(|index| {
+            // A server that restarted from an older directory claims the time that it was down, so it loses a tie.
+            let Located { is_named, cut, .. } = &located[*index];
+            (
+                is_named,
+                all[*index][stem],
+                is_current(*index),
+                !cut.may_be_stale,
+            )
+        });
+        let index = best.filter(|_| is_covered).ok_or_else(|| {
             format!(
                 "no track has a complete copy of scope '{}' then. {REMEDY}",
                 shown(stem)

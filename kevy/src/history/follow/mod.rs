@@ -107,7 +107,15 @@ pub(crate) fn follow(directory: &Path, server: &Endpoint, keep_ms: u64) -> Outco
 
 impl Follower<'_> {
     fn run_round(&mut self, expires: bool) -> Outcome<()> {
-        let wanted = self.discover()?;
+        let mut wanted = self.discover()?;
+        // Connecting to a dead host takes long, so the named server is tried only now and then until it is back.
+        let name = self.server.to_string();
+        if self.known.group.is_none()
+            && !wanted.contains_key(&name)
+            && (expires || self.copiers.contains_key(&name))
+        {
+            wanted.extend(self.return_to_server().unwrap_or_default());
+        }
         // Copy from a former primary once more, to get its last writes.
         let former: Vec<_> = self
             .copiers
@@ -131,6 +139,25 @@ impl Follower<'_> {
             copier::remove_expired(self.directory, self.keep_ms)?;
         }
         Ok(())
+    }
+
+    /// While a replica stands in for the server on the command line, returns that server if it is back. The replica is then dropped,
+    /// unless both take writes.
+    fn return_to_server(&mut self) -> Outcome<BTreeMap<String, Endpoint>> {
+        let info = Remote::connect(self.server)?.info()?;
+        let (other, remote) = self.informant.as_mut().ok_or("no server is followed")?;
+        let is_primary = |info: &Info| info.text("role") == Some("master");
+        let state = if info.rows("member").is_empty()
+            && is_primary(&info)
+            && is_primary(&remote.info()?)
+        {
+            Err(format!("{} and {other} are both primaries, so both are copied. To restore, give one track as --from", self.server).into())
+        } else {
+            self.informant = None;
+            Ok(())
+        };
+        self.note("two primaries", state);
+        Ok(servers_to_follow(self.server, &info, false))
     }
 
     fn copy(&mut self, name: &str, server: &Endpoint) -> Outcome<()> {

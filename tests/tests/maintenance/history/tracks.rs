@@ -1,6 +1,7 @@
 //! Restores that must choose between the logs of several servers in a backup.
 
 use super::*;
+use kevy_tests::replicas::Node;
 
 #[test]
 fn a_backup_covers_scopes_that_no_member_has_together() {
@@ -62,10 +63,7 @@ fn a_backup_covers_scopes_that_no_member_has_together() {
 
 #[test]
 fn a_restart_from_an_older_directory_does_not_hide_later_writes_in_the_backup() {
-    let (mut node, parent) = (
-        kevy_tests::replicas::Node::standalone(2, ""),
-        TempDir::new().unwrap(),
-    );
+    let (mut node, parent) = (Node::standalone(2, ""), TempDir::new().unwrap());
     let (directory, backup) = (
         node.server().directory().to_owned(),
         parent.path().join("backup"),
@@ -86,4 +84,51 @@ fn a_restart_from_an_older_directory_does_not_hide_later_writes_in_the_backup() 
     node.start_again();
     assert_eq!(keys(&restored(&backup, &["--until", &now()])), "old");
     assert_eq!(keys(&restored(&backup, &["--until", &time])), "new old");
+}
+
+#[test]
+fn the_log_of_a_failed_writer_is_preferred_to_that_of_a_follower_that_had_lagged() {
+    let mut members = Members::start_with_scopes(3, 1, ("a:=c", ""), "");
+    let parent = TempDir::new().unwrap();
+    let backup = parent.path().join("backup");
+    members.write(2, "SET a:1 v");
+    let _process = follow(&backup, members.port(0), &[]);
+    restored(&backup, &["--until", &now()]);
+    members.await_reply(1, "GET a:1", |reply| *reply == Reply::bulk("v"));
+    // Only `b` follows the scope from here on, and it misses the next write.
+    members.kill(0);
+    members.set_scopes("a:=c", "follow = \"none\"");
+    members.start_again(0);
+    members.kill(1);
+    members.write(2, "SET a:2 v");
+    poll(|| log(&backup, &[]).contains("a:2").then_some(())).unwrap();
+    restored(&backup, &["--until", &now()]);
+    members.kill(2);
+    members.set_scopes("a:=c", "");
+    members.start_again(1);
+    for time in [&now(), "latest"] {
+        assert_eq!(
+            keys(&restored(&backup, &["--until", time, "--match", "a:*"])),
+            "a:1 a:2"
+        );
+    }
+}
+
+#[test]
+fn a_backup_returns_to_its_server_after_a_replica_has_stood_in() {
+    let (mut primary, parent) = (Node::primary(1, ""), TempDir::new().unwrap());
+    let (replica, backup) = (Node::replica_of(&primary, ""), parent.path().join("backup"));
+    replica.await_info("master_link_status", "up");
+    let _process = follow(&backup, primary.port(), &[]);
+    restored(&backup, &["--until", &now()]);
+    let write = |node: &Node, key: &str| {
+        node.connect().ask(&["SET", key, "v"]);
+        poll(|| log(&backup, &[]).contains(key).then_some(())).expect(key);
+    };
+    primary.stop();
+    replica.connect().run("REPLICAOF NO ONE");
+    write(&replica, "meanwhile");
+    primary.start_again();
+    write(&primary, "returned");
+    write(&replica, "diverged");
 }
