@@ -115,7 +115,7 @@ fn a_log_alone_says_when_consumers_last_got_an_entry() {
 fn tools_get_modules_arguments_tips_and_counts_of_expiring_fields() {
     let server = Spec::threads(2).start();
     let mut client = server.connect();
-    assert_eq!(client.run("MODULE LIST").items().len(), 2);
+    assert_eq!(client.run("MODULE LIST").items().len(), 3);
     let tokens = |client: &mut Connection| {
         let docs = client.run("COMMAND DOCS getex");
         let choices = docs.items()[1].at("arguments").items()[1]

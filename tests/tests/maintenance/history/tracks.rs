@@ -3,6 +3,21 @@
 use super::*;
 use kevy_tests::replicas::Node;
 
+/// Starts a primary with a Unix socket, which unlike its port stays the same after a restart.
+fn with_socket(start: fn(u16, &str) -> Node) -> (Node, TempDir) {
+    let parent = TempDir::new().expect("a directory");
+    let config = format!("[server]\nunixsocket = \"{}/socket\"", text(parent.path()));
+    (start(2, &config), parent)
+}
+
+fn follow_socket(backup: &Path) -> Process {
+    let mut command = bare_kevy();
+    command
+        .args(["backup", "--follow", text(backup), "--unixsocket"])
+        .arg(backup.with_file_name("socket"));
+    Process::spawn("backup", command, backup.parent().expect("it has one"))
+}
+
 #[test]
 fn a_backup_covers_scopes_that_no_member_has_together() {
     let (mut members, parent) = (
@@ -63,7 +78,7 @@ fn a_backup_covers_scopes_that_no_member_has_together() {
 
 #[test]
 fn a_restart_from_an_older_directory_does_not_hide_later_writes_in_the_backup() {
-    let (mut node, parent) = (Node::standalone(2, ""), TempDir::new().unwrap());
+    let (mut node, parent) = with_socket(Node::standalone);
     let (directory, backup) = (
         node.server().directory().to_owned(),
         parent.path().join("backup"),
@@ -72,7 +87,7 @@ fn a_restart_from_an_older_directory_does_not_hide_later_writes_in_the_backup() 
     node.stop();
     let image = ["log", "manifest"].map(|extension| files(&directory, extension));
     node.start_again();
-    let _process = follow(&backup, node.port(), &[]);
+    let _process = follow_socket(&backup);
     node.connect().run("SET new v");
     let time = now();
     assert_eq!(keys(&restored(&backup, &["--until", &time])), "new old");
@@ -116,10 +131,10 @@ fn the_log_of_a_failed_writer_is_preferred_to_that_of_a_follower_that_had_lagged
 
 #[test]
 fn a_backup_returns_to_its_server_after_a_replica_has_stood_in() {
-    let (mut primary, parent) = (Node::primary(1, ""), TempDir::new().unwrap());
+    let (mut primary, parent) = with_socket(Node::primary);
     let (replica, backup) = (Node::replica_of(&primary, ""), parent.path().join("backup"));
     replica.await_info("master_link_status", "up");
-    let _process = follow(&backup, primary.port(), &[]);
+    let _process = follow_socket(&backup);
     restored(&backup, &["--until", &now()]);
     let write = |node: &Node, key: &str| {
         node.connect().ask(&["SET", key, "v"]);
