@@ -1,4 +1,4 @@
-//! Each rule finds a file that breaks it.
+//! Each rule detects a violation, and accepts the nearest text that is allowed.
 
 use super::*;
 
