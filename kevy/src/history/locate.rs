@@ -12,6 +12,8 @@ use std::collections::BTreeMap;
 
 /// A backup polls its servers in turn. One whose log ends more than this many milliseconds before another's was unreachable.
 const POLL_SLACK_MS: u64 = 5000;
+/// With scopes, `--before` refuses the log of a member that was this many milliseconds behind another.
+const MAX_LAG_MS: u64 = 1000;
 
 /// One server's snapshots and log, with the point up to which to replay it.
 pub(super) struct Located {
@@ -213,7 +215,9 @@ impl Located {
 }
 
 /// Maps each scope prefix to the (term, offset) of its data, or to `None` if that is incomplete. Without scopes, the only prefix is empty.
-fn ranks(state: &State) -> BTreeMap<String, Option<(u64, u64)>> {
+type Ranks = BTreeMap<String, Option<(u64, u64)>>;
+
+fn ranks(state: &State) -> Ranks {
     let Some(copies) = state.copies() else {
         let rank = state
             .position()
@@ -286,6 +290,13 @@ fn choose(located: &mut [Located]) -> Outcome<BTreeMap<String, usize>> {
             state => Ok(ranks(&state?)),
         })
         .collect::<Outcome<Vec<_>>>()?;
+    if let Some(named) = located
+        .iter()
+        .position(|track| track.is_named)
+        .filter(|named| all[*named].len() > 1)
+    {
+        refuse_lagging(located, named, &all[named])?;
+    }
     // The logs may end at different times. Without scopes only the newest counts, since servers outside a group share no epochs.
     let times = located.iter().map(|track| track.cut.time);
     let (newest, table) = times
@@ -333,6 +344,28 @@ fn choose(located: &mut [Located]) -> Outcome<BTreeMap<String, usize>> {
         Ok((stem.clone(), index))
     };
     table.keys().map(best).collect()
+}
+
+/// Fails if the member that `--before` names was catching up. It does so scope by scope, so its keys then are no state of the group.
+fn refuse_lagging(located: &mut [Located], named: usize, own: &Ranks) -> Outcome<()> {
+    let earlier = located[named].cut.time.saturating_sub(MAX_LAG_MS);
+    for other in located
+        .iter_mut()
+        .filter(|other| !other.is_named && !other.ends_early)
+    {
+        let cut = scan(&mut other.source, Moment::Until(earlier)).cuts.pop();
+        let state = cut.and_then(|cut| at_once(restore(&mut other.source.files, &cut, None)).ok());
+        let is_ahead = |(stem, rank): &(String, _)| {
+            own.get(stem).is_some_and(|own| own.is_some() && own < rank)
+        };
+        if let Some((stem, _)) = state.iter().flat_map(ranks).find(is_ahead) {
+            return Err(format!(
+                "that member was behind in scope '{}' then. Give the position with the earliest time that `kevy log` prints for the change, or --until with a time before it",
+                shown(&stem)
+            ).into());
+        }
+    }
+    Ok(())
 }
 
 fn shown(stem: &str) -> &str {

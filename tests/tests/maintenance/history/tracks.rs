@@ -147,3 +147,32 @@ fn a_backup_returns_to_its_server_after_a_replica_has_stood_in() {
     write(&primary, "returned");
     write(&replica, "diverged");
 }
+
+#[test]
+fn a_position_at_which_a_member_was_catching_up_on_scopes_is_refused() {
+    let mut members = Members::start_with_scopes(3, 1, ("a:=a", ""), "");
+    let parent = TempDir::new().unwrap();
+    let backup = parent.path().join("backup");
+    members.write(0, "SET a:1 v");
+    members.await_reply(2, "GET a:1", |reply| *reply == Reply::bulk("v"));
+    members.kill(2);
+    members.await_reply(0, "DEL a:1", |reply| *reply == Reply::Integer(1));
+    let _process = follow(&backup, members.port(0), &[]);
+    std::thread::sleep(std::time::Duration::from_millis(1100));
+    members.start_again(2);
+    let position_of = |track: &str| {
+        let lines = run_kevy(&["log", text(&backup), "--command", "del"], &[]).stdout;
+        lines
+            .split(' ')
+            .find(|word| word.contains(track))
+            .map(String::from)
+    };
+    let [writer, late] = ["-a:", "-c:"].map(|track| poll(|| position_of(track)).expect(track));
+    restored(&backup, &["--until", &now()]);
+    assert!(keys(&restored(&backup, &["--before", &writer])).contains("a:1"));
+    let refused = restore(&backup, &["--before", &late, "--rdb", "out.rdb"]);
+    assert!(
+        refused.stderr.contains("that member was behind"),
+        "{refused:?}"
+    );
+}
