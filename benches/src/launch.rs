@@ -29,7 +29,7 @@ const CONNECT_PAUSE: Duration = Duration::from_micros(500);
 /// Another process may take the chosen port first: so often a start is tried.
 pub(crate) const START_ATTEMPTS: usize = 3;
 /// How often a run of free ports is looked for.
-const PORT_ATTEMPTS: usize = 64;
+const PORT_ATTEMPTS: usize = 1000;
 /// How much of a dead server's log is shown, in bytes.
 const LOG_TAIL_BYTES: usize = 2000;
 
