@@ -209,7 +209,7 @@ fn aof_commands_apply_to_keys_whose_deadline_in_the_rdb_base_has_passed() {
     let base = rdb(&[PREAMBLE, &past(b"a"), &past(b"b"), &past(b"c")]);
     let tail = requests(&["PERSIST a", "PEXPIREAT b 1800000000000", "APPEND c w"]);
     assert_eq!(
-        streamed(&[&base[..], &tail].concat()).unwrap(),
+        one(&[&base[..], &tail].concat(), None).unwrap().0,
         ["a=v", "b=v"]
     );
 
