@@ -266,6 +266,10 @@ impl Replication {
     /// Continues the change once the node has stopped following (if `followed`) or writing.
     fn go_on_stopped(&mut self, cx: &mut Context<'_>, next: Next, followed: bool) {
         match next {
+            Next::Lead(Epoch(0)) if let Err(why) = self.check_documents() => {
+                self.take_next(ShardMessage::Resume);
+                self.fail_change(&why);
+            }
             // `REPLICAOF NO ONE` on an elected primary only ends its link to a Redis.
             Next::Lead(Epoch(0)) if !self.is_replica() => self.cut_group_over(),
             Next::Lead(epoch) => self.lead_if_consistent(cx, epoch),

@@ -315,6 +315,7 @@ impl Replication {
         // same offset.
         if let Some(psync) = self.psync_mut() {
             psync.restart(anew, cx.env.now().monotonic);
+            self.retry_refetch(cx.env);
         }
         self.enter_redis(cx.env, upstream, true);
         if cx.env.elects() {

@@ -159,6 +159,7 @@ impl Replication {
             sink.stop();
         }
         self.is_stopping = true;
+        self.retry_refetch(env);
     }
 
     /// Reports `Stopped` once all received entries are applied.
@@ -177,6 +178,7 @@ impl Replication {
         let now = env.now().monotonic;
         if let Some(psync) = self.psync_mut() {
             psync.resume(now);
+            self.retry_refetch(env);
         } else if !self.follows_redis()
             && let Some(sink) = self.sink_mut()
         {

@@ -9,6 +9,8 @@ use std::io::Write;
 
 /// The module 2.8 leaves `id2` in place.
 const AMBIGUOUS: &str = r#"MULTI; SELECT 1; JSON.SET k $ {"id":1,"id2":2}; PEXPIREAT k 4000000000000; JSON.DEL k $.*; EXEC"#;
+const REFUSAL: &[u8] = b"-NOPERM secret\r\n";
+const REASON: &str = "\"k\": it answers -NOPERM. Its user needs";
 
 /// Starts a kevy that has received [`AMBIGUOUS`]. Also returns the reply to `DUMP` for the document `{"id2":5}`.
 fn followed() -> (Node, Scripted, Vec<u8>) {
@@ -115,13 +117,39 @@ fn a_cut_over_from_a_silent_primary_names_the_document_that_may_differ() {
     );
 }
 
+/// Sends `REPLICAOF NO ONE`, and gives `answer` to the fetch that it starts.
+fn cut_over(kevy: &Node, primary: &Scripted, answer: &[u8]) -> Reply {
+    let mut client = kevy.connect();
+    client.send(&request(&["REPLICAOF", "NO", "ONE"])).unwrap();
+    let _fetch = primary.answer("EXEC", answer);
+    client.read().unwrap()
+}
+
 #[test]
-fn the_link_stops_if_the_primary_refuses_to_dump_a_document() {
-    let (kevy, primary, _) = followed();
-    let _fetches = [(); 5].map(|()| primary.answer("EXEC", b"-NOPERM secret\r\n"));
+fn the_link_stops_and_a_cut_over_fails_while_the_primary_refuses_to_dump_a_document() {
+    let (kevy, primary, dump) = followed();
+    let _fetches = [(); 5].map(|()| primary.answer("EXEC", REFUSAL));
     kevy.await_info("master_link_stopped", "1");
-    assert!(
-        kevy.info("master_link_error")
-            .contains("\"k\": it answers -NOPERM. Its user needs")
+    assert!(kevy.info("master_link_error").contains(REASON));
+    assert_eq!(kevy.info("master_link_pending_documents"), "1");
+    assert!(cut_over(&kevy, &primary, REFUSAL).error().contains(REASON));
+    assert_eq!(kevy.info("role"), "slave");
+    assert_eq!(
+        cut_over(&kevy, &primary, &fetched(offset_after(""), &[&dump])),
+        Reply::ok()
     );
+    assert_document(&kevy, 1, "k", r#"{"id2":5}"#);
+}
+
+#[test]
+fn a_cut_over_that_the_primary_has_prevented_succeeds_once_it_is_gone() {
+    let (mut kevy, mut primary, _) = followed();
+    let (mut fetch, mut client) = (primary.answer("EXEC", b""), kevy.connect());
+    client.send(&request(&["REPLICAOF", "NO", "ONE"])).unwrap();
+    _ = std::io::copy(&mut primary.link.take().unwrap(), &mut std::io::sink());
+    fetch.write_all(REFUSAL).unwrap();
+    assert!(client.read().unwrap().error().contains(REASON));
+    drop(primary);
+    run(&mut client, "REPLICAOF NO ONE");
+    kevy.await_log("Check with kevy compare", 1);
 }

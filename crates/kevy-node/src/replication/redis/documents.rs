@@ -4,12 +4,35 @@ use super::refetch::{KeyId, Refetch};
 use crate::base::Env;
 use crate::replication::Replication;
 use crate::replication::asking::Subject;
-use crate::replication::spool::quoted;
 use bytes::Bytes;
 use kevy_proto::time::Instant;
 use kevy_replicate::psync::Psync;
 
+const PERMISSIONS: &str = "Its user needs +multi +exec +info +select +dump ~*";
+
 impl Replication {
+    /// Checks, once the link has stopped for a promotion, that no document is left to fetch. An unreachable Redis causes only a warning,
+    /// since its replica must be able to replace it.
+    pub(in crate::replication) fn check_documents(&self) -> Result<(), String> {
+        if let Some(redis) = &self.redis
+            && let Some(reason) = redis.refetch.failure(true)
+        {
+            if redis.refetch.is_refused() {
+                return Err(format!(
+                    "kevy {reason}. {PERMISSIONS}. To cut over without them, stop the primary first"
+                ));
+            }
+            tracing::warn!("The cut-over {reason}. Check with kevy compare");
+        }
+        Ok(())
+    }
+
+    pub(in crate::replication) fn retry_refetch(&mut self, env: &Env) {
+        if let Some(refetch) = self.refetch_mut() {
+            refetch.retry(env.now().monotonic);
+        }
+    }
+
     pub(crate) fn refetch_mut(&mut self) -> Option<&mut Refetch> {
         Some(&mut self.redis.as_mut()?.refetch)
     }
@@ -34,25 +57,9 @@ impl Replication {
             return;
         };
         if let Some(reason) = redis.refetch.failure(is_cutting_over) {
-            let (count, first) = (
-                redis.refetch.suspects().len(),
-                redis.refetch.suspects().next(),
-            );
-            let first = first.map(|(_, key)| quoted(key)).unwrap_or_default();
-            let reason = format!(
-                "cannot fetch {count} JSON documents that may differ from the primary's, such as \"{first}\": {reason}"
-            );
-            redis.refetch = Refetch::default();
-            match redis.psync_mut() {
-                Some(psync) if !is_cutting_over => {
-                    psync.halt(
-                        format!(
-                            "kevy {reason}. Its user needs +multi +exec +info +select +dump ~*"
-                        ),
-                        now,
-                    );
-                }
-                Some(_) | None => tracing::warn!("The cut-over {reason}. Check with kevy compare"),
+            redis.refetch.suspend();
+            if let Some(psync) = redis.psync_mut().filter(|_| !is_cutting_over) {
+                psync.halt(format!("kevy {reason}. {PERMISSIONS}"), now);
             }
         } else if is_due && redis.refetch.answer_deadline().is_some() {
             self.time_question_out(env, Subject::Documents);

@@ -5,6 +5,7 @@
 //! replication offset. The values replace the local ones when the stream reaches that offset, so no command is lost or applied twice.
 
 use super::fields::refusal;
+use crate::replication::spool::quoted;
 use bytes::{Bytes, BytesMut};
 use kevy_proto::resp::{Reply, ReplyDecoder, encode_request};
 use kevy_proto::time::Instant;
@@ -36,6 +37,8 @@ pub(crate) type KeyId = (u32, Vec<u8>);
 pub(crate) struct Refetch {
     /// The size in bytes of each document to fetch, which is used to limit the size of a batch.
     suspects: BTreeMap<KeyId, usize>,
+    /// The documents that were stored before the stream had reached them, because it was stopping. They are suspect again if it resumes.
+    ahead: BTreeMap<KeyId, usize>,
     /// The keys of the current or last fetch.
     batch: Vec<KeyId>,
     /// The first suspect key that did not fit into `batch`. The next fetch starts there, so that every key gets its turn.
@@ -47,6 +50,8 @@ pub(crate) struct Refetch {
     last_offset: u64,
     failures: u32,
     last_error: String,
+    /// The last failure was an answer of the Redis, and not a timeout or a connection error.
+    is_refused: bool,
 }
 
 #[derive(Debug, Default)]
@@ -58,6 +63,8 @@ enum Phase {
     Asking(Instant),
     /// The `DUMP` payloads of `batch` at an offset. A key that has expired or was removed has none.
     Fetched(Offset, Vec<Option<Bytes>>),
+    /// No fetch starts before [`Refetch::retry`].
+    Suspended,
 }
 
 impl Refetch {
@@ -88,7 +95,21 @@ impl Refetch {
     }
 
     pub(crate) fn is_pending(&self) -> bool {
-        !self.suspects.is_empty()
+        !self.suspects.is_empty() && !matches!(self.phase, Phase::Suspended)
+    }
+
+    /// Stops fetching, but remembers the suspects.
+    pub(super) fn suspend(&mut self) {
+        self.phase = Phase::Suspended;
+    }
+
+    /// Forgets earlier failures, because the link stops or resumes.
+    pub(super) fn retry(&mut self, now: Instant) {
+        self.suspects.append(&mut self.ahead);
+        (self.failures, self.next_at) = (0, now);
+        if matches!(self.phase, Phase::Suspended) {
+            self.phase = Phase::Idle;
+        }
     }
 
     /// When the awaited answer is overdue; `None` if none is awaited.
@@ -177,18 +198,30 @@ impl Refetch {
                     .unwrap_or("its answer does not match its stream".into());
                 (self.phase, self.next_at) = (Phase::Idle, now + RETRY_DELAY);
                 self.failures += 1;
+                self.is_refused = answer.is_ok();
             }
         }
     }
 
-    /// The reason to give up fetching documents, if too many are pending or no retry is left. During a promotion (`is_cutting_over`), the
-    /// first failure is final.
-    pub(super) fn failure(&self, is_cutting_over: bool) -> Option<String> {
-        if self.suspects.len() > MAX_SUSPECTS {
-            return Some(format!("more than {MAX_SUSPECTS} are waiting"));
-        }
-        let attempts = if is_cutting_over { 1 } else { MAX_FAILURES };
-        (self.failures >= attempts).then(|| self.last_error.clone())
+    /// Describes the suspects and why they cannot be fetched, if there are too many or no retry is left. While the link is stopping,
+    /// the first failure is final.
+    pub(super) fn failure(&self, is_stopping: bool) -> Option<String> {
+        let ((_, first), count) = (self.suspects().next()?, self.suspects.len());
+        let reason = if self.failures >= if is_stopping { 1 } else { MAX_FAILURES } {
+            self.last_error.clone()
+        } else if count > MAX_SUSPECTS && !is_stopping {
+            format!("more than {MAX_SUSPECTS} are waiting")
+        } else {
+            return None;
+        };
+        Some(format!(
+            "cannot fetch {count} JSON documents that may differ from the primary's, such as \"{}\": {reason}",
+            quoted(first)
+        ))
+    }
+
+    pub(super) fn is_refused(&self) -> bool {
+        self.is_refused
     }
 
     /// The Redis's replication offset at which the fetched documents were read, and at which they must replace the local ones.
@@ -206,8 +239,10 @@ impl Refetch {
             Phase::Fetched(offset, payloads)
                 if applied.is_some_and(|applied| applied.id == offset.id) =>
             {
+                let is_ahead = applied.is_some_and(|applied| applied.bytes < offset.bytes);
                 for key in &self.batch {
-                    self.suspects.remove(key);
+                    self.ahead
+                        .extend(self.suspects.remove_entry(key).filter(|_| is_ahead));
                 }
                 let fetched = self.batch.drain(..).zip(payloads);
                 fetched
@@ -217,7 +252,9 @@ impl Refetch {
             // The Redis's replication id has changed since the fetch, so the offsets are not comparable. Drop the values. Their keys stay
             // in `suspects`, and are fetched again.
             Phase::Fetched(..) => Vec::new(),
-            Phase::Idle | Phase::Asking(_) => unreachable!("the caller has checked `fetched_at`"),
+            Phase::Idle | Phase::Asking(_) | Phase::Suspended => {
+                unreachable!("the caller has checked `fetched_at`")
+            }
         }
     }
 }
@@ -270,6 +307,16 @@ mod tests {
         refetch.add((0, b"hot".into()), BATCH_BYTES);
         refetch.begin(Instant::default(), &mut BytesMut::new());
         refetch.handle_answer(Ok(answer), Some(applied), Instant::default());
+    }
+
+    #[test]
+    fn a_document_that_was_stored_ahead_of_the_stream_is_fetched_again_if_the_stream_resumes() {
+        let mut refetch = Refetch::default();
+        fetch(&mut refetch, ANSWER, &offset("a", 5));
+        assert_eq!(refetch.take_fetched(Some(&offset("a", 5))).len(), 1);
+        assert!(!refetch.is_pending());
+        refetch.retry(Instant::default());
+        assert!(refetch.is_pending());
     }
 
     #[test]
