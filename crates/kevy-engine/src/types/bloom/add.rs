@@ -91,6 +91,11 @@ const DEFAULTS: Parameters = Parameters {
 
 impl Parameters {
     fn create(self, sizing: Sizing) -> Result<Filter, ErrorReply> {
+        if sizing == Sizing::Padded && self.error_rate < super::padding::LOWEST_RATE {
+            return Err(ErrorReply::text(
+                "ERR could not create filter: the error rate must be at least 1e-12",
+            ));
+        }
         Filter::new(self.capacity, self.error_rate, self.growth, sizing).map_err(|refusal| {
             match refusal {
                 Refusal::TooLarge => error_of(refusal),

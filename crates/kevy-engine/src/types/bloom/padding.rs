@@ -8,9 +8,9 @@
 use super::filter::MOST_BYTES;
 use super::layer::{Layer, Shape};
 
-/// The lowest error rate for which extra bits are computed; lower rates are treated as this one. The cost would grow too fast, since a
-/// hundredth of the rate needs ten times the bits.
-const LOWEST_RATE: f64 = 1e-9;
+/// The lowest error rate that a client may request, since a hundredth of the rate needs ten times the bits. A filter from a Redis may
+/// have a lower one, which is treated as this.
+pub(super) const LOWEST_RATE: f64 = 1e-12;
 /// The fraction by which the estimated error rate may exceed the requested one. Without it, rounding would enlarge large filters too.
 const TOLERANCE: f64 = 0.01;
 
@@ -63,4 +63,37 @@ fn estimate(shape: Shape) -> f64 {
         2.5
     };
     ideal + factor * (1.0 - unset) / bits
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::layer::ItemHash;
+    use super::*;
+    use kevy_proto::rng::Rng;
+
+    /// The lowest rate cannot be observed, so these layers have its number of hashes, but fewer bits.
+    #[test]
+    fn the_estimate_bounds_the_false_positives_with_the_hashes_of_the_lowest_rate() {
+        const LAYERS: u32 = 200;
+        let mut rng = Rng::from_seed(1);
+        let mut item = || ItemHash::of(&rng.next_u64().to_le_bytes());
+        for (capacity, bytes) in [(1, 53), (4, 127), (20, 307)] {
+            let shape = Shape {
+                bits: bytes * 8,
+                ..Shape::new(capacity, LOWEST_RATE / 2.0)
+            };
+            let mut found = 0;
+            for _ in 0..LAYERS {
+                let mut layer = Layer::new(shape, 0);
+                (0..capacity).for_each(|_| layer.add(item()));
+                found += (0..(1.0 / estimate(shape)) as u32)
+                    .filter(|_| layer.contains(item()))
+                    .count();
+            }
+            assert!(
+                (1..=LAYERS as usize).contains(&found),
+                "{found} with {capacity} items"
+            );
+        }
+    }
 }
