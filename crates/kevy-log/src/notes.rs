@@ -7,7 +7,7 @@ use kevy_proto::domain::{Copies, Note};
 pub(crate) struct Notes {
     /// The replication state of each scope. `None` if the keys were changed while the server ran without scopes.
     pub(crate) copies: Option<Copies>,
-    /// Replication positions ([`Note::Records`]) that take effect with the next entry of writes.
+    /// Replication positions that take effect with the next entry of writes.
     pub(crate) pending: Option<Note>,
 }
 
@@ -19,7 +19,7 @@ impl Notes {
                 .copies
                 .iter_mut()
                 .for_each(|copies| copies.apply(&note)),
-            Note::Records(_) => self.pending = Some(note),
+            Note::Records(_) | Note::Written(_) => self.pending = Some(note),
         }
     }
 

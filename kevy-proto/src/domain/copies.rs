@@ -76,9 +76,11 @@ pub enum Note {
     /// The replication positions that these scopes (possibly none) reach with the next log entry of writes. They are valid only if that
     /// entry is present. Writes without such a record were made while the server was not in the group, and make all positions unknown.
     Records(Vec<(Shape, Position)>),
+    /// As `Records`, for an entry that this member has made itself. A restore dates each write by its writer's log.
+    Written(Vec<(Shape, Position)>),
 }
 
-wire_enum!(Note { 0 => All(copies), 1 => One(shape, contents), 2 => Records(positions) });
+wire_enum!(Note { 0 => All(copies), 1 => One(shape, contents), 2 => Records(positions), 3 => Written(positions) });
 
 impl Copies {
     /// Updates the scopes' replication state from a metadata entry in the log.
@@ -89,7 +91,7 @@ impl Copies {
                 .find(*shape)
                 .into_iter()
                 .for_each(|old| old.clone_from(contents)),
-            Note::Records(positions) => {
+            Note::Records(positions) | Note::Written(positions) => {
                 for (shape, position) in positions {
                     if let Some(Contents::Whole(history)) =
                         self.find(*shape).and_then(Regions::only_mut)

@@ -1,29 +1,22 @@
-//! Finds the restore point in a data directory or a backup, and rebuilds the keys from the most up-to-date copy of each scope.
+//! Finds the restore point in each log of a data directory or a backup.
 
 use super::Outcome;
 use super::source::{Source, show_ranges};
 use super::time::{LATEST, now, show};
-use crate::transfer::{Progress, warn_of_missing_scopes};
-use kevy_log::history::{Cut, Moment, State, Timeline, restore};
-use kevy_log::{Opener, at_once};
-use kevy_proto::domain::Contents;
+use crate::transfer::Progress;
+use kevy_log::at_once;
+use kevy_log::history::{Cut, Moment, Timeline};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-/// A backup polls its servers in turn. One whose log ends more than this many milliseconds before another's was unreachable.
-const POLL_SLACK_MS: u64 = 5000;
-/// With scopes, `--before` refuses the log of a member that was this many milliseconds behind another.
-const MAX_LAG_MS: u64 = 1000;
-
 /// One server's snapshots and log, with the point up to which to replay it.
 pub(super) struct Located {
-    source: Source,
-    cut: Cut,
-    /// `--before` named a position in this server's log. It is preferred to more up-to-date logs, which may contain the write to be
-    /// undone.
-    is_named: bool,
+    pub(super) source: Source,
+    pub(super) cut: Cut,
+    /// The cut lies just before the entry that `--before` names.
+    pub(super) is_named: bool,
     /// The log ends before the requested time. It can still have more of a scope than a follower that lagged when its writer failed.
-    ends_early: bool,
+    pub(super) ends_early: bool,
 }
 
 fn scan(source: &mut Source, moment: Moment) -> Timeline {
@@ -39,9 +32,13 @@ fn scan(source: &mut Source, moment: Moment) -> Timeline {
 }
 
 /// Returns the servers' logs (sources) that can be restored to `time`, and a description of the time ranges of all sources for error
-/// messages.
-fn covering(sources: Vec<Source>, time: u64) -> Outcome<(Vec<Located>, String)> {
-    let (mut located, mut ranges, mut ended) = (Vec::<Located>::new(), Vec::new(), Vec::new());
+/// messages. `named` is a log whose restore point is known already.
+fn covering(
+    sources: Vec<Source>,
+    time: u64,
+    named: Option<Located>,
+) -> Outcome<(Vec<Located>, String)> {
+    let (mut located, mut ranges, mut ended) = (Vec::from_iter(named), Vec::new(), Vec::new());
     for mut source in sources {
         // Check the cheap time bounds before scanning, since a backup can hold weeks of logs.
         let (first, last) = source.bounds();
@@ -80,7 +77,7 @@ fn covering(sources: Vec<Source>, time: u64) -> Outcome<(Vec<Located>, String)> 
                 .iter()
                 .all(|other| other.source.server() != source.server())
         {
-            let found = covering(vec![source], last).unwrap_or_default().0;
+            let found = covering(vec![source], last, None).unwrap_or_default().0;
             located.extend(found.into_iter().map(|found| Located {
                 ends_early: true,
                 ..found
@@ -119,7 +116,7 @@ pub(super) fn at_time(sources: Vec<Source>, time: u64) -> Outcome<Vec<Located>> 
     if time == LATEST {
         return at_ends(sources);
     }
-    match covering(sources, time)? {
+    match covering(sources, time, None)? {
         (located, ranges) if located.is_empty() => Err(format!(
             "{} is not in the history, which covers {ranges}",
             show(time)
@@ -155,13 +152,16 @@ fn at_ends(sources: Vec<Source>) -> Outcome<Vec<Located>> {
             Some(_) => {}
         }
     }
+    // No write is too late for the latest state.
+    located
+        .iter_mut()
+        .for_each(|track| track.cut.later_writes.clear());
     eprintln!("kevy: restoring the keys of {}", show(newest));
     Ok(located)
 }
 
 /// Finds the restore points for `--before <position>`. A backup has several logs (`sources`), one per `track-*` subdirectory, and the
-/// position names one of them. That log is replayed up to the position, and each of the rest up to the time at which the position was
-/// logged.
+/// position names one of them. The log of the entry's writer is replayed up to the entry, and each of the rest up to its time.
 pub(super) fn before_position(mut sources: Vec<Source>, text: &str) -> Outcome<Vec<Located>> {
     let unknown = || {
         format!(
@@ -173,8 +173,7 @@ pub(super) fn before_position(mut sources: Vec<Source>, text: &str) -> Outcome<V
         Some((index, text.strip_prefix(&source.prefix)?.parse().ok()?))
     });
     let (index, position) = found.ok_or_else(unknown)?;
-    let mut source = sources.remove(index);
-    let mut timeline = scan(&mut source, Moment::Before(position));
+    let mut timeline = scan(&mut sources[index], Moment::Before(position));
     let cut = timeline.cuts.pop().ok_or_else(|| {
         format!(
             "{}, and the history covers {}",
@@ -182,205 +181,49 @@ pub(super) fn before_position(mut sources: Vec<Source>, text: &str) -> Outcome<V
             show_ranges(timeline.ranges)
         )
     })?;
-    let mut located = covering(sources, cut.time)
-        .map(|(others, _)| others)
-        .unwrap_or_default();
-    located.push(Located {
+    let (index, cut) = at_writer(&mut sources, index, cut);
+    let source = sources.remove(index);
+    // Without scopes the named log has all keys. The other logs of its server have nothing to add.
+    sources.retain(|other| cut.next.is_some() && other.server() != source.server());
+    let time = cut.time;
+    let named = Located {
         source,
         cut,
         is_named: true,
         ends_early: false,
+    };
+    Ok(covering(sources, time, Some(named))?.0)
+}
+
+/// Moves a cut before a scope's write from a follower's log to its writer's. A follower receives each scope with its own delay, so
+/// neither its keys nor its clock show when the write was made. Returns the index of the source, and the cut in it.
+fn at_writer(sources: &mut [Source], named: usize, cut: Cut) -> (usize, Cut) {
+    let received = cut.next.as_ref().filter(|next| !next.is_own);
+    let Some(&(shape, position)) = received.and_then(|next| next.positions.first()) else {
+        return (named, cut);
+    };
+    // A backup can hold weeks of logs, so those nearest in time come first.
+    let mut others: Vec<_> = (0..sources.len()).filter(|index| *index != named).collect();
+    others.sort_by_cached_key(|index| {
+        let (first, last) = sources[*index].bounds();
+        first
+            .saturating_sub(cut.time)
+            .max(cut.time.saturating_sub(last))
     });
-    Ok(located)
-}
-
-impl Located {
-    fn restore(&mut self, opener: Option<&Opener>) -> Outcome<State> {
-        if self.cut.may_be_stale && opener.is_some() {
-            eprintln!(
-                "kevy: warning: the server may have been down or cut off at that time. If another server took writes then, restore from that one"
-            );
-        }
-        let files = &mut self.source.files;
-        files.progress = Some(Progress::new(
-            if opener.is_some() {
-                "restore: replaying"
-            } else {
-                "restore: comparing tracks"
-            },
-            0,
-        ));
-        Ok(at_once(restore(files, &self.cut, opener)).map_err(|fault| files.describe(&fault))?)
-    }
-}
-
-/// Maps each scope prefix to the (term, offset) of its data, or to `None` if that is incomplete. Without scopes, the only prefix is empty.
-type Ranks = BTreeMap<String, Option<(u64, u64)>>;
-
-fn ranks(state: &State) -> Ranks {
-    let Some(copies) = state.copies() else {
-        let rank = state
-            .position()
-            .and_then(|at| Some((at.history.branch_of_entry(at.offset)?.epoch.0, at.offset)));
-        return [(String::new(), Some(rank.unwrap_or_default()))].into();
-    };
-    let positions = copies.0.iter().map(|(_, regions)| {
-        (
-            regions.stem().to_string(),
-            regions
-                .only()
-                .and_then(Contents::history)
-                .map(kevy_proto::domain::History::position),
-        )
-    });
-    positions
-        .map(|(stem, position)| (stem, position.map(|at| (at.term, at.offset))))
-        .collect()
-}
-
-/// Replays the chosen servers' logs. Each key prefix (scope) is restored from one server only, so the resulting states have disjoint
-/// keys.
-pub(super) fn rebuild(mut located: Vec<Located>, opener: &Opener) -> Outcome<Vec<State>> {
-    if let [only] = &mut located[..]
-        && only.source.prefix.is_empty()
-    {
-        let state = only.restore(Some(opener))?;
-        warn_of_missing_scopes(state.copies());
-        return Ok(vec![state]);
-    }
-    let (chosen, mut states) = (choose(&mut located)?, Vec::new());
-    // All members share the functions and search indexes, so those come from the newest log, or the one that `--before` names.
-    let newest = chosen
-        .values()
-        .rev()
-        .max_by_key(|index| (located[**index].is_named, located[**index].cut.time));
-    for (index, track) in located
-        .iter_mut()
-        .enumerate()
-        .filter(|(index, _)| chosen.values().any(|chosen| chosen == index))
-    {
-        let mut state = track.restore(Some(opener))?;
-        // Keep only the keys whose scope is restored from this server. A key's scope is its longest matching prefix, which is the last
-        // match in the sorted map.
-        retain(&mut state, |entry| {
-            chosen
-                .iter()
-                .rfind(|(stem, _)| entry.key().starts_with(stem.as_bytes()))
-                .is_some_and(|(_, chosen)| *chosen == index)
-        });
-        if newest != Some(&index) {
-            state.libraries.clear();
-            state
-                .keyspace
-                .iter_mut()
-                .for_each(kevy_engine::Keyspace::drop_indexes);
-        }
-        states.push(state);
-    }
-    Ok(states)
-}
-
-/// Maps each scope prefix to the index of the source to restore it from: the one named by `--before`, or else the most up to date.
-fn choose(located: &mut [Located]) -> Outcome<BTreeMap<String, usize>> {
-    const REMEDY: &str = "Choose another time, or give the directory of one track as --from";
-    let all = located
-        .iter_mut()
-        .map(|track| match track.restore(None) {
-            Err(_) if track.ends_early => Ok(BTreeMap::new()),
-            state => Ok(ranks(&state?)),
-        })
-        .collect::<Outcome<Vec<_>>>()?;
-    if let Some(named) = located
-        .iter()
-        .position(|track| track.is_named)
-        .filter(|named| all[*named].len() > 1)
-    {
-        refuse_lagging(located, named, &all[named])?;
-    }
-    // The logs may end at different times. Without scopes only the newest counts, since servers outside a group share no epochs.
-    let times = located.iter().map(|track| track.cut.time);
-    let (newest, table) = times
-        .zip(&all)
-        .max()
-        .expect("some log covers the restore point");
-    let has_scopes = table.len() > 1;
-    let slack = if has_scopes { POLL_SLACK_MS } else { 0 };
-    let is_current =
-        |index: usize| !located[index].ends_early && located[index].cut.time + slack >= newest;
-    let has_same_scopes = |index: &usize| all[*index].keys().eq(table.keys());
-    if (0..all.len()).any(|index| is_current(index) && !has_same_scopes(&index)) {
-        return Err(format!("the members had different scopes then. {REMEDY}").into());
-    }
-    let best = |stem: &String| {
-        let copies = (0..all.len()).filter(|index| {
-            has_same_scopes(index)
-                && all[*index][stem].is_some()
-                && (has_scopes || is_current(*index))
-        });
-        let is_covered = copies.clone().any(|index| !located[index].ends_early);
-        let best = copies.max_by_key(|index| {
-            // A server that restarted from an older directory claims the time that it was down, so it loses a tie.
-            let Located { is_named, cut, .. } = &located[*index];
-            (
-                is_named,
-                all[*index][stem],
-                is_current(*index),
-                !cut.may_be_stale,
-            )
-        });
-        let index = best.filter(|_| is_covered).ok_or_else(|| {
-            format!(
-                "no track has a complete copy of scope '{}' then. {REMEDY}",
-                shown(stem)
-            )
-        })?;
-        if !is_current(index) {
-            eprintln!(
-                "kevy: warning: the backup of scope '{}' ends at {}",
-                shown(stem),
-                show(located[index].cut.time)
-            );
-        }
-        Ok((stem.clone(), index))
-    };
-    table.keys().map(best).collect()
-}
-
-/// Fails if the member that `--before` names was catching up. It does so scope by scope, so its keys then are no state of the group.
-fn refuse_lagging(located: &mut [Located], named: usize, own: &Ranks) -> Outcome<()> {
-    let earlier = located[named].cut.time.saturating_sub(MAX_LAG_MS);
-    for other in located
-        .iter_mut()
-        .filter(|other| !other.is_named && !other.ends_early)
-    {
-        let cut = scan(&mut other.source, Moment::Until(earlier)).cuts.pop();
-        let state = cut.and_then(|cut| at_once(restore(&mut other.source.files, &cut, None)).ok());
-        let is_ahead = |(stem, rank): &(String, _)| {
-            own.get(stem).is_some_and(|own| own.is_some() && own < rank)
-        };
-        if let Some((stem, _)) = state.iter().flat_map(ranks).find(is_ahead) {
-            return Err(format!(
-                "that member was behind in scope '{}' then. Give the position with the earliest time that `kevy log` prints for the change, or --until with a time before it",
-                shown(&stem)
-            ).into());
+    let mut earliest = (named, cut);
+    for index in others {
+        match scan(&mut sources[index], Moment::BeforeRecord(shape, position))
+            .cuts
+            .pop()
+        {
+            Some(cut) if cut.next.as_ref().is_some_and(|next| next.is_own) => return (index, cut),
+            Some(cut) if cut.time < earliest.1.time => earliest = (index, cut),
+            Some(_) | None => {}
         }
     }
-    Ok(())
-}
-
-fn shown(stem: &str) -> &str {
-    if stem.is_empty() { "*" } else { stem }
-}
-
-/// Removes the keys that `stays` does not accept.
-pub(super) fn retain(
-    state: &mut State,
-    mut stays: impl FnMut(&kevy_engine::keyspace::Entry) -> bool,
-) {
-    let Some(keyspace) = &mut state.keyspace else {
-        return;
-    };
-    for (database, key) in keyspace.keys_where(|_, entry| !stays(entry)) {
-        keyspace.in_database(database, |keyspace| keyspace.delete(&key));
-    }
+    eprintln!(
+        "kevy: warning: another member made that change, and its log is not here. Only the scope of the change is restored to just before it; other scopes may be older or newer"
+    );
+    earliest.1.later_writes.push((shape, position));
+    earliest
 }

@@ -7,6 +7,7 @@ mod follow;
 mod locate;
 mod log;
 mod priority;
+mod rebuild;
 mod remote;
 mod restore;
 mod source;

@@ -1,5 +1,6 @@
 //! `kevy restore`: the keys of an earlier moment, as a data directory, an RDB file or commands.
 
+use super::rebuild::{rebuild, retain};
 use super::source::Source;
 use super::time::parse_time;
 use super::{Outcome, fail, locate};
@@ -114,8 +115,8 @@ impl Restore {
             0,
             opener.now.unix,
         );
-        for mut state in locate::rebuild(located, &opener)? {
-            locate::retain(&mut state, |entry| {
+        for mut state in rebuild(located, &opener)? {
+            retain(&mut state, |entry| {
                 let matches = self.patterns.is_empty()
                     || self
                         .patterns

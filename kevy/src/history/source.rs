@@ -45,7 +45,7 @@ pub(super) struct Source {
 }
 
 pub(super) struct Files {
-    path: PathBuf,
+    pub(super) path: PathBuf,
     held: BTreeMap<String, File>,
     pub(super) progress: Option<Progress>,
 }

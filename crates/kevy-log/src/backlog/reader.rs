@@ -21,7 +21,7 @@ pub struct BacklogReader {
     bytes: BytesMut,
     joiner: Joiner,
     /// The next entry's position in the replication stream of each scope (a key prefix with its own writer). It comes from the metadata
-    /// entry (`Note::Records`) logged just before.
+    /// entry logged just before.
     records: Vec<(Shape, Position)>,
     /// The file and the length of the last read.
     asked: (Arc<str>, usize),
@@ -124,7 +124,9 @@ impl BacklogReader {
             };
             for item in Entries::of(frame.entries).items() {
                 match item? {
-                    Item::Note(Note::Records(records)) => self.records = records,
+                    Item::Note(Note::Records(records) | Note::Written(records)) => {
+                        self.records = records
+                    }
                     Item::Note(_) => {}
                     Item::Entry(entry) => {
                         if let Some(payload) = self.payload_of(&entry)? {

@@ -19,5 +19,5 @@ pub(crate) use files::empty_snapshot;
 pub use files::{Form, Listing, Name, adopt_superseded, is_kept};
 pub use restore::{State, restore, verify_snapshots};
 pub use retention::{Archive, CompressedCopy, Limits, Summary};
-pub use timeline::{Cut, Moment, Timeline, Visit};
+pub use timeline::{Cut, Moment, Records, Timeline, Visit};
 pub use track::{Followed, Head, Track};

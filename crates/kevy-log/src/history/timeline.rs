@@ -6,7 +6,8 @@ use super::reader::FrameReader;
 use super::{Form, Listing, Name};
 use crate::pieces::Joiner;
 use crate::{DirectoryFault, Disk, LoadReason};
-use kevy_proto::log::{Entries, Entry, Frame, FrameFault, LOAD_LABELS, Requests, is_label};
+use kevy_proto::domain::{Note, Position, Shape};
+use kevy_proto::log::{Entries, Entry, Frame, FrameFault, Item, LOAD_LABELS, Requests, is_label};
 
 /// Backward clock steps of up to this many milliseconds are ignored, because threads read the clock at slightly different times.
 const CLOCK_SLACK_MS: u64 = 1000;
@@ -18,6 +19,17 @@ pub enum Moment {
     Until(u64),
     /// Before the entry at this position.
     Before(u64),
+    /// Before the entry that has this position in a scope's replication stream.
+    BeforeRecord(Shape, Position),
+}
+
+/// The positions of a log entry in the replication streams of the scopes that it changes.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Records {
+    /// There are none for a change of functions or indexes, and for the steps of a full sync.
+    pub positions: Vec<(Shape, Position)>,
+    /// The server made the entry itself, and did not receive it.
+    pub is_own: bool,
 }
 
 /// A restore point: the files to replay, and where to stop.
@@ -31,6 +43,10 @@ pub struct Cut {
     pub time: u64,
     /// The server restarted or resynced right after this point, so another server may have had later writes.
     pub may_be_stale: bool,
+    /// The scope positions of the entry at `before`, if the server had scopes.
+    pub next: Option<Records>,
+    /// For each scope and term, the first write that the server made after this point.
+    pub later_writes: Vec<(Shape, Position)>,
 }
 
 /// A callback that receives each entry's time, position and write commands, and returns whether to continue.
@@ -63,6 +79,8 @@ struct Scan {
     /// The latest timestamp in the restorable time range being scanned.
     clock: Option<u64>,
     joiner: Joiner,
+    /// The scope positions of the next entry.
+    records: Option<Records>,
     is_stopped: bool,
     /// Whether the log so far ends with a clean shutdown or a torn frame. If so, it is not assumed to be complete up to the
     /// present.
@@ -166,8 +184,14 @@ impl Scan {
                 (frame.position, self.is_loading, false);
             // `is_partial` is set if the requested position lies within the load of a snapshot.
             let (time, mut is_partial) = (frame.epoch, false);
-            let read = self.joiner.read(frame.entries, |entry| {
-                if let Entry::Effects(requests) | Entry::Part(_, requests) = entry {
+            let mut joiner = std::mem::take(&mut self.joiner);
+            let read = joiner.read_items(frame.entries, |item| {
+                if let Item::Note(note) = item {
+                    self.take_note(note);
+                } else if let Item::Entry(Entry::Effects(requests) | Entry::Part(_, requests)) =
+                    &item
+                {
+                    self.pass_records(position, time);
                     if let Some(visit) = &mut visit {
                         self.is_stopped = self.is_stopped || !visit(time, position, requests);
                     }
@@ -183,6 +207,7 @@ impl Scan {
                 }
                 Ok(())
             });
+            self.joiner = joiner;
             read.map_err(|fault| reader.fault(LoadReason::Entry(fault)))?;
             if is_partial {
                 self.timeline.cuts.clear();
@@ -194,6 +219,51 @@ impl Scan {
         let tear = reader.tear.filter(|fault| *fault != FrameFault::Short);
         self.timeline.torn_tail = tear.map(|fault| reader.fault(LoadReason::Damaged(fault)));
         Ok(())
+    }
+
+    fn take_note(&mut self, note: Note) {
+        self.records = match note {
+            Note::Records(positions) => Some(Records {
+                positions,
+                is_own: false,
+            }),
+            Note::Written(positions) => Some(Records {
+                positions,
+                is_own: true,
+            }),
+            Note::All(_) | Note::One(..) => None,
+        };
+    }
+
+    /// Adds the scope positions of the entry at `position` to the restore points before it.
+    fn pass_records(&mut self, position: u64, time: u64) {
+        let Some(records) = self.records.take() else {
+            return;
+        };
+        if let Some(Moment::BeforeRecord(shape, at)) = self.moment
+            && records.positions.contains(&(shape, at))
+        {
+            self.cut(position, time.saturating_sub(1));
+        }
+        for cut in self
+            .timeline
+            .cuts
+            .iter_mut()
+            .filter(|cut| cut.before <= position)
+        {
+            if cut.before == position {
+                cut.next = Some(records.clone());
+            }
+            for &(shape, at) in records.positions.iter().filter(|_| records.is_own) {
+                if !cut
+                    .later_writes
+                    .iter()
+                    .any(|first| (first.0, first.1.branch) == (shape, at.branch))
+                {
+                    cut.later_writes.push((shape, at));
+                }
+            }
+        }
     }
 
     /// Leaves a gap in the restorable times while a Redis's snapshot is loaded. A load begins with a frame that `flushes` all keys.
@@ -226,6 +296,8 @@ impl Scan {
             .take_while(|entry| matches!(entry, Entry::EarlierRunsSettled))
             .count();
         self.has_ended = settled == 2;
+        // A crash may have lost the entry that the last note describes.
+        self.records.take_if(|_| settled > 0);
         if let Some(cut) = self.timeline.cuts.get_mut(earlier_cuts) {
             cut.may_be_stale = settled == 1 || matches!(entries().next(), Some(Entry::Position(_)));
         }
@@ -269,6 +341,8 @@ impl Scan {
                 before,
                 time,
                 may_be_stale: false,
+                next: None,
+                later_writes: Vec::new(),
             }));
     }
 

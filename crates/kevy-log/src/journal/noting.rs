@@ -7,8 +7,8 @@ use kevy_proto::time::Instant;
 
 #[doc(hidden)]
 impl Journal {
-    /// Logs the replication positions of scopes (key prefixes with their own writer). A [`Note::Records`] describes the next entry, so
-    /// the caller must then call [`Journal::count_entry`] and append that entry.
+    /// Logs the replication positions of scopes (key prefixes with their own writer). A [`Note::Records`] or [`Note::Written`] describes
+    /// the next entry, so the caller must then call [`Journal::count_entry`] and append that entry.
     pub fn append_note(&mut self, now: Instant, epoch: u64, note: &Note) {
         assert!(self.notes.pending.is_none(), "an entry follows its note");
         self.offer_seek_point();

@@ -161,7 +161,7 @@ impl Feeds {
         let note = records
             .iter()
             .map(|(scope, position)| (self.shapes[scope.index()], *position));
-        let (entry, log_offset) = append(&Note::Records(note.collect()));
+        let (entry, log_offset) = append(&Note::Written(note.collect()));
         state.queued_bytes += entry.len() * records.len();
         for &(scope, position) in &records {
             let queued = &mut state.by_scope[scope.index()].queued;

@@ -148,31 +148,54 @@ fn a_backup_returns_to_its_server_after_a_replica_has_stood_in() {
     write(&replica, "diverged");
 }
 
-#[test]
-fn a_position_at_which_a_member_was_catching_up_on_scopes_is_refused() {
-    let mut members = Members::start_with_scopes(3, 1, ("a:=a", ""), "");
-    let parent = TempDir::new().unwrap();
-    let backup = parent.path().join("backup");
-    members.write(0, "SET a:1 v");
-    members.await_reply(2, "GET a:1", |reply| *reply == Reply::bulk("v"));
-    members.kill(2);
-    members.await_reply(0, "DEL a:1", |reply| *reply == Reply::Integer(1));
-    let _process = follow(&backup, members.port(0), &[]);
-    std::thread::sleep(std::time::Duration::from_millis(1100));
-    members.start_again(2);
-    let position_of = |track: &str| {
-        let lines = run_kevy(&["log", text(&backup), "--command", "del"], &[]).stdout;
+/// Waits until the track of `member` has the removal of `key`, and returns its position.
+fn removal_at(backup: &Path, member: &str, key: &str) -> String {
+    let find = || {
+        let lines = run_kevy(
+            &["log", text(backup), "--command", "del", "--match", key],
+            &[],
+        )
+        .stdout;
         lines
             .split(' ')
-            .find(|word| word.contains(track))
+            .find(|word| word.contains(&format!("-{member}:")))
             .map(String::from)
     };
-    let [writer, late] = ["-a:", "-c:"].map(|track| poll(|| position_of(track)).expect(track));
-    restored(&backup, &["--until", &now()]);
-    assert!(keys(&restored(&backup, &["--before", &writer])).contains("a:1"));
-    let refused = restore(&backup, &["--before", &late, "--rdb", "out.rdb"]);
-    assert!(
-        refused.stderr.contains("that member was behind"),
-        "{refused:?}"
-    );
+    poll(find).expect(member)
+}
+
+#[test]
+fn a_position_of_a_member_that_lagged_stands_for_the_moment_of_the_write() {
+    let mut members = Members::start_with_scopes(3, 1, ("a:=a, aa:=a, b:=b", ""), "");
+    let parent = TempDir::new().unwrap();
+    let backup = parent.path().join("backup");
+    for (writer, key) in [(0, "a:1"), (0, "aa:1"), (1, "b:1")] {
+        members.write(writer, &format!("SET {key} v"));
+        members.await_reply(2, &format!("GET {key}"), |reply| *reply == Reply::bulk("v"));
+    }
+    let _process = follow(&backup, members.port(0), &[]);
+    members.kill(2);
+    members.write(1, "SET b:earlier v");
+    now();
+    members.write(0, "SET aa:earlier v");
+    members.await_reply(0, "DEL a:1 aa:1", |reply| *reply == Reply::Integer(2));
+    members.write(0, "SET aa:later v");
+    members.write(1, "SET b:later v");
+    members.start_again(2);
+    poll(|| {
+        log(&backup, &["--match", "b:later"])
+            .contains("-b:")
+            .then_some(())
+    })
+    .unwrap();
+    for (member, key) in [("a", "a:1"), ("c", "a:1"), ("c", "aa:1")] {
+        let position = removal_at(&backup, member, key);
+        assert_eq!(
+            keys(&restored(
+                &backup,
+                &["--before", &position, "--match", "*:*"]
+            )),
+            "a:1 aa:1 aa:earlier b:1 b:earlier"
+        );
+    }
 }

@@ -1,0 +1,206 @@
+//! Rebuilds the keys at a restore point from the most up-to-date copy of each scope.
+
+use super::Outcome;
+use super::locate::Located;
+use super::time::show;
+use crate::transfer::{Progress, warn_of_missing_scopes};
+use kevy_log::history::{State, restore};
+use kevy_log::{Opener, at_once};
+use kevy_proto::domain::{Contents, History, Position, Shape};
+use std::collections::BTreeMap;
+
+/// A backup polls its servers in turn. One whose log ends more than this many milliseconds before another's was unreachable.
+const POLL_SLACK_MS: u64 = 5000;
+
+impl Located {
+    fn restore(&mut self, opener: Option<&Opener>) -> Outcome<State> {
+        if self.cut.may_be_stale && opener.is_some() {
+            eprintln!(
+                "kevy: warning: the server of {} may have been down or cut off at that time. If another server took writes then, restore from that one",
+                self.source.files.path.display()
+            );
+        }
+        let files = &mut self.source.files;
+        files.progress = Some(Progress::new(
+            if opener.is_some() {
+                "restore: replaying"
+            } else {
+                "restore: comparing tracks"
+            },
+            0,
+        ));
+        let state =
+            at_once(restore(files, &self.cut, opener)).map_err(|fault| files.describe(&fault))?;
+        let is_record = (self.cut.next.as_ref()).is_some_and(|next| !next.positions.is_empty());
+        if self.is_named && !is_record && is_replacing_keys(&state) {
+            return Err("that position lies in a full sync or a move of a scope. Give the position of the change in the log of its writer, or --until".into());
+        }
+        Ok(state)
+    }
+}
+
+/// Maps each scope prefix to the (term, offset) of its data, or to `None` if that is incomplete. Without scopes, the only prefix is empty.
+type Ranks = BTreeMap<String, Option<(u64, u64)>>;
+
+/// A copy with one of the `later_writes` has no rank. Its member's clock was behind that of the writer.
+fn ranks(state: &State, later_writes: &[(Shape, Position)]) -> Ranks {
+    let Some(copies) = state.copies() else {
+        let rank = state
+            .position()
+            .and_then(|at| Some((at.history.branch_of_entry(at.offset)?.epoch.0, at.offset)));
+        return [(String::new(), Some(rank.unwrap_or_default()))].into();
+    };
+    let positions = copies.0.iter().map(|(shape, regions)| {
+        let is_in_time = |history: &&History| {
+            !later_writes
+                .iter()
+                .any(|(of, write)| of == shape && history.includes(*write))
+        };
+        (
+            regions.stem().to_string(),
+            regions
+                .only()
+                .and_then(Contents::history)
+                .filter(is_in_time)
+                .map(History::position),
+        )
+    });
+    positions
+        .map(|(stem, position)| (stem, position.map(|at| (at.term, at.offset))))
+        .collect()
+}
+
+/// Replays the chosen servers' logs. Each key prefix (scope) is restored from one server only, so the resulting states have disjoint
+/// keys.
+pub(super) fn rebuild(mut located: Vec<Located>, opener: &Opener) -> Outcome<Vec<State>> {
+    if let [only] = &mut located[..]
+        && only.source.prefix.is_empty()
+    {
+        let state = only.restore(Some(opener))?;
+        warn_of_missing_scopes(state.copies());
+        return Ok(vec![state]);
+    }
+    let (chosen, mut states) = (choose(&mut located)?, Vec::new());
+    // All members share the functions and search indexes, so those come from the newest log, or the one that `--before` names.
+    let newest = (located.iter().position(|track| track.is_named)).or_else(|| {
+        chosen
+            .values()
+            .copied()
+            .rev()
+            .max_by_key(|index| located[*index].cut.time)
+    });
+    for (index, track) in located
+        .iter_mut()
+        .enumerate()
+        .filter(|(index, _)| chosen.values().chain(&newest).any(|chosen| chosen == index))
+    {
+        let mut state = track.restore(Some(opener))?;
+        // Keep only the keys whose scope is restored from this server. A key's scope is its longest matching prefix, which is the last
+        // match in the sorted map.
+        retain(&mut state, |entry| {
+            chosen
+                .iter()
+                .rfind(|(stem, _)| entry.key().starts_with(stem.as_bytes()))
+                .is_some_and(|(_, chosen)| *chosen == index)
+        });
+        if newest != Some(index) {
+            state.libraries.clear();
+            state
+                .keyspace
+                .iter_mut()
+                .for_each(kevy_engine::Keyspace::drop_indexes);
+        }
+        states.push(state);
+    }
+    Ok(states)
+}
+
+/// Maps each scope prefix to the index of the source that has its most up-to-date copy.
+fn choose(located: &mut [Located]) -> Outcome<BTreeMap<String, usize>> {
+    const REMEDY: &str = "Choose another time, or give the directory of one track as --from";
+    let all = rank_all(located)?;
+    // The logs may end at different times. Without scopes only the newest counts, since servers outside a group share no epochs.
+    let times = located.iter().map(|track| track.cut.time);
+    let (newest, table) = times
+        .zip(&all)
+        .max()
+        .expect("some log covers the restore point");
+    let has_scopes = table.len() > 1;
+    let slack = if has_scopes { POLL_SLACK_MS } else { 0 };
+    let is_current =
+        |index: usize| !located[index].ends_early && located[index].cut.time + slack >= newest;
+    let has_same_scopes = |index: &usize| all[*index].keys().eq(table.keys());
+    if (0..all.len()).any(|index| is_current(index) && !has_same_scopes(&index)) {
+        return Err(format!("the members had different scopes then. {REMEDY}").into());
+    }
+    let best = |stem: &String| {
+        let copies = (0..all.len()).filter(|index| {
+            has_same_scopes(index)
+                && all[*index][stem].is_some()
+                && (has_scopes || is_current(*index))
+        });
+        let is_covered = copies.clone().any(|index| !located[index].ends_early);
+        let best = copies.max_by_key(|index| {
+            // A server that restarted from an older directory claims the time that it was down, so it loses a tie.
+            let Located { is_named, cut, .. } = &located[*index];
+            (
+                all[*index][stem],
+                is_named,
+                is_current(*index),
+                !cut.may_be_stale,
+            )
+        });
+        let index = best.filter(|_| is_covered).ok_or_else(|| {
+            format!(
+                "no track has a complete copy of scope '{}' then. {REMEDY}",
+                shown(stem)
+            )
+        })?;
+        if !is_current(index) {
+            eprintln!(
+                "kevy: warning: the backup of scope '{}' ends at {}",
+                shown(stem),
+                show(located[index].cut.time)
+            );
+        }
+        Ok((stem.clone(), index))
+    };
+    table.keys().map(best).collect()
+}
+
+fn rank_all(located: &mut [Located]) -> Outcome<Vec<Ranks>> {
+    let covering = located.iter().filter(|track| !track.ends_early);
+    let later_writes: Vec<_> = covering
+        .flat_map(|track| track.cut.later_writes.clone())
+        .collect();
+    let ranks_of = |track: &mut Located| match track.restore(None) {
+        Err(_) if track.ends_early => Ok(Ranks::new()),
+        state => Ok(ranks(&state?, &later_writes)),
+    };
+    located.iter_mut().map(ranks_of).collect()
+}
+
+/// Whether some scope's keys are being replaced by a full sync, or deleted after a move.
+fn is_replacing_keys(state: &State) -> bool {
+    let scopes = state.copies().into_iter().flat_map(|copies| &copies.0);
+    scopes
+        .flat_map(|(_, regions)| regions.values())
+        .any(|contents| contents.is_partial() || matches!(contents, Contents::Installing(_)))
+}
+
+fn shown(stem: &str) -> &str {
+    if stem.is_empty() { "*" } else { stem }
+}
+
+/// Removes the keys that `stays` does not accept.
+pub(super) fn retain(
+    state: &mut State,
+    mut stays: impl FnMut(&kevy_engine::keyspace::Entry) -> bool,
+) {
+    let Some(keyspace) = &mut state.keyspace else {
+        return;
+    };
+    for (database, key) in keyspace.keys_where(|_, entry| !stays(entry)) {
+        keyspace.in_database(database, |keyspace| keyspace.delete(&key));
+    }
+}
