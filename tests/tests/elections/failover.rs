@@ -242,22 +242,40 @@ fn hand_over_under_libraries(members: &Members, old: usize) {
         (client, key)
     });
     let writers: Vec<_> = writers.collect();
-    std::thread::scope(|scope| {
-        for (client, key) in writers {
-            scope.spawn(move || assert_eq!(count_until_refused(client, key).1, None));
-        }
+    let ends: Vec<_> = std::thread::scope(|scope| {
+        let counting: Vec<_> = writers
+            .into_iter()
+            .map(|(client, key)| scope.spawn(|| count_until_refused(client, key)))
+            .collect();
         assert_eq!(members.connect(old).run("FAILOVER"), Reply::ok());
+        counting
+            .into_iter()
+            .map(|thread| thread.join().unwrap())
+            .collect()
     });
+    assert!(ends.iter().all(|(_, end)| end.is_none()), "{ends:?}");
+    // A write that was applied without a reply would be applied twice, since libraries send it again.
+    let mut client = members.connect(members.writer_of("first"));
+    let applied = keys.iter().map(|key| match client.ask(&["GETDEL", key]) {
+        count @ Reply::Bulk(_) => count.text().parse().unwrap(),
+        _ => 0_i64,
+    });
+    assert_eq!(
+        applied.sum::<i64>(),
+        ends.iter().map(|(count, _)| count).sum::<i64>()
+    );
 }
 
 #[test]
 fn a_hand_over_refuses_no_write_of_a_library_whichever_shard_has_its_key() {
-    let members = Members::start(3, 2, "");
-    for _ in 0..20 {
-        members.write_everywhere("SET first 1");
-        let old = members.primary();
-        hand_over_under_libraries(&members, old);
-        members.await_following(old);
+    for (config, rounds) in [("", 20), (SYNCHRONOUS, 10)] {
+        let members = Members::start(3, 2, config);
+        for _ in 0..rounds {
+            members.write_everywhere("SET first 1");
+            let old = members.primary();
+            hand_over_under_libraries(&members, old);
+            members.await_following(old);
+        }
     }
 }
 

@@ -168,6 +168,16 @@ impl Durability {
         true
     }
 
+    pub(crate) fn next_hold_number(&self) -> u64 {
+        self.gate.next_number
+    }
+
+    /// Whether output that was held before `number` still waits for replicas or the lease.
+    pub(crate) fn holds_writes_before(&self, number: u64) -> bool {
+        let mut holds = self.gate.held.values().flatten();
+        holds.any(|hold| hold.number < number && hold.dependencies.view().is_some())
+    }
+
     /// The sessions whose replies wait for replicas, or for this primary's right to write (its lease) to be renewed.
     pub(crate) fn unacknowledged_clients(&self, clients: &Clients) -> Vec<Slot> {
         let waits = |session: &&Session| {

@@ -53,7 +53,12 @@ impl Scoping {
                 self.take_view(view, cx.env.now().monotonic);
             }
             (ScopeMessage::Mark(number), _) => {
-                self.tell_scopes(ScopeMessage::Stepped(StepResult::Barrier(number)));
+                let passed = ScopeMessage::Stepped(StepResult::Barrier(number));
+                if self.is_handing_over() {
+                    self.events.push(Event::ConfirmWhenDrained(passed));
+                } else {
+                    self.tell_scopes(passed);
+                }
             }
             (ScopeMessage::Flush(kind, number), _) if let Some(log) = &mut cx.log => {
                 if kind == Durability::Forced {

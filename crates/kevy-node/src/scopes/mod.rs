@@ -58,6 +58,8 @@ pub(crate) enum Event {
     ToShard(ShardId, messages::ScopeMessage),
     ToAllShards(messages::ScopeMessage),
     Reply(Caller, Reply),
+    /// Send this to shard 0 once the writes so far are acknowledged.
+    ConfirmWhenDrained(messages::ScopeMessage),
     /// The ownership of scopes has changed, and perhaps the lease with it.
     ViewChanged,
     /// This member has stopped writing a scope.
@@ -295,6 +297,16 @@ impl Scoping {
         let foreign = self.router.foreign_keys(|_| false);
         cx.stores.own().keyspace.set_foreign_keys(foreign);
         self.tell_scopes(messages::ScopeMessage::Started);
+    }
+
+    /// Whether this member has stopped the writes of a scope for a hand-over, and may still acknowledge the earlier ones.
+    fn is_handing_over(&self) -> bool {
+        self.view.as_ref().is_some_and(|view| {
+            let mut scopes = self.router.table().iter();
+            scopes.any(|(scope, _)| {
+                self.held[scope.index()] && matches!(view.scope_role(scope), ScopeRole::Moving(_))
+            })
+        })
     }
 
     /// Sends a message to shard 0.

@@ -22,7 +22,7 @@ pub(super) struct Waits {
     scopes: Vec<Change>,
     /// The latest deadlines over all scopes.
     latest: Change,
-    /// The keys outside all scopes have a new writer, and clients are about to be disconnected.
+    /// The keys outside all scopes are moving or have moved, and clients have not been disconnected yet.
     awaits_disconnect: bool,
     /// Until then a write waits for a lease that has run out during a slow command.
     renewal_until: Instant,
@@ -57,11 +57,12 @@ impl Scoping {
                 (Some(ScopeRole::Moving(_)), ScopeRole::Moving(_)) => {}
                 (_, ScopeRole::Moving(_) | ScopeRole::FirstWrite) => {
                     change.waits_until = now + WAIT_LIMIT;
+                    // The flag is set this early because the disconnect can precede the end of the move.
+                    waits.awaits_disconnect |= table.unscoped() == Some(scope);
                 }
                 (Some(ScopeRole::Moving(to)), ScopeRole::Elsewhere(_)) if to != own => {
                     change.passes_on_until = now + PASS_ON_FOR;
                     change.waits_until = change.passes_on_until;
-                    waits.awaits_disconnect |= table.unscoped() == Some(scope);
                 }
                 (_, ScopeRole::Elsewhere(_)) => {
                     change.waits_until = change.waits_until.min(change.passes_on_until);

@@ -348,7 +348,8 @@ impl Shard {
         self.clients.session(slot).is_some_and(is_large) && self.may_send(slot)
     }
 
-    fn may_send(&mut self, slot: Slot) -> bool {
+    #[inline]
+    pub(super) fn gate_output(&mut self, slot: Slot) {
         let authority = self.authority();
         if !self.durability.gate_output(
             &mut self.env,
@@ -359,6 +360,10 @@ impl Shard {
         ) {
             self.close(slot);
         }
+    }
+
+    fn may_send(&mut self, slot: Slot) -> bool {
+        self.gate_output(slot);
         let Some(session) = self.clients.session_mut(slot) else {
             return false;
         };

@@ -48,7 +48,13 @@ impl Shard {
             ControlMessage::WritesHeld => {
                 self.with_replication(|replication, _| replication.count_held());
             }
-            ControlMessage::Hold(is_on) => self.pause_for_failover(is_on),
+            ControlMessage::Hold(is_on) => {
+                // A late confirmation of a failed hand-over would count for the next one.
+                self.lifecycle
+                    .drain
+                    .take_if(|_| !is_on && self.scopes.is_none());
+                self.pause_for_failover(is_on);
+            }
             ControlMessage::ReleaseClients => self.release_clients(),
             ControlMessage::NoteNewPrimary => self.note_new_primary(),
             ControlMessage::DisconnectClients => self.end_sessions(),

@@ -276,6 +276,9 @@ impl Shard {
         use crate::scopes::Event;
         match event {
             Event::ToShard(to, message) => self.send(to, Message::Scope(Box::new(message))),
+            Event::ConfirmWhenDrained(message) => {
+                self.confirm_when_drained(Message::Scope(Box::new(message)))
+            }
             Event::ToAllShards(message) => {
                 self.broadcast(|| Message::Scope(Box::new(message.clone())));
             }

@@ -17,6 +17,7 @@ mod directory_jobs;
 mod discovery;
 mod disk;
 mod dispatch;
+mod draining;
 pub mod drive;
 mod events;
 mod following;
@@ -109,6 +110,7 @@ struct Lifecycle {
     snapshot_at: Option<Instant>,
     /// On shard 0: all shards were told to let writes wait for a change of primary.
     is_holding: bool,
+    drain: Option<draining::Drain>,
     /// A warning was logged that a database has keys that clients cannot select.
     has_hidden_database: bool,
     memory: memory::Memory,
@@ -257,6 +259,10 @@ impl Shard {
         }
         self.collect_messages();
         self.open_gate();
+        if self.lifecycle.drain.is_some() {
+            self.advance_drain();
+            self.handle_local();
+        }
         if self.durability.is_closing() {
             self.advance_closing();
         }

@@ -4,7 +4,7 @@ use super::Shard;
 use crate::base::{Caller, Lease};
 use crate::durability::Authority;
 use crate::election::ElectionState;
-use crate::exec::{Answer, ControlMessage};
+use crate::exec::{Answer, Control, ControlMessage, Message};
 use crate::group::NOT_PRIMARY;
 use crate::replication::messages::{NodeMessage, ShardMessage};
 use crate::replication::{Context, ELECTED, LOADING, Replication, RoleRequest, SharedStreams};
@@ -257,7 +257,9 @@ impl Shard {
         self.pause_for_failover(true);
         self.lifecycle.is_holding = true;
         self.with_replication(|replication, _| replication.hold_for_handover());
-        self.send_control(ShardId(0), ControlMessage::WritesHeld);
+        self.confirm_when_drained(Message::Control(Box::new(Control(
+            ControlMessage::WritesHeld,
+        ))));
     }
 
     fn take_lease(&mut self, end: Option<Instant>) {

@@ -121,6 +121,8 @@ struct Batch {
     sources: Vec<ShardId>,
     /// Each store's part of the batch; `None` while it is queued or running.
     parts: Vec<Option<Box<Part>>>,
+    /// A hand-over waits for the replies of this batch.
+    is_marked: bool,
     /// The stores that have requests in this batch.
     stores: Vec<ShardId>,
     /// How many stores have not returned their replies yet.
@@ -234,6 +236,7 @@ impl Batches {
     }
 
     fn recycle(&mut self, mut batch: Batch) {
+        batch.is_marked = false;
         if self.spare.len() == SPARE_BATCHES {
             return;
         }

@@ -240,6 +240,18 @@ impl Shard {
         }
     }
 
+    /// Makes [`Self::has_marked_batches`] true until the batches that were submitted so far have returned their replies.
+    pub(crate) fn mark_running_batches(&mut self) {
+        for batch in self.exec.batches.submitted.iter_mut().flatten() {
+            batch.is_marked = true;
+        }
+    }
+
+    pub(crate) fn has_marked_batches(&self) -> bool {
+        let mut batches = self.exec.batches.submitted.iter().flatten();
+        batches.any(|batch| batch.is_marked)
+    }
+
     /// The stores that owe this shard replies.
     fn awaited_stores(&self) -> SmallVec<[ShardId; 8]> {
         let mut stores = SmallVec::new();
