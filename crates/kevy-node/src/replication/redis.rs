@@ -90,6 +90,8 @@ pub(super) struct Redis {
     has_deferred_work: bool,
     field_lookup: Option<fields::Lookup>,
     refetch: refetch::Refetch,
+    /// The link was up when it was last told to stop.
+    was_streaming: bool,
     /// On an elected primary: the progress of loading the last snapshot.
     load: Load,
     /// The node was promoted from a replica of this Redis before it restarted, and is about to become primary again.
@@ -134,6 +136,7 @@ impl Redis {
             has_deferred_work: false,
             field_lookup: None,
             refetch: refetch::Refetch::default(),
+            was_streaming: false,
             load: Load::Whole,
             is_cut_over: false,
         }
@@ -391,6 +394,9 @@ impl Replication {
             if !self.spool.is_idle() {
                 self.spool.clear();
             }
+            let status = psync.status(env.now().monotonic);
+            let was_down =
+                status.error.is_some() || psync.is_identified() && status.position.is_none();
             if env.elects() && !psync.is_at_rest() {
                 tracing::info!(
                     "This member is primary no longer, and the next one follows {}",
@@ -398,7 +404,7 @@ impl Replication {
                 );
             } else if psync.is_halted() {
                 tracing::warn!("The link had stopped: the primary's later writes are not here");
-            } else if psync.status(env.now().monotonic).error.is_some() && !redis.is_cut_over {
+            } else if was_down && !redis.is_cut_over {
                 tracing::warn!("The link was down: the primary may have writes that are not here");
             }
         }

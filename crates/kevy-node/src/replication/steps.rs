@@ -152,14 +152,11 @@ impl Replication {
 
     /// Stops reading from the primary.
     pub(super) fn stop_following(&mut self, env: &Env) {
-        if let Some(psync) = self.psync_mut() {
-            psync.stop(env.now().monotonic);
-        }
+        self.stop_redis_link(env);
         if let Some(sink) = self.sink_mut() {
             sink.stop();
         }
         self.is_stopping = true;
-        self.retry_refetch(env);
     }
 
     /// Reports `Stopped` once all received entries are applied.

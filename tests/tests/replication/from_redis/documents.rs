@@ -132,13 +132,16 @@ fn the_link_stops_and_a_cut_over_fails_while_the_primary_refuses_to_dump_a_docum
     kevy.await_info("master_link_stopped", "1");
     assert!(kevy.info("master_link_error").contains(REASON));
     assert_eq!(kevy.info("master_link_pending_documents"), "1");
-    assert!(cut_over(&kevy, &primary, REFUSAL).error().contains(REASON));
-    assert_eq!(kevy.info("role"), "slave");
-    assert_eq!(
-        cut_over(&kevy, &primary, &fetched(offset_after(""), &[&dump])),
-        Reply::ok()
-    );
-    assert_document(&kevy, 1, "k", r#"{"id2":5}"#);
+    // The document of a later offset would not fit the other keys.
+    for answer in [REFUSAL, &fetched(offset_after("SET later v"), &[&dump])] {
+        assert!(
+            cut_over(&kevy, &primary, answer)
+                .error()
+                .contains("repeat REPLICAOF")
+        );
+        assert_eq!(kevy.info("role"), "slave");
+    }
+    assert_eq!(cut_over(&kevy, &primary, b"-BUSY\r\n"), Reply::ok());
 }
 
 #[test]

@@ -11,20 +11,41 @@ use kevy_replicate::psync::Psync;
 const PERMISSIONS: &str = "Its user needs +multi +exec +info +select +dump ~*";
 
 impl Replication {
-    /// Checks, once the link has stopped for a promotion, that no document is left to fetch. An unreachable Redis causes only a warning,
-    /// since its replica must be able to replace it.
+    /// Checks, once the link has stopped for a promotion, that no document is left to fetch. A Redis that has failed causes only a
+    /// warning, since its replica must be able to replace it. So does a link that was down: resuming it could load an empty Redis.
     pub(in crate::replication) fn check_documents(&self) -> Result<(), String> {
-        if let Some(redis) = &self.redis
-            && let Some(reason) = redis.refetch.failure(true)
-        {
-            if redis.refetch.is_refused() {
-                return Err(format!(
-                    "kevy {reason}. {PERMISSIONS}. To cut over without them, stop the primary first"
-                ));
+        const OVERRIDE: &str = "To cut over without them, stop the primary first";
+        let Some(redis) = &self.redis else {
+            return Ok(());
+        };
+        match (redis.refetch.failure(true), redis.refetch.is_refused()) {
+            (None, _) => Ok(()),
+            (Some(_), true) if self.has_halted_link() => Err(format!(
+                "the link has stopped with JSON documents still to fetch. Remove the cause in master_link_error, and repeat REPLICAOF host port. {OVERRIDE}"
+            )),
+            (Some(reason), true) if redis.was_streaming => {
+                Err(format!("kevy {reason}. {PERMISSIONS}. {OVERRIDE}"))
             }
-            tracing::warn!("The cut-over {reason}. Check with kevy compare");
+            (Some(reason), _) => {
+                tracing::warn!("The cut-over {reason}. Check with kevy compare");
+                Ok(())
+            }
         }
-        Ok(())
+    }
+
+    /// Disconnects from the Redis, if any, and tries once more to fetch the remaining documents.
+    pub(in crate::replication) fn stop_redis_link(&mut self, env: &Env) {
+        if let Some(redis) = self.redis.as_deref_mut()
+            && let Some(psync) = &mut redis.psync
+        {
+            // A refused cut-over reconnects, and the next attempt may come before the link is up again.
+            redis.was_streaming = psync.is_streaming()
+                || redis.was_streaming
+                    && psync.status(env.now().monotonic).error.is_none()
+                    && !psync.is_loading();
+            psync.stop(env.now().monotonic);
+        }
+        self.retry_refetch(env);
     }
 
     pub(in crate::replication) fn retry_refetch(&mut self, env: &Env) {
@@ -77,7 +98,9 @@ impl Replication {
         answer: Result<&[u8], &str>,
     ) {
         let now = env.now().monotonic;
-        let applied = self.psync().and_then(|psync| psync.status(now).position);
+        // A halted link never reaches the offset of the answer, so the answer shows only that the Redis is up.
+        let psync = self.psync().filter(|psync| !psync.is_halted());
+        let applied = psync.and_then(|psync| psync.status(now).position);
         if let Some(refetch) = self.refetch_mut() {
             refetch.handle_answer(answer, applied.as_ref(), now);
         }

@@ -50,7 +50,7 @@ pub(crate) struct Refetch {
     last_offset: u64,
     failures: u32,
     last_error: String,
-    /// The last failure was an answer of the Redis, and not a timeout or a connection error.
+    /// The last failure came from a Redis that is serving, and not from a timeout, a connection error or a stuck script.
     is_refused: bool,
 }
 
@@ -198,7 +198,7 @@ impl Refetch {
                     .unwrap_or("its answer does not match its stream".into());
                 (self.phase, self.next_at) = (Phase::Idle, now + RETRY_DELAY);
                 self.failures += 1;
-                self.is_refused = answer.is_ok();
+                self.is_refused = answer.is_ok() && self.last_error != refusal(b"-BUSY");
             }
         }
     }
