@@ -93,7 +93,7 @@ impl Parameters {
     fn create(self, sizing: Sizing) -> Result<Filter, ErrorReply> {
         if sizing == Sizing::Padded && self.error_rate < super::padding::LOWEST_RATE {
             return Err(ErrorReply::text(
-                "ERR could not create filter: the error rate must be at least 1e-12",
+                "ERR could not create filter: the error rate must be at least 1e-10",
             ));
         }
         Filter::new(self.capacity, self.error_rate, self.growth, sizing).map_err(|refusal| {

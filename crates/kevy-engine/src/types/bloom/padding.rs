@@ -10,7 +10,7 @@ use super::layer::{Layer, Shape};
 
 /// The lowest error rate that a client may request, since a hundredth of the rate needs ten times the bits. A filter from a Redis may
 /// have a lower one, which is treated as this.
-pub(super) const LOWEST_RATE: f64 = 1e-12;
+pub(super) const LOWEST_RATE: f64 = 1e-10;
 /// The fraction by which the estimated error rate may exceed the requested one. Without it, rounding would enlarge large filters too.
 const TOLERANCE: f64 = 0.01;
 
