@@ -70,6 +70,22 @@ pub enum BallotFault {
 }
 
 impl Ballot {
+    /// Creates the ballot of a member. One that `needs_resync` does not vote.
+    #[doc(hidden)]
+    pub fn new(epoch: Epoch, vote: Vote, needs_resync: bool) -> Self {
+        Self {
+            epoch,
+            vote,
+            hollow: needs_resync,
+        }
+    }
+
+    /// Whether the member may lack writes that it has acknowledged.
+    #[doc(hidden)]
+    pub fn needs_resync(&self) -> bool {
+        self.hollow
+    }
+
     /// The file's text.
     pub fn encode(&self) -> String {
         let vote = match self.vote {

@@ -1,4 +1,6 @@
-//! The messages by which the members of a cluster elect a primary, and the state that each must persist.
+//! The names, announcements and ballots of members, and the election's frames in earlier releases.
+//!
+//! The module `domain` has the current messages. A member decodes these frames only to report a peer of an earlier release.
 //!
 //! ```text
 //! frame      length:u32  version:u8  kind:u8  field*          length counts what follows it; little-endian throughout

@@ -1,44 +1,32 @@
-//! The messages that the members of a cluster exchange about scopes, and the state that each must persist.
+//! The names and terms of scopes, and the files of earlier releases.
 //!
 //! A *scope* is a key prefix with one writer. Ownership is divided into *terms*, each with at most one holder. Only the holder of the
 //! newest term accepts writes, and only while a majority grants it a lease.
 //!
-//! * [`LinkFrame`]: what goes over a connection between members: heartbeats, or the stream of one scope.
-//! * [`Beat`]: the part of a heartbeat that is about terms and leases. It has the form of a frame of [`crate::election`]:
+//! * [`IngestFrame`]: the argument of `MOVE-SCOPE-INGEST <prefix> <bulk>`.
+//! * [`ScopeState`] and [`ScopeMemory`]: formats 2 and 1 of the file `scopes.meta`, which are converted at the start.
 //!
-//!   ```text
-//!   frame      length:u32  version:u8  kind:u8 = 64  field*       little-endian throughout
-//!   field      tag:u8  length:u16  bytes
-//!   ```
-//!
-//! * [`IngestFrame`]: the steps of a move, and the argument of `MOVE-SCOPE-INGEST <prefix> <bulk>`.
-//! * [`ScopeState`]: the file `scopes.meta`; [`ScopeMemory`] is its format 1.
+//! The module `domain` has the current messages and state.
 
-mod beat;
-mod beat_decode;
 mod copies;
 mod ingest;
 mod ingest_decode;
-mod link;
-mod link_decode;
 mod memory;
 mod prefix;
 mod region;
 mod writers;
 
-pub use beat::{Beat, BeatEnvelope, Standing, Word, encode_beat, is_beat};
-pub use beat_decode::decode_beat;
+pub use crate::compat::scope::{
+    Beat, BeatEnvelope, CopyStatus, Heartbeat, LINK_PREAMBLE, LinkFault, LinkFrame,
+    MAX_CONTROL_FRAME_BYTES, Standing, Subscription, Word, decode_beat, decode_link_frame,
+    decode_link_preamble, encode_beat, is_beat, peek_announcement,
+};
 pub use copies::{CopyState, Generation, MAX_SCOPE_STATE_BYTES, ScopeState};
 pub use ingest::{
     ITEM_HEAD_BYTES, IngestFrame, Item, MAX_FRAME_OF_ITEMS_BYTES, MAX_ITEMS_PER_FRAME, MoveId,
     put_item, put_items_frame,
 };
 pub use ingest_decode::{IngestFault, Items, decode_ingest, items_in};
-pub use link::{
-    CopyStatus, Heartbeat, LINK_PREAMBLE, LinkFrame, MAX_CONTROL_FRAME_BYTES, StreamPosition,
-    Subscription,
-};
-pub use link_decode::{LinkFault, decode_link_frame, decode_link_preamble, peek_announcement};
 pub use memory::{
     MAX_SCOPE_MEMORY_BYTES, SCOPE_MEMORY_FILE, ScopeMemory, ScopeMemoryFault, ScopeRecord, Staged,
 };
@@ -68,6 +56,15 @@ impl fmt::Display for Term {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}", self.0)
     }
+}
+
+/// A position in a scope's replication stream.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct StreamPosition {
+    /// The random id of the stream. It changes whenever a member becomes the scope's writer.
+    pub stream: u64,
+    /// The number of records in the stream up to this point.
+    pub offset: u64,
 }
 
 /// Records that a scope's writer has permanently resigned its term.

@@ -232,7 +232,7 @@ impl Observer {
     }
 
     fn see_ballot(&self, at: Duration, member: usize, ballot: &Ballot) {
-        self.seen.borrow_mut().has_joined[member] |= !ballot.hollow;
+        self.seen.borrow_mut().has_joined[member] |= !ballot.needs_resync();
         let now = (ballot.epoch.0, ballot.vote);
         let before = self.seen.borrow_mut().ballots[member].replace(*ballot);
         let Some((epoch, vote)) = before.map(|before| (before.epoch.0, before.vote)) else {

@@ -83,12 +83,9 @@ impl Elector {
             return None;
         }
         self.ballot = Writing::UnderWay(ballot);
-        // `hollow` means that this member needs a resync. Do not store it while running on another member's data directory (`misplaced`):
-        // the data is still complete for that member, if it gets the directory back.
-        let ballot = Ballot {
-            hollow: ballot.hollow && self.misplaced.is_none(),
-            ..ballot
-        };
+        // Another member's data directory (`misplaced`) needs no resync if that member gets it back.
+        let needs_resync = ballot.needs_resync() && self.misplaced.is_none();
+        let ballot = Ballot::new(ballot.epoch, ballot.vote, needs_resync);
         Some(DiskOperation {
             task: DiskTask::Ballot,
             file: BALLOT_FILE.into(),

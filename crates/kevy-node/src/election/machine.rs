@@ -22,18 +22,14 @@ pub(super) fn position_of(log: ShardPosition) -> Position {
 }
 
 pub(super) fn to_file(ballot: &domain::Ballot) -> Ballot {
-    Ballot {
-        epoch: Epoch(ballot.term),
-        vote: ballot.vote,
-        hollow: !ballot.is_trusted,
-    }
+    Ballot::new(Epoch(ballot.term), ballot.vote, !ballot.is_trusted)
 }
 
 pub(super) fn from_file(ballot: &Ballot) -> domain::Ballot {
     domain::Ballot {
         term: ballot.epoch.0,
         vote: ballot.vote,
-        is_trusted: !ballot.hollow,
+        is_trusted: !ballot.needs_resync(),
         in_sync: Regions::uniform(&"".into(), None),
     }
 }
@@ -51,8 +47,9 @@ pub(super) fn recall(
         return (None, None);
     };
     // The only member of a group never waits for a resync, since it has no other member to sync from.
-    ballot.hollow = (ballot.hollow || is_lost) && membership.members().len() > 1;
-    if ballot.hollow {
+    let needs_resync = (ballot.needs_resync() || is_lost) && membership.members().len() > 1;
+    ballot = Ballot::new(ballot.epoch, ballot.vote, needs_resync);
+    if needs_resync {
         tracing::warn!(
             "This member has lost data or its replication position, and does not vote until it has resynced from a primary"
         );

@@ -181,10 +181,9 @@ impl Replication {
         let mut replica = Self::new(cx, shared, history, offset);
         let address = upstream.as_ref().map(Upstream::to_string);
         replica.source.follow(address);
-        // `hollow` in the stored election state means that this node may lack writes that it has acknowledged, for example after a repair.
-        // It then offers the primary no position, which forces a full sync.
+        // A node that needs a resync, for example after a repair, offers the primary no position. That forces a full sync.
         let ballot = stored_ballot(cx);
-        let is_incomplete = ballot.is_some_and(|ballot| ballot.hollow);
+        let is_incomplete = ballot.is_some_and(|ballot| ballot.needs_resync());
         replica.is_incomplete =
             is_incomplete && ballot.is_some_and(|ballot| ballot.epoch > Epoch(0));
         let position = position.filter(|position| !is_incomplete || position.offset == 0);

@@ -172,8 +172,8 @@ async fn withdraw_copies(disk: &mut impl Disk) -> Result<bool, HealingError> {
 async fn withdraw_vote(disk: &mut impl Disk) -> Result<bool, HealingError> {
     match read_ballot(disk).await? {
         Memory::Ballot(ballot) if ballot.epoch > Epoch(0) => {
-            let hollow = true;
-            replace(disk, BALLOT_FILE, Ballot { hollow, ..ballot }.encode()).await?;
+            let untrusted = Ballot::new(ballot.epoch, ballot.vote, true);
+            replace(disk, BALLOT_FILE, untrusted.encode()).await?;
             Ok(true)
         }
         Memory::Ballot(_) | Memory::Lost => Ok(false),

@@ -102,11 +102,7 @@ async fn keep_data(
     }
     // Elections resume now, and must not reuse an epoch number that is in the log. So start at no less than `term`, the last term of a
     // scope's writer, since those terms began above every such epoch.
-    let ballot = Ballot {
-        epoch: epoch(disk).await?.max(Epoch(term.0)),
-        vote: Vote::None,
-        hollow: false,
-    };
+    let ballot = Ballot::new(epoch(disk).await?.max(Epoch(term.0)), Vote::None, false);
     replace(disk, BALLOT_FILE, ballot.encode()).await?;
     remove(disk, SCOPE_MEMORY_FILE).await?;
     remove(disk, WRITERS_FILE).await

@@ -65,7 +65,7 @@ pub(crate) fn has_recovered(disk: &SimulatedDisk) -> bool {
     });
     let ballot = disk.look(BALLOT_FILE, |bytes| Ballot::decode(bytes?).ok());
     let scopes = disk.look(SCOPE_MEMORY_FILE, |bytes| State::decode(bytes?));
-    ballot.is_some_and(|ballot| !ballot.hollow && ballot.epoch.0 > 0 && !is_resyncing)
+    ballot.is_some_and(|ballot| !ballot.needs_resync() && ballot.epoch.0 > 0 && !is_resyncing)
         || scopes.is_some_and(|state| {
             !state.ballots.is_empty()
                 && state.wanted_back.is_empty()

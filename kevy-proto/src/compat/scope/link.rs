@@ -10,7 +10,7 @@
 //! follower that has connected. *Entries* are effect entries of [`crate::log`], one after the other.
 
 use super::beat::encode_announcing_beat;
-use super::{BeatEnvelope, Generation, Prefix, Term, encode_beat};
+use super::{BeatEnvelope, Generation, Prefix, StreamPosition, Term, encode_beat};
 use crate::election::{Announcement, NodeId};
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -57,15 +57,6 @@ pub struct CopyStatus {
     pub is_loading: bool,
     /// The member is the configured writer, and asks to get the scope back from its fallback.
     pub wants_back: bool,
-}
-
-/// A position in a scope's replication stream.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct StreamPosition {
-    /// The random id of the stream. It changes whenever a member becomes the scope's writer.
-    pub stream: u64,
-    /// The number of records in the stream up to this point.
-    pub offset: u64,
 }
 
 /// A follower asks for the stream of a scope.
