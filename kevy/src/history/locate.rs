@@ -39,6 +39,7 @@ fn covering(
     named: Option<Located>,
 ) -> Outcome<(Vec<Located>, String)> {
     let (mut located, mut ranges, mut ended) = (Vec::from_iter(named), Vec::new(), Vec::new());
+    let mut later = Vec::new();
     for mut source in sources {
         // Check the cheap time bounds before scanning, since a backup can hold weeks of logs.
         let (first, last) = source.bounds();
@@ -47,18 +48,20 @@ fn covering(
             && !(first..=last).contains(&time)
         {
             ranges.push((first, last));
-            ended.extend((last < time).then_some((last, source)));
+            if last < time {
+                ended.push((last, source));
+            } else {
+                later.push((first, source));
+            }
+            continue;
+        }
+        let named = located.first().filter(|track| track.is_named);
+        if named.is_some_and(|named| named.source.server() == source.server()) {
+            later.push((time + 1, source));
             continue;
         }
         let mut timeline = scan(&mut source, Moment::Until(time));
-        if timeline.cuts.len() > 1 {
-            let positions: Vec<_> = timeline
-                .cuts
-                .iter()
-                .map(|cut| format!("{}{}", source.prefix, cut.before))
-                .collect();
-            return Err(format!("the clock was set back, and showed {} more than once: before the positions {}. Choose one with `kevy log`, and give --before", show(time), positions.join(" and ")).into());
-        }
+        settle_clock_step(&source, &mut timeline.cuts, named.is_some())?;
         // `last` is `u64::MAX` for a data directory, whose log is open-ended. Still reject a `time` in the future.
         timeline.cuts.retain(|_| last != u64::MAX || time <= now());
         ranges.append(&mut timeline.ranges);
@@ -69,6 +72,7 @@ fn covering(
             ends_early: false,
         }));
     }
+    add_later_writes(&mut located, later);
     // Add the last log of each server that has none for `time`.
     ended.sort_by_key(|(last, _)| Reverse(*last));
     for (last, source) in ended {
@@ -85,6 +89,48 @@ fn covering(
         }
     }
     Ok((located, show_ranges(ranges)))
+}
+
+/// Handles a time that one log shows more than once. That is an error, unless the user has `named` a position already.
+fn settle_clock_step(source: &Source, cuts: &mut Vec<Cut>, named: bool) -> Outcome<()> {
+    if cuts.len() < 2 {
+        return Ok(());
+    }
+    let positions: Vec<_> = cuts
+        .iter()
+        .map(|cut| format!("{}{}", source.prefix, cut.before))
+        .collect();
+    let what = format!(
+        "the clock was set back, and showed {} more than once: before the positions {}",
+        show(cuts[0].time),
+        positions.join(" and ")
+    );
+    if !named {
+        return Err(format!("{what}. Choose one with `kevy log`, and give --before").into());
+    }
+    eprintln!("kevy: warning: {what}. The first is used");
+    cuts.truncate(1);
+    Ok(())
+}
+
+/// Completes [`Cut::later_writes`] from each server's next log. `later` has the logs that go on after the restore point, oldest first,
+/// each with the time from which to read it.
+fn add_later_writes(located: &mut [Located], mut later: Vec<(u64, Source)>) {
+    if located.len() < 2 {
+        return;
+    }
+    for track in located {
+        let is_next = |source: &Source| {
+            source.server() == track.source.server() && source.prefix > track.source.prefix
+        };
+        if let Some((time, source)) = later.iter_mut().find(|(_, source)| is_next(source)) {
+            let cut = scan(source, Moment::Until(*time)).cuts.pop();
+            track
+                .cut
+                .later_writes
+                .extend(cut.into_iter().flat_map(|cut| cut.later_writes));
+        }
+    }
 }
 
 /// The latest time to which any of the `sources` can be restored, and any damage that hides later writes.
@@ -183,8 +229,15 @@ pub(super) fn before_position(mut sources: Vec<Source>, text: &str) -> Outcome<V
     })?;
     let (index, cut) = at_writer(&mut sources, index, cut);
     let source = sources.remove(index);
-    // Without scopes the named log has all keys. The other logs of its server have nothing to add.
-    sources.retain(|other| cut.next.is_some() && other.server() != source.server());
+    match &cut.next {
+        // Without scopes the named log has all keys.
+        None => sources.clear(),
+        Some(next) if next.positions.is_empty() => eprintln!(
+            "kevy: warning: the keys are those of {}, when this member logged that change. Another member may have logged it earlier",
+            show(cut.time)
+        ),
+        Some(_) => {}
+    }
     let time = cut.time;
     let named = Located {
         source,
@@ -222,7 +275,7 @@ fn at_writer(sources: &mut [Source], named: usize, cut: Cut) -> (usize, Cut) {
         }
     }
     eprintln!(
-        "kevy: warning: another member made that change, and its log is not here. Only the scope of the change is restored to just before it; other scopes may be older or newer"
+        "kevy: warning: another member made that change, and its log is not here. Only the scope of the change is restored to just before it; other scopes may be older or newer. If the change has several positions, give the earliest"
     );
     earliest.1.later_writes.push((shape, position));
     earliest

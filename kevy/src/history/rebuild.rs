@@ -6,11 +6,12 @@ use super::time::show;
 use crate::transfer::{Progress, warn_of_missing_scopes};
 use kevy_log::history::{State, restore};
 use kevy_log::{Opener, at_once};
-use kevy_proto::domain::{Contents, History, Position, Shape};
+use kevy_proto::domain::{Contents, Copies, History, Position, Shape};
 use std::collections::BTreeMap;
 
 /// A backup polls its servers in turn. One whose log ends more than this many milliseconds before another's was unreachable.
 const POLL_SLACK_MS: u64 = 5000;
+const REMEDY: &str = "Choose another time, or give the directory of one track as --from";
 
 impl Located {
     fn restore(&mut self, opener: Option<&Opener>) -> Outcome<State> {
@@ -42,32 +43,35 @@ impl Located {
 /// Maps each scope prefix to the (term, offset) of its data, or to `None` if that is incomplete. Without scopes, the only prefix is empty.
 type Ranks = BTreeMap<String, Option<(u64, u64)>>;
 
-/// A copy with one of the `later_writes` has no rank. Its member's clock was behind that of the writer.
-fn ranks(state: &State, later_writes: &[(Shape, Position)]) -> Ranks {
+fn ranks(state: &State, later_writes: &[(Shape, Position)]) -> Outcome<Ranks> {
     let Some(copies) = state.copies() else {
         let rank = state
             .position()
             .and_then(|at| Some((at.history.branch_of_entry(at.offset)?.epoch.0, at.offset)));
-        return [(String::new(), Some(rank.unwrap_or_default()))].into();
+        return Ok([(String::new(), Some(rank.unwrap_or_default()))].into());
     };
-    let positions = copies.0.iter().map(|(shape, regions)| {
-        let is_in_time = |history: &&History| {
-            !later_writes
-                .iter()
-                .any(|(of, write)| of == shape && history.includes(*write))
-        };
-        (
-            regions.stem().to_string(),
-            regions
-                .only()
-                .and_then(Contents::history)
-                .filter(is_in_time)
-                .map(History::position),
-        )
-    });
-    positions
-        .map(|(stem, position)| (stem, position.map(|at| (at.term, at.offset))))
-        .collect()
+    ranks_of_scopes(copies, later_writes)
+}
+
+/// A copy with one of the `later_writes` has no rank: its member's clock was behind that of the writer.
+fn ranks_of_scopes(copies: &Copies, later_writes: &[(Shape, Position)]) -> Outcome<Ranks> {
+    let mut ranks = Ranks::new();
+    for (shape, regions) in &copies.0 {
+        let (stem, history) = (regions.stem(), regions.only().and_then(Contents::history));
+        let mut rank = history
+            .map(History::position)
+            .map(|at| (at.term, at.offset));
+        for (_, write) in later_writes.iter().filter(|(of, _)| of == shape) {
+            match history.filter(|history| history.includes(*write)) {
+                None => {}
+                Some(history) if history.position().branch == write.branch => rank = None,
+                // By the clocks, the next writer began before the last one had ended. Either copy could split a transaction.
+                Some(_) => return Err(format!("scope '{}' changed its writer about then, and the members' clocks disagree on the order. {REMEDY}", shown(stem)).into()),
+            }
+        }
+        ranks.insert(stem.to_string(), rank);
+    }
+    Ok(ranks)
 }
 
 /// Replays the chosen servers' logs. Each key prefix (scope) is restored from one server only, so the resulting states have disjoint
@@ -81,13 +85,23 @@ pub(super) fn rebuild(mut located: Vec<Located>, opener: &Opener) -> Outcome<Vec
         return Ok(vec![state]);
     }
     let (chosen, mut states) = (choose(&mut located)?, Vec::new());
-    // All members share the functions and search indexes, so those come from the newest log, or the one that `--before` names.
-    let newest = (located.iter().position(|track| track.is_named)).or_else(|| {
-        chosen
-            .values()
-            .copied()
-            .rev()
-            .max_by_key(|index| located[*index].cut.time)
+    // All members share the functions and search indexes, so those come from the log that `--before` names. Otherwise they come from the
+    // one that was written last, since a member that is stalled or cut off misses their changes.
+    let newest = (0..located.len()).max_by_key(|index| {
+        let Located {
+            is_named,
+            ends_early,
+            cut,
+            ..
+        } = &located[*index];
+        let is_chosen = chosen.values().any(|chosen| chosen == index);
+        // Without scopes, the definitions are part of the one replicated log.
+        (
+            is_named,
+            is_chosen || chosen.len() > 1 && !ends_early,
+            cut.active_at,
+            is_chosen,
+        )
     });
     for (index, track) in located
         .iter_mut()
@@ -117,7 +131,6 @@ pub(super) fn rebuild(mut located: Vec<Located>, opener: &Opener) -> Outcome<Vec
 
 /// Maps each scope prefix to the index of the source that has its most up-to-date copy.
 fn choose(located: &mut [Located]) -> Outcome<BTreeMap<String, usize>> {
-    const REMEDY: &str = "Choose another time, or give the directory of one track as --from";
     let all = rank_all(located)?;
     // The logs may end at different times. Without scopes only the newest counts, since servers outside a group share no epochs.
     let times = located.iter().map(|track| track.cut.time);
@@ -132,6 +145,16 @@ fn choose(located: &mut [Located]) -> Outcome<BTreeMap<String, usize>> {
     let has_same_scopes = |index: &usize| all[*index].keys().eq(table.keys());
     if (0..all.len()).any(|index| is_current(index) && !has_same_scopes(&index)) {
         return Err(format!("the members had different scopes then. {REMEDY}").into());
+    }
+    for track in located
+        .iter()
+        .filter(|track| has_scopes && track.ends_early)
+    {
+        eprintln!(
+            "kevy: warning: {} ends at {}. Later writes of that member are restored only if a follower had them",
+            track.source.files.path.display(),
+            show(track.cut.time)
+        );
     }
     let best = |stem: &String| {
         let copies = (0..all.len()).filter(|index| {
@@ -175,7 +198,7 @@ fn rank_all(located: &mut [Located]) -> Outcome<Vec<Ranks>> {
         .collect();
     let ranks_of = |track: &mut Located| match track.restore(None) {
         Err(_) if track.ends_early => Ok(Ranks::new()),
-        state => Ok(ranks(&state?, &later_writes)),
+        state => ranks(&state?, &later_writes),
     };
     located.iter_mut().map(ranks_of).collect()
 }
@@ -202,5 +225,27 @@ pub(super) fn retain(
     };
     for (database, key) in keyspace.keys_where(|_, entry| !stays(entry)) {
         keyspace.in_database(database, |keyspace| keyspace.delete(&key));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use kevy_proto::domain::Regions;
+
+    #[test]
+    fn a_copy_with_a_later_write_is_left_out_and_is_an_error_if_the_writer_has_changed_since() {
+        let at = |term, offset| Position {
+            term,
+            offset,
+            branch: term,
+        };
+        let contents = Contents::Whole(History::new(at(2, 9), vec![at(1, 5)]));
+        let copies = Copies(vec![(Shape(7), Regions::uniform(&"a:".into(), contents))]);
+        let rank = |write| ranks_of_scopes(&copies, &[(Shape(7), write)]).map(|ranks| ranks["a:"]);
+        assert_eq!(rank(at(2, 10)).unwrap(), Some((2, 9)));
+        assert_eq!(rank(at(1, 6)).unwrap(), Some((2, 9)));
+        assert_eq!(rank(at(2, 9)).unwrap(), None);
+        assert!(rank(at(1, 5)).is_err());
     }
 }

@@ -125,7 +125,7 @@ impl BacklogReader {
             for item in Entries::of(frame.entries).items() {
                 match item? {
                     Item::Note(Note::Records(records) | Note::Written(records)) => {
-                        self.records = records
+                        self.records = records;
                     }
                     Item::Note(_) => {}
                     Item::Entry(entry) => {

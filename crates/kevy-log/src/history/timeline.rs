@@ -41,6 +41,8 @@ pub struct Cut {
     pub before: u64,
     /// All that was logged up to this time is included.
     pub time: u64,
+    /// When the server last logged a write or began a snapshot before this point.
+    pub active_at: u64,
     /// The server restarted or resynced right after this point, so another server may have had later writes.
     pub may_be_stale: bool,
     /// The scope positions of the entry at `before`, if the server had scopes.
@@ -78,6 +80,7 @@ struct Scan {
     next: (u64, u64),
     /// The latest timestamp in the restorable time range being scanned.
     clock: Option<u64>,
+    active_at: u64,
     joiner: Joiner,
     /// The scope positions of the next entry.
     records: Option<Records>,
@@ -156,6 +159,7 @@ impl Scan {
         self.next = start;
         self.part.get_or_insert_default().push(name);
         self.pass(stamp.time);
+        self.active_at = stamp.time;
         Ok(())
     }
 
@@ -192,6 +196,7 @@ impl Scan {
                     &item
                 {
                     self.pass_records(position, time);
+                    self.active_at = time;
                     if let Some(visit) = &mut visit {
                         self.is_stopped = self.is_stopped || !visit(time, position, requests);
                     }
@@ -341,6 +346,7 @@ impl Scan {
                 before,
                 time,
                 may_be_stale: false,
+                active_at: self.active_at,
                 next: None,
                 later_writes: Vec::new(),
             }));

@@ -199,3 +199,35 @@ fn a_position_of_a_member_that_lagged_stands_for_the_moment_of_the_write() {
         );
     }
 }
+
+#[test]
+fn indexes_are_not_restored_from_a_member_that_was_stalled() {
+    let members = Members::start_with_scopes(3, 1, ("b:=b", ""), "");
+    let parent = TempDir::new().unwrap();
+    let backup = parent.path().join("backup");
+    members.write(1, "SET b:1 v");
+    let _process = follow(&backup, members.port(0), &[]);
+    let await_track = |key: &str| {
+        let lines = || run_kevy(&["log", text(&backup), "--match", key], &[]).stdout;
+        poll(|| {
+            ["-b:", "-c:"]
+                .iter()
+                .all(|track| lines().contains(track))
+                .then_some(())
+        })
+        .expect(key);
+    };
+    await_track("b:1");
+    members.signal(2, Signal::STOP);
+    now();
+    members.write(1, "FT.CREATE new PREFIX 1 b: SCHEMA t TAG");
+    members.await_reply(0, "FT._LIST", |reply| reply.items().len() == 1);
+    let time = now();
+    members.signal(2, Signal::CONT);
+    members.write(1, "SET b:2 v");
+    await_track("b:2");
+    let indexes = restored(&backup, &["--until", &time])
+        .connect()
+        .run("FT._LIST");
+    assert_eq!(indexes.items().len(), 1);
+}
