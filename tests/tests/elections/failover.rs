@@ -256,10 +256,10 @@ fn hand_over_under_libraries(members: &Members, old: usize) {
     assert!(ends.iter().all(|(_, end)| end.is_none()), "{ends:?}");
     // A write that was applied without a reply would be applied twice, since libraries send it again.
     let mut client = members.connect(members.writer_of("first"));
-    let applied = keys.iter().map(|key| match client.ask(&["GETDEL", key]) {
-        count @ Reply::Bulk(_) => count.text().parse().unwrap(),
-        _ => 0_i64,
-    });
+    let counts = keys.iter().map(|key| client.ask(&["GETDEL", key]));
+    let applied = counts
+        .filter(|count| *count != Reply::Null)
+        .map(|count| count.text().parse::<i64>().unwrap());
     assert_eq!(
         applied.sum::<i64>(),
         ends.iter().map(|(count, _)| count).sum::<i64>()

@@ -277,7 +277,7 @@ impl Shard {
         match event {
             Event::ToShard(to, message) => self.send(to, Message::Scope(Box::new(message))),
             Event::ConfirmWhenDrained(message) => {
-                self.confirm_when_drained(Message::Scope(Box::new(message)))
+                self.confirm_when_drained(Message::Scope(Box::new(message)));
             }
             Event::ToAllShards(message) => {
                 self.broadcast(|| Message::Scope(Box::new(message.clone())));

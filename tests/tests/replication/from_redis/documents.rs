@@ -120,9 +120,11 @@ fn a_cut_over_from_a_silent_primary_names_the_document_that_may_differ() {
 /// Sends `REPLICAOF NO ONE`, and gives `answer` to the fetch that it starts.
 fn cut_over(kevy: &Node, primary: &Scripted, answer: &[u8]) -> Reply {
     let mut client = kevy.connect();
-    client.send(&request(&["REPLICAOF", "NO", "ONE"])).unwrap();
+    client
+        .send(&request(&["REPLICAOF", "NO", "ONE"]))
+        .expect("kevy is up");
     let _fetch = primary.answer("EXEC", answer);
-    client.read().unwrap()
+    client.read().expect("kevy replies")
 }
 
 #[test]
