@@ -17,6 +17,8 @@ pub(super) struct Located {
     pub(super) is_named: bool,
     /// The log ends before the requested time. It can still have more of a scope than a follower that lagged when its writer failed.
     pub(super) ends_early: bool,
+    /// Comparing the logs has shown that this server's clock was behind: it has writes that their writer made after the restore point.
+    pub(super) has_later_writes: bool,
 }
 
 fn scan(source: &mut Source, moment: Moment) -> Timeline {
@@ -70,6 +72,7 @@ fn covering(
             cut,
             is_named: false,
             ends_early: false,
+            has_later_writes: false,
         }));
     }
     add_later_writes(&mut located, later);
@@ -244,6 +247,7 @@ pub(super) fn before_position(mut sources: Vec<Source>, text: &str) -> Outcome<V
         cut,
         is_named: true,
         ends_early: false,
+        has_later_writes: false,
     };
     Ok(covering(sources, time, Some(named))?.0)
 }

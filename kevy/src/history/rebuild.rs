@@ -91,6 +91,7 @@ pub(super) fn rebuild(mut located: Vec<Located>, opener: &Opener) -> Outcome<Vec
         let Located {
             is_named,
             ends_early,
+            has_later_writes,
             cut,
             ..
         } = &located[*index];
@@ -99,6 +100,7 @@ pub(super) fn rebuild(mut located: Vec<Located>, opener: &Opener) -> Outcome<Vec
         (
             is_named,
             is_chosen || chosen.len() > 1 && !ends_early,
+            !has_later_writes,
             cut.active_at,
             is_chosen,
         )
@@ -198,7 +200,12 @@ fn rank_all(located: &mut [Located]) -> Outcome<Vec<Ranks>> {
         .collect();
     let ranks_of = |track: &mut Located| match track.restore(None) {
         Err(_) if track.ends_early => Ok(Ranks::new()),
-        state => ranks(&state?, &later_writes),
+        state => {
+            let state = state?;
+            let in_time = ranks(&state, &later_writes)?;
+            track.has_later_writes = in_time != ranks(&state, &[])?;
+            Ok(in_time)
+        }
     };
     located.iter_mut().map(ranks_of).collect()
 }
