@@ -98,9 +98,11 @@ impl Replication {
         answer: Result<&[u8], &str>,
     ) {
         let now = env.now().monotonic;
-        // A halted link never reaches the offset of the answer, so the answer shows only that the Redis is up.
-        let psync = self.psync().filter(|psync| !psync.is_halted());
-        let applied = psync.and_then(|psync| psync.status(now).position);
+        let mut applied = self.psync().and_then(|psync| psync.status(now).position);
+        if let Some(applied) = applied.as_mut().filter(|_| self.has_halted_link()) {
+            // A halted link never reaches the offset of an answer, so no answer may match it.
+            applied.bytes = u64::MAX;
+        }
         if let Some(refetch) = self.refetch_mut() {
             refetch.handle_answer(answer, applied.as_ref(), now);
         }

@@ -50,7 +50,7 @@ pub(crate) struct Refetch {
     last_offset: u64,
     failures: u32,
     last_error: String,
-    /// The last failure came from a Redis that is serving, and not from a timeout, a connection error or a stuck script.
+    /// The last failure came from a Redis that is serving, and has not restarted with other data.
     is_refused: bool,
 }
 
@@ -193,12 +193,17 @@ impl Refetch {
                 (self.phase, self.failures) = (Phase::Fetched(offset, payloads), 0);
             }
             other => {
+                self.is_refused = match &other {
+                    Ok((offset, _)) => applied.is_some_and(|applied| applied.id == offset.id),
+                    Err(error) => {
+                        answer.is_ok() && ![refusal(b"-BUSY"), refusal(b"-LOADING")].contains(error)
+                    }
+                };
                 self.last_error = other
                     .err()
                     .unwrap_or("its answer does not match its stream".into());
                 (self.phase, self.next_at) = (Phase::Idle, now + RETRY_DELAY);
                 self.failures += 1;
-                self.is_refused = answer.is_ok() && self.last_error != refusal(b"-BUSY");
             }
         }
     }
@@ -317,6 +322,20 @@ mod tests {
         assert!(!refetch.is_pending());
         refetch.retry(Instant::default());
         assert!(refetch.is_pending());
+    }
+
+    #[test]
+    fn only_a_redis_that_serves_the_same_data_refuses_a_fetch() {
+        for (answer, id, is_refused) in [
+            (&b"-NOPERM\r\n"[..], "a", true),
+            (ANSWER, "a", true),
+            (ANSWER, "b", false),
+            (b"-LOADING\r\n", "a", false),
+        ] {
+            let mut refetch = Refetch::default();
+            fetch(&mut refetch, answer, &offset(id, u64::MAX));
+            assert_eq!(refetch.is_refused(), is_refused);
+        }
     }
 
     #[test]
