@@ -328,3 +328,24 @@ fn followers_name_the_last_primary_until_there_is_another() {
     assert_eq!(members.connect(witness).run(ask), last);
     assert_eq!(last.items()[1].text(), members.port(primary).to_string());
 }
+
+#[test]
+fn a_write_that_cannot_be_acknowledged_does_not_prevent_a_hand_over() {
+    let members = Members::start(
+        3,
+        2,
+        "min_replicas_to_write = 2\nmin_replicas_max_lag_ms = 600000\n",
+    );
+    members.write_everywhere("SET first 1");
+    let old = members.primary();
+    members.signal((old + 2) % 3, Signal::STOP);
+    let mut waiting = members.connect(old);
+    waiting.send(&request(&["SET", "k", "v"])).unwrap();
+    members.await_reply((old + 1) % 3, "GET k", |reply| *reply == Reply::bulk("v"));
+    let failover = format!(
+        "FAILOVER TO 127.0.0.1 {} TIMEOUT 1900",
+        members.port((old + 1) % 3)
+    );
+    members.await_reply(old, &failover, |reply| *reply == Reply::ok());
+    assert!(waiting.read().is_err());
+}

@@ -199,7 +199,7 @@ impl Replication {
     }
 
     /// When the running role change times out, if it has a timeout.
-    pub(super) fn change_deadline(&self) -> Option<Instant> {
+    pub(crate) fn change_deadline(&self) -> Option<Instant> {
         self.change()?.until
     }
 

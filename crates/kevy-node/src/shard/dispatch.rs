@@ -44,7 +44,7 @@ impl Shard {
                 self.note_shutdown_prepared(id, is_behind);
             }
             ControlMessage::ShutdownAborted => self.pause_for_shutdown(false),
-            ControlMessage::HoldWrites => self.hold_writes(),
+            ControlMessage::HoldWrites(limit) => self.hold_writes(limit),
             ControlMessage::WritesHeld => {
                 self.with_replication(|replication, _| replication.count_held());
             }

@@ -5,6 +5,7 @@
 
 use super::Shard;
 use crate::exec::Message;
+use crate::replication::Replication;
 use kevy_proto::ids::ShardId;
 use kevy_proto::time::Instant;
 use std::time::Duration;
@@ -21,14 +22,31 @@ pub(super) struct Drain {
     until: Instant,
 }
 
+impl Drain {
+    pub(super) fn deadline(&self) -> Instant {
+        self.until
+    }
+}
+
 impl Shard {
+    /// How long replies may delay a hand-over that begins now. Half of its timeout is left for the later steps.
+    pub(super) fn drain_limit(&self) -> Duration {
+        let deadline = self
+            .replication
+            .as_deref()
+            .and_then(Replication::change_deadline);
+        deadline.map_or(DRAIN_LIMIT, |at| {
+            DRAIN_LIMIT.min(at.saturating_since(self.env.now().monotonic) / 2)
+        })
+    }
+
     /// Sends `confirmation` to shard 0 once this shard holds back no reply to a write that it has admitted so far.
-    pub(super) fn confirm_when_drained(&mut self, confirmation: Message) {
+    pub(super) fn confirm_when_drained(&mut self, confirmation: Message, limit: Duration) {
         self.mark_running_batches();
         self.lifecycle.drain = Some(Drain {
             confirmation,
             end: None,
-            until: self.env.now().monotonic + DRAIN_LIMIT,
+            until: self.env.now().monotonic + limit,
         });
         self.advance_drain();
     }

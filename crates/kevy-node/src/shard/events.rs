@@ -217,7 +217,9 @@ impl Shard {
             Event::ToAllShards(message) => {
                 self.broadcast(|| Message::FromNode(Box::new(message.clone())));
             }
-            Event::HoldWrites => self.broadcast_control(ControlMessage::HoldWrites),
+            Event::HoldWrites => {
+                self.broadcast_control(ControlMessage::HoldWrites(self.drain_limit()))
+            }
             Event::Reply(caller, reply) => self.reply(caller, reply),
             Event::AdmissionChanged => {
                 self.replication
@@ -277,7 +279,7 @@ impl Shard {
         match event {
             Event::ToShard(to, message) => self.send(to, Message::Scope(Box::new(message))),
             Event::ConfirmWhenDrained(message) => {
-                self.confirm_when_drained(Message::Scope(Box::new(message)));
+                self.confirm_when_drained(Message::Scope(Box::new(message)), self.drain_limit());
             }
             Event::ToAllShards(message) => {
                 self.broadcast(|| Message::Scope(Box::new(message.clone())));

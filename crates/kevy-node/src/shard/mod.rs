@@ -343,6 +343,7 @@ impl Shard {
             self.durability.log_deadline(),
             self.durability.walk_deadline(),
             self.lifecycle.snapshot_at,
+            self.lifecycle.drain.as_ref().map(draining::Drain::deadline),
             self.roles_deadline(),
             self.lifecycle.waits.deadline(),
             self.renames_deadline(),

@@ -252,14 +252,13 @@ impl Shard {
         }
     }
 
-    pub(super) fn hold_writes(&mut self) {
+    pub(super) fn hold_writes(&mut self, limit: Duration) {
         self.ensure_replication();
         self.pause_for_failover(true);
         self.lifecycle.is_holding = true;
         self.with_replication(|replication, _| replication.hold_for_handover());
-        self.confirm_when_drained(Message::Control(Box::new(Control(
-            ControlMessage::WritesHeld,
-        ))));
+        let held = Box::new(Control(ControlMessage::WritesHeld));
+        self.confirm_when_drained(Message::Control(held), limit);
     }
 
     fn take_lease(&mut self, end: Option<Instant>) {

@@ -81,7 +81,7 @@ impl Message {
                 control.0,
                 ControlMessage::DisconnectClients
                     | ControlMessage::Configure(_)
-                    | ControlMessage::HoldWrites
+                    | ControlMessage::HoldWrites(_)
                     | ControlMessage::Hold(_)
                     | ControlMessage::ReleaseClients
                     | ControlMessage::Demoted

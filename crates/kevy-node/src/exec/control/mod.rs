@@ -34,8 +34,8 @@ pub(crate) enum ControlMessage {
     ShutdownPrepared(TransactionId, bool),
     /// End the pause of writes that `PrepareShutdown` began.
     ShutdownAborted,
-    /// Pause client writes for a handover, and reply with `WritesHeld`.
-    HoldWrites,
+    /// Pause client writes for a handover, and reply with `WritesHeld` within this time.
+    HoldWrites(Duration),
     WritesHeld,
     /// Begin or end holding clients' writes for a handover.
     Hold(bool),
