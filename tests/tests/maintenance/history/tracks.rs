@@ -148,6 +148,17 @@ fn a_backup_returns_to_its_server_after_a_replica_has_stood_in() {
     write(&replica, "diverged");
 }
 
+/// Waits until the tracks of all three members are complete up to now.
+fn await_tracks(backup: &Path) {
+    poll(|| (files(backup, "progress").len() >= 3).then_some(())).expect("all are followed");
+    let time = now();
+    let is_complete = || {
+        let ended = restore(backup, &["--until", &time, "--rdb", "out.rdb"]);
+        ended.code == Some(0) && !ended.stderr.contains("ends at")
+    };
+    poll(|| is_complete().then_some(())).expect("all members are up");
+}
+
 /// Waits until the track of `member` has the removal of `key`, and returns its position.
 fn removal_at(backup: &Path, member: &str, key: &str) -> String {
     let find = || {
@@ -182,12 +193,7 @@ fn a_position_of_a_member_that_lagged_stands_for_the_moment_of_the_write() {
     members.write(0, "SET aa:later v");
     members.write(1, "SET b:later v");
     members.start_again(2);
-    poll(|| {
-        log(&backup, &["--match", "b:later"])
-            .contains("-b:")
-            .then_some(())
-    })
-    .unwrap();
+    await_tracks(&backup);
     for (member, key) in [("a", "a:1"), ("c", "a:1"), ("c", "aa:1")] {
         let position = removal_at(&backup, member, key);
         assert_eq!(
@@ -207,25 +213,14 @@ fn indexes_are_not_restored_from_a_member_that_was_stalled() {
     let backup = parent.path().join("backup");
     members.write(1, "SET b:1 v");
     let _process = follow(&backup, members.port(0), &[]);
-    let await_track = |key: &str| {
-        let lines = || run_kevy(&["log", text(&backup), "--match", key], &[]).stdout;
-        poll(|| {
-            ["-b:", "-c:"]
-                .iter()
-                .all(|track| lines().contains(track))
-                .then_some(())
-        })
-        .expect(key);
-    };
-    await_track("b:1");
+    await_tracks(&backup);
     members.signal(2, Signal::STOP);
     now();
     members.write(1, "FT.CREATE new PREFIX 1 b: SCHEMA t TAG");
     members.await_reply(0, "FT._LIST", |reply| reply.items().len() == 1);
     let time = now();
     members.signal(2, Signal::CONT);
-    members.write(1, "SET b:2 v");
-    await_track("b:2");
+    await_tracks(&backup);
     let indexes = restored(&backup, &["--until", &time])
         .connect()
         .run("FT._LIST");
