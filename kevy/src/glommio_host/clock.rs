@@ -4,22 +4,22 @@ use kevy_node::host::Clock;
 use kevy_proto::time::{Instant, Now, UnixMillis};
 use rustix::time::{ClockId, clock_gettime};
 use std::sync::LazyLock;
-use std::time::{Duration, SystemTime};
+use std::time::SystemTime;
 
 /// The origin of all monotonic readings in this process, so that any two are comparable, even across shards.
-static ORIGIN: LazyLock<Duration> = LazyLock::new(since_boot);
+static ORIGIN: LazyLock<u64> = LazyLock::new(since_boot);
 
-/// The time since boot, including suspend, so that a node that resumes sees that its lease has expired.
-fn since_boot() -> Duration {
+/// The nanoseconds since boot, including suspend, so that a node that resumes sees that its lease has expired.
+fn since_boot() -> u64 {
     let time = clock_gettime(ClockId::Boottime);
-    // The casts are lossless: neither field is negative, and the nanoseconds are below one second.
-    Duration::new(time.tv_sec.unsigned_abs(), time.tv_nsec as u32)
+    // Neither field is negative, and 64 bits hold 584 years.
+    time.tv_sec.cast_unsigned() * 1_000_000_000 + time.tv_nsec.cast_unsigned()
 }
 
 /// Reads the machine's clocks. All shards of a process share one start, so that instants of different shards compare.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct HostClock {
-    start: Duration,
+    start: u64,
 }
 
 impl HostClock {
@@ -39,8 +39,8 @@ impl HostClock {
     }
 }
 
-fn since(start: Duration) -> Instant {
-    Instant::from_nanos(since_boot().saturating_sub(start).as_nanos() as u64)
+fn since(start: u64) -> Instant {
+    Instant::from_nanos(since_boot().saturating_sub(start))
 }
 
 impl Clock for HostClock {
@@ -61,6 +61,7 @@ impl Clock for HostClock {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::time::Duration;
 
     #[test]
     fn the_monotonic_clock_never_goes_back_and_the_wall_clock_is_past_2020() {

@@ -218,7 +218,7 @@ impl Shard {
                 self.broadcast(|| Message::FromNode(Box::new(message.clone())));
             }
             Event::HoldWrites => {
-                self.broadcast_control(ControlMessage::HoldWrites(self.drain_limit()))
+                self.broadcast_control(ControlMessage::HoldWrites(self.drain_limit()));
             }
             Event::Reply(caller, reply) => self.reply(caller, reply),
             Event::AdmissionChanged => {
