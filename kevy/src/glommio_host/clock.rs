@@ -34,7 +34,7 @@ impl HostClock {
     }
 
     /// The monotonic clock alone.
-    pub(crate) fn monotonic(&self) -> Instant {
+    pub(crate) fn monotonic(self) -> Instant {
         since(self.start)
     }
 }
