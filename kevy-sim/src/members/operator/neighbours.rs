@@ -60,6 +60,10 @@ impl Neighbours {
                 // Only a writer accepts its key.
                 let _ = timeout(Duration::from_secs(1), write(&*play, host, &mut rng)).await;
             }
+            // Each change of an address cuts connections, which the final audit does not expect.
+            if play.shared().is_healed.get() {
+                break;
+            }
             let name = play.writer_of(0).filter(|_| rng.below(2) == 0);
             let name = name.unwrap_or(rng.below(count as u64) as usize);
             let host = pick(&mut rng, &[name, name, (name + 1) % count]);
