@@ -1,7 +1,7 @@
 //! Which acknowledged writes a take-over may lose.
 //!
 //! Under `min_replicas_to_write` none. Without it, those that the new writer had not received; the audit then looks for them in
-//! a former writer's file. A power loss of the new writer counts as any other does: it may cost what was not synced.
+//! a former writer's file. A power loss of the new writer, or of every follower that had a write, may cost what was not synced.
 //!
 //! `SCOPE TAKEOVER` may lose what its member had not received, whatever the setting. A scope's only copy takes everything with it.
 
@@ -57,8 +57,53 @@ struct Received {
 struct Takeover {
     member: usize,
     at: Duration,
-    received: Vec<Received>,
+    /// What each follower had received. The new writer fetches from the others what it lacks.
+    received: BTreeMap<usize, Vec<Received>>,
     is_forced: bool,
+}
+
+impl Takeover {
+    /// Up to when a follower had all acknowledged writes: despite its power losses, and before them.
+    fn held_by(&self, member: usize, power: &PowerLosses) -> (Option<Duration>, Option<Duration>) {
+        let received = self.received.get(&member).into_iter().flatten();
+        let is_unsynced = |of: &&Received| {
+            !of.is_synced
+                && power.may_lose(Ack {
+                    sent: of.at,
+                    received: of.at,
+                    holder: Some(member),
+                })
+        };
+        // A follower resumes after a power loss, and receives again what that has taken.
+        let kept = received.clone().rfind(|of| !is_unsynced(of));
+        (
+            kept.map(|of| of.up_to),
+            received.filter(is_unsynced).map(|of| of.up_to).max(),
+        )
+    }
+
+    /// Whether followers had received a write, and each of them lost power before it had to be synced.
+    fn has_lost_all_replicas(&self, ack: Ack, power: &PowerLosses) -> bool {
+        let mut held = self
+            .received
+            .keys()
+            .map(|member| self.held_by(*member, power));
+        held.clone().all(|(kept, _)| kept < Some(ack.received))
+            && held.any(|(_, unsynced)| unsynced >= Some(ack.received))
+    }
+
+    fn may_lose(&self, ack: Ack, is_synchronous: bool, power: &PowerLosses) -> bool {
+        let (kept, unsynced) = self.held_by(self.member, power);
+        let has_lost_power = unsynced > kept;
+        let lacks = kept.map_or(self.is_forced || has_lost_power, |up_to| {
+            up_to < ack.received
+        });
+        lacks
+            && (!is_synchronous
+                || has_lost_power
+                || self.is_forced
+                || self.has_lost_all_replicas(ack, power))
+    }
 }
 
 impl Takeovers {
@@ -88,7 +133,7 @@ impl Takeovers {
         let is_takeover = (self.moved_to.take() != Some(member) && is_other_copy) || is_forced;
         self.is_orphaned = false;
         if is_takeover {
-            let received = self.received.get(&member).cloned().unwrap_or_default();
+            let received = self.received.clone();
             self.history.push(Takeover {
                 member,
                 at: now,
@@ -213,39 +258,14 @@ impl Takeovers {
             .history
             .iter()
             .filter(|takeover| ack.sent <= takeover.at);
-        later.any(
-            |Takeover {
-                 member,
-                 received,
-                 is_forced,
-                 ..
-             }| {
-                let is_unsynced = |received: &Received| {
-                    !received.is_synced
-                        && power.may_lose(Ack {
-                            sent: received.at,
-                            received: received.at,
-                            holder: Some(*member),
-                        })
-                };
-                // A follower resumes after a power loss, and receives again what that has taken.
-                let kept = received
-                    .iter()
-                    .rfind(|of| !is_unsynced(of))
-                    .map(|of| of.up_to);
-                let has_lost_power = received
-                    .iter()
-                    .any(|of| Some(of.up_to) > kept && is_unsynced(of));
-                let lacks = kept.map_or(*is_forced || has_lost_power, |up_to| up_to < ack.received);
-                lacks && (!is_synchronous || has_lost_power || *is_forced)
-            },
-        )
+        later.any(|takeover| takeover.may_lose(ack, is_synchronous, power))
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::checks::durability::PowerLoss;
 
     fn position(stream: u64, offset: u64) -> StreamPosition {
         StreamPosition { stream, offset }
@@ -289,6 +309,31 @@ mod tests {
         assert!(!takeovers.has_reinstated(ack, at(6)), "it is still missed");
         takeovers.began_full_sync(0, at(4));
         assert!(!takeovers.has_reinstated(ack, at(3)));
+    }
+
+    #[test]
+    fn a_replicated_write_may_be_lost_only_if_every_follower_that_had_it_has_lost_power() {
+        let (mut takeovers, at) = (Takeovers::default(), Duration::from_secs);
+        (0..=5).for_each(|second| _ = takeovers.wrote(0, position(1, second), at(second)));
+        for (member, offset) in [(1, 3), (2, 5), (3, 5)] {
+            takeovers.applied(member, position(1, offset), at(offset));
+        }
+        takeovers.wrote(1, position(2, 0), at(9));
+        let ack = Ack {
+            sent: at(5),
+            received: at(5),
+            holder: Some(0),
+        };
+        let power = PowerLosses::default();
+        for (node, is_lost) in [(2, false), (3, true)] {
+            power.record([PowerLoss {
+                node,
+                since: at(4),
+                at: at(6),
+                until: at(6),
+            }]);
+            assert_eq!(takeovers.may_lose(ack, true, &power), is_lost);
+        }
     }
 
     #[test]
