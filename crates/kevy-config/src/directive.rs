@@ -2,6 +2,7 @@
 //!
 //! Rows do not repeat their defaults, which come from `Settings::default()`.
 
+mod bloom;
 mod cluster;
 pub(crate) mod definition;
 mod encoding;

@@ -184,6 +184,7 @@ fn toml_value_text<S>(kind: &Kind<S>, value: &DeValue<'_>) -> Option<String> {
         Kind::Mode(_) => mode_digits(value).or_else(|| value.as_str().map(Into::into)),
         Kind::Switch(_) => value.as_bool().map(|on| on.to_string()),
         Kind::Addresses(_) => value.as_str().map(Into::into).or_else(|| words(value)),
+        Kind::Notation { .. } if let Some(float) = value.as_float() => Some(float.as_str().into()),
         Kind::Choice { .. } | Kind::Text { .. } | Kind::OutputLimits(_) | Kind::Notation { .. } => {
             value.as_str().map(Into::into)
         }

@@ -12,6 +12,7 @@ use core::net::{IpAddr, Ipv4Addr, SocketAddr};
 use kevy_engine::EventClasses;
 use kevy_engine::executor::QueryOptions;
 use kevy_engine::keyspace::Policy;
+use kevy_engine::types::BloomDefaults;
 use kevy_engine::value::EncodingLimits;
 
 /// All settings, validated together by [`Configuration::resolve`](crate::internal::Configuration::resolve).
@@ -35,6 +36,8 @@ pub struct Settings {
     pub metrics: Metrics,
     /// The part of `[server]` about search.
     pub search: Search,
+    /// The part of `[server]` about Bloom filters.
+    pub bloom: BloomDefaults,
     /// How the server was started.
     pub launch: Launch,
 }

@@ -183,6 +183,7 @@ fn first_position(source: &Source) -> Result<Position, TransferError> {
 pub(super) fn load(settings: &Settings, source: PathBuf) -> Result<Option<Preload>, TransferError> {
     tracing::info!("Loading {}", source.display());
     let import = Import {
+        bloom: settings.bloom,
         source,
         dir: PathBuf::from(&settings.server.dir),
         threads: None,

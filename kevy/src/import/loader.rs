@@ -85,6 +85,14 @@ impl Loader {
         }
     }
 
+    pub(super) fn with_bloom_defaults(
+        mut self,
+        defaults: kevy_engine::types::BloomDefaults,
+    ) -> Self {
+        self.keyspace.set_bloom_defaults(defaults);
+        self
+    }
+
     /// Streams keys to the data directory through `placing` while they are read. That is possible only for an RDB file that no AOF
     /// commands follow.
     pub(super) fn place_in(mut self, placing: Placing) -> Self {

@@ -31,6 +31,7 @@ use crate::glommio_host::clock::HostClock;
 use crate::glommio_host::entropy::HostEntropy;
 use crate::startup::data_directory;
 use crate::transfer::{Progress, TransferError, say};
+use kevy_engine::types::BloomDefaults;
 use kevy_node::host::{Clock, Entropy};
 use kevy_node::log::Opener;
 use kevy_node::settings::MAX_SHARDS;
@@ -60,6 +61,9 @@ pub(crate) struct Import {
     /// Leave out keys of types that kevy does not have (time series, vector sets, arrays), and accept JSON commands that Redis may have applied differently, instead of failing
     #[arg(long)]
     skip_unsupported: bool,
+    /// The settings of the server that imports at its start. An append-only file omits the default parameters of new filters.
+    #[arg(skip)]
+    bloom: BloomDefaults,
 }
 
 impl Import {
@@ -105,7 +109,8 @@ impl Import {
     ) -> Result<Loaded, TransferError> {
         let mut progress = Progress::new("import: reading", source.size_bytes());
         let mut loader = Loader::new(opener.seed, opener.now, self.database)
-            .skip_unsupported(self.skip_unsupported);
+            .skip_unsupported(self.skip_unsupported)
+            .with_bloom_defaults(self.bloom);
         if let Some(placing) = placing {
             loader = loader.place_in(placing);
         }

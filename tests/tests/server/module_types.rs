@@ -261,3 +261,39 @@ fn the_commands_of_a_restore_rebuild_both_types() {
         client.run("DEBUG DIGEST")
     );
 }
+
+#[test]
+fn new_filters_follow_the_settings_of_the_primary_alone() {
+    let primary = Node::primary(
+        3,
+        "[server]\nbf_error_rate = 0.001\nbf_initial_size = 7\nbf_expansion_factor = 3",
+    );
+    let replica = Node::replica_of(&primary, "[server]\nbf_expansion_factor = 0");
+    await_same(&primary, &replica);
+    let mut client = primary.connect();
+    for (line, explicit) in [
+        (
+            "BF.ADD k a",
+            "BF.INSERT e ERROR 0.001 CAPACITY 7 EXPANSION 3 ITEMS a",
+        ),
+        ("BF.RESERVE k 0.1 5", "BF.RESERVE e 0.1 5 EXPANSION 3"),
+        (
+            "BF.RESERVE k 0.1 5 NONSCALING",
+            "BF.RESERVE e 0.1 5 EXPANSION 0",
+        ),
+        ("CONFIG SET bf-expansion-factor 0", "PING"),
+        ("BF.MADD k a", "BF.INSERT e EXPANSION 2 NONSCALING ITEMS a"),
+    ] {
+        for line in ["DEL k e", line, explicit] {
+            run(&mut client, line);
+        }
+        await_same(&primary, &replica);
+        let expected = client.run("DUMP e");
+        assert_eq!(client.run("DUMP k"), expected, "{line}");
+        assert_eq!(replica.connect().run("DUMP k"), expected, "{line}");
+    }
+    for rate in ["0", "1", "nan", "1e-11"] {
+        let reply = client.ask(&["CONFIG", "SET", "bf-error-rate", rate]);
+        assert!(reply.error().contains("from 1e-10 to below 1"));
+    }
+}

@@ -2,8 +2,8 @@
 
 use super::definition::Directive;
 use super::{
-    cluster, encoding, memory, metrics, monitoring, persistence, replication, runtime, search,
-    server,
+    bloom, cluster, encoding, memory, metrics, monitoring, persistence, replication, runtime,
+    search, server,
 };
 use crate::internal::Settings;
 use crate::value::{Invalid, Kind, optional_addresses};
@@ -18,6 +18,7 @@ pub fn rows() -> impl Iterator<Item = Row> + Clone {
         memory::ROWS,
         runtime::ROWS,
         search::ROWS,
+        bloom::ROWS,
         encoding::ROWS,
         monitoring::ROWS,
         cluster::ROWS,

@@ -21,6 +21,18 @@ impl Keyspace {
         self.encoding_limits
     }
 
+    /// The default parameters of new Bloom filters.
+    #[doc(hidden)]
+    pub fn bloom_defaults(&self) -> crate::types::BloomDefaults {
+        self.bloom_defaults
+    }
+
+    /// Sets the default parameters of new Bloom filters.
+    #[doc(hidden)]
+    pub fn set_bloom_defaults(&mut self, defaults: crate::types::BloomDefaults) {
+        self.bloom_defaults = defaults;
+    }
+
     /// Sets the size limits of the compact encodings. An existing collection is converted when it
     /// is next changed.
     pub fn set_encoding_limits(&mut self, limits: EncodingLimits) {

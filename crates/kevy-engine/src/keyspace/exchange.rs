@@ -9,6 +9,7 @@ impl Keyspace {
     pub fn empty_twin(&self) -> Self {
         let mut twin = Self::with_partition(self.seed, self.partition);
         twin.encoding_limits = self.encoding_limits;
+        twin.bloom_defaults = self.bloom_defaults;
         twin.tracker = self.tracker.clone();
         twin.longest_string_bytes = self.longest_string_bytes;
         twin.large_value_bytes = self.large_value_bytes;

@@ -167,6 +167,7 @@ pub struct Keyspace {
     /// The sum of the entries' [`Entry::memory_bytes`].
     used_bytes: usize,
     encoding_limits: EncodingLimits,
+    bloom_defaults: crate::types::BloomDefaults,
     events: Events,
     longest_string_bytes: usize,
     longest_replayed_bytes: usize,
@@ -218,6 +219,7 @@ impl Keyspace {
             tracks_changes: false,
             active_expire: true,
             used_bytes: 0,
+            bloom_defaults: crate::types::BloomDefaults::default(),
             encoding_limits: EncodingLimits {
                 hash_seed: seed,
                 ..EncodingLimits::default()

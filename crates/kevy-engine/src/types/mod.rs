@@ -10,12 +10,14 @@
 #[cfg(feature = "bloom")]
 mod bloom;
 mod census;
+mod defaults;
 #[cfg(feature = "json")]
 mod json;
 mod stale;
 mod stored;
 
 pub(crate) use census::Census;
+pub use defaults::BloomDefaults;
 pub use stale::StaleKeys;
 pub(crate) use stored::Stored;
 

@@ -105,6 +105,7 @@ impl Store {
         let keyspace = &mut self.keyspace;
         track_access(keyspace, settings);
         keyspace.set_encoding_limits(settings.encoding.limits);
+        keyspace.set_bloom_defaults(settings.bloom);
         keyspace.set_longest_string(settings.server.proto_max_bulk_len as usize);
         keyspace.want_events(settings.monitoring.notify_keyspace_events);
         keyspace.want_garbage(true);

@@ -11,6 +11,7 @@ use crate::commands::columns::in_group;
 use crate::commands::is_option;
 use crate::keyspace::ExpiryMode;
 use crate::number::parse_i64;
+use crate::types::BloomDefaults;
 use crate::{CommandSpec, Context, Effects, EventClasses, double};
 use alloc::format;
 use alloc::vec::Vec;
@@ -43,7 +44,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         complexity: "O(N * K) for N items, and K hashes in all layers",
         summary: "Adds items to a Bloom filter, which is created if needed.",
         syntax: "@key item+",
-        run: |cx, args| add_each(cx, args, args.skip(2), Some(DEFAULTS)),
+        run: |cx, args| add_each(cx, args, args.skip(2), Some(Parameters::configured(cx))),
         ..WRITE
     },
     CommandSpec {
@@ -72,6 +73,12 @@ const WRITE: CommandSpec = CommandSpec {
     ..in_group("bloom")
 };
 
+/// A logged `BF.RESERVE ... NONSCALING` cannot state an expansion, so its unused one must not come from the settings.
+const NOT_SCALING: Growth = Growth {
+    is_scaling: false,
+    expansion: 2,
+};
+
 /// The parameters of a new filter.
 #[derive(Clone, Copy)]
 struct Parameters {
@@ -80,16 +87,27 @@ struct Parameters {
     growth: Growth,
 }
 
-const DEFAULTS: Parameters = Parameters {
-    capacity: 100,
-    error_rate: 0.01,
-    growth: Growth {
-        is_scaling: true,
-        expansion: 2,
-    },
-};
-
 impl Parameters {
+    fn configured(cx: &Context<'_>) -> Self {
+        let BloomDefaults {
+            error_rate,
+            capacity,
+            expansion,
+        } = cx.keyspace.bloom_defaults();
+        let growth = match expansion {
+            0 => NOT_SCALING,
+            _ => Growth {
+                is_scaling: true,
+                expansion,
+            },
+        };
+        Self {
+            capacity,
+            error_rate,
+            growth,
+        }
+    }
+
     fn create(self, sizing: Sizing) -> Result<Filter, ErrorReply> {
         if sizing == Sizing::Padded && self.error_rate < super::padding::LOWEST_RATE {
             return Err(ErrorReply::text(
@@ -108,10 +126,13 @@ impl Parameters {
 
     /// Sets the expansion, or returns `None` if it is out of range. 0 turns scaling off.
     fn set_expansion(&mut self, expansion: i64) -> Option<()> {
-        match u32::try_from(expansion).ok()? {
-            0 => self.growth.is_scaling = false,
-            factor => self.growth.expansion = factor,
-        }
+        self.growth = match u32::try_from(expansion).ok()? {
+            0 => NOT_SCALING,
+            expansion => Growth {
+                is_scaling: true,
+                expansion,
+            },
+        };
         Some(())
     }
 
@@ -163,7 +184,10 @@ fn error_of(refusal: Refusal) -> ErrorReply {
 }
 
 fn reserve(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
-    let (key, parameters) = (args.at(1), parameters_of_reserve(args)?);
+    let (key, parameters) = (
+        args.at(1),
+        parameters_of_reserve(args, Parameters::configured(cx).growth)?,
+    );
     let sizing = sizing(cx, args);
     let mut access = cx.keyspace.lookup_for_write(key, cx.now, cx.effects);
     if access.module_value::<Filter>()?.is_some() {
@@ -177,7 +201,7 @@ fn reserve(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
     Ok(())
 }
 
-fn parameters_of_reserve(args: Args<'_>) -> Result<Parameters, ErrorReply> {
+fn parameters_of_reserve(args: Args<'_>, growth: Growth) -> Result<Parameters, ErrorReply> {
     let error = ErrorReply::text;
     if args.len() > 7 {
         return Err(ErrorReply::WrongArity("bf.reserve".into()));
@@ -193,14 +217,17 @@ fn parameters_of_reserve(args: Args<'_>) -> Result<Parameters, ErrorReply> {
     let mut parameters = Parameters {
         capacity: capacity as u64,
         error_rate,
-        ..DEFAULTS
+        growth,
     };
     // Ignore unknown arguments. Redis does too, and propagates them, so they can appear in its replication stream or AOF.
     let position = |option| (4..args.len()).find(|at| is_option(args, *at, option));
-    parameters.growth.is_scaling = position("nonscaling").is_none();
+    let may_scale = position("nonscaling").is_none();
+    if !may_scale {
+        parameters.growth = NOT_SCALING;
+    }
     if let Some(at) = position("expansion") {
         let expansion = args.get(at + 1).ok_or(error("ERR no expansion"))?;
-        if !parameters.growth.is_scaling {
+        if !may_scale {
             return Err(error("Nonscaling filters cannot expand"));
         }
         let expansion = parse_i64(expansion).ok_or(error("ERR bad expansion"))?;
@@ -217,8 +244,8 @@ fn parameters_of_reserve(args: Args<'_>) -> Result<Parameters, ErrorReply> {
 
 fn insert(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
     let error = ErrorReply::text;
-    let (mut parameters, mut may_create, mut expansion) =
-        (DEFAULTS, true, DEFAULTS.growth.expansion.into());
+    let mut parameters = Parameters::configured(cx);
+    let (mut may_create, mut may_scale, mut expansion) = (true, true, None);
     let mut at = 1 + usize::from(is_replayed(cx) && is_marked_as_padded(args));
     let mut next = || {
         at += 1;
@@ -241,31 +268,37 @@ fn insert(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
         } else if is("capacity") {
             parameters.capacity = parse_i64(next()?).ok_or(error("Bad capacity"))?.max(0) as u64;
         } else if is("expansion") {
-            expansion = parse_i64(next()?).ok_or(error("Bad expansion"))?;
+            expansion = Some(parse_i64(next()?).ok_or(error("Bad expansion"))?);
         } else if is("error") {
             parameters.error_rate = double::parse(next()?).ok_or(error("Bad error rate"))?;
         } else if is("nonscaling") {
-            parameters.growth.is_scaling = false;
+            may_scale = false;
         } else if is("nocreate") {
             may_create = false;
         } else {
             return Err(error("Unknown argument received"));
         }
     }
-    if parameters.set_expansion(expansion).is_none()
+    if expansion.is_some_and(|expansion| parameters.set_expansion(expansion).is_none())
         || parameters.capacity == 0
         || !is_error_rate(parameters.error_rate)
     {
         return Err(error("Bad argument received"));
     }
+    parameters.growth.is_scaling &= may_scale;
     add_each(cx, args, args.skip(at), may_create.then_some(parameters))
 }
 
 fn add(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
     let mut outcome = Ok(false);
-    add_items(cx, (args, args.skip(2)), Some(DEFAULTS), |added| {
-        outcome = added;
-    })?;
+    add_items(
+        cx,
+        (args, args.skip(2)),
+        Some(Parameters::configured(cx)),
+        |added| {
+            outcome = added;
+        },
+    )?;
     // Redis propagates a `BF.ADD` even if the filter was full and refused the item. So when replaying a log or
     // replication stream, report the item as not added instead of failing.
     if outcome.is_err() && is_replayed(cx) {
