@@ -134,6 +134,28 @@ fn a_group_with_data_and_a_follower_refuse_and_the_link_survives_until_the_cut_o
 }
 
 #[test]
+fn a_successor_that_has_not_synced_refuses_the_cut_over_until_the_redis_is_down() {
+    let (redis, members) = (redis(&[]), Members::start(3, 1, ""));
+    run_all(redis.port(), "SET from redis");
+    let primary = members.primary();
+    follow(members.port(primary), redis.port());
+    run_all(
+        redis.port(),
+        "CONFIG SET repl-diskless-sync yes repl-diskless-sync-delay 999",
+    );
+    run_all(members.port(primary), "FAILOVER");
+    let successor = members.primary_but(primary);
+    members.await_reply(successor, "REPLICAOF NO ONE", |reply| {
+        reply.error().contains("has not synced")
+    });
+    drop(redis);
+    run_all(
+        members.port(successor),
+        "REPLICAOF NO ONE; RENAME from kept",
+    );
+}
+
+#[test]
 fn status_names_a_redis_that_a_failover_has_left_behind() {
     let (redis, members) = (redis(&[]), Members::start(3, 1, ""));
     let primary = members.primary();

@@ -55,7 +55,7 @@ pub(super) struct Change {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Step {
-    /// The other node is asked for its replication port.
+    /// The other node is asked for its replication port, or before a cut-over whether it is up.
     Asking,
     /// Waits until `left` more shards have paused their clients' writes, so that those writes wait for the failover instead of being
     /// refused.
@@ -193,8 +193,10 @@ impl Replication {
         let now = env.now().monotonic;
         let change = self.change();
         let is_overdue = |change: &Change| change.until.is_some_and(|until| until <= now);
-        if change.is_some_and(is_overdue) {
-            self.fail_change("it timed out. Check that the other node is reachable and not lagging, and try again");
+        match change.filter(|change| is_overdue(change)).map(|change| &change.role_request) {
+            None => {}
+            Some(RoleRequest::Lead) => self.cut_over_unless_reachable(false),
+            Some(_) => self.fail_change("it timed out. Check that the other node is reachable and not lagging, and try again"),
         }
     }
 

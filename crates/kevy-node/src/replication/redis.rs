@@ -102,6 +102,8 @@ pub(super) struct Redis {
 enum Load {
     /// No snapshot is half loaded: the keys are either a consistent copy of the Redis, or still those from before `REPLICAOF`.
     Whole,
+    /// The keys are those that the group's previous primary had received. It may have been loading a snapshot or fetching documents.
+    Inherited,
     Partial,
     /// The snapshot is applied. The Redis stream resumes once the group has replicated it.
     Replicating,
@@ -202,7 +204,9 @@ impl Replication {
     /// On shard 0: whether a snapshot is replacing the keys, or has replaced only some.
     pub(super) fn lacks_redis_snapshot(&self) -> bool {
         self.redis.as_ref().is_some_and(|redis| {
-            self.spool.is_whole() || redis.load != Load::Whole || !self.is_consistent()
+            self.spool.is_whole()
+                || matches!(redis.load, Load::Partial | Load::Replicating)
+                || !self.is_consistent()
         })
     }
 

@@ -64,8 +64,8 @@ impl Replication {
         }
         let until = match role_request {
             RoleRequest::FailOver { timeout, .. } => Some(now + *timeout),
-            RoleRequest::Follow { .. } => Some(now + ASK_TIMEOUT),
-            RoleRequest::Lead | RoleRequest::Abort | RoleRequest::Decided => None,
+            RoleRequest::Follow { .. } | RoleRequest::Lead => Some(now + ASK_TIMEOUT),
+            RoleRequest::Abort | RoleRequest::Decided => None,
         };
         let change = |step| Change {
             role_request: role_request.clone(),
@@ -81,8 +81,11 @@ impl Replication {
                 self.reply(caller, Err(error));
             }
             RoleRequest::Lead => {
-                self.node.change = Some(change(Step::Stopping(Next::Lead(Epoch(0)))));
-                self.take_next(ShardMessage::StopFollowing);
+                self.node.change = Some(change(Step::Asking));
+                match self.unsynced_redis() {
+                    Some(address) => self.ask_node(env, &address, &["PING"]),
+                    None => self.stop_to_lead(),
+                }
             }
             RoleRequest::FailOver { .. } if is_replica => {
                 self.refuse_change(caller, NOT_PRIMARY);
@@ -94,6 +97,15 @@ impl Replication {
             }
             RoleRequest::Abort | RoleRequest::Decided => {}
         }
+    }
+
+    /// Continues `REPLICAOF NO ONE` by stopping the link, which has no timeout.
+    pub(super) fn stop_to_lead(&mut self) {
+        self.forget_asked_node();
+        if let Some(change) = &mut self.node.change {
+            (change.step, change.until) = (Step::Stopping(Next::Lead(Epoch(0))), None);
+        }
+        self.take_next(ShardMessage::StopFollowing);
     }
 
     /// The replicas that are connected.

@@ -200,7 +200,7 @@ impl Replication {
         if let Some(upstream) = link {
             self.source
                 .lead(group_branch(Some(&upstream), branch.0 as u64), epoch);
-            self.enter_redis(cx.env, upstream, true);
+            self.inherit_link(cx.env, upstream);
         } else {
             self.source.lead(branch, epoch);
         }
