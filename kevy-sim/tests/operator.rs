@@ -47,6 +47,15 @@ fn a_first_scope_that_only_some_members_have_learned_is_taken_back() {
 }
 
 #[test]
+fn an_empty_winner_fetches_the_only_copy_from_a_member_that_lost_its_ballot() {
+    seeds::sweep(
+        |_| Options::from_seed(8_200_629, None).with_cluster(),
+        1,
+        &[],
+    );
+}
+
+#[test]
 fn steady_writes_do_not_starve_a_full_sync_with_a_small_backlog() {
     seeds::sweep(
         |_| Options::from_seed(7_400_852, None).with_scopes(),

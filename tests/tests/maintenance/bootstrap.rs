@@ -93,6 +93,27 @@ fn empty_members_wait_for_a_first_primary_that_has_failed_before_they_synced() {
 }
 
 #[test]
+fn empty_members_fetch_the_only_copy_from_a_first_primary_that_has_lost_its_ballot() {
+    let mut members = Members::start(3, 2, "");
+    let first = members.primary();
+    members.write(first, "SET key precious");
+    (0..3).for_each(|index| members.kill(index));
+    fs::remove_file(members.directory(first).join(BALLOT_FILE)).unwrap();
+    for index in (0..3).filter(|index| *index != first) {
+        for entry in fs::read_dir(members.directory(index)).unwrap() {
+            let path = entry.unwrap().path();
+            if !(path.ends_with(BALLOT_FILE) || path.ends_with("group.meta")) {
+                fs::remove_file(path).unwrap();
+            }
+        }
+        join_first_epoch(&members, index);
+    }
+    let members = members.start_all();
+    members.write(members.primary(), "SET other new");
+    (0..3).for_each(|index| await_value(&members, index, "key", "precious"));
+}
+
+#[test]
 fn empty_members_elect_a_primary_when_the_first_returns_with_other_data() {
     let (members, mut server) = (Members::new(3, 2, ""), Spec::threads(2).durable().start());
     assert_eq!(server.connect().run("SET other data"), Reply::ok());

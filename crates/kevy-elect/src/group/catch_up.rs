@@ -23,6 +23,8 @@ use kevy_proto::time::Instant;
 #[derive(Clone, Debug, Hash)]
 pub(super) struct CatchingUp {
     since: Instant,
+    /// The winner had no data when it won.
+    was_empty: bool,
     step: Step,
     /// When the catch-up last made progress. Its timeout counts from then.
     progress_at: Instant,
@@ -79,10 +81,15 @@ pub(super) fn is_usable(peers: &Peers, status: &Status) -> bool {
     status.ballot.is_trusted || peers.has_in_sync_sets()
 }
 
+fn is_empty(copy: &Copy) -> bool {
+    copy.position.is_none_or(|position| position.offset == 0)
+}
+
 impl CatchingUp {
-    pub(super) fn new(now: Instant) -> Self {
+    pub(super) fn new(now: Instant, copy: &Copy) -> Self {
         Self {
             since: now,
+            was_empty: is_empty(copy),
             step: Step::Waiting,
             progress_at: now,
             skipped: BTreeSet::new(),
@@ -232,7 +239,9 @@ impl Domain {
         }
         let heard = self.heard[index].as_ref();
         let position = heard
-            .filter(|heard| heard.is_same_shape && is_usable(peers, &heard.status))
+            .filter(|heard| {
+                heard.is_same_shape && self.may_fetch(peers, Some(state), &heard.status)
+            })
             .and_then(|heard| heard.status.copies.get(stem).position);
         if position > self.local.copies.get(stem).position {
             return true;
@@ -250,9 +259,21 @@ impl Domain {
                 .is_none_or(|successor| successor.id != peers.own_id())
     }
 
+    /// As [`is_usable`], but a winner also accepts untrusted data of an earlier term if all trusted members are empty. That data is the
+    /// only copy, and fetching it replaces nothing.
+    fn may_fetch(&self, peers: &Peers, winner: Option<&CatchingUp>, status: &Status) -> bool {
+        let mut others = self.heard.iter().flatten().map(|heard| &heard.status);
+        let term = status.copies.outer().position.unwrap_or_default().term;
+        is_usable(peers, status)
+            || winner.is_some_and(|state| state.was_empty)
+                && (1..self.term()).contains(&term)
+                && others.all(|other| !other.ballot.is_trusted || is_empty(other.copies.outer()))
+    }
+
     /// Collects each member's replication state for the prefix `stem`. An election winner uses only positions reported
     /// in its own term, which are final, even if the member has failed since.
-    fn reports(&self, peers: &Peers, stem: &str, is_winner: bool) -> Vec<Report> {
+    fn reports(&self, peers: &Peers, stem: &str, winner: Option<&CatchingUp>) -> Vec<Report> {
+        let is_winner = winner.is_some();
         let others = peers.others().filter_map(|index| {
             let status = &self.heard[index]
                 .as_ref()
@@ -270,7 +291,7 @@ impl Domain {
                 copy: *status.copies.get(stem),
                 is_trusted: status.ballot.is_trusted,
             };
-            (counts && is_usable(peers, status) && status.role != RoleName::Recovering)
+            (counts && self.may_fetch(peers, winner, status) && status.role != RoleName::Recovering)
                 .then_some(report)
         });
         let own = Report {
@@ -289,7 +310,7 @@ impl Domain {
         stem: &Stem,
         winner: Option<&CatchingUp>,
     ) -> Result<Option<Report>, Obstacle> {
-        let reports = self.reports(peers, stem, winner.is_some());
+        let reports = self.reports(peers, stem, winner);
         let can_supply = |report: &&Report| {
             let is_skipped = winner.is_some_and(|state| state.skipped.contains(&report.index));
             report.index == peers.own()

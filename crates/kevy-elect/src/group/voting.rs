@@ -245,7 +245,7 @@ impl Domain {
                 (Role::FOLLOWER, peers.now + Duration::from_nanos(backoff));
             self.report(Event::Lost(term, votes));
         } else if self.is_term_durable() && peers.quorum().is_met(supporters) {
-            self.role = Role::CatchingUp(CatchingUp::new(peers.now));
+            self.role = Role::CatchingUp(CatchingUp::new(peers.now, self.local.copies.outer()));
             self.lease.reset();
             self.report(Event::Won(term));
         }

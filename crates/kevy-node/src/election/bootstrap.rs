@@ -4,6 +4,7 @@
 
 use super::Elector;
 use super::machine::position_of;
+use kevy_proto::domain::RoleName;
 use kevy_proto::election::{NodeId, ShardPosition};
 use kevy_proto::replication::{Epoch, History, HistoryId};
 use kevy_proto::time::Instant;
@@ -72,28 +73,40 @@ impl Bootstrap {
 
 impl Elector {
     /// Whether this member must not run for election because it is empty: winning would wipe the data that another member may have
-    /// brought to the new group.
+    /// brought to the new group. If only members that need a resync are ahead, it runs, and fetches their data.
     pub(super) fn awaits_data(&self) -> bool {
+        let cannot_stand = |index| {
+            self.status(index).is_some_and(|status| {
+                status.role == RoleName::Follower && !status.ballot.is_trusted
+            })
+        };
+        self.lacks_data() && !self.maybe_ahead().all(cannot_stand)
+    }
+
+    /// Whether this member is empty, and another may have brought data to the new group.
+    pub(super) fn lacks_data(&self) -> bool {
         self.bootstrap.may_have_data
             && self.epoch() > Epoch(0)
             && self.position.offset == 0
-            && self.may_be_behind()
+            && self.maybe_ahead().next().is_some()
     }
 
     /// Whether this member must not run for election, because the group has just switched from per-prefix writers (scopes) to elections,
     /// and the last primary may have newer writes.
     pub(super) fn awaits_last_primary(&self) -> bool {
-        self.epoch() > Epoch(0) && self.bootstrap.taken_back.is_some() && self.may_be_behind()
+        self.epoch() > Epoch(0)
+            && self.bootstrap.taken_back.is_some()
+            && self.maybe_ahead().next().is_some()
     }
 
-    /// Whether another voter is ahead of this member, or its position is unknown.
-    fn may_be_behind(&self) -> bool {
-        let mut voters = self
+    /// The other voters that are ahead of this member, or whose position is unknown.
+    fn maybe_ahead(&self) -> impl Iterator<Item = usize> {
+        let voters = self
             .members()
             .others()
             .filter(|index| self.members().quorum().is_voter(*index));
-        voters.any(|index| {
-            self.position_at(index)
+        voters.filter(|index| {
+            self.position_at(*index)
                 .is_none_or(|theirs| theirs > position_of(self.position))
         })
     }

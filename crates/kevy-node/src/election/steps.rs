@@ -185,6 +185,8 @@ impl Elector {
                     self.plan(step);
                 }
             }
+            // The fetch of the only copy has failed, and an empty primary would replace that copy.
+            Duty::Ready if self.lacks_data() => self.domain_mut().resign(),
             Duty::Ready => {
                 self.domain_mut().begin_opening();
                 publish(cx.env, &Effect::OpenWrites { epoch });
