@@ -136,10 +136,28 @@ impl Draft {
             "requirepass" | "aclfile" | "user" => {
                 self.refuse_protection(name, "authentication", origin);
             }
+            "loadmodule" => self.load_module(value, origin),
             "rename-command" => self.refuse_protection(name, "way to hide commands", origin),
             _ if is_for_tls(name) => self.refuse_protection(name, "TLS", origin),
             _ if CONSTANTS.iter().any(|it| it.name == name && is(it.value)) => {}
             _ => self.ignore(name, origin),
+        }
+    }
+
+    /// No module is loaded, but before Redis 8 the Bloom module took its settings as arguments.
+    fn load_module(&mut self, value: &str, origin: Origin) {
+        let (words, mut is_used) = (value.split(' '), false);
+        for (argument, number) in words.clone().zip(words.skip(1)) {
+            let name = match argument.to_ascii_uppercase().as_str() {
+                "ERROR_RATE" => "bf-error-rate",
+                "INITIAL_SIZE" => "bf-initial-size",
+                _ => continue,
+            };
+            self.set_by_name(name, number, origin.clone());
+            is_used = true;
+        }
+        if !is_used {
+            self.ignore("loadmodule", origin);
         }
     }
 

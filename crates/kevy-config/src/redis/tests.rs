@@ -350,3 +350,14 @@ fn a_rewrite_writes_kevy_only_settings_as_lines_that_redis_treats_as_comments() 
         assert_eq!(read(&restored).settings, read(old).settings);
     }
 }
+
+#[test]
+fn the_arguments_of_the_bloom_module_set_the_defaults_of_filters() {
+    let inputs = named(
+        "redis.conf",
+        "loadmodule /lib/redisbloom.so error_rate 0.001 INITIAL_SIZE 400",
+    );
+    let configuration = crate::internal::Configuration::resolve(&inputs, 4, &|_| Ok(Vec::new()));
+    let bloom = configuration.unwrap().settings.bloom;
+    assert_eq!((bloom.error_rate, bloom.capacity), (0.001, 400));
+}

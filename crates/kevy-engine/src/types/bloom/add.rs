@@ -339,7 +339,7 @@ fn add_items(
     if let Some(parameters) = creation {
         access.set_module_value(parameters.create(sizing)?);
     }
-    let (mut new, mut is_too_large) = (Vec::new(), false);
+    let (mut new, mut is_too_large, mut is_full) = (Vec::new(), false, false);
     let add = |filter: &mut Filter| {
         let old_layers = creation.map_or(filter.layers().len(), |_| 0);
         for item in items.iter() {
@@ -349,7 +349,10 @@ fn add_items(
                 Ok(true) => new.push(item),
                 Ok(false) | Err(Refusal::NoPrecision) => {}
                 Err(Refusal::TooLarge) => is_too_large = true,
-                Err(Refusal::NotScaling) => break,
+                Err(Refusal::NotScaling) => {
+                    is_full = true;
+                    break;
+                }
             }
         }
         filter.is_padded_after(old_layers)
@@ -369,6 +372,10 @@ fn add_items(
     }
     if !new.is_empty() {
         access.note_event(EventClasses::MODULE, "bf.add");
+    }
+    // A Redis with another `bf-initial-size` may have had room for the item.
+    if is_full {
+        cx.effects.note_ambiguity();
     }
     // The item did not fit kevy's limit on filter size. Redis has no such limit and has added it, so fail the replay instead of silently
     // diverging.
