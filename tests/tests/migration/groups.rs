@@ -156,6 +156,23 @@ fn a_successor_that_has_not_synced_refuses_the_cut_over_until_the_redis_is_down(
 }
 
 #[test]
+fn a_crash_just_after_the_cut_over_loses_no_key_of_the_redis() {
+    let (redis, mut members) = (
+        redis(&["--enable-debug-command", "local"]),
+        Members::start(3, 1, ""),
+    );
+    run_all(redis.port(), "DEBUG POPULATE 100000");
+    let primary = members.primary();
+    follow(members.port(primary), redis.port());
+    members.await_reply(primary, "REPLICAOF NO ONE", |reply| *reply == Reply::ok());
+    members.kill(primary);
+    drop(redis);
+    members.await_reply(members.primary_but(primary), "DBSIZE", |reply| {
+        *reply == Reply::Integer(100_000)
+    });
+}
+
+#[test]
 fn status_names_a_redis_that_a_failover_has_left_behind() {
     let (redis, members) = (redis(&[]), Members::start(3, 1, ""));
     let primary = members.primary();

@@ -1,6 +1,7 @@
 //! kevy follows a redis-server, or a scripted primary where the moment or the bytes matter, and cuts over.
 
 mod documents;
+mod groups;
 mod late_fields;
 
 use kevy_tests::connection::{Connection, request};
@@ -429,7 +430,10 @@ impl Scripted {
     }
 
     fn attach(&mut self, kevy: &Node) {
-        let mut client = kevy.connect();
+        self.attach_through(kevy.connect());
+    }
+
+    fn attach_through(&mut self, mut client: Connection) {
         client
             .send(&request(&[
                 "REPLICAOF",

@@ -68,6 +68,8 @@ pub(super) enum Step {
     Promoting(Upstream),
     /// The node stops following.
     Stopping(Next),
+    /// A cut-over waits until a majority of the group has all that came from the Redis.
+    AwaitingMajority,
     /// The node is about to lead or to follow.
     Beginning,
 }
@@ -170,9 +172,10 @@ impl Replication {
             | Step::Holding { .. }
             | Step::Fencing { .. }
             | Step::HandingOver { .. } => FailoverState::WaitingForSync,
-            Step::Promoting(_) | Step::Stopping { .. } | Step::Beginning => {
-                FailoverState::InProgress
-            }
+            Step::Promoting(_)
+            | Step::Stopping { .. }
+            | Step::AwaitingMajority
+            | Step::Beginning => FailoverState::InProgress,
         })
     }
 
@@ -181,7 +184,8 @@ impl Replication {
         tracing::warn!("The role change failed: {why}");
         if !matches!(
             self.change().map(|change| &change.step),
-            Some(Step::Asking | Step::Stopping { .. } | Step::Beginning) | None
+            Some(Step::Asking | Step::Stopping { .. } | Step::AwaitingMajority | Step::Beginning)
+                | None
         ) {
             self.take_next(ShardMessage::Unfence);
         }
@@ -193,9 +197,13 @@ impl Replication {
         let now = env.now().monotonic;
         let change = self.change();
         let is_overdue = |change: &Change| change.until.is_some_and(|until| until <= now);
-        match change.filter(|change| is_overdue(change)).map(|change| &change.role_request) {
+        match change.filter(|change| is_overdue(change)).map(|change| (&change.role_request, &change.step)) {
             None => {}
-            Some(RoleRequest::Lead) => self.cut_over_unless_reachable(false),
+            Some((_, Step::AwaitingMajority)) => {
+                self.take_next(ShardMessage::Resume);
+                self.fail_change("a majority of the members does not have all of the Redis's writes yet. Check `kevy status`, and try again");
+            }
+            Some((RoleRequest::Lead, _)) => self.cut_over_unless_reachable(false),
             Some(_) => self.fail_change("it timed out. Check that the other node is reachable and not lagging, and try again"),
         }
     }
@@ -273,7 +281,7 @@ impl Replication {
                 self.fail_change(&why);
             }
             // `REPLICAOF NO ONE` on an elected primary only ends its link to a Redis.
-            Next::Lead(Epoch(0)) if !self.is_replica() => self.cut_group_over(),
+            Next::Lead(Epoch(0)) if !self.is_replica() => self.cut_group_over(cx),
             Next::Lead(epoch) => self.lead_if_consistent(cx, epoch),
             Next::Follow(upstream, floor) => self.begin_following(upstream, floor, followed),
             Next::FollowRedis(_) if let Some(why) = self.refusal_to_follow(cx) => {

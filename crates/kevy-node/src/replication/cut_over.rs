@@ -11,6 +11,8 @@ use kevy_proto::replication::HistoryId;
 /// to an `UNLINKED` id when it stops, so that its successor knows whether to continue.
 const LINKED: u128 = 0x4c49_4e4b;
 const UNLINKED: u128 = 0x4355_544f;
+/// This tag replaces `LINKED` while the keys are only a part of the Redis's snapshot.
+const PARTIAL: u128 = 0x5041_5254;
 
 /// Hashes the address with FNV-1a, which gives the same result in every release.
 fn fingerprint(upstream: &Upstream) -> u32 {
@@ -33,9 +35,14 @@ pub(super) fn is_after(branch: HistoryId, upstream: &Upstream) -> bool {
 }
 
 /// The history id for an elected primary that starts to follow the Redis `upstream`, or with `None` stops following.
-pub(super) fn group_branch(upstream: Option<&Upstream>, random: u64) -> HistoryId {
+pub(super) fn group_branch(
+    upstream: Option<&Upstream>,
+    is_partial: bool,
+    random: u64,
+) -> HistoryId {
+    let tag = if is_partial { PARTIAL } else { LINKED };
     let high = upstream.map_or(UNLINKED << 32, |upstream| {
-        LINKED << 32 | u128::from(fingerprint(upstream))
+        tag << 32 | u128::from(fingerprint(upstream))
     });
     HistoryId(high << 64 | u128::from(random))
 }
@@ -46,7 +53,11 @@ pub(super) fn is_of_group(branch: HistoryId) -> bool {
 }
 
 pub(super) fn is_linked(branch: HistoryId) -> bool {
-    branch.0 >> 96 == LINKED
+    branch.0 >> 96 == LINKED || is_partial(branch)
+}
+
+pub(super) fn is_partial(branch: HistoryId) -> bool {
+    branch.0 >> 96 == PARTIAL
 }
 
 #[cfg(test)]

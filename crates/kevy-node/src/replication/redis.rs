@@ -24,6 +24,7 @@ use super::{Context, Following, Replication, Role};
 use crate::base::Env;
 use crate::store::{Dependencies, Stores};
 use bytes::BytesMut;
+use group::Load;
 use kevy_config::credentials::Credentials;
 use kevy_config::replication::{CLIENT_PORT_SCHEME, OFFSET_FROM_PORT};
 use kevy_proto::ids::ShardId;
@@ -43,6 +44,8 @@ pub(crate) enum RedisStep {
     Follow { anew: bool },
     /// The Redis's snapshot is loaded, and begins the history with this id.
     Loaded(HistoryId),
+    /// An elected primary records that the load of a snapshot begins or has ended.
+    RecordLoad,
     /// An elected primary stops following the Redis.
     Leave,
 }
@@ -96,17 +99,6 @@ pub(super) struct Redis {
     load: Load,
     /// The node was promoted from a replica of this Redis before it restarted, and is about to become primary again.
     is_cut_over: bool,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Load {
-    /// No snapshot is half loaded: the keys are either a consistent copy of the Redis, or still those from before `REPLICAOF`.
-    Whole,
-    /// The keys are those that the group's previous primary had received. It may have been loading a snapshot or fetching documents.
-    Inherited,
-    Partial,
-    /// The snapshot is applied. The Redis stream resumes once the group has replicated it.
-    Replicating,
 }
 
 impl Redis {
@@ -205,7 +197,7 @@ impl Replication {
     pub(super) fn lacks_redis_snapshot(&self) -> bool {
         self.redis.as_ref().is_some_and(|redis| {
             self.spool.is_whole()
-                || matches!(redis.load, Load::Partial | Load::Replicating)
+                || !matches!(redis.load, Load::Whole | Load::Inherited)
                 || !self.is_consistent()
         })
     }
@@ -280,12 +272,6 @@ impl Replication {
         ))
     }
 
-    /// On an elected primary: stops following the Redis, once all its commands are applied.
-    pub(super) fn cut_group_over(&mut self) {
-        self.begin_last_step();
-        self.events.push(Event::Redis(RedisStep::Leave));
-    }
-
     /// Starts to follow a Redis, once the node has stopped following (if `followed`) or writing.
     pub(super) fn begin_following_redis(&mut self, upstream: Upstream, followed: bool) {
         let anew = followed && !self.node.serves_consistent_state();
@@ -301,6 +287,7 @@ impl Replication {
         match step {
             RedisStep::Follow { anew } => self.follow_redis(cx, anew),
             RedisStep::Loaded(branch) => self.begin_history(cx.env, branch),
+            RedisStep::RecordLoad => self.record_load(cx),
             RedisStep::Leave => {
                 self.leave_redis(cx.env);
                 self.log_link(cx);

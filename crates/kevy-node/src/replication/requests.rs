@@ -76,6 +76,10 @@ impl Replication {
         match role_request {
             RoleRequest::Lead if !is_replica && !follows_redis => self.reply(caller, Ok(())),
             RoleRequest::Follow { .. } if is_followed => self.reply(caller, Ok(())),
+            RoleRequest::Lead if is_incomplete && env.elects() => self.refuse_change(
+                caller,
+                "ERR the data is not complete: wait until master_link_status is up. If the Redis is lost, `kevy restore` can rebuild the keys from before this sync",
+            ),
             RoleRequest::Lead if is_incomplete => {
                 let error = ErrorReply::Other(format!("ERR {INCOMPLETE}").into());
                 self.reply(caller, Err(error));

@@ -2,7 +2,6 @@
 
 use super::change::Fence;
 use super::config::new_sink;
-use super::cut_over::group_branch;
 use super::events::{Event, Notice};
 use super::holding::Hold;
 use super::messages::NodeMessage;
@@ -196,14 +195,12 @@ impl Replication {
         self.is_partially_synced = false;
         self.is_diverged = false;
         self.is_hidden_everywhere = false;
-        let link = cx.env.elects().then(|| self.link_to_resume()).flatten();
-        if let Some(upstream) = link {
-            self.source
-                .lead(group_branch(Some(&upstream), branch.0 as u64), epoch);
-            self.inherit_link(cx.env, upstream);
-        } else {
-            self.source.lead(branch, epoch);
-        }
+        let linked = cx
+            .env
+            .elects()
+            .then(|| self.inherit_link(cx.env, branch.0 as u64))
+            .flatten();
+        self.source.lead(linked.unwrap_or(branch), epoch);
         tracing::info!(
             "Acting as primary from offset {}",
             self.source.next_offset()

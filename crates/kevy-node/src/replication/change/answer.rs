@@ -62,6 +62,7 @@ impl Replication {
                 | Step::Fencing { .. }
                 | Step::HandingOver { .. }
                 | Step::Stopping { .. }
+                | Step::AwaitingMajority
                 | Step::Beginning,
                 ..,
             ) => {}

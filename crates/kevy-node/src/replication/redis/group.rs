@@ -1,11 +1,31 @@
 //! An elected primary's link to a Redis. After a failover, the next primary resumes it with a full sync.
 
-use super::Load;
+use super::RedisStep;
 use crate::base::Env;
-use crate::replication::cut_over::{group_branch, is_linked};
+use crate::replication::change::Step;
+use crate::replication::cut_over::{group_branch, is_linked, is_partial};
 use crate::replication::events::Event;
 use crate::replication::{Context, Replication, Upstream};
-use kevy_proto::replication::Epoch;
+use kevy_proto::replication::{Epoch, HistoryId};
+use std::time::Duration;
+
+/// How long a cut-over waits for a majority to have all that came from the Redis.
+const MAJORITY_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// How far an elected primary has loaded the Redis's last snapshot.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Load {
+    /// The keys are either a consistent copy of the Redis, or still those from before `REPLICAOF`.
+    Whole,
+    /// The keys are those that the previous primary had received. It may have been fetching documents.
+    Inherited,
+    /// The history says that the keys are only a part of a snapshot, so loading may go on.
+    Partial,
+    /// The snapshot is applied, but the history does not say so yet.
+    Applied,
+    /// The link counts as up once a majority has the snapshot, whatever `min_replicas_to_write` is.
+    Replicating,
+}
 
 impl Replication {
     /// Sets the Redis servers that the group may be following. Called before this member becomes primary.
@@ -13,17 +33,12 @@ impl Replication {
         *self.shared.redis.known.lock() = addresses;
     }
 
-    /// The Redis that the group followed when its last entry was written.
-    pub(in crate::replication) fn link_to_resume(&self) -> Option<Upstream> {
-        let last = self
-            .history()
-            .branch_of_entry(self.last_offset())
-            .filter(|branch| is_linked(branch.id))?
-            .id;
+    /// The Redis that the history branch `last` stands for.
+    fn redis_of(&self, last: HistoryId) -> Option<Upstream> {
         let known = self.shared.redis.known.lock();
         let found = known
             .iter()
-            .find(|upstream| group_branch(Some(upstream), last.0 as u64) == last);
+            .find(|upstream| group_branch(Some(upstream), is_partial(last), last.0 as u64) == last);
         if let Some(upstream) = found {
             tracing::info!("Following the Redis or Valkey at {upstream}, as the last primary did");
         } else {
@@ -34,12 +49,93 @@ impl Replication {
         found.cloned()
     }
 
-    /// Takes over the previous primary's link to the Redis at `upstream`.
-    pub(in crate::replication) fn inherit_link(&mut self, env: &mut Env, upstream: Upstream) {
-        self.enter_redis(env, upstream, true);
-        if let Some(redis) = &mut self.redis {
-            redis.load = Load::Inherited;
+    /// Follows the Redis, if any, that the group followed when its last entry was written. Returns the id for this primary's branch.
+    pub(in crate::replication) fn inherit_link(
+        &mut self,
+        env: &mut Env,
+        random: u64,
+    ) -> Option<HistoryId> {
+        let last = self
+            .history()
+            .branch_of_entry(self.last_offset())
+            .filter(|branch| is_linked(branch.id))?
+            .id;
+        self.enter_redis(env, self.redis_of(last)?, true);
+        self.redis.as_mut()?.load = if is_partial(last) {
+            Load::Partial
+        } else {
+            Load::Inherited
+        };
+        Some(self.link_branch(random))
+    }
+
+    pub(super) fn load(&self) -> Option<Load> {
+        Some(self.redis.as_ref()?.load)
+    }
+
+    fn link_branch(&self, random: u64) -> HistoryId {
+        group_branch(
+            self.redis_upstream(),
+            self.load() == Some(Load::Partial),
+            random,
+        )
+    }
+
+    /// The state that the load enters once that is recorded in the history.
+    fn load_to_record(&self) -> Option<Load> {
+        match self.load().filter(|_| !self.is_link_fenced())? {
+            Load::Applied => Some(Load::Replicating),
+            Load::Partial => None,
+            Load::Whole | Load::Inherited | Load::Replicating => {
+                self.spool.is_whole().then_some(Load::Partial)
+            }
         }
+    }
+
+    pub(super) fn record_load(&mut self, cx: &mut Context<'_>) {
+        if let (Some(load), Some(redis)) = (self.load_to_record(), &mut self.redis) {
+            redis.load = load;
+            self.log_link(cx);
+        }
+    }
+
+    /// Advances the load of a snapshot and the cut-over, which wait for the other members.
+    pub(super) fn drive_group_link(&mut self, cx: &mut Context<'_>) {
+        if self.load_to_record().is_some() {
+            self.events.push(Event::Redis(RedisStep::RecordLoad));
+        }
+        self.stream_appended(cx.log);
+        let is_on_majority =
+            self.acknowledged_offset(cx.env.voters().len() / 2, false) >= self.last_offset();
+        // A link that is stopping must not wait without a limit. The cut-over then waits in its place.
+        if let Some(redis) = &mut self.redis
+            && redis.load == Load::Replicating
+            && redis.unlogged.is_empty()
+            && (is_on_majority || self.is_stopping)
+            && let Some(psync) = &mut redis.psync
+        {
+            redis.load = Load::Whole;
+            psync.installed(cx.env.now().monotonic);
+        }
+        if is_on_majority
+            && self
+                .change()
+                .is_some_and(|change| change.step == Step::AwaitingMajority)
+        {
+            self.begin_last_step();
+            self.events.push(Event::Redis(RedisStep::Leave));
+        }
+    }
+
+    /// Continues a cut-over once the link has stopped. After it nobody can fetch from the Redis what a failover would lose.
+    pub(in crate::replication) fn cut_group_over(&mut self, cx: &mut Context<'_>) {
+        if let Some(change) = &mut self.node.change {
+            (change.step, change.until) = (
+                Step::AwaitingMajority,
+                Some(cx.env.now().monotonic + MAJORITY_TIMEOUT),
+            );
+        }
+        self.drive_group_link(cx);
     }
 
     /// The address of the Redis, if this primary has taken over the link to it and has not begun to load its snapshot.
@@ -48,12 +144,12 @@ impl Replication {
         (redis.load == Load::Inherited).then(|| redis.upstream.to_string())
     }
 
-    /// Continues a cut-over that came before this primary's full sync. The keys may be incomplete, so only a Redis that has failed may
+    /// Continues a cut-over that came before this primary's full sync. The keys may be out of date, so only a Redis that has failed may
     /// be replaced.
     pub(in crate::replication) fn cut_over_unless_reachable(&mut self, is_reachable: bool) {
         if is_reachable || self.lacks_redis_snapshot() {
             return self.fail_change(
-                "this member has not synced with the Redis since it became primary. Wait until master_link_status is up. To cut over without that, stop the Redis first",
+                "this member has not synced with the Redis since it became primary. Wait until master_link_status is up. To cut over without its latest writes, stop the Redis first",
             );
         }
         tracing::warn!(
@@ -62,9 +158,9 @@ impl Replication {
         self.stop_to_lead();
     }
 
-    /// Records in the replication history that the group has started or stopped following a Redis. The members then reconnect and resume.
+    /// Records in the replication history that the group has started or stopped following a Redis, or loading its snapshot. The members then reconnect and resume.
     pub(super) fn log_link(&mut self, cx: &mut Context<'_>) {
-        let branch = group_branch(self.redis_upstream(), cx.env.rng().next_u64());
+        let branch = self.link_branch(cx.env.rng().next_u64());
         self.stream_appended(cx.log);
         self.hold_for_replicas(cx.env);
         self.source.lead(

@@ -28,13 +28,12 @@ impl Replication {
             return;
         };
         redis.note_logged(cx.stores);
-        let Some(psync) = &mut redis.psync else {
+        if cx.env.elects() {
+            self.drive_group_link(cx);
+        }
+        let Some(psync) = self.psync_mut() else {
             return;
         };
-        if redis.load == Load::Replicating && redis.unlogged.is_empty() {
-            redis.load = Load::Whole;
-            psync.installed(now);
-        }
         psync.handle_time(now);
         self.spool_snapshot(cx.env);
         if self.spool.is_whole() && self.is_replica() && !self.is_partially_synced {
@@ -121,22 +120,30 @@ impl Replication {
         let Some(psync) = self.psync() else {
             return false;
         };
-        let is_fenced = self.fence.is_some()
-            || self.change().is_some_and(|change| {
-                matches!(change.step, Step::Holding { .. } | Step::Fencing { .. })
-            });
-        let may_load = self.is_hidden_everywhere && self.is_partially_synced || !self.is_replica();
+        let may_load = if self.is_replica() {
+            self.is_hidden_everywhere && self.is_partially_synced
+        } else {
+            self.load() == Some(Load::Partial)
+        };
         let awaits_documents = self
             .redis
             .as_ref()
             .is_some_and(|redis| redis.refetch.answer_deadline().is_some());
-        !is_fenced
+        !self.is_link_fenced()
             && if psync.is_installing() {
                 self.spool.has_work() && may_load
             } else {
                 (has_own || self.has_due_documents() || psync.has_work() && !awaits_documents)
                     && !psync.is_loading()
             }
+    }
+
+    /// Whether the link must not write to the log, because this node is giving up its role.
+    pub(super) fn is_link_fenced(&self) -> bool {
+        self.fence.is_some()
+            || self.change().is_some_and(|change| {
+                matches!(change.step, Step::Holding { .. } | Step::Fencing { .. })
+            })
     }
 
     /// Whether this node stops following, and has applied all that it has received.
@@ -160,9 +167,6 @@ impl Replication {
         let psync = redis.psync.as_mut()?;
         if !psync.is_installing() {
             return psync.poll_work(env.now().monotonic);
-        }
-        if env.elects() {
-            redis.load = Load::Partial;
         }
         (redis.ambiguous_commands, redis.refetch) = (0, Refetch::default());
         self.spool
@@ -211,7 +215,8 @@ impl Replication {
             tracing::info!(keys, "The primary's snapshot is loaded");
         }
         if is_whole && env.elects() {
-            redis.load = Load::Replicating;
+            redis.load = Load::Applied;
+            self.events.push(Event::Redis(RedisStep::RecordLoad));
         } else if is_whole {
             let high = u128::from(env.rng().next_u64());
             let branch = redis_branch(high << 64 | u128::from(env.rng().next_u64()));
