@@ -173,6 +173,28 @@ fn a_crash_just_after_the_cut_over_loses_no_key_of_the_redis() {
 }
 
 #[test]
+fn a_cut_over_without_a_majority_fails_and_the_group_goes_on_following() {
+    let (redis, members) = (
+        redis(&[]),
+        Members::start(2, 1, "min_replicas_to_write = 1\n"),
+    );
+    let primary = members.primary();
+    follow(members.port(primary), redis.port());
+    // With the write, the link cannot even come to rest.
+    for line in ["PING", "SET unconfirmed v"] {
+        members.signal(1 - primary, kevy_tests::process::Signal::STOP);
+        run_all(redis.port(), line);
+        let reply = members.connect(primary).run("REPLICAOF NO ONE");
+        assert!(reply.error().contains("a majority"), "{reply:?}");
+        members.signal(1 - primary, kevy_tests::process::Signal::CONT);
+        redis.connect().ask(&["SET", "after", line]);
+        members.await_reply(1 - primary, "GET after", |reply| {
+            *reply == Reply::bulk(line)
+        });
+    }
+}
+
+#[test]
 fn status_names_a_redis_that_a_failover_has_left_behind() {
     let (redis, members) = (redis(&[]), Members::start(3, 1, ""));
     let primary = members.primary();

@@ -68,7 +68,7 @@ pub(super) enum Step {
     Promoting(Upstream),
     /// The node stops following.
     Stopping(Next),
-    /// A cut-over waits until a majority of the group has all that came from the Redis.
+    /// A cut-over waits until a majority of the group has its record, and so all that came from the Redis.
     AwaitingMajority,
     /// The node is about to lead or to follow.
     Beginning,
@@ -199,11 +199,12 @@ impl Replication {
         let is_overdue = |change: &Change| change.until.is_some_and(|until| until <= now);
         match change.filter(|change| is_overdue(change)).map(|change| (&change.role_request, &change.step)) {
             None => {}
-            Some((_, Step::AwaitingMajority)) => {
+            Some((RoleRequest::Lead, Step::Stopping(_) | Step::AwaitingMajority)) => {
+                self.is_stopping = false;
                 self.take_next(ShardMessage::Resume);
                 self.fail_change("a majority of the members does not have all of the Redis's writes yet. Check `kevy status`, and try again");
             }
-            Some((RoleRequest::Lead, _)) => self.cut_over_unless_reachable(false),
+            Some((RoleRequest::Lead, _)) => self.cut_over_unless_reachable(env, false),
             Some(_) => self.fail_change("it timed out. Check that the other node is reachable and not lagging, and try again"),
         }
     }
@@ -281,7 +282,7 @@ impl Replication {
                 self.fail_change(&why);
             }
             // `REPLICAOF NO ONE` on an elected primary only ends its link to a Redis.
-            Next::Lead(Epoch(0)) if !self.is_replica() => self.cut_group_over(cx),
+            Next::Lead(Epoch(0)) if !self.is_replica() => self.cut_group_over(),
             Next::Lead(epoch) => self.lead_if_consistent(cx, epoch),
             Next::Follow(upstream, floor) => self.begin_following(upstream, floor, followed),
             Next::FollowRedis(_) if let Some(why) = self.refusal_to_follow(cx) => {

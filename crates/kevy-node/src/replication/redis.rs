@@ -44,8 +44,8 @@ pub(crate) enum RedisStep {
     Follow { anew: bool },
     /// The Redis's snapshot is loaded, and begins the history with this id.
     Loaded(HistoryId),
-    /// An elected primary records that the load of a snapshot begins or has ended.
-    RecordLoad,
+    /// An elected primary records the state of its link in the history.
+    RecordLink,
     /// An elected primary stops following the Redis.
     Leave,
 }
@@ -287,10 +287,10 @@ impl Replication {
         match step {
             RedisStep::Follow { anew } => self.follow_redis(cx, anew),
             RedisStep::Loaded(branch) => self.begin_history(cx.env, branch),
-            RedisStep::RecordLoad => self.record_load(cx),
+            RedisStep::RecordLink => self.record_link(cx),
             RedisStep::Leave => {
                 self.leave_redis(cx.env);
-                self.log_link(cx);
+                self.hold_for_replicas(cx.env);
                 self.events.push(Event::AdmissionChanged);
                 self.tell_node(NodeMessage::Begun);
             }

@@ -28,7 +28,7 @@ impl SharedStreams {
             let wanted = env.settings().replication.min_replicas_to_write as usize;
             // If key prefixes have their own writers (scopes), `min_replicas_to_write` is checked for each key's scope instead.
             (wanted > 0 && !env.has_scopes() && self.good_replicas() < wanted).then_some(NOREPLICAS)
-        } else if !role.is_replica() {
+        } else if !role.is_replica() && !role.is_incomplete() {
             stale_primary_error(env, lease)
         } else if role.is_hidden() || role.is_incomplete() {
             Some(LOADING)

@@ -16,6 +16,9 @@ use std::time::Duration;
 /// How long the server named in `REPLICAOF` or `FAILOVER` may take to answer the query that identifies it.
 const ASK_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// How long a group's cut-over may take. The manual's script waits for 5 s, and a cut-over must not complete after it has given up.
+const CUT_OVER_TIMEOUT: Duration = Duration::from_millis(3500);
+
 /// A requested role change.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RoleRequest {
@@ -78,7 +81,7 @@ impl Replication {
             RoleRequest::Follow { .. } if is_followed => self.reply(caller, Ok(())),
             RoleRequest::Lead if is_incomplete && env.elects() => self.refuse_change(
                 caller,
-                "ERR the data is not complete: wait until master_link_status is up. If the Redis is lost, `kevy restore` can rebuild the keys from before this sync",
+                "ERR the data is not complete: wait until master_link_status is up. If the Redis is lost, start a new group from a `kevy restore` to before this sync",
             ),
             RoleRequest::Lead if is_incomplete => {
                 let error = ErrorReply::Other(format!("ERR {INCOMPLETE}").into());
@@ -88,7 +91,7 @@ impl Replication {
                 self.node.change = Some(change(Step::Asking));
                 match self.unsynced_redis() {
                     Some(address) => self.ask_node(env, &address, &["PING"]),
-                    None => self.stop_to_lead(),
+                    None => self.stop_to_lead(env),
                 }
             }
             RoleRequest::FailOver { .. } if is_replica => {
@@ -103,11 +106,12 @@ impl Replication {
         }
     }
 
-    /// Continues `REPLICAOF NO ONE` by stopping the link, which has no timeout.
-    pub(super) fn stop_to_lead(&mut self) {
+    /// Continues `REPLICAOF NO ONE` by stopping the link. Only a group's cut-over depends on other servers, and can time out.
+    pub(super) fn stop_to_lead(&mut self, env: &Env) {
+        let until = env.elects().then(|| env.now().monotonic + CUT_OVER_TIMEOUT);
         self.forget_asked_node();
         if let Some(change) = &mut self.node.change {
-            (change.step, change.until) = (Step::Stopping(Next::Lead(Epoch(0))), None);
+            (change.step, change.until) = (Step::Stopping(Next::Lead(Epoch(0))), until);
         }
         self.take_next(ShardMessage::StopFollowing);
     }

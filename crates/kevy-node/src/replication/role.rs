@@ -150,7 +150,11 @@ impl Replication {
             (self.follows_redis(), NodeRole::FOLLOWS_REDIS),
             (self.fence.is_some(), NodeRole::IS_FENCED),
             (!self.serves_reads, NodeRole::IS_HIDDEN),
-            (self.is_incomplete, NodeRole::IS_INCOMPLETE),
+            (
+                self.is_incomplete
+                    || self.has_partial_snapshot() && (env.elects() || self.is_replica()),
+                NodeRole::IS_INCOMPLETE,
+            ),
             (is_link_down, NodeRole::IS_LINK_DOWN),
             (self.has_halted_link(), NodeRole::IS_HALTED),
             (was_never_current, NodeRole::WAS_NEVER_CURRENT),

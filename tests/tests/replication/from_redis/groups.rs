@@ -3,6 +3,7 @@
 use super::{SNAPSHOT, Scripted};
 use kevy_tests::members::Members;
 use kevy_tests::reply::Reply;
+use kevy_tests::server::run_kevy;
 
 #[test]
 fn a_successor_refuses_a_cut_over_with_half_of_a_snapshot_until_it_has_a_whole_one() {
@@ -12,9 +13,25 @@ fn a_successor_refuses_a_cut_over_with_half_of_a_snapshot_until_it_has_a_whole_o
     let primary = members.primary();
     redis.attach_through(members.connect(primary));
     redis.write(&[format!("${}\r\n", broken.len()).as_bytes(), broken].concat());
-    members.await_reply((primary + 1) % 3, "GET x", |reply| {
-        *reply == Reply::bulk("1")
+    let follower = (primary + 1) % 3;
+    let is_loading =
+        |reply: &Reply| matches!(reply, Reply::Error(text) if text.starts_with("LOADING"));
+    members.await_reply(primary, "GET x", is_loading);
+    members.await_reply(follower, "INFO keyspace", |reply| {
+        reply.text().contains("keys=1")
     });
+    members.await_reply(follower, "GET x", is_loading);
+    let backup = run_kevy(
+        &[
+            "backup",
+            "--port",
+            &members.port(follower).to_string(),
+            "--rdb",
+            "out.rdb",
+        ],
+        &[],
+    );
+    assert_eq!(backup.code, Some(1), "{backup:?}");
     members.kill(primary);
     drop(redis);
     let successor = members.primary_but(primary);

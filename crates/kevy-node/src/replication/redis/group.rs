@@ -7,10 +7,6 @@ use crate::replication::cut_over::{group_branch, is_linked, is_partial};
 use crate::replication::events::Event;
 use crate::replication::{Context, Replication, Upstream};
 use kevy_proto::replication::{Epoch, HistoryId};
-use std::time::Duration;
-
-/// How long a cut-over waits for a majority to have all that came from the Redis.
-const MAJORITY_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// How far an elected primary has loaded the Redis's last snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -55,11 +51,7 @@ impl Replication {
         env: &mut Env,
         random: u64,
     ) -> Option<HistoryId> {
-        let last = self
-            .history()
-            .branch_of_entry(self.last_offset())
-            .filter(|branch| is_linked(branch.id))?
-            .id;
+        let last = self.last_branch().filter(|id| is_linked(*id))?;
         self.enter_redis(env, self.redis_of(last)?, true);
         self.redis.as_mut()?.load = if is_partial(last) {
             Load::Partial
@@ -75,7 +67,7 @@ impl Replication {
 
     fn link_branch(&self, random: u64) -> HistoryId {
         group_branch(
-            self.redis_upstream(),
+            self.redis_upstream().filter(|_| !self.is_unlinking()),
             self.load() == Some(Load::Partial),
             random,
         )
@@ -92,50 +84,78 @@ impl Replication {
         }
     }
 
-    pub(super) fn record_load(&mut self, cx: &mut Context<'_>) {
-        if let (Some(load), Some(redis)) = (self.load_to_record(), &mut self.redis) {
-            redis.load = load;
+    fn is_unlinking(&self) -> bool {
+        self.change()
+            .is_some_and(|change| change.step == Step::AwaitingMajority)
+    }
+
+    /// Whether the history misstates the link, because a load or a cut-over has begun or ended.
+    fn has_link_news(&self) -> bool {
+        let says_linked = self.history().tip().is_some_and(|tip| is_linked(tip.id));
+        let is_wrong = if self.is_unlinking() {
+            says_linked
+        } else {
+            !says_linked && !self.is_changing()
+        };
+        self.load_to_record().is_some() || is_wrong && !self.is_link_fenced()
+    }
+
+    pub(super) fn record_link(&mut self, cx: &mut Context<'_>) {
+        let load = self.load_to_record();
+        if self.has_link_news()
+            && let Some(redis) = &mut self.redis
+        {
+            redis.load = load.unwrap_or(redis.load);
             self.log_link(cx);
         }
     }
 
+    fn last_branch(&self) -> Option<HistoryId> {
+        Some(self.history().branch_of_entry(self.last_offset())?.id)
+    }
+
+    /// Whether this node's keys are only a part of the snapshot of the Redis that its group follows.
+    pub(in crate::replication) fn has_partial_snapshot(&self) -> bool {
+        self.last_branch().is_some_and(is_partial)
+    }
+
     /// Advances the load of a snapshot and the cut-over, which wait for the other members.
     pub(super) fn drive_group_link(&mut self, cx: &mut Context<'_>) {
-        if self.load_to_record().is_some() {
-            self.events.push(Event::Redis(RedisStep::RecordLoad));
+        if self.has_link_news() {
+            self.events.push(Event::Redis(RedisStep::RecordLink));
         }
         self.stream_appended(cx.log);
         let is_on_majority =
             self.acknowledged_offset(cx.env.voters().len() / 2, false) >= self.last_offset();
-        // A link that is stopping must not wait without a limit. The cut-over then waits in its place.
+        let (now, is_wanted) = (
+            cx.env.now().monotonic,
+            !self.is_changing() && !self.is_link_fenced(),
+        );
         if let Some(redis) = &mut self.redis
-            && redis.load == Load::Replicating
-            && redis.unlogged.is_empty()
-            && (is_on_majority || self.is_stopping)
             && let Some(psync) = &mut redis.psync
         {
-            redis.load = Load::Whole;
-            psync.installed(cx.env.now().monotonic);
+            if redis.load == Load::Replicating && redis.unlogged.is_empty() && is_on_majority {
+                redis.load = Load::Whole;
+                psync.installed(now);
+            }
+            // The link may come to rest only after its cut-over has timed out.
+            if is_wanted {
+                psync.resume(now);
+            }
         }
-        if is_on_majority
-            && self
-                .change()
-                .is_some_and(|change| change.step == Step::AwaitingMajority)
-        {
+        if self.is_unlinking() && is_on_majority && !self.last_branch().is_some_and(is_linked) {
             self.begin_last_step();
             self.events.push(Event::Redis(RedisStep::Leave));
         }
     }
 
-    /// Continues a cut-over once the link has stopped. After it nobody can fetch from the Redis what a failover would lose.
-    pub(in crate::replication) fn cut_group_over(&mut self, cx: &mut Context<'_>) {
+    /// Continues a cut-over once the link has stopped. Clients may write only when a majority has all that came from the Redis, and the
+    /// record of the cut-over. Otherwise a successor would lack keys, or follow the Redis again.
+    pub(in crate::replication) fn cut_group_over(&mut self) {
         if let Some(change) = &mut self.node.change {
-            (change.step, change.until) = (
-                Step::AwaitingMajority,
-                Some(cx.env.now().monotonic + MAJORITY_TIMEOUT),
-            );
+            change.step = Step::AwaitingMajority;
         }
-        self.drive_group_link(cx);
+        self.events.push(Event::Redis(RedisStep::RecordLink));
     }
 
     /// The address of the Redis, if this primary has taken over the link to it and has not begun to load its snapshot.
@@ -146,7 +166,11 @@ impl Replication {
 
     /// Continues a cut-over that came before this primary's full sync. The keys may be out of date, so only a Redis that has failed may
     /// be replaced.
-    pub(in crate::replication) fn cut_over_unless_reachable(&mut self, is_reachable: bool) {
+    pub(in crate::replication) fn cut_over_unless_reachable(
+        &mut self,
+        env: &Env,
+        is_reachable: bool,
+    ) {
         if is_reachable || self.lacks_redis_snapshot() {
             return self.fail_change(
                 "this member has not synced with the Redis since it became primary. Wait until master_link_status is up. To cut over without its latest writes, stop the Redis first",
@@ -155,14 +179,14 @@ impl Replication {
         tracing::warn!(
             "The Redis does not answer, and this primary has not synced with it: keys may be missing or differ"
         );
-        self.stop_to_lead();
+        self.stop_to_lead(env);
     }
 
-    /// Records in the replication history that the group has started or stopped following a Redis, or loading its snapshot. The members then reconnect and resume.
+    /// Records in the replication history that the group has started or stopped following a Redis, or loading its snapshot.
+    /// The members then reconnect and resume.
     pub(super) fn log_link(&mut self, cx: &mut Context<'_>) {
         let branch = self.link_branch(cx.env.rng().next_u64());
         self.stream_appended(cx.log);
-        self.hold_for_replicas(cx.env);
         self.source.lead(
             branch,
             self.history().tip().map_or(Epoch(0), |tip| tip.epoch),

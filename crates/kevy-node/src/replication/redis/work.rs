@@ -216,7 +216,7 @@ impl Replication {
         }
         if is_whole && env.elects() {
             redis.load = Load::Applied;
-            self.events.push(Event::Redis(RedisStep::RecordLoad));
+            self.events.push(Event::Redis(RedisStep::RecordLink));
         } else if is_whole {
             let high = u128::from(env.rng().next_u64());
             let branch = redis_branch(high << 64 | u128::from(env.rng().next_u64()));
