@@ -187,6 +187,45 @@ fn a_writer_without_its_disk_cannot_be_made_to_erase_the_last_copy() {
 }
 
 #[test]
+fn a_stale_reader_does_not_win_when_the_writer_and_its_standby_lose_their_positions() {
+    let mut members = start("", ONE_FOLLOWER);
+    members.write(A, "SET bill:shared 1");
+    await_value(&members, C, "bill:shared", "1");
+    members.kill(C);
+    for index in [A, B] {
+        let is_noticed = || {
+            members.write(A, "SET bill:missed 1");
+            members
+                .words(index)
+                .contains("Member c is down")
+                .then_some(())
+        };
+        process::poll(is_noticed).unwrap();
+    }
+    for index in [A, B] {
+        members.kill(index);
+        let config = kevy_embedded::Config::default().with_persist(members.directory(index));
+        kevy_embedded::Store::open(config)
+            .unwrap()
+            .set(b"bill:outside", b"1")
+            .unwrap();
+    }
+    let members = members.start_all();
+    members.await_reply(A, "INFO", |reply| {
+        !reply.text().contains("scopes_starting:1")
+    });
+    await_vacancy(&members, A, "bill:");
+    members.write(C, "SCOPE TAKEOVER bill:");
+    process::poll(|| {
+        members
+            .unreplicated(A)
+            .contains("bill:missed")
+            .then_some(())
+    })
+    .unwrap();
+}
+
+#[test]
 fn min_replicas_to_write_counts_the_followers_of_each_scope() {
     let scopes = "bill:=a|b, alone:=a, x:=b, y:=c";
     let mut members = Members::start_with_scopes(3, 2, (scopes, ""), ONE_FOLLOWER);

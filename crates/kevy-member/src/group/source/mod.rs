@@ -39,6 +39,8 @@ struct Follower {
     subscriber: Option<Subscriber>,
     /// The last offset that the follower has acknowledged, on any connection.
     acked: Option<u64>,
+    /// The writer's last offset when the follower was last connected. Its copy cannot be further.
+    offered: Option<u64>,
     freshness: Freshness,
     /// Set while the follower is joining the in-sync set (the members that must have every acknowledged write). Writes already wait for
     /// it, and it joins once it has this offset on disk.
@@ -174,6 +176,7 @@ impl Source {
                 .subscriber
                 .as_mut()
                 .map(|subscriber| subscriber.drive(cx, is_paused));
+            follower.offered = result.as_ref().map_or(follower.offered, |_| Some(end));
             follower.note_result(cx, (scope, index), result);
             follower.acked = follower
                 .acked
@@ -288,6 +291,24 @@ impl Source {
             if is_late || !self.is_wanted(cx, index) {
                 return self.propose(cx, index, None, end);
             }
+        }
+        self.record_absent_reader(cx, end);
+    }
+
+    /// Moves the end of the in-sync set past the copy of an absent follower outside the set. That copy is then known to lack writes, and
+    /// does not win by itself if all others lose their positions.
+    fn record_absent_reader(&self, cx: &mut Context, end: u64) {
+        let recorded = cx
+            .domain(self.scope)
+            .in_sync()
+            .map_or(end, |set| set.end.offset);
+        let absent = cx.peers().others().find_map(|index| {
+            let offered = self.followers[index].offered?;
+            ((recorded..end).contains(&offered) && !self.is_in_set(cx, index))
+                .then_some((index, offered))
+        });
+        if let Some((index, offered)) = absent {
+            self.propose(cx, index, None, offered + 1);
         }
     }
 
