@@ -9,7 +9,7 @@ use kevy_proto::scope::WRITERS_FILE;
 use kevy_proto::time::Instant;
 use kevy_replicate::RateLimit;
 use parking_lot::Mutex;
-use std::sync::atomic::{AtomicBool, AtomicU16};
+use std::sync::atomic::{AtomicBool, AtomicU16, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -63,6 +63,8 @@ pub(crate) struct SharedGroup {
     pub(super) unhealthy_disks: AtomicU16,
     /// This member does not vote yet, because it may have lost its data.
     pub(super) needs_resync: AtomicBool,
+    /// The data directory is a member's, and nothing is known to have changed it outside its group.
+    is_unchanged: AtomicBool,
     pub(super) keep_alives: Arc<KeepAlives>,
 }
 
@@ -89,6 +91,7 @@ impl SharedGroup {
             refused_redis: Mutex::default(),
             unhealthy_disks: AtomicU16::new(0),
             needs_resync: AtomicBool::new(true),
+            is_unchanged: AtomicBool::new(!memory.former_peers.is_empty()),
             keep_alives: Arc::new(KeepAlives::new(shards)),
         }
     }
@@ -98,6 +101,15 @@ impl super::Env {
     /// The member that owned the data directory at startup.
     pub(crate) fn directory_owner(&self) -> Option<NodeId> {
         self.group.owner
+    }
+
+    /// Whether this server runs without `peers` on a member's data, which keeps its position in the group until it is changed.
+    pub(crate) fn has_unchanged_member_data(&self) -> bool {
+        self.group.is_unchanged.load(Ordering::Relaxed) && !self.elects() && !self.has_scopes()
+    }
+
+    pub(crate) fn note_outside_write(&self) {
+        self.group.is_unchanged.store(false, Ordering::Relaxed);
     }
 
     pub(crate) fn note_refused_redis(&self, address: String) {

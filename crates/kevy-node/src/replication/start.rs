@@ -44,6 +44,7 @@ impl Replication {
         if cx.env.has_scopes() {
             return Some(Self::start_as_primary(cx, shared, recovered));
         }
+        warn_of_member_data(cx.env, recovered.as_ref());
         let settings = &mut cx.env.settings_mut().replication;
         if let Some(upstream) = settings.upstream.as_deref().and_then(by_client_port) {
             let mut replica = Self::start_as_replica(cx, shared, recovered, is_doubtful, None);
@@ -210,5 +211,16 @@ fn stored_ballot(cx: &Context<'_>) -> Option<Ballot> {
     match cx.env.config().election?.memory {
         kevy_elect::Memory::Ballot(ballot) => Some(ballot),
         kevy_elect::Memory::Lost => None,
+    }
+}
+
+fn warn_of_member_data(env: &crate::base::Env, recovered: Option<&Position>) {
+    let last = recovered.and_then(|position| position.history.branch_of_entry(position.offset));
+    if last.is_none_or(|branch| branch.id.is_outside_group()) {
+        env.note_outside_write();
+    } else if env.has_unchanged_member_data() {
+        tracing::warn!(
+            "This is a member's data directory, but [cluster] peers is not set. Any change costs it its position in the group, so expired keys are removed in the background only after the first"
+        );
     }
 }

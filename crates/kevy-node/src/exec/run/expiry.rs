@@ -16,7 +16,11 @@ impl Shard {
         // so it cannot slip in between.
         self.own_store();
         self.stores.refresh_admission();
-        if self.is_closed() || self.is_shutting_down() || self.expiry_mode() == ExpiryMode::Hide {
+        if self.is_closed()
+            || self.is_shutting_down()
+            || self.expiry_mode() == ExpiryMode::Hide
+            || self.spares_member_data()
+        {
             self.exec.expiry_backlog = None;
             return;
         }
@@ -42,6 +46,14 @@ impl Shard {
         self.metrics
             .note_latency(&self.env, Event::ExpireCycle, took);
         self.commit_own_effects();
+    }
+
+    /// Whether expiry would be the first change to a member's data outside its group. A forgotten `peers` alone must not cost its position.
+    fn spares_member_data(&mut self) -> bool {
+        if self.env.has_unchanged_member_data() && self.own_store().changes() > 0 {
+            self.env.note_outside_write();
+        }
+        self.env.has_unchanged_member_data()
     }
 
     /// Continues active expiry if the last step left expired keys.
