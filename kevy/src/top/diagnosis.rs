@@ -337,8 +337,8 @@ impl Report {
         } else if info.is_set("election_needs_resync") && info.number("election_epoch") > Some(0.0)
         {
             self.add(
-                format!("{name} has lost its copy, and does not vote"),
-                "It resyncs from the next primary. If no majority has a copy, see \"When nobody can be elected\" in docs/AVAILABILITY.md",
+                format!("{name} has lost its copy or its position, and does not vote"),
+                "It resyncs from the next primary. It may still have the newest keys. If no majority votes, see \"When nobody can be elected\" in docs/AVAILABILITY.md",
             );
         }
     }

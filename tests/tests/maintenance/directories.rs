@@ -2,10 +2,12 @@
 
 use super::{await_field, await_status, await_value, files, stop};
 use kevy_embedded::{Config, Store};
+use kevy_tests::connection::Connection;
+use kevy_tests::contents::run;
 use kevy_tests::members::Members;
 use kevy_tests::process::{Signal, poll};
 use kevy_tests::reply::Reply;
-use kevy_tests::server::Spec;
+use kevy_tests::server::{Server, Spec};
 use tempfile::TempDir;
 
 /// A stopped group, with its last primary, the follower that has its last write, and the one that lacks it.
@@ -23,11 +25,17 @@ fn stopped_group() -> (Members, [usize; 3]) {
 }
 
 fn run_alone(members: &mut Members, index: usize, line: &str) {
+    with_server(members, index, |server| {
+        assert!(!matches!(server.connect().run(line), Reply::Error(_)))
+    });
+}
+
+fn with_server(members: &mut Members, index: usize, act: impl Fn(&Server)) {
     let directory = TempDir::new().expect("a directory");
     std::fs::rename(members.directory(index), &directory).expect("it replaces an empty directory");
     std::fs::remove_file(directory.path().join("kevy.toml")).expect("a member has settings");
     let server = Spec::threads(1).durable().start_in(directory);
-    assert!(!matches!(server.connect().run(line), Reply::Error(_)));
+    act(&server);
     members.restore_image(index, server.stop(Signal::TERM).1);
 }
 
@@ -41,6 +49,47 @@ fn a_member_that_was_only_read_without_peers_keeps_its_position() {
     assert!(files(&members, current, "kevy.replaced.").is_empty());
 }
 
+#[test]
+fn without_peers_expired_keys_stay_until_the_first_write() {
+    let mut members = Members::start(1, 1, "");
+    members.write(0, "SET k v");
+    run(&mut members.connect(0), "DEBUG SET-ACTIVE-EXPIRE 0");
+    members.write(0, "SET expired v PX 1");
+    stop(&mut members, 0);
+    with_server(&mut members, 0, |server| {
+        let mut client = server.connect();
+        let has_expired =
+            |client: &mut Connection| client.run("INFO stats").text().contains("expired_keys:1");
+        // The periodic work runs several times meanwhile.
+        client.run("BLPOP nothing 0.5");
+        assert!(!has_expired(&mut client));
+        run(&mut client, "SET k outside");
+        poll(|| has_expired(&mut client).then_some(())).expect("expiry resumes");
+    });
+}
+
+#[test]
+fn the_winner_fetches_the_last_writes_from_a_member_that_has_lost_its_ballot() {
+    let mut members = Members::start(3, 1, "");
+    let primary = members.primary();
+    let followers = [1, 2].map(|step| (primary + step) % 3);
+    members.write(primary, "SET k old");
+    members.await_same();
+    let images = followers.map(|index| members.take_image(index));
+    members.write(primary, "SET k new");
+    (0..3).for_each(|index| members.kill(index));
+    for (index, image) in followers.into_iter().zip(images) {
+        members.restore_image(index, image);
+    }
+    std::fs::remove_file(members.directory(primary).join("elect.meta")).unwrap();
+    members.start_again(primary);
+    followers
+        .into_iter()
+        .for_each(|index| members.start_again(index));
+    members.write(members.primary(), "SET other v");
+    (0..3).for_each(|index| await_value(&members, index, "k", "new"));
+}
+
 fn assert_outside_write_is_set_aside(write: fn(&mut Members, usize)) {
     let (mut members, [primary, current, stale]) = stopped_group();
     write(&mut members, current);
@@ -50,7 +99,7 @@ fn assert_outside_write_is_set_aside(write: fn(&mut Members, usize)) {
         members.port(stale),
         &[],
         1,
-        &["has lost its copy, and does not vote"],
+        &["has lost its copy or its position, and does not vote"],
     );
     members.start_again(primary);
     (0..3).for_each(|index| await_value(&members, index, "k", "new"));

@@ -23,8 +23,6 @@ use kevy_proto::time::Instant;
 #[derive(Clone, Debug, Hash)]
 pub(super) struct CatchingUp {
     since: Instant,
-    /// The winner had no data when it won.
-    was_empty: bool,
     step: Step,
     /// When the catch-up last made progress. Its timeout counts from then.
     progress_at: Instant,
@@ -75,21 +73,10 @@ struct Report {
     is_trusted: bool,
 }
 
-/// Whether an election winner may fetch the data of the member that sent `status`. An untrusted member may run on another group's data
-/// directory. Only groups with scopes can detect that, since their stored in-sync sets name the last writer's replication history.
-pub(super) fn is_usable(peers: &Peers, status: &Status) -> bool {
-    status.ballot.is_trusted || peers.has_in_sync_sets()
-}
-
-fn is_empty(copy: &Copy) -> bool {
-    copy.position.is_none_or(|position| position.offset == 0)
-}
-
 impl CatchingUp {
-    pub(super) fn new(now: Instant, copy: &Copy) -> Self {
+    pub(super) fn new(now: Instant) -> Self {
         Self {
             since: now,
-            was_empty: is_empty(copy),
             step: Step::Waiting,
             progress_at: now,
             skipped: BTreeSet::new(),
@@ -107,6 +94,12 @@ impl CatchingUp {
 }
 
 impl Domain {
+    /// Whether an election winner may fetch the data of the member at `index`. An untrusted member may run on another group's data
+    /// directory. Groups with scopes detect that by their stored in-sync sets, and the others rely on [`super::Local::related`].
+    pub(super) fn is_usable(&self, peers: &Peers, index: usize, status: &Status) -> bool {
+        status.ballot.is_trusted || peers.has_in_sync_sets() || self.local.related.contains(&index)
+    }
+
     /// Why an election winner could not start writing, judging by the last heartbeats of the live members.
     pub fn obstacle(&self, peers: &Peers) -> Option<Obstacle> {
         self.regions()
@@ -239,9 +232,7 @@ impl Domain {
         }
         let heard = self.heard[index].as_ref();
         let position = heard
-            .filter(|heard| {
-                heard.is_same_shape && self.may_fetch(peers, Some(state), &heard.status)
-            })
+            .filter(|heard| heard.is_same_shape && self.is_usable(peers, index, &heard.status))
             .and_then(|heard| heard.status.copies.get(stem).position);
         if position > self.local.copies.get(stem).position {
             return true;
@@ -259,21 +250,9 @@ impl Domain {
                 .is_none_or(|successor| successor.id != peers.own_id())
     }
 
-    /// As [`is_usable`], but a winner also accepts untrusted data of an earlier term if all trusted members are empty. That data is the
-    /// only copy, and fetching it replaces nothing.
-    fn may_fetch(&self, peers: &Peers, winner: Option<&CatchingUp>, status: &Status) -> bool {
-        let mut others = self.heard.iter().flatten().map(|heard| &heard.status);
-        let term = status.copies.outer().position.unwrap_or_default().term;
-        is_usable(peers, status)
-            || winner.is_some_and(|state| state.was_empty)
-                && (1..self.term()).contains(&term)
-                && others.all(|other| !other.ballot.is_trusted || is_empty(other.copies.outer()))
-    }
-
     /// Collects each member's replication state for the prefix `stem`. An election winner uses only positions reported
     /// in its own term, which are final, even if the member has failed since.
-    fn reports(&self, peers: &Peers, stem: &str, winner: Option<&CatchingUp>) -> Vec<Report> {
-        let is_winner = winner.is_some();
+    fn reports(&self, peers: &Peers, stem: &str, is_winner: bool) -> Vec<Report> {
         let others = peers.others().filter_map(|index| {
             let status = &self.heard[index]
                 .as_ref()
@@ -291,7 +270,7 @@ impl Domain {
                 copy: *status.copies.get(stem),
                 is_trusted: status.ballot.is_trusted,
             };
-            (counts && self.may_fetch(peers, winner, status) && status.role != RoleName::Recovering)
+            (counts && self.is_usable(peers, index, status) && status.role != RoleName::Recovering)
                 .then_some(report)
         });
         let own = Report {
@@ -310,7 +289,7 @@ impl Domain {
         stem: &Stem,
         winner: Option<&CatchingUp>,
     ) -> Result<Option<Report>, Obstacle> {
-        let reports = self.reports(peers, stem, winner);
+        let reports = self.reports(peers, stem, winner.is_some());
         let can_supply = |report: &&Report| {
             let is_skipped = winner.is_some_and(|state| state.skipped.contains(&report.index));
             report.index == peers.own()

@@ -81,6 +81,8 @@ pub struct Local {
     pub synced: Option<Position>,
     /// The local settings that affect the election, such as this member's priority as a candidate.
     pub preferences: Preferences,
+    /// The indexes of untrusted members whose data continues this member's history, so that a winner may fetch it.
+    pub related: Vec<usize>,
     /// This member must not stand for election, not even as the target of a hand-over.
     pub is_withdrawn: bool,
     /// A full sync is loaded and is being made durable. The local replication position is about to jump, so this member delays its vote,
@@ -162,6 +164,7 @@ impl Domain {
                 copies: Regions::uniform(stem, Copy::default()),
                 synced: None,
                 preferences: Preferences::default(),
+                related: Vec::new(),
                 is_withdrawn: false,
                 is_finishing_sync: false,
                 lease_in_use: None,

@@ -3,7 +3,7 @@
 //! Votes only ensure that a term has one winner, whose lease begins after all earlier leases have ended. The winner
 //! then fetches the newest data, so the choice of winner does not affect safety.
 
-use super::catch_up::{CatchingUp, is_usable};
+use super::catch_up::CatchingUp;
 use super::domain::Role;
 use super::{Domain, Event, Peers};
 use core::cmp::Reverse;
@@ -203,10 +203,13 @@ impl Domain {
         // gets its first scope.
         let others = peers
             .others()
-            .filter_map(|index| self.status_of(peers, index));
+            .filter_map(|index| Some((index, self.status_of(peers, index)?)));
         let others = others
-            .filter(|status| status.role != RoleName::Recovering && is_usable(peers, status))
-            .map(|status| &status.copies);
+            .filter(|(index, status)| {
+                status.role != RoleName::Recovering && self.is_usable(peers, *index, status)
+                    || self.local.related.contains(index)
+            })
+            .map(|(_, status)| &status.copies);
         let copies = others
             .chain([&self.local.copies])
             .flat_map(kevy_proto::domain::Regions::values);
@@ -231,7 +234,7 @@ impl Domain {
         let vote_of = |index: usize| {
             let ballot = &self
                 .status_of(peers, index)
-                .filter(|status| is_usable(peers, status))?
+                .filter(|status| status.ballot.is_trusted || peers.has_in_sync_sets())?
                 .ballot;
             mutant!(peers, CountOldVotes => return Some(ballot.vote));
             (ballot.term == term).then_some(ballot.vote)
@@ -245,7 +248,7 @@ impl Domain {
                 (Role::FOLLOWER, peers.now + Duration::from_nanos(backoff));
             self.report(Event::Lost(term, votes));
         } else if self.is_term_durable() && peers.quorum().is_met(supporters) {
-            self.role = Role::CatchingUp(CatchingUp::new(peers.now, self.local.copies.outer()));
+            self.role = Role::CatchingUp(CatchingUp::new(peers.now));
             self.lease.reset();
             self.report(Event::Won(term));
         }

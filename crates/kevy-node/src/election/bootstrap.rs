@@ -15,7 +15,7 @@ const TAKE_BACK_TIMEOUT: u32 = 12;
 
 #[derive(Debug)]
 pub(super) struct Bootstrap {
-    /// The replication history ids of this member's data. Empty if it has no data, and after the first election.
+    /// The replication history ids of this member's data. Empty if it has no data, and after the first election unless it needs a resync.
     branches: Vec<HistoryId>,
     /// All members with data, if any two of them have no replication history in common.
     unrelated: Vec<NodeId>,
@@ -118,9 +118,12 @@ impl Elector {
             .members()
             .others()
             .any(|index| self.position_at(index) > Some(position_of(self.position)));
+        let is_trusted = self.domain().ballot().is_trusted;
         let (epoch, primary, bootstrap) = (self.epoch(), self.primary(), &mut self.bootstrap);
         if epoch > Epoch(0) {
-            bootstrap.branches.clear();
+            if is_trusted {
+                bootstrap.branches.clear();
+            }
             bootstrap.unrelated.clear();
             let patience = self.group.peers().config().timing.down_after * TAKE_BACK_TIMEOUT;
 

@@ -134,9 +134,47 @@ impl Elector {
             .filter(|_| matches!(self.domain().duty(), Duty::Open | Duty::Write))
     }
 
+    /// Tells the election which members need a resync, but have data of this group that a winner may fetch.
+    fn report_related(&mut self, replication: &Replication) {
+        // A fetch changes the local history, and its source must stay usable meanwhile.
+        if matches!(self.domain().duty(), Duty::Fetch(_)) {
+            return;
+        }
+        let statuses = || {
+            self.members()
+                .others()
+                .filter_map(|index| Some((index, self.status(index)?)))
+        };
+        let position = |status: &Status| status.copies.outer().position.unwrap_or_default();
+        // If all trusted members are empty, there is no history to compare, and a fetch replaces nothing.
+        let are_empty = self.position.offset == 0
+            && statuses()
+                .all(|(_, status)| !status.ballot.is_trusted || position(status).offset == 0);
+        let has_last_branch = |index: usize| {
+            let last = replication.history().branch_of_entry(self.position.offset);
+            last.zip(self.discovery.heard()[index].as_ref())
+                .is_some_and(|(last, heard)| heard.branches.contains(&last.id))
+        };
+        // An epoch that the winner could not have known when it stood would outrank its own writes.
+        let epochs = 1..if self.domain().role() == RoleName::Follower {
+            u64::MAX
+        } else {
+            self.epoch().0
+        };
+        let related = statuses()
+            .filter(|(_, status)| {
+                !status.ballot.is_trusted && epochs.contains(&position(status).term)
+            })
+            .map(|(index, _)| index)
+            .filter(|index| are_empty || has_last_branch(*index))
+            .collect();
+        self.group.domain_mut(0).0.local_mut().related = related;
+    }
+
     /// Reports this member's log position to the election. During a full sync a follower reports its position from
     /// before the sync. An election winner reports its current one, because catching up completes its data.
     pub(super) fn report_copy(&mut self, replication: &Replication) {
+        self.report_related(replication);
         let before = self.hidden_at.filter(|_| !self.leads());
         let is_installing = if self.leads() {
             !(self.has_fetched_all() || replication.is_consistent())

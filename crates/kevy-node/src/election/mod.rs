@@ -164,6 +164,13 @@ impl Elector {
             timing,
             mutation,
         };
+        // A repair may have left holes below the position, so such data is not offered as a part of the group's history.
+        let may_have_holes = matches!(memory, kevy_elect::Memory::Ballot(ballot) if ballot.needs_resync() && ballot.epoch.0 > 0);
+        let history = if may_have_holes {
+            &History::unknown()
+        } else {
+            history
+        };
         let (ballot, misplaced) = machine::recall(env, memory, is_lost, &membership);
         let mut identity = Identity::new(membership.clone(), timing.down_after, entropy);
         identity.set_owner(misplaced.map_or(membership.own().id, |misplaced| misplaced.owner));
