@@ -90,6 +90,26 @@ fn the_winner_fetches_the_last_writes_from_a_member_that_has_lost_its_ballot() {
     (0..3).for_each(|index| await_value(&members, index, "k", "new"));
 }
 
+#[test]
+fn a_directory_without_its_ballot_from_a_copy_of_the_group_replaces_nothing() {
+    let mut members = Members::start(3, 1, "");
+    members.write(members.primary(), "SET k real");
+    members.await_same();
+    let images = [0, 1].map(|index| (index, members.take_image(index)));
+    let first = members.primary();
+    members.write(first, "FAILOVER");
+    members.write(members.primary_but(first), "SET k drill");
+    members.await_same();
+    (0..3).for_each(|index| members.kill(index));
+    for (index, image) in images {
+        members.restore_image(index, image);
+    }
+    std::fs::remove_file(members.directory(2).join("elect.meta")).unwrap();
+    let members = members.start_all();
+    members.write(members.primary(), "SET other v");
+    (0..3).for_each(|index| await_value(&members, index, "k", "real"));
+}
+
 fn assert_outside_write_is_set_aside(write: fn(&mut Members, usize)) {
     let (mut members, [primary, current, stale]) = stopped_group();
     write(&mut members, current);

@@ -207,7 +207,6 @@ impl Domain {
         let others = others
             .filter(|(index, status)| {
                 status.role != RoleName::Recovering && self.is_usable(peers, *index, status)
-                    || self.local.related.contains(index)
             })
             .map(|(_, status)| &status.copies);
         let copies = others

@@ -146,27 +146,31 @@ impl Elector {
                 .filter_map(|index| Some((index, self.status(index)?)))
         };
         let position = |status: &Status| status.copies.outer().position.unwrap_or_default();
-        // If all trusted members are empty, there is no history to compare, and a fetch replaces nothing.
-        let are_empty = self.position.offset == 0
-            && statuses()
-                .all(|(_, status)| !status.ballot.is_trusted || position(status).offset == 0);
+        let trusted = statuses().filter(|(_, status)| status.ballot.is_trusted);
+        let best = trusted.fold(position_of(self.position), |best, (_, status)| {
+            best.max(position(status))
+        });
         let has_last_branch = |index: usize| {
             let last = replication.history().branch_of_entry(self.position.offset);
             last.zip(self.discovery.heard()[index].as_ref())
                 .is_some_and(|(last, heard)| heard.branches.contains(&last.id))
         };
-        // An epoch that the winner could not have known when it stood would outrank its own writes.
-        let epochs = 1..if self.domain().role() == RoleName::Follower {
-            u64::MAX
-        } else {
-            self.epoch().0
+        let is_related = |index, epoch| {
+            if best.offset == 0 {
+                // All trusted members are empty, so there is no history to compare, and a fetch replaces nothing.
+                epoch < self.epoch().0
+            } else {
+                // An epoch that no trusted member has reached may be that of a copy of the group, which has run elsewhere.
+                epoch <= best.term && has_last_branch(index)
+            }
         };
         let related = statuses()
-            .filter(|(_, status)| {
-                !status.ballot.is_trusted && epochs.contains(&position(status).term)
+            .filter(|(index, status)| {
+                !status.ballot.is_trusted
+                    && position(status).term > 0
+                    && is_related(*index, position(status).term)
             })
             .map(|(index, _)| index)
-            .filter(|index| are_empty || has_last_branch(*index))
             .collect();
         self.group.domain_mut(0).0.local_mut().related = related;
     }
