@@ -6,6 +6,7 @@ use super::time::show;
 use crate::transfer::{Progress, warn_of_missing_scopes};
 use kevy_log::history::{State, restore};
 use kevy_log::{Opener, at_once};
+use kevy_node::replication::is_half_loaded;
 use kevy_proto::domain::{Contents, Copies, History, Position, Shape};
 use std::collections::BTreeMap;
 
@@ -32,6 +33,10 @@ impl Located {
         ));
         let state =
             at_once(restore(files, &self.cut, opener)).map_err(|fault| files.describe(&fault))?;
+        // The timeline leaves such times out, unless its first snapshot was taken during the load.
+        if opener.is_some() && state.position().is_some_and(is_half_loaded) {
+            return Err("the keys were then only a part of a Redis's snapshot. Choose a time before that full sync".into());
+        }
         let is_record = (self.cut.next.as_ref()).is_some_and(|next| !next.positions.is_empty());
         if self.is_named && !is_record && is_replacing_keys(&state) {
             return Err("that position lies in a full sync or a move of a scope. Give the position of the change in the log of its writer, or --until".into());

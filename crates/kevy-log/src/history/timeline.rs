@@ -201,8 +201,10 @@ impl Scan {
                         self.is_stopped = self.is_stopped || !visit(time, position, requests);
                     }
                     is_partial |= is_loading && self.moment == Some(Moment::Before(position));
-                    is_loading = false;
+                    let mut is_first = true;
                     requests.for_each(|effect| {
+                        // Each entry of a load has a label. The empty one of a new primary does not end the load.
+                        is_loading &= !std::mem::take(&mut is_first);
                         flushes |= effect.at(0) == b"FLUSHALL";
                         if is_label(effect) && LOAD_LABELS.contains(&effect.at(3)) {
                             is_loading = effect.at(3) == LOAD_LABELS[0];

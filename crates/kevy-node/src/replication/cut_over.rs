@@ -5,7 +5,7 @@
 //! on such a branch, no client has written since, and the winner keeps following the Redis.
 
 use super::upstream::Upstream;
-use kevy_proto::replication::HistoryId;
+use kevy_proto::replication::{HistoryId, Position};
 
 /// Tags in the high 32 bits of a replication id. An elected primary switches to a `LINKED` id when it starts replicating from a Redis, and
 /// to an `UNLINKED` id when it stops, so that its successor knows whether to continue.
@@ -58,6 +58,20 @@ pub(super) fn is_linked(branch: HistoryId) -> bool {
 
 pub(super) fn is_partial(branch: HistoryId) -> bool {
     branch.0 >> 96 == PARTIAL
+}
+
+/// Whether a group's keys at `position` are only a part of a Redis's snapshot.
+#[doc(hidden)]
+pub fn is_half_loaded(position: &Position) -> bool {
+    // A branch opens with an empty entry, so the keys are still whole after the first entry of a load.
+    [position.offset, position.offset.saturating_sub(1)]
+        .into_iter()
+        .all(|offset| {
+            position
+                .history
+                .branch_of_entry(offset)
+                .is_some_and(|branch| is_partial(branch.id))
+        })
 }
 
 #[cfg(test)]

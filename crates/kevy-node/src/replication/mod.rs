@@ -48,6 +48,8 @@ pub use crate::compat::{NodeMessage, ShardMessage};
 pub use change::Fence;
 pub(crate) use change::{ELECTED, Next};
 pub(crate) use config::backlog_bytes;
+#[doc(hidden)]
+pub use cut_over::is_half_loaded;
 pub(crate) use events::Notice;
 pub(crate) use links::Side;
 #[doc(hidden)]

@@ -38,6 +38,20 @@ fn a_successor_refuses_a_cut_over_with_half_of_a_snapshot_until_it_has_a_whole_o
     members.await_reply(successor, "REPLICAOF NO ONE", |reply| {
         reply.error().contains("not complete")
     });
+    let directory = members.directory(successor).to_str().unwrap();
+    let restore = || {
+        run_kevy(
+            &[
+                "restore", "--from", directory, "--until", "latest", "--rdb", "out.rdb",
+            ],
+            &[],
+        )
+    };
+    assert!(
+        restore().stdout.contains("restored 0 keys"),
+        "{:?}",
+        restore()
+    );
 
     let mut redis = Scripted::listen();
     redis.attach_through(members.connect(successor));
