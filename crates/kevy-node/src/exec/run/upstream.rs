@@ -38,8 +38,6 @@ pub(in crate::exec) struct Applier {
     /// The database that the stream has selected. It is kept across a partial resync.
     database: u32,
     snapshot: Option<Box<Snapshot>>,
-    /// The load of a snapshot is under way, or has failed.
-    is_half_loaded: bool,
     /// Whether the primary's Redis version caps the `ENTRIESREAD` option of `XGROUP`; see
     /// [`newer::limits_entries_read`].
     limits_entries_read: bool,
@@ -87,9 +85,9 @@ impl Shard {
             self.exec.upstream.is_at_work = true;
             // Expiry is off meanwhile: a key that existed on the primary must exist here too.
             self.set_expiry_modes(ExpiryMode::Ignore);
-            let was_loading = self.exec.upstream.is_half_loaded;
+            let was_loading = self.exec.upstream.snapshot.is_some();
             self.apply_share();
-            if was_loading || self.exec.upstream.is_half_loaded {
+            if was_loading || self.exec.upstream.snapshot.is_some() {
                 self.label_load();
             }
             self.set_expiry_modes(ExpiryMode::Hide);
@@ -153,7 +151,6 @@ impl Shard {
         self.exec.upstream.database = 0;
         self.exec.upstream.late = Lookups::default();
         self.exec.upstream.is_valkey = false;
-        self.exec.upstream.is_half_loaded = true;
         self.exec.upstream.snapshot = Some(Box::new(Snapshot {
             reader: FileReader::new(limits),
             database: 0,
@@ -192,7 +189,6 @@ impl Shard {
         let is_whole = chunk.is_none();
         if is_whole {
             reader.end().map_err(unreadable)?;
-            self.exec.upstream.is_half_loaded = false;
             for id in self.env.all_shards() {
                 let store = self.stores.get(id);
                 store.loaded_keys = store.keyspace.len();
@@ -208,7 +204,7 @@ impl Shard {
     /// Logs whether the keys are only a part of the primary's snapshot, so that `kevy restore` skips such states.
     fn label_load(&mut self) {
         let [loading, loaded] = LOAD_LABELS;
-        let name = if self.exec.upstream.is_half_loaded {
+        let name = if self.exec.upstream.snapshot.is_some() {
             loading
         } else {
             loaded
