@@ -26,7 +26,7 @@ fn stopped_group() -> (Members, [usize; 3]) {
 
 fn run_alone(members: &mut Members, index: usize, line: &str) {
     with_server(members, index, |server| {
-        assert!(!matches!(server.connect().run(line), Reply::Error(_)))
+        assert!(!matches!(server.connect().run(line), Reply::Error(_)));
     });
 }
 

@@ -164,11 +164,18 @@ impl Shard {
     fn load_snapshot(&mut self, chunk: Option<&[u8]>) -> Result<(), String> {
         let snapshot = self.exec.upstream.snapshot.take();
         let mut snapshot = snapshot.ok_or("its snapshot has no beginning")?;
+        let result = self.load_chunk(&mut snapshot, chunk);
+        // A failed load stays unfinished, so that the log goes on labelling the keys as incomplete.
+        self.exec.upstream.snapshot = (chunk.is_some() || result.is_err()).then_some(snapshot);
+        result
+    }
+
+    fn load_chunk(&mut self, snapshot: &mut Snapshot, chunk: Option<&[u8]>) -> Result<(), String> {
         let Snapshot {
             reader,
             database,
             keys,
-        } = &mut *snapshot;
+        } = snapshot;
         reader.push(chunk.unwrap_or_default());
         loop {
             match reader.next_of_any_type().map_err(unreadable)? {
@@ -197,7 +204,6 @@ impl Shard {
         if let Some(replication) = &mut self.replication {
             replication.note_loaded_keys(&mut self.env, *keys, is_whole);
         }
-        self.exec.upstream.snapshot = (!is_whole).then_some(snapshot);
         Ok(())
     }
 

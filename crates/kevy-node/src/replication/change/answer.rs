@@ -23,7 +23,7 @@ impl Replication {
         };
         match (change.step.clone(), change.role_request.clone(), answer) {
             (Step::Asking, RoleRequest::Lead, _) => {
-                self.cut_over_unless_reachable(env, answer.is_ok())
+                self.cut_over_unless_reachable(env, answer.is_ok());
             }
             (Step::Asking, RoleRequest::Follow { .. }, Err(why)) if elects => {
                 self.fail_change(&format!("no Redis answers there ({why}), and {ELECTED}"));
