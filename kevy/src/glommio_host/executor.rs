@@ -14,6 +14,9 @@ use std::rc::Rc;
 use std::task::Poll;
 use std::time::Duration;
 
+/// How long a shard that has ended waits for its file operations. A hung disk must not keep the process from exiting.
+const FINISH_TIMEOUT: Duration = Duration::from_secs(5);
+
 /// Counts the glommio operations of one shard that have not completed.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Outstanding(Rc<Cell<usize>>);
@@ -32,6 +35,14 @@ impl Outstanding {
     /// Whether any operation is outstanding.
     pub(crate) fn any(&self) -> bool {
         self.0.get() > 0
+    }
+
+    /// Waits for the outstanding operations. glommio's blocking thread panics if it completes one after its executor is gone.
+    pub(crate) async fn finish(&self) {
+        let began = std::time::Instant::now();
+        while self.any() && began.elapsed() < FINISH_TIMEOUT {
+            Timer::new(Duration::from_millis(1)).await;
+        }
     }
 }
 
@@ -142,6 +153,24 @@ mod tests {
             std::thread::sleep(delay);
             give_way().await;
             assert!(poll_once(&mut task).await.is_some());
+        });
+    }
+
+    #[test]
+    fn finishing_waits_for_work_on_the_blocking_thread() {
+        let executor = LocalExecutorBuilder::new(Placement::Unbound).make();
+        executor.unwrap().run(async {
+            let outstanding = Outstanding::default();
+            let running = outstanding.begin();
+            glommio::spawn_local(async move {
+                glommio::executor()
+                    .spawn_blocking(|| std::thread::sleep(PATIENT))
+                    .await;
+                drop(running);
+            })
+            .detach();
+            outstanding.finish().await;
+            assert!(!outstanding.any());
         });
     }
 

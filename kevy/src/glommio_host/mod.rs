@@ -199,6 +199,11 @@ impl GlommioHost {
             disk_driven: Instant::now(),
         })
     }
+
+    /// The count of running file operations, which can outlive the host.
+    pub(crate) fn outstanding(&self) -> Outstanding {
+        self.outstanding.clone()
+    }
 }
 
 impl Transport for GlommioHost {

@@ -147,7 +147,12 @@ impl ShardLaunch {
             .preload
             .into_iter()
             .try_for_each(|preload| preload.put_into(&mut shard));
-        let result = match preloaded.and_then(|()| GlommioHost::new(self.parts)) {
+        let host = preloaded.and_then(|()| GlommioHost::new(self.parts));
+        let outstanding = host
+            .as_ref()
+            .map(GlommioHost::outstanding)
+            .unwrap_or_default();
+        let result = match host {
             Ok(host) => {
                 let say_ready = move || {
                     // The receiver is gone only if another shard could not start.
@@ -160,6 +165,7 @@ impl ShardLaunch {
         if result.as_ref().err().and_then(Restart::of).is_none() {
             signals::stop_all(&self.doorbells);
         }
+        outstanding.finish().await;
         result
     }
 }
