@@ -230,6 +230,11 @@ impl SimulatedDisk {
         }
         files.retain(|_, file| file.is_named || rng.below(2) == 0);
         for file in files.values_mut() {
+            let synced = file.first_unsynced();
+            assert!(
+                file.syncable()[..synced] == file.durable[..synced],
+                "a sync has missed a write"
+            );
             for Unsynced { offset, bytes, .. } in std::mem::take(&mut file.unsynced) {
                 let kept = match rng.below(3) {
                     0 => 0,
@@ -336,9 +341,7 @@ impl SimulatedDisk {
             let file = inner.files.get(name).ok_or(io::ErrorKind::NotFound)?;
             let ended = file.unsynced.iter().filter(|write| write.has_ended());
             // Logs are synced after each write: only what may have changed is copied.
-            let offsets = file.unsynced.iter().map(|write| write.offset as usize);
-            let from = offsets.fold(file.durable.len(), usize::min);
-            debug_assert!(file.syncable()[..from] == file.durable[..from]);
+            let from = file.first_unsynced();
             (from, file.syncable()[from..].to_vec(), ended.count())
         };
         let result = self.operate().await;

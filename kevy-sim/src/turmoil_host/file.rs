@@ -58,6 +58,12 @@ impl File {
         &self.undropped.as_ref().unwrap_or(&self.content)[..]
     }
 
+    /// The offset before which all bytes are durable.
+    pub(super) fn first_unsynced(&self) -> usize {
+        let offsets = self.unsynced.iter().map(|write| write.offset as usize);
+        offsets.fold(self.durable.len(), usize::min)
+    }
+
     pub(super) fn land(&mut self, offset: u64, bytes: &[u8]) {
         write_at(&mut self.content, offset, bytes);
         if let Some(undropped) = &mut self.undropped {
