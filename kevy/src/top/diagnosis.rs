@@ -1,8 +1,9 @@
 //! Diagnoses a group's problems from the `INFO` and settings of its servers. `kevy status --json` prints these types.
 
 use super::group::{Details, EMBEDDED, Sample};
-use super::health::{keys, lag, role, trouble};
+use super::health::{role, trouble};
 use super::scopes::{Scope, complete_copies, lacks_replicas, problems_of_member, scopes};
+use super::server::Server;
 use crate::info::Info;
 use serde::Serialize;
 use std::collections::BTreeMap;
@@ -26,24 +27,6 @@ pub(super) struct Report {
     pub(super) differences: BTreeMap<String, BTreeMap<String, String>>,
     /// The problems found, with root causes before their consequences.
     pub(super) problems: Vec<Problem>,
-}
-
-#[derive(Debug, Serialize)]
-pub(super) struct Server {
-    pub(super) name: Option<String>,
-    pub(super) address: String,
-    pub(super) role: Option<String>,
-    pub(super) epoch: Option<u64>,
-    pub(super) lag: Option<u64>,
-    pub(super) keys: Option<u64>,
-    pub(super) unreplicated_files: Option<String>,
-    /// The directory to which the last full sync moved local data that the primary lacked.
-    pub(super) copy_set_aside: Option<String>,
-    /// How many damaged files the background checksum scan has found since the start.
-    pub(super) damaged_files: Option<u64>,
-    /// The earliest time that `kevy restore` can reach, in Unix seconds.
-    pub(super) history_oldest_time: Option<u64>,
-    pub(super) state: String,
 }
 
 #[derive(Debug, PartialEq, Serialize)]
@@ -93,10 +76,7 @@ impl Report {
             .max_by_key(|id| ids.clone().filter(|other| other == id).count());
         let mut report = Self {
             group_id: group_id.map(String::from),
-            servers: answers
-                .iter()
-                .map(|(sample, _)| Server::new(sample))
-                .collect(),
+            servers: answers.iter().map(Server::new).collect(),
             scopes: scopes(answers, group_id),
             differences: differences(answers),
             problems: Vec::new(),
@@ -412,33 +392,6 @@ impl Report {
         for ((words, remedy), names) in by_trouble {
             let remedy = patience.filter(|_| words == "no primary").unwrap_or(remedy);
             self.add(format!("{words} ({})", names.join(",")), remedy);
-        }
-    }
-}
-
-impl Server {
-    fn new(sample: &Sample) -> Self {
-        let info = sample.info.as_ref().ok();
-        let whole = |number: Option<f64>| number.map(|number| number as u64);
-        Self {
-            name: sample.name.clone(),
-            address: sample.address.clone(),
-            role: info.map(|info| role(info).into()),
-            epoch: whole(info.and_then(|info| info.number("members_epoch"))),
-            lag: whole(info.and_then(lag)),
-            keys: whole(info.map(keys)),
-            unreplicated_files: info
-                .and_then(|info| filled(info, "scope_unreplicated_files"))
-                .map(String::from),
-            copy_set_aside: info
-                .and_then(|info| filled(info, "sync_last_copy_set_aside"))
-                .map(String::from),
-            history_oldest_time: whole(info.and_then(|info| info.number("history_oldest_time"))),
-            damaged_files: whole(info.and_then(|info| info.number("scrub_damaged_files"))),
-            state: match &sample.info {
-                Ok(info) => trouble(info).map_or("ok", |(words, _)| words).into(),
-                Err(reason) => reason.clone(),
-            },
         }
     }
 }

@@ -5,6 +5,7 @@ mod group;
 mod health;
 mod scopes;
 mod screen;
+mod server;
 mod status;
 mod terminal;
 

@@ -57,6 +57,20 @@ pub(super) fn lacks_replicas(answers: &Answers, scope: &Scope) -> bool {
     scope.state == "open" && owners.any(|answer| lacks(answer) == Some(true))
 }
 
+/// The prefixes of the scopes whose copy on this member needs or is in a full sync.
+pub(super) fn unfinished_syncs<'a>(
+    info: &Info,
+    details: &'a Details,
+) -> impl Iterator<Item = &'a str> {
+    let is_loading = |copy: Option<&str>| matches!(copy, Some("loading" | "outdated"));
+    let loading = details
+        .scopes
+        .iter()
+        .filter(move |(_, words)| is_loading(Info::of_words(words).text("copy")));
+    let unscoped = is_loading(info.text("scopes_primary_copy")).then_some("*");
+    loading.map(|(prefix, _)| prefix.as_str()).chain(unscoped)
+}
+
 /// Lists the problems that would keep a member from safely taking over the scopes that it follows.
 pub(super) fn problems_of_member((sample, details): &(Sample, Details)) -> Vec<Problem> {
     let Ok(info) = &sample.info else {
@@ -70,13 +84,7 @@ pub(super) fn problems_of_member((sample, details): &(Sample, Details)) -> Vec<P
             "If volumes are swapped, stop those members and swap them back. If it is a copy for a hand-back, wait",
         );
     }
-    let is_loading = |copy: Option<&str>| matches!(copy, Some("loading" | "outdated"));
-    let loading = details
-        .scopes
-        .iter()
-        .filter(|(_, words)| is_loading(Info::of_words(words).text("copy")));
-    let unscoped = is_loading(info.text("scopes_primary_copy")).then_some("*");
-    for prefix in loading.map(|(prefix, _)| prefix.as_str()).chain(unscoped) {
+    for prefix in unfinished_syncs(info, details) {
         add(
             format!("{name} has not finished its full sync of scope '{prefix}'"),
             "It needs the scope's writer. Stop no other member until it is done",
@@ -144,7 +152,7 @@ pub(super) fn scopes(answers: &Answers, group_id: Option<&str>) -> Vec<Scope> {
 mod tests {
     use super::*;
 
-    fn problems(info: &str, words: &str) -> Vec<String> {
+    fn answer(info: &str, words: &str) -> (Sample, Details) {
         let sample = Sample {
             name: Some("b".into()),
             address: "b:1".into(),
@@ -155,7 +163,11 @@ mod tests {
             scopes: vec![("bill:".into(), words.into())],
             ..Details::default()
         };
-        problems_of_member(&(sample, details))
+        (sample, details)
+    }
+
+    fn problems(info: &str, words: &str) -> Vec<String> {
+        problems_of_member(&answer(info, words))
             .into_iter()
             .map(|problem| problem.what)
             .collect()
@@ -170,6 +182,16 @@ mod tests {
             expected
         );
         assert!(problems("scopes_primary_copy:standby", "owner=a copy=complete").is_empty());
+    }
+
+    #[test]
+    fn a_member_with_a_half_loaded_scope_is_not_shown_as_ok() {
+        for (words, state) in [("copy=loading", "full sync"), ("copy=standby", "ok")] {
+            assert_eq!(
+                crate::top::server::Server::new(&answer("", words)).state,
+                state
+            );
+        }
     }
 
     #[test]

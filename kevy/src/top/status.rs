@@ -140,6 +140,11 @@ fn notes(report: &Report) -> Vec<String> {
                 "A full sync has replaced data of {name}, which kept it in {copy}"
             ));
         }
+        if let Some(names) = &server.set_aside_before_start {
+            lines.push(format!(
+                "At its start, {name} had data set aside in {names}. Read a directory with `kevy export`, and replay a file into a scratch server with `redis-cli --pipe`"
+            ));
+        }
         if let Some(count) = server.damaged_files.filter(|count| *count > 0) {
             lines.push(format!(
                 "Files of {name} that the scrub has found damaged: {count}. Check its disk"

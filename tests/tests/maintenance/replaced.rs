@@ -111,6 +111,15 @@ fn a_replica_keeps_what_its_primary_never_had() {
         ask_copy(&last, "kevy.unrelated", "MGET a b"),
         values(&["2", "2"])
     );
+
+    replica.kill();
+    replica.start_again();
+    super::await_status(
+        replica.port(),
+        &[],
+        0,
+        &[&format!("had data set aside in {name},")],
+    );
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! State that all shards share about the group that this node is a member of, or follows as a replica.
 
-use kevy_log::{Disk, DiskAction};
+use kevy_log::{ALL_ENTRIES, ASIDE_PREFIX, Disk, DiskAction};
 use kevy_member::KeepAlives;
 use kevy_proto::election::NodeId;
 use kevy_proto::group::{Addressee, GROUP_FILE, GroupFile, GroupId, MAX_GROUP_FILE_BYTES};
@@ -28,6 +28,20 @@ pub struct GroupMemory {
     pub(super) had_scopes: bool,
     /// On a member: the id of the member that owns the data directory.
     owner: Option<NodeId>,
+    /// The files and directories with data that earlier runs have set aside, separated by commas.
+    set_aside: String,
+}
+
+/// Selects the names of data that was set aside from a directory listing.
+fn names_set_aside(listing: &str) -> String {
+    let is_set_aside = |name: &&str| {
+        let of_scope = || name.strip_prefix("unreplicated-")?.strip_suffix(".resp");
+        let number = name.strip_prefix(ASIDE_PREFIX).or_else(of_scope);
+        number.is_some_and(|number| number.parse::<u64>().is_ok())
+    };
+    let mut names: Vec<_> = listing.split('/').filter(is_set_aside).collect();
+    names.sort_unstable();
+    names.join(",")
 }
 
 impl GroupMemory {
@@ -39,9 +53,17 @@ impl GroupMemory {
         let length = MAX_GROUP_FILE_BYTES + 1;
         let read = disk.perform(GROUP_FILE, DiskAction::Read { offset, length });
         let group = GroupFile::decode(&read.await.unwrap_or_default());
-        let read = disk.perform(WRITERS_FILE, DiskAction::Read { offset, length: 1 });
+        let read = disk.perform(
+            ALL_ENTRIES,
+            DiskAction::Read {
+                offset,
+                length: usize::MAX,
+            },
+        );
+        let listing = String::from_utf8_lossy(&read.await.unwrap_or_default()).into_owned();
         Self {
-            had_scopes: read.await.is_ok(),
+            set_aside: names_set_aside(&listing),
+            had_scopes: listing.split('/').any(|name| name == WRITERS_FILE),
             followed: KnownMembers::decode_with_group(&file).and_then(|(_, group)| group),
             owner: group.as_ref().and_then(|file| file.node),
             former_peers: group.map(|file| file.peers).unwrap_or_default(),
@@ -57,6 +79,7 @@ pub(crate) struct SharedGroup {
     pub(super) followed: Mutex<Followed>,
     pub(super) refusals: Mutex<RateLimit>,
     owner: Option<NodeId>,
+    set_aside: String,
     /// The address of the last Redis server whose attempt to replicate from this node was refused, and the time of the refusal.
     refused_redis: Mutex<Option<(String, Instant)>>,
     /// The number of shards that have reported an unhealthy disk.
@@ -88,6 +111,7 @@ impl SharedGroup {
             }),
             refusals: Mutex::default(),
             owner: memory.owner,
+            set_aside: memory.set_aside.clone(),
             refused_redis: Mutex::default(),
             unhealthy_disks: AtomicU16::new(0),
             needs_resync: AtomicBool::new(true),
@@ -101,6 +125,11 @@ impl super::Env {
     /// The member that owned the data directory at startup.
     pub(crate) fn directory_owner(&self) -> Option<NodeId> {
         self.group.owner
+    }
+
+    /// The names of the data that was already set aside at startup, separated by commas.
+    pub(crate) fn set_aside_before_start(&self) -> &str {
+        &self.group.set_aside
     }
 
     /// Whether this server runs without `peers` on a member's data, which keeps its position in the group until it is changed.

@@ -133,6 +133,10 @@ fn file_fields(shard: &Shard) -> Fields {
         ("sync_copies_set_aside", copies.to_string()),
         ("sync_last_copy_set_aside", last_copy),
         (
+            "set_aside_before_start",
+            shard.env.set_aside_before_start().into(),
+        ),
+        (
             "history_oldest_time",
             history.oldest_time.div_ceil(1000).to_string(),
         ),

@@ -1,0 +1,56 @@
+//! One server's row in `kevy status`.
+
+use super::diagnosis::filled;
+use super::group::{Details, Sample};
+use super::health::{keys, lag, role, trouble};
+use super::scopes::unfinished_syncs;
+use serde::Serialize;
+
+#[derive(Debug, Serialize)]
+pub(super) struct Server {
+    pub(super) name: Option<String>,
+    pub(super) address: String,
+    pub(super) role: Option<String>,
+    pub(super) epoch: Option<u64>,
+    pub(super) lag: Option<u64>,
+    pub(super) keys: Option<u64>,
+    pub(super) unreplicated_files: Option<String>,
+    /// The directory to which the last full sync moved local data that the primary lacked.
+    pub(super) copy_set_aside: Option<String>,
+    /// The data that was set aside in earlier runs, or because it was damaged.
+    pub(super) set_aside_before_start: Option<String>,
+    /// How many damaged files the background checksum scan has found since the start.
+    pub(super) damaged_files: Option<u64>,
+    /// The earliest time that `kevy restore` can reach, in Unix seconds.
+    pub(super) history_oldest_time: Option<u64>,
+    pub(super) state: String,
+}
+
+impl Server {
+    pub(super) fn new((sample, details): &(Sample, Details)) -> Self {
+        let info = sample.info.as_ref().ok();
+        let whole = |number: Option<f64>| number.map(|number| number as u64);
+        let text = |field| filled(info?, field).map(String::from);
+        Self {
+            name: sample.name.clone(),
+            address: sample.address.clone(),
+            role: info.map(|info| role(info).into()),
+            epoch: whole(info.and_then(|info| info.number("members_epoch"))),
+            lag: whole(info.and_then(lag)),
+            keys: whole(info.map(keys)),
+            unreplicated_files: text("scope_unreplicated_files"),
+            copy_set_aside: text("sync_last_copy_set_aside"),
+            set_aside_before_start: text("set_aside_before_start"),
+            history_oldest_time: whole(info.and_then(|info| info.number("history_oldest_time"))),
+            damaged_files: whole(info.and_then(|info| info.number("scrub_damaged_files"))),
+            state: match &sample.info {
+                Ok(info) => match trouble(info) {
+                    Some((words, _)) => words.into(),
+                    None if unfinished_syncs(info, details).next().is_some() => "full sync".into(),
+                    None => "ok".into(),
+                },
+                Err(reason) => reason.clone(),
+            },
+        }
+    }
+}
