@@ -25,7 +25,10 @@ impl Members {
     /// Copies the files of a member, as a snapshot of its machine does.
     pub fn take_image(&self, index: usize) -> TempDir {
         let image = TempDir::new().expect("a temporary directory");
-        self.signal(index, Signal::STOP);
+        let is_running = self.all[index].process.is_some();
+        if is_running {
+            self.signal(index, Signal::STOP);
+        }
         for file in fs::read_dir(self.directory(index))
             .expect("a directory")
             .flatten()
@@ -35,7 +38,9 @@ impl Members {
                 assert!(!file.path().exists(), "{error}");
             }
         }
-        self.signal(index, Signal::CONT);
+        if is_running {
+            self.signal(index, Signal::CONT);
+        }
         image
     }
 

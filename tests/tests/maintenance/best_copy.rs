@@ -247,3 +247,47 @@ fn a_member_that_passes_a_new_prefix_on_evicts_nothing() {
     members.write(A, "SET bill:eu:k newer");
     members.await_reply(A, "DBSIZE", |keys| *keys == Reply::Integer(122));
 }
+
+/// A stopped group whose reader lacks the last write, and does not know that it is out of sync.
+fn with_stale_reader() -> Members {
+    let mut members = start("bill:=a|b", ONE_FOLLOWER);
+    members.kill(C);
+    write_new_value(&members, 1);
+    members.kill(A);
+    members.kill(B);
+    members
+}
+
+fn await_vacancy(members: &Members) {
+    members.await_reply(A, "SCOPE LIST", |reply| {
+        reply.at("bill:").text().contains("state=vacant")
+    });
+}
+
+#[test]
+fn a_stale_reader_is_not_served_while_the_volumes_of_a_majority_are_missing() {
+    let mut members = with_stale_reader();
+    let volumes = [A, B].map(|index| (index, members.take_image(index)));
+    members.wipe(A);
+    members.wipe(B);
+    let mut members = members.start_all();
+    await_vacancy(&members);
+    for (index, volume) in volumes {
+        members.kill(index);
+        members.restore_image(index, volume);
+        members.start_again(index);
+    }
+    assert_new_value_is_served(&members, &ALL);
+}
+
+#[test]
+fn an_operator_accepts_the_last_copy_after_a_majority_has_lost_its_disks() {
+    let mut members = with_stale_reader();
+    members.wipe(A);
+    members.wipe(B);
+    let members = members.start_all();
+    await_vacancy(&members);
+    members.write(C, "SCOPE TAKEOVER bill:");
+    members.write(A, "SET bill:other v");
+    await_value(&members, A, "bill:k", "old");
+}

@@ -215,14 +215,15 @@ fn a_stale_reader_does_not_win_when_the_writer_and_its_standby_lose_their_positi
         !reply.text().contains("scopes_starting:1")
     });
     await_vacancy(&members, A, "bill:");
-    members.write(C, "SCOPE TAKEOVER bill:");
-    process::poll(|| {
-        members
-            .unreplicated(A)
-            .contains("bill:missed")
-            .then_some(())
-    })
-    .unwrap();
+    members.await_reply(C, "INFO members", |reply| {
+        reply.text().matches("up=1").count() == 3
+    });
+    let refused = members.connect(C).run("SCOPE TAKEOVER bill:");
+    assert!(refused.error().contains("more recent copy"), "{refused:?}");
+    members.write(A, "SCOPE TAKEOVER bill:");
+    for index in [A, B, C] {
+        await_value(&members, index, "bill:missed", "1");
+    }
 }
 
 #[test]

@@ -16,7 +16,7 @@ use super::{Domain, Duty, Event, Peers};
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use kevy_proto::domain::{Copy, InSync, Position, Purpose, Regions, RoleName, Status, Stem};
-use kevy_proto::election::NodeId;
+use kevy_proto::election::{NodeId, Vote};
 use kevy_proto::mutant;
 use kevy_proto::time::Instant;
 
@@ -98,6 +98,20 @@ impl Domain {
     /// directory. Groups with scopes detect that by their stored in-sync sets, and the others rely on [`super::Local::related`].
     pub(super) fn is_usable(&self, peers: &Peers, index: usize, status: &Status) -> bool {
         status.ballot.is_trusted || peers.has_in_sync_sets() || self.local.related.contains(&index)
+    }
+
+    /// Whether the member at `index` has lost its vote and its copy, as on an empty disk.
+    pub(super) fn is_blank(&self, peers: &Peers, index: usize) -> bool {
+        let (ballot, copies) = match &self.heard[index] {
+            _ if index == peers.own() => (&self.ballot, &self.local.copies),
+            Some(heard) if peers.stream_port(index).is_none() => {
+                (&heard.status.ballot, &heard.status.copies)
+            }
+            Some(_) | None => return false,
+        };
+        !ballot.is_trusted
+            && ballot.vote == Vote::Unknown
+            && copies.values().all(|copy| copy.position.is_none())
     }
 
     /// Why an election winner could not start writing, judging by the last heartbeats of the live members.
@@ -355,6 +369,9 @@ impl Domain {
                 peers.quorum().is_met_by(trusted.map(|report| report.index))
             }
             _ if covered.iter().any(|report| report.copy.is_forced) => true,
+            // That majority may have stored a newer in-sync set, so every remaining copy may be stale. Its volumes may only be
+            // unmounted, so an operator must decide.
+            Some(set) if set.start.term > 0 && peers.is_majority_blank => false,
             Some(set) if set.start.term > 0 => {
                 // Without a member of the in-sync set, `best` is still accepted if all members have answered, since no newer data exists.
                 // But data older than `set.end` is known to lack writes that may yet be recovered from the writer's disk, so an operator

@@ -200,7 +200,7 @@ impl Scope {
     }
 }
 
-fn is_gone(cx: &Context, id: NodeId) -> bool {
+pub(super) fn is_gone(cx: &Context, id: NodeId) -> bool {
     cx.peers()
         .index_of(&id)
         .is_none_or(|index| cx.peers().is_down(index))

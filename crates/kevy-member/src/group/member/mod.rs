@@ -8,6 +8,7 @@ mod operator;
 mod report;
 mod sharing;
 mod start;
+mod takeover;
 
 use super::context::Context;
 use super::heartbeats::Heartbeats;

@@ -1,16 +1,15 @@
-//! Moves, failovers, shutdowns and `SCOPE TAKEOVER`.
+//! Moves, failovers and shutdowns.
 
 use super::Member;
 use crate::group::handover::Handover;
-use crate::group::placement::{returned_writer, writer};
-use crate::group::table::stem_of;
-use kevy_proto::domain::{Contents, Copy, History, Position, Regions, RoleName, Stem};
+use crate::group::placement::returned_writer;
+use kevy_proto::domain::RoleName;
 use kevy_proto::election::NodeId;
 use kevy_proto::replication::Epoch;
 use kevy_proto::scope::Term;
 use kevy_proto::time::Instant;
 use kevy_scope::moving::{MoveFault, Outcome};
-use kevy_scope::{MoveRefusal, ScopeIndex, TakeoverRefusal, UNSCOPED};
+use kevy_scope::{MoveRefusal, ScopeIndex, UNSCOPED};
 use std::time::Duration;
 
 impl Member {
@@ -251,109 +250,5 @@ impl Member {
         self.set_now(now);
         (self.cx.is_leaving, self.cx.has_news) = (false, true);
         (0..self.scopes.len()).for_each(|index| _ = self.abort_handover(index, false));
-    }
-
-    /// Finds the scope with this prefix, or the enclosing scope if the prefix was removed from `scopes`.
-    fn find_region(&self, prefix: &[u8]) -> Result<(ScopeIndex, Stem), String> {
-        let stem = std::str::from_utf8(prefix)
-            .ok()
-            .filter(|text| !text.is_empty())
-            .map(stem_of);
-        let found =
-            stem.and_then(|stem| Some((self.cx.router.table().lookup(stem.as_bytes())?, stem)));
-        found
-            .filter(|(scope, stem)| self.cx.domain(*scope).regions().contains(stem))
-            .ok_or_else(|| MoveRefusal::UnknownScope(prefix.to_vec()).to_string())
-    }
-
-    /// Whether the local keys that `SCOPE TAKEOVER <prefix>` would declare complete are partially synced or of unknown origin.
-    pub fn has_mixed_copy(&self, prefix: &[u8]) -> bool {
-        self.find_region(prefix).is_ok_and(|(scope, stem)| {
-            matches!(
-                self.cx.copy(scope).contents().get(&stem),
-                Contents::Partial | Contents::Loading(_) | Contents::Unknown
-            )
-        })
-    }
-
-    /// `SCOPE TAKEOVER <prefix>`.
-    ///
-    /// # Errors
-    /// The error reply, if the takeover is refused.
-    pub fn force_takeover(&mut self, prefix: &[u8], now: Instant) -> Result<(), String> {
-        self.set_now(now);
-        let (scope, stem) = self.find_region(prefix)?;
-        self.check_takeover(scope, &stem)?;
-        let cx = &mut self.cx;
-        let region = Regions::select(cx.domain(scope).regions().into_iter(), &stem);
-        if cx.copy(scope).contents().get(&stem).is_partial() {
-            // An unfinished full sync has no replication position. Declare it complete at the lowest possible position, so that an
-            // election winner can fetch the keys.
-            let position = Position {
-                branch: cx.rng.next_u64() | 1,
-                ..Position::default()
-            };
-            cx.set_contents(
-                scope,
-                &region,
-                &Contents::Whole(History::new(position, Vec::new())),
-            );
-        }
-        self.scopes[scope.index()]
-            .intent
-            .forced
-            .get_or_insert_with(|| region.clone())
-            .set(&region, &true);
-        cx.has_news = true;
-        tracing::warn!(
-            "An operator has declared this member's keys of '{}' complete",
-            prefix.escape_ascii()
-        );
-        Ok(())
-    }
-
-    fn check_takeover(&self, scope: ScopeIndex, stem: &Stem) -> Result<(), String> {
-        let (cx, domain, peers) = (&self.cx, self.cx.domain(scope), self.cx.peers());
-        // Refuse the takeover while a member with a different `scopes` setting is up. The exception is one that runs without scopes in
-        // term 0: it has no data, because it has left scope mode or lost its disk.
-        let differs = |index: &usize| {
-            domain
-                .differing_status_of(peers, *index)
-                .is_some_and(|status| peers.stream_port(*index).is_none() || status.ballot.term > 0)
-        };
-        if let Some(id) = peers.others().find(differs).map(|index| peers.id(index)) {
-            return Err(format!(
-                "ERR '{id}' is up with another [cluster] scopes setting, and may have newer keys; restart it with this one"
-            ));
-        }
-        // Rank a half-synced copy above keys of unknown origin. The election winner can merge the latter into its own data, but cannot
-        // fetch a half-synced copy, which therefore survives only if its member wins.
-        let rank = |copy: &Copy| (copy.position, copy.is_partial(), copy.has_unknown_keys);
-        let ranks = peers
-            .others()
-            .filter_map(|index| Some((rank(cx.status(scope, index)?.copies.get(stem)), index)));
-        let is_current = domain.obstacle_of(peers, stem).is_none();
-        let next = ranks
-            .clone()
-            .filter(|(_, index)| {
-                is_current && (cx.is_candidate(scope, *index) || stem != cx.stem(scope))
-            })
-            .max();
-        let better = ranks
-            .max()
-            .filter(|(theirs, _)| *theirs > rank(domain.local().copies.get(stem)));
-        let refusal = match (writer(cx, scope).or(next.map(|(_, index)| index)), better) {
-            _ if !self.is_running() || domain.role() == RoleName::Recovering => {
-                TakeoverRefusal::Blank
-            }
-            (Some(index), _) if index == peers.own() => TakeoverRefusal::AlreadyWriter,
-            (Some(index), _) => TakeoverRefusal::NotNeeded(peers.id(index)),
-            (None, Some((_, index))) => TakeoverRefusal::BetterCopy(peers.id(index)),
-            (None, None) if self.scopes[scope.index()].follower.is_loading() => {
-                return Err("ERR a full sync of the scope is under way here; retry later".into());
-            }
-            (None, None) => return Ok(()),
-        };
-        Err(refusal.to_string())
     }
 }

@@ -4,6 +4,7 @@ use super::Member;
 use super::elections::shown;
 use crate::group::placement::{is_invited, is_standby, writer};
 use crate::group::scope::Scope;
+use crate::group::view::is_gone;
 use kevy_elect::group::Obstacle;
 use kevy_proto::domain::{RoleName, SavedKeys};
 use kevy_proto::election::{Discovery, NodeId};
@@ -162,6 +163,12 @@ impl Member {
             ScopeRole::Open => (cx.own(), "open".into()),
             ScopeRole::FirstWrite => (cx.own(), "taken over".into()),
             ScopeRole::Elsewhere(node) => {
+                // Clients are sent to the fallback of a writer that is down. If that is down too, it has not taken over.
+                let node = if is_gone(cx, node) {
+                    scope.holder(cx)
+                } else {
+                    node
+                };
                 (node, format!("elsewhere at={}", cx.router.address(&node)))
             }
             ScopeRole::Moving(node) => (node, "moving".into()),
