@@ -342,7 +342,8 @@ impl Report {
         let remedy = patience.unwrap_or(if answers.iter().any(is_silent) {
             "Start the members that do not answer: one of them may have the newest keys. Only if its data is gone, run SCOPE TAKEOVER on a member with a copy; it names a better one if there is any"
         } else {
-            "It needs a majority of the members. If its writer's data is gone or incomplete, run SCOPE TAKEOVER on a member with a copy; it names a better one if there is any. If none has one, look for a directory kevy.replaced.* on the writer first"
+            "It needs a majority of the members. Restart any that lack their volumes with them. If its writer's data is gone or incomplete, \
+             run SCOPE TAKEOVER on a member with a copy; it names a better one if there is any. If none has one, look for a directory kevy.replaced.* on the writer first"
         });
         let is_member = |name: &str| {
             self.servers

@@ -87,7 +87,7 @@ pub(super) fn problems_of_member((sample, details): &(Sample, Details)) -> Vec<P
     for prefix in unfinished_syncs(info, details) {
         add(
             format!("{name} has not finished its full sync of scope '{prefix}'"),
-            "It needs the scope's writer. Stop no other member until it is done",
+            "It needs the scope's writer. Stop no other member until it is done. A copy that was written without peers is shown like this too",
         );
     }
     let number = |field| info.number(field).unwrap_or(0.0);

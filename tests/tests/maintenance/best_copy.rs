@@ -251,6 +251,12 @@ fn a_member_that_passes_a_new_prefix_on_evicts_nothing() {
 /// A stopped group whose reader lacks the last write, and does not know that it is out of sync.
 fn with_stale_reader() -> Members {
     let mut members = start("bill:=a|b", ONE_FOLLOWER);
+    let primary = members.writer_of("unscoped");
+    for index in ALL.into_iter().filter(|index| *index != primary) {
+        members.await_reply(index, "INFO replication", |reply| {
+            reply.text().contains("scopes_primary_copy:standby")
+        });
+    }
     members.kill(C);
     write_new_value(&members, 1);
     members.kill(A);
@@ -272,6 +278,14 @@ fn a_stale_reader_is_not_served_while_the_volumes_of_a_majority_are_missing() {
     members.wipe(B);
     let mut members = members.start_all();
     await_vacancy(&members);
+    // Neither the takeover of other keys nor a restart ends the wait.
+    members.write(C, "SCOPE TAKEOVER *");
+    members.writer_of("unscoped");
+    members.kill(A);
+    members.kill(B);
+    members.start_again(A);
+    await_vacancy(&members);
+    members.start_again(B);
     for (index, volume) in volumes {
         members.kill(index);
         members.restore_image(index, volume);

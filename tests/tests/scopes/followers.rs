@@ -219,7 +219,10 @@ fn a_stale_reader_does_not_win_when_the_writer_and_its_standby_lose_their_positi
         reply.text().matches("up=1").count() == 3
     });
     let refused = members.connect(C).run("SCOPE TAKEOVER bill:");
-    assert!(refused.error().contains("more recent copy"), "{refused:?}");
+    assert!(
+        refused.error().contains("'a' has a more recent copy"),
+        "{refused:?}"
+    );
     members.write(A, "SCOPE TAKEOVER bill:");
     for index in [A, B, C] {
         await_value(&members, index, "bill:missed", "1");

@@ -100,18 +100,36 @@ impl Domain {
         status.ballot.is_trusted || peers.has_in_sync_sets() || self.local.related.contains(&index)
     }
 
-    /// Whether the member at `index` has lost its vote and its copy, as on an empty disk.
-    pub(super) fn is_blank(&self, peers: &Peers, index: usize) -> bool {
-        let (ballot, copies) = match &self.heard[index] {
-            _ if index == peers.own() => (&self.ballot, &self.local.copies),
-            Some(heard) if peers.stream_port(index).is_none() => {
-                (&heard.status.ballot, &heard.status.copies)
+    /// Whether a majority may have lost its disks, including a member of `set`. That majority may have stored a newer in-sync set, so
+    /// every remaining copy may be stale.
+    fn may_have_lost_majority(&self, peers: &Peers, stem: &Stem, set: &InSync) -> bool {
+        let (mut empty, mut unheard) = (Vec::new(), Vec::new());
+        for (index, heard) in self.heard.iter().enumerate() {
+            let (ballot, copies) = match heard {
+                _ if index == peers.own() => (&self.ballot, &self.local.copies),
+                Some(_) if peers.stream_port(index).is_some() => continue,
+                Some(heard) => (&heard.status.ballot, &heard.status.copies),
+                None => {
+                    unheard.push(index);
+                    continue;
+                }
+            };
+            if ballot.is_trusted || ballot.vote != Vote::Unknown {
+                continue;
             }
-            Some(_) | None => return false,
-        };
-        !ballot.is_trusted
-            && ballot.vote == Vote::Unknown
-            && copies.values().all(|copy| copy.position.is_none())
+            // A copy without its vote shows that volumes were swapped, or that only the election state is lost.
+            if copies.get(stem).position.is_some() {
+                return false;
+            }
+            empty.push(index);
+        }
+        let mut suspects = empty.iter().chain(&unheard).copied();
+        !empty.is_empty()
+            && peers.quorum().is_met_by(suspects.clone())
+            && suspects.any(|index| {
+                let id = peers.id(index);
+                set.writer == id || set.followers.iter().any(|(follower, _)| *follower == id)
+            })
     }
 
     /// Why an election winner could not start writing, judging by the last heartbeats of the live members.
@@ -369,9 +387,10 @@ impl Domain {
                 peers.quorum().is_met_by(trusted.map(|report| report.index))
             }
             _ if covered.iter().any(|report| report.copy.is_forced) => true,
-            // That majority may have stored a newer in-sync set, so every remaining copy may be stale. Its volumes may only be
-            // unmounted, so an operator must decide.
-            Some(set) if set.start.term > 0 && peers.is_majority_blank => false,
+            // The volumes may only be unmounted, so an operator must decide.
+            Some(set) if set.start.term > 0 && self.may_have_lost_majority(peers, stem, set) => {
+                false
+            }
             Some(set) if set.start.term > 0 => {
                 // Without a member of the in-sync set, `best` is still accepted if all members have answered, since no newer data exists.
                 // But data older than `set.end` is known to lack writes that may yet be recovered from the writer's disk, so an operator

@@ -170,10 +170,6 @@ impl Group {
     /// Runs the timeouts and state transitions that are due. `random` staggers the retries of failed candidates.
     pub fn advance(&mut self, random: u64, now: Instant) {
         self.peers.advance(now);
-        let (peers, domains) = (&self.peers, &self.domains);
-        let blank = (0..peers.config().members.len())
-            .filter(|index| domains.iter().all(|domain| domain.is_blank(peers, *index)));
-        self.peers.is_majority_blank = peers.has_in_sync_sets() && peers.quorum.is_met_by(blank);
         for domain in &mut self.domains {
             domain.advance(&self.peers, random);
             if domain.take_news(&self.peers) {

@@ -22,8 +22,6 @@ pub struct Peers {
     pub(super) heartbeats: Heartbeats,
     pub(super) quorum: Quorum,
     pub(super) is_unhealthy: bool,
-    /// A majority of the members has lost both its data and its election state, and has received nothing since.
-    pub(super) is_majority_blank: bool,
     /// The last reading of the clock.
     pub(super) now: Instant,
 }
@@ -48,7 +46,6 @@ impl Hash for Peers {
             &self.heartbeats,
             self.quorum,
             self.is_unhealthy,
-            self.is_majority_blank,
             self.now,
         )
             .hash(state);
@@ -78,7 +75,6 @@ impl Peers {
             heartbeats,
             quorum: Quorum::of_table(config.own, count),
             is_unhealthy: false,
-            is_majority_blank: false,
             now,
             config: Arc::new(config),
         }

@@ -16,8 +16,10 @@ enum Rank {
     /// A full sync is unfinished. Nobody can fetch such a copy, so it survives only if its member wins.
     Partial,
     At(Position),
-    /// The copy had every acknowledged write, and lost its position through a write outside the group.
-    ChangedOutside,
+    /// The copy was in sync, and lost its position through a write outside the group. The writer's may have unreplicated writes too.
+    ChangedOutside {
+        is_writer: bool,
+    },
 }
 
 impl Member {
@@ -83,7 +85,7 @@ impl Member {
             // No other copy has a position, so the lowest one is enough.
             Rank::Partial => Some(Position::default()),
             // The copy must also outrank the stale ones of members that are down, and may return before the winner writes.
-            Rank::ChangedOutside => {
+            Rank::ChangedOutside { .. } => {
                 let set = cx.domain(scope).ballot().in_sync.get(stem).as_ref()?;
                 let others = peers
                     .others()
@@ -105,24 +107,18 @@ impl Member {
             (&status.ballot, status.copies.get(stem))
         };
         let id = peers.id(index);
-        let was_in_sync = ballot.is_trusted
-            && domain
-                .ballot()
-                .in_sync
-                .get(stem)
-                .as_ref()
-                .is_some_and(|set| {
-                    set.start.term > 0
-                        && (set.writer == id
-                            || set.followers.iter().any(|(follower, _)| *follower == id))
-                });
+        let set = domain.ballot().in_sync.get(stem).as_ref();
+        let set = set.filter(|set| ballot.is_trusted && set.start.term > 0);
+        let is_writer = set.is_some_and(|set| set.writer == id);
+        let was_in_sync = is_writer
+            || set.is_some_and(|set| set.followers.iter().any(|(follower, _)| *follower == id));
         Some(match copy.position {
             Some(position) => Rank::At(position),
             None if copy.is_partial() => Rank::Partial,
             None if !copy.has_unknown_keys => Rank::Empty,
             // Without an obstacle, another copy has every acknowledged write and no foreign ones.
             None if was_in_sync && domain.obstacle_of(peers, stem).is_some() => {
-                Rank::ChangedOutside
+                Rank::ChangedOutside { is_writer }
             }
             None => Rank::Unknown,
         })
