@@ -207,6 +207,9 @@ impl SimulatedDisk {
     }
 
     /// The node has crashed: leaves what a disk would have.
+    ///
+    /// # Panics
+    /// If the simulated disk has itself lost a synced write.
     pub fn crash(&self, crash: Crash) {
         self.tripwire.disarm();
         let mut inner = self.inner.borrow_mut();
