@@ -114,12 +114,8 @@ fn a_replica_keeps_what_its_primary_never_had() {
 
     replica.kill();
     replica.start_again();
-    super::await_status(
-        replica.port(),
-        &[],
-        0,
-        &[&format!("had data set aside in {name},")],
-    );
+    let line = format!("had data set aside in {name},");
+    super::await_status(replica.port(), &[], 0, &[&line]);
 }
 
 #[test]
