@@ -345,6 +345,7 @@ impl SimulatedDisk {
             let ended = file.unsynced.iter().filter(|write| write.has_ended());
             // Logs are synced after each write: only what may have changed is copied.
             let from = file.first_unsynced();
+            debug_assert!(file.syncable()[..from] == file.durable[..from]);
             (from, file.syncable()[from..].to_vec(), ended.count())
         };
         let result = self.operate().await;
