@@ -37,7 +37,7 @@ impl Outstanding {
         self.0.get() > 0
     }
 
-    /// Waits for the outstanding operations. glommio's blocking thread panics if it completes one after its executor is gone.
+    /// Waits for the outstanding operations, for at most [`FINISH_TIMEOUT`].
     pub(crate) async fn finish(&self) {
         let began = std::time::Instant::now();
         while self.any() && began.elapsed() < FINISH_TIMEOUT {

@@ -1,8 +1,9 @@
 //! What a shard runs on: a glommio executor, or a plain thread where glommio cannot start.
 
+use super::executor::Outstanding;
 use super::probe;
 use futures_lite::future::block_on;
-use glommio::{ExecutorJoinHandle, LocalExecutorBuilder, Placement};
+use glommio::{LocalExecutorBuilder, Placement};
 use std::io;
 use std::thread::JoinHandle;
 use std::time::Duration;
@@ -21,10 +22,7 @@ pub(crate) enum Runtime {
 }
 
 /// A shard's thread.
-pub(crate) enum Running {
-    Executor(ExecutorJoinHandle<io::Result<()>>),
-    Thread(JoinHandle<io::Result<()>>),
-}
+pub(crate) struct Running(JoinHandle<io::Result<()>>);
 
 impl Runtime {
     /// Chooses glommio if the system supports it, and plain threads otherwise.
@@ -39,37 +37,66 @@ impl Runtime {
     }
 
     /// Starts a thread for `shard`. It is pinned to a core later, after its helper threads have started.
-    pub(crate) fn spawn<F: Future<Output = io::Result<()>> + 'static>(
+    ///
+    /// The shard returns its result, and the count of the file operations that it leaves running.
+    pub(crate) fn spawn<F: Future<Output = (io::Result<()>, Outstanding)>>(
         self,
         name: &str,
         shard: impl FnOnce() -> F + Send + 'static,
     ) -> io::Result<Running> {
-        match self {
-            Self::Glommio => LocalExecutorBuilder::new(Placement::Unbound)
-                .name(name)
-                .io_memory(IO_MEMORY_BYTES)
-                .preempt_timer(PREEMPT_AFTER)
-                .spawn(shard)
-                .map(Running::Executor)
-                .map_err(|error| io::Error::other(error.to_string())),
-            Self::Threads => std::thread::Builder::new()
-                .name(name.into())
-                .spawn(move || block_on(shard()))
-                .map(Running::Thread),
-        }
+        let thread = std::thread::Builder::new().name(name.into());
+        let run = move || match self {
+            Self::Glommio => run_on_glommio(shard()),
+            Self::Threads => block_on(shard()).0,
+        };
+        thread.spawn(run).map(Running)
     }
+}
+
+fn run_on_glommio(shard: impl Future<Output = (io::Result<()>, Outstanding)>) -> io::Result<()> {
+    let executor = LocalExecutorBuilder::new(Placement::Unbound)
+        .io_memory(IO_MEMORY_BYTES)
+        .preempt_timer(PREEMPT_AFTER)
+        .make()
+        .map_err(|error| io::Error::other(error.to_string()))?;
+    let (result, outstanding) = executor.run(shard);
+    // glommio's blocking thread panics if it completes an operation after its executor is gone.
+    if outstanding.any() {
+        std::mem::forget(executor);
+    }
+    result
 }
 
 impl Running {
     /// Waits for the shard's thread to exit.
     pub(crate) fn join(self) -> io::Result<()> {
-        match self {
-            Self::Executor(executor) => executor
-                .join()
-                .map_err(|error| io::Error::other(error.to_string()))?,
-            Self::Thread(thread) => thread
-                .join()
-                .map_err(|_| io::Error::other("it has panicked"))?,
-        }
+        self.0
+            .join()
+            .map_err(|_| io::Error::other("it has panicked"))?
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use futures_lite::future::poll_once;
+    use std::sync::mpsc::channel;
+
+    #[test]
+    fn the_blocking_thread_survives_an_operation_that_outlasts_its_shard() {
+        let ((release, hung), (report, reported)) = (channel(), channel());
+        let shard = Runtime::Glommio.spawn("shard", move || async move {
+            let outstanding = Outstanding::default();
+            let executor = glommio::executor();
+            let mut first = Box::pin(executor.spawn_blocking(move || hung.recv()));
+            let mut second = Box::pin(executor.spawn_blocking(move || report.send(())));
+            assert!(poll_once(&mut first).await.is_none());
+            assert!(poll_once(&mut second).await.is_none());
+            std::mem::forget((outstanding.begin(), first, second));
+            (Ok(()), outstanding)
+        });
+        shard.unwrap().join().unwrap();
+        release.send(()).unwrap();
+        assert_eq!(reported.recv_timeout(Duration::from_mins(1)), Ok(()));
     }
 }

@@ -5,6 +5,7 @@ use crate::glommio_host::adaptation::Gauge;
 use crate::glommio_host::balance::Balancer;
 use crate::glommio_host::clock::HostClock;
 use crate::glommio_host::entropy::HostEntropy;
+use crate::glommio_host::executor::Outstanding;
 use crate::glommio_host::idleness::Idleness;
 use crate::glommio_host::listener::share_with_first;
 use crate::glommio_host::mesh::{Doorbell, MeshPort};
@@ -132,7 +133,7 @@ impl ShardLaunch {
     }
 
     /// The main function of a shard's thread. When the shard exits, other than for a restart, all other shards are stopped too.
-    async fn run(self, ready: Sender<()>) -> io::Result<()> {
+    async fn run(self, ready: Sender<()>) -> (io::Result<()>, Outstanding) {
         let mut shard = Shard::create(self.config, &self.group);
         shard.set_commit(env!("BUILD_COMMIT"));
         shard.set_reclaimer(Box::new(self.reclaimer));
@@ -166,6 +167,6 @@ impl ShardLaunch {
             signals::stop_all(&self.doorbells);
         }
         outstanding.finish().await;
-        result
+        (result, outstanding)
     }
 }
