@@ -100,6 +100,13 @@ impl SavedKeys {
     pub fn file(&self) -> String {
         format!("unreplicated-{}.resp", self.number)
     }
+
+    /// Whether `name` is that of such a file.
+    pub fn is_file(name: &str) -> bool {
+        name.strip_prefix("unreplicated-")
+            .and_then(|rest| rest.strip_suffix(".resp"))
+            .is_some_and(|number| number.parse::<u64>().is_ok())
+    }
 }
 
 /// The contents of the file.

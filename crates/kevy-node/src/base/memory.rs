@@ -2,6 +2,7 @@
 
 use kevy_log::{ALL_ENTRIES, ASIDE_PREFIX, Disk, DiskAction};
 use kevy_member::KeepAlives;
+use kevy_proto::domain::SavedKeys;
 use kevy_proto::election::NodeId;
 use kevy_proto::group::{Addressee, GROUP_FILE, GroupFile, GroupId, MAX_GROUP_FILE_BYTES};
 use kevy_proto::replication::{KnownMembers, MAX_UPSTREAM_FILE_BYTES, UPSTREAM_FILE};
@@ -35,9 +36,8 @@ pub struct GroupMemory {
 /// Selects the names of data that was set aside from a directory listing.
 fn names_set_aside(listing: &str) -> String {
     let is_set_aside = |name: &&str| {
-        let of_scope = || name.strip_prefix("unreplicated-")?.strip_suffix(".resp");
-        let number = name.strip_prefix(ASIDE_PREFIX).or_else(of_scope);
-        number.is_some_and(|number| number.parse::<u64>().is_ok())
+        let number = name.strip_prefix(ASIDE_PREFIX);
+        number.is_some_and(|number| number.parse::<u64>().is_ok()) || SavedKeys::is_file(name)
     };
     let mut names: Vec<_> = listing.split('/').filter(is_set_aside).collect();
     names.sort_unstable();
