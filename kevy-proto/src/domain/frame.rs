@@ -175,7 +175,10 @@ impl Frame {
 
     /// Appends the frame.
     pub fn encode(&self, out: &mut BytesMut) {
+        /// A heartbeat for a few scopes fits, so the buffer need not grow field by field.
+        const USUAL_BYTES: usize = 512;
         let start = out.len();
+        out.reserve(USUAL_BYTES);
         out.extend_from_slice(&[0; HEADER_BYTES]);
         self.put(out);
         let (header, body) = out[start..].split_at_mut(HEADER_BYTES);

@@ -68,11 +68,19 @@ wire_enum!(Vote { 0 => None, 1 => For(id), 2 => Unknown });
 
 impl Wire for u64 {
     fn put(&self, out: &mut BytesMut) {
-        out.extend_from_slice(encode::u64(*self, &mut encode::u64_buffer()));
+        // Most numbers are flags, tags and lengths of one byte.
+        if *self < 0x80 {
+            out.extend_from_slice(&[*self as u8]);
+        } else {
+            out.extend_from_slice(encode::u64(*self, &mut encode::u64_buffer()));
+        }
     }
 
     fn take(input: &mut Bytes) -> Option<Self> {
-        let (number, rest) = decode::u64(input).ok()?;
+        let (number, rest) = match &input[..] {
+            [byte @ ..0x80, rest @ ..] => (u64::from(*byte), rest),
+            bytes => decode::u64(bytes).ok()?,
+        };
         input.advance(input.len() - rest.len());
         Some(number)
     }
@@ -129,7 +137,10 @@ macro_rules! wire_as_text {
             }
 
             fn take(input: &mut Bytes) -> Option<Self> {
-                core::str::from_utf8(&<Bytes as Wire>::take(input)?).ok().and_then($convert)
+                let length = take_length(input)?;
+                let value = core::str::from_utf8(&input[..length]).ok().and_then($convert);
+                input.advance(length);
+                value
             }
         }
     )*};

@@ -1,12 +1,13 @@
 //! The name of a member of a cluster.
 
+use core::cmp::Ordering;
 use core::fmt;
 
 /// The longest name of a member.
 pub const MAX_NODE_ID_BYTES: usize = 32;
 
 /// A member's name: 1 to 32 visible ASCII characters, excluding the separators of the `peers` and `scopes` settings. Names sort bytewise.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
 pub struct NodeId {
     /// The name, padded with zeros so that it sorts before longer names that begin with it.
     bytes: [u8; MAX_NODE_ID_BYTES],
@@ -68,6 +69,28 @@ impl NodeId {
     }
 }
 
+/// Members are looked up by name in every turn of the event loop, so names are compared as numbers, without a call of `memcmp`.
+impl Ord for NodeId {
+    #[inline]
+    fn cmp(&self, other: &Self) -> Ordering {
+        let numbers = |id: &Self| {
+            let (halves, _) = id.bytes.as_chunks::<{ MAX_NODE_ID_BYTES / 2 }>();
+            (
+                u128::from_be_bytes(halves[0]),
+                u128::from_be_bytes(halves[1]),
+            )
+        };
+        numbers(self).cmp(&numbers(other))
+    }
+}
+
+impl PartialOrd for NodeId {
+    #[inline]
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
 impl fmt::Display for NodeId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(self.as_str())
@@ -105,5 +128,7 @@ mod tests {
         let mut names = ["b", "a1", "a", "a10", "B"].map(|name| NodeId::new(name).unwrap());
         names.sort_unstable();
         assert_eq!(names.map(|id| id.to_string()), ["B", "a", "a1", "a10", "b"]);
+        let long = |last| NodeId::new(&("x".repeat(31) + last)).unwrap();
+        assert!(long("") < long("a") && long("a") < long("b"));
     }
 }

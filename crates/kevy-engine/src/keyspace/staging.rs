@@ -488,8 +488,15 @@ fn staging_name(to: &[u8], random: u128) -> Box<[u8]> {
         let digits = |number: usize| -> [u8; SLOT_DIGITS] {
             core::array::from_fn(|place| b"0123456789abcdef"[(number >> (4 * place)) & 0xf])
         };
-        let mut all = (0..1 << (4 * SLOT_DIGITS)).map(digits);
-        let found = all.find(|digits| slot_of(digits) == wanted);
+        // For the same reason, the first two digits change the slot in the same way whatever the others are.
+        let zero = slot_of(&digits(0));
+        let changes: [u16; 256] = core::array::from_fn(|low| slot_of(&digits(low)) ^ zero);
+        let mut highs = (0..1 << (4 * SLOT_DIGITS)).step_by(changes.len());
+        let found = highs.find_map(|high| {
+            let needed = wanted ^ slot_of(&digits(high));
+            let low = changes.iter().position(|change| *change == needed)?;
+            Some(digits(high + low))
+        });
         name[at..].copy_from_slice(&found.expect("these digits reach every slot"));
     }
     name.into()

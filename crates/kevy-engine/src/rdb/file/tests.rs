@@ -365,10 +365,10 @@ proptest! {
 
     #[test]
     fn corrupted_files_give_the_same_result_however_the_input_is_split(
+        mut bytes in Just(written(&filled(), FileVersion::Redis7_4)),
         changes in prop::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 1..4),
         piece in 1..5000_usize,
     ) {
-        let mut bytes = written(&filled(), FileVersion::Redis7_4);
         // The checksum is disabled, so that only the parsing of records can detect the damage.
         let end = bytes.len() - 8;
         bytes[end..].copy_from_slice(&[0; 8]);
