@@ -58,8 +58,7 @@ pub(crate) fn catch(kind: fn(u64) -> Options, seeds: u64, mutants: &[(&str, Run)
                 with_mutant(name.parse().ok(), || simulate(kind(seed), run)).violation?,
             ))
         });
-        match failures.find(|(seed, _)| simulate(kind(*seed), &Run::default()).violation.is_none())
-        {
+        match failures.find(|(seed, _)| crate::seeds::passes(kind(*seed))) {
             Some((seed, violation)) => println!("{name}: seed {seed}, {}", violation.check),
             None => survivors.push(name),
         }

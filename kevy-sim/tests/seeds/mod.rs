@@ -14,9 +14,26 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 /// What is run: its options for a seed.
 pub(crate) type Kind = fn(u64) -> Options;
 
+/// The runs that have passed in any test. A simulation is deterministic, so they would pass again.
+static PASSED: Mutex<Vec<Options>> = Mutex::new(Vec::new());
+
+fn simulate_and_remember(options: Options) -> Report {
+    let report = simulate(options.clone(), &Run::default());
+    if report.violation.is_none() {
+        PASSED.lock().expect("not poisoned").push(options);
+    }
+    report
+}
+
+/// Whether kevy passes this run without a mutant.
+pub(crate) fn passes(options: Options) -> bool {
+    let has_passed = PASSED.lock().expect("not poisoned").contains(&options);
+    has_passed || simulate_and_remember(options).violation.is_none()
+}
+
 fn run(kind: impl Fn(u64) -> Options, seed: u64) -> Report {
     let options = kind(seed);
-    let report = simulate(options.clone(), &Run::default());
+    let report = simulate_and_remember(options.clone());
     if let Some(violation) = &report.violation {
         let timeline = report.timeline.as_ref();
         let timeline = timeline.map_or("", |timeline| timeline.text.as_str());
