@@ -242,6 +242,8 @@ pub enum Operation {
     CrashInFullSync,
     /// An earlier state was rebuilt from the history.
     RestoreToTime,
+    /// A majority started on empty directories, and later got its own back.
+    MissingVolumes,
 }
 
 impl Operation {

@@ -57,7 +57,12 @@ fn a_group_that_elects_a_worse_copy_is_found() {
 
 #[test]
 fn a_scope_that_loses_its_best_copy_is_found() {
-    let names = ["commit-before-ok", "skip-spool", "take-over-stale"];
+    let names = [
+        "commit-before-ok",
+        "skip-spool",
+        "take-over-stale",
+        "ignore-lost-majority",
+    ];
     let run = |name| Run {
         scope_mutation: scopes::mutation_named(name).expect("a mutation"),
         ..Run::default()

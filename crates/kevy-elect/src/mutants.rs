@@ -54,6 +54,8 @@ pub enum Mutation {
     SkipMerge,
     /// Members vote for each other although their `scopes` settings assign different keys to the scope.
     IgnoreShapes,
+    /// A scope is served from the remaining copies although a majority has started on empty disks.
+    IgnoreLostMajority,
 }
 
 impl Mutation {

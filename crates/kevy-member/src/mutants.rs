@@ -21,6 +21,7 @@ impl MemberConfig {
             (Mutation::TakeOverStale, Bug::TakeOverStale),
             (Mutation::IgnorePrefixes, Bug::IgnoreShapes),
             (Mutation::SkipMerge, Bug::SkipMerge),
+            (Mutation::IgnoreLostMajority, Bug::IgnoreLostMajority),
         ];
         bugs.into_iter()
             .find(|(name, _)| *name == self.mutation)

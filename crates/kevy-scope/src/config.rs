@@ -148,4 +148,6 @@ pub enum Mutation {
     SkipMerge,
     /// A full sync overwrites the old keys as it arrives, instead of being buffered in a file first.
     SkipSpool,
+    /// A scope is served from the remaining copies although a majority has started on empty disks.
+    IgnoreLostMajority,
 }

@@ -24,12 +24,13 @@ impl Operator {
             self.must_write(prefix).await?;
             let mut all = self.shuffled();
             all.sort_by_key(|member| *member != self.writers[prefix]);
-            match self.rng.below(6) {
+            match self.rng.below(7) {
                 0 => self.restore_old_image(prefix, &all).await?,
                 1 => self.swap_directories(prefix, &all).await?,
                 2 => self.start_alone(prefix, &all).await?,
                 3 => self.start_cold(prefix, &all).await,
                 4 => self.overlap_stops(prefix, &all).await?,
+                5 => self.start_without_volumes(prefix, &all).await?,
                 _ => self.crash_in_full_sync(prefix, &all).await?,
             }
             self.start(&all).await;
@@ -158,6 +159,32 @@ impl Operator {
         {
             self.start(&[stale, &[member]].concat()).await;
             self.try_to_write(prefix).await?;
+        }
+        Ok(())
+    }
+
+    /// A majority starts on empty directories beside a minority that lacks the last write. Then its volumes return.
+    async fn start_without_volumes(&mut self, prefix: usize, all: &[usize]) -> Outcome {
+        let (current, stale) = all.split_at(all.len() / 2 + 1);
+        self.stop_or_kill(stale).await;
+        self.try_to_write(prefix).await?;
+        self.stop_or_kill(current).await;
+        let mut volumes = Vec::new();
+        for &member in current {
+            volumes.push((member, self.disk(member).copy(false)));
+            self.disk(member).wipe();
+            self.record(Operation::MissingVolumes, member);
+        }
+        self.start_in_any_order().await;
+        self.try_to_write(prefix).await?;
+        if self.toss() {
+            self.stop_or_kill(current).await;
+        }
+        for (member, volume) in volumes {
+            self.stop_or_kill(&[member]).await;
+            self.disk(member).restore(&volume);
+            self.start(&[member]).await;
+            self.pause(1.0).await;
         }
         Ok(())
     }

@@ -37,13 +37,19 @@ pub const OPERATIONS: &[Operation] = &[
     Operation::OverlappingStops,
     Operation::CrashInFullSync,
     Operation::RestoreToTime,
+    Operation::MissingVolumes,
 ];
 /// The bugs of elections that only these seeds show.
 pub const MUTATIONS: &[(kevy_elect::Mutation, &str)] =
     &[(kevy_elect::Mutation::ElectPastBetter, "elect-past-better")];
 /// The same with scopes.
-pub const SCOPE_MUTATIONS: &[(kevy_scope::Mutation, &str)] =
-    &[(kevy_scope::Mutation::SkipSpool, "skip-spool")];
+pub const SCOPE_MUTATIONS: &[(kevy_scope::Mutation, &str)] = &[
+    (kevy_scope::Mutation::SkipSpool, "skip-spool"),
+    (
+        kevy_scope::Mutation::IgnoreLostMajority,
+        "ignore-lost-majority",
+    ),
+];
 
 const PREFIXES: [&str; 4] = ["a:", "b:", "c:", "other:"];
 /// Simulated time within which a group whose members all run has writers, and equal copies.

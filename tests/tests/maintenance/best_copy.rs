@@ -12,7 +12,7 @@ const ALL: [usize; 3] = [A, B, C];
 const ONE_FOLLOWER: &str = "min_replicas_to_write = 1\n";
 
 fn start(scopes: &str, config: &str) -> Members {
-    let members = Members::start_with_scopes(3, 1, (scopes, ""), config);
+    let members = Members::start_with_scopes(3, 2, (scopes, ""), config);
     members.write(A, "SET bill:k old");
     members.await_copy(
         B,
@@ -304,4 +304,16 @@ fn an_operator_accepts_the_last_copy_after_a_majority_has_lost_its_disks() {
     members.write(C, "SCOPE TAKEOVER bill:");
     members.write(A, "SET bill:other v");
     await_value(&members, A, "bill:k", "old");
+}
+
+#[test]
+fn a_fallback_that_died_before_its_writer_is_not_listed_as_the_owner() {
+    let mut members = start("bill:=a|b", "");
+    members.kill(B);
+    members.kill(A);
+    members.await_reply(C, "INFO replication", |reply| {
+        reply.text().contains("scopes_down:a,b")
+    });
+    let list = members.connect(C).run("SCOPE LIST");
+    assert!(list.at("bill:").text().starts_with("owner=a "), "{list:?}");
 }

@@ -100,9 +100,10 @@ impl Domain {
         status.ballot.is_trusted || peers.has_in_sync_sets() || self.local.related.contains(&index)
     }
 
-    /// Whether a majority may have lost its disks, including a member of `set`. That majority may have stored a newer in-sync set, so
-    /// every remaining copy may be stale.
-    fn may_have_lost_majority(&self, peers: &Peers, stem: &Stem, set: &InSync) -> bool {
+    /// Whether a majority may have lost its disks. That majority may have stored a newer in-sync set, so every remaining copy may be
+    /// stale.
+    fn may_have_lost_majority(&self, peers: &Peers, stem: &Stem) -> bool {
+        mutant!(peers, IgnoreLostMajority => return false);
         let (mut empty, mut unheard) = (Vec::new(), Vec::new());
         for (index, heard) in self.heard.iter().enumerate() {
             let (ballot, copies) = match heard {
@@ -114,22 +115,13 @@ impl Domain {
                     continue;
                 }
             };
-            if ballot.is_trusted || ballot.vote != Vote::Unknown {
-                continue;
-            }
             // A copy without its vote shows that volumes were swapped, or that only the election state is lost.
-            if copies.get(stem).position.is_some() {
-                return false;
+            let has_copy = copies.get(stem).position.is_some();
+            if !ballot.is_trusted && ballot.vote == Vote::Unknown && !has_copy {
+                empty.push(index);
             }
-            empty.push(index);
         }
-        let mut suspects = empty.iter().chain(&unheard).copied();
-        !empty.is_empty()
-            && peers.quorum().is_met_by(suspects.clone())
-            && suspects.any(|index| {
-                let id = peers.id(index);
-                set.writer == id || set.followers.iter().any(|(follower, _)| *follower == id)
-            })
+        !empty.is_empty() && peers.quorum().is_met_by(empty.into_iter().chain(unheard))
     }
 
     /// Why an election winner could not start writing, judging by the last heartbeats of the live members.
@@ -388,9 +380,7 @@ impl Domain {
             }
             _ if covered.iter().any(|report| report.copy.is_forced) => true,
             // The volumes may only be unmounted, so an operator must decide.
-            Some(set) if set.start.term > 0 && self.may_have_lost_majority(peers, stem, set) => {
-                false
-            }
+            Some(set) if set.start.term > 0 && self.may_have_lost_majority(peers, stem) => false,
             Some(set) if set.start.term > 0 => {
                 // Without a member of the in-sync set, `best` is still accepted if all members have answered, since no newer data exists.
                 // But data older than `set.end` is known to lack writes that may yet be recovered from the writer's disk, so an operator

@@ -84,15 +84,13 @@ impl Member {
             Rank::Empty | Rank::Unknown | Rank::At(_) => None,
             // No other copy has a position, so the lowest one is enough.
             Rank::Partial => Some(Position::default()),
-            // The copy must also outrank the stale ones of members that are down, and may return before the winner writes.
+            // This position follows all records of the last writer, also those on members that are down, and precedes those of the next.
             Rank::ChangedOutside { .. } => {
                 let set = cx.domain(scope).ballot().in_sync.get(stem).as_ref()?;
-                let others = peers
-                    .others()
-                    .filter_map(|index| cx.status(scope, index)?.copies.get(stem).position);
-                let mut best = others.fold(set.end, Position::max);
-                best.offset += 1;
-                Some(best)
+                Some(Position {
+                    term: set.start.term.saturating_add(1),
+                    ..Position::default()
+                })
             }
         }
     }
