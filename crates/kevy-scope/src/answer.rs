@@ -72,6 +72,7 @@ impl View {
     }
 
     /// The response to a write to a scope at `now`.
+    #[inline]
     pub fn answer(&self, scope: ScopeIndex, now: Instant) -> Answer {
         let leased = self.may_acknowledge(scope, now);
         match self.scope_role(scope) {
@@ -84,6 +85,7 @@ impl View {
     }
 
     /// The response to a read of a scope. Any member with a complete copy serves it, even without a lease.
+    #[inline]
     pub fn answer_read(&self, scope: ScopeIndex) -> Answer {
         let scope_view = self.scope_views[scope.index()];
         match scope_view.scope_role {

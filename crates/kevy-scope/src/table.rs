@@ -13,13 +13,15 @@ pub struct ScopeTable {
     scopes: Vec<Scope>,
     /// The catch-all scope for keys that match no prefix, if any. It is always last in `scopes`, regardless of the sort order.
     unscoped: Option<ScopeIndex>,
+    /// The first eight bytes of each configured prefix as a number, and a mask of the bytes that the prefix has.
+    heads: Vec<(u64, u64)>,
 }
 
 /// The placeholder prefix of the keys outside any scope. No configured prefix may end with it.
 pub const UNSCOPED: &str = "*";
 
 /// Tables with up to this many scopes are searched linearly.
-const SCANNED_SCOPES: usize = 4;
+const SCANNED_SCOPES: usize = 16;
 
 /// One scope.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -95,6 +97,17 @@ pub enum ScopeWarning {
     TooFewForFallbacks,
 }
 
+/// The first eight bytes as a little-endian number, padded with zeros.
+#[inline]
+fn head_of(bytes: &[u8]) -> u64 {
+    match bytes.first_chunk() {
+        Some(head) => u64::from_le_bytes(*head),
+        None => bytes
+            .iter()
+            .rfold(0, |head, byte| head << 8 | u64::from(*byte)),
+    }
+}
+
 impl ScopeTable {
     /// Parses `prefix=writer[|fallback], ...`. Returns `None` if there are no scopes. The names need not be members.
     ///
@@ -120,7 +133,15 @@ impl ScopeTable {
             scopes[at].enclosing = enclosing(&scopes, at);
         }
         let unscoped = None;
-        Self { scopes, unscoped }
+        let prefixes = scopes.iter().map(|scope| scope.prefix.as_bytes());
+        let heads = prefixes
+            .map(|prefix| (head_of(prefix), u64::MAX >> (64 - 8 * prefix.len().min(8))))
+            .collect();
+        Self {
+            scopes,
+            unscoped,
+            heads,
+        }
     }
 
     /// Builds a table without writers, only for mapping keys to `prefixes` or to [`UNSCOPED`].
@@ -161,19 +182,25 @@ impl ScopeTable {
     }
 
     /// The scope of a key: the one with the longest prefix that the key begins with.
+    #[inline]
     pub fn lookup(&self, key: &[u8]) -> Option<ScopeIndex> {
-        if self.named().len() <= SCANNED_SCOPES {
-            // Prefixes are short, so a loop beats a call of `memcmp`.
-            let begins = |prefix: &[u8]| {
-                prefix.len() <= key.len() && prefix.iter().zip(key).all(|(one, other)| one == other)
-            };
-            let longest = self
-                .named()
-                .iter()
-                .rposition(|scope| begins(scope.prefix.as_bytes()));
-            return longest.map(|at| ScopeIndex(at as u16)).or(self.unscoped);
+        if self.heads.len() > SCANNED_SCOPES {
+            return self.search(key);
         }
+        // A prefix has no zero bytes, so the padding of a short key matches none. Of those that match, the longest sorts last.
+        let of_key = head_of(key);
+        let mut heads = self.heads.iter().enumerate();
+        let longest = heads.rfind(|&(at, &(head, mask))| {
+            of_key & mask == head
+                && (mask != u64::MAX || key.starts_with(self.scopes[at].prefix.as_bytes()))
+        });
+        longest
+            .map(|(at, _)| ScopeIndex(at as u16))
+            .or(self.unscoped)
+    }
 
+    /// As [`ScopeTable::lookup`], by a binary search.
+    fn search(&self, key: &[u8]) -> Option<ScopeIndex> {
         let after = self
             .named()
             .partition_point(|scope| scope.prefix.as_bytes() <= key);
@@ -445,8 +472,8 @@ mod tests {
     proptest! {
         #[test]
         fn the_longest_prefix_lookup_agrees_with_a_linear_search(
-            prefixes in prop::collection::btree_set("[ab]{1,4}", 1..12),
-            key in "[abc]{0,6}",
+            prefixes in prop::collection::btree_set("(aaaaaa)?[ab]{1,4}", 1..32),
+            key in "(aaaaaa)?[abc\\x00]{0,6}",
         ) {
             let entries: Vec<_> = prefixes.iter().map(|prefix| format!("{prefix}=a")).collect();
             let table = parse(&entries.join(",")).unwrap().unwrap();

@@ -12,6 +12,7 @@ use crate::exec::route::forward::may_write;
 use crate::shard::Shard;
 use crate::store::ScopeSet;
 use bytes::BytesMut;
+use kevy_member::Router;
 use kevy_proto::command::{Join, Keys};
 use kevy_proto::ids::ShardId;
 use kevy_proto::mutant;
@@ -71,13 +72,12 @@ impl Shard {
         let start = window.get(0).start;
         let mut collector = self.begin_pipeline(session, input, start, kind);
         let (mut end, most_cost) = (start, collector.batch.cost() + PIPELINE_COST);
-        let has_scopes = self.env.has_scopes();
         while count > 0 {
             for (request, spans) in window.iter().take(count) {
-                let reply = if request.traits.class == Class::OneKey
-                    && collector.multi.is_none()
-                    && !has_scopes
-                {
+                let reply = if request.traits.class == Class::OneKey && collector.multi.is_none() {
+                    if let Some(router) = self.env.router() {
+                        collector.note_scopes(router, request, spans, &[1]);
+                    }
                     collector.add_whole(request, spans, &[1], (Share::All, true))
                 } else {
                     self.collect_request(&mut collector, request, spans)
@@ -242,13 +242,7 @@ impl Shard {
             request.command().keys.positions(args, positions);
         }
         if let Some(router) = router {
-            collector.pipeline.has_written |= may_write(request.command());
-            for scope in positions
-                .iter()
-                .filter_map(|at| router.table().lookup(args.at(*at)))
-            {
-                collector.pipeline.scopes.add(ScopeSet::of(scope));
-            }
+            collector.note_scopes(router, request, spans, positions);
         }
         if request.traits.class == Class::Script {
             collector
@@ -267,6 +261,26 @@ impl Shard {
 }
 
 impl Collector<'_> {
+    /// Records the scopes that a request may write. `positions` holds its keys' argument indexes.
+    #[inline]
+    fn note_scopes(
+        &mut self,
+        router: &Router,
+        request: &Decoded,
+        spans: &[Span],
+        positions: &[usize],
+    ) {
+        if request.traits.may_write {
+            self.pipeline.has_written |= may_write(request.command());
+            let keys = positions
+                .iter()
+                .map(|at| Args::new(self.input, spans).at(*at));
+            for scope in keys.filter_map(|key| router.table().lookup(key)) {
+                self.pipeline.scopes.add(ScopeSet::of(scope));
+            }
+        }
+    }
+
     /// Adds a request to the batch, under each store that has one of its keys. `positions` holds its keys'
     /// argument indexes, for scripts and unsplittable multi-key commands.
     fn add(&mut self, request: &Decoded, spans: &[Span], positions: &[usize]) -> Reply {

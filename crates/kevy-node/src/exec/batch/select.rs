@@ -142,8 +142,9 @@ impl Shard {
         input: &[u8],
     ) -> usize {
         self.exec.batches.script_version = self.scripts.version();
-        let checks_keys =
-            matches!(session.peer.door, ConnectionKind::Shard(_)) || self.env.has_scopes();
+        let has_scopes = self.env.has_scopes();
+        let checks_keys = matches!(session.peer.door, ConnectionKind::Shard(_))
+            || (has_scopes && self.may_forward(session));
         // A tracking client's writes are not batched, because their invalidations must be interleaved with its replies.
         let (allowed, tracks) = (self.allowed(), session.tracking.is_some());
         let takes_any_read = allowed.includes(false) && !checks_keys;
@@ -154,27 +155,25 @@ impl Shard {
         // Under `maxmemory`, a batch's growth is estimated from its size in bytes. So requests that may allocate far more are excluded.
         let is_limited = self.env.settings().server.maxmemory > 0;
         let is_long = |request: &Decoded| request.end - request.start > LONGEST_REQUEST_BYTES;
-        let takes_any_key = |request: &Decoded| {
-            if request.traits.may_write {
-                takes_any_write
-            } else {
-                takes_any_read
-            }
-        };
+        let takes_any_key =
+            |request: &Decoded| takes_any_write || (takes_any_read && !request.traits.may_write);
         let is_plain = |request: &Decoded| {
             request.traits.class == Class::OneKey
                 && takes_any_key(request)
                 && !(is_long(request) || (is_limited && request.traits.may_amplify))
         };
-        let plain = (0..window.len())
+        let mut plain = (0..window.len())
             .take_while(|at| is_plain(window.get(*at)))
             .count();
+        if has_scopes {
+            plain = self.count_admitted_by_scopes(window, input, plain);
+        }
         let (mut count, mut is_in_multi) = (plain, false);
         for at in plain..window.len() {
             let (request, args) = (*window.get(at), window.args(at, input));
             let writes = request.traits.may_write;
             let obstacle = match request.traits.class {
-                _ if is_plain(&request) => None,
+                _ if is_plain(&request) && !has_scopes => None,
                 _ if is_long(&request) => Some(Route::Cheaper),
                 _ if is_limited && amplifies(&request, args) => Some(Route::Memory),
                 Class::Multi if !session.watched.is_empty() || session.has_failed_watch => {
@@ -194,7 +193,7 @@ impl Shard {
                 _ if !allowed.includes(writes) || !is_whole(request.command().keys, args) => {
                     Some(Route::Refused)
                 }
-                _ if !(takes_any_key(&request)
+                _ if !((takes_any_key(&request) && !has_scopes)
                     || self.admits_keys(session, request.command(), args, writes)) =>
                 {
                     Some(Route::Key)
@@ -213,6 +212,18 @@ impl Shard {
             }
         }
         count
+    }
+
+    /// How many of the first `count` requests, which have one key each, precede the first that its scope refuses.
+    #[inline(never)]
+    fn count_admitted_by_scopes(&self, window: &Window, input: &[u8], count: usize) -> usize {
+        let is_admitted = |at: &usize| {
+            self.scope_admits(
+                window.args(*at, input).at(1),
+                window.get(*at).traits.may_write,
+            )
+        };
+        (0..count).take_while(is_admitted).count()
     }
 
     fn obstacle_of_script(
