@@ -342,6 +342,7 @@ impl<P: Scene> Troubles<P> {
             | Operation::OverlappingStops
             | Operation::CrashInFullSync
             | Operation::RestoreToTime
+            | Operation::MissingVolumes
             | Operation::PeersChange => return None,
         };
         self.play.lost(now, member, loss);
