@@ -47,10 +47,16 @@ async fn check_rest(play: &Play, worker: &mut Worker) -> Result<(), Violation> {
     if let Some(unrest) = play.observer.unrest() {
         return Err(Violation::new("converges", unrest));
     }
+    // Reading all copies is slow, so a retry that would fail in any case ends here.
+    check_lost_writes(play)?;
     for scope in 0..play.prefixes.len() {
         check_followers(play, worker, scope).await?;
     }
     check_leftovers(play)?;
+    check_lost_writes(play)
+}
+
+fn check_lost_writes(play: &Play) -> Result<(), Violation> {
     let lost = play.lost.borrow();
     lost.iter()
         .filter(|(scope, _, ack, missed_at)| {
