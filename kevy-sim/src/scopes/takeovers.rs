@@ -88,8 +88,9 @@ impl Takeover {
             .received
             .keys()
             .map(|member| self.held_by(*member, power));
+        // A follower is known by the time of its last record, and a write's record precedes its reply.
         held.clone().all(|(kept, _)| kept < Some(ack.received))
-            && held.any(|(_, unsynced)| unsynced >= Some(ack.received))
+            && held.any(|(_, unsynced)| unsynced >= Some(ack.sent))
     }
 
     fn may_lose(&self, ack: Ack, is_synchronous: bool, power: &PowerLosses) -> bool {
@@ -321,7 +322,7 @@ mod tests {
         takeovers.wrote(1, position(2, 0), at(9));
         let ack = Ack {
             sent: at(5),
-            received: at(5),
+            received: at(5) + Duration::from_millis(40),
             holder: Some(0),
         };
         let power = PowerLosses::default();
@@ -334,6 +335,11 @@ mod tests {
             }]);
             assert_eq!(takeovers.may_lose(ack, true, &power), is_lost);
         }
+        let unreplicated = Ack {
+            sent: ack.received,
+            ..ack
+        };
+        assert!(!takeovers.may_lose(unreplicated, true, &power));
     }
 
     #[test]
