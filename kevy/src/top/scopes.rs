@@ -86,8 +86,8 @@ pub(super) fn problems_of_member((sample, details): &(Sample, Details)) -> Vec<P
     }
     for prefix in unfinished_syncs(info, details) {
         add(
-            format!("{name} has not finished its full sync of scope '{prefix}'"),
-            "It needs the scope's writer. Stop no other member until it is done. A copy that was written without peers is shown like this too",
+            format!("{name} has no current copy of scope '{prefix}'"),
+            "Stop no other member until it has synced from the scope's writer. A fallback serves followers after its first write",
         );
     }
     let number = |field| info.number(field).unwrap_or(0.0);
@@ -175,8 +175,8 @@ mod tests {
 
     #[test]
     fn each_unfinished_full_sync_is_reported_as_a_problem() {
-        let expected = ["bill:", "*"]
-            .map(|prefix| format!("b has not finished its full sync of scope '{prefix}'"));
+        let expected =
+            ["bill:", "*"].map(|prefix| format!("b has no current copy of scope '{prefix}'"));
         assert_eq!(
             problems("scopes_primary_copy:loading", "owner=a copy=loading"),
             expected

@@ -317,3 +317,15 @@ fn a_fallback_that_died_before_its_writer_is_not_listed_as_the_owner() {
     let list = members.connect(C).run("SCOPE LIST");
     assert!(list.at("bill:").text().starts_with("owner=a "), "{list:?}");
 }
+
+#[test]
+fn a_stale_reader_redirects_reads_while_the_fallback_waits_for_its_first_write() {
+    let mut members = start("bill:=a|b", ONE_FOLLOWER);
+    members.kill(C);
+    write_new_value(&members, 1);
+    members.kill(A);
+    members.start_again(C);
+    members.await_copy(C, "bill:", "outdated");
+    members.await_reply(C, "GET bill:k", |reply| matches!(reply, Reply::Error(_)));
+    assert_new_value_is_served(&members, &[B, C]);
+}

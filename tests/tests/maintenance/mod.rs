@@ -14,6 +14,7 @@ mod restore;
 mod scopes;
 mod scrub;
 mod status;
+mod volumes;
 
 use kevy_tests::members::Members;
 use kevy_tests::process::{Signal, poll};

@@ -93,6 +93,8 @@ impl Intent {
         {
             let has_lost_it = set.writer == own && set.start.term > 0 && !is_standby(cx, scope);
             let is_stand_in = Some(set.writer) == row.fallback || set.placement.is_takeover;
+            // A scope that an operator has moved stays where it is, even if an outdated set has named this member meanwhile.
+            self.wants_back &= set.writer == own || is_stand_in;
             self.wants_back |= has_lost_it
                 || (is_stand_in && !domain.ballot().is_trusted)
                 || cx.identity.members().is_leaving(&set.writer, cx.now);

@@ -9,7 +9,7 @@ use super::source::{Source, Subscriber};
 use crate::{Action, Durability, LinkId, Notice};
 use bytes::BytesMut;
 use kevy_elect::group::Duty;
-use kevy_proto::domain::{Contents, History, Position, Purpose, RoleName, Subscription};
+use kevy_proto::domain::{Contents, History, InSync, Position, Purpose, RoleName, Subscription};
 use kevy_proto::election::NodeId;
 use kevy_proto::log::{Requests, push_encoded_effects};
 use kevy_proto::scope::MoveId;
@@ -32,6 +32,8 @@ pub(super) struct Scope {
     written_in: u64,
     /// The scope has had an election winner since this member started.
     pub(super) has_had_winner: bool,
+    /// If this member has started on another's data directory, the in-sync set that the other had stored there.
+    pub(super) foreign_set: Option<InSync>,
 }
 
 /// A term in which this member writes.
@@ -76,6 +78,7 @@ impl Scope {
             stood_in: 0,
             written_in: 0,
             has_had_winner: false,
+            foreign_set: None,
         }
     }
 
@@ -133,11 +136,22 @@ impl Scope {
                 .subscribe(cx, member, Subscriber::new(link, self.index, request));
         } else if !self.can_supply(cx, &request) {
             return Err("it cannot supply these keys now");
-        } else if let Some(old) = self
-            .supply
-            .replace(Subscriber::new(link, self.index, request))
-        {
-            cx.release(old.link());
+        } else {
+            // The scope's only copy is on the wrong volume. The winner may run on a temporary directory, which is discarded when the
+            // mounts are corrected.
+            if self
+                .foreign_set
+                .as_ref()
+                .is_some_and(|set| set.followers.is_empty())
+            {
+                self.follower.save_before_deleting();
+            }
+            if let Some(old) = self
+                .supply
+                .replace(Subscriber::new(link, self.index, request))
+            {
+                cx.release(old.link());
+            }
         }
         Ok(())
     }

@@ -150,8 +150,26 @@ impl Scope {
         })
     }
 
-    /// Whether this member has writes from an earlier term that the current writer lacks.
+    /// Whether the local copy is known to be unfit for reads until it has been replicated anew.
     pub(super) fn is_outdated(&self, cx: &Context) -> bool {
+        self.has_diverged(cx) || self.has_started_behind_winner(cx)
+    }
+
+    /// Whether this member has missed writes while it was down, and the election winner does not serve followers yet. A fallback does so
+    /// only after a client's write, which may never come.
+    fn has_started_behind_winner(&self, cx: &Context) -> bool {
+        let domain = cx.domain(self.index);
+        let winner = domain
+            .leader(cx.peers())
+            .and_then(|index| cx.status(self.index, index));
+        let position = winner.and_then(|status| status.copies.outer().position);
+        !self.follower.has_been_current()
+            && position.filter(|position| position.term < domain.term())
+                > cx.copy(self.index).position()
+    }
+
+    /// Whether this member has writes from an earlier term that the current writer lacks.
+    fn has_diverged(&self, cx: &Context) -> bool {
         let both = cx
             .copy(self.index)
             .position()

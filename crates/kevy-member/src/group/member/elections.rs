@@ -46,9 +46,12 @@ impl Member {
         let cx = &mut self.cx;
         cx.group.set_quorum(cx.identity.quorum());
         cx.group.advance(cx.rng.next_u64(), cx.now);
-        for scope in self.scopes.iter().map(|scope| scope.index) {
+        for (state, scope) in self.scopes.iter().map(|scope| (scope, scope.index)) {
             while let Some(event) = cx.group.domain_mut(scope.index()).0.poll_event() {
                 take_event(cx, scope, event);
+                if matches!(event, Event::Recovered(_)) && has_lost_nothing(cx, state) {
+                    cx.domain_mut(scope).trust();
+                }
             }
             // An election winner that will not be able to write resigns at once.
             let domain = cx.domain(scope);
@@ -214,6 +217,16 @@ impl Member {
             self.request_failover(now);
         }
     }
+}
+
+/// Whether a start on another member's directory has left a scope unaffected: this member needs no copy, and has learned all that the
+/// other knew. Two swapped volumes would otherwise look like a majority of empty disks.
+fn has_lost_nothing(cx: &Context, scope: &Scope) -> bool {
+    let domain = cx.domain(scope.index);
+    !domain.local().preferences.follows
+        && cx.copy(scope.index).is_empty()
+        && scope.foreign_set.is_some()
+        && scope.foreign_set.as_ref() <= domain.in_sync()
 }
 
 fn take_event(cx: &mut Context, scope: ScopeIndex, event: Event) {

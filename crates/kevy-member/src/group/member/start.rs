@@ -224,7 +224,7 @@ impl Member {
         // discard them.
         for ballot in &mut state.ballots {
             let stem = ballot.in_sync.stem().clone();
-            let scope = self
+            let mut scope = self
                 .scopes
                 .iter_mut()
                 .find(|scope| *cx.stem(scope.index) == stem);
@@ -232,7 +232,11 @@ impl Member {
                 .in_sync
                 .only()
                 .and_then(Option::as_ref)
-                .filter(|set| set.writer == owner && ballot.is_trusted);
+                .filter(|_| ballot.is_trusted);
+            if let Some(scope) = &mut scope {
+                scope.foreign_set = set.cloned();
+            }
+            let set = set.filter(|set| set.writer == owner);
             let is_handed_back = |scope: &&mut Scope| {
                 let row = cx.row(scope.index);
                 (row.writer, row.fallback) == (cx.own(), Some(owner))
