@@ -47,6 +47,15 @@ fn a_first_scope_that_only_some_members_have_learned_is_taken_back() {
 }
 
 #[test]
+fn scopes_that_return_while_the_members_leave_scope_mode_get_writers() {
+    seeds::sweep(
+        |_| Options::from_seed(8_810_177, None).with_scopes(),
+        1,
+        &[],
+    );
+}
+
+#[test]
 fn an_empty_winner_fetches_the_only_copy_from_a_member_that_lost_its_ballot() {
     seeds::sweep(
         |_| Options::from_seed(8_200_629, None).with_cluster(),

@@ -15,7 +15,7 @@ use super::domain::Role;
 use super::{Domain, Duty, Event, Peers};
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
-use kevy_proto::domain::{Copy, InSync, Position, Purpose, Regions, RoleName, Status, Stem};
+use kevy_proto::domain::{Copy, InSync, Position, Purpose, Regions, RoleName, Shape, Status, Stem};
 use kevy_proto::election::{NodeId, Vote};
 use kevy_proto::mutant;
 use kevy_proto::time::Instant;
@@ -380,7 +380,13 @@ impl Domain {
             }
             _ if covered.iter().any(|report| report.copy.is_forced) => true,
             // The volumes may only be unmounted, so an operator must decide.
-            Some(set) if set.start.term > 0 && self.may_have_lost_majority(peers, stem) => false,
+            Some(set)
+                if set.start.term > 0
+                    && self.may_have_lost_majority(peers, stem)
+                    && !has_gathered_all_keys(peers, set, covered) =>
+            {
+                false
+            }
             Some(set) if set.start.term > 0 => {
                 // Without a member of the in-sync set, `best` is still accepted if all members have answered, since no newer data exists.
                 // But data older than `set.end` is known to lack writes that may yet be recovered from the writer's disk, so an operator
@@ -416,4 +422,16 @@ impl Domain {
             .chain([(set.writer, set.start)])
             .any(|(member, joined_at)| member == id && copy.position >= Some(joined_at))
     }
+}
+
+/// Whether the writer of `set` has gathered all keys after the removal of the last scope, and still has them. The other members then set
+/// their data aside on purpose, so their empty directories are no sign of missing volumes.
+fn has_gathered_all_keys(peers: &Peers, set: &InSync, reports: &[Report]) -> bool {
+    let stems = [Stem::from("")];
+    set.shape == Shape::of(&stems[0], &stems)
+        && reports.iter().any(|report| {
+            peers.id(report.index) == set.writer
+                && report.is_trusted
+                && report.copy.position >= Some(set.end)
+        })
 }
