@@ -84,13 +84,15 @@ impl Takeover {
 
     /// Whether followers had received a write, and each of them lost power before it had to be synced.
     fn has_lost_all_replicas(&self, ack: Ack, power: &PowerLosses) -> bool {
-        let mut held = self
+        let held = self
             .received
             .keys()
             .map(|member| self.held_by(*member, power));
         // A follower is known by the time of its last record, and a write's record precedes its reply.
-        held.clone().all(|(kept, _)| kept < Some(ack.received))
-            && held.any(|(_, unsynced)| unsynced >= Some(ack.sent))
+        [ack.sent, ack.received].into_iter().any(|at| {
+            held.clone().all(|(kept, _)| kept < Some(at))
+                && held.clone().any(|(_, unsynced)| unsynced >= Some(at))
+        })
     }
 
     fn may_lose(&self, ack: Ack, is_synchronous: bool, power: &PowerLosses) -> bool {
