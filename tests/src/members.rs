@@ -288,7 +288,14 @@ impl Members {
     /// Sends a member a signal.
     pub fn signal(&self, index: usize, signal: Signal) {
         let process = self.all[index].process.as_ref();
-        process.expect("a running one").signal(signal);
+        let process = process.expect("a running one");
+        // A process that has only just been spawned cannot exit cleanly yet. It may also have been paused in that state.
+        if signal == Signal::TERM && !process.catches(signal) {
+            process.signal(Signal::CONT);
+            let caught = process::poll(|| process.catches(signal).then_some(()));
+            assert!(caught.is_some(), "member {index} does not handle SIGTERM");
+        }
+        process.signal(signal);
     }
 
     /// Leaves the members' directories in place after the test, and says where.

@@ -63,6 +63,14 @@ impl Process {
         }
     }
 
+    /// Whether the process has a handler for `signal`.
+    pub fn catches(&self, signal: Signal) -> bool {
+        let status = read_lossy(Path::new(&format!("/proc/{}/status", self.pid())));
+        let mask = status.lines().find_map(|line| line.strip_prefix("SigCgt:"));
+        mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok())
+            .is_some_and(|mask| mask & (1 << (signal.as_raw() - 1)) != 0)
+    }
+
     /// Whether the kernel has stopped all threads, which it does one after the other.
     fn is_stopped(&self) -> bool {
         let tasks = std::fs::read_dir(format!("/proc/{}/task", self.child.id()));
