@@ -88,11 +88,10 @@ impl Takeover {
             .received
             .keys()
             .map(|member| self.held_by(*member, power));
-        // A follower is known by the time of its last record, and a write's record precedes its reply.
-        [ack.sent, ack.received].into_iter().any(|at| {
-            held.clone().all(|(kept, _)| kept < Some(at))
-                && held.clone().any(|(_, unsynced)| unsynced >= Some(at))
-        })
+        let kept = held.clone().filter_map(|(kept, _)| kept).max();
+        let unsynced = held.filter_map(|(_, unsynced)| unsynced).max();
+        // The power losses took the records between these two times. The write's record is from between its request and its reply.
+        kept < unsynced && kept < Some(ack.received) && Some(ack.sent) <= unsynced
     }
 
     fn may_lose(&self, ack: Ack, is_synchronous: bool, power: &PowerLosses) -> bool {
@@ -337,6 +336,13 @@ mod tests {
             }]);
             assert_eq!(takeovers.may_lose(ack, true, &power), is_lost);
         }
+        let delayed = Ack { sent: at(2), ..ack };
+        assert!(takeovers.may_lose(delayed, true, &power));
+        let synced = Ack {
+            received: at(3),
+            ..delayed
+        };
+        assert!(!takeovers.may_lose(synced, true, &power));
         let unreplicated = Ack {
             sent: ack.received,
             ..ack
