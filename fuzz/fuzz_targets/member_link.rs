@@ -84,6 +84,7 @@ fn state_file(choice: u8, input: &mut Bytes, recovered: &mut Recovered) -> Vec<u
         node: id("b"),
         ballots: STEMS.map(ballot).into(),
         wanted_back: Vec::new(),
+        misplaced: Vec::new(),
         saved: Vec::new(),
     };
     if choice & 2 != 0

@@ -120,13 +120,16 @@ pub struct State {
     pub wanted_back: Vec<Stem>,
     /// The files of unreplicated keys, the oldest first.
     pub saved: Vec<SavedKeys>,
+    /// The key prefixes that this member follows because their only copy came with another member's data directory.
+    pub misplaced: Vec<Stem>,
 }
 
 wire_struct!(State {
     node,
     ballots,
     wanted_back,
-    saved
+    saved,
+    misplaced
 });
 
 impl State {
@@ -193,6 +196,7 @@ mod tests {
             node: a,
             ballots: vec![Ballot::lost(&"".into()), ballot],
             wanted_back: vec!["bill:".into()],
+            misplaced: vec!["auth:".into()],
             saved: vec![SavedKeys {
                 number: 4,
                 keys: 5,

@@ -2,7 +2,6 @@
 
 use super::{await_value, stop};
 use kevy_tests::members::Members;
-use kevy_tests::process;
 
 const A: usize = 0;
 const B: usize = 1;
@@ -34,14 +33,27 @@ fn every_scope_has_its_writer_after_two_volumes_are_swapped_and_swapped_back() {
 }
 
 #[test]
-fn the_only_copy_of_a_scope_stays_in_a_file_on_a_wrongly_mounted_volume() {
+fn a_scope_on_a_wrongly_mounted_volume_keeps_all_writes_when_the_mounts_are_corrected() {
     let mut members = start();
     ALL.iter().for_each(|index| stop(&mut members, *index));
+    let volume_of_a = members.take_image(A);
     members.swap_directories([A, B]);
     members.wipe(B);
-    let members = members.start_all();
+    members = members.start_all();
     await_value(&members, B, "y:k", "v");
-    process::poll(|| members.unreplicated(A).contains("y:k").then_some(())).unwrap();
+    members.kill(A);
+    members.start_again(A);
+    members.write(B, "SET y:later v");
+    await_value(&members, A, "y:later", "v");
+
+    ALL.iter().for_each(|index| stop(&mut members, *index));
+    members.swap_directories([A, B]);
+    members.restore_image(A, volume_of_a);
+    members = members.start_all();
+    members.write(B, "SET y:last v");
+    for (index, key) in [(A, "x:k"), (B, "y:k"), (B, "y:later")] {
+        await_value(&members, index, key, "v");
+    }
 }
 
 #[test]

@@ -22,6 +22,16 @@ enum Priority {
     Uncertain,
 }
 
+/// A copy of a scope that came with another member's data directory. If volumes were mounted wrongly, the writer may run on a temporary
+/// directory, which is discarded when the mounts are corrected. So this member follows the scope until it has another copy.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Misplaced {
+    /// No election winner has needed the copy so far.
+    Unused,
+    /// An election winner has fetched the copy, or may have done so before this member restarted.
+    Fetched,
+}
+
 /// What this member and its operator intend for one scope.
 #[derive(Debug, Default)]
 pub(super) struct Intent {
@@ -31,11 +41,17 @@ pub(super) struct Intent {
     pub(super) wants_back: bool,
     /// Clients are currently told to retry, because this member is about to become the writer.
     pub(super) is_opening: bool,
+    pub(super) misplaced: Option<Misplaced>,
 }
 
 impl Intent {
     pub(super) fn is_forced(&self) -> bool {
         self.forced.as_ref().is_some_and(|regions| *regions.outer())
+    }
+
+    /// Records that an election winner fetches this member's copy.
+    pub(super) fn note_fetched(&mut self) {
+        self.misplaced = self.misplaced.and(Some(Misplaced::Fetched));
     }
 
     /// Reports this member's replication state and preferences to the election. `invited` is the target of an outgoing move.
@@ -58,7 +74,9 @@ impl Intent {
         let is_server = cx.is_unscoped(scope) && cx.config.duties.may_be_primary;
         let is_needed =
             priority.is_some() || is_server || is_invited(cx, scope) || cx.domain(scope).leads();
-        let follows = is_needed || cx.config.duties.reads.contains(&scope);
+        let is_needed = is_needed || cx.config.duties.reads.contains(&scope);
+        self.revise_misplaced(cx, scope, is_needed);
+        let follows = is_needed || self.misplaced == Some(Misplaced::Fetched);
         mutant!(cx.config, TakeOverEmpty if cx.row(scope).fallback == Some(cx.own()),
             follows = false);
         // A member that does not replicate the scope has nothing to catch up on, so it reports the highest position as synced.
@@ -81,6 +99,18 @@ impl Intent {
         let local = cx.group.domain_mut(scope.index()).0.local_mut();
         (local.preferences, local.synced, local.is_withdrawn) =
             (preferences, synced, cx.is_leaving);
+    }
+
+    /// Once the scope has a writer, a misplaced copy stays only if that writer has fetched it and has no other follower.
+    fn revise_misplaced(&mut self, cx: &Context, scope: ScopeIndex, follows_anyway: bool) {
+        self.misplaced.take_if(|misplaced| {
+            let set = writer(cx, scope).and(cx.domain(scope).in_sync());
+            set.is_some_and(|set| {
+                follows_anyway
+                    || *misplaced == Misplaced::Unused
+                    || set.followers.iter().any(|(id, _)| *id != cx.own())
+            })
+        });
     }
 
     fn revise_wants_back(&mut self, cx: &Context, scope: ScopeIndex) {

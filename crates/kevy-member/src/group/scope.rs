@@ -137,15 +137,7 @@ impl Scope {
         } else if !self.can_supply(cx, &request) {
             return Err("it cannot supply these keys now");
         } else {
-            // The scope's only copy is on the wrong volume. The winner may run on a temporary directory, which is discarded when the
-            // mounts are corrected.
-            if self
-                .foreign_set
-                .as_ref()
-                .is_some_and(|set| set.followers.is_empty())
-            {
-                self.follower.save_before_deleting();
-            }
+            self.intent.note_fetched();
             if let Some(old) = self
                 .supply
                 .replace(Subscriber::new(link, self.index, request))

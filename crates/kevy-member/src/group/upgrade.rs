@@ -49,6 +49,7 @@ pub(super) fn convert(
         State {
             node: old.memory.node,
             ballots,
+            misplaced: Vec::new(),
             wanted_back: wanted.map(|(_, stem)| stem).collect(),
             saved: Vec::new(),
         },

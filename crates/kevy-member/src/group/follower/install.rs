@@ -154,7 +154,7 @@ impl Install {
         ))
     }
 
-    pub(super) fn deletion(cx: &mut Context, scope: ScopeIndex, must_save: bool) -> Self {
+    pub(super) fn deletion(cx: &mut Context, scope: ScopeIndex) -> Self {
         tracing::info!(
             "Deleting this member's copy of scope '{}'",
             cx.prefix(scope)
@@ -165,11 +165,7 @@ impl Install {
             scope,
             selection,
             (Input::None, Contents::Partial),
-            if must_save {
-                LostKeys::Any
-            } else {
-                LostKeys::None
-            },
+            LostKeys::None,
         );
         install.finish(Contents::Empty);
         install

@@ -36,8 +36,6 @@ pub(super) struct Follower {
     /// Why the last replication connection failed. A reason that repeats is logged once.
     last_fault: Option<String>,
     saved: Vec<SavedKeys>,
-    /// The next deletion of the local copy first saves its keys in a file.
-    saves_deleted_keys: bool,
 }
 
 /// The member from which a follower replicates.
@@ -91,12 +89,7 @@ impl Follower {
             mark: None,
             last_fault: None,
             saved: Vec::new(),
-            saves_deleted_keys: false,
         }
-    }
-
-    pub(super) fn save_before_deleting(&mut self) {
-        self.saves_deleted_keys = true;
     }
 
     pub(super) fn is_idle(&self) -> bool {
@@ -220,10 +213,7 @@ impl Follower {
         }
         match end {
             End::Done => {}
-            End::Unwanted => {
-                let must_save = std::mem::take(&mut self.saves_deleted_keys);
-                self.install = Some(Install::deletion(cx, self.scope, must_save));
-            }
+            End::Unwanted => self.install = Some(Install::deletion(cx, self.scope)),
             End::Failed(reason) => {
                 if let Some((_, backoff, at)) = &mut self.backoff {
                     if was_streaming {

@@ -1,6 +1,7 @@
 //! A member's operations on files, which run one at a time.
 
 use super::Member;
+use crate::group::placement::Intent;
 use kevy_log::{DiskOperation, DiskResult, DiskTask, Journal, SmallFile, SmallFileEvent};
 use kevy_proto::domain::{Ballot, MAX_STATE_BYTES, State};
 use kevy_proto::scope::SCOPE_MEMORY_FILE;
@@ -49,15 +50,15 @@ impl Member {
                 .cloned()
                 .unwrap_or_else(|| Ballot::lost(cx.stem(scope.index)))
         });
-        let wanted_back = self
-            .scopes
-            .iter()
-            .filter(|scope| scope.intent.wants_back)
-            .map(|scope| cx.stem(scope.index).clone());
+        let stems = |is_listed: fn(&Intent) -> bool| {
+            let listed = self.scopes.iter().filter(|scope| is_listed(&scope.intent));
+            listed.map(|scope| cx.stem(scope.index).clone()).collect()
+        };
         let state = State {
             node: cx.own(),
             ballots: ballots.collect(),
-            wanted_back: wanted_back.collect(),
+            wanted_back: stems(|intent| intent.wants_back),
+            misplaced: stems(|intent| intent.misplaced.is_some()),
             saved: cx.storage.saved().to_vec(),
         };
         // If the directory belongs to another member, keep that member's `scopes.meta` until there is a term or vote to store.

@@ -7,6 +7,7 @@ use crate::group::context::{Context, LocalCopy};
 use crate::group::follower::spool_file;
 use crate::group::heartbeats::Heartbeats;
 use crate::group::links::Links;
+use crate::group::placement::Misplaced;
 use crate::group::scope::Scope;
 use crate::group::storage::Storage;
 use crate::group::table::stems;
@@ -211,7 +212,10 @@ impl Member {
             .for_each(|file| cx.storage.note_file(file));
         if owner == cx.own() {
             self.scopes.iter_mut().for_each(|scope| {
-                scope.intent.wants_back = state.wanted_back.contains(cx.stem(scope.index));
+                let stem = cx.stem(scope.index);
+                scope.intent.wants_back = state.wanted_back.contains(stem);
+                scope.intent.misplaced =
+                    state.misplaced.contains(stem).then_some(Misplaced::Fetched);
             });
             return state.ballots;
         }
@@ -235,6 +239,8 @@ impl Member {
                 .filter(|_| ballot.is_trusted);
             if let Some(scope) = &mut scope {
                 scope.foreign_set = set.cloned();
+                scope.intent.misplaced =
+                    cx.copy(scope.index).position().and(Some(Misplaced::Unused));
             }
             let set = set.filter(|set| set.writer == owner);
             let is_handed_back = |scope: &&mut Scope| {
