@@ -186,7 +186,11 @@ mod tests {
 
     #[test]
     fn a_member_with_a_half_loaded_scope_is_not_shown_as_ok() {
-        for (words, state) in [("copy=loading", "full sync"), ("copy=standby", "ok")] {
+        for (words, state) in [
+            ("copy=loading", "out of sync"),
+            ("copy=outdated", "out of sync"),
+            ("copy=standby", "ok"),
+        ] {
             assert_eq!(
                 crate::top::server::Server::new(&answer("", words)).state,
                 state

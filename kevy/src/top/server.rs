@@ -46,7 +46,9 @@ impl Server {
             state: match &sample.info {
                 Ok(info) => match trouble(info) {
                     Some((words, _)) => words.into(),
-                    None if unfinished_syncs(info, details).next().is_some() => "full sync".into(),
+                    None if unfinished_syncs(info, details).next().is_some() => {
+                        "out of sync".into()
+                    }
                     None => "ok".into(),
                 },
                 Err(reason) => reason.clone(),
