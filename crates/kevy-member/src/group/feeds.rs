@@ -34,8 +34,6 @@ pub struct Feeds {
 struct State {
     by_scope: Vec<Feed>,
     queued_bytes: usize,
-    /// The next logged write must wake the member's event loop.
-    is_awaited: bool,
 }
 
 #[derive(Debug, Default)]
@@ -44,6 +42,8 @@ struct Feed {
     /// The replication position of the scope's last log entry.
     end: Position,
     queued: Vec<Logged>,
+    /// The scope's next logged write must wake the member's event loop.
+    wakes_member: bool,
     /// A client is waiting for followers to acknowledge writes, as with `WAIT`.
     is_waited_for: bool,
     acks: Acks,
@@ -151,11 +151,12 @@ impl Feeds {
         append: impl FnOnce(&Note) -> (Bytes, Option<u64>),
     ) -> (Written, bool) {
         let state = &mut *self.state.lock();
-        let mut records = Vec::new();
+        let (mut records, mut wakes) = (Vec::new(), false);
         for ((scope, _), feed) in self.table.iter().zip(&mut state.by_scope) {
             if feed.is_open && changed.contains(scope) {
                 feed.end.offset += 1;
                 records.push((scope, feed.end));
+                wakes |= std::mem::take(&mut feed.wakes_member);
             }
         }
         let note = records
@@ -177,7 +178,6 @@ impl Feeds {
                 log_offset,
             });
         }
-        let wakes = !records.is_empty() && std::mem::take(&mut state.is_awaited);
         if wakes {
             self.has_news.store(true, Ordering::Release);
         }
@@ -275,7 +275,7 @@ impl Feeds {
         self.good[scope.index()].store(0, Ordering::Release);
     }
 
-    /// Drains the entries logged since the last call. With `awaits`, the next entry wakes the member.
+    /// Drains the entries logged since the last call. With `awaits`, the scope's next entry wakes the member.
     pub(super) fn take(&self, scope: ScopeIndex, awaits: bool) -> Vec<Logged> {
         let state = &mut *self.state.lock();
         let queued = std::mem::take(&mut state.by_scope[scope.index()].queued);
@@ -283,7 +283,7 @@ impl Feeds {
             .iter()
             .map(|logged| logged.entry.len())
             .sum::<usize>();
-        state.is_awaited |= awaits;
+        state.by_scope[scope.index()].wakes_member |= awaits;
         queued
     }
 

@@ -5,7 +5,8 @@ use super::messages::{ScopeMessage, StepResult};
 use super::{Context, Event};
 use crate::base::{Caller, Env, NodeEvent};
 use crate::durability::Durability;
-use crate::group::own_announcement;
+use crate::group::{Status, own_announcement};
+use kevy_elect::Membership;
 use kevy_log::DiskOperation;
 use kevy_member::group::{Member, Recovered};
 use kevy_member::{Action, LinkId, MemberConfig, Notice, Policy};
@@ -24,7 +25,8 @@ pub(crate) struct Control {
     /// When the member must be driven again.
     deadline: Instant,
     may_have_work: bool,
-
+    /// The status of the group when the member was last driven.
+    status: Status,
     /// How many shards have confirmed that none of their commands still runs under an earlier scope assignment.
     confirmed: u16,
     /// The client that waits for the end of a scope move from this member.
@@ -89,7 +91,7 @@ impl Control {
             is_due: true,
             deadline: Instant::default(),
             may_have_work: false,
-
+            status: Status::default(),
             confirmed: 0,
             mover: None,
             events: Vec::new(),
@@ -104,6 +106,10 @@ impl Control {
 
     pub(crate) fn state(&self) -> &Member {
         &self.member
+    }
+
+    pub(crate) fn group_status(&self) -> Status {
+        self.status
     }
 
     pub(super) fn check(&self, shards: u16) {
@@ -154,6 +160,9 @@ impl Control {
             .extend(self.member.exit(cx.env.clock()).map(Event::Exit));
         self.events
             .extend(self.member.needs_restart().then_some(Event::ExtendTable));
+        if let Some(router) = cx.env.router() {
+            self.status = group_status(&self.member, router.membership(), cx.env.now().monotonic);
+        }
         (self.deadline, self.may_have_work) = (self.member.deadline(), self.member.has_work(true));
     }
 
@@ -218,4 +227,24 @@ impl Control {
         // A completed send may end the connection, or make room for an acknowledgement.
         self.is_due |= self.member.handle_sent(link, count);
     }
+}
+
+/// Describes the group. Its primary is the writer of the keys outside all scopes.
+fn group_status(member: &Member, membership: &Membership, now: Instant) -> Status {
+    let primary = member.serving_primary(now);
+    let mut status = Status {
+        epoch: primary.map_or(0, |(_, term)| term.0),
+        primary: primary.and_then(|(id, _)| membership.index_of(&id)),
+        announcements: member.discovery().changes(),
+        is_editing: member.differing_members(now).next().is_some(),
+        ..Status::default()
+    };
+    for index in membership.others() {
+        let is_server = member.is_server(&membership.members()[index].id);
+        status.up |= u32::from(is_server.is_some()) << index;
+        let is_removed = member.is_removed(&membership.members()[index].id);
+        status.removed |= u32::from(is_removed) << index;
+        status.embedded |= u32::from(is_server == Some(false)) << index;
+    }
+    status
 }

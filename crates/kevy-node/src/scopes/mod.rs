@@ -78,6 +78,8 @@ pub(crate) struct Scoping {
     router: Arc<Router>,
     /// Which member serves which scope. Until the first view arrives, nothing is written.
     view: Option<View>,
+    /// Whether `view` lets this member answer reads of every scope, so that a read needs no lookup.
+    reads_all: bool,
     /// For each scope, whether this member is its last known writer. Writes to such a scope are acknowledged only while its lease lasts.
     held: Vec<bool>,
     /// The version of the scope assignment in `view`. All shards get the same versions in the same order.
@@ -110,6 +112,7 @@ impl Scoping {
             closed_in: vec![0; router.table().len()],
             router,
             view: None,
+            reads_all: false,
             view_number: 0,
             oldest_valid_view: 0,
             flushing: Vec::new(),
@@ -147,16 +150,23 @@ impl Scoping {
         )
     }
 
-    /// The scope of a key, if it may be read or written here at `now`.
     #[inline]
-    pub(crate) fn admit_key(&self, key: &[u8], writes: bool, now: Instant) -> Option<ScopeIndex> {
-        let (view, scope) = (self.view.as_ref()?, self.router.table().lookup(key)?);
-        let answer = if writes {
-            view.answer(scope, now)
-        } else {
-            view.answer_read(scope)
+    pub(crate) fn is_readable(&self, key: &[u8]) -> bool {
+        let answer = || {
+            Some(
+                self.view
+                    .as_ref()?
+                    .answer_read(self.router.table().lookup(key)?),
+            )
         };
-        (answer == kevy_scope::Answer::Here).then_some(scope)
+        self.reads_all || answer() == Some(kevy_scope::Answer::Here)
+    }
+
+    /// The scope of a key, if it may be written here at `now`.
+    #[inline]
+    pub(crate) fn writable_scope(&self, key: &[u8], now: Instant) -> Option<ScopeIndex> {
+        let (view, scope) = (self.view.as_ref()?, self.router.table().lookup(key)?);
+        (view.answer(scope, now) == kevy_scope::Answer::Here).then_some(scope)
     }
 
     /// The error for a backup if this member lacks a complete copy of some scope, since the backup would miss keys.
@@ -345,6 +355,8 @@ impl Scoping {
                 }
             }
         }
+        let is_readable = |(scope, _)| view.answer_read(scope) == kevy_scope::Answer::Here;
+        self.reads_all = self.router.table().iter().all(is_readable);
         self.view = Some(view);
         self.events.push(Event::ViewChanged);
 

@@ -2,7 +2,7 @@
 
 use super::{Control, Event, STARTING, Scoping};
 use crate::base::{Caller, Env, NodeEvent, Reply};
-use crate::group::{FAILOVER_TIMEOUT, FailoverState, IN_PROGRESS, NO_REPLICA, NOT_PRIMARY, Status};
+use crate::group::{FAILOVER_TIMEOUT, FailoverState, IN_PROGRESS, NO_REPLICA, NOT_PRIMARY};
 use bytes::Bytes;
 use kevy_proto::election::NodeId;
 use kevy_proto::resp::ErrorReply;
@@ -167,27 +167,6 @@ impl Scoping {
             .then_some(())
             .ok_or(ErrorReply::text("ERR No failover in progress."));
         self.events.push(Event::Reply(caller, result.into()));
-    }
-
-    /// The status of the group. `None` except on shard 0 after startup. The primary is the writer of the keys outside all scopes.
-    pub(crate) fn group_status(&self, now: Instant) -> Option<Status> {
-        let (member, membership) = (self.control()?.state(), self.router.membership());
-        let primary = member.serving_primary(now);
-        let mut status = Status {
-            epoch: primary.map_or(0, |(_, term)| term.0),
-            primary: primary.and_then(|(id, _)| membership.index_of(&id)),
-            announcements: member.discovery().changes(),
-            is_editing: member.differing_members(now).next().is_some(),
-            ..Status::default()
-        };
-        for index in membership.others() {
-            let is_server = member.is_server(&membership.members()[index].id);
-            status.up |= u32::from(is_server.is_some()) << index;
-            let is_removed = member.is_removed(&membership.members()[index].id);
-            status.removed |= u32::from(is_removed) << index;
-            status.embedded |= u32::from(is_server == Some(false)) << index;
-        }
-        Some(status)
     }
 
     /// `INFO replication` of a member with scopes.

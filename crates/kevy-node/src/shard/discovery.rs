@@ -14,9 +14,9 @@ impl Shard {
     /// Updates the shared view of the group. Shard 0 calls this after driving the election or the scopes.
     pub(super) fn update_group(&mut self) {
         let now = self.env.now().monotonic;
-        let status = match (self.elector(), &self.scopes) {
+        let status = match (self.elector(), self.control()) {
             (Some(elector), _) => Some(elector.group_status(self.is_replica(), now)),
-            (None, Some(scoping)) => scoping.group_status(now),
+            (None, Some(control)) => Some(control.group_status()),
             (None, None) => None,
         };
         let status = status.map(|mut status| {

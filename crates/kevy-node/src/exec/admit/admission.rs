@@ -50,8 +50,11 @@ impl Shard {
     #[inline]
     pub(in crate::exec) fn scope_admits(&self, key: &[u8], writes: bool) -> bool {
         self.scopes.as_ref().is_none_or(|scoping| {
-            let scope = scoping.admit_key(key, writes, self.env.now().monotonic);
-            scope.is_some_and(|scope| !(writes && self.lacks_followers(scope)))
+            if !writes {
+                return scoping.is_readable(key);
+            }
+            let scope = scoping.writable_scope(key, self.env.now().monotonic);
+            scope.is_some_and(|scope| !self.lacks_followers(scope))
         })
     }
 
