@@ -41,6 +41,8 @@ pub(crate) struct Log {
     pub(super) follows_clean_shutdown: bool,
     /// When a shutdown stops waiting for a disk that fails.
     pub(super) gives_up_at: Option<Instant>,
+    /// When a disk operation last failed.
+    pub(super) failed_at: Option<Instant>,
     /// Whether the disk was last reported to the election as unhealthy.
     is_unhealthy: bool,
     /// Whether the log's entries are replicated.
@@ -80,6 +82,7 @@ impl Log {
             is_serving: false,
             follows_clean_shutdown: false,
             gives_up_at: None,
+            failed_at: None,
             is_unhealthy: false,
             is_streamed: false,
             has_readers: false,
@@ -152,6 +155,9 @@ impl Log {
         result: DiskResult,
     ) -> JournalEvent {
         self.operations -= 1;
+        if result.is_err() {
+            self.failed_at = Some(env.now().monotonic);
+        }
         self.journal.handle_done(task, result, env.now().monotonic)
     }
 

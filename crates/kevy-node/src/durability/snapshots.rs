@@ -355,7 +355,11 @@ impl Log {
         let Some(fault) = fault.filter(|_| now + LAST_RETRY >= until + LOG_GRACE) else {
             return false;
         };
-        // The last retry is timed from now, so that a process that was suspended during its grace period still tries once more.
+        // An overdue retry shows that the shard was suspended or busy. The disk may work by now, so the last retry gets its time anew.
+        let is_overdue = |at: &mut Instant| *at + kevy_log::RETRY_AFTER * 3 / 2 < now;
+        if self.failed_at.take_if(is_overdue).is_some() {
+            self.gives_up_at = None;
+        }
         if now < *self.gives_up_at.get_or_insert(now + LAST_RETRY) {
             return false;
         }
