@@ -85,6 +85,7 @@ fn state_file(choice: u8, input: &mut Bytes, recovered: &mut Recovered) -> Vec<u
         ballots: STEMS.map(ballot).into(),
         wanted_back: Vec::new(),
         misplaced: Vec::new(),
+        origin: None,
         saved: Vec::new(),
     };
     if choice & 2 != 0

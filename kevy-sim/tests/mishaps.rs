@@ -62,6 +62,7 @@ fn a_scope_that_loses_its_best_copy_is_found() {
         "skip-spool",
         "take-over-stale",
         "ignore-lost-majority",
+        "forget-foreign-sets",
     ];
     let run = |name| Run {
         scope_mutation: scopes::mutation_named(name).expect("a mutation"),

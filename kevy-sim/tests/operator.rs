@@ -131,3 +131,12 @@ fn members_that_trust_the_wrong_copy_are_found() {
     }));
     mutants::catch(operated, SEEDS, &mutants);
 }
+
+#[test]
+fn a_shutdown_retries_the_log_after_a_slow_command() {
+    seeds::sweep(
+        |_| Options::from_seed(9_003_332, None).with_scopes(),
+        1,
+        &[],
+    );
+}

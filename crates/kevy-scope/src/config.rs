@@ -150,4 +150,6 @@ pub enum Mutation {
     SkipSpool,
     /// A scope is served from the remaining copies although a majority has started on empty disks.
     IgnoreLostMajority,
+    /// A member discards the in-sync sets in another member's directory.
+    ForgetForeignSets,
 }

@@ -52,6 +52,15 @@ impl Ballot {
         }
     }
 
+    /// A lost ballot with the in-sync sets of this one. They are facts about the group, whichever member has stored them.
+    #[must_use]
+    pub fn disowned(&self) -> Self {
+        Self {
+            in_sync: self.in_sync.clone(),
+            ..Self::lost(self.in_sync.stem())
+        }
+    }
+
     /// Whether the member has no stored election state.
     pub fn is_lost(&self) -> bool {
         self.term == 0 && !self.is_trusted
@@ -122,6 +131,8 @@ pub struct State {
     pub saved: Vec<SavedKeys>,
     /// The key prefixes that this member follows because their only copy came with another member's data directory.
     pub misplaced: Vec<Stem>,
+    /// The member that first had the data directory, if that is not `node`.
+    pub origin: Option<NodeId>,
 }
 
 wire_struct!(State {
@@ -129,7 +140,8 @@ wire_struct!(State {
     ballots,
     wanted_back,
     saved,
-    misplaced
+    misplaced,
+    origin
 });
 
 impl State {
@@ -197,6 +209,7 @@ mod tests {
             ballots: vec![Ballot::lost(&"".into()), ballot],
             wanted_back: vec!["bill:".into()],
             misplaced: vec!["auth:".into()],
+            origin: Some(c),
             saved: vec![SavedKeys {
                 number: 4,
                 keys: 5,

@@ -106,6 +106,14 @@ impl Operator {
         Ok(())
     }
 
+    fn swap(&self, pair: [usize; 2]) {
+        let [one, other] = pair.map(|member| self.disk(member).copy(false));
+        for (member, volume) in pair.into_iter().zip([other, one]) {
+            self.disk(member).restore(&volume);
+            self.record(Operation::Swap, member);
+        }
+    }
+
     /// One of the two directories may be stale. They are swapped back, or stay.
     async fn swap_directories(&mut self, prefix: usize, all: &[usize]) -> Outcome {
         let pair = [all[1], all[pick(&mut self.rng, &[0, 2])]];
@@ -116,11 +124,7 @@ impl Operator {
         for _ in 0..pick(&mut self.rng, &[1, 2]) {
             let stopped = if self.toss() { all } else { &pair };
             self.stop(stopped).await;
-            let [one, other] = pair.map(|member| self.disk(member).copy(false));
-            self.disk(pair[0]).restore(&other);
-            self.disk(pair[1]).restore(&one);
-            pair.iter()
-                .for_each(|member| self.record(Operation::Swap, *member));
+            self.swap(pair);
             self.start_in_any_order().await;
             self.write_or_idle(prefix).await?;
         }
@@ -175,9 +179,18 @@ impl Operator {
             self.disk(member).wipe();
             self.record(Operation::MissingVolumes, member);
         }
+        // If the remaining volumes are misplaced too, no member has its own record of the group's past.
+        let is_misplaced = self.toss();
+        let pairs = || stale.iter().zip(current).map(|(one, other)| [*one, *other]);
+        if is_misplaced {
+            pairs().for_each(|pair| self.swap(pair));
+        }
         self.start_in_any_order().await;
         self.try_to_write(prefix).await?;
-        if self.toss() {
+        if is_misplaced {
+            self.stop_or_kill(all).await;
+            pairs().for_each(|pair| self.swap(pair));
+        } else if self.toss() {
             self.stop_or_kill(current).await;
         }
         for (member, volume) in volumes {

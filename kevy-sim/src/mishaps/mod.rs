@@ -49,6 +49,10 @@ pub const SCOPE_MUTATIONS: &[(kevy_scope::Mutation, &str)] = &[
         kevy_scope::Mutation::IgnoreLostMajority,
         "ignore-lost-majority",
     ),
+    (
+        kevy_scope::Mutation::ForgetForeignSets,
+        "forget-foreign-sets",
+    ),
 ];
 
 const PREFIXES: [&str; 4] = ["a:", "b:", "c:", "other:"];

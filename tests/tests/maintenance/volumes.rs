@@ -81,3 +81,36 @@ fn a_moved_scope_does_not_return_to_a_writer_that_starts_without_its_volume() {
     }
     await_value(&members, A, "y:k", "v");
 }
+
+#[test]
+fn a_group_in_which_no_member_has_its_own_volume_serves_no_scope_empty() {
+    let mut members = start();
+    ALL.iter().for_each(|index| stop(&mut members, *index));
+    let volume_of_a = members.take_image(A);
+    members.wipe(A);
+    members.swap_directories([A, B]);
+    members.swap_directories([B, C]);
+    members = members.start_all();
+    members.write(C, "SET z:later v");
+    await_value(&members, B, "z:later", "v");
+    members.await_reply(A, "SCOPE LIST", |reply| {
+        reply.at("x:").text().contains("state=vacant")
+    });
+    members.kill(A);
+    members.start_again(A);
+    members.await_reply(A, "INFO replication", |reply| {
+        reply.text().contains("scopes_directory_of:b")
+    });
+
+    ALL.iter().for_each(|index| stop(&mut members, *index));
+    members.swap_directories([B, C]);
+    members.swap_directories([A, B]);
+    members.restore_image(A, volume_of_a);
+    members = members.start_all();
+    for index in ALL {
+        let other = members.info(index, "scopes_directory_of");
+        assert_eq!(other.unwrap_or_default(), "");
+        await_value(&members, index, KEYS[index], "v");
+    }
+    await_value(&members, C, "z:later", "v");
+}

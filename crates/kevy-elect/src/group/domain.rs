@@ -401,9 +401,7 @@ impl Domain {
                 Some(_) if is_current => self.announced_role(peers),
                 Some(_) => RoleName::Follower,
             },
-            ballot: ballot
-                .cloned()
-                .unwrap_or_else(|| Ballot::lost(self.local.copies.stem())),
+            ballot: ballot.cloned().unwrap_or_else(|| self.ballot.disowned()),
             promise: self
                 .current_leader()
                 .filter(|_| is_current)

@@ -2,7 +2,7 @@
 
 use super::domain::Role;
 use super::{Domain, Event, Peers};
-use kevy_proto::domain::{Resignation, RoleName, Status};
+use kevy_proto::domain::{InSync, Regions, Resignation, RoleName, Status};
 use kevy_proto::election::Vote;
 use kevy_proto::lease::{Contact, Promise, Quorum};
 use kevy_proto::mutant;
@@ -134,7 +134,11 @@ impl Domain {
     }
 
     fn record(&mut self, peers: &Peers, from: usize, heard: Heard) {
-        let theirs = &heard.status.ballot.in_sync;
+        self.learn_in_sync_sets(peers, &heard.status.ballot.in_sync);
+        self.heard[from] = Some(heard);
+    }
+
+    pub(super) fn learn_in_sync_sets(&mut self, peers: &Peers, theirs: &Regions<Option<InSync>>) {
         if *theirs != self.ballot.in_sync && peers.has_in_sync_sets() {
             self.ballot.in_sync = self
                 .ballot
@@ -153,7 +157,6 @@ impl Domain {
                 self.adopt(term);
             }
         }
-        self.heard[from] = Some(heard);
     }
 
     /// Moves to a higher term, which ends any leadership or candidacy in the old term.

@@ -80,7 +80,13 @@ impl Group {
                 None if stored.iter().any(|ballot| ballot.is_lost()) => None,
                 None => Ballot::inherit(&stored, stems, index),
             };
-            Domain::new(&peers, stem, shape, ballot)
+            let mut domain = Domain::new(&peers, stem, shape, ballot);
+            // A lost ballot can still have in-sync sets, from another member's directory. They show that the group is not new.
+            let sets = Regions::inherit(stored.iter().map(|ballot| &ballot.in_sync), stems, index);
+            if let Some(sets) = sets.filter(|_| domain.durable().is_none()) {
+                domain.learn_in_sync_sets(&peers, &sets);
+            }
+            domain
         });
         Self {
             domains: domains.collect(),

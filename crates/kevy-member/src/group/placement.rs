@@ -28,8 +28,8 @@ enum Priority {
 pub(super) enum Misplaced {
     /// No election winner has needed the copy so far.
     Unused,
-    /// An election winner has fetched the copy, or may have done so before this member restarted.
-    Fetched,
+    /// A writer has started from the copy, or may have done so before this member restarted.
+    Used,
 }
 
 /// What this member and its operator intend for one scope.
@@ -51,7 +51,7 @@ impl Intent {
 
     /// Records that an election winner fetches this member's copy.
     pub(super) fn note_fetched(&mut self) {
-        self.misplaced = self.misplaced.and(Some(Misplaced::Fetched));
+        self.misplaced = self.misplaced.and(Some(Misplaced::Used));
     }
 
     /// Reports this member's replication state and preferences to the election. `invited` is the target of an outgoing move.
@@ -74,9 +74,10 @@ impl Intent {
         let is_server = cx.is_unscoped(scope) && cx.config.duties.may_be_primary;
         let is_needed =
             priority.is_some() || is_server || is_invited(cx, scope) || cx.domain(scope).leads();
-        let is_needed = is_needed || cx.config.duties.reads.contains(&scope);
-        self.revise_misplaced(cx, scope, is_needed);
-        let follows = is_needed || self.misplaced == Some(Misplaced::Fetched);
+        self.revise_misplaced(cx, scope);
+        let follows = is_needed
+            || cx.config.duties.reads.contains(&scope)
+            || self.misplaced == Some(Misplaced::Used);
         mutant!(cx.config, TakeOverEmpty if cx.row(scope).fallback == Some(cx.own()),
             follows = false);
         // A member that does not replicate the scope has nothing to catch up on, so it reports the highest position as synced.
@@ -101,16 +102,21 @@ impl Intent {
             (preferences, synced, cx.is_leaving);
     }
 
-    /// Once the scope has a writer, a misplaced copy stays only if that writer has fetched it and has no other follower.
-    fn revise_misplaced(&mut self, cx: &Context, scope: ScopeIndex, follows_anyway: bool) {
-        self.misplaced.take_if(|misplaced| {
-            let set = writer(cx, scope).and(cx.domain(scope).in_sync());
-            set.is_some_and(|set| {
-                follows_anyway
-                    || *misplaced == Misplaced::Unused
-                    || set.followers.iter().any(|(id, _)| *id != cx.own())
-            })
-        });
+    /// Once the scope has a writer, a misplaced copy stays only if that writer has used it, and has no other follower.
+    fn revise_misplaced(&mut self, cx: &Context, scope: ScopeIndex) {
+        if self.misplaced.is_none() || writer(cx, scope).is_none() {
+            return;
+        }
+        let (domain, own) = (cx.domain(scope), cx.own());
+        if domain.leads() {
+            // After `SCOPE TAKEOVER` the scope moves on to its configured writer, which then depends on this copy too.
+            self.misplaced = (cx.row(scope).writer != own).then_some(Misplaced::Used);
+        } else {
+            let mut followers = domain.in_sync().into_iter().flat_map(|set| &set.followers);
+            self.misplaced.take_if(|misplaced| {
+                *misplaced == Misplaced::Unused || followers.any(|(id, _)| *id != own)
+            });
+        }
     }
 
     fn revise_wants_back(&mut self, cx: &Context, scope: ScopeIndex) {

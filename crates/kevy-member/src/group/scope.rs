@@ -9,7 +9,7 @@ use super::source::{Source, Subscriber};
 use crate::{Action, Durability, LinkId, Notice};
 use bytes::BytesMut;
 use kevy_elect::group::Duty;
-use kevy_proto::domain::{Contents, History, InSync, Position, Purpose, RoleName, Subscription};
+use kevy_proto::domain::{Contents, History, Position, Purpose, RoleName, Subscription};
 use kevy_proto::election::NodeId;
 use kevy_proto::log::{Requests, push_encoded_effects};
 use kevy_proto::scope::MoveId;
@@ -32,8 +32,8 @@ pub(super) struct Scope {
     written_in: u64,
     /// The scope has had an election winner since this member started.
     pub(super) has_had_winner: bool,
-    /// If this member has started on another's data directory, the in-sync set that the other had stored there.
-    pub(super) foreign_set: Option<InSync>,
+    /// This member has started on another's data directory, which had a trusted ballot for the scope.
+    pub(super) has_foreign_ballot: bool,
 }
 
 /// A term in which this member writes.
@@ -78,7 +78,7 @@ impl Scope {
             stood_in: 0,
             written_in: 0,
             has_had_winner: false,
-            foreign_set: None,
+            has_foreign_ballot: false,
         }
     }
 

@@ -50,6 +50,7 @@ pub(super) fn convert(
             node: old.memory.node,
             ballots,
             misplaced: Vec::new(),
+            origin: None,
             wanted_back: wanted.map(|(_, stem)| stem).collect(),
             saved: Vec::new(),
         },

@@ -62,12 +62,8 @@ impl Member {
                 cx.domain_mut(scope).resign();
             }
         }
-        self.directory_of.take_if(|_| {
-            cx.group
-                .domains()
-                .iter()
-                .all(|domain| domain.ballot().is_trusted)
-        });
+        let mut domains = cx.group.domains().iter();
+        self.is_adopting &= domains.any(|domain| !domain.ballot().is_trusted);
         self.hand_back();
     }
 
@@ -219,14 +215,12 @@ impl Member {
     }
 }
 
-/// Whether a start on another member's directory has left a scope unaffected: this member needs no copy, and has learned all that the
+/// Whether a start on another member's directory has left a scope unaffected: this member needs no copy, and knows all that the
 /// other knew. Two swapped volumes would otherwise look like a majority of empty disks.
 fn has_lost_nothing(cx: &Context, scope: &Scope) -> bool {
-    let domain = cx.domain(scope.index);
-    !domain.local().preferences.follows
+    scope.has_foreign_ballot
+        && !cx.domain(scope.index).local().preferences.follows
         && cx.copy(scope.index).is_empty()
-        && scope.foreign_set.is_some()
-        && scope.foreign_set.as_ref() <= domain.in_sync()
 }
 
 fn take_event(cx: &mut Context, scope: ScopeIndex, event: Event) {

@@ -339,7 +339,10 @@ impl Member {
                         .map(|index| peers.id(index)),
                 ),
             ),
-            ("scopes_directory_of", joined(self.directory_of)),
+            (
+                "scopes_directory_of",
+                joined(self.origin.filter(|_| self.is_adopting)),
+            ),
             ("scope_followers", self.followers()),
             ("scope_follower_lag", lags.sum::<u64>().to_string()),
             (

@@ -18,7 +18,8 @@ use crate::{Durability, Identity, KeepAlives, MemberConfig, Policy, Router};
 use kevy_elect::group::{Config, Group};
 use kevy_log::DiskAction;
 use kevy_proto::domain::{Ballot, Contents, Copies, Note, Regions, State};
-use kevy_proto::election::{Announcement, Discovery, Vote};
+use kevy_proto::election::{Announcement, Discovery, NodeId};
+use kevy_proto::mutant;
 use kevy_proto::rng::Rng;
 use kevy_proto::scope::{ScopeState, WRITERS_FILE, encode_writers};
 use kevy_proto::time::Instant;
@@ -94,7 +95,8 @@ impl Member {
             last_move: None,
             handback_from: now,
             suggested: vec![0; table.len()],
-            directory_of: None,
+            origin: None,
+            is_adopting: false,
             was_unhealthy: false,
             is_yielding: false,
             cx: Context {
@@ -210,54 +212,58 @@ impl Member {
             .saved
             .into_iter()
             .for_each(|file| cx.storage.note_file(file));
+        self.origin = Some(state.origin.unwrap_or(owner)).filter(|id| *id != cx.own());
+        let has_caught_up = state.ballots.iter().all(|ballot| ballot.is_trusted);
+        self.is_adopting = owner != cx.own() || (self.origin.is_some() && !has_caught_up);
         if owner == cx.own() {
             self.scopes.iter_mut().for_each(|scope| {
                 let stem = cx.stem(scope.index);
                 scope.intent.wants_back = state.wanted_back.contains(stem);
-                scope.intent.misplaced =
-                    state.misplaced.contains(stem).then_some(Misplaced::Fetched);
+                scope.intent.misplaced = state.misplaced.contains(stem).then_some(Misplaced::Used);
             });
-            return state.ballots;
+        } else {
+            self.adopt_directory(owner, &mut state.ballots);
         }
-        tracing::warn!(
-            "This member's data directory is a copy of {owner}'s, or their volumes are swapped. Its keys count once the others have confirmed them. \
-             Unless that is meant as a hand-back, check which volume each member has"
-        );
-        self.directory_of = Some(owner);
-        // The directory came from another member. Its data stays valid, but that member's votes and acknowledgements are not ours, so
-        // discard them.
-        for ballot in &mut state.ballots {
-            let stem = ballot.in_sync.stem().clone();
-            let mut scope = self
-                .scopes
-                .iter_mut()
-                .find(|scope| *cx.stem(scope.index) == stem);
-            let set = ballot
+        state.ballots
+    }
+
+    /// Takes over a directory that `owner` has used last. Its data and in-sync sets stay valid, but its votes and acknowledgements are
+    /// not this member's.
+    fn adopt_directory(&mut self, owner: NodeId, ballots: &mut [Ballot]) {
+        let cx = &self.cx;
+        if let Some(origin) = self.origin {
+            tracing::warn!(
+                "This member's data directory is a copy of {origin}'s, or their volumes are swapped. Its keys count once the others have confirmed them. \
+                 Unless that is meant as a hand-back, check which volume each member has"
+            );
+        } else {
+            tracing::info!("This member's data directory is back from {owner}");
+        }
+        for ballot in ballots {
+            let theirs = std::mem::replace(ballot, ballot.disowned());
+            mutant!(cx.config, ForgetForeignSets => *ballot = Ballot::lost(theirs.in_sync.stem()));
+            let is_same = |scope: &&mut Scope| cx.stem(scope.index) == theirs.in_sync.stem();
+            let Some(scope) = self.scopes.iter_mut().find(is_same) else {
+                continue;
+            };
+            let (row, position) = (cx.row(scope.index), cx.copy(scope.index).position());
+            let set = theirs
                 .in_sync
                 .only()
                 .and_then(Option::as_ref)
-                .filter(|_| ballot.is_trusted);
-            if let Some(scope) = &mut scope {
-                scope.foreign_set = set.cloned();
-                scope.intent.misplaced =
-                    cx.copy(scope.index).position().and(Some(Misplaced::Unused));
-            }
-            let set = set.filter(|set| set.writer == owner);
-            let is_handed_back = |scope: &&mut Scope| {
-                let row = cx.row(scope.index);
-                (row.writer, row.fallback) == (cx.own(), Some(owner))
-                    && set.is_some_and(|set| cx.copy(scope.index).position() >= Some(set.start))
-            };
+                .filter(|_| theirs.is_trusted);
+            scope.has_foreign_ballot = set.is_some();
+            scope.intent.misplaced =
+                (self.origin.is_some() && position.is_some()).then_some(Misplaced::Unused);
             // An operator can return a scope to its configured writer by copying the fallback's data directory there. Treat that as
             // `SCOPE TAKEOVER`, so that it works even while the fallback is down.
-            if let Some(scope) = scope.filter(is_handed_back) {
+            if (row.writer, row.fallback) == (cx.own(), Some(owner))
+                && set.is_some_and(|set| set.writer == owner && position >= Some(set.start))
+            {
                 scope.intent.forced = Some(cx.all_of(scope.index));
-                (ballot.vote, ballot.is_trusted) = (Vote::Unknown, false);
-            } else {
-                *ballot = Ballot::lost(&stem);
+                ballot.term = theirs.term;
             }
         }
-        state.ballots
     }
 
     pub(super) fn survey(&mut self, host: &mut dyn Host) {
