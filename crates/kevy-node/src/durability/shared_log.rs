@@ -21,7 +21,6 @@ const IS_CONGESTED: u8 = 1 << 3;
 const IS_SAVING: u8 = 1 << 4;
 const IS_RELOADING: u8 = 1 << 5;
 const HAS_CALLERS: u8 = 1 << 6;
-const IS_ROLLING: u8 = 1 << 7;
 
 /// The values of [`SharedLog::writer`].
 const NOT_WRITING: u8 = 0;
@@ -80,7 +79,6 @@ impl Drop for LogGuard<'_> {
             | bit(log.is_congested(), IS_CONGESTED)
             | bit(log.has_callers(), HAS_CALLERS)
             | bit(log.is_saving(), IS_SAVING)
-            | bit(log.journal().is_starting_segment(), IS_ROLLING)
             | bit(log.is_reloading(), IS_RELOADING);
         if state != self.shared.state.load(Relaxed) || state & HAS_FAULT != 0 {
             *self.shared.fault.lock() = log.fault().cloned();
@@ -186,11 +184,6 @@ impl Durability {
     #[inline]
     pub(crate) fn is_log_congested(&self) -> bool {
         self.shared.log.has(IS_CONGESTED) || self.is_walk_congested()
-    }
-
-    /// Whether the log is starting a new segment, for which replies to writes wait.
-    pub(crate) fn is_log_rolling(&self) -> bool {
-        self.shared.log.has(IS_ROLLING)
     }
 
     /// Whether the disk fails.

@@ -23,9 +23,7 @@ struct Lent<'a>(&'a mut Shard);
 impl Shard {
     /// Whether this node can currently apply and log other members' writes.
     fn may_follow(&self) -> bool {
-        // A new segment takes many turns, and clients wait for it. A full sync would make each of those turns long.
         let is_congested = self.durability.is_log_congested()
-            || self.durability.is_log_rolling()
             || self.stores.admission_elsewhere().is_congested
             || self.stores.backpressure().is_on();
         !is_congested && self.refusal(Intent::Write).is_none()
