@@ -138,6 +138,7 @@ impl Domain {
         self.heard[from] = Some(heard);
     }
 
+    /// Adopts those of `theirs` that are newer than this member's sets.
     pub(super) fn learn_in_sync_sets(&mut self, peers: &Peers, theirs: &Regions<Option<InSync>>) {
         if *theirs != self.ballot.in_sync && peers.has_in_sync_sets() {
             self.ballot.in_sync = self

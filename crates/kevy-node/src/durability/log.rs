@@ -41,6 +41,8 @@ pub(crate) struct Log {
     pub(super) follows_clean_shutdown: bool,
     /// When a shutdown stops waiting for a disk that fails.
     pub(super) gives_up_at: Option<Instant>,
+    /// How often `gives_up_at` has been postponed.
+    pub(super) postponements: u8,
     /// When a disk operation last failed.
     pub(super) failed_at: Option<Instant>,
     /// Whether the disk was last reported to the election as unhealthy.
@@ -82,6 +84,7 @@ impl Log {
             is_serving: false,
             follows_clean_shutdown: false,
             gives_up_at: None,
+            postponements: 0,
             failed_at: None,
             is_unhealthy: false,
             is_streamed: false,

@@ -16,6 +16,8 @@ use std::time::Duration;
 const LOG_GRACE: Duration = Duration::from_secs(5);
 /// The time at the end of `LOG_GRACE` that is reserved for one last attempt to write the log.
 const LAST_RETRY: Duration = kevy_log::RETRY_AFTER.saturating_mul(2);
+/// How often the last retry may get its time anew. A disk that is slow to fail would otherwise hold a shutdown up forever.
+const MOST_POSTPONEMENTS: u8 = 3;
 
 /// Why a snapshot is taken.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -357,7 +359,8 @@ impl Log {
         };
         // An overdue retry shows that the shard was suspended or busy. The disk may work by now, so the last retry gets its time anew.
         let is_overdue = |at: &mut Instant| *at + kevy_log::RETRY_AFTER * 3 / 2 < now;
-        if self.failed_at.take_if(is_overdue).is_some() {
+        if self.postponements < MOST_POSTPONEMENTS && self.failed_at.take_if(is_overdue).is_some() {
+            self.postponements += 1;
             self.gives_up_at = None;
         }
         if now < *self.gives_up_at.get_or_insert(now + LAST_RETRY) {
