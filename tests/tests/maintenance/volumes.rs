@@ -2,6 +2,7 @@
 
 use super::{await_value, stop};
 use kevy_tests::members::Members;
+use kevy_tests::reply::Reply;
 
 const A: usize = 0;
 const B: usize = 1;
@@ -113,4 +114,20 @@ fn a_group_in_which_no_member_has_its_own_volume_serves_no_scope_empty() {
         await_value(&members, index, KEYS[index], "v");
     }
     await_value(&members, C, "z:later", "v");
+}
+
+#[test]
+fn a_writer_on_an_image_from_before_its_last_term_refuses_reads() {
+    let mut members = start();
+    stop(&mut members, A);
+    let image = members.take_image(A);
+    members.start_again(A);
+    members.write(A, "SET x:later v");
+    stop(&mut members, A);
+    members.restore_image(A, image);
+    members.start_again(A);
+    members.await_reply(A, "SCOPE LIST", |reply| {
+        reply.at("x:").text().contains("state=vacant")
+    });
+    members.await_reply(A, "GET x:later", |reply| matches!(reply, Reply::Error(_)));
 }

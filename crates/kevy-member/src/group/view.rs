@@ -202,7 +202,12 @@ impl Scope {
         {
             return false;
         }
-        let is_last_writer = domain.in_sync().is_some_and(|set| set.writer == cx.own());
+        let own_set = domain.in_sync().filter(|set| set.writer == cx.own());
+        // A writer that lacks the start of its own last term runs on an older image of its disk.
+        if own_set.is_some_and(|set| copy.position() < Some(set.start)) {
+            return false;
+        }
+        let is_last_writer = own_set.is_some();
         // A returning writer serves no reads until it has caught up: clients expect it to have the writes that its fallback accepted.
         let is_replaced = cx.row(self.index).writer == cx.own()
             && domain.in_sync().is_some_and(|set| {
