@@ -32,13 +32,16 @@ pub struct Ballot {
     pub is_trusted: bool,
     /// The newest known set of members that have every acknowledged write, by key prefix. Groups without scopes do not track it.
     pub in_sync: Regions<Option<InSync>>,
+    /// The in-sync sets came with the directory of another member, which had lost none.
+    pub is_adopted: bool,
 }
 
 wire_struct!(Ballot {
     term,
     vote,
     is_trusted,
-    in_sync
+    in_sync,
+    is_adopted
 });
 
 impl Ballot {
@@ -49,6 +52,7 @@ impl Ballot {
             vote: Vote::Unknown,
             is_trusted: false,
             in_sync: Regions::uniform(stem, None),
+            is_adopted: false,
         }
     }
 
@@ -57,8 +61,14 @@ impl Ballot {
     pub fn disowned(&self) -> Self {
         Self {
             in_sync: self.in_sync.clone(),
+            is_adopted: !self.may_have_lost_sets(),
             ..Self::lost(self.in_sync.stem())
         }
+    }
+
+    /// Whether the data directory may lack an in-sync set that was once stored, because it has started without election state since.
+    pub fn may_have_lost_sets(&self) -> bool {
+        !(self.is_trusted || self.is_adopted)
     }
 
     /// Whether the member has no stored election state.
@@ -83,6 +93,7 @@ impl Ballot {
             vote: Vote::Unknown,
             is_trusted: outer.is_trusted && inner.clone().all(|ballot| ballot.is_trusted),
             in_sync: Regions::inherit(old.iter().map(|ballot| &ballot.in_sync), stems, index)?,
+            is_adopted: outer.is_adopted && inner.clone().all(|ballot| ballot.is_adopted),
         })
     }
 }
@@ -203,6 +214,7 @@ mod tests {
             vote: Vote::For(b),
             is_trusted: true,
             in_sync: Regions::uniform(&"bill:".into(), Some(set)),
+            is_adopted: true,
         };
         let state = State {
             node: a,

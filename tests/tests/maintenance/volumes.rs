@@ -131,3 +131,13 @@ fn a_writer_on_an_image_from_before_its_last_term_refuses_reads() {
     });
     members.await_reply(A, "GET x:later", |reply| matches!(reply, Reply::Error(_)));
 }
+
+#[test]
+fn a_swap_of_volumes_does_not_hold_up_the_removal_of_a_prefix() {
+    let mut members = start();
+    ALL.iter().for_each(|index| stop(&mut members, *index));
+    members.swap_directories([B, C]);
+    members.set_scopes("y:=b,z:=c", "");
+    members = members.start_all();
+    await_value(&members, members.writer_of("unscoped"), "x:k", "v");
+}

@@ -115,9 +115,9 @@ impl Domain {
                     continue;
                 }
             };
-            // A copy without its vote shows that volumes were swapped, or that only the election state is lost.
+            // A copy without its vote shows that only the election state is lost.
             let has_copy = copies.get(stem).position.is_some();
-            if !ballot.is_trusted && ballot.vote == Vote::Unknown && !has_copy {
+            if ballot.may_have_lost_sets() && ballot.vote == Vote::Unknown && !has_copy {
                 empty.push(index);
             }
         }

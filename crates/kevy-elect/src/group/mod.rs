@@ -85,6 +85,7 @@ impl Group {
             let sets = Regions::inherit(stored.iter().map(|ballot| &ballot.in_sync), stems, index);
             if let Some(sets) = sets.filter(|_| domain.durable().is_none()) {
                 domain.learn_in_sync_sets(&peers, &sets);
+                domain.ballot.is_adopted = stored.iter().all(|ballot| ballot.is_adopted);
             }
             domain
         });

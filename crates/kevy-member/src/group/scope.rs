@@ -32,8 +32,6 @@ pub(super) struct Scope {
     written_in: u64,
     /// The scope has had an election winner since this member started.
     pub(super) has_had_winner: bool,
-    /// This member has started on another's data directory, which had a trusted ballot for the scope.
-    pub(super) has_foreign_ballot: bool,
 }
 
 /// A term in which this member writes.
@@ -78,7 +76,6 @@ impl Scope {
             stood_in: 0,
             written_in: 0,
             has_had_winner: false,
-            has_foreign_ballot: false,
         }
     }
 

@@ -130,6 +130,7 @@ fn convert_scope(
             vote: Vote::Unknown,
             is_trusted: !copy.is_copied_directory,
             in_sync: Regions::uniform(&stem, set),
+            is_adopted: false,
         }
     };
     (ballot, Regions::uniform(&stem, contents))

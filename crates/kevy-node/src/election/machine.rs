@@ -31,6 +31,7 @@ pub(super) fn from_file(ballot: &Ballot) -> domain::Ballot {
         vote: ballot.vote,
         is_trusted: !ballot.needs_resync(),
         in_sync: Regions::uniform(&"".into(), None),
+        is_adopted: false,
     }
 }
 

@@ -46,12 +46,9 @@ impl Member {
         let cx = &mut self.cx;
         cx.group.set_quorum(cx.identity.quorum());
         cx.group.advance(cx.rng.next_u64(), cx.now);
-        for (state, scope) in self.scopes.iter().map(|scope| (scope, scope.index)) {
+        for scope in self.scopes.iter().map(|scope| scope.index) {
             while let Some(event) = cx.group.domain_mut(scope.index()).0.poll_event() {
                 take_event(cx, scope, event);
-                if matches!(event, Event::Recovered(_)) && has_lost_nothing(cx, state) {
-                    cx.domain_mut(scope).trust();
-                }
             }
             // An election winner that will not be able to write resigns at once.
             let domain = cx.domain(scope);
@@ -63,7 +60,7 @@ impl Member {
             }
         }
         let mut domains = cx.group.domains().iter();
-        self.is_adopting &= domains.any(|domain| !domain.ballot().is_trusted);
+        self.directory.is_adopting &= domains.any(|domain| !domain.ballot().is_trusted);
         self.hand_back();
     }
 
@@ -213,14 +210,6 @@ impl Member {
             self.request_failover(now);
         }
     }
-}
-
-/// Whether a start on another member's directory has left a scope unaffected: this member needs no copy, and knows all that the
-/// other knew. Two swapped volumes would otherwise look like a majority of empty disks.
-fn has_lost_nothing(cx: &Context, scope: &Scope) -> bool {
-    scope.has_foreign_ballot
-        && !cx.domain(scope.index).local().preferences.follows
-        && cx.copy(scope.index).is_empty()
 }
 
 fn take_event(cx: &mut Context, scope: ScopeIndex, event: Event) {

@@ -56,14 +56,15 @@ impl Member {
         };
         let state = State {
             node: cx.own(),
-            origin: self.origin,
+            origin: self.directory.origin,
             ballots: ballots.collect(),
             wanted_back: stems(|intent| intent.wants_back),
             misplaced: stems(|intent| intent.misplaced.is_some()),
             saved: cx.storage.saved().to_vec(),
         };
         // If the directory belongs to another member, keep that member's `scopes.meta` until there is a term or vote to store.
-        let may_replace = !self.is_adopting || state.ballots.iter().any(|ballot| !ballot.is_lost());
+        let may_replace =
+            !self.directory.is_adopting || state.ballots.iter().any(|ballot| !ballot.is_lost());
         // Write one version at a time, so that an older term or vote never overwrites a newer one.
         if may_replace && self.files.writing.is_none() && self.files.wanted.as_ref() != Some(&state)
         {

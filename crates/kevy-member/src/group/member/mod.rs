@@ -53,13 +53,19 @@ pub struct Member {
     handback_from: Instant,
     /// For each scope, the last term in which the log advised the operator to move it back to its configured writer.
     suggested: Vec<u64>,
+    directory: Directory,
+    was_unhealthy: bool,
+    /// This member sends no heartbeats, so that members with healthy disks take over.
+    is_yielding: bool,
+}
+
+/// Where the data directory comes from.
+#[derive(Debug, Default)]
+struct Directory {
     /// The member that first had the data directory, if it is not this one.
     origin: Option<NodeId>,
     /// The data directory comes from another member, and this one has not caught up since.
     is_adopting: bool,
-    was_unhealthy: bool,
-    /// This member sends no heartbeats, so that members with healthy disks take over.
-    is_yielding: bool,
 }
 
 #[derive(Debug)]

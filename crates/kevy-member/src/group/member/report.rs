@@ -341,7 +341,7 @@ impl Member {
             ),
             (
                 "scopes_directory_of",
-                joined(self.origin.filter(|_| self.is_adopting)),
+                joined(self.directory.origin.filter(|_| self.directory.is_adopting)),
             ),
             ("scope_followers", self.followers()),
             ("scope_follower_lag", lags.sum::<u64>().to_string()),

@@ -1,7 +1,7 @@
 //! A member's startup: it reads `scopes.meta`, and determines the replication state of each scope.
 
 use super::files::Files;
-use super::{Member, Phase};
+use super::{Directory, Member, Phase};
 use crate::group::backlog::Readers;
 use crate::group::context::{Context, LocalCopy};
 use crate::group::follower::spool_file;
@@ -95,8 +95,7 @@ impl Member {
             last_move: None,
             handback_from: now,
             suggested: vec![0; table.len()],
-            origin: None,
-            is_adopting: false,
+            directory: Directory::default(),
             was_unhealthy: false,
             is_yielding: false,
             cx: Context {
@@ -212,9 +211,10 @@ impl Member {
             .saved
             .into_iter()
             .for_each(|file| cx.storage.note_file(file));
-        self.origin = Some(state.origin.unwrap_or(owner)).filter(|id| *id != cx.own());
+        self.directory.origin = Some(state.origin.unwrap_or(owner)).filter(|id| *id != cx.own());
         let has_caught_up = state.ballots.iter().all(|ballot| ballot.is_trusted);
-        self.is_adopting = owner != cx.own() || (self.origin.is_some() && !has_caught_up);
+        self.directory.is_adopting =
+            owner != cx.own() || (self.directory.origin.is_some() && !has_caught_up);
         if owner == cx.own() {
             self.scopes.iter_mut().for_each(|scope| {
                 let stem = cx.stem(scope.index);
@@ -231,7 +231,7 @@ impl Member {
     /// not this member's.
     fn adopt_directory(&mut self, owner: NodeId, ballots: &mut [Ballot]) {
         let cx = &self.cx;
-        if let Some(origin) = self.origin {
+        if let Some(origin) = self.directory.origin {
             tracing::warn!(
                 "This member's data directory is a copy of {origin}'s, or their volumes are swapped. Its keys count once the others have confirmed them. \
                  Unless that is meant as a hand-back, check which volume each member has"
@@ -252,9 +252,8 @@ impl Member {
                 .only()
                 .and_then(Option::as_ref)
                 .filter(|_| theirs.is_trusted);
-            scope.has_foreign_ballot = set.is_some();
-            scope.intent.misplaced =
-                (self.origin.is_some() && position.is_some()).then_some(Misplaced::Unused);
+            scope.intent.misplaced = (self.directory.origin.is_some() && position.is_some())
+                .then_some(Misplaced::Unused);
             // An operator can return a scope to its configured writer by copying the fallback's data directory there. Treat that as
             // `SCOPE TAKEOVER`, so that it works even while the fallback is down.
             if (row.writer, row.fallback) == (cx.own(), Some(owner))
