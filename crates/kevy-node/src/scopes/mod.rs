@@ -38,7 +38,7 @@ use kevy_scope::{Exit, ScopeIndex, ScopeRole, Touched, View};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-const STARTING: ErrorReply = ErrorReply::text("LOADING this member is starting");
+pub(crate) const STARTING: ErrorReply = ErrorReply::text("LOADING this member is starting");
 
 /// The lower-layer state that scopes borrow for a call.
 #[derive(Debug)]

@@ -1,11 +1,11 @@
 //! Answers the administrative queries that shards send each other, for example for `INFO` and `CLIENT LIST`.
 
 use super::Shard;
-use crate::base::{Caller, Slot};
+use crate::base::{Caller, Env, Slot};
 use crate::clients::Session;
 use crate::durability::SaveKind;
 use crate::exec::{Answer, ClientFilter, DirectoryRequest, Query, Summary};
-use crate::scopes::ScopeRequest;
+use crate::scopes::{STARTING, ScopeRequest, Scoping};
 use crate::store::ScopeSet;
 use bytes::Bytes;
 use kevy_config::AppendFsync;
@@ -137,11 +137,20 @@ impl Shard {
     }
 
     fn request_of_scopes(&mut self, caller: Caller, request: ScopeRequest) {
-        if self
-            .with_scopes(|scoping, cx| scoping.request_of_scopes(cx.env, caller, request))
+        self.ask_scopes(caller, |scoping, env| {
+            scoping.request_of_scopes(env, caller, request);
+        });
+    }
+
+    /// Runs a command about scopes, which replies to `caller` itself. Refuses it if there are no scopes, or the log is not open yet.
+    pub(super) fn ask_scopes(&mut self, caller: Caller, command: impl FnOnce(&mut Scoping, &Env)) {
+        if !self.env.has_scopes() {
+            self.refuse_caller(caller, "ERR this server has no [cluster] scopes");
+        } else if self
+            .with_scopes(|scoping, cx| command(scoping, cx.env))
             .is_none()
         {
-            self.refuse_caller(caller, "ERR this server has no [cluster] scopes");
+            self.reply(caller, Answer::Failed(STARTING));
         }
     }
 

@@ -122,7 +122,7 @@ impl Shard {
     /// `SENTINEL FAILOVER`, on shard 0.
     pub(super) fn request_failover(&mut self, caller: Caller) {
         if self.env.has_scopes() {
-            self.with_scopes(|scoping, cx| scoping.request_failover(cx.env, caller));
+            self.ask_scopes(caller, |scoping, env| scoping.request_failover(env, caller));
             return;
         }
         let starting = Err(ErrorReply::text("LOADING this member is starting"));

@@ -326,10 +326,12 @@ impl Shard {
                 timeout,
             } => {
                 let target = Some((host.as_str(), *port));
-                self.with_scopes(|scoping, cx| scoping.fail_over(cx.env, caller, target, *timeout));
+                self.ask_scopes(caller, |scoping, env| {
+                    scoping.fail_over(env, caller, target, *timeout);
+                });
             }
             RoleRequest::Abort => {
-                self.with_scopes(|scoping, cx| scoping.abort_failover(cx.env, caller));
+                self.ask_scopes(caller, |scoping, env| scoping.abort_failover(env, caller));
             }
             RoleRequest::Follow { .. } | RoleRequest::Lead | RoleRequest::Decided => self
                 .refuse_caller(
@@ -341,11 +343,10 @@ impl Shard {
 
     /// `FAILOVER` without a target.
     pub(super) fn fail_over_to_any(&mut self, caller: Caller, timeout: Duration) {
-        if self
-            .with_scopes(|scoping, cx| scoping.fail_over(cx.env, caller, None, timeout))
-            .is_some()
-        {
-            return;
+        if self.env.has_scopes() {
+            return self.ask_scopes(caller, |scoping, env| {
+                scoping.fail_over(env, caller, None, timeout);
+            });
         }
         if self.is_replica() {
             return self.refuse_caller(caller, NOT_PRIMARY);
