@@ -22,6 +22,7 @@ mod changes;
 pub mod checks;
 pub mod client;
 pub mod cluster;
+mod compat;
 mod events;
 mod faults;
 pub mod history;

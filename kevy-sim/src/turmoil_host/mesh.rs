@@ -4,10 +4,10 @@
 use crate::marks::{Mark, Marks};
 use crate::swarm::Options;
 use crate::trace::{Event, Trace};
-use kevy_node::message::Message;
 use kevy_node::shard::Mutation;
 use kevy_proto::ids::ShardId;
 use kevy_proto::rng::Rng;
+use std::any::Any;
 use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -133,7 +133,10 @@ struct Inner {
 #[derive(Debug)]
 struct Queued {
     deliver_at: Duration,
-    message: Message,
+    /// The message's name in the trace.
+    kind: &'static str,
+    /// The type is the shards' choice, since programs may run their own.
+    message: Box<dyn Any>,
 }
 
 impl Queues {
@@ -153,14 +156,14 @@ impl Queues {
     }
 
     /// Queues a message at `now` of true time.
-    pub(crate) fn send(
+    pub(crate) fn send<M: Any>(
         &self,
         now: Duration,
         (from, to): (ShardId, ShardId),
-        message: Message,
+        (kind, message): (&'static str, M),
         trace: &Trace,
         marks: &Marks,
-    ) -> Result<(), Message> {
+    ) -> Result<(), M> {
         let mut inner = self.inner.borrow_mut();
         let pair = self.pair(from, to);
         if inner.queues[pair].len() >= self.capacity {
@@ -170,10 +173,9 @@ impl Queues {
             return Err(message);
         }
         let (from, to) = (from.0, to.0);
-        let kind = kind(&message);
         trace.record(now, Event::Queued { from, to, kind });
 
-        if self.loses(&message) {
+        if self.loses(kind) {
             return Ok(());
         }
         let delay = inner.rng.below(self.delay_max.as_millis() as u64 + 1);
@@ -181,18 +183,19 @@ impl Queues {
         let deliver_at = (now + Duration::from_millis(delay)).max(last.unwrap_or_default());
         inner.queues[pair].push_back(Queued {
             deliver_at,
-            message,
+            kind,
+            message: Box::new(message),
         });
         Ok(())
     }
 
     /// The next message for `to`, from any of the shards that have one ready.
-    pub(crate) fn receive(
+    pub(crate) fn receive<M: Any>(
         &self,
         now: Duration,
         to: ShardId,
         trace: &Trace,
-    ) -> Option<(ShardId, Message)> {
+    ) -> Option<(ShardId, M)> {
         let mut inner = self.inner.borrow_mut();
         let Inner { rng, queues, .. } = &mut *inner;
         let is_ready = |from: &ShardId| {
@@ -213,10 +216,14 @@ impl Queues {
         let event = Event::Delivered {
             from: from.0,
             to: to.0,
-            kind: kind(&queued.message),
+            kind: queued.kind,
         };
         trace.record(now, event);
-        Some((from, queued.message))
+        let message = queued.message.downcast();
+        Some((
+            from,
+            *message.expect("a node's shards share one message type"),
+        ))
     }
 
     /// Whether the next message fills the queue between two shards.
@@ -240,75 +247,12 @@ impl Queues {
         from.index() * usize::from(self.shards) + to.index()
     }
 
-    fn loses(&self, message: &Message) -> bool {
+    fn loses(&self, kind: &str) -> bool {
         matches!(
-            (self.sabotage, message),
-            (
-                Some(Sabotage::LostReleases),
-                Message::Release(_) | Message::Wake
-            ) | (Some(Sabotage::LostReplies), Message::Dispatched(_))
+            (self.sabotage, kind),
+            (Some(Sabotage::LostReleases), "release" | "wake")
+                | (Some(Sabotage::LostReplies), "dispatched")
         )
-    }
-}
-
-/// The kind of a message, as traces name it.
-pub fn kind(message: &Message) -> &'static str {
-    match message {
-        Message::Join(_) => "join",
-        Message::Dispatch(_) => "dispatch",
-        Message::Dispatched(_) => "dispatched",
-        Message::Wake => "wake",
-        Message::Requests(_) => "requests",
-        Message::Replies(_) => "replies",
-        Message::Lock(_) => "lock",
-        Message::Granted(..) => "granted",
-        Message::Refused(_) => "refused",
-        Message::Denied(..) => "denied",
-        Message::Run(_) => "run",
-        Message::Ran(..) => "ran",
-        Message::WatchHit(_) => "watch-hit",
-        Message::RunHeld(_) => "run-held",
-        Message::Lend(..) => "lend",
-        Message::Lent(..) => "lent",
-        Message::Offer(_) => "offer",
-        Message::Served(_) => "served",
-        Message::WokenServed(_) => "woken-served",
-        Message::StopWaiting(_) => "stop-waiting",
-        Message::ScanOn(_) => "scan-on",
-        Message::Unwatch(_) => "unwatch",
-        Message::Notify(_) => "notify",
-        Message::Invalidate(_) => "invalidate",
-        Message::Listen(..) => "listen",
-        Message::StopListening(_) => "stop-listening",
-        Message::Monitor(_) => "monitor",
-        Message::MonitorLeft => "monitor-left",
-        Message::Restore(..) => "restore",
-        Message::Release(_) => "release",
-        Message::Commit(_) => "commit",
-        Message::Settle(_) => "settle",
-        Message::Durable(_) => "durable",
-        Message::AwaitSettled(..) => "await-settled",
-        Message::AllSettled(_) => "all-settled",
-        Message::Surveyed(_) => "surveyed",
-        Message::Opened => "opened",
-        Message::Ready => "ready",
-        Message::Ask(..) => "ask",
-        Message::Told(..) => "told",
-        Message::Script(_) => "script",
-        Message::ScriptNeedsAll(_) => "script-needs-all",
-        Message::Slow(_) => "slow",
-        Message::Unreplicated(_) => "unreplicated",
-        Message::Disconnect => "disconnect",
-        Message::ToNode(_) => "to-node",
-        Message::FromNode(_) => "from-node",
-        Message::Scope(_) => "scope",
-        Message::StopAsking(_) => "stop-asking",
-        Message::AskHowFar(_) => "ask-how-far",
-        Message::HowFar(..) => "how-far",
-        Message::SoFar(..) => "so-far",
-        Message::Control(_) => "control",
-        Message::ShutDown => "shut-down",
-        Message::Goodbye => "goodbye",
     }
 }
 
@@ -316,14 +260,6 @@ pub fn kind(message: &Message) -> &'static str {
 mod tests {
     use super::*;
     use crate::workloads::Workload;
-
-    fn release(sequence: u64) -> Message {
-        let coordinator = ShardId(0);
-        Message::Release(kevy_proto::ids::TransactionId {
-            coordinator,
-            sequence,
-        })
-    }
 
     fn sequences(sabotage: Option<Sabotage>) -> Vec<u64> {
         let mut options = Options::from_seed(0, Some(Workload::Strings));
@@ -333,20 +269,17 @@ mod tests {
         let queues = Queues::new(&options, sabotage, 1);
         let (trace, marks) = (Trace::new(false), Marks::default());
         let pair = (ShardId(0), ShardId(1));
-        for sequence in 0..4 {
-            let sent = queues.send(Duration::ZERO, pair, release(sequence), &trace, &marks);
+        for sequence in 0..4_u64 {
+            let sent = queues.send(Duration::ZERO, pair, ("release", sequence), &trace, &marks);
             assert_eq!(
                 sent.is_err(),
                 sequence == 3 && sabotage != Some(Sabotage::LostReleases)
             );
         }
         let mut received = Vec::new();
-        while let Some((from, message)) = queues.receive(Duration::ZERO, ShardId(1), &trace) {
+        while let Some((from, sequence)) = queues.receive(Duration::ZERO, ShardId(1), &trace) {
             assert_eq!(from, ShardId(0));
-            let Message::Release(transaction) = message else {
-                panic!("another message came out");
-            };
-            received.push(transaction.sequence);
+            received.push(sequence);
         }
         received
     }

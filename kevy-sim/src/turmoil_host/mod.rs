@@ -11,6 +11,7 @@ mod ending;
 mod file;
 mod gray;
 mod history;
+mod kevy_host;
 mod listen;
 mod mesh;
 mod overhearing;
@@ -18,12 +19,13 @@ mod shard_host;
 mod starting;
 mod table;
 
+pub use crate::compat::kind;
 pub use clock::{NodeClock, SeededEntropy, UNIX_START_MILLIS};
 pub(crate) use connection::segment_bytes;
 pub use disk::{Crash, DiskFaults, SimulatedDisk};
 pub(crate) use gray::{Sickness, Slow};
 pub use listen::{ELECTION_PORT, MAIN_PORT, replication_port, shard_port};
-pub use mesh::{Sabotage, kind};
+pub use mesh::Sabotage;
 pub use shard_host::ShardHost;
 
 use crate::client::Context;
@@ -33,6 +35,7 @@ use crate::trace::Trace;
 use crate::world::{Bell, Task, TaskSet, simulated_time, sleep, spawn};
 use connection::{Connection, Inbox};
 use kevy_elect::Memory;
+use kevy_host::KevyHost;
 use kevy_node::election::{MemberConfig, is_of_election, read_ballot};
 use kevy_node::host::{Clock, Entropy};
 use kevy_node::internal::{ShardConfig, Tuning};
@@ -111,7 +114,7 @@ impl Seat {
         if let Some(archive) = self.host.archive() {
             shard.set_archive(archive);
         }
-        Box::pin(kevy_node::drive::drive(shard, self.host, || {}))
+        Box::pin(kevy_node::drive::drive(shard, KevyHost(self.host), || {}))
     }
 }
 

@@ -1,5 +1,6 @@
 //! What one shard of a simulated node sees of the world.
 
+mod messages;
 mod storage;
 
 use super::Process;
@@ -14,11 +15,9 @@ use crate::trace;
 use crate::world::{simulated_time, sleep, spawn, timeout, yield_now};
 use kevy_node::election::is_of_election;
 use kevy_node::host::{
-    Clock, ConnectionKind, Event, KeepAlive, Load, Mesh, Peer, Received, Sent, Slot, Spread,
-    Transport, WaitLimit,
+    Clock, ConnectionKind, Event, KeepAlive, Load, Peer, Received, Sent, Slot, Spread, Transport,
+    WaitLimit,
 };
-use kevy_node::message::Message;
-use kevy_node::shard::Injection;
 use kevy_proto::ids::ShardId;
 use kevy_proto::rng::Rng;
 use kevy_proto::time::Now;
@@ -231,6 +230,7 @@ impl Clock for ShardHost {
     }
 }
 
+// `KevyHost` must forward each method that is implemented here.
 impl Transport for ShardHost {
     async fn wait(&mut self, patience: WaitLimit, events: &mut Vec<Event>) -> io::Result<()> {
         self.table().begin_turn();
@@ -398,57 +398,5 @@ impl Transport for ShardHost {
 
     fn stop_accepting(&mut self) {
         self.process.stop_accepting();
-    }
-}
-
-impl Mesh for ShardHost {
-    /// Simulated shards take turns, so no latch is ever taken when another asks. The seed says when one seems to be,
-    /// and when a few requests make a batch.
-    fn injection(&mut self) -> Injection {
-        let mut rng = Rng::from_seed(self.rng.next_u64());
-        let permille = [0, 50, 300, 900][rng.below(4) as usize];
-        let marks = Rc::clone(&self.process.marks);
-        let is_contended = move |stores: &[ShardId]| {
-            let is_wide = stores.iter().any(|id| *id != stores[0]);
-            let is_contended = rng.below(1000) < permille;
-            for (is_met, mark) in [
-                (is_wide, Mark::TransactionTried),
-                (is_contended && !stores.is_empty(), Mark::LockContended),
-                (is_wide && is_contended, Mark::TransactionOrdered),
-            ] {
-                if is_met {
-                    marks.meet(mark);
-                }
-            }
-            is_contended
-        };
-        Injection::new(self.process.queues.mutation(), is_contended)
-            .with_listener(crate::events::dispatch)
-            .needing_values(self.process.options.needs_values())
-            .with_large_value_bytes(self.process.options.large_value_bytes())
-    }
-
-    fn send_message(&mut self, to: ShardId, message: Message) -> Result<(), Message> {
-        let Process {
-            queues,
-            trace,
-            marks,
-            ..
-        } = &*self.process;
-        let sent = queues.send(simulated_time(), (self.shard, to), message, trace, marks);
-        self.was_refused |= sent.is_err();
-        sent?;
-        self.process.inboxes[to.index()].bell.ring();
-        Ok(())
-    }
-
-    fn receive_message(&mut self) -> Option<(ShardId, Message)> {
-        let Process { queues, trace, .. } = &*self.process;
-        let (from, message) = queues.receive(simulated_time(), self.shard, trace)?;
-        if queues.has_room_for_one(from, self.shard) {
-            // It was full, and its sender may wait for that.
-            self.process.inboxes[from.index()].bell.ring();
-        }
-        Some((from, message))
     }
 }

@@ -17,12 +17,6 @@ pub const USES_OF_COMPAT: &[Exception] = &[
     ),
     // The result of a default method of the released trait `Transport`. Only `compat` calls it.
     ("crates/kevy-node/src/shard/host.rs", &["FitClients"]),
-    // The simulator's host was released as an implementation of this trait.
-    ("kevy-sim/src/turmoil_host/mesh.rs", &["Message"]),
-    (
-        "kevy-sim/src/turmoil_host/shard_host.rs",
-        &["Mesh", "Message"],
-    ),
 ];
 
 /// The re-exports of items in `compat`: the crate, the module that re-exports, and the item.

@@ -8,6 +8,7 @@ use kevy_node::host::{Disk, Event, Storage};
 use kevy_node::log::{DiskAction, DiskOperation, DiskTask};
 use std::rc::Rc;
 
+// `KevyHost` must forward each method that is implemented here.
 impl Storage for ShardHost {
     fn start(&mut self, operation: DiskOperation) {
         let DiskOperation { task, file, action } = operation;
