@@ -1,11 +1,14 @@
 //! A full disk, made with `RLIMIT_FSIZE`. It also holds for the file behind standard error.
 
 use crate::overload::set_limit;
-use kevy_tests::process::{Signal, poll};
+use kevy_tests::connection::Connection;
+use kevy_tests::members::Members;
+use kevy_tests::process::{Process, Signal, poll};
 use kevy_tests::reply::Reply;
-use kevy_tests::server::{Server, Spec};
+use kevy_tests::server::{Server, Spec, bare_kevy};
 use rustix::process::Resource;
 use std::io::Write;
+use std::process::Command;
 
 const MISCONF: &str = "MISCONF Errors writing to the AOF file: File too large";
 
@@ -121,4 +124,33 @@ fn the_log_goes_on_beyond_a_limit_on_the_size_of_files() {
     let (_, directory) = server.stop(Signal::KILL);
     let server = Spec::threads(1).durable().start_in(directory);
     assert_eq!(server.connect().run("DBSIZE"), Reply::Integer(200));
+}
+
+#[test]
+fn a_member_with_scopes_that_starts_on_a_full_disk_refuses_failovers() {
+    let mut members = Members::start_with_scopes(1, 3, ("bill:=a", ""), "");
+    members.write(0, "SET bill:1 v");
+    members.kill(0);
+    let directory = members.directory(0);
+    let mut limited = Command::new("sh");
+    limited.args([
+        "-c",
+        "ulimit -S -f 0 && exec \"$0\" --bind 127.0.0.1 --config kevy.toml --dir .",
+    ]);
+    limited
+        .arg(bare_kevy().get_program())
+        .current_dir(directory);
+    let _member = Process::spawn("limited", limited, directory);
+    let mut client = poll(|| Connection::connect(members.port(0)).ok()).expect("it listens");
+    for line in [
+        "SENTINEL FAILOVER mymaster",
+        "SCOPE TAKEOVER bill:",
+        "SCOPE LIST",
+    ] {
+        assert_eq!(
+            client.run(line).error(),
+            "LOADING this member is starting",
+            "{line}"
+        );
+    }
 }

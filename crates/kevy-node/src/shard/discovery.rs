@@ -5,10 +5,10 @@ use crate::base::{Caller, ConnectionKind};
 use crate::clients::Session;
 use crate::election::Elector;
 use crate::exec::{Answer, ControlMessage};
+use crate::scopes::STARTING;
 use kevy_proto::command::Kind;
 use kevy_proto::ids::ShardId;
 use kevy_proto::mutant;
-use kevy_proto::resp::ErrorReply;
 
 impl Shard {
     /// Updates the shared view of the group. Shard 0 calls this after driving the election or the scopes.
@@ -125,9 +125,8 @@ impl Shard {
             self.ask_scopes(caller, |scoping, env| scoping.request_failover(env, caller));
             return;
         }
-        let starting = Err(ErrorReply::text("LOADING this member is starting"));
         let result = self.with_elector(Elector::request_failover);
-        let result = result.unwrap_or(starting);
+        let result = result.unwrap_or(Err(STARTING));
         self.reply(
             caller,
             result.map_or_else(Answer::Failed, |()| Answer::Done),
