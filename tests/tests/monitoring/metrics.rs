@@ -106,6 +106,44 @@ fn the_primary_probe_follows_a_failover_and_fails_without_a_majority() {
     await_response(ports[new], "/healthz", 200, "ok");
 }
 
+/// Three members with a scope, their ports for probes, and the one whose `/primary` succeeds.
+fn probed_scopes() -> (Members, [u16; 3], usize) {
+    let members = Members::start_with_scopes(3, 2, ("bill:=a|b", ""), ANY_PORT);
+    let ports = [0, 1, 2].map(|index| metrics_port(&members.words(index)));
+    let primary = members.writer_of("k");
+    await_response(ports[primary], "/primary", 200, "ok");
+    (members, ports, primary)
+}
+
+#[test]
+fn with_scopes_the_primary_probe_fails_while_there_are_too_few_followers() {
+    let (members, ports, primary) = probed_scopes();
+    members.write(primary, "CONFIG SET min-replicas-to-write 3");
+    await_response(ports[primary], "/primary", 503, "NOREPLICAS");
+    members.write(primary, "CONFIG SET min-replicas-to-write 1");
+    await_response(ports[primary], "/primary", 200, "ok");
+}
+
+#[test]
+fn with_scopes_a_replaced_primary_never_passes_the_probe_when_it_resumes() {
+    let (members, ports, old) = probed_scopes();
+    for port in ports {
+        await_response(port, "/readyz", 200, "ok");
+    }
+    members.signal(old, Signal::STOP);
+    let passes =
+        |index: &usize| *index != old && matches!(try_get(ports[*index], "/primary"), Ok((200, _)));
+    let new = poll(|| (0..3).find(passes)).expect("a successor");
+    members.write(new, "SET k new");
+    members.signal(old, Signal::CONT);
+    let knows_successor = || {
+        let (status, reason) = try_get(ports[old], "/primary").unwrap();
+        assert_eq!(status, 503);
+        reason.contains("the primary is").then_some(())
+    };
+    poll(knows_successor).expect("the old primary learns of its successor");
+}
+
 #[test]
 fn a_restarted_fallback_is_ready_only_once_it_can_take_over() {
     let mut members = Members::start_with_scopes(3, 1, ("bill:=a|b", ""), ANY_PORT);

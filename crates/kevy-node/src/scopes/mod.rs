@@ -169,6 +169,12 @@ impl Scoping {
         (view.answer(scope, now) == kevy_scope::Answer::Here).then_some(scope)
     }
 
+    /// The scope of the keys outside all others, unless this member is fenced for it at `now`.
+    pub(crate) fn unfenced_unscoped(&self, now: Instant) -> Option<ScopeIndex> {
+        let (view, scope) = (self.view.as_ref()?, self.router.table().unscoped()?);
+        (view.answer(scope, now) != kevy_scope::Answer::Fenced).then_some(scope)
+    }
+
     /// The error for a backup if this member lacks a complete copy of some scope, since the backup would miss keys.
     pub(crate) fn refusal_of_backup(&self) -> Option<ErrorReply> {
         let Some(view) = &self.view else {

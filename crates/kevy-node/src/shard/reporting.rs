@@ -113,9 +113,10 @@ impl Shard {
         let not_primary = match primary {
             Some(None) => Some("no primary is elected".to_owned()),
             Some(Some((id, false))) => Some(format!("the primary is {id}")),
-            Some(Some((_, true))) | None => {
-                self.refusal(Intent::Write).map(|error| error.to_string())
-            }
+            Some(Some((_, true))) | None => self
+                .admit_primary_writes()
+                .err()
+                .map(|error| error.to_string()),
         };
         let not_ready = self.refusal(Intent::Read).map(|error| error.to_string());
         let not_ready = not_ready.or_else(|| {

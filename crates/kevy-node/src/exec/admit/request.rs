@@ -90,6 +90,19 @@ impl Shard {
         Ok(())
     }
 
+    /// Checks that this primary accepts writes, apart from `maxmemory`. With scopes, only the keys under no scope count.
+    pub(crate) fn admit_primary_writes(&self) -> Admitted {
+        self.admit_access(Flags::WRITE, false)?;
+        let Some(scoping) = &self.scopes else {
+            return Ok(());
+        };
+        match scoping.unfenced_unscoped(self.env.now().monotonic) {
+            None => Err(Refusal::FENCED),
+            Some(scope) if self.lacks_followers(scope) => Err(NOREPLICAS),
+            Some(_) => Ok(()),
+        }
+    }
+
     /// Refuses `DEBUG` unless `enable-debug-command` allows it.
     #[cold]
     fn admit_debugging(&self, session: &Session, found: Found) -> Admitted {
