@@ -133,7 +133,7 @@ fn a_member_with_scopes_that_starts_on_a_full_disk_refuses_failovers() {
     members.kill(0);
     let directory = members.directory(0);
     let mut limited = Command::new("sh");
-    limited.args([
+    limited.env_clear().args([
         "-c",
         "ulimit -S -f 0 && exec \"$0\" --bind 127.0.0.1 --config kevy.toml --dir .",
     ]);
