@@ -104,7 +104,11 @@ fn measure(plan: &Plan, keys: usize) -> Result<Counts, Error> {
     // Starting under callgrind takes seconds, so cells share their server.
     let mut servers: Vec<(&Target, Counted)> = Vec::new();
     for planned in &plan.cells {
-        let Some(target) = planned.targets.iter().find(|of| of.kevy().is_some()) else {
+        let Some(target) = planned
+            .targets
+            .iter()
+            .find(|target| target.kevy().is_some())
+        else {
             continue;
         };
         if !servers.iter().any(|(started, _)| *started == target) {
@@ -118,7 +122,7 @@ fn measure(plan: &Plan, keys: usize) -> Result<Counts, Error> {
             let count = server.count(&cell, keys);
             counts.insert(
                 cell.to_string(),
-                count.map_err(|of| of.of_server(&target.name))?,
+                count.map_err(|error| error.of_server(&target.name))?,
             );
         }
     }

@@ -595,7 +595,9 @@ mod tests {
     #[test]
     fn a_run_of_ports_is_consecutive() {
         let (first, listeners) = bind_run(3).unwrap();
-        let ports = listeners.iter().map(|of| of.local_addr().unwrap().port());
+        let ports = listeners
+            .iter()
+            .map(|listener| listener.local_addr().unwrap().port());
         assert!(ports.eq(first..=first + 2));
     }
 }

@@ -55,10 +55,10 @@ use std::process::ExitCode;
 
 use clap::Parser;
 
-/// Exit code of a shut gate and of a failed run.
-const SHUT: u8 = 1;
+/// The exit code of a failed gate or run.
+const FAILED: u8 = 1;
 
-/// Runs perfgate with these arguments: exit code 0 when all is well, 1 when a gate is shut or the
+/// Runs perfgate with these arguments: exit code 0 on success, 1 when a gate or the
 /// run failed, 2 for usage faults.
 pub fn main_with(args: impl Iterator<Item = OsString>) -> ExitCode {
     match run::dispatch(options::CommandLine::parse_from(args)) {
@@ -67,7 +67,7 @@ pub fn main_with(args: impl Iterator<Item = OsString>) -> ExitCode {
             for finding in findings {
                 eprintln!("perfgate: {finding}");
             }
-            ExitCode::from(SHUT)
+            ExitCode::from(FAILED)
         }
         Err(error) => {
             eprintln!("perfgate: {error}");

@@ -190,7 +190,7 @@ impl Axis {
             let mut places = report.cells.iter().map(|cell| axis.split(cell.cell).0);
             places
                 .next()
-                .is_some_and(|first| places.any(|of| of != first))
+                .is_some_and(|first| places.any(|place| place != first))
         };
         let all = [Self::Pipeline, Self::Connections, Self::ValueBytes];
         all.into_iter().find(varies).unwrap_or(Self::Pipeline)

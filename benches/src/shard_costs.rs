@@ -125,7 +125,9 @@ fn measure_target(target: &Target, preload: &str) -> Result<Vec<(String, f64)>, 
         .role
         .as_ref()
         .map(|_| target.standing(Role::ReplicaOf(server.addr)));
-    let replica = follower.map(|of| launch::start(&of, None)).transpose()?;
+    let replica = follower
+        .map(|target| launch::start(&target, None))
+        .transpose()?;
     if replica.is_some() {
         control.call(&["SET", "probe", "1"])?;
         expect(&mut control, "WAIT 1 0", &Value::Integer(1))?;

@@ -94,7 +94,7 @@ enum Subtask {
     /// Show the shards of a running server and the members of its group, live
     #[command(after_help = TOP_KEYS)]
     Top(Top),
-    /// Print a group once, with remedies: exit code 0 if it is well, 1 if it has problems, 3 if the server does not answer
+    /// Print a group once, with remedies: exit code 0 if it is healthy, 1 if it has problems, 3 if the server does not answer
     Status(Status),
     /// Print completions for a shell
     Completions {

@@ -80,7 +80,7 @@ fn measure(
         },
     );
     let is_wanted = |load: &&Load| {
-        options.growing.is_empty() || options.growing.iter().any(|of| of == load.name)
+        options.growing.is_empty() || options.growing.iter().any(|name| name == load.name)
     };
     let mut rows = Vec::new();
     for load in LOADS.iter().filter(is_wanted) {
@@ -252,7 +252,7 @@ fn name_of(row: &Row) -> String {
     const LONGEST: usize = 48;
     row.requests
         .chars()
-        .take_while(|of| *of != '\n')
+        .take_while(|character| *character != '\n')
         .take(LONGEST)
         .collect()
 }

@@ -141,7 +141,7 @@ fn measure(
         let mut caches = Vec::new();
         for ((target, policy), mib) in series
             .iter()
-            .flat_map(|of| limits.iter().map(move |mib| (of, *mib)))
+            .flat_map(|target| limits.iter().map(move |mib| (target, *mib)))
         {
             caches.push(
                 Cache::start(target, setup, policy, mib)
@@ -192,7 +192,7 @@ fn replay(caches: &mut [Cache], requests: &[Request]) -> Result<Vec<(f64, f64)>,
             interrupt::check()?;
             let reads = batch
                 .iter()
-                .flat_map(|of| encode([&b"GET"[..], &key(of.key)].into_iter()));
+                .flat_map(|read| encode([&b"GET"[..], &key(read.key)].into_iter()));
             let reads: Vec<u8> = reads.collect();
             caches.iter_mut().try_for_each(|cache| cache.send(&reads))?;
             for cache in caches.iter_mut() {

@@ -111,7 +111,10 @@ mod tests {
     #[test]
     fn a_file_has_a_key_and_perhaps_a_size_on_each_line() {
         let requests = parse(&b"a 10\r\n\nb,20\na"[..], "t").unwrap();
-        let pairs: Vec<_> = requests.iter().map(|of| (of.key, of.bytes)).collect();
+        let pairs: Vec<_> = requests
+            .iter()
+            .map(|request| (request.key, request.bytes))
+            .collect();
         assert_eq!(pairs, [(0, 10), (1, 20), (0, 500)]);
         for (text, start) in [
             ("a\nb x", "t:2: "),

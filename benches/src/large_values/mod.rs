@@ -154,7 +154,10 @@ impl Row {
     fn line(&self, unit: &str, figure: fn(&Figures) -> f64) -> Vec<String> {
         let (deployment, step) = (word(&self.deployment), word(&self.step));
         let labels = [&self.name, &deployment, &step, self.node, unit].map(String::from);
-        let figures = self.figures.iter().map(|of| format!("{:.1}", figure(of)));
+        let figures = self
+            .figures
+            .iter()
+            .map(|measured| format!("{:.1}", figure(measured)));
         labels.into_iter().chain(figures).collect()
     }
 }
@@ -170,9 +173,9 @@ fn table(rows: &[Row], options: &LargeValueOptions) -> String {
     let (left, kinds) = (labels.len(), options.large_types.iter().map(word));
     let mut lines = vec![labels.into_iter().chain(kinds).collect()];
     for row in rows {
-        lines.push(row.line("wait ms", |of| of.wait_ms));
+        lines.push(row.line("wait ms", |measured| measured.wait_ms));
         if row.step == Step::Bgsave {
-            lines.push(row.line("growth %", |of| of.growth_percent));
+            lines.push(row.line("growth %", |measured| measured.growth_percent));
         }
     }
     aligned(&lines, left)

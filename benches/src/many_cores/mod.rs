@@ -128,8 +128,10 @@ fn predict(row: &Row, all: &[Row], line_micros: f64) -> f64 {
     // Switching between many threads on one core inflates their CPU time, which would make all sharing look cheap.
     let alike = all
         .iter()
-        .filter(|of| (of.command, of.pipeline) == (row.command, row.pipeline));
-    let least_micros = alike.map(|of| of.separate_micros).fold(f64::MAX, f64::min);
+        .filter(|other| (other.command, other.pipeline) == (row.command, row.pipeline));
+    let least_micros = alike
+        .map(|other| other.separate_micros)
+        .fold(f64::MAX, f64::min);
     let cpu_micros = least_micros * (row.counts.cpu_micros / row.separate_micros).max(1.0);
     let busy = row.connections.min(row.cores.into()) as f64;
     let logged_turn =

@@ -189,12 +189,12 @@ fn table(results: &[ChurnResult]) -> String {
             .map(String::from)
             .to_vec(),
     ];
-    rows.extend(results.iter().map(|of| {
-        let [loaded, settled] = [of.loaded, of.settled].map(|ratio| format!("{ratio:.2}"));
+    rows.extend(results.iter().map(|result| {
+        let [loaded, settled] = [result.loaded, result.settled].map(|ratio| format!("{ratio:.2}"));
         vec![
-            of.churn.into(),
-            of.name.clone(),
-            of.keys.to_string(),
+            result.churn.into(),
+            result.name.clone(),
+            result.keys.to_string(),
             loaded,
             settled,
         ]

@@ -140,20 +140,24 @@ impl Cell {
             Kind::List => out.push_with(&[b"RPUSH", key], elements),
             Kind::Set => out.push_with(&[b"SADD", key], elements),
             Kind::Hash | Kind::ExpiringHash => {
-                let pairs = numbers.clone().flat_map(|of| [field(of), self.element(of)]);
+                let pairs = numbers
+                    .clone()
+                    .flat_map(|number| [field(number), self.element(number)]);
                 out.push_with(&[b"HSET", key], pairs);
             }
             Kind::Zset => {
                 // A prime step spreads the members over the order.
-                let pair = |of| [text(of * 7919 % self.elements), self.element(of)];
+                let pair = |number| [text(number * 7919 % self.elements), self.element(number)];
                 out.push_with(&[b"ZADD", key], numbers.clone().flat_map(pair));
             }
             Kind::Stream | Kind::Pending => {
-                elements.for_each(|of| out.push(&[b"XADD", key, b"*", b"f", &of]));
+                elements.for_each(|element| out.push(&[b"XADD", key, b"*", b"f", &element]));
             }
             Kind::Consumers => {
                 out.push(&[b"XGROUP", b"CREATE", key, b"g", b"0", b"MKSTREAM"]);
-                elements.for_each(|of| out.push(&[b"XGROUP", b"CREATECONSUMER", key, b"g", &of]));
+                elements.for_each(|element| {
+                    out.push(&[b"XGROUP", b"CREATECONSUMER", key, b"g", &element])
+                });
             }
         }
         if self.kind == Kind::ExpiringHash {
@@ -211,7 +215,7 @@ fn cells(kinds: &[Kind]) -> Vec<Cell> {
     } {
         for elements in ELEMENTS
             .into_iter()
-            .filter(|of| kind != Kind::String || *of == 1)
+            .filter(|count| kind != Kind::String || *count == 1)
         {
             for element_bytes in ELEMENT_BYTES {
                 let deadlines = [false]
@@ -302,8 +306,8 @@ fn weigh(target: &Target, cell: Cell, keys: u64) -> Result<CellResult, Error> {
 fn mean_ratio(results: &[CellResult], name: &str) -> Option<f64> {
     let ratios = results
         .iter()
-        .filter(|of| of.name == name)
-        .map(|of| of.ratio.map(f64::ln));
+        .filter(|result| result.name == name)
+        .map(|result| result.ratio.map(f64::ln));
     let logarithms: Vec<f64> = ratios.collect::<Option<_>>()?;
     Some((logarithms.iter().sum::<f64>() / logarithms.len() as f64).exp())
 }
@@ -313,7 +317,7 @@ fn servers(results: &[CellResult]) -> &[CellResult] {
     let next_cell = results
         .iter()
         .skip(1)
-        .position(|of| of.name == results[0].name);
+        .position(|result| result.name == results[0].name);
     &results[..next_cell.map_or(results.len(), |at| at + 1)]
 }
 
@@ -329,16 +333,16 @@ fn table(results: &[CellResult]) -> String {
                 .collect::<Vec<_>>()
         };
     let servers = servers(results);
-    let mut rows = vec![row(&"cell", servers, &|of| {
-        [of.name.clone(), "ratio".into()]
+    let mut rows = vec![row(&"cell", servers, &|result| {
+        [result.name.clone(), "ratio".into()]
     })];
     for cell in results.chunks(servers.len().max(1)) {
-        rows.push(row(&cell[0].cell, cell, &|of| {
-            [format!("{:.0}", of.bytes_per_key), shown(of.ratio)]
+        rows.push(row(&cell[0].cell, cell, &|result| {
+            [format!("{:.0}", result.bytes_per_key), shown(result.ratio)]
         }));
     }
-    rows.push(row(&"mean", servers, &|of| {
-        ["-".into(), shown(mean_ratio(results, &of.name))]
+    rows.push(row(&"mean", servers, &|result| {
+        ["-".into(), shown(mean_ratio(results, &result.name))]
     }));
     aligned(&rows, 1)
 }
@@ -346,21 +350,25 @@ fn table(results: &[CellResult]) -> String {
 /// The cells in which kevy is above the ratio `most`, and a mean above `most_mean`.
 fn findings(results: &[CellResult], most: Option<f64>, most_mean: Option<f64>) -> Vec<String> {
     let is_above = |ratio: Option<f64>, most: &f64| ratio.is_none_or(|ratio| ratio > *most);
-    let cells = results.iter().filter(|of| of.is_kevy).filter_map(|of| {
-        let most = most.filter(|most| is_above(of.ratio, most))?;
-        Some(format!(
-            "{} needs {:.0} bytes per key of {}, above {most} of the baseline",
-            of.name, of.bytes_per_key, of.cell
-        ))
-    });
+    let cells = results
+        .iter()
+        .filter(|result| result.is_kevy)
+        .filter_map(|of| {
+            let most = most.filter(|most| is_above(of.ratio, most))?;
+            Some(format!(
+                "{} needs {:.0} bytes per key of {}, above {most} of the baseline",
+                of.name, of.bytes_per_key, of.cell
+            ))
+        });
     let means = servers(results)
         .iter()
-        .filter(|of| of.is_kevy)
-        .filter_map(|of| {
-            let most = most_mean.filter(|most| is_above(mean_ratio(results, &of.name), most))?;
+        .filter(|result| result.is_kevy)
+        .filter_map(|result| {
+            let most =
+                most_mean.filter(|most| is_above(mean_ratio(results, &result.name), most))?;
             Some(format!(
-                "the geometric mean of {} is above {most} of the baseline",
-                of.name
+                "the geometric mean result {} is above {most} result the baseline",
+                result.name
             ))
         });
     cells.chain(means).collect()

@@ -76,7 +76,7 @@ pub fn results(targets: &[Target], samples: &[Vec<LoadSample>], baseline: &str) 
     let rows = targets.iter().zip(samples);
     rows.map(|(target, rounds)| {
         let all = |of: fn(&LoadSample) -> f64| rounds.iter().map(of).collect::<Vec<_>>();
-        let middle = |of| median(&all(of)).unwrap_or_default();
+        let middle = |figure| median(&all(figure)).unwrap_or_default();
         let ratio = |of: fn(&LoadSample) -> f64| {
             paired_ratio(&all(of), &base.iter().map(of).collect::<Vec<_>>())
         };

@@ -202,15 +202,18 @@ fn table(result: &ScalingResult) -> String {
                 if row.is_serial { " (serial)" } else { "" }
             ),
             row.case.shards.to_string(),
-            format!("{:.1}", middle(one, |of| of.ops_per_s) / 1000.0),
-            format!("{:.1}", middle(shards, |of| of.ops_per_s) / 1000.0),
+            format!("{:.1}", middle(one, |sample| sample.ops_per_s) / 1000.0),
+            format!("{:.1}", middle(shards, |sample| sample.ops_per_s) / 1000.0),
             format!("{:.2}", row.gain),
             format!("{:.2}", row.limit),
             format!("{:.2}", row.efficiency),
-            format!("{:.2}", middle(shards, |of| of.cpu_us_per_op)),
+            format!("{:.2}", middle(shards, |sample| sample.cpu_us_per_op)),
             two_digits(row.cpu_to_one_shard),
             two_digits(row.cpu_to_processes),
-            format!("{:.0}", 100.0 * middle(shards, |of| of.generator_load)),
+            format!(
+                "{:.0}",
+                100.0 * middle(shards, |sample| sample.generator_load)
+            ),
         ]);
     }
     aligned(&lines, 1)

@@ -157,7 +157,7 @@ impl ScalingOptions {
         };
         let mut cases: Vec<Case> = workloads
             .iter()
-            .map(|of| Case::plain(shards, *of))
+            .map(|workload| Case::plain(shards, *workload))
             .collect();
         let (ports, keys) = (&self.scaling_ports, &self.scaling_keys);
         if ports.is_empty() && keys.is_empty() && accepts.is_empty() && depths.is_empty() {

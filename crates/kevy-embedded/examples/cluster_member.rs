@@ -102,7 +102,7 @@ fn main() -> KevyResult<()> {
         .collect::<Result<_, _>>()?;
     let ports: Vec<_> = listeners
         .into_iter()
-        .map(|of| Ok(of.local_addr()?.port()))
+        .map(|listener| Ok(listener.local_addr()?.port()))
         .collect::<KevyResult<_>>()?;
     let members = ["billing", "fallback", "reader"]
         .into_iter()

@@ -153,7 +153,10 @@ fn trouble(sim: &mut World, play: &Play, nodes: &[Node; 2], rng: &mut Rng) -> tu
         if is_due || play.wants_restart.take() {
             sim.crash(NODE);
             play.context.marks.meet(Mark::PrimaryCrashed);
-            nodes[0].disk.iter().for_each(|of| of.crash(Crash::Process));
+            nodes[0]
+                .disk
+                .iter()
+                .for_each(|disk| disk.crash(Crash::Process));
             sim.restart(NODE);
         }
         if sim.elapsed() > WORK && !play.is_over.replace(true) {

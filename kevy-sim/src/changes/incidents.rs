@@ -125,7 +125,7 @@ pub(super) async fn restore(play: &Play, members: usize, rng: &mut Rng) -> bool 
     let keys = databases
         .get(&database)
         .into_iter()
-        .flat_map(|of| of.keys());
+        .flat_map(|table| table.keys());
     let keys = keys
         .filter(|key| key.contains(crate::members::KEPT))
         .cloned()

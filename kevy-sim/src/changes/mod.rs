@@ -104,7 +104,7 @@ impl Scene for Play {
         }
         let handback = options
             .scopes
-            .map_or(HandbackChoice::Auto, |of| of.handback);
+            .map_or(HandbackChoice::Auto, |options| options.handback);
         options.scopes = scopes.map(|table| ScopesOptions {
             table,
             handback,

@@ -57,7 +57,10 @@ impl Rollout {
             Some(_) => hosts == NAMED_MEMBERS || rng.below(2) == 0,
             None => rng.below(3) == 0,
         };
-        let is_alone = options.cluster.is_some_and(|of| of.min_replicas == 0) && scopes.is_none();
+        let is_alone = options
+            .cluster
+            .is_some_and(|cluster| cluster.min_replicas == 0)
+            && scopes.is_none();
         let members = match rng.below(3) {
             _ if edits_scopes => hosts,
             0 if is_alone && hosts == 3 => 1,

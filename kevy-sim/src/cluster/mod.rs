@@ -91,7 +91,7 @@ impl Play {
         self.values.get()
     }
 
-    fn overhear(&self, envelope: &Envelope) {
+    fn capture(&self, envelope: &Envelope) {
         let member = |id: &NodeId| number_of(id.as_str());
         let (Some(from), Some(to)) = (member(&envelope.from), member(&envelope.to)) else {
             return;
@@ -115,10 +115,10 @@ impl Play {
 
 impl Scene for Play {
     fn new(shared: Shared, members: usize, run: &Run) -> Self {
-        let overheard = shared.context.options.cluster.filter(|_| !run.deaf);
+        let captured = shared.context.options.cluster.filter(|_| !run.deaf);
         Self {
             observer: Observer::new(members, &shared.context.marks),
-            words: overheard.map(|options| {
+            words: captured.map(|options| {
                 let drifts = &options.drifts_ppm[..members];
                 let mut words = Words::new(options.timing(), options.tick, drifts);
                 words.expects_stale_votes =
@@ -305,5 +305,5 @@ impl Scene for Play {
 /// Shows what a member tells others about elections to those who look for what must not be told.
 fn on_election(play: &Rc<Play>) -> OnElection {
     let play = Rc::clone(play);
-    Rc::new(move |envelope| play.overhear(envelope))
+    Rc::new(move |envelope| play.capture(envelope))
 }

@@ -1,4 +1,4 @@
-//! What members tell each other about elections, overheard at the moment at which it leaves them, in true time. Clients notice a
+//! What members tell each other about elections, captured at the moment at which it leaves them, in true time. Clients notice a
 //! wrong vote only if much else goes wrong as well; here it is seen at once.
 //!
 //! | check | what must hold |

@@ -201,7 +201,8 @@ impl<P: Scene> Stage<P> {
         let mut gray = GrayFailures::of(options, sim.elapsed(), self.play.options().lasts);
         while self.play.is_disturbed(sim.elapsed() < until) {
             self.step(sim)?;
-            gray.iter_mut().for_each(|of| of.inject(&troubles, sim));
+            gray.iter_mut()
+                .for_each(|fault| fault.inject(&troubles, sim));
             P::react(&mut troubles, sim);
             troubles.reap(sim)?;
             troubles.come_and_go(sim);

@@ -147,7 +147,7 @@ impl<P: Scene> Stage<P> {
         let prefixes = play.prefixes();
         let prefix = prefixes
             .iter()
-            .position(|of| of == crate::scopes::OTHER_KEYS);
+            .position(|prefix| prefix == crate::scopes::OTHER_KEYS);
         let writer_now = || play.writer_of(prefix.unwrap_or(0));
         self.step_until(sim, play.recovery_limit(), |_| writer_now().is_some())?;
         let (mut writer, members) = (writer_now().unwrap_or(0), 0..self.nodes.len());
@@ -184,7 +184,9 @@ impl<P: Scene> Stage<P> {
         // The writer may have been in the middle of a full sync of all others.
         self.step_for(sim, down_after / 5, || Ok(()))?;
         if !limit.is_zero() && play.has_standby(prefix.unwrap_or(0), writer) {
-            self.await_successor(sim, limit, || writer_now().filter(|of| *of != writer))?;
+            self.await_successor(sim, limit, || {
+                writer_now().filter(|member| *member != writer)
+            })?;
         }
         troubles.end_gray_failures(sim);
         troubles.start_all(sim);
@@ -204,7 +206,7 @@ impl<P: Scene> Stage<P> {
         let has_written = |_: &World| {
             let moments = moments.borrow();
             let mut new = moments[seen.replace(moments.len())..].iter();
-            new.any(|of| of.what == What::Acknowledged && Some(of.member) == successor())
+            new.any(|event| event.what == What::Acknowledged && Some(event.member) == successor())
         };
         self.step_until(sim, limit, has_written)
             .map_err(|violation| {

@@ -79,7 +79,9 @@ impl Copy {
                         .collect()
                 });
             }
-            Work::Requests(requests) => requests.iter().try_for_each(|of| self.apply(of.args()))?,
+            Work::Requests(requests) => requests
+                .iter()
+                .try_for_each(|request| self.apply(request.args()))?,
         }
         let is_whole = |keys: &BTreeMap<_, _>| {
             COUNTERS

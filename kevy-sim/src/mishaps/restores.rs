@@ -146,7 +146,8 @@ impl Operator {
             .filter_map(|name| name.strip_suffix(kevy_node::log::LAYOUT_FILE))
         {
             let disk = &mut crate::members::within(&image, directory);
-            let mut listing = at_once(Listing::read(disk)).map_err(|of| fault(of.to_string()))?;
+            let mut listing =
+                at_once(Listing::read(disk)).map_err(|error| fault(error.to_string()))?;
             listing.end_with_last_frame();
             for cut in at_once(Timeline::scan(
                 disk,
@@ -157,12 +158,12 @@ impl Operator {
             .cuts
             {
                 let state = at_once(restore(disk, &cut, Some(&opener)))
-                    .map_err(|of| fault(of.to_string()))?;
+                    .map_err(|error| fault(error.to_string()))?;
                 found.push(
                     state
                         .keyspace
                         .iter()
-                        .flat_map(|of| of.entries_of(DATABASE))
+                        .flat_map(|keyspace| keyspace.entries_of(DATABASE))
                         .map(|entry| entry.key().to_vec())
                         .collect::<Keys>(),
                 );

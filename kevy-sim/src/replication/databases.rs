@@ -31,7 +31,9 @@ pub(super) async fn swap(play: Rc<Play>, client: u32) -> Result<(), Failure> {
         visitors[0].ask(swapping(way)).await?;
         for node in 0..visitors.len() {
             let replies = visitors[node].ask(reading()).await?;
-            let seen = replies.as_ref().and_then(|of| elements(of.last()?));
+            let seen = replies
+                .as_ref()
+                .and_then(|replies| elements(replies.last()?));
             match seen.map(|seen| (check(seen), seen[1] == Reply::Null)) {
                 Some((Err(violation), _)) => play.accuse(violation),
                 Some((Ok(()), true)) if node == 0 => _ = visitors[0].ask(making()).await?,

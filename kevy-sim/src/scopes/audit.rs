@@ -123,11 +123,9 @@ fn reads(play: &Play, prefix: &str) -> Vec<Request> {
     values
         .flatten()
         .chain(texts.map(|key| request(["GET", &key])))
-        .chain(
-            DATABASES
-                .iter()
-                .flat_map(|of| in_database(play, of, request(["GET", &format!("{prefix}odd")]))),
-        )
+        .chain(DATABASES.iter().flat_map(|database| {
+            in_database(play, database, request(["GET", &format!("{prefix}odd")]))
+        }))
         .collect()
 }
 

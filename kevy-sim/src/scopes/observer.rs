@@ -122,8 +122,12 @@ impl Observer {
         let seen = self.seen.borrow();
         let held = |stand: &Stand| Some((stand.ballot.as_ref()?.term, stand.in_sync()?.writer));
         for scope in 0..self.table.len() {
-            let all: Vec<_> = seen.stands.iter().map(|of| held(&of[scope])).collect();
-            if all.iter().any(|of| of.is_none() || *of != all[0]) {
+            let all: Vec<_> = seen
+                .stands
+                .iter()
+                .map(|states| held(&states[scope]))
+                .collect();
+            if all.iter().any(|copy| copy.is_none() || *copy != all[0]) {
                 return Some(format!(
                     "the terms and writers of '{}' are {all:?}",
                     self.prefix(scope)
@@ -271,7 +275,7 @@ impl Observer {
             let ballot = state
                 .ballots
                 .iter()
-                .find(|of| **of.in_sync.stem() == *self.stem(scope));
+                .find(|ballot| **ballot.in_sync.stem() == *self.stem(scope));
             let before = std::mem::replace(&mut stand.ballot, ballot.cloned());
             if let Some(set) = stand.in_sync() {
                 sets[scope].note_stored(member, set);

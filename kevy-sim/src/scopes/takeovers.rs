@@ -75,10 +75,10 @@ impl Takeover {
                 })
         };
         // A follower resumes after a power loss, and receives again what that has taken.
-        let kept = received.clone().rfind(|of| !is_unsynced(of));
+        let kept = received.clone().rfind(|entry| !is_unsynced(entry));
         (
-            kept.map(|of| of.up_to),
-            received.filter(is_unsynced).map(|of| of.up_to).max(),
+            kept.map(|entry| entry.up_to),
+            received.filter(is_unsynced).map(|entry| entry.up_to).max(),
         )
     }
 
@@ -192,15 +192,15 @@ impl Takeovers {
         }
         let last = self.received.get(&member).and_then(|all| all.last());
         self.end.filter(|end| {
-            last.is_none_or(|of| {
-                of.position.stream != end.stream || of.position.offset < end.offset
+            last.is_none_or(|change| {
+                change.position.stream != end.stream || change.position.offset < end.offset
             })
         })
     }
 
     /// Whether the record `end` is the first write of a member that has taken over.
     pub(super) fn follows_takeover(&self, end: StreamPosition) -> bool {
-        let last = self.history.last().map(|of| (of.at, of.member));
+        let last = self.history.last().map(|change| (change.at, change.member));
         last == self.starts.last().copied() && self.streams[&end.stream].len() == 2
     }
 

@@ -123,7 +123,7 @@ impl SimulatedDisk {
 
     pub(crate) fn cure(&self, now: Duration) {
         self.sickness
-            .update(|of| of.map(|(sickness, until)| (sickness, until.min(now))));
+            .update(|sick| sick.map(|(sickness, until)| (sickness, until.min(now))));
     }
 
     pub(super) fn was_sick_within(&self, span: Duration) -> bool {

@@ -3,6 +3,7 @@
 //! Nothing here decides anything by itself: every choice (where bytes are cut, how long a message stays in the mesh, which
 //! shard accepts, when a shard stands still) is drawn from generators that the seed started.
 
+mod capture;
 mod clock;
 mod connecting;
 mod connection;
@@ -14,7 +15,6 @@ mod history;
 mod kevy_host;
 mod listen;
 mod mesh;
-mod overhearing;
 mod shard_host;
 mod starting;
 mod table;
@@ -134,7 +134,7 @@ pub struct Upstream {
     /// Superseded files stay on its disk.
     pub(crate) keeps_history: Rc<Cell<bool>>,
     /// Is shown the heartbeats that the node sends.
-    pub(crate) on_heartbeat: Rc<std::cell::OnceCell<overhearing::OnHeartbeat>>,
+    pub(crate) on_heartbeat: Rc<std::cell::OnceCell<capture::OnHeartbeat>>,
 }
 
 /// One of them.

@@ -4,10 +4,10 @@ mod messages;
 mod storage;
 
 use super::Process;
+use super::capture::Capture;
 use super::connecting;
 use super::connection::Connection;
 use super::ending::Ending;
-use super::overhearing::Overheard;
 use super::table::{Entry, Table};
 use crate::marks::Mark;
 use crate::moving::Mover;
@@ -46,7 +46,7 @@ pub struct ShardHost {
     /// Other shards owed it replies when this turn began.
     expects_messages: bool,
     /// What was said over connections of elections and is no whole message yet.
-    said: BTreeMap<Slot, Overheard>,
+    said: BTreeMap<Slot, Capture>,
     /// Connections that are being made.
     connecting: Rc<Cell<usize>>,
 }
@@ -149,7 +149,7 @@ impl ShardHost {
     }
 
     /// Shows what was said about elections, message by message.
-    fn overhear(&mut self, slot: Slot, bytes: &[u8]) {
+    fn capture(&mut self, slot: Slot, bytes: &[u8]) {
         let Some(listen) = &self.process.hooks.on_election else {
             return;
         };
@@ -209,7 +209,7 @@ impl ShardHost {
         let mut table = self.table();
         table
             .get(slot)
-            .map(|of| (Rc::clone(&of.connection), of.door))
+            .map(|entry| (Rc::clone(&entry.connection), entry.door))
     }
 
     /// Shows a client's replies to whoever looks for acknowledgements.
@@ -326,7 +326,7 @@ impl Transport for ShardHost {
                     .iter()
                     .for_each(listen);
             } else if is_of_election {
-                self.overhear(slot, &bytes[..count]);
+                self.capture(slot, &bytes[..count]);
             }
         }
         moved.outcome

@@ -115,7 +115,7 @@ impl Domain {
     }
 
     /// Records the status of a member with a different `scopes` setting. Its vote is ignored, but its replication state is still valid.
-    pub(super) fn overhear(
+    pub(super) fn record_differing(
         &mut self,
         peers: &Peers,
         from: usize,

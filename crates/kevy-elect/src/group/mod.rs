@@ -160,7 +160,7 @@ impl Group {
                     self.peers.notify(from);
                 }
             } else if let Some(status) = translate(&heartbeat.domains, stems, index) {
-                domain.overhear(&self.peers, from, status, sent_after);
+                domain.record_differing(&self.peers, from, status, sent_after);
             }
         }
     }

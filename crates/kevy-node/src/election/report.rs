@@ -100,7 +100,7 @@ impl Elector {
     /// The election fields of `INFO replication`.
     pub(crate) fn election_fields(&self, env: &Env) -> Vec<(&'static str, String)> {
         let (membership, domain, now) = (&self.membership, self.domain(), env.now().monotonic);
-        let standing = match domain.role() {
+        let role_name = match domain.role() {
             RoleName::Recovering => "starting",
             RoleName::Follower
                 if now < self.starts_until && domain.leader(self.members()).is_none() =>
@@ -130,7 +130,7 @@ impl Elector {
         let (has_lease, needs_resync) = (domain.may_acknowledge(now), !domain.ballot().is_trusted);
         let mut fields = vec![
             ("election_node_id", membership.own().id.to_string()),
-            ("election_role", standing.into()),
+            ("election_role", role_name.into()),
             ("election_epoch", self.epoch().to_string()),
             (
                 "election_primary",

@@ -84,28 +84,28 @@ impl Replication {
         let source = &self.source;
         let branches = source.history().branches();
         let max_lag = Duration::from_millis(env.settings().replication.min_replicas_max_lag_ms);
-        let (standing, offset) = match &self.role {
+        let (role, offset) = match &self.role {
             Role::Primary if let Some(link) = self.redis_status(env) => {
-                let standing = ReportedRole::Replica {
+                let role = ReportedRole::Replica {
                     upstream: self.redis_upstream().cloned(),
                     link,
                     staleness: self.staleness(now),
                     is_shown: true,
                 };
-                (standing, source.last_offset())
+                (role, source.last_offset())
             }
             Role::Primary => (ReportedRole::Primary, source.last_offset()),
             Role::Replica(following) => {
                 let of_redis = self.redis_status(env);
                 let link = of_redis.unwrap_or_else(|| following.sink.status(now));
                 let offset = link.offset;
-                let standing = ReportedRole::Replica {
+                let role = ReportedRole::Replica {
                     upstream: following.upstream.clone(),
                     link,
                     staleness: self.staleness(now),
                     is_shown: self.serves_reads,
                 };
-                (standing, offset)
+                (role, offset)
             }
         };
         let earlier = branches
@@ -114,7 +114,7 @@ impl Replication {
             .and_then(|at| branches.get(at));
         let left = branches.last().map_or(0, |tip| tip.start);
         ReplicationReport {
-            standing,
+            standing: role,
             offset,
             branch: branches.last().map(|tip| tip.id),
             earlier_branch: earlier.map(|branch| (branch.id, left)),
@@ -134,7 +134,7 @@ impl ReplicationReport {
         }
         let now = env.now().monotonic;
         let upstream = env.settings().replication.upstream.as_deref();
-        let standing = ReportedRole::Replica {
+        let role = ReportedRole::Replica {
             upstream: upstream
                 .and_then(|text| by_client_port(text).or_else(|| Upstream::parse(text))),
             link: Sink::new(sink_config(env), None, Rng::from_seed(0), now).status(now),
@@ -142,7 +142,7 @@ impl ReplicationReport {
             is_shown: is_readable,
         };
         Self {
-            standing,
+            standing: role,
             ..Self::default()
         }
     }

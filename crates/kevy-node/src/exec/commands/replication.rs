@@ -166,8 +166,8 @@ fn role(shard: &mut Shard, session: &mut Session, _: Args<'_>, reply: &mut Bytes
         let report = report(answers);
         let offset = shard.offset_for_redis().unwrap_or(report.offset);
         match &report.standing {
-            standing @ ReportedRole::Replica { link, .. } => {
-                let (host, port) = standing.primary().unwrap_or_default();
+            role @ ReportedRole::Replica { link, .. } => {
+                let (host, port) = role.primary().unwrap_or_default();
                 reply.array(5);
                 reply.bulk(b"slave");
                 reply.bulk(host.as_bytes());
@@ -408,9 +408,9 @@ impl Shard {
 
     /// The `MISDIRECTED` error, which names the writer.
     pub(crate) fn misdirected(&self) -> ErrorReply {
-        let standing = self.replication_report().standing;
-        let text = match &standing {
-            ReportedRole::Replica { .. } => match standing.primary() {
+        let role = self.replication_report().standing;
+        let text = match &role {
+            ReportedRole::Replica { .. } => match role.primary() {
                 Some((host, port)) => format!("MISDIRECTED writer is {host}:{port}"),
                 None => "MISDIRECTED no writer is elected".into(),
             },

@@ -21,9 +21,9 @@ type ServeWhileBusy = dyn FnMut(&mut Shard);
 impl fmt::Debug for BusyHandler {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(if self.0.is_some() {
-            "Attendant"
+            "Busy handler"
         } else {
-            "No attendant"
+            "No busy handler"
         })
     }
 }

@@ -11,14 +11,14 @@ pub(crate) type OnHeartbeat = Box<dyn Fn(&domain::Heartbeat)>;
 
 /// The output of one connection.
 #[derive(Debug, Default)]
-pub(super) struct Overheard {
+pub(super) struct Capture {
     bytes: BytesMut,
     has_preamble: bool,
     /// The last term in which the receiver was told that it has the vote. Every heartbeat repeats that.
     voted_in: u64,
 }
 
-impl Overheard {
+impl Capture {
     /// The heartbeats that `bytes` complete.
     pub(super) fn heartbeats(&mut self, bytes: &[u8]) -> Vec<domain::Heartbeat> {
         self.bytes.extend_from_slice(bytes);
