@@ -54,7 +54,8 @@ pub(super) fn lacks_replicas(answers: &Answers, scope: &Scope) -> bool {
     let mut owners = answers
         .iter()
         .filter(|(sample, _)| sample.label() == scope.owner);
-    scope.state == "open" && owners.any(|answer| lacks(answer) == Some(true))
+    matches!(&*scope.state, "open" | "taken over")
+        && owners.any(|answer| lacks(answer) == Some(true))
 }
 
 /// The prefixes of the scopes whose copy on this member needs or is in a full sync.

@@ -50,6 +50,17 @@ fn it_names_a_scope_that_lacks_followers_and_the_copies_of_one_without_a_writer(
 }
 
 #[test]
+fn it_reports_too_few_followers_before_a_fallback_gets_its_first_write() {
+    let scopes = ("bill:=a|b, auth:=c", "");
+    let mut members = Members::start_with_scopes(3, 1, scopes, "min_replicas_to_write = 1");
+    members.write(0, "SET bill:1 v");
+    members.await_copy(1, "bill:", "standby");
+    members.kill(0);
+    let short = "scope 'bill:' has too few followers";
+    await_status(members.port(1), &[], 1, &["taken over", short]);
+}
+
+#[test]
 fn it_finds_a_static_primary_from_its_replica() {
     let mut primary = Node::primary(1, "");
     let replica = Node::replica_of(&primary, "");
