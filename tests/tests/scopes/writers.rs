@@ -406,6 +406,17 @@ fn a_fallback_that_wrote_nothing_steps_aside() {
 }
 
 #[test]
+fn a_fallback_that_has_taken_over_accepts_its_first_write() {
+    let mut members = start(2, "");
+    members.kill(A);
+    members.await_reply(B, "SCOPE LIST", |reply| {
+        reply.at("bill:").text().contains("state=taken over")
+    });
+    members.writer_of("unscoped");
+    assert_eq!(members.connect(B).run("SET bill:1 v"), Reply::ok());
+}
+
+#[test]
 fn a_fallback_that_wrote_keeps_the_scope_until_it_is_handed_back() {
     let mut members = start(1, "");
     // A client that knows C alone goes where the scope is written, for reads too.

@@ -1,4 +1,5 @@
 //! While a scope changes its writer, forwarded requests and requests for keys outside all scopes wait instead of getting `-QUIESCED`.
+//! So does the first write to a fallback that has taken over, which must store that it keeps the scope.
 //!
 //! A request that was forwarded to the old writer waits there, which preserves its connection's order. It is then
 //! passed on to the new writer.
@@ -32,6 +33,8 @@ pub(super) struct Waits {
 struct Change {
     waits_until: Instant,
     passes_on_until: Instant,
+    /// When the first write after a take-over began to wait.
+    first_write_at: Option<Instant>,
 }
 
 impl Waits {
@@ -53,6 +56,9 @@ impl Scoping {
         for (scope, _) in table.iter() {
             let change = &mut waits.scopes[scope.index()];
             let before = self.view.as_ref().map(|view| view.scope_role(scope));
+            if before != Some(ScopeRole::FirstWrite) {
+                change.first_write_at = None;
+            }
             match (before, view.scope_role(scope)) {
                 (Some(ScopeRole::Moving(_)), ScopeRole::Moving(_)) => {}
                 (_, ScopeRole::Moving(_) | ScopeRole::FirstWrite) => {
@@ -125,12 +131,22 @@ impl Scoping {
             }
             now < self.waits.scopes[scope.index()].waits_until
                 && match answer {
-                    Answer::Quiesced(_) => is_forwarding || is_unscoped,
+                    Answer::Quiesced(_) => {
+                        is_forwarding
+                            || is_unscoped
+                            || view.scope_role(*scope) == ScopeRole::FirstWrite
+                    }
                     Answer::Misdirected(_) => is_unscoped && self.waits.awaits_disconnect,
                     Answer::Here | Answer::Fenced => false,
                 }
         })?;
         Some((scope, view.scope_role(scope) == ScopeRole::FirstWrite))
+    }
+
+    /// Whether the first write to a scope that was taken over may wait on. The limit counts from that write, which may come at any time.
+    pub(crate) fn holds_first_write(&mut self, scope: ScopeIndex, now: Instant) -> bool {
+        let since = &mut self.waits.scopes[scope.index()].first_write_at;
+        now < *since.get_or_insert(now) + WAIT_LIMIT
     }
 
     pub(crate) fn note_disconnect(&mut self) {

@@ -129,6 +129,13 @@ impl Shard {
             return false;
         };
         if is_first {
+            if !self
+                .scopes
+                .as_mut()
+                .is_some_and(|scoping| scoping.holds_first_write(scope, now))
+            {
+                return false;
+            }
             let message = ScopeMessage::FirstWrite(scope);
             self.send(ShardId(0), Message::Scope(Box::new(message)));
         }
