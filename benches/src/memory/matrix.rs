@@ -156,7 +156,7 @@ impl Cell {
             Kind::Consumers => {
                 out.push(&[b"XGROUP", b"CREATE", key, b"g", b"0", b"MKSTREAM"]);
                 elements.for_each(|element| {
-                    out.push(&[b"XGROUP", b"CREATECONSUMER", key, b"g", &element])
+                    out.push(&[b"XGROUP", b"CREATECONSUMER", key, b"g", &element]);
                 });
             }
         }
