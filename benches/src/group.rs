@@ -45,7 +45,7 @@ fn start_once(
     scopes: Option<&str>,
 ) -> Result<[Running; 3], Error> {
     let each = STREAMS + kevy.threads as u16;
-    let first = launch::free_ports(3 * each)?;
+    let first = crate::ports::free_ports(3 * each)?;
     let ports = [0, 1, 2].map(|index| first + index * each);
     let start = |index: usize| {
         let scratch = tempfile::tempdir().doing(|| "make a scratch directory".to_owned())?;

@@ -5,7 +5,7 @@
 
 use std::ffi::OsString;
 use std::fs::{self, File};
-use std::net::{Ipv4Addr, SocketAddr, TcpListener};
+use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::Arc;
@@ -17,6 +17,7 @@ use crate::control::{Control, Value};
 use crate::cores::Cores;
 use crate::error::{Doing, Error};
 use crate::interrupt;
+use crate::ports::free_ports;
 use crate::process::Process;
 use crate::workload::Fsync;
 
@@ -28,8 +29,6 @@ const STOP_TIMEOUT: Duration = Duration::from_mins(1);
 const CONNECT_PAUSE: Duration = Duration::from_micros(500);
 /// Another process may take the chosen port first: so often a start is tried.
 pub(crate) const START_ATTEMPTS: usize = 3;
-/// How often a run of free ports is looked for.
-const PORT_ATTEMPTS: usize = 1000;
 /// How much of a dead server's log is shown, in bytes.
 const LOG_TAIL_BYTES: usize = 2000;
 
@@ -460,42 +459,6 @@ fn check_identity(target: &Target, running: &Running, control: &mut Control) -> 
     }
 }
 
-/// The first of `count` consecutive ports that nobody listens on now. Another process may take one at any time.
-pub(crate) fn free_ports(count: u16) -> Result<u16, Error> {
-    let (first, listeners) = bind_run(count)?;
-    for listener in listeners {
-        // Closing is not enough: a process that another thread is starting has a copy of the socket until `exec`.
-        let stopped = rustix::net::shutdown(listener, rustix::net::Shutdown::Both);
-        stopped
-            .map_err(std::io::Error::from)
-            .doing(|| "free a port".to_owned())?;
-    }
-    Ok(first)
-}
-
-/// Listens on `count` consecutive ports, and returns the first.
-fn bind_run(count: u16) -> Result<(u16, Vec<TcpListener>), Error> {
-    for _ in 0..PORT_ATTEMPTS {
-        let first = bind(0)?;
-        let port = first
-            .local_addr()
-            .doing(|| "read a port".to_owned())?
-            .port();
-        let Some(last) = port.checked_add(count - 1) else {
-            continue;
-        };
-        let others = (port..=last).skip(1).map(bind);
-        if let Ok(listeners) = std::iter::once(Ok(first)).chain(others).collect() {
-            return Ok((port, listeners));
-        }
-    }
-    Err(Error::Usage(format!("no {count} consecutive free ports")))
-}
-
-fn bind(port: u16) -> Result<TcpListener, Error> {
-    TcpListener::bind((Ipv4Addr::LOCALHOST, port)).doing(|| format!("bind port {port}"))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -590,14 +553,5 @@ mod tests {
         };
         assert_eq!(name, "sad");
         assert!(why.contains("/nowhere/"), "{why}");
-    }
-
-    #[test]
-    fn a_run_of_ports_is_consecutive() {
-        let (first, listeners) = bind_run(3).unwrap();
-        let ports = listeners
-            .iter()
-            .map(|listener| listener.local_addr().unwrap().port());
-        assert!(ports.eq(first..=first + 2));
     }
 }

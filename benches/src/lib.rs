@@ -36,6 +36,7 @@ pub mod options;
 pub mod persistence;
 pub mod plan;
 pub mod plot;
+mod ports;
 pub mod process;
 pub mod procfs;
 pub mod replication;

@@ -38,7 +38,7 @@ impl Servers {
                 .map(String::from)
                 .to_vec();
             if deployment.replicas() > 0 {
-                let base = launch::free_ports(kevy.threads as u16)?.to_string();
+                let base = crate::ports::free_ports(kevy.threads as u16)?.to_string();
                 words.extend(
                     [
                         "--replication-role",
