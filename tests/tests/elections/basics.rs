@@ -61,12 +61,12 @@ fn no_acknowledged_write_is_lost(count: usize, shards: u16) {
 }
 
 #[test]
-fn i13_no_acknowledged_write_of_three_members_is_lost_with_the_primary() {
+fn no_acknowledged_write_of_three_members_is_lost_with_the_primary() {
     no_acknowledged_write_is_lost(3, 2);
 }
 
 #[test]
-fn i13_no_acknowledged_write_of_five_members_is_lost_with_the_primary() {
+fn no_acknowledged_write_of_five_members_is_lost_with_the_primary() {
     no_acknowledged_write_is_lost(5, 1);
 }
 
@@ -120,7 +120,7 @@ fn a_member_that_misses_the_stream_shows_none_of_the_writes_and_is_not_elected()
 }
 
 #[test]
-fn i9_a_primary_that_stood_still_acknowledges_nothing_and_follows() {
+fn a_primary_that_stood_still_acknowledges_nothing_and_follows() {
     let members = Members::start(3, 2, &safe(3));
     let old = members.primary();
     let mut before = members.connect(old);
@@ -147,7 +147,7 @@ fn i9_a_primary_that_stood_still_acknowledges_nothing_and_follows() {
 }
 
 #[test]
-fn i10_a_primary_without_a_majority_is_fenced_and_converges_when_it_is_back() {
+fn a_primary_without_a_majority_is_fenced_and_converges_when_it_is_back() {
     let mut members = Members::start(3, 1, "");
     let primary = members.primary();
     let others: Vec<_> = (0..3).filter(|index| *index != primary).collect();
@@ -172,7 +172,7 @@ fn i10_a_primary_without_a_majority_is_fenced_and_converges_when_it_is_back() {
 }
 
 #[test]
-fn i19_an_empty_member_erases_nobody() {
+fn an_empty_member_erases_nobody() {
     let mut members = Members::start(3, 2, &safe(3));
     let primary = members.primary();
     for number in 0..200 {
