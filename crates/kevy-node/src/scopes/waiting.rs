@@ -143,7 +143,7 @@ impl Scoping {
         Some((scope, view.scope_role(scope) == ScopeRole::FirstWrite))
     }
 
-    /// Whether the first write to a scope that was taken over may wait on. The limit counts from that write, which may come at any time.
+    /// Whether the first write to a scope that was taken over may keep waiting. The limit counts from that write, which may come at any time.
     pub(crate) fn holds_first_write(&mut self, scope: ScopeIndex, now: Instant) -> bool {
         let since = &mut self.waits.scopes[scope.index()].first_write_at;
         now < *since.get_or_insert(now) + WAIT_LIMIT
