@@ -367,7 +367,7 @@ fn findings(results: &[CellResult], most: Option<f64>, most_mean: Option<f64>) -
             let most =
                 most_mean.filter(|most| is_above(mean_ratio(results, &result.name), most))?;
             Some(format!(
-                "the geometric mean result {} is above {most} result the baseline",
+                "the geometric mean of {} is above {most} of the baseline",
                 result.name
             ))
         });
