@@ -36,6 +36,7 @@ pub fn changes_indexes(effect: Args<'_>) -> bool {
 }
 
 /// The key that a logged command changes. `None` for commands on whole databases, libraries or search indexes, which apply to every shard.
+#[inline]
 pub fn key_of_effect(request: Args<'_>) -> Option<&[u8]> {
     let (_, request) = split_effect(request);
     match request.at(0) {

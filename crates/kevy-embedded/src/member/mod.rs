@@ -292,10 +292,7 @@ impl Member {
     pub(crate) fn changed(&self, held: &mut Held<'_>) -> Changed {
         let mut changed = Changed::default();
         for (_, shard) in held.shards() {
-            shard
-                .effects
-                .iter()
-                .for_each(|effect| self.feeds.note(effect, &mut changed));
+            self.feeds.note(shard.effects.encoded(), &mut changed);
         }
         changed
     }

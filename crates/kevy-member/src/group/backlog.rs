@@ -32,8 +32,8 @@ pub(super) struct Gone;
 /// The in-memory part of one scope's replication backlog.
 #[derive(Debug, Default)]
 pub(super) struct Tail {
-    /// The scope's newest log entries, without gaps. The flag is set once an entry is known to contain no writes of other scopes.
-    records: VecDeque<(Logged, bool)>,
+    /// The scope's newest log entries, without gaps.
+    records: VecDeque<Logged>,
     bytes: usize,
     /// A sparse index from offsets in the scope's replication stream to offsets in the shared log.
     index: VecDeque<(u64, u64)>,
@@ -119,11 +119,11 @@ fn batch(most_bytes: usize, mut records: impl Iterator<Item = Record>) -> Vec<Re
 }
 
 impl Tail {
-    pub(super) fn push(&mut self, record: Logged, is_selected: bool) {
+    pub(super) fn push(&mut self, record: Logged) {
         if self
             .records
             .back()
-            .is_some_and(|(last, _)| last.position.offset + 1 != record.position.offset)
+            .is_some_and(|last| last.position.offset + 1 != record.position.offset)
         {
             (self.records, self.bytes) = (VecDeque::new(), 0);
         }
@@ -137,7 +137,7 @@ impl Tail {
             self.index.push_back((record.position.offset, log_offset));
             self.unindexed_bytes = 0;
         }
-        self.records.push_back((record, is_selected));
+        self.records.push_back(record);
     }
 }
 
@@ -151,7 +151,7 @@ impl Context {
             .min(self.policy.backlog_bytes / TAIL_PART);
         let tail = &mut self.copies[scope.index()].tail;
         while tail.bytes > limit
-            && let Some((oldest, _)) = tail.records.front()
+            && let Some(oldest) = tail.records.front()
         {
             // Compare a follower's byte limit with the backlog size without the oldest entry. Otherwise a single entry above the limit
             // would be dropped before the follower could get it.
@@ -191,22 +191,21 @@ impl Context {
         ) = (copy.end(), &mut copy.tail);
         let before_tail = records
             .front()
-            .map_or(end, |(first, _)| first.position.offset - 1);
+            .map_or(end, |first| first.position.offset - 1);
         if let Some(skipped) = offset.checked_sub(before_tail) {
             self.readers.forget(link);
             return Ok(batch(
                 most_bytes,
-                records
-                    .iter_mut()
-                    .skip(skipped as usize)
-                    .map(|(record, is_selected)| {
-                        if !std::mem::replace(is_selected, true) {
-                            let selected = select(table, scope, &record.entry);
-                            *bytes = *bytes - record.entry.len() + selected.len();
-                            record.entry = selected;
-                        }
-                        (record.position, record.entry.clone())
-                    }),
+                records.iter_mut().skip(skipped as usize).map(|record| {
+                    if std::mem::replace(&mut record.is_filtered, true) {
+                        debug_assert_eq!(select(table, scope, &record.entry), record.entry);
+                    } else {
+                        let selected = select(table, scope, &record.entry);
+                        *bytes = *bytes - record.entry.len() + selected.len();
+                        record.entry = selected;
+                    }
+                    (record.position, record.entry.clone())
+                }),
             ));
         }
         let reader = self.readers.by_link.entry(link).or_insert_with(|| Reader {

@@ -100,12 +100,12 @@ impl LocalCopy {
         self.position().map_or(0, |position| position.offset)
     }
 
-    fn push(&mut self, record: Logged, is_selected: bool) {
+    fn push(&mut self, record: Logged) {
         let Some(Contents::Whole(history)) = self.contents.only_mut() else {
             unreachable!("only a whole copy gets records");
         };
         history.advance(record.position);
-        self.tail.push(record, is_selected);
+        self.tail.push(record);
     }
 }
 
@@ -221,20 +221,18 @@ impl Context {
             &Note::Records(vec![(self.domain(scope).shape(), position)]),
             &entry,
         );
-        self.copies[scope.index()].push(
-            Logged {
-                position,
-                entry,
-                log_offset,
-            },
-            true,
-        );
+        self.copies[scope.index()].push(Logged {
+            position,
+            entry,
+            log_offset,
+            is_filtered: true,
+        });
     }
 
     /// Moves newly logged client writes into the scope's backlog. With `awaits`, the next logged write wakes this member's event loop.
     pub(super) fn take_written(&mut self, scope: ScopeIndex, awaits: bool) {
         for record in self.feeds.take(scope, awaits) {
-            self.copies[scope.index()].push(record, false);
+            self.copies[scope.index()].push(record);
         }
     }
 

@@ -8,7 +8,7 @@ use super::table::shapes;
 use crate::keys::stem;
 use bytes::Bytes;
 use kevy_proto::domain::{Note, Position, Shape};
-use kevy_proto::log::{Scoped, is_label, key_of_effect};
+use kevy_proto::log::{Requests, Scoped, is_label, key_of_effect};
 use kevy_proto::resp::Args;
 use kevy_scope::{ScopeIndex, ScopeTable};
 use parking_lot::Mutex;
@@ -56,6 +56,8 @@ pub(super) struct Logged {
     pub(super) entry: Bytes,
     /// The entry's offset in the log's backlog.
     pub(super) log_offset: Option<u64>,
+    /// The entry is known to hold only writes of this scope, so followers get it unchanged.
+    pub(super) is_filtered: bool,
 }
 
 /// What the followers of a scope have acknowledged.
@@ -75,12 +77,14 @@ pub struct Changed {
     all: u128,
     /// The scopes whose replication a client reply waits for. Changes made by expiry are not included.
     awaited: u128,
+    /// Some effect belongs to no single scope, as a flush or a label does.
+    has_keyless: bool,
 }
 
 impl Changed {
-    /// Whether no scope has changed.
+    /// Whether no effect was noted.
     pub fn is_empty(self) -> bool {
-        self.all == 0
+        self.all == 0 && !self.has_keyless
     }
 
     /// Whether `scope` has changed.
@@ -101,6 +105,7 @@ impl Changed {
     /// Adds the scopes of `other`.
     pub fn merge(&mut self, other: Self) {
         (self.all, self.awaited) = (self.all | other.all, self.awaited | other.awaited);
+        self.has_keyless |= other.has_keyless;
     }
 }
 
@@ -130,12 +135,20 @@ impl Feeds {
         &self.definitions
     }
 
-    /// Adds the scopes that the write command `effect` modifies to `changed`.
+    /// Adds the scopes that `effects` modify to `changed`. Every logged effect must be noted.
     #[inline]
-    pub fn note(&self, effect: Args<'_>, changed: &mut Changed) {
-        if let Some(scope) = scope_of(&self.table, effect) {
-            changed.all |= 1 << scope.index();
-        } else if let Some(scoped) = Scoped::parse(effect) {
+    pub fn note(&self, effects: Requests<'_>, changed: &mut Changed) {
+        effects.for_each_head(|effect| match scope_of(&self.table, effect) {
+            Some(scope) => changed.all |= 1 << scope.index(),
+            None => changed.has_keyless = true,
+        });
+        if changed.has_keyless {
+            effects.for_each(|effect| self.note_flush(effect, changed));
+        }
+    }
+
+    fn note_flush(&self, effect: Args<'_>, changed: &mut Changed) {
+        if let Some(scoped) = Scoped::parse(effect) {
             for (scope, _) in self.table.iter() {
                 changed.all |=
                     u128::from(scoped.selects(stem(&self.table, scope))) << scope.index();
@@ -176,6 +189,7 @@ impl Feeds {
                 position,
                 entry: entry.clone(),
                 log_offset,
+                is_filtered: changed.all.is_power_of_two() && !changed.has_keyless,
             });
         }
         if wakes {

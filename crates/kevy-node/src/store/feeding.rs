@@ -46,11 +46,7 @@ impl Stores {
         for id in &self.held {
             let store = self.latches[id.index()].store();
             let changed = &mut store.changed;
-            store
-                .log
-                .staged
-                .requests()
-                .for_each(|effect| feeds.note(effect, changed));
+            feeds.note(store.log.staged.requests(), changed);
             if is_awaited {
                 changed.await_followers();
             }

@@ -68,6 +68,26 @@ impl<'a> Requests<'a> {
         })
     }
 
+    /// Hands the first four words of each request to `run`. They suffice for [`key_of_effect`](crate::log::key_of_effect), and need no
+    /// allocation.
+    #[doc(hidden)]
+    #[inline]
+    pub fn for_each_head(&self, mut run: impl FnMut(Args<'_>)) {
+        let (mut reader, mut spans) = (Entries { rest: self.bytes }, [Span::default(); 4]);
+        for _ in 0..self.count {
+            let words = reader.bounded_count().unwrap_or_default();
+            for at in 0..words {
+                let length = reader.bounded_count().unwrap_or_default();
+                if let Some(span) = spans.get_mut(at) {
+                    let start = self.bytes.len() - reader.rest.len();
+                    *span = Span { start, length };
+                }
+                reader.rest = &reader.rest[length..];
+            }
+            run(Args::new(self.bytes, &spans[..words.min(spans.len())]));
+        }
+    }
+
     /// Hands each request to `run`, with its bytes as they are encoded.
     #[doc(hidden)]
     pub fn walk(&self, mut run: impl FnMut(Args<'_>, &[u8])) {
