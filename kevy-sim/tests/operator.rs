@@ -140,3 +140,12 @@ fn a_shutdown_retries_the_log_after_a_slow_command() {
         &[],
     );
 }
+
+#[test]
+fn a_stuck_writer_keeps_sending_heartbeats_until_a_standby_knows_of_a_current_copy() {
+    seeds::sweep(
+        |_| Options::from_seed(9_504_196, None).with_scopes(),
+        1,
+        &[],
+    );
+}

@@ -149,10 +149,6 @@ impl Member {
     fn decide_yielding(&mut self) {
         let (cx, peers) = (&self.cx, self.cx.peers());
         let healthy = || peers.others().filter(|index| peers.is_healthy(*index));
-        let has_successor = |scope: &Scope| {
-            healthy().any(|index| cx.is_candidate(scope.index, index))
-                && healthy().any(|index| cx.domain(scope.index).awaits(&peers.id(index)))
-        };
         // Go silent only from the second call that finds this member unhealthy. One more round of heartbeats then reports the fault, so
         // that the others test their own disks.
         let is_unhealthy = peers.is_unhealthy(peers.own());
@@ -160,7 +156,10 @@ impl Member {
         let is_yielding = was_unhealthy
             && is_unhealthy
             && peers.quorum().is_met_by(healthy())
-            && self.scopes.iter().any(has_successor);
+            && self
+                .scopes
+                .iter()
+                .any(|scope| can_be_taken_over(cx, scope.index));
         if is_yielding != self.is_yielding {
             self.keep_alives
                 .iter()
@@ -210,6 +209,27 @@ impl Member {
             self.request_failover(now);
         }
     }
+}
+
+/// Whether healthy members could take over a scope that this member writes, without hearing from it again.
+fn can_be_taken_over(cx: &Context, scope: ScopeIndex) -> bool {
+    let (domain, peers) = (cx.domain(scope), cx.peers());
+    let healthy = || {
+        let indexes = peers.others().filter(|index| peers.is_healthy(*index));
+        indexes.filter_map(|index| Some((index, cx.status(scope, index)?)))
+    };
+    // A candidate decides by the in-sync set that it has stored. A newer one would never reach it once the heartbeats stop.
+    let mut sets = healthy()
+        .filter(|(index, _)| cx.is_candidate(scope, *index))
+        .filter_map(|(_, status)| status.ballot.in_sync.outer().as_ref());
+    sets.any(|set| {
+        healthy().any(|(index, status)| {
+            let id = peers.id(index);
+            domain.awaits(&id)
+                && status.ballot.is_trusted
+                && domain.is_in_sync(set, id, *status.copies.outer())
+        })
+    })
 }
 
 fn take_event(cx: &mut Context, scope: ScopeIndex, event: Event) {
