@@ -217,13 +217,15 @@ impl Keys<'_> {
             entries.iter().flat_map(|entry| entry.first_arguments()),
             0_usize,
         );
+        let mut located = Vec::new();
         for requests in entries {
             requests.for_each(|effect| {
-                if count.is_multiple_of(Keyspace::PREFETCHED_KEYS) {
-                    self.prefetch(&mut keys);
+                if count == located.len() {
+                    self.prefetch(&mut keys, &mut located);
+                    count = 0;
                 }
                 count += 1;
-                if result.is_ok() && !self.apply_effect(effect, &mut replayer) {
+                if result.is_ok() && !self.apply_effect(effect, located[count - 1], &mut replayer) {
                     result = Err(split_effect(effect).1.at(0).escape_ascii().to_string());
                 }
             });
@@ -231,27 +233,45 @@ impl Keys<'_> {
         result
     }
 
-    fn prefetch<'a>(&mut self, keys: impl Iterator<Item = &'a [u8]>) {
-        let mut located = Vec::with_capacity(Keyspace::PREFETCHED_KEYS);
+    /// Prefetches the next `keys`, and lists them in `located` with the indexes of their stores.
+    fn prefetch<'a>(
+        &mut self,
+        keys: impl Iterator<Item = &'a [u8]>,
+        located: &mut Vec<(usize, &'a [u8])>,
+    ) {
+        located.clear();
         located.extend(
             keys.take(Keyspace::PREFETCHED_KEYS)
                 .map(|key| (self.stores.index_of(key), key)),
         );
-        while let [(index, _), _, ..] = located[..] {
-            let of_store = located.extract_if(.., |(other, _)| *other == index);
-            self.stores
-                .get(index)
-                .0
-                .prefetch_keys(of_store.map(|(_, key)| key));
+        for (at, (index, _)) in located.iter().enumerate() {
+            let (earlier, rest) = located.split_at(at);
+            if rest.len() > 1 && earlier.iter().all(|(other, _)| other != index) {
+                let of_store = rest.iter().filter(|(other, _)| other == index);
+                self.stores
+                    .get(*index)
+                    .0
+                    .prefetch_keys(of_store.map(|(_, key)| *key));
+            }
         }
     }
 
-    fn apply_effect(&mut self, effect: Args<'_>, replayer: &mut Replayer) -> bool {
+    /// `first` is the effect's first argument, which is usually its key, and `store` is the store of such a key.
+    fn apply_effect(
+        &mut self,
+        effect: Args<'_>,
+        (store, first): (usize, &[u8]),
+        replayer: &mut Replayer,
+    ) -> bool {
         let key = key_of(effect).filter(|key| self.table.lookup(key) == Some(self.scope));
         let Some(key) = key else {
             return self.apply_scoped(effect, replayer);
         };
-        let index = self.stores.index_of(key);
+        let index = if std::ptr::eq(key, first) {
+            store
+        } else {
+            self.stores.index_of(key)
+        };
         let (keyspace, effects) = self.stores.get(index);
         if !replayer.replay(keyspace, effect, self.now) {
             return false;
@@ -350,6 +370,7 @@ pub(crate) struct Replayer {
 impl Replayer {
     /// Applies a replicated command with expiry disabled, as in log replay, so that it sees the writer's keys. Returns false if it is
     /// invalid or fails.
+    #[inline]
     pub(crate) fn replay(&mut self, keyspace: &mut Keyspace, effect: Args<'_>, now: Now) -> bool {
         let Some(key) = key_of(effect) else {
             return false;
@@ -361,7 +382,9 @@ impl Replayer {
         let positions = &mut self.positions;
         positions.clear();
         command.keys.positions(effect, positions);
-        let has_one_key = !positions.is_empty() && positions.iter().all(|at| effect.at(*at) == key);
+        let is_key = |word: &[u8]| std::ptr::eq(word, key) || word == key;
+        let has_one_key =
+            !positions.is_empty() && positions.iter().all(|at| is_key(effect.at(*at)));
         if !has_one_key && key_of_staged_rename(effect).is_none() {
             return false;
         }

@@ -12,7 +12,7 @@ use crate::writer::Writer;
 use bytes::{Bytes, BytesMut};
 use kevy_log::Journal;
 use kevy_member::group::Changed;
-use kevy_proto::domain::Note;
+use kevy_proto::domain::{Note, Position, Shape};
 use kevy_proto::time::Now;
 use std::sync::MutexGuard;
 
@@ -74,19 +74,26 @@ impl Log {
             .append_note(now.monotonic, time_of_frame(now), note);
     }
 
-    /// Logs an entry that was replicated from the member that owns its keys, with the replication metadata `note`. It is logged instead of
-    /// the changes that applying it recorded in `held`. The caller must call [`Log::write_appended`] afterwards.
-    pub(crate) fn append_record(
+    /// Logs entries that were replicated from the writer of the scope `shape`, with their positions. They are logged instead of
+    /// the changes that applying them recorded in `held`. The caller must call [`Log::write_appended`] afterwards.
+    pub(crate) fn append_records(
         &self,
         held: &mut Held<'_>,
         writer: Option<&Writer>,
-        note: &Note,
-        entry: &Bytes,
+        shape: Shape,
+        records: &[(Position, Bytes)],
     ) {
         let journal = &mut self.lock().journal;
-        append_noted(journal, held.now, note, entry);
-        if let Some(writer) = writer {
-            writer.append_logged(entry.clone(), journal.end());
+        for (position, entry) in records {
+            append_noted(
+                journal,
+                held.now,
+                &Note::Records(vec![(shape, *position)]),
+                entry,
+            );
+            if let Some(writer) = writer {
+                writer.append_logged(entry.clone(), journal.end());
+            }
         }
         self.note_pending(held, journal.end());
     }

@@ -6,7 +6,7 @@ use crate::shard::Shard;
 use bytes::Bytes;
 use kevy_engine::keyspace::ForeignKeys;
 use kevy_engine::{Effects, Keyspace};
-use kevy_proto::domain::{NamedChange, Note};
+use kevy_proto::domain::{NamedChange, Note, Position, Shape};
 
 /// All shards, locked together because the lock order does not allow taking them on demand.
 pub(super) struct Lent<'a> {
@@ -78,10 +78,14 @@ impl kevy_member::group::Host for Lent<'_> {
         }
     }
 
-    fn log_record(&mut self, note: &Note, entry: &Bytes) -> Option<u64> {
+    fn log_records(&mut self, shape: Shape, records: &[(Position, Bytes)]) -> Option<u64> {
         match (&self.core.log, self.core.writer.as_deref()) {
-            (Some(log), writer) => log.append_record(&mut self.held, writer, note, entry),
-            (None, Some(writer)) => writer.append(entry.clone()),
+            (Some(log), writer) => log.append_records(&mut self.held, writer, shape, records),
+            (None, Some(writer)) => {
+                for (_, entry) in records {
+                    writer.append(entry.clone());
+                }
+            }
             (None, None) => {}
         }
         self.held

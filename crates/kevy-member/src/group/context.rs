@@ -209,24 +209,22 @@ impl Context {
         all.any(|contents| matches!(contents, Contents::Installing(spool) if spool.shape == shape))
     }
 
-    /// Logs an entry replicated from another member, or the empty entry that starts a new term.
-    pub(super) fn log_record(
+    /// Logs entries replicated from another member, or the empty entry that starts a new term.
+    pub(super) fn log_records(
         &mut self,
         scope: ScopeIndex,
         host: &mut dyn Host,
-        position: Position,
-        entry: Bytes,
+        records: &[(Position, Bytes)],
     ) {
-        let log_offset = host.log_record(
-            &Note::Records(vec![(self.domain(scope).shape(), position)]),
-            &entry,
-        );
-        self.copies[scope.index()].push(Logged {
-            position,
-            entry,
-            log_offset,
-            is_filtered: true,
-        });
+        let last = host.log_records(self.domain(scope).shape(), records);
+        for ((position, entry), later) in records.iter().zip((0..records.len() as u64).rev()) {
+            self.copies[scope.index()].push(Logged {
+                position: *position,
+                entry: entry.clone(),
+                log_offset: last.and_then(|last| last.checked_sub(later)),
+                is_filtered: true,
+            });
+        }
     }
 
     /// Moves newly logged client writes into the scope's backlog. With `awaits`, the next logged write wakes this member's event loop.

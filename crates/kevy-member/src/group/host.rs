@@ -2,7 +2,7 @@
 
 use crate::Stores;
 use bytes::Bytes;
-use kevy_proto::domain::{Copies, History, NamedChange, Note};
+use kevy_proto::domain::{Copies, History, NamedChange, Note, Position, Shape};
 
 /// The keys and the log of a server or an embedded store. All shards' stores are locked while the member [works](super::Member::work) with
 /// them.
@@ -14,10 +14,10 @@ pub trait Host: Stores {
     /// Logs a change of the scopes' replication state, ahead of any commits that are not logged yet.
     fn log_note(&mut self, note: &Note);
 
-    /// Logs the replication positions in `note`, a [`Note::Records`], followed by `entry` exactly as the writer sent it. The writes
-    /// recorded locally since the last commit or call came from applying `entry`, and are not logged again. Returns the entry's offset in
-    /// the log's backlog, if the host keeps one.
-    fn log_record(&mut self, note: &Note, entry: &Bytes) -> Option<u64>;
+    /// Logs each entry of the scope `shape` exactly as its writer sent it, behind a [`Note::Records`] with its position. The writes
+    /// recorded locally since the last commit or call came from applying these entries, and are not logged again. Returns the last entry's
+    /// offset in the log's backlog, if the host keeps one.
+    fn log_records(&mut self, shape: Shape, records: &[(Position, Bytes)]) -> Option<u64>;
 
     /// Applies another member's change with [`Definitions::adopt`](super::Definitions::adopt). Returns false if it must be tried again.
     fn adopt_definition(&mut self, change: &NamedChange) -> bool;

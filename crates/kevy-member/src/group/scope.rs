@@ -354,7 +354,7 @@ impl Scope {
             BytesMut::new(),
         );
         push_encoded_effects(&mut entry, &Requests::none());
-        cx.log_record(scope, host, start, entry.freeze());
+        cx.log_records(scope, host, &[(start, entry.freeze())]);
         cx.feeds.open(scope, start);
         cx.notice(Notice::Wrote(scope, in_stream(start)));
         self.term = Some(Term {

@@ -12,7 +12,7 @@ use bytes::{Bytes, BytesMut};
 use kevy_config::AppendFsync;
 use kevy_log::epochs::Closed;
 use kevy_member::group::{Changed, Written};
-use kevy_proto::domain::Note;
+use kevy_proto::domain::{Note, Position, Shape};
 use kevy_proto::ids::ShardId;
 use kevy_proto::log::{Entries, Entry, Requests, push_encoded_effects};
 use kevy_proto::mutant;
@@ -242,20 +242,22 @@ impl Log {
         self.close_with_direct(env, stores)
     }
 
-    /// Logs a replicated write to a scope (a key prefix with its own writer) unchanged. Returns the group commit (epoch) that must be
-    /// durable before its keys are read, and its backlog offset.
-    pub(crate) fn log_record(
+    /// Logs replicated writes to a scope (a key prefix with its own writer) unchanged. Returns the group commit (epoch) that must be
+    /// durable before their keys are read, and the backlog offset of the last.
+    pub(crate) fn log_records(
         &mut self,
         env: &Env,
         stores: &Stores,
-        note: &Note,
-        entry: &Bytes,
+        shape: Shape,
+        records: &[(Position, Bytes)],
     ) -> (u64, Option<u64>) {
-        self.append_note(env, note);
-        self.append_entry(env, entry);
+        for (position, entry) in records {
+            self.append_note(env, &Note::Records(vec![(shape, *position)]));
+            self.append_entry(env, entry);
+            self.stream(env, entry.clone(), Written::default());
+            self.unsettled.direct.entries.push(entry.clone());
+        }
         let offset = self.backlog_offset();
-        self.stream(env, entry.clone(), Written::default());
-        self.unsettled.direct.entries.push(entry.clone());
         (self.close_with_direct(env, stores), offset)
     }
 

@@ -16,8 +16,9 @@ use crate::group::table::Selection;
 use crate::keys::{entries_of, first_key};
 use crate::{Durability, LinkId, Notice};
 use bytes::Bytes;
+use kevy_engine::keyspace::is_hidden_piece;
 use kevy_proto::domain::{Contents, Frame, History, Position, Purpose, Spool, Subscription};
-use kevy_proto::log::{Entries, Entry};
+use kevy_proto::log::{Entries, Entry, Requests};
 use kevy_proto::mutant;
 use kevy_proto::time::{Instant, Now};
 use kevy_scope::ScopeIndex;
@@ -403,10 +404,19 @@ impl Session {
             && self.has_work(cx)
             && let Some(Frame::Records(records)) = cx.links.pop(self.link)
         {
-            for (position, entry) in records {
-                bytes += entry.len();
-                self.apply(cx, host, (position, &entry), now)?;
-                cx.log_record(self.scope, host, position, entry);
+            bytes += records.iter().map(|(_, entry)| entry.len()).sum::<usize>();
+            let entries = parse(cx.copy(self.scope).position(), &records)
+                .ok_or_else(|| End::Failed("a record is malformed or out of order".into()))?;
+            // Short records are applied together, so that the cache misses of their keys overlap. A piece of a large value stays
+            // alone, because reads need not wait until it is logged.
+            let mut first = 0;
+            for batch in
+                entries.chunk_by(|one, next| !(is_hidden_piece(*one) || is_hidden_piece(*next)))
+            {
+                let records = &records[first..][..batch.len()];
+                self.apply(cx, host, (records[0].0, batch), now)?;
+                cx.log_records(self.scope, host, records);
+                first += batch.len();
             }
         }
         cx.trim_tail(self.scope, &[]);
@@ -418,22 +428,12 @@ impl Session {
         &self,
         cx: &mut Context,
         host: &mut dyn Host,
-        (position, entry): (Position, &Bytes),
+        (position, entries): (Position, &[Requests<'_>]),
         now: Now,
     ) -> Result<(), End> {
-        let is_next = cx
-            .copy(self.scope)
-            .position()
-            .is_some_and(|last| last.offset.checked_add(1) == Some(position.offset));
-        let mut entries = Entries::of(entry);
-        let (Some(Ok(Entry::Effects(requests))), None, true) =
-            (entries.next(), entries.next(), is_next)
-        else {
-            return Err(End::Failed("a record is malformed or out of order".into()));
-        };
         self.selection
             .keys(host, now)
-            .apply(&requests)
+            .apply_all(entries)
             .map_err(|name| {
                 cx.set_contents(
                     self.scope,
@@ -447,4 +447,20 @@ impl Session {
                 ))
             })
     }
+}
+
+/// The writes of each record. `None` unless each is one entry, and their offsets follow `last` without a gap.
+fn parse(mut last: Option<Position>, records: &[(Position, Bytes)]) -> Option<Vec<Requests<'_>>> {
+    let mut parsed = Vec::with_capacity(records.len());
+    for (position, entry) in records {
+        let is_next = last.replace(*position)?.offset.checked_add(1) == Some(position.offset);
+        let mut entries = Entries::of(entry);
+        let (Some(Ok(Entry::Effects(requests))), None, true) =
+            (entries.next(), entries.next(), is_next)
+        else {
+            return None;
+        };
+        parsed.push(requests);
+    }
+    Some(parsed)
 }

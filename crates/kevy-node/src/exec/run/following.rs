@@ -9,7 +9,7 @@ use crate::store::Dependencies;
 use bytes::Bytes;
 use kevy_engine::keyspace::ForeignKeys;
 use kevy_engine::{Effects, Keyspace};
-use kevy_proto::domain::{NamedChange, Note};
+use kevy_proto::domain::{NamedChange, Note, Position, Shape};
 use kevy_proto::ids::ShardId;
 use std::time::Duration;
 
@@ -145,7 +145,7 @@ impl kevy_member::group::Host for Lent<'_> {
         }
     }
 
-    fn log_record(&mut self, note: &Note, entry: &Bytes) -> Option<u64> {
+    fn log_records(&mut self, shape: Shape, records: &[(Position, Bytes)]) -> Option<u64> {
         // Earlier commits are logged first, because they may touch the same keys.
         self.log_commits();
         let shard = &mut *self.0;
@@ -153,7 +153,7 @@ impl kevy_member::group::Host for Lent<'_> {
             shard
                 .durability
                 .own_log()?
-                .log_record(&shard.env, &shard.stores, note, entry);
+                .log_records(&shard.env, &shard.stores, shape, records);
         for id in shard.env.all_shards() {
             let log = &mut shard.stores.get(id).log;
             if !log.has_staged() {
