@@ -138,11 +138,16 @@ impl Feeds {
     /// Adds the scopes that `effects` modify to `changed`. Every logged effect must be noted.
     #[inline]
     pub fn note(&self, effects: Requests<'_>, changed: &mut Changed) {
+        let mut may_flush = false;
         effects.for_each_head(|effect| match scope_of(&self.table, effect) {
             Some(scope) => changed.all |= 1 << scope.index(),
-            None => changed.has_keyless = true,
+            None => {
+                changed.has_keyless = true;
+                may_flush |= !is_label(effect);
+            }
         });
-        if changed.has_keyless {
+        // A flush names its scopes beyond its first words.
+        if may_flush {
             effects.for_each(|effect| self.note_flush(effect, changed));
         }
     }
