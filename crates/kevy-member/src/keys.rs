@@ -230,7 +230,16 @@ impl Keys<'_> {
                 }
             });
         }
+        self.record_applied(&mut replayer);
         result
+    }
+
+    /// Records the effects applied since the last call, which publishes their keyspace events.
+    fn record_applied(&mut self, replayer: &mut Replayer) {
+        if let Some(index) = replayer.unrecorded.take() {
+            self.stores.record(index);
+            self.stores.get(index).0.begin_entry();
+        }
     }
 
     /// Prefetches the next `keys`, and lists them in `located` with the indexes of their stores.
@@ -265,6 +274,7 @@ impl Keys<'_> {
     ) -> bool {
         let key = key_of(effect).filter(|key| self.table.lookup(key) == Some(self.scope));
         let Some(key) = key else {
+            self.record_applied(replayer);
             return self.apply_scoped(effect, replayer);
         };
         let index = if std::ptr::eq(key, first) {
@@ -272,12 +282,21 @@ impl Keys<'_> {
         } else {
             self.stores.index_of(key)
         };
+        // Consecutive effects on one store are recorded together, because a label renames the keyspace events of those before it.
+        if replayer.unrecorded != Some(index) {
+            self.record_applied(replayer);
+            replayer.unrecorded = Some(index);
+        }
         let (keyspace, effects) = self.stores.get(index);
+        let (database, request) = split_effect(effect);
+        keyspace.select(database);
+        if keyspace.take_label(request) {
+            return true;
+        }
         if !replayer.replay(keyspace, effect, self.now) {
             return false;
         }
         effects.emit_again(effect);
-        self.stores.record(index);
         true
     }
 
@@ -363,6 +382,8 @@ pub(crate) fn push_entry(out: &mut BytesMut, entry: &Entry, effects: &mut Effect
 #[derive(Default)]
 pub(crate) struct Replayer {
     positions: Vec<usize>,
+    /// The store whose applied effects await [`Stores::record`].
+    unrecorded: Option<usize>,
     inner: kevy_log::Replayer,
     effects: Effects,
 }

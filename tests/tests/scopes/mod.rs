@@ -2,4 +2,5 @@
 
 mod flushes;
 mod followers;
+mod notifications;
 mod writers;

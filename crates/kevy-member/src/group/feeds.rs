@@ -8,7 +8,7 @@ use super::table::shapes;
 use crate::keys::stem;
 use bytes::Bytes;
 use kevy_proto::domain::{Note, Position, Shape};
-use kevy_proto::log::{Requests, Scoped, is_label, key_of_effect};
+use kevy_proto::log::{Requests, Scoped, key_of_effect};
 use kevy_proto::resp::Args;
 use kevy_scope::{ScopeIndex, ScopeTable};
 use parking_lot::Mutex;
@@ -77,7 +77,7 @@ pub struct Changed {
     all: u128,
     /// The scopes whose replication a client reply waits for. Changes made by expiry are not included.
     awaited: u128,
-    /// Some effect belongs to no single scope, as a flush or a label does.
+    /// Some effect belongs to no single scope, as a flush does.
     has_keyless: bool,
 }
 
@@ -138,16 +138,12 @@ impl Feeds {
     /// Adds the scopes that `effects` modify to `changed`. Every logged effect must be noted.
     #[inline]
     pub fn note(&self, effects: Requests<'_>, changed: &mut Changed) {
-        let mut may_flush = false;
         effects.for_each_head(|effect| match scope_of(&self.table, effect) {
             Some(scope) => changed.all |= 1 << scope.index(),
-            None => {
-                changed.has_keyless = true;
-                may_flush |= !is_label(effect);
-            }
+            None => changed.has_keyless = true,
         });
         // A flush names its scopes beyond its first words.
-        if may_flush {
+        if changed.has_keyless {
             effects.for_each(|effect| self.note_flush(effect, changed));
         }
     }
@@ -338,8 +334,8 @@ impl Feed {
     }
 }
 
-/// The scope of a logged command's key. `None` for commands without a key, and for entries that only name a keyspace notification.
+/// The scope of a logged command's key. `None` for commands without a key.
 #[inline]
 pub(super) fn scope_of(table: &ScopeTable, effect: Args<'_>) -> Option<ScopeIndex> {
-    table.lookup(key_of_effect(effect).filter(|_| !is_label(effect))?)
+    table.lookup(key_of_effect(effect)?)
 }

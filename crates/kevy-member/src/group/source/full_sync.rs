@@ -16,7 +16,7 @@ use bytes::{Bytes, BytesMut};
 use kevy_engine::Effects;
 use kevy_engine::keyspace::{Transfer, TransferProgress, is_staging_key, key_of_staged_rename};
 use kevy_proto::domain::Frame;
-use kevy_proto::log::{Requests, push_effects, push_selected_effects};
+use kevy_proto::log::{Requests, is_label, push_effects, push_selected_effects};
 use kevy_proto::mutant;
 use kevy_scope::ScopeIndex;
 
@@ -137,6 +137,7 @@ impl FullSync {
             let name =
                 Name::of_effect(effect).expect("scoped effects are suspended during a full sync");
             match key_of_staged_rename(effect) {
+                _ if is_label(effect) => false,
                 // A large `RENAME` moves the value from a temporary key to a name that the scan has not reached. The scan will send it,
                 // so the follower only has to delete the temporary key.
                 Some(to) if !was_sent(&Name::new(name.database, to)) => {
