@@ -9,12 +9,13 @@ const READER: usize = 2;
 #[test]
 fn a_follower_names_keyspace_events_as_its_writer_does() {
     let members = Members::start_with_scopes(3, 2, ("x:=a|b", ""), "");
-    members.write(WRITER, "SADD x:set 1");
+    members.write(WRITER, "SET x:first 1");
+    let mut client = members.connect(WRITER);
+    client.run("SADD x:set 1");
     members.await_reply(READER, "SCARD x:set", |reply| *reply == Reply::Integer(1));
     let mut events = members.connect(READER);
     events.run("CONFIG SET notify-keyspace-events EA");
     events.run("PSUBSCRIBE __keyevent@*");
-    let mut client = members.connect(WRITER);
     for (command, expected) in [
         ("INCR x:a", &["0__:incrby x:a"][..]),
         (
