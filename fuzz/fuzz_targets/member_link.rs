@@ -17,7 +17,7 @@ use kevy_member::group::{Definitions, Feeds, Host, Member, Recovered};
 use kevy_member::{Action, LinkId, MemberConfig, Policy, Router, Stores};
 use kevy_proto::domain::{
     Ballot, Copies, Copy, Frame, Heartbeat, NamedChange, Note, PREAMBLE, Position, Preferences,
-    Regions, Resignation, RoleName, State, Status,
+    Regions, Resignation, RoleName, Shape, State, Status,
 };
 use kevy_proto::election::NodeId;
 use kevy_proto::scope::SCOPE_MEMORY_FILE;
@@ -285,7 +285,7 @@ impl Host for Store {
 
     fn log_note(&mut self, _: &Note) {}
 
-    fn log_record(&mut self, _: &Note, _: &Bytes) -> Option<u64> {
+    fn log_records(&mut self, _: Shape, _: &[(Position, Bytes)]) -> Option<u64> {
         None
     }
 }
