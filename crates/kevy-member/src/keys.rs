@@ -51,13 +51,18 @@ pub trait Stores {
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Name {
     pub(crate) database: u32,
+    /// Names are ordered by this first, so that a search of a large set rarely reads a key and misses the cache.
+    checksum: u32,
     pub(crate) key: Box<[u8]>,
 }
 
 impl Name {
     pub(crate) fn new(database: u32, key: &[u8]) -> Self {
-        let key = key.into();
-        Self { database, key }
+        Self {
+            database,
+            checksum: log::checksum(key),
+            key: key.into(),
+        }
     }
 
     pub(crate) fn of_transfer(transfer: &Transfer) -> Self {

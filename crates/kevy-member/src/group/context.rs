@@ -117,6 +117,11 @@ pub(super) fn in_stream(position: Position) -> StreamPosition {
     }
 }
 
+/// The approximate size of a frame, such that several fit into the [window](Context::has_window).
+pub(super) fn frame_bytes(kept_bytes: usize) -> usize {
+    CHUNK_BYTES.min(kept_bytes / 16 + 1)
+}
+
 impl Context {
     pub(super) fn timing(&self) -> Timing {
         self.config.timing
@@ -243,20 +248,15 @@ impl Context {
             })
     }
 
-    /// Whether flow control allows another frame of entries. The data in flight must stay well below the backlog size.
-    pub(super) fn has_window(&self, link: LinkId) -> bool {
-        self.links
-            .has_window(link, self.policy.backlog_bytes / 4 + 1)
-    }
-
-    /// The approximate number of bytes of keys to send in one frame of a full sync.
-    pub(super) fn frame_bytes(&self) -> usize {
-        CHUNK_BYTES.min(self.policy.backlog_bytes / 16 + 1)
+    /// Whether flow control allows another frame. The data in flight must stay well below `kept_bytes`, the size of the backlog
+    /// that is kept for the receiver.
+    pub(super) fn has_window(&self, link: LinkId, kept_bytes: usize) -> bool {
+        self.links.has_window(link, kept_bytes / 4 + 1)
     }
 
     /// The approximate number of bytes of log entries to send in one replication frame.
     pub(super) fn records_bytes(&self) -> usize {
-        self.frame_bytes().min(RECORDS_BYTES)
+        RECORDS_BYTES.min(frame_bytes(self.policy.backlog_bytes))
     }
 
     /// Closes a replication stream and drops its backlog reader.

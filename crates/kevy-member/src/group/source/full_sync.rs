@@ -10,7 +10,7 @@
 
 use crate::LinkId;
 use crate::group::backlog::Gone;
-use crate::group::context::Context;
+use crate::group::context::{CHUNK_BYTES, Context, frame_bytes};
 use crate::keys::{Cursor, Keys, Name, entries_of, push_entry};
 use bytes::{Bytes, BytesMut};
 use kevy_engine::Effects;
@@ -65,6 +65,18 @@ impl FullSync {
         (self.keys, self.bytes)
     }
 
+    /// Whether flow control allows another step.
+    pub(super) fn has_window(&self, cx: &Context) -> bool {
+        cx.has_window(self.link, self.kept_bytes(cx))
+    }
+
+    /// A lower bound of the backlog that is kept for the follower. It grows with each chunk sent, so a small
+    /// `replication_buffer_size` slows only the start of a sync.
+    fn kept_bytes(&self, cx: &Context) -> usize {
+        let sent = self.bytes as usize / CHUNK_BYTES * CHUNK_BYTES;
+        cx.policy.backlog_bytes.saturating_add(sent)
+    }
+
     /// Cancels the renames that are being logged in chunks. Returns the offset after which log entries must be sent.
     fn begin(&self, cx: &Context, keys: &mut Keys<'_>) -> u64 {
         mutant!(cx.config, KeepStagingsInSync => return cx.copy(self.scope).end());
@@ -90,9 +102,10 @@ impl FullSync {
         } else if let Some(key) = self.large.keys.last().cloned() {
             self.begin_large(cx, keys, &key);
         } else if !self.cursor.is_at_end() {
+            let most_bytes = frame_bytes(self.kept_bytes(cx));
             let (entries, count) = keys.read(
                 &mut self.cursor,
-                cx.frame_bytes(),
+                most_bytes,
                 self.has_pieces.then_some(&mut self.large.keys),
             );
             self.keys += count;

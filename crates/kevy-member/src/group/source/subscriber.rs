@@ -155,7 +155,7 @@ impl Subscriber {
             self.start(cx);
         }
         if matches!(self.phase, Phase::Streaming) && !(is_paused && self.is_caught_up) {
-            while cx.has_window(self.link) {
+            while cx.has_window(self.link, cx.policy.backlog_bytes) {
                 match self.send_records(cx) {
                     Ok(true) => {}
                     Ok(false) => break,
@@ -243,7 +243,7 @@ impl Subscriber {
     }
 
     pub(in crate::group) fn has_work(&self, cx: &Context) -> bool {
-        self.is_syncing() && cx.has_window(self.link)
+        matches!(&self.phase, Phase::Syncing(syncing) if syncing.0.has_window(cx))
     }
 
     /// Sends the next chunk of the full sync.
