@@ -54,16 +54,14 @@ impl<'a> Requests<'a> {
         let mut reader = Entries { rest: self.bytes };
         (0..self.count).map(move |_| {
             let (mut wanted, mut argument) = (1, &[][..]);
-            for at in 0..reader.bounded_count().unwrap_or_default() {
-                let length = reader.bounded_count().unwrap_or_default();
-                let (word, rest) = reader.rest.split_at(length);
-                reader.rest = rest;
+            self.decode(&mut reader, |at, span| {
+                let word = &self.bytes[span.start..][..span.length];
                 if at == wanted {
                     argument = word;
                 } else if at == 0 && word.first() == Some(&DATABASE_TAG) {
                     wanted = 2;
                 }
-            }
+            });
             argument
         })
     }
@@ -75,15 +73,11 @@ impl<'a> Requests<'a> {
     pub fn for_each_head(&self, mut run: impl FnMut(Args<'_>)) {
         let (mut reader, mut spans) = (Entries { rest: self.bytes }, [Span::default(); 4]);
         for _ in 0..self.count {
-            let words = reader.bounded_count().unwrap_or_default();
-            for at in 0..words {
-                let length = reader.bounded_count().unwrap_or_default();
-                if let Some(span) = spans.get_mut(at) {
-                    let start = self.bytes.len() - reader.rest.len();
-                    *span = Span { start, length };
+            let words = self.decode(&mut reader, |at, span| {
+                if let Some(slot) = spans.get_mut(at) {
+                    *slot = span;
                 }
-                reader.rest = &reader.rest[length..];
-            }
+            });
             run(Args::new(self.bytes, &spans[..words.min(spans.len())]));
         }
     }
@@ -96,15 +90,23 @@ impl<'a> Requests<'a> {
         for _ in 0..self.count {
             spans.clear();
             let before = reader.rest;
-            for _ in 0..reader.bounded_count().unwrap_or_default() {
-                let length = reader.bounded_count().unwrap_or_default();
-                let start = self.bytes.len() - reader.rest.len();
-                spans.push(Span { start, length });
-                reader.rest = &reader.rest[length..];
-            }
+            self.decode(&mut reader, |_, span| spans.push(span));
             let encoded = &before[..before.len() - reader.rest.len()];
             run(Args::new(self.bytes, &spans), encoded);
         }
+    }
+
+    /// Reads the next request, and passes the index and the span of each word to `visit`. Returns the number of words.
+    #[inline]
+    fn decode(&self, reader: &mut Entries<'_>, mut visit: impl FnMut(usize, Span)) -> usize {
+        let words = reader.bounded_count().unwrap_or_default();
+        for at in 0..words {
+            let length = reader.bounded_count().unwrap_or_default();
+            let start = self.bytes.len() - reader.rest.len();
+            visit(at, Span { start, length });
+            reader.rest = &reader.rest[length..];
+        }
+        words
     }
 }
 
