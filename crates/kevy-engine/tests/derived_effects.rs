@@ -116,6 +116,17 @@ const REQUESTS: &[&str] = &[
     "COPY hash# hash# DB 0 REPLACE",
     "RENAME zset# zset#",
     "DEL zset#",
+    "PEXPIRE list# $",
+    "PEXPIRE hash# $",
+    "PEXPIRE stream# $",
+    "COPY set# set#",
+    "RENAMENX set# set#",
+    "MOVE set# 1",
+    "MSETNX bits# $ bits# $",
+    "SET bits# $ NX GET",
+    "SMOVE set# set# m$",
+    "LMOVE list# list# LEFT RIGHT",
+    "XGROUP CREATE stream# h 0 MKSTREAM",
 ];
 
 fn draw(rng: &mut Rng) -> String {
@@ -132,9 +143,13 @@ fn draw(rng: &mut Rng) -> String {
 #[test]
 fn log_replay_with_another_hash_seed_and_other_encodings_gives_the_same_keys() {
     let mut derived = BTreeSet::new();
-    for seed in 0..60 {
+    for seed in 0..90 {
         let (mut rng, mut primary) = (Rng::from_seed(seed), Primary::new(Partition::default()));
         primary.keyspace.set_large_value_bytes(1);
+        if seed >= 60 {
+            // The first writes after a promotion, or to a member's data outside its group, run in this mode.
+            primary.keyspace.set_expiry_mode(ExpiryMode::Hide);
+        }
         let mut copy = empty();
         let mut limits = copy.encoding_limits();
         (

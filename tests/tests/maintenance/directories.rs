@@ -60,6 +60,8 @@ fn without_peers_expired_keys_stay_until_the_first_write() {
         let mut client = server.connect();
         let has_expired =
             |client: &mut Connection| client.run("INFO stats").text().contains("expired_keys:1");
+        assert_eq!(client.run("EXISTS expired"), Reply::Integer(0));
+        assert_eq!(client.run("KEYS e*"), Reply::Array(Vec::new()));
         // The periodic work runs several times meanwhile.
         client.run("BLPOP nothing 0.5");
         assert!(!has_expired(&mut client));

@@ -220,7 +220,7 @@ fn warn_of_member_data(env: &crate::base::Env, recovered: Option<&Position>) {
         env.note_outside_write();
     } else if env.has_unchanged_member_data() {
         tracing::warn!(
-            "This is a member's data directory, but [cluster] peers is not set. Any change costs it its position in the group, so expired keys are removed in the background only after the first"
+            "This is a member's data directory, but [cluster] peers is not set. Any change costs it its position in the group, so expired keys are removed only after the first"
         );
     }
 }

@@ -84,6 +84,8 @@ impl Shard {
             || self.clients.has_pause()
             || self.writes_nothing()
             || self.durability.has_log_fault()
+            // A forgotten `peers` alone must not cost a member its position.
+            || self.env.has_unchanged_member_data()
         {
             ExpiryMode::Hide
         } else {

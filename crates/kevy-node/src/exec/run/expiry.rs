@@ -16,13 +16,16 @@ impl Shard {
         // so it cannot slip in between.
         self.own_store();
         self.stores.refresh_admission();
-        if self.is_closed()
-            || self.is_shutting_down()
-            || self.expiry_mode() == ExpiryMode::Hide
-            || self.spares_member_data()
-        {
+        if self.env.has_unchanged_member_data() && self.own_store().changes() > 0 {
+            self.env.note_outside_write();
+        }
+        if self.is_closed() || self.is_shutting_down() || self.expiry_mode() == ExpiryMode::Hide {
             self.exec.expiry_backlog = None;
             return;
+        }
+        // No message announces the first change to a member's data, after which expired keys are removed again.
+        if self.own_store().keyspace.expiry_mode() == ExpiryMode::Hide {
+            self.restore_expiry_mode();
         }
         self.exec.asker = Asker::default();
         let expiring = self.own_store().keyspace.expires_len();
@@ -46,14 +49,6 @@ impl Shard {
         self.metrics
             .note_latency(&self.env, Event::ExpireCycle, took);
         self.commit_own_effects();
-    }
-
-    /// Whether expiry would be the first change to a member's data outside its group. A forgotten `peers` alone must not cost its position.
-    fn spares_member_data(&mut self) -> bool {
-        if self.env.has_unchanged_member_data() && self.own_store().changes() > 0 {
-            self.env.note_outside_write();
-        }
-        self.env.has_unchanged_member_data()
     }
 
     /// Continues active expiry if the last step left expired keys.
