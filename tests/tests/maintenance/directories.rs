@@ -2,6 +2,7 @@
 
 use super::{await_field, await_status, await_value, files, stop};
 use kevy_embedded::{Config, Store};
+use kevy_proto::election::Ballot;
 use kevy_tests::connection::Connection;
 use kevy_tests::contents::run;
 use kevy_tests::members::Members;
@@ -90,6 +91,25 @@ fn the_winner_fetches_the_last_writes_from_a_member_that_has_lost_its_ballot() {
         .for_each(|index| members.start_again(index));
     members.write(members.primary(), "SET other v");
     (0..3).for_each(|index| await_value(&members, index, "k", "new"));
+}
+
+#[test]
+fn the_best_copy_wins_after_a_majority_has_lost_its_ballots() {
+    for intact in [0, 2] {
+        let (mut members, order) = stopped_group();
+        for index in (0..3).filter(|index| *index != order[intact]) {
+            std::fs::remove_file(members.directory(index).join("elect.meta")).unwrap();
+        }
+        members = members.start_all();
+        members.write(members.primary(), "SET other v");
+        for index in 0..3 {
+            await_value(&members, index, "k", "new");
+            let file = members.directory(index).join("elect.meta");
+            let ballot = || Ballot::decode(&std::fs::read(&file).ok()?).ok();
+            assert!(poll(|| ballot().filter(|ballot| !ballot.needs_resync())).is_some());
+            assert!(files(&members, index, "kevy.replaced.").is_empty());
+        }
+    }
 }
 
 #[test]

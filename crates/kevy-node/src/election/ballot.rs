@@ -83,8 +83,9 @@ impl Elector {
             return None;
         }
         self.ballot = Writing::UnderWay(ballot);
-        // Another member's data directory (`misplaced`) needs no resync if that member gets it back.
-        let needs_resync = ballot.needs_resync() && self.misplaced.is_none();
+        let needs_resync = self.unverified.map_or(ballot.needs_resync(), |unverified| {
+            unverified.needs_resync(ballot.needs_resync())
+        });
         let ballot = Ballot::new(ballot.epoch, ballot.vote, needs_resync);
         Some(DiskOperation {
             task: DiskTask::Ballot,

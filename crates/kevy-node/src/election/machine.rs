@@ -1,8 +1,8 @@
 //! Wraps the election state machine of a group without scopes, and answers the node's queries about it.
 
 use super::Elector;
-use super::misplaced::Misplaced;
 use super::report::publish;
+use super::unverified::Unverified;
 use crate::base::Env;
 use crate::replication::Replication;
 use kevy_elect::group::{Domain, Duty, Peers};
@@ -42,10 +42,12 @@ pub(super) fn recall(
     memory: Memory,
     is_lost: bool,
     membership: &Membership,
-) -> (Option<domain::Ballot>, Option<Misplaced>) {
+) -> (Option<domain::Ballot>, Option<Unverified>) {
     let Memory::Ballot(mut ballot) = memory else {
         publish(env, &Effect::Report(Report::BallotLost));
-        return (None, None);
+        // Without `group.meta`, the log may be another group's.
+        let has_valid_log = !is_lost && env.directory_owner().is_some();
+        return (None, has_valid_log.then(Unverified::default));
     };
     // The only member of a group never waits for a resync, since it has no other member to sync from.
     let needs_resync = (ballot.needs_resync() || is_lost) && membership.members().len() > 1;
@@ -59,8 +61,8 @@ pub(super) fn recall(
     let owner = env
         .directory_owner()
         .filter(|owner| *owner != membership.own().id);
-    let misplaced = owner.and_then(|owner| Misplaced::new(owner, &mut ballot));
-    (Some(ballot), misplaced)
+    let unverified = owner.and_then(|owner| Unverified::new(owner, &mut ballot));
+    (Some(ballot), unverified)
 }
 
 impl Elector {
@@ -187,7 +189,7 @@ impl Elector {
             before.is_some()
         };
         let position = Some(position_of(before.unwrap_or(self.position)));
-        let best = self.misplaced.and_then(|misplaced| misplaced.best);
+        let best = self.unverified.and_then(|unverified| unverified.best);
         let is_voter = self.members().quorum().is_voter(self.members().own());
         let local = self.group.domain_mut(0).0.local_mut();
         local.copies = Regions::uniform(

@@ -18,12 +18,12 @@ mod handover;
 mod health;
 mod machine;
 mod members;
-mod misplaced;
 mod partial_sync;
 mod redis_link;
 mod report;
 mod state;
 mod steps;
+mod unverified;
 
 pub use crate::base::MemberConfig;
 pub use crate::peers::is_of_election;
@@ -44,10 +44,10 @@ use kevy_member::group::{Heartbeats, Links};
 use kevy_proto::election::{Ballot, Discovery, NodeId, ShardPosition};
 use kevy_proto::replication::{Epoch, History};
 use kevy_proto::time::Instant;
-use misplaced::Misplaced;
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 use steps::{Planned, Step};
+use unverified::Unverified;
 
 /// The limit, per member, on accepted connections that have not identified themselves yet.
 const SPARE_LINKS_PER_MEMBER: usize = 4;
@@ -120,7 +120,7 @@ pub(crate) struct Elector {
     discovery: Discovery,
     identity: Identity,
     bootstrap: Bootstrap,
-    misplaced: Option<Misplaced>,
+    unverified: Option<Unverified>,
 }
 
 /// The state of writing the ballot to disk.
@@ -171,9 +171,13 @@ impl Elector {
         } else {
             history
         };
-        let (ballot, misplaced) = machine::recall(env, memory, is_lost, &membership);
+        let (ballot, unverified) = machine::recall(env, memory, is_lost, &membership);
         let mut identity = Identity::new(membership.clone(), timing.down_after, entropy);
-        identity.set_owner(misplaced.map_or(membership.own().id, |misplaced| misplaced.owner));
+        identity.set_owner(
+            unverified
+                .and_then(|unverified| unverified.owner)
+                .unwrap_or(membership.own().id),
+        );
 
         if let Some(warning) = membership.warning() {
             tracing::warn!("[cluster] {warning}");
@@ -184,7 +188,7 @@ impl Elector {
         Ok(Self {
             bootstrap: Bootstrap::new(history, position, env.had_scopes().then_some(now), entropy),
             identity: identity.with_mutation(mutation),
-            misplaced,
+            unverified,
             discovery: Discovery::new(own, members),
             group: Group::new(config, ballot.as_slice(), entropy, now),
             links: Links::new(members * SPARE_LINKS_PER_MEMBER),
@@ -250,7 +254,7 @@ impl Elector {
 
     fn advance(&mut self, cx: &mut Context<'_>, now: Instant, random: u64) {
         self.is_held = self.drive_bootstrap(now);
-        self.drive_misplaced(now);
+        self.drive_unverified(now);
         self.note_followed_redis(cx);
         self.report_copy(cx.replication);
         self.group.set_quorum(self.identity.quorum());

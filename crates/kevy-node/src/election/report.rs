@@ -149,8 +149,8 @@ impl Elector {
             ("election_unrelated", self.bootstrap.unrelated()),
             (
                 "election_directory_of",
-                self.misplaced
-                    .map(|misplaced| misplaced.owner.to_string())
+                self.unverified
+                    .and_then(|unverified| Some(unverified.owner?.to_string()))
                     .unwrap_or_default(),
             ),
             (

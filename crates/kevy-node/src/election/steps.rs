@@ -51,7 +51,7 @@ pub(super) struct Planned {
 
 impl Elector {
     /// Queues an action of the election, and drops the queued actions that it supersedes.
-    fn plan(&mut self, step: Step) {
+    pub(super) fn plan(&mut self, step: Step) {
         let is_same_kind =
             |other: &Step| core::mem::discriminant(other) == core::mem::discriminant(&step);
         match &step {
