@@ -173,12 +173,8 @@ impl Elector {
         };
         let (ballot, unverified) = machine::recall(env, memory, is_lost, &membership);
         let mut identity = Identity::new(membership.clone(), timing.down_after, entropy);
-        identity.set_owner(
-            unverified
-                .and_then(|unverified| unverified.owner)
-                .unwrap_or(membership.own().id),
-        );
-
+        let owner = unverified.and_then(|unverified| unverified.owner);
+        identity.set_owner(owner.unwrap_or(membership.own().id));
         if let Some(warning) = membership.warning() {
             tracing::warn!("[cluster] {warning}");
         }
