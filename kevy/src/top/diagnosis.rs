@@ -116,8 +116,8 @@ impl Report {
             .filter(|_| !self.differences.contains_key(SCOPES))
         {
             self.add(
-                format!("some members have not left their scopes yet, and others have ({names})"),
-                "Start all members, and stop any that was removed from peers. If this lasts, stop those whose data you do not want, run `kevy reset` on their directories, and start them",
+                format!("some members have not left their scopes yet, and others have, or are empty ({names})"),
+                "Start all members on their own volumes, and stop any that was removed from peers. If this lasts, start all with the former scopes setting, and remove it once each scope has a writer",
             );
         }
         for (name, info) in infos(answers) {

@@ -118,6 +118,8 @@ pub(super) fn scopes(answers: &Answers, group_id: Option<&str>) -> Vec<Scope> {
                 .push((sample.label(), Info::of_words(words)));
         }
     }
+    let mut infos = of_group(answers, group_id).filter_map(|(sample, _)| sample.info.as_ref().ok());
+    let is_editing = infos.any(|info| filled(info, "scopes_differing_members").is_some());
     let scopes = views.iter().filter_map(|(prefix, views)| {
         let (name, view) = views.iter().max_by_key(|(name, view)| {
             (
@@ -129,10 +131,15 @@ pub(super) fn scopes(answers: &Answers, group_id: Option<&str>) -> Vec<Scope> {
         let is_embedded = |(sample, _): &(Sample, Details)| {
             sample.label() == owner && sample.info.as_ref().is_err_and(|reason| reason == EMBEDDED)
         };
+        let has_other_table = |(sample, details): &(Sample, Details)| {
+            let is_listed = details.scopes.iter().any(|(scope, _)| scope == prefix);
+            sample.label() == owner && sample.info.is_ok() && !is_listed
+        };
         let state = match view.text("state")? {
             "taken" => "taken over",
             state if *name == owner => state,
             _ if answers.iter().any(is_embedded) => EMBEDDED,
+            _ if is_editing && of_group(answers, group_id).any(has_other_table) => "edited",
             _ => "down",
         };
         let standbys = views
@@ -183,6 +190,21 @@ mod tests {
             expected
         );
         assert!(problems("scopes_primary_copy:standby", "owner=a copy=complete").is_empty());
+    }
+
+    #[test]
+    fn an_owner_that_runs_with_other_prefixes_is_not_shown_as_down() {
+        let (mut owner, _) = answer("", "");
+        owner.name = Some("a".into());
+        let answers = [
+            answer(
+                "scopes_differing_members:a",
+                "owner=a state=elsewhere term=1 writer=a",
+            ),
+            (owner, Details::default()),
+        ];
+        assert_eq!(scopes(&answers, None)[0].state, "edited");
+        assert_eq!(scopes(&answers[..1], None)[0].state, "down");
     }
 
     #[test]

@@ -140,6 +140,29 @@ fn a_group_gets_its_first_scopes_and_loses_its_last_ones_by_rolling_restarts() {
 }
 
 #[test]
+fn a_takeover_that_empty_members_without_scopes_would_block_names_the_remedy() {
+    let mut members = Members::new(3, 1, "");
+    members.set_scopes("bill:=c", "");
+    let mut members = members.start_all();
+    members.write(2, "SET bill:k v");
+    (0..3).for_each(|index| stop(&mut members, index));
+    for index in 0..2 {
+        members.restore_image(index, tempfile::TempDir::new().expect("a directory"));
+    }
+    members.set_cluster("");
+    let mut members = members.start_all();
+    members.await_reply(2, "SCOPE TAKEOVER bill:", |reply| {
+        matches!(reply, Reply::Error(text) if text.contains("with the former [cluster] scopes"))
+    });
+    (0..3).for_each(|index| stop(&mut members, index));
+    members.set_scopes("bill:=c", "");
+    let members = members.start_all();
+    members.write(2, "SCOPE TAKEOVER bill:");
+    members.write(2, "SET bill:other v");
+    assert_eq!(members.connect(2).run("GET bill:k"), Reply::bulk("v"));
+}
+
+#[test]
 fn a_first_scope_that_is_taken_back_waits_for_the_last_primary() {
     let mut members = Members::start(3, 2, "");
     audited(&mut members, |members| {

@@ -136,6 +136,13 @@ impl Member {
                 "ERR '{id}' is up with another [cluster] scopes setting, and may have newer keys; restart it with this one"
             ));
         }
+        // Only an election winner merges the keys of removed prefixes, and members without scopes do not vote for it.
+        let may_vote = |index: &usize| peers.stream_port(*index).is_none() || peers.is_down(*index);
+        if domain.ballot().in_sync.only().is_none()
+            && !peers.quorum().is_met(peers.others().filter(may_vote))
+        {
+            return Err("ERR too many members are empty and run without scopes; start all with the former [cluster] scopes setting, and retry".into());
+        }
         let ranks = peers
             .others()
             .filter_map(|index| Some((self.rank(scope, stem, index)?, index)));
