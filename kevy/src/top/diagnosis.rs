@@ -116,7 +116,7 @@ impl Report {
             .filter(|_| !self.differences.contains_key(SCOPES))
         {
             self.add(
-                format!("some members have not left their scopes yet, and others have, or are empty ({names})"),
+                format!("the removal of the last scope is not complete, and the state of {names} differs from that of the others"),
                 "Start all members on their own volumes, and stop any that was removed from peers. If this lasts, start all with the former scopes setting, and remove it once each scope has a writer",
             );
         }

@@ -1,6 +1,6 @@
 //! `scopes` is edited by pushing the configuration and restarting members.
 
-use super::{await_field, await_members, files, stop};
+use super::{await_field, await_members, await_value, files, stop};
 use kevy_tests::binary::repository;
 use kevy_tests::connection::Connection;
 use kevy_tests::members::{Members, assert_kept};
@@ -10,6 +10,7 @@ use kevy_tests::server::run_kevy;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread;
 use std::time::Duration;
+use tempfile::TempDir;
 
 /// Under each prefix of the tables here, and under none.
 const PREFIXES: [&str; 4] = ["bill:", "bill:eu:", "auth:", "other:"];
@@ -139,24 +140,88 @@ fn a_group_gets_its_first_scopes_and_loses_its_last_ones_by_rolling_restarts() {
     members.await_same();
 }
 
+/// Stops all members, restores `images`, and starts all with `scopes`, or without any if that is empty.
+fn restart_with(members: &mut Members, scopes: &str, images: Vec<(usize, TempDir)>) {
+    (0..3).for_each(|index| stop(members, index));
+    for (index, image) in images {
+        members.restore_image(index, image);
+    }
+    match scopes {
+        "" => members.set_cluster(""),
+        scopes => members.set_scopes(scopes, ""),
+    }
+    (0..3).rev().for_each(|index| members.start_again(index));
+}
+
+fn set_everywhere(members: &Members, value: &str) {
+    for prefix in PREFIXES {
+        members.write(members.writer_of(prefix), &format!("SET {prefix}k {value}"));
+    }
+}
+
+fn assert_everywhere(members: &Members, value: &str) {
+    for prefix in PREFIXES {
+        await_value(
+            members,
+            members.writer_of(prefix),
+            &format!("{prefix}k"),
+            value,
+        );
+    }
+}
+
+#[test]
+fn an_image_from_an_earlier_time_with_scopes_loses_when_scopes_are_added_again() {
+    let (mut members, scopes) = (Members::new(3, 1, ""), "bill:=a|b, auth:=b|a");
+    members.set_scopes(scopes, "");
+    let mut members = members.start_all();
+    set_everywhere(&members, "old");
+    let image = members.take_image(0);
+    restart_with(&mut members, "", Vec::new());
+    members.primary();
+    await_members(&members, "abc");
+    set_everywhere(&members, "new");
+    members.await_same();
+    restart_with(&mut members, scopes, vec![(0, image)]);
+    assert_everywhere(&members, "new");
+}
+
+#[test]
+fn images_from_before_the_first_scope_do_not_elect_past_a_member_that_is_up() {
+    let (mut members, scopes) = (Members::start(3, 1, ""), "bill:=a|b");
+    set_everywhere(&members, "old");
+    members.await_same();
+    let images = [0, 1].map(|index| (index, members.take_image(index)));
+    restart_with(&mut members, scopes, Vec::new());
+    set_everywhere(&members, "new");
+    for prefix in PREFIXES {
+        await_value(&members, 2, &format!("{prefix}k"), "new");
+    }
+    restart_with(&mut members, "", images.into());
+    // An election would take place after 5 s.
+    thread::sleep(Duration::from_secs(8));
+    for index in 0..2 {
+        assert_eq!(
+            members.info(index, "election_role").as_deref(),
+            Some("follower")
+        );
+    }
+    restart_with(&mut members, scopes, Vec::new());
+    assert_everywhere(&members, "new");
+}
+
 #[test]
 fn a_takeover_that_empty_members_without_scopes_would_block_names_the_remedy() {
     let mut members = Members::new(3, 1, "");
     members.set_scopes("bill:=c", "");
     let mut members = members.start_all();
     members.write(2, "SET bill:k v");
-    (0..3).for_each(|index| stop(&mut members, index));
-    for index in 0..2 {
-        members.restore_image(index, tempfile::TempDir::new().expect("a directory"));
-    }
-    members.set_cluster("");
-    let mut members = members.start_all();
+    let empty = [0, 1].map(|index| (index, TempDir::new().unwrap()));
+    restart_with(&mut members, "", empty.into());
     members.await_reply(2, "SCOPE TAKEOVER bill:", |reply| {
         matches!(reply, Reply::Error(text) if text.contains("with the former [cluster] scopes"))
     });
-    (0..3).for_each(|index| stop(&mut members, index));
-    members.set_scopes("bill:=c", "");
-    let members = members.start_all();
+    restart_with(&mut members, "bill:=c", Vec::new());
     members.write(2, "SCOPE TAKEOVER bill:");
     members.write(2, "SET bill:other v");
     assert_eq!(members.connect(2).run("GET bill:k"), Reply::bulk("v"));

@@ -172,6 +172,11 @@ impl Domain {
             return;
         };
         let (step, term) = (self.next_step(peers, state), self.term());
+        // A member that was recovering during the vote may have supplied data of a later term. The next term lies above that.
+        let is_later = |copy: &Copy| copy.position.is_some_and(|position| position.term > term);
+        if step == Step::Ready && self.local.copies.values().any(is_later) {
+            return self.resign();
+        }
         let Role::CatchingUp(state) = &mut self.role else {
             return;
         };
@@ -324,19 +329,9 @@ impl Domain {
             .filter(can_supply)
             .max_by_key(|report| report.copy.position)
             .expect("this member reports");
-        // While members restart one by one with a new `scopes` setting, a writer whose setting differs from ours cannot replicate to us,
-        // but writes until its lease ends. Do not take over if such a member has newer data.
-        let is_ahead = |index: &usize| {
-            let status = self
-                .differing_status_of(peers, *index)
-                .filter(|_| peers.stream_port(*index).is_none());
-            status.is_some_and(|status| status.copies.get(stem).position > best.copy.position)
-        };
-        if let Some(index) = peers
-            .others()
-            .find(is_ahead)
-            .filter(|_| peers.has_in_sync_sets())
-        {
+        let is_ahead =
+            |index: &usize| self.differs_and_is_ahead(peers, *index, stem, best.copy.position);
+        if let Some(index) = peers.others().find(is_ahead) {
             return Err(Obstacle::OtherTable(peers.id(index)));
         }
         let covered: Vec<_> = reports
@@ -358,6 +353,28 @@ impl Domain {
         Ok(reports
             .into_iter()
             .find(|report| report.copy.has_unknown_keys && !is_merged(report.index)))
+    }
+
+    /// Whether the member at `index` has other scopes, so that it cannot replicate to this one, and knows of writes after `best`.
+    fn differs_and_is_ahead(
+        &self,
+        peers: &Peers,
+        index: usize,
+        stem: &Stem,
+        best: Option<Position>,
+    ) -> bool {
+        let status = self.differing_status_of(peers, index);
+        let Some(status) = status.filter(|_| peers.stream_port(index).is_none()) else {
+            return false;
+        };
+        if peers.has_in_sync_sets() {
+            // While members restart one by one with a new setting, a writer with the old one writes until its lease ends.
+            return status.copies.get(stem).position > best;
+        }
+        // A scope has had a writer since the last primary, so the members without scopes run on old disk images.
+        let mut sets = status.ballot.in_sync.values().flatten();
+        peers.quorum().is_voter(index)
+            && sets.any(|set| set.start.term > best.unwrap_or_default().term)
     }
 
     /// Checks that the data at position `best` has every acknowledged write. `covered` lists the members that are not ahead of it.

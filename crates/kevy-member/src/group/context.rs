@@ -44,6 +44,8 @@ pub(super) struct Context {
     pub(super) move_result: Option<Action>,
     /// Backlog entries that are no longer in memory can be read from the log on disk.
     pub(super) has_backlog: bool,
+    /// See [`Recovered::elected_term`](super::Recovered::elected_term).
+    pub(super) elected_term: u64,
     /// The member is shutting down.
     pub(super) is_leaving: bool,
     /// The elections and the routing of commands must be re-evaluated. Ordinary replication traffic does not set this.

@@ -30,6 +30,8 @@ pub struct Recovered {
     pub copies: Option<Copies>,
     /// The replication history of the log, if an elected primary of a group without scopes wrote its last entry.
     pub elected: Option<History>,
+    /// The last epoch in which this group has written the log without scopes, or 0.
+    pub elected_term: u64,
     /// The host keeps a backlog on disk, and passes its journal to [`Member::poll_disk`](super::Member::poll_disk).
     pub has_backlog: bool,
 }

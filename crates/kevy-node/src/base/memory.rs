@@ -3,7 +3,7 @@
 use kevy_log::{ALL_ENTRIES, ASIDE_PREFIX, Disk, DiskAction};
 use kevy_member::KeepAlives;
 use kevy_proto::domain::SavedKeys;
-use kevy_proto::election::NodeId;
+use kevy_proto::election::{BALLOT_FILE, NodeId};
 use kevy_proto::group::{Addressee, GROUP_FILE, GroupFile, GroupId, MAX_GROUP_FILE_BYTES};
 use kevy_proto::replication::{KnownMembers, MAX_UPSTREAM_FILE_BYTES, UPSTREAM_FILE};
 use kevy_proto::scope::WRITERS_FILE;
@@ -27,6 +27,8 @@ pub struct GroupMemory {
     followed: Option<Addressee>,
     /// On a member: scopes (key prefixes with their own writer) were configured when it last ran.
     pub(super) had_scopes: bool,
+    /// The directory has `group.meta` and `elect.meta`, so the epochs in its log are those of this member's group.
+    has_own_epochs: bool,
     /// On a member: the id of the member that owns the data directory.
     owner: Option<NodeId>,
     /// The files and directories with data that earlier runs have set aside, separated by commas.
@@ -64,6 +66,7 @@ impl GroupMemory {
         Self {
             set_aside: names_set_aside(&listing),
             had_scopes: listing.split('/').any(|name| name == WRITERS_FILE),
+            has_own_epochs: group.is_some() && listing.split('/').any(|name| name == BALLOT_FILE),
             followed: KnownMembers::decode_with_group(&file).and_then(|(_, group)| group),
             owner: group.as_ref().and_then(|file| file.node),
             former_peers: group.map(|file| file.peers).unwrap_or_default(),
@@ -79,6 +82,7 @@ pub(crate) struct SharedGroup {
     pub(super) followed: Mutex<Followed>,
     pub(super) refusals: Mutex<RateLimit>,
     owner: Option<NodeId>,
+    has_own_epochs: bool,
     set_aside: String,
     /// The address of the last Redis server whose attempt to replicate from this node was refused, and the time of the refusal.
     refused_redis: Mutex<Option<(String, Instant)>>,
@@ -111,6 +115,7 @@ impl SharedGroup {
             }),
             refusals: Mutex::default(),
             owner: memory.owner,
+            has_own_epochs: memory.has_own_epochs,
             set_aside: memory.set_aside.clone(),
             refused_redis: Mutex::default(),
             unhealthy_disks: AtomicU16::new(0),
@@ -125,6 +130,11 @@ impl super::Env {
     /// The member that owned the data directory at startup.
     pub(crate) fn directory_owner(&self) -> Option<NodeId> {
         self.group.owner
+    }
+
+    /// Whether the epochs in the log were known at startup to be those of this member's group.
+    pub(crate) fn has_own_epochs(&self) -> bool {
+        self.group.has_own_epochs
     }
 
     /// The names of the data that was already set aside at startup, separated by commas.

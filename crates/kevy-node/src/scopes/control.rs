@@ -10,7 +10,6 @@ use kevy_elect::Membership;
 use kevy_log::DiskOperation;
 use kevy_member::group::{Member, Recovered};
 use kevy_member::{Action, LinkId, MemberConfig, Notice, Policy};
-use kevy_proto::domain::History;
 use kevy_proto::ids::ShardId;
 use kevy_proto::resp::ErrorReply;
 use kevy_proto::time::Instant;
@@ -47,7 +46,7 @@ fn policy(cx: &Context<'_>) -> Policy {
 }
 
 impl Control {
-    pub(super) fn new(cx: &mut Context<'_>, elected: Option<History>) -> Option<Self> {
+    pub(super) fn new(cx: &mut Context<'_>, recovered: Recovered) -> Option<Self> {
         let entropy = cx.env.rng().next_u64();
         let (router, scopes) = (cx.env.router()?, cx.env.config().scopes.as_ref()?);
         let (settings, own) = (cx.env.settings(), router.membership().own().id);
@@ -64,8 +63,7 @@ impl Control {
                 .log
                 .as_ref()
                 .and_then(|log| log.journal().copies().cloned()),
-            elected,
-            has_backlog: true,
+            ..recovered
         };
         let timing = kevy_elect::Timing {
             heartbeat: scopes.timing.beat,

@@ -39,7 +39,8 @@ impl Scoping {
             (ScopeMessage::Started, _) => {
                 self.started += 1;
                 if self.started == cx.env.shards() {
-                    self.control = Control::new(cx, self.elected.take()).map(Box::new);
+                    self.control =
+                        Control::new(cx, std::mem::take(&mut self.recovered)).map(Box::new);
                 }
             }
             (ScopeMessage::FirstWrite(scope), Some(control)) => {

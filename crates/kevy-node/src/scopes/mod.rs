@@ -29,8 +29,8 @@ use crate::base::{Caller, Env, Lease, Reply};
 use crate::durability::Log;
 use crate::store::Stores;
 use kevy_engine::Command;
+use kevy_member::group::Recovered;
 use kevy_member::{Durability, Refusal, Router};
-use kevy_proto::domain::History;
 use kevy_proto::ids::ShardId;
 use kevy_proto::resp::{Args, ErrorReply};
 use kevy_proto::time::Instant;
@@ -95,8 +95,8 @@ pub(crate) struct Scoping {
     control: Option<Box<Control>>,
     /// On shard 0: how many shards have started.
     started: u16,
-    /// On shard 0, until all shards have started: the replication history of the keys, if an elected primary wrote them.
-    elected: Option<History>,
+    /// On shard 0, until all shards have started: what the log says of a time without scopes.
+    recovered: Recovered,
     forwarding: Forwarding,
     waits: waiting::Waits,
     events: Vec<Event>,
@@ -118,7 +118,7 @@ impl Scoping {
             flushing: Vec::new(),
             control: None,
             started: 0,
-            elected: None,
+            recovered: Recovered::default(),
             forwarding: Forwarding::default(),
             events: Vec::new(),
         }))
@@ -308,8 +308,8 @@ impl Scoping {
 
     /// Reports to shard 0 that this shard has loaded. The caller must hold the latch of its store. Expiry is disabled for each key until
     /// this member writes the key's scope.
-    pub(crate) fn begin_scopes(&mut self, cx: &mut Context<'_>, elected: Option<History>) {
-        self.elected = elected;
+    pub(crate) fn begin_scopes(&mut self, cx: &mut Context<'_>, recovered: Recovered) {
+        self.recovered = recovered;
         let foreign = self.router.foreign_keys(|_| false);
         cx.stores.own().keyspace.set_foreign_keys(foreign);
         self.tell_scopes(messages::ScopeMessage::Started);

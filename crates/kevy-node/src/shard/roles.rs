@@ -10,6 +10,7 @@ use crate::replication::messages::{NodeMessage, ShardMessage};
 use crate::replication::{Context, ELECTED, LOADING, Replication, RoleRequest, SharedStreams};
 use crate::scopes::Scoping;
 use crate::scopes::messages::ScopeMessage;
+use kevy_member::group::Recovered;
 use kevy_proto::ids::ShardId;
 use kevy_proto::replication::Position;
 use kevy_proto::resp::ErrorReply;
@@ -33,12 +34,18 @@ impl Shard {
         self.env.keep_alives().note_turn(id, now);
         self.with_election(|election, cx| election.tell_started(cx.replication, is_lost));
         if self.scopes.is_some() {
-            let elected = self
-                .replication
-                .as_deref()
-                .and_then(Replication::elected_history);
+            let replication = self.replication.as_deref();
+            let tip = replication.and_then(|replication| replication.history().tip());
+            let recovered = Recovered {
+                copies: None,
+                elected: replication.and_then(Replication::elected_history),
+                elected_term: tip
+                    .filter(|_| self.env.has_own_epochs())
+                    .map_or(0, |tip| tip.epoch.0),
+                has_backlog: true,
+            };
             self.own_store();
-            self.with_scopes(|scoping, cx| scoping.begin_scopes(cx, elected));
+            self.with_scopes(|scoping, cx| scoping.begin_scopes(cx, recovered));
         }
     }
 

@@ -291,8 +291,12 @@ fn disown_foreign_copy(cx: &mut Context, scope: ScopeIndex) {
                 .history()
                 .zip(set.as_ref().filter(|set| set.start.branch != 0))
                 .is_some_and(|(history, set)| {
-                    let is_later = history.position().term >= set.start.term;
-                    is_later && history.branches().all(|end| end.branch != set.start.branch)
+                    let term = history.position().term;
+                    // A group that has run without scopes since then has begun a new history. The set comes from an old disk image.
+                    let is_superseded = set.start.term < term && term <= cx.elected_term;
+                    term >= set.start.term
+                        && !is_superseded
+                        && history.branches().all(|end| end.branch != set.start.branch)
                 })
         });
     if foreign.values().any(|is_foreign| *is_foreign) {

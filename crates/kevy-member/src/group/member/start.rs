@@ -117,6 +117,7 @@ impl Member {
                 actions: VecDeque::new(),
                 move_result: None,
                 has_backlog: recovered.has_backlog,
+                elected_term: recovered.elected_term,
                 is_leaving: false,
                 has_news: true,
                 router,
