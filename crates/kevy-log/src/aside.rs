@@ -107,6 +107,23 @@ pub async fn is_aside_full(
         && interrupted(disk, reason, &names).await?.is_none())
 }
 
+/// Whether [`set_aside`] was interrupted after it had moved a part of the log for `reason`.
+///
+/// # Errors
+/// If a file operation fails.
+#[doc(hidden)]
+pub async fn is_partly_aside(
+    disk: &mut impl Disk,
+    reason: AsideReason,
+) -> Result<bool, DirectoryFault> {
+    let names = names_to_move(disk, &[]).await?;
+    let Some(number) = interrupted(disk, reason, &names).await? else {
+        return Ok(false);
+    };
+    let moved = entries(disk, &path(number, "")).await?;
+    Ok(moved.iter().any(|name| is_shard_file(name)))
+}
+
 /// The files to move, in order. The layout file goes last, so that a startup after a crash notices that files are missing.
 async fn names_to_move(
     disk: &mut impl Disk,

@@ -63,7 +63,9 @@ mod writer;
 
 #[doc(hidden)]
 pub use aside::AsideJob;
-pub use aside::{ASIDE_PREFIX, AsideReason, MOST_COPIES_ASIDE, is_aside_full, set_aside};
+pub use aside::{
+    ASIDE_PREFIX, AsideReason, MOST_COPIES_ASIDE, is_aside_full, is_partly_aside, set_aside,
+};
 #[doc(hidden)]
 pub use backlog::{BacklogRange, BacklogReader};
 #[doc(hidden)]

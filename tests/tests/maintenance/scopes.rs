@@ -211,6 +211,25 @@ fn images_from_before_the_first_scope_do_not_elect_past_a_member_that_is_up() {
 }
 
 #[test]
+fn a_member_that_crashes_while_it_sets_its_copy_aside_completes_that_and_resyncs() {
+    let mut members = Members::start(3, 1, "");
+    set_everywhere(&members, "v");
+    members.await_same();
+    let index = (members.primary() + 1) % 3;
+    members.kill(index);
+    let aside = members.directory(index).join("kevy.replaced.7");
+    std::fs::create_dir(&aside).unwrap();
+    std::fs::write(aside.join("kevy.unwanted"), "").unwrap();
+    for name in ["elect.meta", "1.shard-0.manifest"] {
+        std::fs::rename(members.directory(index).join(name), aside.join(name)).unwrap();
+    }
+    members.start_again(index);
+    await_value(&members, index, "bill:k", "v");
+    let check = run_kevy(&["check", &aside.to_string_lossy()], &[]);
+    assert_eq!(check.code, Some(0), "{check:?}");
+}
+
+#[test]
 fn a_takeover_that_empty_members_without_scopes_would_block_names_the_remedy() {
     let mut members = Members::new(3, 1, "");
     members.set_scopes("bill:=c", "");

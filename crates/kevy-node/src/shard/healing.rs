@@ -10,7 +10,7 @@ use kevy_config::internal::Settings;
 use kevy_elect::Memory;
 use kevy_log::{
     ASIDE_PREFIX, AsideReason, DirectoryFault, Disk, DiskAction, MOST_COPIES_ASIDE, is_aside_full,
-    is_damaged, set_aside,
+    is_damaged, is_partly_aside, set_aside,
 };
 use kevy_proto::election::{BALLOT_FILE, Ballot};
 use kevy_proto::group::GROUP_FILE;
@@ -113,6 +113,10 @@ pub async fn set_damaged_files_aside(
         DataSource::Upstream => true,
     };
     if !is_marked {
+        // The removal of the last scope, like `kevy reset`, moves the group's state before the log. A crash may have interrupted that.
+        if is_partly_aside(disk, AsideReason::Unwanted).await? {
+            return Ok(set_aside(disk, AsideReason::Unwanted, &[], unix_ms).await?);
+        }
         return Ok(None);
     }
     // Move the imported Redis files too, or the next start would load them again.
