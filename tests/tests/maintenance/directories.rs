@@ -113,6 +113,23 @@ fn the_best_copy_wins_after_a_majority_has_lost_its_ballots() {
 }
 
 #[test]
+fn a_majority_without_ballots_keeps_the_writes_of_an_epoch_that_the_other_member_has_missed() {
+    let mut members = Members::start(3, 1, "min_replicas_to_write = 1\n");
+    let stale = members.primary();
+    members.write(stale, "SET k old");
+    members.await_same();
+    members.kill(stale);
+    members.write(members.primary(), "SET k new");
+    for index in (0..3).filter(|index| *index != stale) {
+        members.kill(index);
+        std::fs::remove_file(members.directory(index).join("elect.meta")).unwrap();
+    }
+    let members = members.start_all();
+    members.write(members.primary(), "SET other v");
+    (0..3).for_each(|index| await_value(&members, index, "k", "new"));
+}
+
+#[test]
 fn a_directory_without_its_ballot_from_a_copy_of_the_group_replaces_nothing() {
     let mut members = Members::start(3, 1, "");
     members.write(members.primary(), "SET k real");

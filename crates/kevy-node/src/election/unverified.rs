@@ -75,25 +75,37 @@ impl Elector {
     }
 
     /// Whether too few members may vote, although each has data of this group. An empty directory may be an unmounted volume, and an
-    /// unknown epoch that of a copy of the group, so an operator must decide in those cases.
+    /// epoch that only a minority's logs know may be that of a copy of the group. An operator must decide in those cases.
     fn lacks_only_ballots(&self) -> bool {
-        let quorum = self.members().quorum();
+        let (quorum, own) = (self.members().quorum(), self.members().own());
         let voters = self
             .members()
             .others()
+            .chain([own])
             .filter(|index| quorum.is_voter(*index));
-        let is_known = |position: Position| (1..=self.epoch().0).contains(&position.term);
+        let epoch_at = |index| {
+            if index == own {
+                self.position.epoch.0
+            } else {
+                self.position_at(index).unwrap_or_default().term
+            }
+        };
+        let is_known = |epoch| {
+            epoch <= self.epoch().0
+                || quorum.is_met_by(voters.clone().filter(|index| epoch_at(*index) >= epoch))
+        };
         let is_intact = |index: &usize| {
             self.status(*index).is_some_and(|status| {
                 status.ballot.is_trusted && !status.copies.outer().is_installing
             })
         };
         self.domain().is_term_durable()
-            && is_known(position_of(self.position))
+            && !self.domain().ballot().is_trusted
             && voters
                 .clone()
-                .all(|index| self.position_at(index).is_some_and(is_known))
-            && !quorum.is_met_by(voters.filter(is_intact))
+                .map(epoch_at)
+                .all(|epoch| epoch > 0 && is_known(epoch))
+            && !quorum.is_met_by(voters.clone().filter(is_intact))
     }
 
     fn best_of_all(&self) -> Option<Position> {
