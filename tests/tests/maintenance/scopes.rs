@@ -172,6 +172,15 @@ fn assert_everywhere(members: &Members, value: &str) {
 
 #[test]
 fn an_image_from_an_earlier_time_with_scopes_loses_when_scopes_are_added_again() {
+    assert_earlier_scopes_lose(&[]);
+}
+
+#[test]
+fn an_image_from_an_earlier_time_with_scopes_loses_to_a_majority_without_ballots() {
+    assert_earlier_scopes_lose(&[1, 2]);
+}
+
+fn assert_earlier_scopes_lose(without_ballot: &[usize]) {
     let (mut members, scopes) = (Members::new(3, 1, ""), "bill:=a|b, auth:=b|a");
     members.set_scopes(scopes, "");
     let mut members = members.start_all();
@@ -182,7 +191,13 @@ fn an_image_from_an_earlier_time_with_scopes_loses_when_scopes_are_added_again()
     await_members(&members, "abc");
     set_everywhere(&members, "new");
     members.await_same();
-    restart_with(&mut members, scopes, vec![(0, image)]);
+    let mut images = vec![(0, image)];
+    for &index in without_ballot {
+        let current = members.take_image(index);
+        std::fs::remove_file(current.path().join("elect.meta")).expect("it has voted");
+        images.push((index, current));
+    }
+    restart_with(&mut members, scopes, images);
     assert_everywhere(&members, "new");
 }
 

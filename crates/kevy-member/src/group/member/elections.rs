@@ -293,7 +293,9 @@ fn disown_foreign_copy(cx: &mut Context, scope: ScopeIndex) {
                 .is_some_and(|(history, set)| {
                     let term = history.position().term;
                     // A group that has run without scopes since then has begun a new history. The set comes from an old disk image.
-                    let is_superseded = set.start.term < term && term <= cx.elected_term;
+                    let is_superseded = set.start.term < term
+                        && (term <= cx.elected_term
+                            || is_majority_after(cx, scope, set.start.term));
                     term >= set.start.term
                         && !is_superseded
                         && history.branches().all(|end| end.branch != set.start.branch)
@@ -302,4 +304,18 @@ fn disown_foreign_copy(cx: &mut Context, scope: ScopeIndex) {
     if foreign.values().any(|is_foreign| *is_foreign) {
         cx.set_contents(scope, &foreign, &Contents::Unknown);
     }
+}
+
+/// Whether this member forms a majority with others that have lost their election state too, and have data from after `term`.
+fn is_majority_after(cx: &Context, scope: ScopeIndex, term: u64) -> bool {
+    let is_after = |index: &usize| {
+        let status = cx
+            .status(scope, *index)
+            .filter(|status| !status.ballot.is_trusted);
+        let position = status.and_then(|status| status.copies.outer().position);
+        position.is_some_and(|position| position.term > term)
+    };
+    cx.peers()
+        .quorum()
+        .is_met(cx.peers().others().filter(is_after))
 }
