@@ -153,6 +153,15 @@ fn restart_with(members: &mut Members, scopes: &str, images: Vec<(usize, TempDir
     (0..3).rev().for_each(|index| members.start_again(index));
 }
 
+fn images_without(members: &mut Members, indexes: &[usize], file: &str) -> Vec<(usize, TempDir)> {
+    let images = indexes.iter().map(|index| {
+        let image = members.take_image(*index);
+        std::fs::remove_file(image.path().join(file)).expect("the member has that file");
+        (*index, image)
+    });
+    images.collect()
+}
+
 fn set_everywhere(members: &Members, value: &str) {
     for prefix in PREFIXES {
         members.write(members.writer_of(prefix), &format!("SET {prefix}k {value}"));
@@ -191,12 +200,8 @@ fn assert_earlier_scopes_lose(without_ballot: &[usize]) {
     await_members(&members, "abc");
     set_everywhere(&members, "new");
     members.await_same();
-    let mut images = vec![(0, image)];
-    for &index in without_ballot {
-        let current = members.take_image(index);
-        std::fs::remove_file(current.path().join("elect.meta")).expect("it has voted");
-        images.push((index, current));
-    }
+    let mut images = images_without(&mut members, without_ballot, "elect.meta");
+    images.push((0, image));
     restart_with(&mut members, scopes, images);
     assert_everywhere(&members, "new");
 }
@@ -242,6 +247,27 @@ fn a_member_that_crashes_while_it_sets_its_copy_aside_completes_that_and_resyncs
     await_value(&members, index, "bill:k", "v");
     let check = run_kevy(&["check", &aside.to_string_lossy()], &[]);
     assert_eq!(check.code, Some(0), "{check:?}");
+}
+
+#[test]
+fn members_with_parts_of_the_keys_do_not_vote_if_they_start_without_scopes_and_their_state() {
+    let (mut members, scopes) = (Members::start(3, 1, ""), "bill:=a, bill:eu:=b, auth:=c");
+    set_everywhere(&members, "old");
+    restart_with(&mut members, scopes, Vec::new());
+    (0..3).for_each(|index| await_writer(&members, PREFIXES[index], index));
+    set_everywhere(&members, "new");
+    let images = images_without(&mut members, &[0, 1, 2], "scopes.meta");
+    restart_with(&mut members, "", images);
+    for index in 0..3 {
+        await_field(&members, index, "election_role");
+        assert_eq!(
+            members.info(index, "election_needs_resync").as_deref(),
+            Some("1")
+        );
+        assert!(members.words(index).contains("with the former scopes"));
+    }
+    restart_with(&mut members, scopes, Vec::new());
+    assert_everywhere(&members, "new");
 }
 
 #[test]

@@ -20,11 +20,17 @@ use std::time::Duration;
 
 impl Shard {
     /// Starts replication in the role that the settings name.
-    pub(super) fn start_replication(&mut self, recovered: Option<Position>) {
-        let is_lost = recovered
+    pub(super) fn start_replication(&mut self, mut recovered: Option<Position>) {
+        let mut is_lost = recovered
             .as_ref()
             .is_some_and(|position| position.is_doubtful() && position.history.is_unknown());
         if self.env.id() == ShardId(0) {
+            if self.env.elects() && self.has_unmerged_scopes(recovered.as_ref()) {
+                tracing::warn!(
+                    "This member's data was written with [cluster] scopes, and scopes.meta is lost. If no primary is elected, start all members with the former scopes"
+                );
+                (recovered, is_lost) = (None, true);
+            }
             self.begin_stream(|cx, streams| Replication::start(cx, streams, recovered));
         }
         if self.env.settings().replicates() {
@@ -47,6 +53,20 @@ impl Shard {
             self.own_store();
             self.with_scopes(|scoping, cx| scoping.begin_scopes(cx, recovered));
         }
+    }
+
+    /// Whether scopes have had writers since the last epoch of `position`, and were not merged. The keys may then be only a part of the
+    /// group's, and the offset cannot be compared with those of other members.
+    fn has_unmerged_scopes(&self, position: Option<&Position>) -> bool {
+        let log = self.durability.own_log();
+        let copies = log.as_ref().and_then(|log| log.journal().copies());
+        let tip = position.and_then(|position| position.history.tip());
+        let epoch = tip.map_or(0, |tip| tip.epoch.0);
+        let scopes = copies.into_iter().flat_map(|copies| &copies.0);
+        let ends: Vec<_> = scopes
+            .map(|(_, contents)| Some(contents.outer().history()?.position()))
+            .collect();
+        ends.iter().min() != ends.iter().max() && ends.iter().flatten().any(|end| end.term > epoch)
     }
 
     /// Starts replication through `start`, with all stores latched and all their commits logged.

@@ -125,11 +125,16 @@ impl Member {
     fn check_takeover(&self, scope: ScopeIndex, stem: &Stem) -> Result<(), String> {
         let (cx, domain, peers) = (&self.cx, self.cx.domain(scope), self.cx.peers());
         // Refuse the takeover while a member with a different `scopes` setting is up. The exception is one that runs without scopes in
-        // term 0: it has no data, because it has left scope mode or lost its disk.
+        // term 0: it has left scope mode or lost its disk, unless it has later data and has lost only `elect.meta`.
         let differs = |index: &usize| {
             domain
                 .differing_status_of(peers, *index)
-                .is_some_and(|status| peers.stream_port(*index).is_none() || status.ballot.term > 0)
+                .is_some_and(|status| {
+                    let position = status.copies.outer().position.unwrap_or_default();
+                    peers.stream_port(*index).is_none()
+                        || status.ballot.term > 0
+                        || position.term > domain.term()
+                })
         };
         if let Some(id) = peers.others().find(differs).map(|index| peers.id(index)) {
             return Err(format!(
