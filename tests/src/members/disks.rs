@@ -32,6 +32,7 @@ impl Members {
         for file in fs::read_dir(self.directory(index))
             .expect("a directory")
             .flatten()
+            .filter(|file| !file.path().is_dir())
         {
             // The kernel may still complete the renaming of a temporary file.
             if let Err(error) = fs::copy(file.path(), image.path().join(file.file_name())) {

@@ -153,7 +153,7 @@ fn restart_with(members: &mut Members, scopes: &str, images: Vec<(usize, TempDir
     (0..3).rev().for_each(|index| members.start_again(index));
 }
 
-fn images_without(members: &mut Members, indexes: &[usize], file: &str) -> Vec<(usize, TempDir)> {
+fn images_without(members: &Members, indexes: &[usize], file: &str) -> Vec<(usize, TempDir)> {
     let images = indexes.iter().map(|index| {
         let image = members.take_image(*index);
         std::fs::remove_file(image.path().join(file)).expect("the member has that file");
@@ -200,7 +200,7 @@ fn assert_earlier_scopes_lose(without_ballot: &[usize]) {
     await_members(&members, "abc");
     set_everywhere(&members, "new");
     members.await_same();
-    let mut images = images_without(&mut members, without_ballot, "elect.meta");
+    let mut images = images_without(&members, without_ballot, "elect.meta");
     images.push((0, image));
     restart_with(&mut members, scopes, images);
     assert_everywhere(&members, "new");
@@ -256,7 +256,7 @@ fn members_with_parts_of_the_keys_do_not_vote_if_they_start_without_scopes_and_t
     restart_with(&mut members, scopes, Vec::new());
     (0..3).for_each(|index| await_writer(&members, PREFIXES[index], index));
     set_everywhere(&members, "new");
-    let images = images_without(&mut members, &[0, 1, 2], "scopes.meta");
+    let images = images_without(&members, &[0, 1, 2], "scopes.meta");
     restart_with(&mut members, "", images);
     for index in 0..3 {
         await_field(&members, index, "election_role");
