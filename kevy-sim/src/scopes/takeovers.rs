@@ -53,6 +53,22 @@ struct Received {
     is_synced: bool,
 }
 
+/// How far a follower has come. The offset orders the records that were written at the same simulated time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Progress {
+    up_to: Duration,
+    offset: u64,
+}
+
+impl Received {
+    fn progress(&self) -> Progress {
+        Progress {
+            up_to: self.up_to,
+            offset: self.position.offset,
+        }
+    }
+}
+
 #[derive(Debug)]
 struct Takeover {
     member: usize,
@@ -64,7 +80,7 @@ struct Takeover {
 
 impl Takeover {
     /// Up to when a follower had all acknowledged writes: despite its power losses, and before them.
-    fn held_by(&self, member: usize, power: &PowerLosses) -> (Option<Duration>, Option<Duration>) {
+    fn held_by(&self, member: usize, power: &PowerLosses) -> (Option<Progress>, Option<Progress>) {
         let received = self.received.get(&member).into_iter().flatten();
         let is_unsynced = |of: &&Received| {
             !of.is_synced
@@ -77,8 +93,8 @@ impl Takeover {
         // A follower resumes after a power loss, and receives again what that has taken.
         let kept = received.clone().rfind(|entry| !is_unsynced(entry));
         (
-            kept.map(|entry| entry.up_to),
-            received.filter(is_unsynced).map(|entry| entry.up_to).max(),
+            kept.map(Received::progress),
+            received.filter(is_unsynced).map(Received::progress).max(),
         )
     }
 
@@ -91,14 +107,16 @@ impl Takeover {
         let kept = held.clone().filter_map(|(kept, _)| kept).max();
         let unsynced = held.filter_map(|(_, unsynced)| unsynced).max();
         // The power losses took the records between these two times. The write's record is from between its request and its reply.
-        kept < unsynced && kept < Some(ack.received) && Some(ack.sent) <= unsynced
+        kept < unsynced
+            && kept.is_none_or(|kept| kept.up_to < ack.received)
+            && unsynced.is_some_and(|unsynced| ack.sent <= unsynced.up_to)
     }
 
     fn may_lose(&self, ack: Ack, is_synchronous: bool, power: &PowerLosses) -> bool {
         let (kept, unsynced) = self.held_by(self.member, power);
         let has_lost_power = unsynced > kept;
-        let lacks = kept.map_or(self.is_forced || has_lost_power, |up_to| {
-            up_to < ack.received
+        let lacks = kept.map_or(self.is_forced || has_lost_power, |kept| {
+            kept.up_to < ack.received
         });
         lacks
             && (!is_synchronous
@@ -348,6 +366,31 @@ mod tests {
             ..ack
         };
         assert!(!takeovers.may_lose(unreplicated, true, &power));
+    }
+
+    #[test]
+    fn a_power_loss_can_fall_between_two_records_of_the_same_time() {
+        for (recovered, is_lost) in [(1, true), (2, false)] {
+            let (mut takeovers, at) = (Takeovers::default(), Duration::from_secs);
+            (0..=2).for_each(|offset| _ = takeovers.wrote(0, position(1, offset), at(4)));
+            takeovers.applied(1, position(1, 2), at(5));
+            takeovers.applied(1, position(1, recovered), at(9));
+            takeovers.wrote(1, position(2, 0), at(9));
+            let ack = Ack {
+                sent: at(4),
+                received: at(5),
+                holder: Some(0),
+            };
+            let power = PowerLosses::default();
+            assert!(!takeovers.may_lose(ack, true, &power));
+            power.record([PowerLoss {
+                node: 1,
+                since: at(4),
+                at: at(6),
+                until: at(6),
+            }]);
+            assert_eq!(takeovers.may_lose(ack, true, &power), is_lost);
+        }
     }
 
     #[test]
