@@ -70,6 +70,12 @@ pub(crate) fn random() -> u64 {
     RandomState::new().build_hasher().finish()
 }
 
+fn set_foreign_keys(shards: &mut [Shard], foreign: &kevy_engine::keyspace::ForeignKeys) {
+    for shard in shards {
+        shard.keyspace.set_foreign_keys(foreign.clone());
+    }
+}
+
 impl Core {
     /// Opens a store as `config` says, without starting its threads.
     ///
@@ -98,6 +104,11 @@ impl Core {
         let count = config.shard_count()?;
         let wants_effects = lock.is_some() || config.embed_writer.is_some() || of_member.is_some();
         let mut shards = Shard::all(&config, count, mode, wants_effects);
+        if let Some(scopes) = &of_member {
+            // With the prefixes known, keys are loaded straight into the tables of their scopes.
+            let router = kevy_member::Router::new(scopes.members.clone(), scopes.table.clone());
+            set_foreign_keys(&mut shards, &router.foreign_keys(|_| true));
+        }
         let open = |(path, lock)| log::open(&config, path, clock, lock, &mut shards);
         let log = directory.as_deref().zip(lock).map(open);
         let log = log.transpose()?.map(Arc::new);
@@ -110,10 +121,7 @@ impl Core {
         let member = of_member.map(join).transpose()?;
         if let Some(member) = &member {
             member.definitions().mirror(&shards[0].keyspace, None);
-            let foreign = member.router.foreign_keys(|_| false);
-            shards
-                .iter_mut()
-                .for_each(|shard| shard.keyspace.set_foreign_keys(foreign.clone()));
+            set_foreign_keys(&mut shards, &member.router.foreign_keys(|_| false));
         }
         Ok(Self {
             map: SlotMap::new(shards.len() as u16),

@@ -1,11 +1,11 @@
 //! Released items that kevy itself no longer uses.
 
 use crate::Keyspace;
-use crate::keyspace::{Compaction, Entry, LARGE_VALUE_BYTES};
+use crate::keyspace::{Compaction, Entry, LARGE_VALUE_BYTES, TableId};
 use crate::mover::Mover;
 
-/// A position is `[database: 24 bits][segment: 28][position in it: 12]`.
-const DATABASE_SHIFT: u32 = 40;
+/// A position is `[table: 30 bits][segment: 22][position in it: 12]`.
+const TABLE_SHIFT: u32 = 34;
 const SEGMENT_SHIFT: u32 = 12;
 
 impl Keyspace {
@@ -21,9 +21,13 @@ impl Keyspace {
         from: u64,
         selects: &mut dyn FnMut(&Entry) -> bool,
     ) -> Option<u64> {
+        let (table, per_database) = (from >> TABLE_SHIFT, u64::from(self.tables_per_database()));
         let mut pass = Compaction {
-            database: (from >> DATABASE_SHIFT) as u32,
-            segment: (from % (1 << DATABASE_SHIFT)) as usize >> SEGMENT_SHIFT,
+            table: TableId {
+                database: (table / per_database) as u32,
+                prefix: (table % per_database) as u32,
+            },
+            segment: (from % (1 << TABLE_SHIFT)) as usize >> SEGMENT_SHIFT,
             position: from as usize % (1 << SEGMENT_SHIFT),
             ..Compaction::default()
         };
@@ -34,7 +38,9 @@ impl Keyspace {
         while self.compact_selected(&mut pass, &mut Mover::new(&|_| true), &mut selects) {
             if pass.parts == 0 {
                 let place = (pass.segment << SEGMENT_SHIFT | pass.position) as u64;
-                return Some(u64::from(pass.database) << DATABASE_SHIFT | place);
+                let table =
+                    u64::from(pass.table.database) * per_database + u64::from(pass.table.prefix);
+                return Some(table << TABLE_SHIFT | place);
             }
         }
         None

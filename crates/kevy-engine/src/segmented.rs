@@ -236,6 +236,11 @@ impl<E: Keyed> SegmentedTable<E> {
         self.get(self.place_of(key).1?)
     }
 
+    /// Mutable access to the entry with `key`. The caller must not change its key.
+    pub(crate) fn get_mut_by_key(&mut self, key: &[u8]) -> Option<&mut E> {
+        self.get_mut(self.place_of(key).1?)
+    }
+
     /// Takes out the entry with `key`.
     pub(crate) fn remove_by_key(&mut self, key: &[u8]) -> Option<E> {
         let (hash, place) = self.place_of(key);

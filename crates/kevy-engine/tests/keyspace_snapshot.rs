@@ -2,7 +2,7 @@
 //! replaying the later effects yields the current state. RDB dumps must hold their starting state
 //! too.
 
-use crate::runner::{NOW, empty, replay, run_args};
+use crate::runner::{NOW, divide, empty, replay, run_args};
 use kevy_engine::digest::Digest;
 use kevy_engine::keyspace::{DumpProgress, DumpReader, Expiry, RenameByName, SnapshotProgress};
 use kevy_engine::rdb::file::{FileReader, FileVersion, FileWriter, Item, Step};
@@ -13,6 +13,8 @@ use kevy_proto::resp::RequestBuffer;
 use kevy_proto::rng::Rng;
 use kevy_proto::time::UnixMillis;
 use std::collections::BTreeMap;
+
+const PREFIXES: [&str; 4] = ["l1", "s", "l", "many1"];
 
 type State = BTreeMap<(u32, Vec<u8>), (Vec<u8>, Option<UnixMillis>)>;
 
@@ -86,12 +88,15 @@ fn change(keyspace: &mut Keyspace, effects: &mut Effects, databases: u64, rng: &
 
 #[test]
 fn a_snapshot_plus_later_logged_writes_gives_the_current_state() {
-    for seed in 0..300 {
+    for seed in 0..450 {
         let (mut rng, databases) = (Rng::from_seed(seed), [1, 3][seed as usize % 2]);
         let mut keyspace = Keyspace::new(seed);
         keyspace.set_database_count(databases as u32);
         if seed % 3 == 0 {
             keyspace.set_rename_by_name(RenameByName::WithinPartition);
+        }
+        if seed >= 300 {
+            divide(&mut keyspace, &PREFIXES);
         }
         if seed % 5 == 0 {
             keyspace.set_large_value_bytes(16);
@@ -120,6 +125,9 @@ fn a_snapshot_plus_later_logged_writes_gives_the_current_state() {
         loop {
             for _ in 0..rng.below(20) {
                 change(&mut keyspace, &mut since, databases, &mut rng);
+            }
+            if seed >= 420 {
+                divide(&mut keyspace, &PREFIXES[rng.below(4) as usize..]);
             }
             let mut effects = Effects::on();
             let progress = keyspace.advance_snapshot(least + rng.below(20) as usize, &mut effects);
@@ -222,10 +230,13 @@ fn exported(keyspace: &Keyspace) -> Vec<u8> {
 
 #[test]
 fn concurrent_rdb_dumps_each_hold_the_keys_as_of_their_start_despite_snapshots_and_flushes() {
-    for seed in 0..60 {
+    for seed in 0..90 {
         let (mut rng, mut keyspace) = (Rng::from_seed(seed), Keyspace::new(seed));
         keyspace.set_database_count(3);
         keyspace.set_large_value_bytes(1 + rng.below(40) as usize);
+        if seed >= 60 {
+            divide(&mut keyspace, &PREFIXES);
+        }
         let mut dumps = Vec::new();
         for _ in 0..2 {
             (0..rng.below(400)).for_each(|_| change_databases(&mut keyspace, &mut rng, false));

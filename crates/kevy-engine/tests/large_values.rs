@@ -164,9 +164,12 @@ fn keyspace_of_every_type(seed: u64, elements: u64) -> Keyspace {
 #[test]
 fn a_snapshot_holds_large_values_as_they_were_while_they_change() {
     const ELEMENTS: u64 = 600;
-    for seed in 0..60 {
+    for (seed, is_divided) in (0..80).map(|run| (run % 60, run >= 60)) {
         let mut rng = Rng::from_seed(seed);
         let mut keyspace = keyspace_of_every_type(seed, ELEMENTS);
+        if is_divided {
+            crate::runner::divide(&mut keyspace, &["s", "h"]);
+        }
         let mut disturb = |keyspace: &mut Keyspace, effects: &mut Effects| {
             let kind = TYPES[rng.below(6) as usize];
             let other = TYPES[rng.below(6) as usize];

@@ -9,6 +9,7 @@ mod json_model;
 mod keyspace_model;
 mod keyspace_snapshot;
 mod large_values;
+mod prefix_tables;
 mod readable;
 mod runner;
 mod scoped_effects;

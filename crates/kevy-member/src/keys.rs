@@ -1,9 +1,7 @@
 //! A member's access to the keyspace: scanning a scope, encoding its keys, and applying replicated entries.
 
 use bytes::BytesMut;
-use kevy_engine::keyspace::{
-    Entry, ExpiryMode, ForeignKeys, Frontier, Transfer, key_of_staged_rename,
-};
+use kevy_engine::keyspace::{Entry, ExpiryMode, ForeignKeys, Transfer, Walk, key_of_staged_rename};
 use kevy_engine::{Effects, Keyspace};
 use kevy_log::Effect;
 use kevy_proto::log::{self, Entries, Requests, Scoped, key_of_effect, push_effects, split_effect};
@@ -88,7 +86,7 @@ pub(crate) struct Cursor {
     store: usize,
     database: u32,
     /// The position within `database`, once the scan has begun there.
-    frontier: Option<Box<Frontier>>,
+    walk: Option<Box<Walk>>,
 }
 
 impl Cursor {
@@ -106,7 +104,7 @@ impl Cursor {
         let store = stores.index_of(&name.key);
         match (store, name.database).cmp(&(self.store, self.database)) {
             Ordering::Equal => self
-                .frontier
+                .walk
                 .as_ref()
                 .is_some_and(|walk| stores.get(store).0.has_passed(walk, &name.key)),
             order @ (Ordering::Less | Ordering::Greater) => order.is_lt(),
@@ -350,7 +348,7 @@ pub(crate) fn walk(
     let keyspace = stores.get(cursor.store).0;
     keyspace.select(cursor.database);
     let walk = cursor
-        .frontier
+        .walk
         .get_or_insert_with(|| Box::new(keyspace.begin_walk()));
     for _ in 0..KEYS_PER_STEP / KEYS_PER_SCAN {
         keyspace.advance_walk(walk, KEYS_PER_SCAN, |entry| {
@@ -366,7 +364,7 @@ pub(crate) fn walk(
         }
     }
     if walk.is_at_end() {
-        cursor.frontier = None;
+        cursor.walk = None;
         (cursor.store, cursor.database) = match keyspace.database_after(cursor.database) {
             Some(next) => (cursor.store, next),
             None if cursor.store + 1 < count => (cursor.store + 1, 0),

@@ -84,7 +84,7 @@ pub(super) struct Tracker {
     pub(super) is_saved: bool,
     /// The database and hash of each key that the running command has opened for writing. Set only
     /// under a least-recently-modified (LRM) policy, where only changes count as accesses.
-    written: Option<Vec<(u32, u64)>>,
+    written: Option<Vec<(super::TableId, u64)>>,
 }
 
 impl Default for Tracker {
@@ -336,8 +336,9 @@ impl Keyspace {
     /// entry with `hash`.
     #[inline(never)]
     pub(super) fn note_write(&mut self, hash: u64) {
+        let id = self.table_id();
         if let Some(written) = &mut self.tracker.written {
-            written.push((self.database, hash));
+            written.push((id, hash));
         }
     }
 
@@ -346,8 +347,8 @@ impl Keyspace {
     pub(crate) fn settle_writes(&mut self, changed_at: Option<Now>) {
         let written = self.tracker.written.as_mut().map(core::mem::take);
         let Some(now) = changed_at else { return };
-        for (database, hash) in written.into_iter().flatten() {
-            self.in_database(database, |Self { table, .. }| {
+        for (id, hash) in written.into_iter().flatten() {
+            self.in_table(id, |Self { table, .. }| {
                 let place = table.find(hash, |entry| table.hash(entry.key()) == hash);
                 if let Some(entry) = place.and_then(|place| table.get_mut(place)) {
                     entry.set_clock(ticks(now.unix));

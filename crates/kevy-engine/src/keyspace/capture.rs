@@ -1,15 +1,15 @@
-//! A snapshot of all databases: one [`Snapshot`](super::snapshot::Snapshot) each, all begun at the same moment and written one after
+//! A snapshot of all databases: one [`Snapshot`](super::snapshot::Snapshot) for each table, all begun at the same moment and written one after
 //! another.
 
-use super::databases::Database;
 use super::snapshot::Extras;
-use super::{Keyspace, SnapshotProgress};
+use super::tables::Table;
+use super::{Keyspace, SnapshotProgress, TableId};
 use crate::Effects;
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 use kevy_proto::time::UnixMillis;
 
-/// The state of a snapshot that is common to all databases.
+/// The state of a snapshot that is common to all tables.
 #[derive(Debug)]
 pub(super) struct Capture {
     /// The number of entries that have been written completely.
@@ -18,8 +18,8 @@ pub(super) struct Capture {
     /// key, and a snapshot cancels such renames. These commands recreate the temporary keys, already expired, so that
     /// replicas still get a `DEL` for them after a restart.
     head: Effects,
-    /// Databases that were flushed before the snapshot finished them. Their keys are kept here until they are written.
-    pub(super) flushed: Vec<Database>,
+    /// Tables that were flushed before the snapshot finished them. Their keys are kept here until they are written.
+    pub(super) flushed: Vec<Table>,
 }
 
 impl Keyspace {
@@ -43,9 +43,9 @@ impl Keyspace {
         self.set_saving_graphs(false);
         let mut head = Effects::on();
         let entries = self.cancel_incoming_stagings(&mut head);
-        for database in self.databases() {
-            self.in_database(database, |keyspace| {
-                keyspace.begin_database_snapshot(extras);
+        for id in self.tables().map(|table| table.id).collect::<Vec<_>>() {
+            self.in_table(id, |keyspace| {
+                keyspace.begin_table_snapshot(extras);
             });
         }
         self.capture = Some(Box::new(Capture {
@@ -64,7 +64,7 @@ impl Keyspace {
     /// [`Keyspace::advance_snapshot`] drains this buffer.
     #[doc(hidden)]
     pub fn snapshot_backlog_bytes(&self) -> usize {
-        let snapshots = self.others.iter().map(|(_, database)| &database.snapshot);
+        let snapshots = self.others.iter().map(|(_, table)| &table.snapshot);
         let snapshots = snapshots.chain([&self.snapshot]).flatten();
         snapshots.map(|snapshot| snapshot.backlog_bytes()).sum()
     }
@@ -74,11 +74,11 @@ impl Keyspace {
         let Some(capture) = self.capture.take() else {
             return;
         };
-        for database in capture.flushed {
-            self.throw_away_database(Box::new(database));
+        for table in capture.flushed {
+            self.throw_away_table(Box::new(table));
         }
-        while let Some(database) = self.database_to_write() {
-            self.in_database(database, Self::abandon_database_snapshot);
+        while let Some(id) = self.table_to_write() {
+            self.in_table(id, Self::abandon_table_snapshot);
         }
     }
 
@@ -88,7 +88,7 @@ impl Keyspace {
         let Some(mut capture) = self.capture.take() else {
             return SnapshotProgress::Gone;
         };
-        let progress = self.advance_next_database(&mut capture, count, effects);
+        let progress = self.advance_next_table(&mut capture, count, effects);
         effects.set_database(0);
         effects.append(&mut capture.head);
         let aside = self.others.iter_mut().chain(&mut capture.flushed);
@@ -101,7 +101,7 @@ impl Keyspace {
         if let SnapshotProgress::Complete(entries) = progress {
             capture.entries += entries;
             if capture.flushed.is_empty()
-                && self.database_to_write().is_none()
+                && self.table_to_write().is_none()
                 && !self.emit_graphs(effects)
             {
                 return SnapshotProgress::Complete(capture.entries);
@@ -115,9 +115,9 @@ impl Keyspace {
         SnapshotProgress::Running
     }
 
-    /// Advances the snapshot of one database. Flushed databases are written first, so that their
+    /// Advances the snapshot of one table. Flushed tables are written first, so that their
     /// memory is freed soon.
-    fn advance_next_database(
+    fn advance_next_table(
         &mut self,
         capture: &mut Capture,
         count: usize,
@@ -125,32 +125,32 @@ impl Keyspace {
     ) -> SnapshotProgress {
         if let Some(mut flushed) = capture.flushed.pop() {
             self.exchange_selected(&mut flushed);
-            let progress = self.advance_database_snapshot(count, effects);
+            let progress = self.advance_table_snapshot(count, effects);
             self.exchange_selected(&mut flushed);
             if progress == SnapshotProgress::Running {
                 capture.flushed.push(flushed);
             } else {
-                self.throw_away_database(Box::new(flushed));
+                self.throw_away_table(Box::new(flushed));
             }
             return progress;
         }
-        self.database_to_write()
-            .map_or(SnapshotProgress::Complete(0), |database| {
-                self.in_database(database, |keyspace| {
-                    keyspace.advance_database_snapshot(count, effects)
+        self.table_to_write()
+            .map_or(SnapshotProgress::Complete(0), |id| {
+                self.in_table(id, |keyspace| {
+                    keyspace.advance_table_snapshot(count, effects)
                 })
             })
     }
 
-    /// The lowest-numbered database whose snapshot is unfinished.
-    fn database_to_write(&self) -> Option<u32> {
+    /// The first table whose snapshot is unfinished.
+    fn table_to_write(&self) -> Option<TableId> {
         let mut others = self.others.iter();
-        let other = others.find(|(_, database)| database.snapshot.is_some());
-        let selected = self.snapshot.as_ref().map(|_| self.database);
+        let other = others.find(|(_, table)| table.snapshot.is_some());
+        let selected = self.snapshot.as_ref().map(|_| self.table_id());
         selected.into_iter().chain(other.map(|found| found.0)).min()
     }
 
-    /// Removes all keys of the selected database. If other databases have keys, a running snapshot keeps the removed
+    /// Removes all keys of the selected database. If other tables have keys, a running snapshot keeps the removed
     /// keys and continues. Cancelling it instead would let frequent flushes of a small database keep a large one from
     /// ever being saved.
     pub(super) fn discard_database(&mut self) {
@@ -159,20 +159,21 @@ impl Keyspace {
         }
         let selected = self.database;
         self.cancel_stagings_of_flushed(|database, _| database == selected);
-        self.discard_table();
-        self.count_shares();
-    }
-
-    /// Removes the selected database's keys. The caller must update any large renames in progress and the per-prefix memory usage.
-    pub(super) fn discard_table(&mut self) {
-        if self.database == 0 {
+        if selected == 0 {
             self.reset_indexes();
         }
-        let mut database = self.take_database();
-        self.note_flush_for_dumps(self.database, &mut database);
+        for prefix in self.foreign.positions() {
+            self.discard_table(self.table_id().with_prefix(prefix));
+        }
+    }
+
+    /// Removes a table's keys. The caller must update any large renames in progress and the search indexes.
+    pub(super) fn discard_table(&mut self, id: TableId) {
+        let mut table = self.take_table(id);
+        self.note_flush_for_dumps(id, &mut table);
         match &mut self.capture {
-            Some(capture) if database.snapshot.is_some() => capture.flushed.push(*database),
-            Some(_) | None => self.throw_away_database(database),
+            Some(capture) if table.snapshot.is_some() => capture.flushed.push(*table),
+            Some(_) | None => self.throw_away_table(table),
         }
     }
 
@@ -180,15 +181,10 @@ impl Keyspace {
     pub(super) fn discard_all(&mut self) {
         self.cancel_all_stagings();
         self.reset_indexes();
-        let mut selected = self.take_database();
-        self.note_flush_for_dumps(self.database, &mut selected);
-        self.throw_away_database(selected);
-        while let Some((number, mut database)) = self.others.pop() {
-            self.note_flush_for_dumps(number, &mut database);
-            self.throw_away_database(database);
+        for id in self.table_ids() {
+            self.discard_table(id);
         }
         self.abandon_snapshot();
-        self.count_shares();
         self.tracker.tiny.iter_mut().for_each(|tiny| tiny.forget());
     }
 }

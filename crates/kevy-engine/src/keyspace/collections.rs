@@ -67,7 +67,8 @@ impl Keyspace {
         now: Now,
         effects: &mut Effects,
     ) -> Result<Option<&T>, ErrorReply> {
-        let place = self.live(self.table.hash(key), key, now, effects);
+        let hash = self.locate(key);
+        let place = self.live(hash, key, now, effects);
         place
             .and_then(|place| self.table.get(place))
             .map(collection_of)
@@ -77,7 +78,7 @@ impl Keyspace {
     /// Returns the entry at `key` without checking expiry or updating LRU or LFU data. Commands use
     /// it to borrow several keys at once, after looking each of them up.
     pub fn held(&self, key: &[u8]) -> Option<&Entry> {
-        self.table.get(self.find(self.table.hash(key), key)?)
+        self.table_at(self.table_id_of(key))?.get_by_key(key)
     }
 
     /// Changes the collection at `key`, if there is one. The key is deleted if `change` leaves it
@@ -92,7 +93,7 @@ impl Keyspace {
         effects: &mut Effects,
         change: impl FnOnce(&mut T, &EncodingLimits) -> R,
     ) -> Result<Option<R>, ErrorReply> {
-        let hash = self.table.hash(key);
+        let hash = self.locate(key);
         match self.live(hash, key, now, effects) {
             Some(place) => self.edit_at(hash, place, now, change).map(Some),
             None => Ok(None),
@@ -111,7 +112,7 @@ impl Keyspace {
         effects: &mut Effects,
         change: impl FnOnce(&mut T, &EncodingLimits) -> R,
     ) -> Result<R, ErrorReply> {
-        let hash = self.table.hash(key);
+        let hash = self.locate(key);
         if let Some(place) = self.live(hash, key, now, effects) {
             return self.edit_at(hash, place, now, change);
         }
@@ -131,7 +132,8 @@ impl Keyspace {
 
     /// Whether a write would find the key. Does not update its LRU or LFU data.
     pub(crate) fn is_live(&mut self, key: &[u8], now: Now, effects: &mut Effects) -> bool {
-        self.live(self.table.hash(key), key, now, effects).is_some()
+        let hash = self.locate(key);
+        self.live(hash, key, now, effects).is_some()
     }
 
     /// Replaces the value at `key` with `collection` and clears its expiry; an empty collection
@@ -144,7 +146,7 @@ impl Keyspace {
         now: Now,
         effects: &mut Effects,
     ) -> bool {
-        let hash = self.table.hash(key);
+        let hash = self.locate(key);
         let mut clock = None;
         if let Some(place) = self.live(hash, key, now, effects) {
             self.touch_for_write(hash, place, now);

@@ -1,14 +1,14 @@
 //! Defragmentation: a pass over a keyspace that moves allocations off sparsely used pages.
 //! [`Mover`] explains why, and limits the work per step.
 
-use super::{Entry, Keyspace};
+use super::{Entry, Keyspace, TableId};
 use crate::mover::Mover;
 
 /// The progress of a defragmentation pass. The keyspace may change between steps; the next pass
 /// handles anything that this one misses.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Compaction {
-    pub(crate) database: u32,
+    pub(crate) table: TableId,
     /// The table segment of the next entry, and its position there. The deadline indexes are
     /// processed after the last segment.
     pub(crate) segment: usize,
@@ -50,7 +50,7 @@ impl Keyspace {
         mover: &mut Mover<'_>,
         selects: &mut dyn FnMut(&Entry) -> bool,
     ) -> bool {
-        let is_done = self.in_database(pass.database, |keyspace| {
+        let is_done = self.in_table(pass.table, |keyspace| {
             keyspace.relocate_entries(pass, mover, selects)
                 && keyspace.relocate_deadlines(pass, mover)
         });
@@ -59,12 +59,15 @@ impl Keyspace {
         if !is_done {
             return true;
         }
-        let next = self.database_after(pass.database);
-        (pass.database, pass.segment, pass.position) = (next.unwrap_or(0), 0, 0);
+        let next = self
+            .tables_from(pass.table)
+            .map(|table| table.id)
+            .find(|id| *id > pass.table);
+        (pass.table, pass.segment, pass.position) = (next.unwrap_or_default(), 0, 0);
         next.is_some()
     }
 
-    /// Continues defragmenting the selected database's entries. Returns whether all are done.
+    /// Continues defragmenting the selected table's entries. Returns whether all are done.
     fn relocate_entries(
         &mut self,
         pass: &mut Compaction,
@@ -90,7 +93,7 @@ impl Keyspace {
         true
     }
 
-    /// Continues defragmenting the selected database's deadline indexes. Returns whether they are
+    /// Continues defragmenting the selected table's deadline indexes. Returns whether they are
     /// done.
     fn relocate_deadlines(&mut self, pass: &mut Compaction, mover: &mut Mover<'_>) -> bool {
         let parts = mover.resume(pass.parts, |mover| {

@@ -90,8 +90,8 @@ impl Keyspace {
         now: Now,
     ) -> Option<(i64, Vec<u8>)> {
         let victims = self.choose_victims(policy, now)?;
-        let (database, hash) = *victims.keys.last()?;
-        self.select(database);
+        let (id, hash) = *victims.keys.last()?;
+        self.select_table(id);
         let table = &self.table;
         let place = table.find(hash, |entry| table.hash(entry.key()) == hash)?;
         Some((victims.cut(), table.get(place)?.key().to_vec()))
@@ -99,7 +99,8 @@ impl Keyspace {
 
     /// Evicts `key`, with its `DEL` effect, if it is there and `policy` lets it go. Says whether it did.
     pub fn evict_key(&mut self, policy: EvictionPolicy, key: &[u8], effects: &mut Effects) -> bool {
-        let (hash, place) = self.table.place_of(key);
+        let hash = self.locate(key);
+        let place = self.find(hash, key);
         place.is_some_and(|place| self.evict_at(policy.into(), (hash, place), effects))
     }
 }

@@ -86,7 +86,7 @@ impl Keyspace {
     /// Removes and returns an entry, even if it has expired. Running snapshots and RDB dumps finish
     /// serializing it first.
     pub fn take(&mut self, key: &[u8]) -> Option<Detached> {
-        let hash = self.table.hash(key);
+        let hash = self.locate(key);
         let place = self.find(hash, key)?;
         Some(Detached {
             database: self.database,
@@ -106,7 +106,7 @@ impl Keyspace {
 
     /// Deletes an entry, even if it has expired. Returns whether it existed.
     pub fn delete(&mut self, key: &[u8]) -> bool {
-        let hash = self.table.hash(key);
+        let hash = self.locate(key);
         let place = self.find(hash, key);
         place.is_some_and(|place| self.discard_at(hash, place))
     }
@@ -115,7 +115,8 @@ impl Keyspace {
     pub(crate) fn put_as_changed(&mut self, detached: Detached) {
         if self.is_lrm() {
             self.in_database(detached.database, |keyspace| {
-                keyspace.note_write(keyspace.table.hash(detached.entry.key()));
+                let hash = keyspace.locate(detached.entry.key());
+                keyspace.note_write(hash);
             });
         }
         self.put(detached);
@@ -128,7 +129,7 @@ impl Keyspace {
             entry.set_clock(self.tracker.restored(access, now));
         }
         self.in_database(detached.database, |keyspace| {
-            let hash = keyspace.table.hash(entry.key());
+            let hash = keyspace.locate(entry.key());
             if let Some(place) = keyspace.find(hash, entry.key()) {
                 keyspace.discard_at(hash, place);
             }
@@ -138,8 +139,7 @@ impl Keyspace {
 
     /// Copies the entry at `from` under the name `to`, even if it has expired.
     pub fn copy_as(&self, from: &[u8], to: &[u8]) -> Option<Detached> {
-        let place = self.find(self.table.hash(from), from)?;
-        let entry = self.table.get(place)?.clone();
+        let entry = self.held(from)?.clone();
         Some(Detached {
             database: self.database,
             entry: entry.with_key(to),

@@ -1,13 +1,13 @@
 //! Dumps: point-in-time serialization of all keys as RDB records, while writes continue.
 //!
 //! The [`Frontier`] decides when each entry is written. A [`large`] value is written incrementally.
-//! A flushed database stays in memory while a dump needs it.
+//! A flushed table stays in memory while a dump needs it.
 
 mod large;
 
-use super::databases::Database;
 use super::frontier::Frontier;
-use super::{AccessReader, Entry, Keyspace};
+use super::tables::Table;
+use super::{AccessReader, Entry, Keyspace, TableId};
 use crate::rdb::file::{FileVersion, Records};
 use crate::segmented::{Place, SegmentedTable};
 use alloc::boxed::Box;
@@ -64,7 +64,7 @@ pub enum DumpProgress {
 #[derive(Debug)]
 pub(super) struct Dump {
     reader: Weak<Terms>,
-    /// One table scan for each database that is not completely written. The last is processed first.
+    /// One scan for each table that is not completely written. The last is processed first.
     walks: Vec<Walk>,
     backlog: Backlog,
 }
@@ -73,7 +73,7 @@ pub(super) struct Dump {
 struct Walk {
     /// The keys' database number when the dump began.
     database: u32,
-    table: Table,
+    table: Location,
     frontier: Frontier,
     /// The unfinished records of large values, in output order. The table scan pauses until they
     /// are complete.
@@ -82,19 +82,19 @@ struct Walk {
 
 /// The current location of a table that is being dumped. `SWAPDB` and flushes change it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Table {
-    Database(u32),
-    /// A flushed database, identified by [`Database::flush`]. If the running snapshot needs it too,
+enum Location {
+    Live(TableId),
+    /// A flushed table, identified by [`Table::flush`]. If the running snapshot needs it too,
     /// the snapshot owns it.
     Flushed(u64),
 }
 
-/// Tracks flushed databases, whose keys a running RDB dump may still have to write.
+/// Tracks flushed tables, whose keys a running RDB dump may still have to write.
 #[derive(Debug, Default)]
 pub(super) struct Flushed {
     count: u64,
-    /// The flushed databases that only dumps still need.
-    kept: Vec<Database>,
+    /// The flushed tables that only dumps still need.
+    kept: Vec<Table>,
 }
 
 /// Encoded RDB records that `advance_dump` has not returned yet.
@@ -111,20 +111,15 @@ struct Backlog {
 impl Keyspace {
     /// Whether a field of some hash has a deadline, which RDB version 10 cannot hold.
     pub fn has_field_deadlines(&self) -> bool {
-        let aside = self
-            .others
-            .iter()
-            .map(|(_, database)| &database.part_deadlines);
-        aside
-            .chain([&self.part_deadlines])
-            .any(|deadlines| deadlines.len() > 0)
+        self.tables().any(|table| table.part_deadlines.len() > 0)
     }
 
     /// Begins a dump of all keys as they are now.
     pub fn begin_dump(&mut self, reader: &DumpReader) {
-        let walks = self.databases().into_iter().rev().map(|database| Walk {
-            database,
-            table: Table::Database(database),
+        let ids: Vec<_> = self.tables().map(|table| table.id).collect();
+        let walks = ids.into_iter().rev().map(|id| Walk {
+            database: id.database,
+            table: Location::Live(id),
             frontier: Frontier::new(&self.table),
             large: VecDeque::new(),
         });
@@ -158,11 +153,11 @@ impl Keyspace {
         (records, progress)
     }
 
-    /// Frees the buffers and flushed databases of cancelled dumps.
+    /// Frees the buffers and flushed tables of cancelled dumps.
     pub fn end_abandoned_dumps(&mut self) {
         self.forget_abandoned_dumps();
-        for database in core::mem::take(&mut self.flushed.kept) {
-            self.throw_away_database(Box::new(database));
+        for table in core::mem::take(&mut self.flushed.kept) {
+            self.throw_away_table(Box::new(table));
         }
     }
 
@@ -174,21 +169,18 @@ impl Keyspace {
         }
     }
 
-    fn walked_table(&mut self, table: Table) -> Option<&mut SegmentedTable<Entry>> {
+    fn walked_table(&mut self, table: Location) -> Option<&mut SegmentedTable<Entry>> {
         match table {
-            Table::Database(database) if database == self.database => Some(&mut self.table),
-            Table::Database(database) => self
-                .others
-                .get_mut(database)
-                .map(|database| &mut database.table),
-            Table::Flushed(flush) => {
+            Location::Live(id) if id == self.table_id() => Some(&mut self.table),
+            Location::Live(id) => self.others.get_mut(id).map(|table| &mut table.entries),
+            Location::Flushed(flush) => {
                 let of_snapshot = self
                     .capture
                     .iter_mut()
                     .flat_map(|capture| &mut capture.flushed);
                 let mut all = self.flushed.kept.iter_mut().chain(of_snapshot);
                 all.find(|flushed| flushed.flush == flush)
-                    .map(|flushed| &mut flushed.table)
+                    .map(|flushed| &mut flushed.entries)
             }
         }
     }
@@ -196,8 +188,9 @@ impl Keyspace {
     /// Lets running RDB dumps save the entry at `place`. Must be called before the entry changes.
     #[cold]
     pub(super) fn preserve_for_dumps(&mut self, hash: u64, place: Place) {
+        let id = self.table_id();
         if let Some(entry) = self.table.get_mut(place) {
-            for (walk, backlog) in walks_of(&mut self.dumps, self.database) {
+            for (walk, backlog) in walks_of(&mut self.dumps, id) {
                 if walk.frontier.skip(hash, entry.key()) {
                     walk.write(entry, backlog);
                 }
@@ -209,7 +202,8 @@ impl Keyspace {
     /// Lets running RDB dumps save an entry that was just removed from the table.
     #[cold]
     pub(super) fn unlink_from_dumps(&mut self, hash: u64, entry: &mut Entry) {
-        for (walk, backlog) in walks_of(&mut self.dumps, self.database) {
+        let id = self.table_id();
+        for (walk, backlog) in walks_of(&mut self.dumps, id) {
             if walk.frontier.remove(hash, entry.key()) {
                 walk.write(entry, backlog);
             }
@@ -220,38 +214,39 @@ impl Keyspace {
     /// Excludes a new key from running RDB dumps. Must be called before the key is inserted.
     #[cold]
     pub(super) fn leave_out_of_dumps(&mut self, hash: u64, key: &[u8]) {
-        for (walk, _) in walks_of(&mut self.dumps, self.database) {
+        let id = self.table_id();
+        for (walk, _) in walks_of(&mut self.dumps, id) {
             walk.frontier.skip(hash, key);
         }
     }
 
-    /// Redirects running RDB dumps of database `number` to `database`, which holds its keys after a
+    /// Redirects running RDB dumps of table `id` to `table`, which holds its keys after a
     /// flush.
-    pub(super) fn note_flush_for_dumps(&mut self, number: u32, database: &mut Database) {
+    pub(super) fn note_flush_for_dumps(&mut self, id: TableId, table: &mut Table) {
         self.flushed.count += 1;
-        database.flush = self.flushed.count;
-        for walk in all_walks(&mut self.dumps).filter(|walk| walk.is_in(number)) {
-            walk.table = Table::Flushed(database.flush);
+        table.flush = self.flushed.count;
+        for walk in all_walks(&mut self.dumps).filter(|walk| walk.is_in(id)) {
+            walk.table = Location::Flushed(table.flush);
         }
     }
 
-    /// Redirects running RDB dumps when two databases are swapped.
-    pub(super) fn note_exchange_for_dumps(&mut self, one: u32, other: u32) {
+    /// Redirects running RDB dumps when two tables are swapped.
+    pub(super) fn note_exchange_for_dumps(&mut self, one: TableId, other: TableId) {
         for walk in all_walks(&mut self.dumps) {
             if walk.is_in(one) {
-                walk.table = Table::Database(other);
+                walk.table = Location::Live(other);
             } else if walk.is_in(other) {
-                walk.table = Table::Database(one);
+                walk.table = Location::Live(one);
             }
         }
     }
 
-    /// Retains a flushed database if a dump still needs it. Otherwise returns it to the caller.
-    pub(super) fn keep_for_dumps(&mut self, database: Box<Database>) -> Option<Box<Database>> {
-        if all_walks(&mut self.dumps).all(|walk| walk.table != Table::Flushed(database.flush)) {
-            return Some(database);
+    /// Retains a flushed table if a dump still needs it. Otherwise returns it to the caller.
+    pub(super) fn keep_for_dumps(&mut self, table: Box<Table>) -> Option<Box<Table>> {
+        if all_walks(&mut self.dumps).all(|walk| walk.table != Location::Flushed(table.flush)) {
+            return Some(table);
         }
-        self.flushed.kept.push(*database);
+        self.flushed.kept.push(*table);
         None
     }
 }
@@ -260,9 +255,9 @@ fn all_walks(dumps: &mut [Dump]) -> impl Iterator<Item = &mut Walk> {
     dumps.iter_mut().flat_map(|dump| &mut dump.walks)
 }
 
-fn walks_of(dumps: &mut [Dump], database: u32) -> impl Iterator<Item = (&mut Walk, &mut Backlog)> {
+fn walks_of(dumps: &mut [Dump], id: TableId) -> impl Iterator<Item = (&mut Walk, &mut Backlog)> {
     dumps.iter_mut().filter_map(move |dump| {
-        let walk = dump.walks.iter_mut().find(|walk| walk.is_in(database))?;
+        let walk = dump.walks.iter_mut().find(|walk| walk.is_in(id))?;
         Some((walk, &mut dump.backlog))
     })
 }
@@ -293,8 +288,8 @@ impl Dump {
 }
 
 impl Walk {
-    fn is_in(&self, database: u32) -> bool {
-        self.table == Table::Database(database)
+    fn is_in(&self, id: TableId) -> bool {
+        self.table == Location::Live(id)
     }
 
     /// Encodes an entry, or queues it for incremental encoding if it is large.
@@ -312,7 +307,7 @@ impl Walk {
         let count = ENTRIES_PER_STEP.min(keyspace.large_value_bytes);
         let Some(table) = keyspace.walked_table(self.table) else {
             debug_assert!(
-                matches!(self.table, Table::Database(_)),
+                matches!(self.table, Location::Live(_)),
                 "a flushed one is kept"
             );
             return true;

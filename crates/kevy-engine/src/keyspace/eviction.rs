@@ -19,12 +19,12 @@ impl Keyspace {
         let selected = victims
             .keys
             .iter()
-            .filter(|victim| victim.0 == self.database);
+            .filter(|victim| victim.0 == self.table_id());
         self.table
             .prefetch_removals(selected.map(|victim| victim.1));
         self.in_database(self.database, |keyspace| {
-            for &(database, hash) in &victims.keys {
-                keyspace.select(database);
+            for &(id, hash) in &victims.keys {
+                keyspace.select_table(id);
                 let is_it = |entry: &Entry| keyspace.table.hash(entry.key()) == hash;
                 if let Some(place) = keyspace.table.find(hash, is_it) {
                     keyspace.evict_at(victims.policy, (hash, place), effects);
@@ -45,7 +45,7 @@ impl Keyspace {
     ) -> bool {
         let may_go = self.table.get(place).is_some_and(|entry| {
             (!policy.wants_expiry() || entry.deadline_ms().is_some())
-                && !self.is_foreign(entry.key())
+                && !self.is_foreign_table(self.table_id())
         });
         let Some(entry) = may_go.then(|| self.unlink(hash, place)).flatten() else {
             return false;

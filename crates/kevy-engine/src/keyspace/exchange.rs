@@ -3,13 +3,14 @@
 use super::Keyspace;
 
 impl Keyspace {
-    /// An empty keyspace with the same hash seed and encoding settings, to be filled and passed to
+    /// An empty keyspace with the same hash seed, foreign keys and encoding settings, to be filled and passed to
     /// [`Keyspace::exchange_keys`].
     #[must_use]
     pub fn empty_twin(&self) -> Self {
         let mut twin = Self::with_partition(self.seed, self.partition);
         twin.encoding_limits = self.encoding_limits;
         twin.bloom_defaults = self.bloom_defaults;
+        twin.foreign = self.foreign.clone();
         twin.tracker = self.tracker.clone();
         twin.longest_string_bytes = self.longest_string_bytes;
         twin.large_value_bytes = self.large_value_bytes;
@@ -21,12 +22,10 @@ impl Keyspace {
     pub fn exchange_keys(&mut self, mut twin: Self) {
         debug_assert_eq!(self.seed, twin.seed, "a twin hashes alike");
         self.discard_all();
-        twin.select(self.database);
-        self.exchange_selected(&mut twin.take_database());
-        while let Some((number, database)) = twin.others.pop() {
-            self.others.put(number, database);
+        twin.set_foreign_keys(self.foreign.clone());
+        for id in twin.table_ids() {
+            self.put_table(id, twin.take_table(id));
         }
         self.adopt_indexes(&mut twin);
-        self.count_shares();
     }
 }

@@ -1,6 +1,6 @@
 //! Key expiry, driven by an ordered index of absolute deadlines.
 
-use super::{Entry, HIDDEN_AT, Keyspace, is_due};
+use super::{Entry, HIDDEN_AT, Keyspace, TableId, is_due};
 use crate::deadline_index::{DeadlineIndex, Record};
 use crate::mover::Mover;
 use crate::segmented::{Place, SegmentedTable};
@@ -35,11 +35,8 @@ pub enum ExpiryMode {
 /// The deadlines of all keys that have one.
 #[derive(Debug, Default)]
 pub(super) struct Deadlines {
-    /// Invariant: together with `parked`, it has one record for each entry that has a deadline.
+    /// Invariant: it has one record for each entry that has a deadline.
     order: DeadlineIndex,
-    /// Expired deadlines of keys that only another node may delete. They are moved here so that
-    /// they do not block the front of `order`.
-    parked: DeadlineIndex,
     len: usize,
     /// The sum of all deadlines, for their average.
     sum: i128,
@@ -57,7 +54,7 @@ impl Deadlines {
 
     pub(super) fn remove(&mut self, deadline: i64, hash: u64) {
         let record = Record::new(deadline, hash);
-        let was_there = self.order.remove(record) || self.parked.remove(record);
+        let was_there = self.order.remove(record);
         debug_assert!(was_there, "the index has every deadline");
         self.len -= 1;
         self.sum -= i128::from(deadline);
@@ -74,22 +71,20 @@ impl Deadlines {
         }
     }
 
-    pub(super) fn park(&mut self, record: Record) {
-        if self.order.remove(record) {
-            self.parked.add(record);
-        }
-    }
-
-    pub(super) fn unpark(&mut self) {
-        let parked = core::mem::take(&mut self.parked);
-        parked
-            .within(0..i64::MAX)
-            .for_each(|record| self.order.add(record));
+    /// Finds the hash and place of the entry whose deadline has passed first. `deadline_of` reads an entry's deadline.
+    pub(super) fn find_due(
+        &self,
+        table: &SegmentedTable<Entry>,
+        deadline_of: fn(&Entry) -> Option<i64>,
+        now: Now,
+    ) -> Option<(u64, Place)> {
+        let found = self.due(now)?.find(table, deadline_of);
+        debug_assert!(found.is_some(), "each record is that of an entry");
+        found
     }
 
     pub(super) fn relocate(&mut self, mover: &mut Mover<'_>) {
         self.order.relocate(mover);
-        self.parked.relocate(mover);
     }
 
     /// The average time to live over `all`; 0 if there is no deadline.
@@ -114,14 +109,12 @@ impl Deadlines {
         self.hidden
     }
 
-    /// Iterates over the deadlines in a range, including those of expired keys that only another node may delete (`parked`).
+    /// Iterates over the deadlines in a range.
     pub(super) fn within(
         &self,
         deadlines_ms: core::ops::Range<i64>,
     ) -> impl Iterator<Item = Record> {
-        self.order
-            .within(deadlines_ms.clone())
-            .chain(self.parked.within(deadlines_ms))
+        self.order.within(deadlines_ms)
     }
 
     /// Counts the hashes with expiring fields that clients cannot see yet, because they are still being replicated in chunks.
@@ -133,13 +126,13 @@ impl Deadlines {
             .count()
     }
 
-    /// Iterates over the deadlines, earliest first, except those of expired keys that only another node may delete.
+    /// Iterates over the deadlines, earliest first.
     pub(super) fn iter(&self) -> impl Iterator<Item = Record> {
         self.order.iter()
     }
 
     /// The index record with the earliest deadline, if that deadline has passed.
-    pub(super) fn due(&self, now: Now) -> Option<Record> {
+    fn due(&self, now: Now) -> Option<Record> {
         self.order.due(now.unix.0)
     }
 }
@@ -152,41 +145,39 @@ impl Keyspace {
             return false;
         }
         if self.others.is_empty() {
-            return self.expire_selected(now, budget, effects);
+            return !self.is_foreign_table(self.table_id())
+                && self.expire_selected(now, budget, effects);
         }
         let due = self
-            .all_deadlines()
+            .own_deadlines()
             .filter(|(_, deadlines)| deadlines.due(now).is_some());
-        let mut due: Vec<u32> = due.map(|(database, _)| database).collect();
+        let mut due: Vec<TableId> = due.map(|(id, _)| id).collect();
         due.dedup();
         let share = (budget / due.len().max(1)).max(1);
         let mut has_more = due.len() > budget;
-        for database in due.into_iter().take(budget) {
-            has_more |= self.in_database(database, |keyspace| {
-                keyspace.expire_selected(now, share, effects)
-            });
+        for id in due.into_iter().take(budget) {
+            has_more |= self.in_table(id, |keyspace| keyspace.expire_selected(now, share, effects));
         }
         has_more
     }
 
-    /// The deadlines of keys and of hash fields, with their databases.
-    fn all_deadlines(&self) -> impl Iterator<Item = (u32, &Deadlines)> {
+    /// The deadlines of keys and of hash fields in the tables that this node owns.
+    fn own_deadlines(&self) -> impl Iterator<Item = (TableId, &Deadlines)> {
         let others = self.others.iter();
-        let others = others
-            .map(|(number, database)| (number, [&database.deadlines, &database.part_deadlines]));
-        let all = others.chain([(self.database, [&self.deadlines, &self.part_deadlines])]);
-        all.flat_map(|(number, both)| both.map(|deadlines| (number, deadlines)))
+        let others = others.map(|(id, table)| (id, [&table.deadlines, &table.part_deadlines]));
+        let all = others.chain([(self.table_id(), [&self.deadlines, &self.part_deadlines])]);
+        all.filter(|(id, _)| !self.is_foreign_table(*id))
+            .flat_map(|(id, both)| both.map(|deadlines| (id, deadlines)))
     }
 
     fn expire_selected(&mut self, now: Now, budget: usize, effects: &mut Effects) -> bool {
         let mut left = budget;
         while left > 0
-            && let Some(record) = self.deadlines.due(now)
+            && let Some((hash, place)) =
+                self.deadlines
+                    .find_due(&self.table, Entry::deadline_ms, now)
         {
-            match self.find_own(record, Entry::deadline_ms) {
-                Some((hash, place)) => self.expire_at(hash, place, effects),
-                None => self.deadlines.park(record),
-            }
+            self.expire_at(hash, place, effects);
             left -= 1;
         }
         self.expire_parts(now, left, effects);
@@ -199,25 +190,25 @@ impl Keyspace {
             return None;
         }
         let firsts = self
-            .all_deadlines()
+            .own_deadlines()
             .filter_map(|(_, deadlines)| deadlines.order.first());
         Some(UnixMillis(firsts.min()?.deadline_ms()))
     }
 
     /// Number of keys that have a deadline.
     pub fn expires_len(&self) -> usize {
-        self.deadlines.len() + self.others.expiring()
+        self.deadlines.len() + self.others.total().expiring
     }
 
     /// How many keys hold a large value that is still arriving in chunks. [`Keyspace::len`] includes them, but clients do not see them.
     #[doc(hidden)]
     pub fn hidden_len(&self) -> usize {
-        self.tables().map(|(.., deadlines)| deadlines.hidden).sum()
+        self.tables().map(|table| table.deadlines.hidden).sum()
     }
 
     /// The average time to live of the keys that have a deadline, in milliseconds; 0 if there are none.
     pub fn average_ttl_ms(&self, now: Now) -> i64 {
-        Deadlines::average_ttl_ms(self.tables().map(|(.., deadlines)| deadlines), now)
+        Deadlines::average_ttl_ms(self.tables().map(|table| table.deadlines), now)
     }
 
     /// Turns active expiry on or off (`DEBUG SET-ACTIVE-EXPIRE`). Lazy expiry is unaffected.
@@ -237,18 +228,6 @@ impl Keyspace {
 
     fn expires_actively(&self) -> bool {
         self.active_expire && self.expiry_mode == ExpiryMode::Remove
-    }
-
-    /// Finds the hash and place of an entry that matches `record`, ignoring keys that another node
-    /// owns.
-    pub(super) fn find_own(
-        &self,
-        record: Record,
-        deadline_of: fn(&Entry) -> Option<i64>,
-    ) -> Option<(u64, Place)> {
-        record.find(&self.table, |entry| {
-            deadline_of(entry).filter(|_| !self.is_foreign(entry.key()))
-        })
     }
 
     pub(super) fn expire_at(&mut self, hash: u64, place: Place, effects: &mut Effects) {

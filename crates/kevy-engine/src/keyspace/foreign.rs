@@ -1,9 +1,11 @@
 //! Foreign keys: keys that another node owns and replicates to this one. This keyspace must not
 //! expire, evict or flush them by itself.
 
-use super::{ExpiryMode, Keyspace};
+use super::{ExpiryMode, Keyspace, TableId};
 use crate::Effects;
+use crate::segmented::spread_ranges;
 use alloc::vec::Vec;
+use core::ops::Range;
 
 /// Prefix rules that decide which keys another node owns. The longest matching prefix wins, and a
 /// key that matches none is local.
@@ -23,9 +25,7 @@ impl ForeignKeys {
 
     #[inline]
     pub(super) fn contains(&self, key: &[u8]) -> bool {
-        let mut prefixes = self.prefixes.iter();
-        let found = prefixes.find(|(prefix, _)| key.starts_with(prefix));
-        found.is_some_and(|(_, is_foreign)| *is_foreign)
+        self.is_foreign_at(self.position(key))
     }
 
     /// Iterates over all prefixes, followed by the empty prefix, which stands for the keys that
@@ -37,42 +37,73 @@ impl ForeignKeys {
             .chain([&b""[..]])
     }
 
-    pub(super) fn prefix_count(&self) -> usize {
-        self.prefixes.len()
+    /// All results of [`ForeignKeys::position`].
+    pub(super) fn positions(&self) -> Range<u32> {
+        0..self.prefixes.len() as u32 + 1
     }
 
     /// The index of the longest prefix that matches `key`, or the number of prefixes if none
     /// matches.
-    pub(super) fn position(&self, key: &[u8]) -> usize {
-        let others = self.prefixes.iter();
-        others
-            .take_while(|(prefix, _)| !key.starts_with(prefix))
-            .count()
+    #[inline]
+    pub(super) fn position(&self, key: &[u8]) -> u32 {
+        if self.prefixes.is_empty() {
+            0
+        } else {
+            self.search(key)
+        }
     }
 
-    pub(super) fn is_foreign_at(&self, position: usize) -> bool {
-        self.prefixes.get(position).is_some_and(|rule| rule.1)
+    #[inline(never)]
+    fn search(&self, key: &[u8]) -> u32 {
+        // Prefixes are short and most differ early, so this loop is faster than a call of `memcmp`.
+        let differs = |(prefix, _): &&(Vec<u8>, bool)| {
+            prefix.len() > key.len() || prefix.iter().zip(key).any(|(one, other)| one != other)
+        };
+        self.prefixes.iter().take_while(differs).count() as u32
+    }
+
+    #[inline]
+    fn is_foreign_at(&self, position: u32) -> bool {
+        self.prefixes
+            .get(position as usize)
+            .is_some_and(|rule| rule.1)
     }
 }
 
 impl Keyspace {
     /// Sets which keys other nodes own. Such keys are hidden but not removed when they expire, and
     /// eviction and `FLUSHALL` skip them.
+    ///
+    /// Other prefixes than before take a pass over all keys, and invalidate the cursors of scans. Other owners do not.
     pub fn set_foreign_keys(&mut self, foreign: ForeignKeys) {
-        self.settle_shares(0);
-        let former = core::mem::replace(&mut self.foreign, foreign).prefixes;
-        let prefixes = self.foreign.prefixes.iter().map(|rule| &rule.0);
-        if prefixes.eq(former.iter().map(|rule| &rule.0)) {
-            self.add_up_foreign_shares();
-        } else {
-            self.count_shares();
+        let has_same_prefixes = foreign.stems().eq(self.foreign.stems());
+        self.others
+            .count_foreign(|id| foreign.is_foreign_at(id.prefix));
+        self.foreign = foreign;
+        if !has_same_prefixes {
+            for id in self.table_ids() {
+                self.in_table(id, Self::redistribute);
+            }
+            self.select_table(TableId::first_of(self.database));
         }
-        self.deadlines.unpark();
-        self.part_deadlines.unpark();
-        for database in self.others.iter_mut() {
-            database.deadlines.unpark();
-            database.part_deadlines.unpark();
+    }
+
+    /// Moves the keys of the selected table that now belong in other tables there.
+    fn redistribute(&mut self) {
+        let (id, foreign) = (self.table_id(), self.foreign.clone());
+        for range in spread_ranges(self.table.len()) {
+            self.select_table(id);
+            for (hash, entry) in self.take_within(range, |key| foreign.position(key) != id.prefix) {
+                self.select_table(self.table_id_of(entry.key()));
+                self.insert(hash, entry);
+            }
         }
+    }
+
+    /// Whether another node owns the keys of a table.
+    #[inline]
+    pub(super) fn is_foreign_table(&self, id: TableId) -> bool {
+        self.foreign.is_foreign_at(id.prefix)
     }
 
     /// Whether `key` belongs to a key prefix that another node owns, so that this node only replicates it.
@@ -116,7 +147,7 @@ impl Keyspace {
             return self.swap_except(&self.foreign.clone(), pair, effects);
         }
         self.cancel_stagings_of_swapped(pair, |_| true);
-        self.exchange_databases(pair[0], pair[1]);
+        self.exchange_databases(pair);
         let [mut one, mut other] = [itoa::Buffer::new(); 2];
         let (one, other) = (one.format(pair[0]), other.format(pair[1]));
         effects.in_database(0, |effects| {

@@ -13,11 +13,11 @@ use super::{Entry, Keyspace};
 use crate::segmented::{POSITIONS, SegmentedTable, position};
 use alloc::boxed::Box;
 use alloc::vec::Vec;
-use core::ops::ControlFlow;
+use core::ops::{ControlFlow, Range};
 
 /// A cursor that divides a table's keys into those already serialized and those still to come.
 #[derive(Debug)]
-pub struct Frontier {
+pub(super) struct Frontier {
     /// The next scan position to visit.
     next: u64,
     /// Keys that the scan has not reached and must skip, because they were serialized early or created after it began. All are still in
@@ -36,14 +36,8 @@ impl Frontier {
     }
 
     /// Whether all keys have been visited.
-    pub fn is_at_end(&self) -> bool {
+    pub(super) fn is_at_end(&self) -> bool {
         self.next == POSITIONS
-    }
-
-    /// The fraction of the keys that have been visited.
-    #[cfg(feature = "search")]
-    pub(crate) fn fraction(&self) -> f64 {
-        self.next as f64 / POSITIONS as f64
     }
 
     /// Makes the scan skip a key that is about to be changed or added. Returns whether the scan would otherwise still have visited it.
@@ -154,26 +148,71 @@ fn sort_key(key: &[u8]) -> u128 {
     u128::from_be_bytes(prefix)
 }
 
+/// An incremental scan of the tables of one database, without copy-on-write: each key is seen in its state at the time of the visit.
+#[derive(Debug)]
+pub struct Walk {
+    /// The prefixes of the tables that are not finished. `frontier` is in the first.
+    prefixes: Range<u32>,
+    frontier: Frontier,
+}
+
+impl Walk {
+    /// Whether all keys have been visited.
+    pub fn is_at_end(&self) -> bool {
+        self.prefixes.is_empty()
+    }
+
+    /// The fraction of the walk that is done, if all tables were of one size.
+    #[cfg(feature = "search")]
+    pub(crate) fn fraction(&self) -> f64 {
+        let of_table = self.frontier.next as f64 / POSITIONS as f64;
+        (f64::from(self.prefixes.start) + of_table) / f64::from(self.prefixes.end)
+    }
+}
+
 #[doc(hidden)]
 impl Keyspace {
-    /// Begins an incremental scan without copy-on-write: each key is seen in its state at the time
-    /// of the visit.
-    pub fn begin_walk(&self) -> Frontier {
-        Frontier::new(&self.table)
+    /// Begins a walk.
+    pub fn begin_walk(&self) -> Walk {
+        Walk {
+            prefixes: self.foreign.positions(),
+            frontier: Frontier::new(&self.table),
+        }
     }
 
     /// Visits about `count` more keys of the selected database, stopping early if `visit` breaks.
     pub fn advance_walk(
         &self,
-        walk: &mut Frontier,
+        walk: &mut Walk,
         count: usize,
         visit: impl FnMut(&Entry) -> ControlFlow<()>,
     ) {
-        walk.advance(&self.table, count, visit);
+        let mut tables = self.tables_of(self.database);
+        if let Some(table) = tables.find(|table| walk.prefixes.contains(&table.id.prefix)) {
+            self.move_walk(walk, table.id.prefix);
+            walk.frontier.advance(table.entries, count, visit);
+            if !walk.frontier.is_at_end() {
+                return;
+            }
+        }
+        self.move_walk(
+            walk,
+            tables
+                .next()
+                .map_or(walk.prefixes.end, |table| table.id.prefix),
+        );
     }
 
-    /// Whether the incremental scan `walk` has passed the hash position of `key`. The key need not exist.
-    pub fn has_passed(&self, walk: &Frontier, key: &[u8]) -> bool {
-        self.scan_position(key) < walk.next || walk.skipped.place_of(key).1.is_some()
+    fn move_walk(&self, walk: &mut Walk, prefix: u32) {
+        if prefix != walk.prefixes.start {
+            (walk.prefixes.start, walk.frontier) = (prefix, Frontier::new(&self.table));
+        }
+    }
+
+    /// Whether `walk` has passed the position of `key`. The key need not exist.
+    pub fn has_passed(&self, walk: &Walk, key: &[u8]) -> bool {
+        let at = (self.foreign.position(key), position(self.table.hash(key)));
+        at < (walk.prefixes.start, walk.frontier.next)
+            || walk.frontier.skipped.place_of(key).1.is_some()
     }
 }

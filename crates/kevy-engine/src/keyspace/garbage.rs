@@ -1,6 +1,6 @@
 //! Lazy freeing: large deleted values are handed to the server or embedded store, which may free them on another thread.
 
-use super::databases::Database;
+use super::tables::Table;
 use super::{Entry, Keyspace};
 use crate::segmented::Place;
 use crate::types::Portable;
@@ -22,7 +22,7 @@ pub struct Garbage(Content);
 enum Content {
     Value { _entry: Entry },
     Part { _part: Box<dyn Portable> },
-    Keys(Box<Database>),
+    Keys(Box<Table>),
 }
 
 impl Garbage {
@@ -30,7 +30,7 @@ impl Garbage {
     pub fn values(&self) -> usize {
         match &self.0 {
             Content::Value { .. } | Content::Part { .. } => 1,
-            Content::Keys(keys) => keys.table.len(),
+            Content::Keys(keys) => keys.entries.len(),
         }
     }
 }
@@ -111,15 +111,15 @@ impl Keyspace {
         }
     }
 
-    /// Frees a flushed database, or queues it for lazy freeing if it is large. An RDB dump that
+    /// Frees a flushed table, or queues it for lazy freeing if it is large. An RDB dump that
     /// still needs it retains it instead.
-    pub(super) fn throw_away_database(&mut self, database: Box<Database>) {
-        let Some(database) = self.keep_for_dumps(database) else {
+    pub(super) fn throw_away_table(&mut self, table: Box<Table>) {
+        let Some(table) = self.keep_for_dumps(table) else {
             return;
         };
-        let bytes = database.used_bytes;
+        let bytes = table.used_bytes;
         if bytes >= LARGE_VALUE_BYTES {
-            self.collect(Content::Keys(database), bytes);
+            self.collect(Content::Keys(table), bytes);
         }
     }
 

@@ -164,7 +164,6 @@ impl Keyspace {
             graph_work: self.indexing.graph_work.saturating_add(work),
             catalog,
         };
-        self.choose_change_tracking();
     }
 
     fn replace_catalog(&mut self, catalog: Option<Box<Catalog>>) {
@@ -206,14 +205,16 @@ impl Keyspace {
     /// The keys of the selected database's hashes that still hold a field whose deadline has passed.
     pub(crate) fn hashes_with_expired_fields(&self, now_ms: i64) -> BTreeSet<Vec<u8>> {
         let keys = RefCell::new(BTreeSet::new());
-        for record in self.part_deadlines.within(0..now_ms) {
-            // A deadline record holds only part of a key's hash, so several keys can match it. Always return `None` to visit them all.
-            record.find(&self.table, |entry| {
-                if entry.part_deadline_ms().is_some_and(|at| at < now_ms) {
-                    keys.borrow_mut().insert(entry.key().to_vec());
-                }
-                None
-            });
+        for table in self.tables_of(self.database) {
+            for record in table.part_deadlines.within(0..now_ms) {
+                // A deadline record holds only part of a key's hash, so several keys can match it. Always return `None` to visit them all.
+                record.find(table.entries, |entry| {
+                    if entry.part_deadline_ms().is_some_and(|at| at < now_ms) {
+                        keys.borrow_mut().insert(entry.key().to_vec());
+                    }
+                    None
+                });
+            }
         }
         keys.into_inner()
     }

@@ -32,7 +32,7 @@ impl Keyspace {
     /// Removes an entry so that another shard can use it for one multi-key command. Until [`Keyspace::take_back`]
     /// returns the entry, this keyspace may only be used to lend more entries.
     pub fn lend(&mut self, key: &[u8]) -> Option<Loan> {
-        let hash = self.table.hash(key);
+        let hash = self.locate(key);
         let place = self.find(hash, key)?;
         let mut entry = self.unlink(hash, place)?;
         let snapshot = self.snapshot.as_mut();
@@ -49,7 +49,8 @@ impl Keyspace {
                 removed: None,
             });
         }
-        self.insert(self.table.hash(entry.key()), entry);
+        let hash = self.locate(entry.key());
+        self.insert(hash, entry);
     }
 
     /// Removes a borrowed key after the command, so that it can be returned to its owner.
@@ -64,6 +65,7 @@ impl Keyspace {
     /// Reinserts a key that was moved to another shard for one command. `returned` comes from that shard's [`Keyspace::give_back`].
     pub fn take_back(&mut self, returned: Returned) {
         if let Some(entry) = returned.removed {
+            self.select_table(self.table_id_of(entry.key()));
             self.discard(entry);
         }
         if let Some(held) = returned.held {

@@ -50,6 +50,7 @@ mod snapshot;
 mod staging;
 mod staging_name;
 mod stored_value;
+mod tables;
 mod tiny_lfu;
 mod transfer;
 mod usage;
@@ -70,7 +71,7 @@ pub use entry::{EMBSTR_LIMIT_BYTES, Encoding, Entry, Value};
 pub use expiry::{Expiry, ExpiryMode};
 pub use foreign::ForeignKeys;
 #[doc(hidden)]
-pub use frontier::Frontier;
+pub use frontier::Walk;
 pub use garbage::Garbage;
 pub(crate) use garbage::LARGE_VALUE_BYTES;
 pub use growable::StringMut;
@@ -85,6 +86,7 @@ pub use snapshot::SnapshotProgress;
 pub use staging::Staging;
 pub use staging_name::{is_staging_key, key_of_staged_rename};
 pub(crate) use stored_value::StoredValue;
+pub(crate) use tables::TableId;
 pub(crate) use transfer::{HIDDEN, HIDDEN_AT};
 pub use transfer::{Transfer, TransferProgress, is_full_piece, is_hidden_piece};
 pub use usage::Usage;
@@ -142,11 +144,13 @@ impl Keyed for Entry {
 
 /// The keys of one shard.
 #[derive(Debug)]
-#[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 pub struct Keyspace {
-    /// The selected database, to which `table`, both deadline indexes, `census`, `used_bytes` and `snapshot` belong.
+    /// The selected [table](tables), to which `table`, both deadline indexes, `census`, `used_bytes` and `snapshot` belong.
     database: u32,
-    others: databases::Others,
+    prefix: u32,
+    others: tables::Others,
+    /// The configured number of databases.
+    database_count: u32,
     table: SegmentedTable<Entry>,
     deadlines: Deadlines,
     /// The earliest field deadline of each hash that has expiring fields.
@@ -160,11 +164,9 @@ pub struct Keyspace {
     touching: bool,
     expiry_mode: ExpiryMode,
     foreign: ForeignKeys,
-    /// Key counts and memory usage per key prefix. Present only if key prefixes are assigned to nodes (see `foreign`).
-    shares: Option<Box<usage::Shares>>,
+    /// See [`Keyspace::set_exempt_bytes`].
+    exempt_bytes: usize,
     indexing: indexing::Indexing,
-    /// Whether each write must update the per-prefix usage (`shares`) or the search indexes. Combined so that writes test only one flag.
-    tracks_changes: bool,
     active_expire: bool,
     /// The sum of the entries' [`Entry::memory_bytes`].
     used_bytes: usize,
@@ -175,10 +177,9 @@ pub struct Keyspace {
     longest_replayed_bytes: usize,
     sorts_sets: bool,
     eviction_samples: u32,
-    /// The running snapshot's progress in the selected database. `None` if no snapshot is running, or it has finished
-    /// this database.
+    /// The running snapshot's progress in the selected table. `None` if no snapshot is running, or it has finished this table.
     snapshot: Option<Box<Snapshot>>,
-    /// The state of the running snapshot that all databases share, or `None` if no snapshot is running.
+    /// The state of the running snapshot that all tables share, or `None` if no snapshot is running.
     capture: Option<Box<capture::Capture>>,
     dumps: Vec<dump::Dump>,
     flushed: dump::Flushed,
@@ -203,7 +204,9 @@ impl Keyspace {
     pub fn with_partition(seed: u64, partition: Partition) -> Self {
         Self {
             database: 0,
-            others: databases::Others::default(),
+            prefix: 0,
+            others: tables::Others::default(),
+            database_count: 1,
             table: SegmentedTable::new(seed),
             deadlines: Deadlines::default(),
             part_deadlines: Deadlines::default(),
@@ -216,9 +219,8 @@ impl Keyspace {
             touching: true,
             expiry_mode: ExpiryMode::default(),
             foreign: ForeignKeys::default(),
-            shares: None,
+            exempt_bytes: 0,
             indexing: indexing::Indexing::default(),
-            tracks_changes: false,
             active_expire: true,
             used_bytes: 0,
             bloom_defaults: crate::types::BloomDefaults::default(),
@@ -292,7 +294,7 @@ impl Keyspace {
         now: Now,
         effects: &mut Effects,
     ) -> KeyAccess<'a> {
-        let hash = self.table.hash(key);
+        let hash = self.locate(key);
         let place = self.live(hash, key, now, effects);
         if let Some(place) = place {
             self.preserve(hash, place);
@@ -330,7 +332,7 @@ impl Keyspace {
 
     /// Removes a key; says whether it was there.
     pub fn remove(&mut self, key: &[u8], now: Now, effects: &mut Effects) -> bool {
-        let hash = self.table.hash(key);
+        let hash = self.locate(key);
         let place = self.live(hash, key, now, effects);
         place.is_some_and(|place| self.discard_at(hash, place))
     }
@@ -366,7 +368,7 @@ impl Keyspace {
 
     /// The number of keys in all databases, including expired ones that are not removed yet.
     pub fn len(&self) -> usize {
-        self.table.len() + self.others.keys()
+        self.table.len() + self.others.total().keys
     }
 
     /// Whether there is no key.
@@ -388,7 +390,7 @@ impl Keyspace {
     pub fn used_bytes(&self) -> usize {
         let history = self.tracker.tiny.as_ref();
         self.used_bytes
-            + self.others.used_bytes()
+            + self.others.total().bytes
             + self.index_bytes()
             + history.map_or(0, |history| history.memory_bytes())
     }
@@ -441,10 +443,11 @@ impl Keyspace {
         &mut self.rng
     }
 
-    /// Inserts an entry. Its key must not exist yet.
+    /// Inserts an entry into the selected table. Its key must not exist yet.
     fn insert(&mut self, hash: u64, entry: Entry) -> Place {
+        debug_assert_eq!(self.table_id_of(entry.key()), self.table_id());
         self.leave_out(hash, entry.key());
-        self.note_addition(&entry);
+        self.indexing.note_change(self.database, &entry);
         self.used_bytes += entry.memory_bytes();
         self.census.add(&entry);
         if let Some(deadline) = entry.deadline_ms() {
@@ -459,8 +462,8 @@ impl Keyspace {
     /// Removes an entry from the table. A snapshot may still need it, so the caller must not drop
     /// it: call `discard`, rename it, or let the snapshot finish writing it.
     fn unlink(&mut self, hash: u64, place: Place) -> Option<Entry> {
-        self.note_change(place);
         let mut entry = self.table.remove(hash, place)?;
+        self.indexing.note_change(self.database, &entry);
         if !self.dumps.is_empty() {
             self.unlink_from_dumps(hash, &mut entry);
         }

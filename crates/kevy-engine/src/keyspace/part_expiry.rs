@@ -23,13 +23,10 @@ impl Keyspace {
     pub(super) fn expire_parts(&mut self, now: Now, budget: usize, effects: &mut Effects) {
         let mut left = budget;
         while left > 0
-            && let Some(record) = self.part_deadlines.due(now)
+            && let Some((hash, place)) =
+                self.part_deadlines
+                    .find_due(&self.table, Entry::part_deadline_ms, now)
         {
-            let Some((hash, place)) = self.find_own(record, Entry::part_deadline_ms) else {
-                self.part_deadlines.park(record);
-                left -= 1;
-                continue;
-            };
             let key = self.table.get(place).map(|entry| entry.key().to_vec());
             let key = key.unwrap_or_default();
             let removed = self

@@ -6,7 +6,7 @@
 use super::{Entry, Keyspace, is_due};
 use crate::Effects;
 use crate::raw::prefetch;
-use crate::segmented::Place;
+use crate::segmented::{Place, SegmentedTable};
 use kevy_proto::time::Now;
 
 /// The prefetch distance during iteration: values are prefetched this many entries ahead, and keys
@@ -57,6 +57,8 @@ fn flat_bytes(entry: &Entry) -> Option<&[u8]> {
 pub struct Prefetch {
     hash: u64,
     place: Place,
+    /// The prefix of the key's table.
+    prefix: u32,
 }
 
 #[doc(hidden)]
@@ -69,6 +71,7 @@ impl Keyspace {
         let mut all = [Prefetch {
             hash: 0,
             place: Place::NOWHERE,
+            prefix: 0,
         }; Self::PREFETCHED_KEYS];
         let mut count = 0;
         for (hint, key) in all.iter_mut().zip(keys) {
@@ -79,12 +82,20 @@ impl Keyspace {
         hints.iter().for_each(|key| self.prefetch_slot(key));
         hints.iter_mut().for_each(|key| self.prefetch_entry(key));
         for key in hints {
-            if self.table.get(key.place).is_some() {
+            let table = self.table_to_prefetch(key.prefix);
+            if table.get(key.place).is_some() {
                 self.prefetch_bytes(key);
             } else {
-                self.table.prefetch_vacancy(key.hash);
+                table.prefetch_vacancy(key.hash);
             }
         }
+    }
+
+    /// The table of `prefix`, or any other if that has no keys.
+    #[inline]
+    fn table_to_prefetch(&self, prefix: u32) -> &SegmentedTable<Entry> {
+        self.table_at(self.table_id().with_prefix(prefix))
+            .unwrap_or(&self.table)
     }
 
     /// The first step: prefetches the key's segment.
@@ -94,23 +105,27 @@ impl Keyspace {
     )]
     #[inline(always)]
     pub fn prefetch_segment(&self, key: &[u8]) -> Prefetch {
-        let hash = self.table.hash(key);
-        self.table.prefetch_segment(hash);
+        let (hash, prefix) = (self.table.hash(key), self.foreign.position(key));
+        self.table_to_prefetch(prefix).prefetch_segment(hash);
         let place = Place::NOWHERE;
-        Prefetch { hash, place }
+        Prefetch {
+            hash,
+            place,
+            prefix,
+        }
     }
 
     /// The second step: prefetches the slot of the segment's index.
     #[inline]
     pub fn prefetch_slot(&self, key: &Prefetch) {
-        self.table.prefetch_slot(key.hash);
+        self.table_to_prefetch(key.prefix).prefetch_slot(key.hash);
     }
 
     /// The third step: prefetches the first entry whose tag bits match the hash. Keys are not
     /// compared, since that would stall on a cache miss.
     #[inline]
     pub fn prefetch_entry(&self, key: &mut Prefetch) {
-        let place = self.table.find(key.hash, |entry| {
+        let place = self.table_to_prefetch(key.prefix).find(key.hash, |entry| {
             prefetch(entry);
             true
         });
@@ -128,6 +143,7 @@ impl Keyspace {
         effects: &mut Effects,
     ) -> Option<&Entry> {
         let has_key = |hint: &&Prefetch| {
+            self.select_table(self.table_id().with_prefix(hint.prefix));
             let entry = self.table.get(hint.place);
             entry.is_some_and(|entry| entry.key() == key && !is_due(entry, now))
         };
@@ -142,7 +158,7 @@ impl Keyspace {
     /// The last step: prefetches the entry's bytes.
     #[inline]
     pub fn prefetch_bytes(&self, key: &Prefetch) {
-        match self.table.get(key.place) {
+        match self.table_to_prefetch(key.prefix).get(key.place) {
             Some(Entry::String(blob)) => blob.prefetch(),
             Some(Entry::Object(object)) => crate::raw::prefetch_both_ends(&**object),
             None => {}

@@ -52,7 +52,14 @@ impl Keyspace {
 
     /// Renames the entry at `from` to `to`, which must not exist.
     pub(crate) fn rename(&mut self, from: &[u8], to: &[u8]) {
-        let hash = self.table.hash(from);
+        if self.table_id_of(from) != self.table_id_of(to) {
+            // A table's snapshot cannot follow a partly written value to another table, so `take` finishes it.
+            if let Some(taken) = self.take(from) {
+                self.put_as_changed(taken.with_key(to));
+            }
+            return;
+        }
+        let hash = self.locate(from);
         let place = self.find(hash, from);
         let Some(mut entry) = place.and_then(|place| self.unlink(hash, place)) else {
             return;

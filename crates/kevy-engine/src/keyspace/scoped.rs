@@ -1,16 +1,21 @@
 //! `FLUSHALL`, `FLUSHDB` and `SWAPDB` restricted by key prefixes. Each is logged as one [`Scoped`] command, unless a consumer of the log,
 //! such as a replica, needs one command per key.
 
-use super::{Entry, ForeignKeys, Keyspace};
+use super::{Entry, ForeignKeys, Keyspace, TableId};
 use crate::Effects;
 use crate::segmented::{Place, SegmentedTable, spread_ranges};
 use alloc::vec::Vec;
 use core::ops::Range;
 use kevy_proto::log::{SCOPED, Scoped};
 
-/// Deleting one key takes about as long as recounting the memory usage of this many keys. A flush uses this ratio to choose between
-/// deleting keys one by one, and dropping whole tables and recounting the rest.
-const COUNTS_PER_DELETION: usize = 8;
+/// Which keys of a table a flush or swap applies to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Coverage {
+    Nothing,
+    /// The command has prefixes that divide the table, as when a replica without scopes applies it.
+    Part,
+    Whole,
+}
 
 /// Decides whether a prefix-restricted flush or swap is logged as one command or key by key. It must be the same in all keyspaces that
 /// share a log.
@@ -56,38 +61,28 @@ impl Keyspace {
             return;
         }
         self.cancel_stagings_of_flushed(|database, key| is_flushed(database) && selects(key));
-        if self.may_hold(spared, false) {
-            let mut databases = self.databases();
-            databases.retain(|database| is_flushed(*database));
-            self.discard_unspared(spared, databases);
+        let ids = self
+            .tables()
+            .map(|table| table.id)
+            .filter(|id| is_flushed(id.database));
+        let covered: Vec<_> = ids.map(|id| (id, self.coverage(spared, &[id]))).collect();
+        self.prepare_indexes(covered.iter().filter(|(id, _)| id.database == 0).copied());
+        for (id, coverage) in covered {
+            match coverage {
+                Coverage::Nothing => {}
+                Coverage::Part => self.in_table(id, |keyspace| keyspace.discard_selected(selects)),
+                Coverage::Whole => self.discard_table(id),
+            }
         }
         let name = only.map_or("FLUSHALL", |_| "FLUSHDB");
         emit(spared, only.unwrap_or(0), &[name.as_bytes()], effects);
     }
 
-    fn discard_unspared(&mut self, spared: &ForeignKeys, mut databases: Vec<u32>) {
-        let mut whole = databases.clone();
-        whole.retain(|database| !self.holds_spared(spared, *database));
-        // `whole` lists the databases with no key to keep. Dropping their tables is faster than deleting each key, but
-        // forces a recount of the memory per key prefix, unless only one prefix has keys. So drop them only if no
-        // recount is needed, or it costs less than the deletions.
-        let stays_counted = self.attribute_to_only_prefix();
-        if stays_counted || self.len_of(&whole) * COUNTS_PER_DELETION >= self.len() {
-            for database in &whole {
-                self.in_database(*database, Self::discard_table);
-            }
-            if !stays_counted {
-                self.count_shares();
-            }
-            databases.retain(|database| whole.binary_search(database).is_err());
-        }
-        for database in databases {
-            self.in_database(database, |keyspace| {
-                for range in spread_ranges(keyspace.table.len()) {
-                    keyspace.remove_unspared(spared, range, |keyspace, hash, place| {
-                        keyspace.discard_at(hash, place);
-                    });
-                }
+    /// Deletes the keys of the selected table that `selects` accepts.
+    fn discard_selected(&mut self, selects: impl Fn(&[u8]) -> bool) {
+        for range in spread_ranges(self.table.len()) {
+            self.remove_within(range, &selects, |keyspace, hash, place| {
+                keyspace.discard_at(hash, place);
             });
         }
     }
@@ -104,47 +99,68 @@ impl Keyspace {
             return self.swap_keys(pair, selects, effects);
         }
         self.cancel_stagings_of_swapped(pair, selects);
-        if !pair
-            .iter()
-            .any(|database| self.holds_spared(spared, *database))
-        {
-            self.exchange_databases(pair[0], pair[1]);
-        } else if self.may_hold(spared, false) {
-            self.in_database(pair[0], |keyspace| keyspace.move_unspared(spared, pair));
+        let pairs = (self.foreign.positions())
+            .map(|prefix| pair.map(|database| TableId { database, prefix }));
+        let covered: Vec<_> = pairs
+            .map(|ids| (ids, self.coverage(spared, &ids)))
+            .collect();
+        if pair.contains(&0) {
+            self.prepare_indexes(
+                covered
+                    .iter()
+                    .flat_map(|(ids, coverage)| ids.map(|id| (id, *coverage))),
+            );
+        }
+        for (ids, coverage) in covered {
+            match coverage {
+                Coverage::Nothing => {}
+                Coverage::Part => self.swap_selected(ids, selects),
+                Coverage::Whole => self.exchange_tables(ids[0], ids[1]),
+            }
         }
         let [mut one, mut other] = [itoa::Buffer::new(); 2];
         let request = ["SWAPDB", one.format(pair[0]), other.format(pair[1])];
         emit(spared, 0, &request.map(str::as_bytes), effects);
     }
 
-    /// Swaps the keys that are not `spared` one hash range at a time, which works because a key has
-    /// the same hash in both databases.
-    fn move_unspared(&mut self, spared: &ForeignKeys, pair: [u32; 2]) {
-        let mut taken = [Vec::new(), Vec::new()];
-        for range in spread_ranges(self.len_of(&pair[..1]).max(self.len_of(&pair[1..]))) {
-            for (database, taken) in pair.into_iter().zip(&mut taken) {
-                self.select(database);
-                self.remove_unspared(spared, range.clone(), |keyspace, hash, place| {
-                    taken.extend(keyspace.take_at(hash, place).map(|entry| (hash, entry)));
+    /// Swaps the keys that `selects` accepts one hash range at a time, which works because a key has the same hash in both tables.
+    fn swap_selected(&mut self, ids: [TableId; 2], selects: impl Fn(&[u8]) -> bool) {
+        let lens = ids.map(|id| self.table_at(id).map_or(0, SegmentedTable::len));
+        for range in spread_ranges(lens[0].max(lens[1])) {
+            let taken = ids.map(|id| {
+                self.in_table(id, |keyspace| keyspace.take_within(range.clone(), &selects))
+            });
+            for (id, taken) in ids.into_iter().rev().zip(taken) {
+                self.in_table(id, |keyspace| {
+                    for (hash, entry) in taken {
+                        keyspace.insert(hash, entry);
+                    }
                 });
-            }
-            for (database, taken) in pair.into_iter().rev().zip(&mut taken) {
-                self.select(database);
-                for (hash, entry) in taken.drain(..) {
-                    self.insert(hash, entry);
-                }
             }
         }
     }
 
-    /// Calls `remove` for each entry in a range of scan positions, except the `spared` keys.
-    fn remove_unspared(
+    /// Takes the keys in a range of scan positions that `selects` accepts out of the selected table, with their hashes.
+    pub(super) fn take_within(
         &mut self,
-        spared: &ForeignKeys,
         range: Range<u64>,
+        selects: impl Fn(&[u8]) -> bool,
+    ) -> Vec<(u64, Entry)> {
+        let mut taken = Vec::new();
+        self.remove_within(range, selects, |keyspace, hash, place| {
+            taken.extend(keyspace.take_at(hash, place).map(|entry| (hash, entry)));
+        });
+        taken
+    }
+
+    /// Calls `remove` for each key of the selected table that lies in a range of scan positions and that `selects` accepts.
+    fn remove_within(
+        &mut self,
+        range: Range<u64>,
+        selects: impl Fn(&[u8]) -> bool,
         mut remove: impl FnMut(&mut Self, u64, Place),
     ) {
-        let selects = |entry: &Entry| !spared.contains(entry.key());
+        let selects = |entry: &Entry| selects(entry.key());
         for hash in self.table.hashes_within(range, selects) {
             let is_it = |entry: &Entry| self.table.hash(entry.key()) == hash && selects(entry);
             let place = self.table.find(hash, is_it);
@@ -152,16 +168,53 @@ impl Keyspace {
         }
     }
 
-    fn holds_spared(&mut self, spared: &ForeignKeys, database: u32) -> bool {
-        let is_spared = |entry: &Entry| spared.contains(entry.key());
-        self.may_hold(spared, true) && self.entries_of(database).any(is_spared)
+    /// Which keys of the tables `ids`, which have one prefix, are not `spared`. Reads the keys only if the prefixes do not tell.
+    fn coverage(&self, spared: &ForeignKeys, ids: &[TableId]) -> Coverage {
+        // Both sets of rules treat a key like the longest of their prefixes that it has.
+        let may_hold = |is_spared| {
+            let mut stems = spared.stems().chain(self.foreign.stems());
+            stems.any(|stem| {
+                self.foreign.position(stem) == ids[0].prefix && spared.contains(stem) == is_spared
+            })
+        };
+        let mut entries = ids
+            .iter()
+            .filter_map(|id| self.table_at(*id))
+            .flat_map(SegmentedTable::iter)
+            .peekable();
+        if entries.peek().is_none() || !may_hold(false) {
+            Coverage::Nothing
+        } else if may_hold(true) && entries.any(|entry| spared.contains(entry.key())) {
+            Coverage::Part
+        } else {
+            Coverage::Whole
+        }
     }
 
-    fn len_of(&self, databases: &[u32]) -> usize {
-        let tables = databases
-            .iter()
-            .filter_map(|database| self.table_of(*database));
-        tables.map(SegmentedTable::len).sum()
+    /// Tells the search indexes of the tables that are about to leave or enter database 0 whole. The indexes are built anew only if no
+    /// keys stay there, since queries of those would have to wait for that.
+    fn prepare_indexes(&mut self, covered: impl Iterator<Item = (TableId, Coverage)>) {
+        let whole: Vec<_> = covered
+            .filter_map(|(id, coverage)| (coverage == Coverage::Whole).then_some(id))
+            .collect();
+        if whole.is_empty() || !self.has_indexes() {
+            return;
+        }
+        if self.tables_of(0).all(|table| whole.contains(&table.id)) {
+            return self.reset_indexes();
+        }
+        for id in whole {
+            self.in_table(
+                id,
+                |Self {
+                     table, indexing, ..
+                 }| {
+                    table
+                        .iter()
+                        .for_each(|entry| indexing.note_change(0, entry));
+                },
+            );
+        }
     }
 }
 

@@ -54,9 +54,9 @@ impl Keyspace {
     /// is a replica or does not own it.
     #[inline(always)]
     pub(super) fn visible(&mut self, key: &[u8], now: Now, effects: &mut Effects) -> Option<Place> {
-        let hash = self.table.hash(key);
+        let hash = self.locate(key);
         if self.expiry_mode == ExpiryMode::Hide
-            || (self.expiry_mode == ExpiryMode::Remove && self.is_foreign(key))
+            || (self.expiry_mode == ExpiryMode::Remove && self.is_foreign_table(self.table_id()))
         {
             let place = self.find(hash, key)?;
             let due = self.table.get(place).is_some_and(|e| is_due(e, now));
@@ -85,6 +85,7 @@ impl Keyspace {
 
     #[inline(always)]
     pub(super) fn find(&self, hash: u64, key: &[u8]) -> Option<Place> {
+        debug_assert_eq!(self.table_id_of(key), self.table_id());
         self.table.find(hash, |entry| entry.key() == key)
     }
 

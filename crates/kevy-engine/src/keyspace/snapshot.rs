@@ -1,4 +1,4 @@
-//! A point-in-time snapshot of one database, taken while writes continue.
+//! A point-in-time snapshot of one table, taken while writes continue.
 //!
 //! Each entry is written as the commands (effects) that rebuild it. The [`Frontier`] tracks which entries remain to be written.
 //!
@@ -19,7 +19,7 @@ use core::ops::{ControlFlow, RangeInclusive};
 
 /// A snapshot step has a budget counted in keys. Writing one chunk of a large value costs as much as this many keys.
 const ENTRIES_PER_PIECE: usize = 64;
-/// In a database with at least this many keys, one snapshot step writes a whole hash table segment instead of the
+/// In a table with at least this many keys, one snapshot step writes a whole hash table segment instead of the
 /// requested number of keys. It may stop early after about `SEGMENT_STEP_BYTES`.
 const MANY_KEYS: usize = 4096;
 const SEGMENT_COUNTS: RangeInclusive<usize> = 64..=256;
@@ -87,7 +87,7 @@ pub enum SnapshotProgress {
 }
 
 impl Keyspace {
-    pub(super) fn begin_database_snapshot(&mut self, extras: Extras) {
+    pub(super) fn begin_table_snapshot(&mut self, extras: Extras) {
         let mut effects = Effects::on();
         effects.set_database(self.database);
         self.snapshot = Some(Box::new(Snapshot {
@@ -102,12 +102,12 @@ impl Keyspace {
         }));
     }
 
-    pub(super) fn abandon_database_snapshot(&mut self) {
+    pub(super) fn abandon_table_snapshot(&mut self) {
         let Some(snapshot) = self.snapshot.take() else {
             return;
         };
         for (key, rest) in &snapshot.unfinished {
-            if let (Rest::Pieces(transfer), Some(entry)) = (rest, self.held_mut(key)) {
+            if let (Rest::Pieces(transfer), Some(entry)) = (rest, self.table.get_mut_by_key(key)) {
                 transfer.abandon(entry);
             }
         }
@@ -116,8 +116,8 @@ impl Keyspace {
         }
     }
 
-    /// As [`Keyspace::advance_snapshot`], for the selected database.
-    pub(super) fn advance_database_snapshot(
+    /// As [`Keyspace::advance_snapshot`], for the selected table.
+    pub(super) fn advance_table_snapshot(
         &mut self,
         count: usize,
         effects: &mut Effects,
@@ -136,7 +136,7 @@ impl Keyspace {
         }
         if snapshot.is_broken {
             self.snapshot = Some(snapshot);
-            self.abandon_database_snapshot();
+            self.abandon_table_snapshot();
             return SnapshotProgress::Gone;
         }
         effects.set_database(snapshot.effects.database());
@@ -174,7 +174,7 @@ impl Keyspace {
         }
         // Starting copy-on-write for a large value needs mutable access, so do it after the scan's borrow of the table has ended.
         for key in large {
-            if let Some(entry) = self.held_mut(&key) {
+            if let Some(entry) = self.table.get_mut_by_key(&key) {
                 snapshot.begin_large(entry);
             }
         }
@@ -195,7 +195,7 @@ impl Keyspace {
         let Some((key, mut rest)) = snapshot.unfinished.pop_first() else {
             return 0;
         };
-        let Some(entry) = self.held_mut(&key) else {
+        let Some(entry) = self.table.get_mut_by_key(&key) else {
             snapshot.note_broken();
             return 0;
         };
@@ -206,10 +206,14 @@ impl Keyspace {
         bytes.saturating_sub(entry.memory_bytes().max(snapshot.large_value_bytes))
     }
 
-    /// Lets snapshots and dumps save an entry. Must be called before the entry is changed.
+    /// Lets snapshots and dumps save an entry, and marks it for reindexing. Must be called before the entry is changed.
     #[inline]
     pub(super) fn preserve(&mut self, hash: u64, place: Place) {
-        self.note_change(place);
+        if self.has_indexes()
+            && let Some(entry) = self.table.get(place)
+        {
+            self.indexing.note_change(self.database, entry);
+        }
         if !self.dumps.is_empty() {
             self.preserve_for_dumps(hash, place);
         }
@@ -234,7 +238,7 @@ impl Keyspace {
 
     /// Whether a snapshot is in the middle of writing a large value incrementally.
     pub fn is_snapshot_in_pieces(&self) -> bool {
-        let snapshots = self.others.iter().map(|(_, database)| &database.snapshot);
+        let snapshots = self.others.iter().map(|(_, table)| &table.snapshot);
         let snapshots = snapshots.chain([&self.snapshot]).flatten();
         let mut unfinished = snapshots.flat_map(|snapshot| snapshot.unfinished.values());
         unfinished.any(|rest| matches!(rest, Rest::Pieces(_)))
@@ -243,7 +247,7 @@ impl Keyspace {
     /// Makes a running snapshot start on `key` now, if it has not yet. Returns whether part of the
     /// value remains to be written.
     pub(super) fn is_needed_by_snapshot(&mut self, key: &[u8]) -> bool {
-        let hash = self.table.hash(key);
+        let hash = self.locate(key);
         if let Some(place) = self.find(hash, key) {
             self.preserve(hash, place);
         }

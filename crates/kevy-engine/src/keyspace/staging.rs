@@ -182,9 +182,10 @@ impl Keyspace {
         if effects.len() > before {
             outgoing.transfer.emit_hiding(effects);
         }
-        // If the value leaves its shard or database, wait until any running snapshot has written
+        // If the value leaves its shard or table, wait until any running snapshot has written
         // it. Otherwise the rename would force the snapshot to finish it in one step.
         let stays = outgoing.database == outgoing.key.database
+            && self.table_id_of(&outgoing.from) == self.table_id_of(&outgoing.to)
             && self.is_within_partition(&outgoing.from, &outgoing.to);
         let is_needed = !stays && self.is_needed_by_snapshot(&outgoing.from);
         let is_complete = outgoing.is_copied && outgoing.changes.is_empty() && !is_needed;

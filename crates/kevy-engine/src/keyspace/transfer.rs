@@ -160,8 +160,8 @@ impl Keyspace {
     }
 
     pub(super) fn held_mut(&mut self, key: &[u8]) -> Option<&mut Entry> {
-        let place = self.find(self.table.hash(key), key)?;
-        self.table.get_mut(place)
+        self.select_table(self.table_id_of(key));
+        self.table.get_mut_by_key(key)
     }
 }
 

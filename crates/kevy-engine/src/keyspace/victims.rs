@@ -2,8 +2,9 @@
 //! (decision 0026).
 
 use super::access::TICKS_PER_SECOND;
-use super::{AccessReader, AccessTracking, Entry, Keyspace, Policy};
-use crate::segmented::{Keyed, Place, SegmentedTable};
+use super::tables::TableRef;
+use super::{AccessReader, AccessTracking, Entry, Keyspace, Policy, TableId, Usage};
+use crate::segmented::{Keyed, Place};
 use alloc::vec::Vec;
 use core::cmp::Reverse;
 use kevy_proto::rng::Rng;
@@ -34,8 +35,8 @@ const LOOKUP_COST: usize = 8;
 /// else.
 #[derive(Debug)]
 pub struct Victims {
-    /// The database and the hash of each victim.
-    pub(super) keys: Vec<(u32, u64)>,
+    /// The table and the hash of each victim.
+    pub(super) keys: Vec<(TableId, u64)>,
     pub(super) policy: Policy,
     cut: i64,
     bar: i64,
@@ -61,7 +62,8 @@ struct Candidate {
     /// Breaks ties between equal scores: a higher weight is evicted first. See
     /// [`AccessReader::rank`].
     weight: u32,
-    database: u32,
+    /// The index of its table in [`Sample::tables`].
+    table: u32,
     place: Place,
 }
 
@@ -75,10 +77,11 @@ impl Candidate {
 }
 
 struct Sample<'a> {
-    keyspace: &'a Keyspace,
+    /// The tables that this node owns, and their totals.
+    tables: Vec<TableRef<'a>>,
+    usage: Usage,
     policy: Policy,
     reader: AccessReader,
-    has_foreign_keys: bool,
     mean_bytes: u32,
     /// How many keys may be evicted, and how many of them are to be compared.
     eligible: usize,
@@ -125,10 +128,13 @@ impl Keyspace {
         let mut rng = Rng::from_seed(self.rng.next_u64());
         let wanted = eligible.min(VICTIMS * per_victim);
         let mut sample = Sample {
-            keyspace: self,
+            tables: (self
+                .tables()
+                .filter(|table| !self.is_foreign_table(table.id)))
+            .collect(),
+            usage: self.own_usage(),
             policy,
             reader: self.tracker.reader(now.unix),
-            has_foreign_keys: self.own_usage().keys < self.len(),
             mean_bytes: (self.used_bytes() / self.len()).min(MOST_MEAN_BYTES) as u32,
             eligible,
             wanted,
@@ -150,8 +156,8 @@ impl Keyspace {
 impl Sample<'_> {
     /// Samples the candidates. Returns the number of keys that they were chosen from.
     fn draw(&mut self, per_victim: usize, rng: &mut Rng) -> usize {
-        let (keys, expiring) = (self.keyspace.len(), self.keyspace.expires_len());
-        if self.policy == Policy::VolatileTtl && self.eligible == expiring {
+        let Usage { keys, expiring, .. } = self.usage;
+        if self.policy == Policy::VolatileTtl {
             self.take_deadlines(VICTIMS * SAMPLE_FACTOR, |_| true);
             return self.wanted;
         }
@@ -178,34 +184,37 @@ impl Sample<'_> {
     }
 
     fn take_entries(&mut self, chance: (usize, usize), rng: &mut Rng) {
-        for (database, table, _) in self.keyspace.tables() {
-            table.visit_sample(chance, rng, |place, entry| {
-                self.take(database, place, entry);
-            });
+        for table in 0..self.tables.len() {
+            self.tables[table]
+                .entries
+                .visit_sample(chance, rng, |place, entry| {
+                    self.take(table as u32, place, entry);
+                });
         }
     }
 
-    /// Takes up to `most` eviction candidates from each database's deadline index. `selects` samples them by a number derived from the
+    /// Takes up to `most` eviction candidates from each table's deadline index. `selects` samples them by a number derived from the
     /// key's hash.
     fn take_deadlines(&mut self, most: usize, selects: impl Fn(u32) -> bool) {
-        for (database, table, deadlines) in self.keyspace.tables() {
+        for table in 0..self.tables.len() {
+            let TableRef {
+                entries, deadlines, ..
+            } = self.tables[table];
             let selected = deadlines.iter().filter(|record| selects(record.lot()));
-            let places = selected.filter_map(|record| record.find(table, Entry::deadline_ms));
+            let places = selected.filter_map(|record| record.find(entries, Entry::deadline_ms));
             for (place, entry) in places
                 .take(most)
-                .filter_map(|(_, at)| Some((at, table.get(at)?)))
+                .filter_map(|(_, at)| Some((at, entries.get(at)?)))
             {
-                self.take(database, place, entry);
+                self.take(table as u32, place, entry);
             }
         }
     }
 
     #[expect(clippy::inline_always, reason = "the call costs as much as the body")]
     #[inline(always)]
-    fn take(&mut self, database: u32, place: Place, entry: &Entry) {
-        if (self.policy.wants_expiry() && entry.deadline_ms().is_none())
-            || (self.has_foreign_keys && self.keyspace.is_foreign(entry.key()))
-        {
+    fn take(&mut self, table: u32, place: Place, entry: &Entry) {
+        if self.policy.wants_expiry() && entry.deadline_ms().is_none() {
             return;
         }
         let (score, weight) = if self.policy.ranks_by_use() {
@@ -218,7 +227,7 @@ impl Sample<'_> {
         self.candidates.push(Candidate {
             score,
             weight,
-            database,
+            table,
             place,
         });
     }
@@ -276,13 +285,13 @@ impl Sample<'_> {
         self.select(count - 1, near);
         self.candidates[..count].sort_unstable_by_key(Candidate::order);
         let victims = &self.candidates[..count];
-        let entry = |candidate: &Candidate| -> Option<(&SegmentedTable<Entry>, &Entry)> {
-            let table = self.keyspace.table_of(candidate.database)?;
-            Some((table, table.get(candidate.place)?))
+        let entry = |candidate: &Candidate| {
+            let table = &self.tables[candidate.table as usize];
+            Some((table, table.entries.get(candidate.place)?))
         };
         (victims.iter().filter_map(entry)).for_each(|(_, entry)| entry.prefetch_key());
         let name = |candidate: &Candidate| {
-            entry(candidate).map(|(table, entry)| (candidate.database, table.hash(entry.key())))
+            entry(candidate).map(|(table, entry)| (table.id, table.entries.hash(entry.key())))
         };
         Some(Victims {
             keys: victims.iter().filter_map(name).collect(),

@@ -1,7 +1,7 @@
 //! Walking over all keys: `SCAN`, `KEYS`, `RANDOMKEY`, slots.
 
 use super::{Entry, Keyspace};
-use crate::segmented::POSITIONS;
+use crate::segmented::{POSITIONS, SegmentedTable, position};
 use alloc::vec::Vec;
 use kevy_proto::slot::slot_of;
 
@@ -84,6 +84,45 @@ pub struct ScanStep<'a> {
     pub next: Cursor,
 }
 
+/// How the position of a cursor names a table of the database, in its high bits, and a rounded position in that table.
+#[derive(Clone, Copy)]
+struct Layout {
+    prefix_bits: u32,
+}
+
+impl Layout {
+    fn join(self, prefix: u32, position: u64) -> u64 {
+        (u64::from(prefix) * POSITIONS + position) >> self.prefix_bits
+    }
+
+    fn split(self, joined: u64) -> (u32, u64) {
+        let whole = joined << self.prefix_bits;
+        ((whole / POSITIONS) as u32, whole % POSITIONS)
+    }
+
+    /// Scans `table` until `found` has about `count` entries. Returns the position to continue from, unless the table is finished.
+    fn scan<'a>(
+        self,
+        table: &'a SegmentedTable<Entry>,
+        mut from: u64,
+        count: usize,
+        found: &mut Vec<&'a Entry>,
+    ) -> Option<u64> {
+        let mut wanted = count.saturating_sub(found.len());
+        while wanted > 0 {
+            let (entries, next) = table.scan(from, wanted);
+            let last = entries
+                .last()
+                .map_or(from, |entry| position(table.hash(entry.key())));
+            found.extend(entries);
+            from = next?;
+            // The cursor cannot lie between two keys of the same rounded position, since the next step would repeat the first.
+            wanted = usize::from(self.join(0, last) == self.join(0, from));
+        }
+        Some(from)
+    }
+}
+
 impl Keyspace {
     /// Returns about `count` entries in hash order, starting at `cursor`. An entry that exists
     /// throughout the scan is returned at least once, regardless of other insertions and deletions.
@@ -98,7 +137,22 @@ impl Keyspace {
                 next,
             };
         }
-        let (entries, next) = self.table.scan(cursor.position, count);
+        let (layout, count) = (self.scan_layout(), count.max(1));
+        let (prefix, mut from) = layout.split(cursor.position);
+        let (mut entries, mut next) = (Vec::new(), None);
+        for table in self
+            .tables_of(self.database)
+            .filter(|table| table.id.prefix >= prefix)
+        {
+            if table.id.prefix > prefix {
+                from = 0;
+            }
+            let rest = layout.scan(table.entries, from, count, &mut entries);
+            next = rest.map(|rest| layout.join(table.id.prefix, rest));
+            if next.is_some() {
+                break;
+            }
+        }
         ScanStep {
             entries,
             next: Cursor::after(self.partition, next),
@@ -108,16 +162,35 @@ impl Keyspace {
     /// The position of `key` in scan order. A scan from any cursor at or before this position
     /// reaches the key.
     pub fn scan_position(&self, key: &[u8]) -> u64 {
-        crate::segmented::position(self.table.hash(key))
+        self.scan_layout()
+            .join(self.foreign.position(key), position(self.table.hash(key)))
+    }
+
+    fn scan_layout(&self) -> Layout {
+        Layout {
+            prefix_bits: self.tables_per_database().next_power_of_two().ilog2(),
+        }
     }
 
     /// Iterates over all entries, including expired ones, in approximate hash order.
     pub fn iter(&self) -> impl Iterator<Item = &Entry> {
-        self.table.iter()
+        self.entries_of(self.database)
     }
 
     /// A random entry; all are equally likely.
     pub fn random_entry(&mut self) -> Option<&Entry> {
+        if !self.foreign.prefixes.is_empty() {
+            let len: usize = self
+                .tables_of(self.database)
+                .map(|table| table.entries.len())
+                .sum();
+            let (drawn, mut passed) = (self.rng.below(len.max(1) as u64) as usize, 0);
+            let table = self.tables_of(self.database).find(|table| {
+                passed += table.entries.len();
+                drawn < passed
+            });
+            self.select_table(table?.id);
+        }
         let place = self.table.random(&mut self.rng)?;
         self.table.get(place)
     }

@@ -146,6 +146,7 @@ impl Catalog {
     }
 
     /// Notes that `entry` is about to be added, changed or removed.
+    #[inline(never)]
     pub(crate) fn note_change(&mut self, entry: &Entry) {
         let key = entry.key();
         if is_document(entry)

@@ -2,7 +2,7 @@
 
 use super::documents::Documents;
 use crate::Keyspace;
-use crate::keyspace::{Entry, Frontier};
+use crate::keyspace::{Entry, Walk};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::mem::{replace, take};
@@ -34,7 +34,7 @@ pub(super) struct Maintained {
 enum Build {
     /// The index is empty and ignores writes, so that loading a log indexes no key twice.
     Waiting,
-    Walking(Frontier),
+    Walking(Walk),
     /// All keys are indexed, and the HNSW graphs are being linked, with the links from the snapshot where possible.
     Linking,
     Done,
@@ -132,7 +132,7 @@ impl Maintained {
         self.update_counters();
     }
 
-    fn walk(&mut self, mut walk: Frontier, keyspace: &Keyspace) -> Build {
+    fn walk(&mut self, mut walk: Walk, keyspace: &Keyspace) -> Build {
         let mut work = 0;
         keyspace.advance_walk(&mut walk, STEP_KEYS, |entry| {
             if self.definition().covers(entry.key()) {

@@ -194,13 +194,20 @@ fn a_snapshot_waits_only_for_incremental_renames_that_began_before_it_was_due() 
 
 #[test]
 fn a_snapshot_step_stays_short_when_a_large_value_moves_to_another_shard_and_back() {
-    for line in ["LPOP a", "LTRIM a 1 0", "DEL a", "SET a v", "RENAME b a"] {
+    let lines = ["LPOP a", "LTRIM a 1 0", "DEL a", "SET a v", "RENAME b a"];
+    for (line, prefixes) in lines
+        .into_iter()
+        .flat_map(|line| [(line, &[][..]), (line, &["a"])])
+    {
         let (mut owner, mut borrower) = (Keyspace::new(1), Keyspace::new(2));
+        crate::runner::divide(&mut owner, prefixes);
+        crate::runner::divide(&mut borrower, prefixes);
         fill(&mut owner, "list", "a", 8000);
         fill(&mut borrower, "set", "b", 3);
         let (before, mut restored) = (state(&owner), empty());
         owner.begin_snapshot();
         borrower.accept_loan(owner.lend(b"a").expect("it is there"));
+        assert!(owner.lend(b"missing").is_none());
         let effects = run(&mut borrower, line);
         owner.take_back(borrower.give_back(b"a"));
         finish_snapshot(&mut owner, &mut restored);

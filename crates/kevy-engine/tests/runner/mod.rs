@@ -2,7 +2,7 @@
 
 use bytes::BytesMut;
 use kevy_engine::commands::{CommandIndex, SCOPED_EFFECT};
-use kevy_engine::keyspace::ExpiryMode;
+use kevy_engine::keyspace::{ExpiryMode, ForeignKeys};
 use kevy_engine::{Context, Effects, Keyspace};
 use kevy_proto::log::{SCOPED, derived_request, split_effect};
 use kevy_proto::resp::{Args, Encoder, RespVersion};
@@ -57,4 +57,11 @@ pub(crate) fn empty() -> Keyspace {
     let mut keyspace = Keyspace::new(7);
     keyspace.set_expiry_mode(ExpiryMode::Ignore);
     keyspace
+}
+
+/// Gives each of `prefixes` tables of its own. All keys stay local.
+pub(crate) fn divide(keyspace: &mut Keyspace, prefixes: &[&str]) {
+    keyspace.allow_scoped_effects(true);
+    let rules = prefixes.iter().map(|prefix| ((*prefix).into(), false));
+    keyspace.set_foreign_keys(ForeignKeys::new(rules));
 }

@@ -49,16 +49,18 @@ impl SharedStores {
     pub(crate) fn new(config: &ShardConfig, shards: u16) -> Self {
         let mut rng = Rng::from_seed(config.seed);
         let ordered_keys = Arc::new(OrderedKeys::new(shards));
+        let router = config.router("");
         let stores = (0..shards).map(|index| {
             let partition = Partition {
                 index,
                 count: shards,
             };
-            Store::new(
-                Keyspace::with_partition(rng.next_u64(), partition),
-                &config.settings,
-                Arc::clone(&ordered_keys),
-            )
+            let mut keyspace = Keyspace::with_partition(rng.next_u64(), partition);
+            if let Some(router) = &router {
+                // With the prefixes known, keys are loaded straight into the tables of their scopes.
+                keyspace.set_foreign_keys(router.foreign_keys(|_| true));
+            }
+            Store::new(keyspace, &config.settings, Arc::clone(&ordered_keys))
         });
 
         Self {
@@ -72,9 +74,7 @@ impl SharedStores {
             ordered_keys,
             lazy_free: Arc::default(),
             held_bytes: AtomicU64::new(0),
-            feeds: config
-                .router("")
-                .map(|router| Arc::new(Feeds::new(router.table().clone()))),
+            feeds: router.map(|router| Arc::new(Feeds::new(router.table().clone()))),
             redis_feed: CachePadded::default(),
             watermark: Watermark::new(shards),
         }

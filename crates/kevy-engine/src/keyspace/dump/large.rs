@@ -85,10 +85,9 @@ impl Walk {
             large.pieces.advance(entry, backlog.piece_bytes, out)
         };
         let piece = match &mut large.source {
-            Source::Key(key) => keyspace.walked_table(self.table).and_then(|table| {
-                let place = table.place_of(key).1?;
-                advance(table.get_mut(place)?)
-            }),
+            Source::Key(key) => keyspace
+                .walked_table(self.table)
+                .and_then(|table| advance(table.get_mut_by_key(key)?)),
             Source::Removed(entry) => advance(entry),
             Source::Done => Some(Piece::Last),
             Source::Lost => None,
@@ -125,7 +124,7 @@ impl Keyspace {
         records.for_each(|large| large.source = Source::Key(to.into()));
     }
 
-    /// Completes the unfinished RDB records of an entry that is about to leave its database.
+    /// Completes the unfinished RDB records of an entry that is about to leave its table.
     pub(in crate::keyspace) fn finish_for_dumps(&mut self, entry: &mut Entry) {
         let records: Vec<_> = self.records_of(entry.key()).collect();
         records.into_iter().for_each(|large| large.finish(entry));
@@ -150,9 +149,9 @@ impl Keyspace {
     }
 
     fn records_of<'a>(&'a mut self, key: &[u8]) -> impl Iterator<Item = &'a mut Large> {
-        let database = self.database;
+        let id = self.table_id();
         all_walks(&mut self.dumps)
-            .filter(move |walk| walk.is_in(database))
+            .filter(move |walk| walk.is_in(id))
             .flat_map(|walk| &mut walk.large)
             .filter(move |large| matches!(&large.source, Source::Key(of) if **of == *key))
     }
