@@ -301,6 +301,10 @@ impl Client {
             && let Some(asked) = history.operation(operation)
             && let Err(violation) = errors::check(
                 &self.context.options,
+                self.context
+                    .marks
+                    .performed(crate::marks::Operation::FirstOrLastScope)
+                    > 0,
                 asked.name(),
                 &String::from_utf8_lossy(text),
             )

@@ -244,6 +244,8 @@ pub enum Operation {
     RestoreToTime,
     /// A majority started on empty directories, and later got its own back.
     MissingVolumes,
+    /// A group got its first scope or lost its last one, perhaps with old images or without its election state.
+    FirstOrLastScope,
 }
 
 impl Operation {

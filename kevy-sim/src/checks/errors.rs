@@ -93,7 +93,13 @@ fn of_command<'a, T>(table: &'a [(&str, T)], command: &'a str) -> impl Iterator<
     rows.map(|(_, allowed)| allowed)
 }
 
-pub(crate) fn check(options: &Options, command: &str, error: &str) -> Result<(), Violation> {
+/// `has_switched` says that the group has got its first scope or lost its last one, so that it may have members of both kinds.
+pub(crate) fn check(
+    options: &Options,
+    has_switched: bool,
+    command: &str,
+    error: &str,
+) -> Result<(), Violation> {
     let (has_members, has_scopes) = (options.cluster.is_some(), options.scopes.is_some());
     let has_disk = has_members || options.replication.is_some() || options.disk.is_some();
     // These compare every reply with a model.
@@ -103,7 +109,7 @@ pub(crate) fn check(options: &Options, command: &str, error: &str) -> Result<(),
     let cause = error
         .strip_prefix("EXECABORT Transaction discarded because of: ")
         .unwrap_or(error);
-    let changes = crate::changes::is_chosen(options);
+    let changes = has_switched || crate::changes::is_chosen(options);
     let by_set_up = [
         (has_disk, WITH_DISK),
         (has_members, WITH_MEMBERS),
@@ -138,16 +144,17 @@ mod tests {
             Options::from_seed(1, None).with_cluster(),
             Options::from_seed(1, None).with_replication(),
         );
-        assert!(check(&cluster, "SET", "NOREPLICAS").is_ok());
-        assert!(check(&cluster, "SET", "QUIESCED migrating").is_err());
-        assert!(check(&replicated, "SET", "QUIESCED migrating").is_err());
+        assert!(check(&cluster, false, "SET", "NOREPLICAS").is_ok());
+        assert!(check(&cluster, false, "SET", "QUIESCED migrating").is_err());
+        assert!(check(&replicated, false, "SET", "QUIESCED migrating").is_err());
         for command in ["SET", "SAVE", "FAILOVER", "MOVE-SCOPE"] {
-            assert!(check(&cluster, command, "ERR syntax error").is_err());
+            assert!(check(&cluster, false, command, "ERR syntax error").is_err());
         }
-        assert!(check(&cluster, "MOVE-SCOPE", "ERR 'b' is down").is_ok());
+        assert!(check(&cluster, false, "MOVE-SCOPE", "ERR 'b' is down").is_ok());
         assert!(
             check(
                 &cluster,
+                false,
                 "EXEC",
                 "EXECABORT Transaction discarded because of: OOM"
             )

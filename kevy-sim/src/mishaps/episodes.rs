@@ -14,7 +14,7 @@ const EPISODES: usize = 3;
 /// No member has a longer backlog, so that a few long values force a full sync.
 pub(super) const BACKLOG_BYTES: u64 = 16 * 1024;
 
-type Outcome = Result<(), Violation>;
+pub(super) type Outcome = Result<(), Violation>;
 
 impl Operator {
     pub(super) async fn run(mut self) -> Outcome {
@@ -39,10 +39,14 @@ impl Operator {
         if self.toss() {
             self.go_back_in_time().await?;
         }
-        self.write_everywhere().await
+        self.write_everywhere().await?;
+        if self.toss() {
+            self.switch_scopes().await?;
+        }
+        Ok(())
     }
 
-    async fn write_everywhere(&mut self) -> Outcome {
+    pub(super) async fn write_everywhere(&mut self) -> Outcome {
         for prefix in 0..PREFIXES.len() {
             self.must_write(prefix).await?;
         }
@@ -50,7 +54,7 @@ impl Operator {
     }
 
     /// A scope without a fallback has no writer while that is down.
-    async fn try_to_write(&mut self, prefix: usize) -> Outcome {
+    pub(super) async fn try_to_write(&mut self, prefix: usize) -> Outcome {
         self.write(prefix, self.down_after() * 3).await.map(drop)
     }
 
@@ -62,13 +66,13 @@ impl Operator {
         Ok(())
     }
 
-    fn shuffled(&mut self) -> Vec<usize> {
+    pub(super) fn shuffled(&mut self) -> Vec<usize> {
         let mut all: Vec<_> = (0..self.play.options().members).collect();
         all.sort_by_cached_key(|_| self.rng.next_u64());
         all
     }
 
-    async fn start_in_any_order(&mut self) {
+    pub(super) async fn start_in_any_order(&mut self) {
         let most = pick(&mut self.rng, &[0.0, 0.5, 2.0]);
         for member in self.shuffled() {
             self.start(&[member]).await;
@@ -76,7 +80,7 @@ impl Operator {
         }
     }
 
-    fn record(&self, operation: Operation, member: usize) {
+    pub(super) fn record(&self, operation: Operation, member: usize) {
         self.play.context().marks.perform(operation);
         self.play
             .findings

@@ -5,6 +5,7 @@ mod episodes;
 mod observer;
 mod operator;
 mod restores;
+mod switches;
 
 use crate::checks::Violation;
 use crate::events::is_bug;
@@ -13,7 +14,7 @@ use crate::members::{
     FIRST_OPERATOR_SEED, Findings, Loss, Scene, Shared, Stage, Troubles, Visitor, What, number_of,
 };
 use crate::reply::{Reply, request};
-use crate::scopes;
+use crate::scopes::{self, ScopesOptions};
 use crate::simulation::Run;
 use crate::swarm::Options;
 use crate::turmoil_host::{DiskFaults, Hooks, SimulatedDisk};
@@ -38,6 +39,7 @@ pub const OPERATIONS: &[Operation] = &[
     Operation::CrashInFullSync,
     Operation::RestoreToTime,
     Operation::MissingVolumes,
+    Operation::FirstOrLastScope,
 ];
 /// The bugs of elections that only these seeds show.
 pub const MUTATIONS: &[(kevy_elect::Mutation, &str)] =
@@ -77,6 +79,8 @@ pub(crate) struct Play {
     disks: RefCell<Vec<SimulatedDisk>>,
     orders: RefCell<Vec<Order>>,
     down: RefCell<BTreeSet<usize>>,
+    /// The scopes with which members start.
+    scopes: Cell<Option<ScopesOptions>>,
     /// The member that starts without `peers`.
     alone: Cell<Option<usize>>,
     /// The members that have begun to replace their keys, since the operator last cleared this.
@@ -86,8 +90,9 @@ pub(crate) struct Play {
 
 impl Scene for Play {
     fn new(shared: Shared, _: usize, _: &Run) -> Self {
-        Self {
+        let play = Self {
             shared,
+            scopes: Cell::default(),
             findings: Findings::default(),
             observer: RefCell::default(),
             disks: RefCell::default(),
@@ -96,7 +101,9 @@ impl Scene for Play {
             alone: Cell::default(),
             resyncing: RefCell::default(),
             is_done: Cell::default(),
-        }
+        };
+        play.scopes.set(play.context().options.scopes);
+        play
     }
 
     fn shared(&self) -> &Shared {
@@ -108,6 +115,7 @@ impl Scene for Play {
     }
 
     fn reconfigure(&self, member: usize, options: &mut Options) -> bool {
+        options.scopes = self.scopes.get();
         if self.alone.get() == Some(member) {
             (options.cluster, options.scopes) = (None, None);
         }

@@ -12,12 +12,15 @@ use std::time::Duration;
 /// So many rounds after a heartbeat was sent, its receiver has it.
 const ROUNDS_TO_ARRIVE: u32 = 2;
 
+/// A domain's index, among those of one `scopes` setting. That setting is known by its number of domains, which is 0 without scopes.
+type Domain = (usize, usize);
+
 #[derive(Default)]
 pub(super) struct Observer {
     /// By domain, receiver and sender. A member also knows its own.
-    claims: BTreeMap<(usize, usize, usize), Claim>,
+    claims: BTreeMap<(Domain, usize, usize), Claim>,
     /// The domains and terms that have a first record.
-    opened: BTreeSet<(usize, u64)>,
+    opened: BTreeSet<(Domain, u64)>,
 }
 
 #[derive(Clone, Copy, Default)]
@@ -42,7 +45,9 @@ impl Observer {
         else {
             return;
         };
-        for (domain, status) in heartbeat.domains.iter().enumerate() {
+        let setting = heartbeat.stream_port.map_or(heartbeat.domains.len(), |_| 0);
+        for (index, status) in heartbeat.domains.iter().enumerate() {
+            let domain = (index, setting);
             let (copy, term) = (status.copies.outer(), status.ballot.term);
             if let Some(first) = copy.position.filter(|position| position.term == term)
                 && matches!(status.role, RoleName::Elected | RoleName::Writer)
@@ -82,7 +87,7 @@ impl Observer {
     fn best_known_to(
         &self,
         play: &Play,
-        domain: usize,
+        domain: Domain,
         member: usize,
     ) -> Option<(usize, Position)> {
         let has_arrived = |claim: &Claim| {

@@ -8,15 +8,18 @@ use kevy_node::restart::Restart;
 use kevy_node::settings::HandbackChoice;
 use kevy_node::settings::internal::Settings;
 use kevy_node::switching::{prepare_restart, resume_removed_scopes};
-use kevy_proto::scope::SCOPE_MEMORY_FILE;
+use kevy_proto::scope::{SCOPE_MEMORY_FILE, WRITERS_FILE};
 use std::io;
 use std::rc::Rc;
 
 impl Node {
     /// A member whose last scope was removed goes on with an empty table.
     pub(super) async fn resume_scopes(&mut self, settings: &mut Settings) -> io::Result<()> {
-        let had_scopes =
-            |disk: &&super::SimulatedDisk| disk.look(SCOPE_MEMORY_FILE, |bytes| bytes.is_some());
+        let had_scopes = |disk: &&super::SimulatedDisk| {
+            [SCOPE_MEMORY_FILE, WRITERS_FILE]
+                .iter()
+                .any(|file| disk.look(file, |bytes| bytes.is_some()))
+        };
         let Some(disk) = self.disk.as_ref().filter(had_scopes) else {
             return Ok(());
         };

@@ -343,6 +343,7 @@ impl<P: Scene> Troubles<P> {
             | Operation::CrashInFullSync
             | Operation::RestoreToTime
             | Operation::MissingVolumes
+            | Operation::FirstOrLastScope
             | Operation::PeersChange => return None,
         };
         self.play.lost(now, member, loss);
