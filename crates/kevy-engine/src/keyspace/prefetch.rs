@@ -91,11 +91,12 @@ impl Keyspace {
         }
     }
 
-    /// The table of `prefix`, or any other if that has no keys.
+    /// The table of `prefix`, or the selected one if that has no keys.
     #[inline]
     fn table_to_prefetch(&self, prefix: u32) -> &SegmentedTable<Entry> {
-        self.table_at(self.table_id().with_prefix(prefix))
-            .unwrap_or(&self.table)
+        self.others
+            .of_prefix(prefix)
+            .map_or(&self.table, |table| &table.entries)
     }
 
     /// The first step: prefetches the key's segment.

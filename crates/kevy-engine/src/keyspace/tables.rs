@@ -2,18 +2,20 @@
 //! prefix are flushed, swapped, counted, expired and evicted without a look at the others.
 //!
 //! The selected table is stored in the keyspace's own fields, so that a lookup costs the same with one table as with many. The others are
-//! stored in a map, and only while they have keys or a running snapshot. A key has the same hash in all tables.
+//! stored in [`Others`], and only while they have keys or a running snapshot. A key has the same hash in all tables.
+
+mod others;
+
+pub(super) use others::Others;
 
 use super::expiry::Deadlines;
 use super::snapshot::Snapshot;
-use super::{Entry, Keyspace, Usage};
+use super::{Entry, Keyspace};
 use crate::segmented::SegmentedTable;
 use crate::types::Census;
 use alloc::boxed::Box;
-use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::mem::{replace, swap};
-use core::ops::Range;
 
 /// Identifies a table.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -46,19 +48,7 @@ pub(super) struct TableRef<'a> {
     pub(super) used_bytes: usize,
 }
 
-/// The tables that are not selected.
-#[derive(Debug, Default)]
-pub(super) struct Others {
-    /// Invariant: each has keys or a snapshot.
-    by_id: BTreeMap<TableId, Box<Table>>,
-    total: Usage,
-    /// The part of `total` that other nodes own.
-    foreign: Usage,
-}
-
 impl TableId {
-    const END: Self = Self::first_of(u32::MAX).with_prefix(u32::MAX);
-
     pub(super) const fn first_of(database: u32) -> Self {
         Self {
             database,
@@ -84,6 +74,7 @@ impl Table {
         })
     }
 
+    #[inline]
     fn view(&self, id: TableId) -> TableRef<'_> {
         TableRef {
             id,
@@ -91,76 +82,6 @@ impl Table {
             deadlines: &self.deadlines,
             part_deadlines: &self.part_deadlines,
             used_bytes: self.used_bytes,
-        }
-    }
-}
-
-impl Others {
-    #[inline]
-    pub(super) fn is_empty(&self) -> bool {
-        self.by_id.is_empty()
-    }
-
-    #[inline]
-    pub(super) fn total(&self) -> Usage {
-        self.total
-    }
-
-    #[inline]
-    pub(super) fn foreign(&self) -> Usage {
-        self.foreign
-    }
-
-    /// Recomputes the usage of the tables that other nodes own, after ownership has changed.
-    pub(super) fn count_foreign(&mut self, is_foreign: impl Fn(TableId) -> bool) {
-        let foreign = self.iter().filter(|(id, _)| is_foreign(*id));
-        let usages = foreign.map(|(id, table)| Usage::of(table.view(id)));
-        self.foreign = usages.fold(Usage::default(), Usage::plus);
-    }
-
-    pub(super) fn iter(&self) -> impl Iterator<Item = (TableId, &Table)> {
-        self.by_id.iter().map(|(id, table)| (*id, &**table))
-    }
-
-    /// The caller must not change the tables' key counts or memory usage, because `self` caches the totals.
-    pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = &mut Table> {
-        self.by_id.values_mut().map(|table| &mut **table)
-    }
-
-    /// Like [`Others::iter_mut`], for a single table.
-    pub(super) fn get_mut(&mut self, id: TableId) -> Option<&mut Table> {
-        self.by_id.get_mut(&id).map(|table| &mut **table)
-    }
-
-    #[inline(never)]
-    fn entries(&self, id: TableId) -> Option<&SegmentedTable<Entry>> {
-        self.by_id.get(&id).map(|table| &table.entries)
-    }
-
-    fn take(&mut self, id: TableId, is_foreign: bool) -> Option<Box<Table>> {
-        let table = self.by_id.remove(&id)?;
-        self.count(table.view(id), is_foreign, Usage::minus);
-        Some(table)
-    }
-
-    fn put(&mut self, id: TableId, is_foreign: bool, table: Box<Table>) {
-        if table.entries.len() > 0 || table.snapshot.is_some() {
-            self.count(table.view(id), is_foreign, Usage::plus);
-            let former = self.by_id.insert(id, table);
-            debug_assert!(former.is_none(), "an id names one table");
-        }
-    }
-
-    #[inline]
-    fn count(
-        &mut self,
-        table: TableRef<'_>,
-        is_foreign: bool,
-        join: impl Fn(Usage, Usage) -> Usage,
-    ) {
-        self.total = join(self.total, Usage::of(table));
-        if is_foreign {
-            self.foreign = join(self.foreign, Usage::of(table));
         }
     }
 }
@@ -214,7 +135,7 @@ impl Keyspace {
         if id == self.table_id() {
             return Some(&self.table);
         }
-        self.others.entries(id)
+        self.others.get(id).map(|table| &table.entries)
     }
 
     #[inline]
@@ -235,16 +156,15 @@ impl Keyspace {
 
     /// As [`Keyspace::tables`], beginning at `first`.
     pub(super) fn tables_from(&self, first: TableId) -> impl Iterator<Item = TableRef<'_>> + Clone {
-        let aside = |ids: Range<TableId>| {
+        let selected = self.selected_table();
+        let others = |first| {
             self.others
-                .by_id
-                .range(ids)
-                .map(|(id, table)| table.view(*id))
+                .iter_from(first)
+                .map(|(id, table)| table.view(id))
         };
-        let middle = self.table_id().max(first);
-        aside(first..middle)
-            .chain(Some(self.selected_table()).filter(|table| table.id >= first))
-            .chain(aside(middle..TableId::END))
+        (others(first).take_while(move |table| table.id < selected.id))
+            .chain((selected.id >= first).then_some(selected))
+            .chain(others(selected.id.max(first)))
             .filter(|table| table.entries.len() > 0)
     }
 
@@ -256,7 +176,7 @@ impl Keyspace {
 
     /// The ids of the selected table and of all that have keys or a running snapshot, in order.
     pub(super) fn table_ids(&self) -> Vec<TableId> {
-        let mut ids: Vec<_> = self.others.by_id.keys().copied().collect();
+        let mut ids: Vec<_> = self.others.iter().map(|(id, _)| id).collect();
         ids.insert(
             ids.partition_point(|id| *id < self.table_id()),
             self.table_id(),
@@ -277,6 +197,7 @@ impl Keyspace {
     /// Moves the contents out of a table, leaving it empty.
     pub(super) fn take_table(&mut self, id: TableId) -> Box<Table> {
         let table = self.others.take(id, self.is_foreign_table(id));
+        self.others.forget_if_empty(id.database);
         let mut table = table.unwrap_or_else(|| Table::new(self.seed));
         if id == self.table_id() {
             self.exchange_selected(&mut table);
@@ -294,10 +215,18 @@ impl Keyspace {
         }
     }
 
+    #[inline]
     pub(super) fn exchange_selected(&mut self, other: &mut Table) {
         swap(&mut self.table, &mut other.entries);
-        swap(&mut self.deadlines, &mut other.deadlines);
-        swap(&mut self.part_deadlines, &mut other.part_deadlines);
+        // The deadline indexes are most of the bytes to swap, and are often empty.
+        for (own, other) in [
+            (&mut self.deadlines, &mut other.deadlines),
+            (&mut self.part_deadlines, &mut other.part_deadlines),
+        ] {
+            if own.len() + other.len() > 0 {
+                swap(own, other);
+            }
+        }
         swap(&mut self.census, &mut other.census);
         swap(&mut self.used_bytes, &mut other.used_bytes);
         swap(&mut self.snapshot, &mut other.snapshot);
@@ -305,17 +234,21 @@ impl Keyspace {
 
     #[inline(never)]
     fn switch_to(&mut self, id: TableId) {
-        self.events.set_database(id.database);
         let former = TableId {
             database: replace(&mut self.database, id.database),
             prefix: replace(&mut self.prefix, id.prefix),
         };
-        let mut next = match self.others.take(id, self.is_foreign_table(id)) {
-            Some(next) => next,
-            None if self.table.len() == 0 && self.snapshot.is_none() => return,
-            None => Table::new(self.seed),
-        };
-        self.exchange_selected(&mut next);
-        self.others.put(former, self.is_foreign_table(former), next);
+        let mut next = self.others.take(id, self.is_foreign_table(id));
+        if self.table.len() > 0 || self.snapshot.is_some() {
+            next.get_or_insert_with(|| Table::new(self.seed));
+        }
+        if let Some(mut next) = next {
+            self.exchange_selected(&mut next);
+            self.others.put(former, self.is_foreign_table(former), next);
+        }
+        if id.database != former.database {
+            self.events.set_database(id.database);
+            self.others.select(id.database);
+        }
     }
 }
