@@ -271,6 +271,57 @@ fn members_with_parts_of_the_keys_do_not_vote_if_they_start_without_scopes_and_t
 }
 
 #[test]
+fn members_that_lose_their_state_while_the_last_scope_is_removed_do_not_vote() {
+    let (mut members, scopes) = (Members::start(3, 1, ""), "bill:=a");
+    set_everywhere(&members, "old");
+    restart_with(&mut members, scopes, Vec::new());
+    await_writer(&members, "bill:", 0);
+    // The other two merge the scopes, but cannot leave them while the third is down.
+    stop(&mut members, 2);
+    set_everywhere(&members, "later");
+    (0..2).for_each(|index| stop(&mut members, index));
+    members.set_cluster("");
+    (0..2).for_each(|index| members.start_again(index));
+    set_everywhere(&members, "new");
+    for (index, image) in images_without(&members, &[0, 1], "scopes.meta") {
+        members.kill(index);
+        members.restore_image(index, image);
+        members.start_again(index);
+        await_field(&members, index, "election_role");
+        assert_eq!(
+            members.info(index, "election_needs_resync").as_deref(),
+            Some("1")
+        );
+    }
+    members.start_again(2);
+    restart_with(&mut members, scopes, Vec::new());
+    assert_everywhere(&members, "new");
+}
+
+#[test]
+fn a_takeover_is_refused_while_a_member_without_scopes_or_a_ballot_has_later_data() {
+    let mut members = Members::new(3, 1, "");
+    members.set_scopes("bill:=a", "");
+    let mut members = members.start_all();
+    set_everywhere(&members, "old");
+    let image = members.take_image(0);
+    restart_with(&mut members, "", Vec::new());
+    members.primary();
+    await_members(&members, "abc");
+    set_everywhere(&members, "new");
+    members.await_same();
+    let mut images = images_without(&members, &[1, 2], "elect.meta");
+    images.push((0, image));
+    restart_with(&mut members, "", images);
+    await_field(&members, 0, "scopes_differing_members");
+    let refusal = members.connect(0).run("SCOPE TAKEOVER bill:");
+    assert!(
+        refusal.error().contains("may have newer keys"),
+        "{refusal:?}"
+    );
+}
+
+#[test]
 fn a_takeover_that_empty_members_without_scopes_would_block_names_the_remedy() {
     let mut members = Members::new(3, 1, "");
     members.set_scopes("bill:=c", "");

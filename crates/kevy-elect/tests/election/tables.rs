@@ -213,3 +213,27 @@ fn an_election_winner_stops_waiting_for_newer_data_from_a_member_stuck_in_a_full
         Some(Event::Skipped(domain.term(), id(2)))
     );
 }
+
+#[test]
+fn a_winner_that_fetches_data_of_a_later_term_stands_again_above_it() {
+    let mut members = Members::formed(ONE, Mutation::None);
+    members.opens = false;
+    members.restart(&[0], ONE);
+    members.run(ALL);
+    let later = Position {
+        term: members.domain(0).term() + 5,
+        offset: 1,
+        branch: 9,
+    };
+    let copy = Copy {
+        position: Some(later),
+        ..Copy::default()
+    };
+    members.groups[2].domain_mut(0).0.local_mut().copies = Regions::uniform(&"".into(), copy);
+    members.run(ALL);
+    assert_eq!(members.fetches, [(0, "".into(), 2)]);
+    assert_eq!(
+        (members.domain(0).duty(), members.domain(0).term()),
+        (Duty::Ready, later.term + 1)
+    );
+}

@@ -29,6 +29,8 @@ pub struct GroupMemory {
     pub(super) had_scopes: bool,
     /// The directory has `group.meta` and `elect.meta`, so the epochs in its log are those of this member's group.
     has_own_epochs: bool,
+    /// On a member: how many members voted when it last ran.
+    voters: usize,
     /// On a member: the id of the member that owns the data directory.
     owner: Option<NodeId>,
     /// The files and directories with data that earlier runs have set aside, separated by commas.
@@ -68,6 +70,7 @@ impl GroupMemory {
             had_scopes: listing.split('/').any(|name| name == WRITERS_FILE),
             has_own_epochs: group.is_some() && listing.split('/').any(|name| name == BALLOT_FILE),
             followed: KnownMembers::decode_with_group(&file).and_then(|(_, group)| group),
+            voters: group.as_ref().map_or(0, |file| file.list.members.len()),
             owner: group.as_ref().and_then(|file| file.node),
             former_peers: group.map(|file| file.peers).unwrap_or_default(),
         }
@@ -83,6 +86,7 @@ pub(crate) struct SharedGroup {
     pub(super) refusals: Mutex<RateLimit>,
     owner: Option<NodeId>,
     has_own_epochs: bool,
+    was_only_voter: bool,
     set_aside: String,
     /// The address of the last Redis server whose attempt to replicate from this node was refused, and the time of the refusal.
     refused_redis: Mutex<Option<(String, Instant)>>,
@@ -116,6 +120,7 @@ impl SharedGroup {
             refusals: Mutex::default(),
             owner: memory.owner,
             has_own_epochs: memory.has_own_epochs,
+            was_only_voter: memory.voters == 1,
             set_aside: memory.set_aside.clone(),
             refused_redis: Mutex::default(),
             unhealthy_disks: AtomicU16::new(0),
@@ -135,6 +140,11 @@ impl super::Env {
     /// Whether the epochs in the log were known at startup to be those of this member's group.
     pub(crate) fn has_own_epochs(&self) -> bool {
         self.group.has_own_epochs
+    }
+
+    /// Whether the group had one voter at startup.
+    pub(crate) fn was_only_voter(&self) -> bool {
+        self.group.was_only_voter
     }
 
     /// The names of the data that was already set aside at startup, separated by commas.

@@ -58,13 +58,6 @@ impl Control {
             mutation: scopes.mutation,
         };
         let shared = (Arc::clone(router), Arc::clone(cx.stores.feeds()?));
-        let recovered = Recovered {
-            copies: cx
-                .log
-                .as_ref()
-                .and_then(|log| log.journal().copies().cloned()),
-            ..recovered
-        };
         let timing = kevy_elect::Timing {
             heartbeat: scopes.timing.beat,
             down_after: scopes.timing.down_after,

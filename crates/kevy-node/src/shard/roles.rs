@@ -11,6 +11,7 @@ use crate::replication::{Context, ELECTED, LOADING, Replication, RoleRequest, Sh
 use crate::scopes::Scoping;
 use crate::scopes::messages::ScopeMessage;
 use kevy_member::group::Recovered;
+use kevy_proto::domain::Contents;
 use kevy_proto::ids::ShardId;
 use kevy_proto::replication::Position;
 use kevy_proto::resp::ErrorReply;
@@ -43,7 +44,7 @@ impl Shard {
             let replication = self.replication.as_deref();
             let tip = replication.and_then(|replication| replication.history().tip());
             let recovered = Recovered {
-                copies: None,
+                copies: (self.durability.own_log()).and_then(|log| log.journal().copies().cloned()),
                 elected: replication.and_then(Replication::elected_history),
                 elected_term: tip
                     .filter(|_| self.env.has_own_epochs())
@@ -55,18 +56,18 @@ impl Shard {
         }
     }
 
-    /// Whether scopes have had writers since the last epoch of `position`, and were not merged. The keys may then be only a part of the
-    /// group's, and the offset cannot be compared with those of other members.
+    /// Whether scopes have had writers since the last epoch of `position`. The keys may then be stale, or only a part of the group's, and
+    /// the offset cannot be compared with those of other members. The member that has gathered all keys has made itself the only voter.
     fn has_unmerged_scopes(&self, position: Option<&Position>) -> bool {
         let log = self.durability.own_log();
         let copies = log.as_ref().and_then(|log| log.journal().copies());
         let tip = position.and_then(|position| position.history.tip());
         let epoch = tip.map_or(0, |tip| tip.epoch.0);
         let scopes = copies.into_iter().flat_map(|copies| &copies.0);
-        let ends: Vec<_> = scopes
-            .map(|(_, contents)| Some(contents.outer().history()?.position()))
-            .collect();
-        ends.iter().min() != ends.iter().max() && ends.iter().flatten().any(|end| end.term > epoch)
+        let mut histories = scopes
+            .flat_map(|(_, regions)| regions.values())
+            .filter_map(Contents::history);
+        !self.env.was_only_voter() && histories.any(|history| history.position().term > epoch)
     }
 
     /// Starts replication through `start`, with all stores latched and all their commits logged.
