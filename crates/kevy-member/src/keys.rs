@@ -49,8 +49,6 @@ pub trait Stores {
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Name {
     pub(crate) database: u32,
-    /// Names are ordered by this first, so that a search of a large set rarely reads a key and misses the cache.
-    checksum: u32,
     pub(crate) key: Box<[u8]>,
 }
 
@@ -58,7 +56,6 @@ impl Name {
     pub(crate) fn new(database: u32, key: &[u8]) -> Self {
         Self {
             database,
-            checksum: log::checksum(key),
             key: key.into(),
         }
     }
