@@ -45,6 +45,7 @@ fn a_seed_gives_the_same_trace_every_time() {
 fn a_group_that_elects_a_worse_copy_is_found() {
     let names = [
         "elect-past-better",
+        "ignore-later-scopes",
         "open-before-catch-up",
         "incomplete-copy-votes",
     ];

@@ -56,6 +56,8 @@ pub enum Mutation {
     IgnoreShapes,
     /// A scope is served from the remaining copies although a majority has started on empty disks.
     IgnoreLostMajority,
+    /// Members without scopes elect although another member reports a later term of a scope.
+    IgnoreLaterScopes,
 }
 
 impl Mutation {

@@ -42,8 +42,13 @@ pub const OPERATIONS: &[Operation] = &[
     Operation::FirstOrLastScope,
 ];
 /// The bugs of elections that only these seeds show.
-pub const MUTATIONS: &[(kevy_elect::Mutation, &str)] =
-    &[(kevy_elect::Mutation::ElectPastBetter, "elect-past-better")];
+pub const MUTATIONS: &[(kevy_elect::Mutation, &str)] = &[
+    (kevy_elect::Mutation::ElectPastBetter, "elect-past-better"),
+    (
+        kevy_elect::Mutation::IgnoreLaterScopes,
+        "ignore-later-scopes",
+    ),
+];
 /// The same with scopes.
 pub const SCOPE_MUTATIONS: &[(kevy_scope::Mutation, &str)] = &[
     (kevy_scope::Mutation::SkipSpool, "skip-spool"),

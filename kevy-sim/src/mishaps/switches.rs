@@ -75,10 +75,12 @@ impl Operator {
         Ok(())
     }
 
-    /// Gives each of `members` its image from any earlier change.
+    /// Gives each of `members` its image from an earlier change, mostly from the same one.
     fn restore_images(&mut self, members: &[usize], images: &[Vec<MemoryDisk>]) {
+        let common = self.rng.below(images.len() as u64);
         for &member in members {
-            let image = &images[self.rng.below(images.len() as u64) as usize][member];
+            let other = self.rng.below(images.len() as u64);
+            let image = &images[pick(&mut self.rng, &[common, common, other]) as usize][member];
             self.play
                 .shared
                 .holdings

@@ -207,30 +207,6 @@ fn assert_earlier_scopes_lose(without_ballot: &[usize]) {
 }
 
 #[test]
-fn images_from_before_the_first_scope_do_not_elect_past_a_member_that_is_up() {
-    let (mut members, scopes) = (Members::start(3, 1, ""), "bill:=a|b");
-    set_everywhere(&members, "old");
-    members.await_same();
-    let images = [0, 1].map(|index| (index, members.take_image(index)));
-    restart_with(&mut members, scopes, Vec::new());
-    set_everywhere(&members, "new");
-    for prefix in PREFIXES {
-        await_value(&members, 2, &format!("{prefix}k"), "new");
-    }
-    restart_with(&mut members, "", images.into());
-    // An election would take place after 5 s.
-    thread::sleep(Duration::from_secs(8));
-    for index in 0..2 {
-        assert_eq!(
-            members.info(index, "election_role").as_deref(),
-            Some("follower")
-        );
-    }
-    restart_with(&mut members, scopes, Vec::new());
-    assert_everywhere(&members, "new");
-}
-
-#[test]
 fn a_member_that_crashes_while_it_sets_its_copy_aside_completes_that_and_resyncs() {
     let mut members = Members::start(3, 1, "");
     set_everywhere(&members, "v");

@@ -371,6 +371,7 @@ impl Domain {
             // While members restart one by one with a new setting, a writer with the old one writes until its lease ends.
             return status.copies.get(stem).position > best;
         }
+        mutant!(peers, IgnoreLaterScopes => return false);
         // A scope has had a writer since the last primary, so the members without scopes run on old disk images.
         let mut sets = status.ballot.in_sync.values().flatten();
         peers.quorum().is_voter(index)
