@@ -112,6 +112,34 @@ fn prefixes_are_added_removed_and_given_to_other_writers_by_a_rolling_restart() 
 }
 
 #[test]
+fn an_unchanged_scope_accepts_writes_while_an_edit_has_fenced_another_of_its_writer() {
+    let mut members = Members::start_with_scopes(
+        3,
+        2,
+        ("bill:=a|b, auth:=a", ""),
+        "min_replicas_to_write = 1",
+    );
+    set_everywhere(&members, "old");
+    members.set_scopes("bill:=a|b", "");
+    for index in [2, 1] {
+        stop(&mut members, index);
+        members.start_again(index);
+        members.await_copy(index, "bill:", ["standby", "complete"][index - 1]);
+    }
+    members.await_reply(0, "SCOPE LIST", |reply| {
+        reply.at("auth:").text().contains("state=fenced")
+    });
+    members.write(0, "SET bill:k new");
+    assert!(
+        members
+            .connect(0)
+            .run("SET auth:k new")
+            .error()
+            .starts_with("NOREPLICAS")
+    );
+}
+
+#[test]
 fn a_group_gets_its_first_scopes_and_loses_its_last_ones_by_rolling_restarts() {
     let mut members = Members::start(3, 2, "");
     audited(&mut members, |members| {

@@ -95,7 +95,7 @@ pub(crate) struct Scoping {
     control: Option<Box<Control>>,
     /// On shard 0: how many shards have started.
     started: u16,
-    /// On shard 0, until all shards have started: what the log says of a time without scopes.
+    /// On shard 0, until all shards have started: the replication state in the log.
     recovered: Recovered,
     forwarding: Forwarding,
     waits: waiting::Waits,
@@ -337,6 +337,8 @@ impl Scoping {
         self.view_number += 1;
         let mut has_closed = false;
         let mut was_superseded = false;
+        let is_any_open = (self.router.table().iter())
+            .any(|(scope, _)| view.scope_role(scope) == ScopeRole::Open);
         for (scope, _) in self.router.table().iter() {
             let before = self.view.as_ref().map(|view| view.scope_role(scope));
             let after = view.scope_role(scope);
@@ -348,10 +350,13 @@ impl Scoping {
             let held = &mut self.held[scope.index()];
             match after {
                 ScopeRole::Open => *held = true,
-                ScopeRole::FirstWrite | ScopeRole::Fenced => {}
+                ScopeRole::FirstWrite => {}
+                // Without a majority, replies wait for the lease to return. But a majority that renews only other leases has another
+                // `scopes` setting. This scope then counts as lost, or its lease would hold back the replies of all scopes.
+                ScopeRole::Fenced if !is_any_open => {}
                 // Until the outcome of the move is known, this member counts as the writer, so the scope's writes still need the lease.
                 ScopeRole::Moving(_) if view.is_leased(scope) => {}
-                ScopeRole::Moving(_) | ScopeRole::Elsewhere(_) => {
+                ScopeRole::Moving(_) | ScopeRole::Elsewhere(_) | ScopeRole::Fenced => {
                     // If this member was the writer, it has now lost the scope: by a planned move if the role was already `Moving` to the
                     // same other member, and otherwise by a takeover, which can lose unreplicated writes.
                     let is_moved = matches!(after, ScopeRole::Moving(to) if to != own);
