@@ -143,6 +143,14 @@ impl Scoping {
         Some((scope, view.scope_role(scope) == ScopeRole::FirstWrite))
     }
 
+    /// The prefixes of the scopes that this member has taken over, and has not written to yet.
+    pub(crate) fn taken_over(&self) -> impl Iterator<Item = &[u8]> {
+        self.router.table().iter().filter_map(|(scope, row)| {
+            (self.view.as_ref()?.scope_role(scope) == ScopeRole::FirstWrite)
+                .then_some(row.prefix.as_bytes())
+        })
+    }
+
     /// Whether the first write to a scope that was taken over may keep waiting. The limit counts from that write, which may come at any time.
     pub(crate) fn holds_first_write(&mut self, scope: ScopeIndex, now: Instant) -> bool {
         let since = &mut self.waits.scopes[scope.index()].first_write_at;

@@ -7,7 +7,7 @@
 use crate::base::Slot;
 use crate::clients::{Session, State};
 use crate::exec::control::message::Message;
-use crate::exec::parse::command_table::Found;
+use crate::exec::parse::command_table::{Found, Handler};
 use crate::scopes::messages::ScopeMessage;
 use crate::shard::Shard;
 use crate::store::Access;
@@ -122,7 +122,13 @@ impl Shard {
         else {
             return false;
         };
-        let (keys, writes) = self.keys_of_request(session, found, args);
+        let (mut keys, writes) = self.keys_of_request(session, found, args);
+        if keys.is_empty()
+            && matches!(found.handler, Handler::Engine(command) if command.is_write())
+        {
+            // A flush or swap is a write to every scope that this member has taken over.
+            keys.extend(scoping.taken_over());
+        }
         let is_forwarding = session.forwarded.is_link || self.may_forward(session);
         let Some((scope, is_first)) = scoping.awaited_scope(&keys, (writes, is_forwarding), now)
         else {
