@@ -3,7 +3,7 @@
 use crate::runner::{NOW, divide};
 use bytes::BytesMut;
 use kevy_engine::commands::CommandIndex;
-use kevy_engine::keyspace::{Cursor, Expiry, ForeignKeys, Garbage};
+use kevy_engine::keyspace::{Cursor, Expiry, ExpiryMode, ForeignKeys, Garbage};
 use kevy_engine::{Context, Effects, Keyspace};
 use kevy_proto::resp::{Encoder, RequestBuffer, RespVersion};
 use kevy_proto::rng::Rng;
@@ -148,6 +148,31 @@ fn a_random_key_is_drawn_evenly_from_prefixes_of_different_sizes() {
         .filter(|_| keyspace.random_entry().unwrap().key()[0] == b'b')
         .count();
     assert!((400..600).contains(&of_b), "{of_b}");
+}
+
+#[test]
+fn a_random_key_is_found_among_many_expired_ones() {
+    for (prefix, mode) in [
+        ("a", ExpiryMode::Remove),
+        ("b", ExpiryMode::Remove),
+        ("a", ExpiryMode::Hide),
+    ] {
+        let mut keyspace = filled([0, 0, 0, 1]);
+        for number in 0..5_000 {
+            reply(
+                &mut keyspace,
+                &format!("SET {prefix}{number} v PX 1"),
+                Now::default(),
+            );
+        }
+        own_only_a(&mut keyspace);
+        keyspace.set_expiry_mode(mode);
+        assert_eq!(
+            reply(&mut keyspace, "RANDOMKEY", NOW),
+            "$2\r\nc0\r\n",
+            "{prefix} {mode:?}"
+        );
+    }
 }
 
 #[test]

@@ -238,20 +238,34 @@ pub(super) fn parse_cursor(text: &[u8]) -> Option<u64> {
 }
 
 fn randomkey(cx: &mut Context<'_>, _args: Args<'_>) -> Result<(), ErrorReply> {
-    for tries_left in (0..RANDOM_KEY_TRIES).rev() {
+    let mut expired = None;
+    for _ in 0..RANDOM_KEY_TRIES {
         let Some(entry) = cx.keyspace.random_entry() else {
             break;
         };
         let (key, is_hidden) = (entry.key().to_vec(), entry.deadline() == Some(HIDDEN_AT));
-        // A replica cannot delete expired keys and may hold no others, so the last attempt may
-        // return an expired key.
-        let last_resort = tries_left == 0 && cx.keyspace.expiry_mode() == ExpiryMode::Hide;
-        if cx.keyspace.is_alive(&key, cx.now, cx.effects) || (last_resort && !is_hidden) {
+        if cx.keyspace.is_alive(&key, cx.now, cx.effects) {
             cx.reply.bulk(&key);
             return Ok(());
         }
+        expired = Some(key).filter(|_| !is_hidden);
     }
-    cx.reply.null();
+    // Nearly all keys have expired. As in Redis, a replica whose keys all have a deadline answers with an expired one, and does not search.
+    let keyspace = &*cx.keyspace;
+    let gives_up = keyspace.expiry_mode() == ExpiryMode::Hide && keyspace.is_all_volatile();
+    let alive = || {
+        keyspace
+            .iter()
+            .find(|entry| !keyspace.is_hidden(entry, cx.now))
+    };
+    match expired
+        .as_deref()
+        .filter(|_| gives_up)
+        .or_else(|| Some(alive()?.key()))
+    {
+        Some(key) => cx.reply.bulk(key),
+        None => cx.reply.null(),
+    }
     Ok(())
 }
 

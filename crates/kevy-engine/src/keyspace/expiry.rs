@@ -200,6 +200,12 @@ impl Keyspace {
         self.deadlines.len() + self.others.total().expiring
     }
 
+    /// Whether every key of the selected database has a deadline.
+    pub(crate) fn is_all_volatile(&self) -> bool {
+        self.tables_of(self.database)
+            .all(|table| table.deadlines.len() == table.entries.len())
+    }
+
     /// How many keys hold a large value that is still arriving in chunks. [`Keyspace::len`] includes them, but clients do not see them.
     #[doc(hidden)]
     pub fn hidden_len(&self) -> usize {
