@@ -79,6 +79,8 @@ pub struct Local {
     pub copies: Regions<Copy>,
     /// The replication position up to which the local data survives a power loss.
     pub synced: Option<Position>,
+    /// The last term in which the local data was written, if `copies` cannot show it. This member stands only in later terms.
+    pub written_in: u64,
     /// The local settings that affect the election, such as this member's priority as a candidate.
     pub preferences: Preferences,
     /// The indexes of untrusted members whose data continues this member's history, so that a winner may fetch it.
@@ -163,6 +165,7 @@ impl Domain {
             local: Local {
                 copies: Regions::uniform(stem, Copy::default()),
                 synced: None,
+                written_in: 0,
                 preferences: Preferences::default(),
                 related: Vec::new(),
                 is_withdrawn: false,

@@ -214,7 +214,7 @@ impl Domain {
             .flat_map(kevy_proto::domain::Regions::values);
         let terms = copies
             .filter_map(|copy| Some(copy.position?.term))
-            .chain([self.resignation.term]);
+            .chain([self.resignation.term, self.local.written_in]);
         if let Some(term) = terms.fold(self.term(), u64::max).checked_add(1) {
             self.adopt(term);
             self.ballot.vote = Vote::For(peers.own_id());

@@ -45,15 +45,20 @@ impl ElectionState {
         self.elector.as_deref_mut()
     }
 
-    /// Starts the election, once the data is loaded.
+    /// Starts the election, once the data is loaded. `scope_term` is the last term of a scope in the log, or 0.
     pub(crate) fn note_started(
         &mut self,
         cx: &mut Context<'_>,
         position: ShardPosition,
         is_lost: bool,
+        scope_term: u64,
     ) {
         match Elector::new(cx.env, cx.replication.history(), position, is_lost) {
-            Ok(elector) => self.elector = Some(Box::new(elector)),
+            Ok(mut elector) => {
+                // Epochs must go on rising even if every `elect.meta` is lost, or an old image with scopes would outrank later writes.
+                elector.domain_mut().local_mut().written_in = scope_term;
+                self.elector = Some(Box::new(elector));
+            }
             Err(fault) => cx.env.fail(fault),
         }
     }

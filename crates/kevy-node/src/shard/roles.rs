@@ -59,15 +59,22 @@ impl Shard {
     /// Whether scopes have had writers since the last epoch of `position`. The keys may then be stale, or only a part of the group's, and
     /// the offset cannot be compared with those of other members. The member that has gathered all keys has made itself the only voter.
     fn has_unmerged_scopes(&self, position: Option<&Position>) -> bool {
+        let tip = position.and_then(|position| position.history.tip());
+        !self.env.was_only_voter() && self.last_scope_term() > tip.map_or(0, |tip| tip.epoch.0)
+    }
+
+    /// The newest term of any scope in the log. It is 0 if the keys were last written without scopes.
+    fn last_scope_term(&self) -> u64 {
         let log = self.durability.own_log();
         let copies = log.as_ref().and_then(|log| log.journal().copies());
-        let tip = position.and_then(|position| position.history.tip());
-        let epoch = tip.map_or(0, |tip| tip.epoch.0);
         let scopes = copies.into_iter().flat_map(|copies| &copies.0);
-        let mut histories = scopes
+        let histories = scopes
             .flat_map(|(_, regions)| regions.values())
             .filter_map(Contents::history);
-        !self.env.was_only_voter() && histories.any(|history| history.position().term > epoch)
+        histories
+            .map(|history| history.position().term)
+            .max()
+            .unwrap_or(0)
     }
 
     /// Starts replication through `start`, with all stores latched and all their commits logged.
@@ -237,7 +244,10 @@ impl Shard {
     pub(super) fn take_node_message(&mut self, message: &NodeMessage) {
         match *message {
             NodeMessage::Started(position, is_lost) => {
-                self.with_election(|election, cx| election.note_started(cx, position, is_lost))
+                let term = self.last_scope_term();
+                self.with_election(|election, cx| {
+                    election.note_started(cx, position, is_lost, term)
+                })
             }
             NodeMessage::Reached(position) => {
                 self.with_elector(|elector, cx| elector.note_reached(cx.env, position))
