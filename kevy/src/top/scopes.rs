@@ -128,6 +128,11 @@ pub(super) fn scopes(answers: &Answers, group_id: Option<&str>) -> Vec<Scope> {
             )
         })?;
         let owner = view.text("owner")?;
+        // During an edit, a member with other prefixes may know a later term of some of these keys than their owner.
+        let of_owner = views
+            .iter()
+            .find(|(name, view)| is_editing && *name == owner && view.text("owner") == Some(owner));
+        let (name, view) = of_owner.map_or((name, view), |(name, view)| (name, view));
         let is_embedded = |(sample, _): &(Sample, Details)| {
             sample.label() == owner && sample.info.as_ref().is_err_and(|reason| reason == EMBEDDED)
         };
@@ -190,6 +195,17 @@ mod tests {
             expected
         );
         assert!(problems("scopes_primary_copy:standby", "owner=a copy=complete").is_empty());
+    }
+
+    #[test]
+    fn an_open_scope_is_shown_as_open_although_a_member_with_other_prefixes_has_a_later_term() {
+        let mut owner = answer("", "owner=a state=open term=1 writer=a");
+        owner.0.name = Some("a".into());
+        let other = answer(
+            "scopes_differing_members:a",
+            "owner=a state=elsewhere term=2 writer=a",
+        );
+        assert_eq!(scopes(&[other, owner], None)[0].state, "open");
     }
 
     #[test]
