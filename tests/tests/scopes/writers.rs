@@ -407,22 +407,15 @@ fn a_fallback_that_wrote_nothing_steps_aside() {
 
 #[test]
 fn a_fallback_that_has_taken_over_accepts_its_first_write() {
-    assert_first_write_is_accepted("SET bill:1 v");
-}
-
-#[test]
-fn the_first_write_after_a_takeover_may_be_a_flush() {
-    assert_first_write_is_accepted("FLUSHALL");
-}
-
-fn assert_first_write_is_accepted(request: &str) {
-    let mut members = start(2, "");
-    members.kill(A);
-    members.await_reply(B, "SCOPE LIST", |reply| {
-        reply.at("bill:").text().contains("state=taken over")
-    });
-    members.writer_of("unscoped");
-    assert_eq!(members.connect(B).run(request), Reply::ok());
+    for request in ["SET bill:1 v", "FLUSHALL"] {
+        let mut members = start(2, "");
+        members.kill(A);
+        members.await_reply(B, "SCOPE LIST", |reply| {
+            reply.at("bill:").text().contains("state=taken over")
+        });
+        members.writer_of("unscoped");
+        assert_eq!(members.connect(B).run(request), Reply::ok());
+    }
 }
 
 #[test]
