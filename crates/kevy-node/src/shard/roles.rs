@@ -246,7 +246,7 @@ impl Shard {
             NodeMessage::Started(position, is_lost) => {
                 let term = self.last_scope_term();
                 self.with_election(|election, cx| {
-                    election.note_started(cx, position, is_lost, term)
+                    election.note_started(cx, position, is_lost, term);
                 })
             }
             NodeMessage::Reached(position) => {
