@@ -149,3 +149,12 @@ fn a_stuck_writer_keeps_sending_heartbeats_until_a_standby_knows_of_a_current_co
         &[],
     );
 }
+
+#[test]
+fn a_slow_command_on_the_shard_that_awaits_a_sync_is_not_taken_for_a_hung_disk() {
+    seeds::sweep(
+        |_| Options::from_seed(9_726_859, None).with_cluster(),
+        1,
+        &[],
+    );
+}

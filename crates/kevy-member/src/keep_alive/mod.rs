@@ -112,6 +112,17 @@ impl KeepAlives {
         flag.store(is_inside, Ordering::Relaxed);
     }
 
+    /// When a shard last looked for the results of its disk operations. That is `now` while it is blocked in one.
+    #[doc(hidden)]
+    pub fn polled_disk_at(&self, shard: usize, now: Instant) -> Instant {
+        let turn = &self.turns[shard];
+        if turn.is_in_disk_call.load(Ordering::Relaxed) {
+            now
+        } else {
+            turn.began()
+        }
+    }
+
     /// Whether any shard's event loop has been blocked for too long.
     pub fn is_stuck(&self, now: Instant) -> bool {
         let state = self.state.lock();

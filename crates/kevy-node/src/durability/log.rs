@@ -3,6 +3,7 @@
 //! The lock is held only briefly, never during disk I/O or a command. Only shard 0 may take it while holding a store's latch.
 
 use super::Event;
+use super::disk_clock::DiskClock;
 use super::frames::Unsettled;
 use super::reloading::Reloads;
 use super::replicated::Replicated;
@@ -13,6 +14,7 @@ use kevy_config::AppendFsync;
 use kevy_log::{
     Checkpoint, DiskFault, DiskResult, DiskTask, Journal, JournalEvent, ShardImage, SyncPolicy,
 };
+use kevy_proto::ids::ShardId;
 use kevy_proto::mutant;
 use kevy_proto::time::Instant;
 use std::collections::VecDeque;
@@ -47,6 +49,7 @@ pub(crate) struct Log {
     pub(super) failed_at: Option<Instant>,
     /// Whether the disk was last reported to the election as unhealthy.
     is_unhealthy: bool,
+    disk_clock: DiskClock,
     /// Whether the log's entries are replicated.
     pub(super) is_streamed: bool,
     /// A replica is waiting for new entries, so shard 0 is woken for every frame.
@@ -87,6 +90,7 @@ impl Log {
             postponements: 0,
             failed_at: None,
             is_unhealthy: false,
+            disk_clock: DiskClock::default(),
             is_streamed: false,
             has_readers: false,
             wakes_member: false,
@@ -144,10 +148,20 @@ impl Log {
 
     /// Reports when the disk becomes unhealthy, so that another member can take over the writes, and when it recovers.
     pub(crate) fn watch_disk(&mut self, env: &Env) {
-        let is_unhealthy = self.journal.poll_unhealthy(env.now().monotonic);
+        let now = env.now().monotonic;
+        let polled_at = |shard: ShardId| env.keep_alives().polled_disk_at(shard.index(), now);
+        let is_unhealthy = self
+            .journal
+            .poll_unhealthy(self.disk_clock.read(now, polled_at));
         if std::mem::replace(&mut self.is_unhealthy, is_unhealthy) != is_unhealthy {
             env.count_unhealthy_disk(is_unhealthy);
         }
+    }
+
+    /// Records that this shard starts a disk operation of the journal.
+    pub(super) fn note_started(&mut self, env: &Env, task: DiskTask) {
+        self.operations += 1;
+        self.disk_clock.set_waiter(task, Some(env.id()));
     }
 
     /// Handles a completed disk operation of the journal.
@@ -158,6 +172,7 @@ impl Log {
         result: DiskResult,
     ) -> JournalEvent {
         self.operations -= 1;
+        self.disk_clock.set_waiter(task, None);
         if result.is_err() {
             self.failed_at = Some(env.now().monotonic);
         }

@@ -11,6 +11,7 @@
 
 mod backlog;
 mod backups;
+mod disk_clock;
 mod dump;
 mod frames;
 mod full_disk;

@@ -244,7 +244,7 @@ impl Durability {
             if operation.task == DiskTask::LogWrite {
                 self.shared.log.writer.fetch_max(WRITING, SeqCst);
             }
-            log.operations += 1;
+            log.note_started(env, operation.task);
             self.has_log_work = true;
         } else if self.is_owner {
             self.log_deadline = log.disk_deadline();
