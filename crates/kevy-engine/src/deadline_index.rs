@@ -106,6 +106,14 @@ impl DeadlineIndex {
             .filter(|record| record.deadline_ms() < now_ms.min(LATEST_MS))
     }
 
+    /// Whether there are exactly `count` records, and all their deadlines have passed.
+    pub(crate) fn are_all_due(&self, count: usize, now_ms: i64) -> bool {
+        let last = self.records.iter().next_back();
+        let repeats = self.repeats.iter().map(|(_, times)| *times as usize);
+        last.is_some_and(|(record, ())| record.deadline_ms() < now_ms.min(LATEST_MS))
+            && self.records.len() + repeats.sum::<usize>() == count
+    }
+
     /// Iterates over the distinct records in deadline order.
     pub(crate) fn iter(&self) -> impl Iterator<Item = Record> {
         self.records.iter().map(|(record, ())| *record)

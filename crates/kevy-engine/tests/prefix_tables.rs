@@ -230,3 +230,40 @@ fn an_index_follows_a_swap_and_a_flush_of_one_prefix() {
         }
     }
 }
+
+#[test]
+fn where_expired_fields_stay_a_hash_is_hidden_with_its_last_field() {
+    let at = |millis: i64| Now {
+        unix: UnixMillis(NOW.unix.0 + millis),
+        ..NOW
+    };
+    for (fields, is_foreign) in [(1, false), (1, true), (2_000, false), (2_000, true)] {
+        let keyspace = &mut filled([0; 4]);
+        for (key, last) in [("b1", "PX 20"), ("b2", "KEEPTTL")] {
+            for field in 0..fields {
+                reply(
+                    keyspace,
+                    &format!("HSETEX {key} PX 10 FIELDS 1 {field} v"),
+                    NOW,
+                );
+            }
+            reply(
+                keyspace,
+                &format!("HSETEX {key} {last} FIELDS 1 last v"),
+                NOW,
+            );
+        }
+        if is_foreign {
+            own_only_a(keyspace);
+        } else {
+            keyspace.set_expiry_mode(ExpiryMode::Hide);
+        }
+        assert_eq!(reply(keyspace, "EXISTS b1 b2", at(20)), ":2\r\n");
+        assert_eq!(reply(keyspace, "TYPE b1", at(21)), "+none\r\n");
+        assert_eq!(reply(keyspace, "KEYS *", at(21)), "*1\r\n$2\r\nb2\r\n");
+        assert_eq!(keyspace.len(), 2);
+        if !is_foreign {
+            assert_eq!(reply(keyspace, "RPUSH b1 v", at(21)), ":1\r\n");
+        }
+    }
+}

@@ -56,12 +56,13 @@ fn without_peers_expired_keys_stay_until_the_first_write() {
     members.write(0, "SET k v");
     run(&mut members.connect(0), "DEBUG SET-ACTIVE-EXPIRE 0");
     members.write(0, "SET expired v PX 1");
+    run(&mut members.connect(0), "HSETEX emptied PX 1 FIELDS 1 f v");
     stop(&mut members, 0);
     with_server(&mut members, 0, |server| {
         let mut client = server.connect();
         let has_expired =
             |client: &mut Connection| client.run("INFO stats").text().contains("expired_keys:1");
-        assert_eq!(client.run("EXISTS expired"), Reply::Integer(0));
+        assert_eq!(client.run("EXISTS expired emptied"), Reply::Integer(0));
         assert_eq!(client.run("KEYS e*"), Reply::Array(Vec::new()));
         // The periodic work runs several times meanwhile.
         client.run("BLPOP nothing 0.5");

@@ -352,6 +352,12 @@ impl Entry {
         }
     }
 
+    /// Whether the value is a hash whose fields have all expired.
+    #[inline]
+    pub(super) fn has_only_expired_fields(&self, now: Now) -> bool {
+        matches!(self, Self::Object(object) if matches!(object.contents(), ValueRef::Hash(hash) if hash.is_all_due(now.unix.0)))
+    }
+
     #[inline]
     pub(super) fn deadline_ms(&self) -> Option<i64> {
         match self {

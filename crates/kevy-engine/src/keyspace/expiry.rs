@@ -261,9 +261,12 @@ impl Keyspace {
         self.visible(key, now, effects).is_some()
     }
 
-    /// Whether a scan must skip `entry` because it has expired.
+    /// Whether a read must skip `entry` because it has expired. Where expired fields are not removed, a hash expires with its last field.
+    #[inline]
     pub(crate) fn is_hidden(&self, entry: &Entry, now: Now) -> bool {
-        self.expiry_mode != ExpiryMode::Ignore && is_due(entry, now)
+        let keeps_fields = || self.expiry_mode == ExpiryMode::Hide || self.is_foreign(entry.key());
+        (is_due(entry, now) || (entry.has_only_expired_fields(now) && keeps_fields()))
+            && self.expiry_mode != ExpiryMode::Ignore
     }
 
     /// Updates the deadline index after the deadline of the entry with `hash` has changed.

@@ -3,7 +3,7 @@
 //! A lookup is four dependent loads: the table segment, a slot of its index, the entry, and its
 //! bytes. Running each step for many keys before the next step lets their cache misses overlap.
 
-use super::{Entry, Keyspace, is_due};
+use super::{Entry, Keyspace};
 use crate::Effects;
 use crate::raw::prefetch;
 use crate::segmented::{Place, SegmentedTable};
@@ -146,7 +146,7 @@ impl Keyspace {
         let has_key = |hint: &&Prefetch| {
             self.select_table(self.table_id().with_prefix(hint.prefix));
             let entry = self.table.get(hint.place);
-            entry.is_some_and(|entry| entry.key() == key && !is_due(entry, now))
+            entry.is_some_and(|entry| entry.key() == key && !self.is_hidden(entry, now))
         };
         let Some(hint) = hint.filter(has_key) else {
             return self.lookup(key, now, effects);

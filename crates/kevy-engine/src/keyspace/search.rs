@@ -59,7 +59,10 @@ impl Keyspace {
             || (self.expiry_mode == ExpiryMode::Remove && self.is_foreign_table(self.table_id()))
         {
             let place = self.find(hash, key)?;
-            let due = self.table.get(place).is_some_and(|e| is_due(e, now));
+            let due = self
+                .table
+                .get(place)
+                .is_some_and(|e| self.is_hidden(e, now));
             return (!due).then_some(place);
         }
         self.live(hash, key, now, effects)
@@ -75,8 +78,16 @@ impl Keyspace {
         effects: &mut Effects,
     ) -> Option<Place> {
         let place = self.find(hash, key)?;
-        let due = self.table.get(place).is_some_and(|e| is_due(e, now));
-        if due && self.expiry_mode != ExpiryMode::Ignore {
+        // A write must not find a key that reads have skipped.
+        let due = self
+            .table
+            .get(place)
+            .is_some_and(|entry| match self.expiry_mode {
+                ExpiryMode::Remove => is_due(entry, now),
+                ExpiryMode::Hide => self.is_hidden(entry, now),
+                ExpiryMode::Ignore => false,
+            });
+        if due {
             self.expire_at(hash, place, effects);
             return None;
         }

@@ -274,6 +274,14 @@ impl Hash {
         self.next_deadline().is_some_and(|first| now_ms > first)
     }
 
+    /// Whether all fields have expired. Unlike [`Hash::len`], this needs no pass over the expired fields of a large hash.
+    pub(crate) fn is_all_due(&self, now_ms: i64) -> bool {
+        match &self.0 {
+            Form::Packed(packed) => packed.has_deadlines() && self.fields(now_ms).next().is_none(),
+            Form::Large(large) => large.is_all_due(now_ms),
+        }
+    }
+
     fn enlarge(&mut self, limits: &EncodingLimits) {
         let Form::Packed(packed) = &self.0 else {
             return;

@@ -47,6 +47,10 @@ impl Large {
             .map_or(0, |_| self.deadlines.within(0..now_ms).count())
     }
 
+    pub(super) fn is_all_due(&self, now_ms: i64) -> bool {
+        self.deadlines.are_all_due(self.len(), now_ms)
+    }
+
     /// Bytes on the heap, those of this struct included.
     pub(super) fn heap_bytes(&self) -> usize {
         allocated(size_of::<Self>())
