@@ -85,6 +85,14 @@ pub(super) fn problems_of_member((sample, details): &(Sample, Details)) -> Vec<P
             "If volumes are swapped, stop those members and swap them back. If it is a copy for a hand-back, wait",
         );
     }
+    if let Some(prefixes) = filled(info, "scopes_misplaced") {
+        add(
+            format!(
+                "{name} keeps a copy of '{prefixes}' that came with another member's data directory"
+            ),
+            "Correct the mounts. If they are right, name the scope in this or another member's `follow`. The copy goes once the scope has another follower",
+        );
+    }
     for prefix in unfinished_syncs(info, details) {
         add(
             format!("{name} has no current copy of scope '{prefix}'"),

@@ -46,6 +46,7 @@ fn a_scope_on_a_wrongly_mounted_volume_keeps_all_writes_when_the_mounts_are_corr
     members.start_again(A);
     members.write(B, "SET y:later v");
     await_value(&members, A, "y:later", "v");
+    super::await_status(members.port(A), &[], 1, &["a keeps a copy of 'y:'"]);
 
     ALL.iter().for_each(|index| stop(&mut members, *index));
     members.swap_directories([A, B]);

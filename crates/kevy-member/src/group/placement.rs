@@ -49,6 +49,13 @@ impl Intent {
         self.forced.as_ref().is_some_and(|regions| *regions.outer())
     }
 
+    /// Whether this member follows the scope only because of a [`Misplaced`] copy.
+    pub(super) fn keeps_misplaced_copy(&self, cx: &Context, scope: ScopeIndex) -> bool {
+        self.misplaced == Some(Misplaced::Used)
+            && self.priority(cx, scope).is_none()
+            && !cx.config.duties.reads.contains(&scope)
+    }
+
     /// Records that an election winner fetches this member's copy.
     pub(super) fn note_fetched(&mut self) {
         self.misplaced = self.misplaced.and(Some(Misplaced::Used));

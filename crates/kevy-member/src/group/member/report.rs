@@ -339,10 +339,6 @@ impl Member {
                         .map(|index| peers.id(index)),
                 ),
             ),
-            (
-                "scopes_directory_of",
-                joined(self.directory.origin.filter(|_| self.directory.is_adopting)),
-            ),
             ("scope_followers", self.followers()),
             ("scope_follower_lag", lags.sum::<u64>().to_string()),
             (
@@ -357,6 +353,7 @@ impl Member {
                 joined(saved().map(SavedKeys::file)),
             ),
         ];
+        fields.extend(self.info_of_directory());
         fields.extend(self.info_of_edits(now));
         fields.extend(self.info_of_moves());
         fields.extend(cx.identity.info(now));
@@ -375,6 +372,24 @@ impl Member {
             })
         });
         followers.collect::<Vec<_>>().join(",")
+    }
+
+    /// The `INFO` fields of a member that has started on another member's data directory.
+    fn info_of_directory(&self) -> [(&'static str, String); 2] {
+        let (cx, directory) = (&self.cx, &self.directory);
+        let misplaced = self
+            .named()
+            .filter(|scope| scope.intent.keeps_misplaced_copy(cx, scope.index));
+        [
+            (
+                "scopes_directory_of",
+                joined(directory.origin.filter(|_| directory.is_adopting)),
+            ),
+            (
+                "scopes_misplaced",
+                joined(misplaced.map(|scope| cx.prefix(scope.index))),
+            ),
+        ]
     }
 
     /// The `INFO` fields that explain why scopes have no writer after a change of `scopes`, or in a new group.
