@@ -18,7 +18,7 @@ const HINTS: &[(&str, u64)] = &[
     ("forget-down-after", 82),
     ("forgotten-address", 10),
     ("ignore-epoch-in-handshake", 49),
-    ("ignore-prefixes", 57),
+    ("ignore-prefixes", 59),
     ("ignored-sickness", 61),
     ("ignored-sickness", 116),
     ("keep-stagings-in-sync", 16),
