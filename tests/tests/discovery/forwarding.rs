@@ -3,7 +3,7 @@
 use super::bulks;
 use kevy_tests::connection::{Connection, request};
 use kevy_tests::members::Members;
-use kevy_tests::process::Signal;
+use kevy_tests::process::{Signal, poll};
 use kevy_tests::reply::Reply;
 
 const A: usize = 0;
@@ -378,4 +378,37 @@ fn own_keys_run_in_batches_between_forwarded_ones() {
     assert!(client.run("WAIT 0 0").error().starts_with("CROSSSCOPE"));
     let stats = client.run("INFO stats").text();
     assert!(stats.contains("requests_batched:") && !stats.contains("requests_batched:0"));
+}
+
+#[test]
+fn a_watch_at_the_writer_fails_when_its_scope_moves_and_a_retry_succeeds() {
+    let members = start();
+    let mut client = members.connect(A);
+    client.run("WATCH bill:t");
+    members.write(A, "MOVE-SCOPE bill: a b");
+    members.write(A, "SET bill:moved 1");
+    assert_eq!(transaction(&mut client, &["INCR bill:t"]), Reply::Null);
+    client.run("WATCH bill:t");
+    assert_eq!(
+        transaction(&mut client, &["INCR bill:t"]).items(),
+        [Reply::Integer(1)]
+    );
+}
+
+#[test]
+fn a_watched_transaction_is_misdirected_while_its_writer_is_down() {
+    let mut members = start();
+    members.kill(B);
+    // A change of primary would close the client's connection.
+    members.write(C, "SET first 2");
+    members.await_reply(C, "INFO replication", |reply| {
+        reply.text().contains("scopes_down:b")
+    });
+    let mut client = members.connect(C);
+    poll(|| (client.run("WATCH auth:t") == Reply::ok()).then_some(())).expect("it watches here");
+    let reply = transaction(&mut client, &["INCR auth:t"]);
+    assert!(reply.error().contains("MISDIRECTED"), "{reply:?}");
+    client.run("WATCH auth:t");
+    let reply = transaction(&mut client, &["INCR own:t"]);
+    assert!(reply.error().contains("CROSSSCOPE"), "{reply:?}");
 }

@@ -130,12 +130,20 @@ impl Shard {
             .is_some_and(|forwarding| forwarding.is_alive(hop.link))
     }
 
-    /// Whether keys that the session watches at another member may have changed unnoticed.
-    fn is_watch_lost(&self, session: &Session) -> bool {
-        session.forwarded.watch.is_some_and(|hop| {
+    /// The other member at which watched keys may have changed unnoticed, if there is one. `EXEC` then returns null.
+    fn lost_watch(&self, session: &Session) -> Option<usize> {
+        let watch = session.forwarded.watch;
+        let lost = watch.filter(|hop| {
             let writer = self.reachable_writer(session, &[&session.forwarded.watched_key]);
-            !self.is_alive(hop) || writer != Some(hop.member)
-        })
+            !self.is_alive(*hop) || writer != Some(hop.member)
+        });
+        // Keys that were watched here may have moved away. Null asks for a retry, so one member must be able to watch them all.
+        let moved = || {
+            let keys: Vec<_> = session.watched.iter().map(|key| &key.key[..]).collect();
+            let writer = (!keys.is_empty()).then(|| self.reachable_writer(session, &keys))?;
+            writer.filter(|writer| watch.is_none_or(|hop| hop.member == *writer))
+        };
+        lost.map(|hop| hop.member).or_else(moved)
     }
 
     fn kind_of(&self, session: &Session, found: Found, args: Args<'_>) -> Kind {
@@ -229,12 +237,13 @@ impl Shard {
     /// The member to forward a transaction to: the writer of all its keys, including the watched ones.
     fn destination_of_exec(&self, session: &Session, queue: &Queue) -> Option<usize> {
         let watch = session.forwarded.watch;
-        if let Some(hop) = watch.filter(|_| self.is_watch_lost(session)) {
-            return Some(hop.member);
+        if let Some(member) = self.lost_watch(session) {
+            return Some(member);
         }
         let samples = self.sample_keys_of_queue(queue);
         let (mut keys, is_tied_here) = self.keys_of_queue(session, queue);
         keys.extend(samples.iter().map(Vec::as_slice));
+        let is_tied_here = is_tied_here || !session.watched.is_empty();
         let watched_at = watch.map(|hop| hop.member);
         let member = if keys.is_empty() {
             watched_at
@@ -246,7 +255,7 @@ impl Shard {
 
     /// The keys of a transaction, and whether it has something that must happen on this member, such as `FLUSHALL`.
     fn keys_of_queue<'a>(&self, session: &Session, queue: &'a Queue) -> (Vec<&'a [u8]>, bool) {
-        let (mut keys, mut is_tied_here) = (Vec::new(), !session.watched.is_empty());
+        let (mut keys, mut is_tied_here) = (Vec::new(), false);
         for queued in queue.iter() {
             let before = keys.len();
             if let Handler::Engine(command) = self.commands.found(queued.index).handler {
@@ -330,6 +339,7 @@ impl Shard {
                 let samples = self.sample_keys_of_queue(queue);
                 let (mut keys, is_tied_here) = self.keys_of_queue(session, queue);
                 keys.extend(samples.iter().map(Vec::as_slice));
+                keys.extend(session.watched.iter().map(|key| &key.key[..]));
                 let is_split =
                     session.forwarded.watch.is_some() || self.is_split(&keys, is_tied_here);
                 is_split.then(|| {
@@ -352,7 +362,7 @@ impl Shard {
         self.metrics.stats().count_call(found.index);
         session.client.last_command = self.commands.all()[found.index].full_name;
         let (kind, watch) = (self.kind_of(session, found, args), session.forwarded.watch);
-        let is_watch_lost = self.is_watch_lost(session);
+        let is_watch_lost = session.queue.is_some() && self.lost_watch(session).is_some();
         let queue = session.queue.take();
         if queue.is_some() {
             self.clients.unwatch_all(&self.env, session);
