@@ -246,7 +246,7 @@ fn a_forwarding_member_waits_out_a_move_for_its_client() {
         }
         let moves = [(A, "a b"), (B, "b c"), (C, "c a")].map(|(source, names)| {
             let (mut client, line) = (members.connect(source), format!("MOVE-SCOPE bill: {names}"));
-            kevy_tests::process::poll(|| (client.run(&line) == Reply::ok()).then_some(()))
+            poll(|| (client.run(&line) == Reply::ok()).then_some(()))
         });
         is_over.store(true, std::sync::atomic::Ordering::Relaxed);
         assert_eq!(moves, [Some(()); 3]);
