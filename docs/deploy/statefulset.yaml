@@ -64,7 +64,7 @@ spec:
       containers:
         - name: kevy
           # Replace this. The domain does not exist, so that no other project's image is pulled.
-          image: registry.invalid/kevy:0.2.0
+          image: registry.invalid/kevy:0.2.1
           env:
             - name: KEVY_CLUSTER_NODE_ID
               valueFrom:
