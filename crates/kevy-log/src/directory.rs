@@ -13,11 +13,10 @@ use super::operation::{DiskAction, TEMPORARY_SUFFIX};
 use super::piece::LoadProgress;
 use super::replay::{changes_libraries, replay_selected};
 use super::rollback::{read_checkpoint, roll_back};
-use super::survey::Survey;
 use super::texts::{read_layout, read_manifests};
 use crate::Disk;
 use crate::backlog::file::kept_files;
-use crate::conversion::convert;
+use crate::conversion::{convert, survey_logs};
 use bytes::Bytes;
 use kevy_engine::Keyspace;
 use kevy_engine::keyspace::ExpiryMode;
@@ -27,7 +26,6 @@ use kevy_proto::log::{FileKind, SegmentHeader};
 use kevy_proto::replication::Position;
 use kevy_proto::resp::RequestBuffer;
 use kevy_proto::time::Now;
-use std::io;
 
 /// The parameters of the process that opens a directory.
 #[derive(Clone, Copy, Debug)]
@@ -279,26 +277,14 @@ pub(super) async fn load(
     } else {
         images.iter().map(|image| image.manifest).collect()
     };
-    let mut loaders: Vec<Loader> = manifests
-        .iter()
-        .map(|manifest| Loader::new(files(layout), *manifest))
-        .collect();
-    for (index, loader) in loaders.iter_mut().enumerate() {
-        run_pass(disk, loader, end_of(index), None, |_, _| {}).await?;
-    }
-    let surveys: Vec<Survey> = loaders
-        .iter()
-        .map(|loader| loader.survey().clone())
-        .collect();
-
-    let mut loaded = Loaded {
-        is_closed: surveys.iter().all(Survey::is_closed),
-        ..Loaded::default()
+    let mut loaders = match manifests[..] {
+        [only] => vec![Loader::of_only_log(files(layout), only)],
+        _ => survey_logs(disk, files(layout), &manifests, end_of).await?,
     };
+    let mut loaded = Loaded::default();
     for (index, loader) in loaders.iter_mut().enumerate() {
         let mut keyspace = Keyspace::new(opener.seed);
         keyspace.set_expiry_mode(ExpiryMode::Ignore);
-        loader.recover(&surveys);
         let target = Some((&mut keyspace, opener.now));
         let report = |_, keys| report(index, keys);
         loaded.libraries = run_pass(disk, loader, end_of(index), target, report).await?;
@@ -306,10 +292,11 @@ pub(super) async fn load(
         loaded.copies = loader.copies().cloned();
         loaded.positions.push(loader.replicated().cloned());
     }
+    loaded.is_closed = loaders.iter().all(Loader::is_closed);
     Ok(loaded)
 }
 
-/// Runs the loader's current pass over a shard's files, reading the last file only up to byte `end`. The second pass applies the entries
+/// Reads a log's files for `loader`, the last one only up to byte `end`. Unless that is the loader's survey, it applies the entries
 /// to `target`, and calls `report` with the bytes read and the keys loaded. Returns the `FUNCTION` commands that it found.
 ///
 /// # Errors
@@ -327,16 +314,10 @@ pub async fn run_pass(
         if piece.file == loader.last_file() {
             length = length.min(end.saturating_sub(offset) as usize);
         }
-        let bytes = match disk
+        let read = disk
             .perform(&piece.file, DiskAction::Read { offset, length })
-            .await
-        {
-            Ok(bytes) => bytes,
-            Err(fault) if fault.kind == io::ErrorKind::NotFound => {
-                return Err(DirectoryFault::Missing(piece.file.to_string()));
-            }
-            Err(fault) => return Err(DirectoryFault::Disk(piece.file.to_string(), fault)),
-        };
+            .await;
+        let bytes = read.map_err(|fault| DirectoryFault::of_read(&piece.file, fault))?;
         let mut applied = Ok(());
         let progress = loader.handle_piece(&bytes, |requests| {
             if applied.is_ok()

@@ -25,6 +25,16 @@ pub enum DirectoryFault {
 }
 
 impl DirectoryFault {
+    /// The error for a failed read of `file`, which a manifest names.
+    #[doc(hidden)]
+    pub fn of_read(file: &str, fault: DiskFault) -> Self {
+        if fault.kind == std::io::ErrorKind::NotFound {
+            Self::Missing(file.to_owned())
+        } else {
+            Self::Disk(file.to_owned(), fault)
+        }
+    }
+
     /// Whether the error means that data is lost, as opposed to files of a newer version or a file system that refuses access.
     pub(crate) fn is_damage(&self) -> bool {
         match self {

@@ -10,6 +10,7 @@
 
 mod archiving;
 mod backoff;
+mod compat;
 mod endings;
 mod health;
 mod long_entries;
@@ -28,10 +29,9 @@ use super::manifest::{Files, Manifest};
 use super::notes::Notes;
 use super::operation::{DiskAction, DiskFault, DiskOperation, DiskTask};
 use super::snapshot::SnapshotWriter;
-use super::survey::Survey;
 use super::writer::{LogWriter, Operation, SyncPolicy};
 use bytes::{Bytes, BytesMut};
-use kevy_proto::log::{Entry, FileKind, SegmentHeader};
+use kevy_proto::log::{FileKind, SegmentHeader};
 use kevy_proto::time::Instant;
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -65,8 +65,7 @@ pub struct Journal {
     segment_file: Arc<str>,
     /// How long a segment grows before the next begins.
     segment_bytes: u64,
-    /// The state of the cross-shard transactions in the log.
-    pub(crate) survey: Survey,
+    transactions: compat::Transactions,
     file_job: FileJob,
     /// A disk operation for `file_job` is running.
     is_file_job_busy: bool,
@@ -136,25 +135,23 @@ pub enum JournalEvent {
 impl Journal {
     /// Creates a journal that continues the log at `position`. Its first operations create a new segment. `base_bytes`
     /// is the size of the loaded snapshot.
-    pub fn new(
+    #[doc(hidden)]
+    pub fn starting_at(
         config: JournalConfig,
         policy: SyncPolicy,
         position: u64,
-        survey: Survey,
         base_bytes: u64,
         now: Instant,
     ) -> Self {
         let (_, last) = config.manifest.segments;
         let mut writer = LogWriter::new(policy, last, position, now);
         writer.roll();
-        let mut survey = survey;
-        survey.begin_run(config.run);
         Self {
             segment_file: config.files.segment(config.manifest.shard, last).into(),
             segment_bytes: SEGMENT_BYTES,
+            transactions: compat::Transactions::none(config.run),
             config,
             writer,
-            survey,
             file_job: FileJob::Drain,
             is_file_job_busy: false,
             file_job_retry_at: None,
@@ -191,11 +188,6 @@ impl Journal {
     #[doc(hidden)]
     pub fn reserve(&mut self, bytes: usize) {
         self.writer.reserve(bytes);
-    }
-
-    /// Updates the state of cross-shard transactions for an appended entry.
-    pub fn note(&mut self, entry: &Entry<'_>) {
-        self.survey.note(entry);
     }
 
     /// The end position of the log. Everything appended so far is durable once [`Journal::synced`] reaches it.

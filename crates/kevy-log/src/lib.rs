@@ -16,12 +16,10 @@ mod checkpoint;
 mod compat;
 #[doc(hidden)]
 pub mod compressed;
-mod consistent_cut;
 mod conversion;
 mod counting;
 #[cfg(test)]
 mod damage;
-mod decisions;
 mod directory;
 mod directory_fault;
 mod directory_writer;
@@ -46,7 +44,6 @@ mod notes;
 mod operation;
 mod piece;
 mod pieces;
-mod prerequisites;
 mod repair;
 mod replay;
 mod rollback;
@@ -57,7 +54,6 @@ mod small_file;
 mod snapshot;
 mod stamp;
 mod streamed;
-mod survey;
 mod texts;
 mod writer;
 
@@ -76,7 +72,7 @@ pub use compat::names::JournalNews;
 #[doc(hidden)]
 pub use compat::names::ScrubNews;
 #[expect(deprecated, reason = "released items keep their paths")]
-pub use compat::{IncomingSnapshot, ReceivedSnapshot};
+pub use compat::{IncomingSnapshot, Judgement, OpenParts, ReceivedSnapshot, Survey, judge};
 pub use directory::{
     DirectoryFault, Opener, load_directory, load_with_libraries, load_with_scopes, open_directory,
     run_pass,
@@ -111,7 +107,6 @@ pub use scrub::{Scrub, ScrubEvent};
 pub use small_file::{SmallFile, SmallFileEvent};
 pub use snapshot::SnapshotWriter;
 pub use streamed::{SnapshotFrames, SnapshotReader};
-pub use survey::{Judgement, OpenParts, Survey, judge};
 pub use texts::read_layout;
 pub use writer::{
     LogWriter, Operation, RETRY_AFTER, SYNC_INTERVAL, SyncPolicy, WRITE_BYTES, WRITE_DELAY,

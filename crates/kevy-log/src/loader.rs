@@ -1,12 +1,12 @@
-//! Loads and validates a shard's snapshot and segments.
+//! Loads and validates a snapshot and the segments that follow it.
 //!
-//! The loader does no I/O: it requests chunks of files, and the caller reads them. It makes two passes. The first (the
-//! *survey*) finds the end of the log, and transactions that other shards may lack. All shards then compare their
-//! surveys, and the second pass yields the effects to apply.
+//! The loader does no I/O: it requests chunks of files, the caller reads them, and the loader yields the effects to apply. It reads
+//! each file once. Only the per-shard logs of earlier releases need a pass before that one, which `compat` adds.
 //!
 //! Nothing is repaired by guessing. Invalid bytes after the last durable frame are a torn tail, and the loader reports
 //! where to truncate. Any other inconsistency is damage, and loading fails with the file name and offset.
 
+mod compat;
 mod entries;
 mod indexing;
 mod unsynced;
@@ -19,49 +19,33 @@ use super::manifest::{Files, Manifest};
 use super::notes::Notes;
 use super::piece::{LoadProgress, Piece, TornTail};
 use super::pieces::Joiner;
-use super::prerequisites::{Ends, Rollbacks};
-use super::survey::{Judgement, Survey, judge, short_ends, truncation};
 use bytes::{Buf, BytesMut};
-use kevy_proto::ids::{ShardId, TransactionId};
 use kevy_proto::log::{
-    Entry, FileKind, Frame, Item, Requests, SEGMENT_HEADER_BYTES, SegmentHeader, Verdict,
-    decode_frame, judge_fault,
+    FileKind, Requests, SEGMENT_HEADER_BYTES, SegmentHeader, Verdict, decode_frame, judge_fault,
 };
 use kevy_proto::replication::Position;
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// How much is read at once.
 pub const PIECE_BYTES: usize = 1024 * 1024;
 
-/// Loads one shard.
+/// Loads one log.
 #[derive(Debug)]
 pub struct Loader {
     files: Vec<(Arc<str>, FileKind)>,
     manifest: Manifest,
     /// Which of `files` is being read.
     at: usize,
-    pass: Pass,
     reader: Reader,
     /// The log position at which the next segment must begin, once known.
     position: Option<u64>,
-    survey: Survey,
-    /// The transactions that the log records as rolled back, by server run.
-    dropped: BTreeMap<u64, BTreeSet<TransactionId>>,
-    /// Further transactions that this recovery rolls back.
-    newly_dropped: BTreeMap<u64, BTreeSet<TransactionId>>,
-    /// Earlier rollbacks as `(position, epoch)`: entries before that position and with a later commit epoch (logical time) are skipped.
-    skipped: Vec<(u64, u64)>,
-    /// This recovery rolls back all entries with a later commit epoch (logical time) than this.
-    above: Option<u64>,
-    rollbacks: Rollbacks,
-    /// Where each shard's log ends. Set only if this recovery found an entry that depends on a write that another log has lost.
-    ends: Option<Ends>,
-    /// Set if any shard's log has lost durable entries. No shard may then start writing.
-    truncation: Option<LoadFault>,
+    recovery: compat::Recovery,
     torn: Option<TornTail>,
     unsynced: unsynced::Unsynced,
+    /// The id of the server run that wrote the current segment.
     run: u64,
+    /// How many `EarlierRunsSettled` entries end what that run has logged. Two mark a clean shutdown.
+    closing_entries: u8,
     /// The replication position of the state read so far.
     counting: Counting,
     index: Index,
@@ -74,14 +58,7 @@ pub struct Loader {
     stores: u16,
     /// The key count declared by the snapshot that has just been loaded.
     snapshot_keys: Option<u64>,
-    /// Bytes read so far, both passes.
     read_bytes: u64,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Pass {
-    Survey,
-    Load,
 }
 
 /// The read state of the current file.
@@ -99,8 +76,9 @@ struct Reader {
 }
 
 impl Loader {
-    /// A loader for the files that `manifest` names.
-    pub fn new(files: Files, manifest: Manifest) -> Self {
+    /// A loader for the files that `manifest` names, which must be those of the directory's only log.
+    #[doc(hidden)]
+    pub fn of_only_log(files: Files, manifest: Manifest) -> Self {
         let shard = manifest.shard;
         let snapshot = manifest.snapshot.map(|snapshot| {
             let name = files.snapshot(shard, snapshot.number);
@@ -115,20 +93,13 @@ impl Loader {
             files: snapshot.into_iter().chain(segments).collect(),
             manifest,
             at: 0,
-            pass: Pass::Survey,
             reader: Reader::default(),
             position: manifest.snapshot.map(|snapshot| snapshot.position),
-            survey: Survey::default(),
-            dropped: BTreeMap::new(),
-            newly_dropped: BTreeMap::new(),
-            skipped: Vec::new(),
-            above: None,
-            rollbacks: Rollbacks::default(),
-            ends: None,
-            truncation: None,
+            recovery: compat::Recovery::default(),
             torn: None,
             unsynced: unsynced::Unsynced::default(),
             run: 0,
+            closing_entries: 0,
             counting: Counting::default(),
             index: Index::default(),
             notes: Notes::default(),
@@ -140,7 +111,7 @@ impl Loader {
         }
     }
 
-    /// The next chunk of a file to read, or `None` if the pass is over.
+    /// The next chunk of a file to read, or `None` if all have been read.
     pub fn next_piece(&self) -> Option<Piece> {
         let (file, _) = self.files.get(self.at)?;
         Some(Piece {
@@ -156,47 +127,7 @@ impl Loader {
         last.map_or_else(|| Arc::from(""), |(file, _)| Arc::clone(file))
     }
 
-    /// The state of cross-shard transactions that the first pass found.
-    pub fn survey(&self) -> &Survey {
-        &self.survey
-    }
-
-    /// Starts the second pass, which skips entries that depend on a write lost from any log. `surveys` has one element per shard.
-    pub fn recover(&mut self, surveys: &[Survey]) {
-        self.ends = short_ends(surveys);
-        self.truncation =
-            (0..self.manifest.shards).find_map(|shard| truncation(surveys, ShardId(shard)));
-        if let Some(ends) = &self.ends {
-            self.rollbacks.add(u64::MAX, ends.clone());
-        }
-        self.begin_load(&judge(surveys));
-    }
-
-    pub(crate) fn ends(&self) -> Option<&Ends> {
-        self.ends.as_ref()
-    }
-
-    /// As [`Loader::recover`], but drops only incomplete transactions and what follows them.
-    pub fn begin_load(&mut self, judgement: &Judgement) {
-        self.newly_dropped.clone_from(&judgement.dropped);
-        for (run, known) in &self.dropped {
-            if let Some(dropped) = self.newly_dropped.get_mut(run) {
-                dropped.retain(|id| !known.contains(id));
-            }
-        }
-        self.newly_dropped.retain(|_, dropped| !dropped.is_empty());
-        self.above = judgement.above;
-        self.skipped
-            .extend(self.above.map(|above| (u64::MAX, above)));
-        self.pass = Pass::Load;
-        (self.counting, self.notes) = Default::default();
-        self.at = 0;
-        self.reader = Reader::default();
-        self.position = self.manifest.snapshot.map(|snapshot| snapshot.position);
-        self.run = 0;
-    }
-
-    /// Where the log ends. Known once a pass is over.
+    /// Where the log ends. Known once all files have been read.
     pub fn end(&self) -> u64 {
         self.position.unwrap_or_default()
     }
@@ -206,14 +137,10 @@ impl Loader {
         self.torn.as_ref()
     }
 
-    /// The transactions that this recovery rolls back, by run.
-    pub fn newly_dropped(&self) -> &BTreeMap<u64, BTreeSet<TransactionId>> {
-        &self.newly_dropped
-    }
-
-    /// The commit epoch (logical time) after which this recovery rolls back all entries, if any.
-    pub fn above(&self) -> Option<u64> {
-        self.above
+    /// Whether the log ends with a clean shutdown, so that it has all that the last run wrote.
+    #[doc(hidden)]
+    pub fn is_closed(&self) -> bool {
+        self.closing_entries >= 2
     }
 
     /// The loaded state's replication position. It is unknown if a transaction in the middle of the
@@ -227,13 +154,13 @@ impl Loader {
         self.snapshot_bytes
     }
 
-    /// Bytes read so far, in both passes.
+    /// Bytes read so far.
     pub fn read_bytes(&self) -> u64 {
         self.read_bytes
     }
 
-    /// Handles the chunk requested by [`Loader::next_piece`]. A short chunk marks the end of the file. In the second
-    /// pass, `apply` is called with the effects to replay, in order.
+    /// Handles the chunk requested by [`Loader::next_piece`]. A short chunk marks the end of the file.
+    /// `apply` is called with the effects to replay, in order.
     ///
     /// # Errors
     /// If the file is damaged or does not match the manifest.
@@ -242,9 +169,7 @@ impl Loader {
         bytes: &[u8],
         mut apply: impl FnMut(Requests<'_>),
     ) -> Result<LoadProgress, LoadFault> {
-        if let Some(fault) = &self.truncation {
-            return Err(fault.clone());
-        }
+        self.recovery.check()?;
         self.read_bytes += bytes.len() as u64;
         self.reader.is_at_end = bytes.len() < PIECE_BYTES;
         self.reader.bytes.extend_from_slice(bytes);
@@ -260,7 +185,7 @@ impl Loader {
         Ok(self.next_file())
     }
 
-    /// If the snapshot has just ended, compares its declared key count with `found`. Call it after each chunk of the second pass.
+    /// If the snapshot has just ended, compares its declared key count with `found`. Call it after each chunk whose effects were applied.
     ///
     /// # Errors
     /// If the counts differ.
@@ -283,25 +208,19 @@ impl Loader {
         self.snapshot_keys.is_some()
     }
 
-    /// Whether the first pass is done with the snapshot. That pass needs only the first frame, which lists the transactions.
-    fn is_surveyed_snapshot(&self) -> bool {
-        let is_snapshot = matches!(self.files.get(self.at), Some((_, FileKind::Snapshot)));
-        let is_read = self.reader.offset > SEGMENT_HEADER_BYTES as u64;
-        is_snapshot && is_read && self.pass == Pass::Survey
-    }
-
     fn next_file(&mut self) -> LoadProgress {
         if let Some((_, FileKind::Snapshot)) = self.files.get(self.at) {
             self.snapshot_bytes = self.reader.offset;
             self.saved_bytes = self.reader.joiner.saved_bytes;
-            self.snapshot_keys = self.reader.keys.filter(|_| self.pass == Pass::Load);
+            self.snapshot_keys = self.reader.keys;
         }
         // `pending` is replication metadata about the next entry. Drop it at the end of a file: a crash may have lost that entry.
         self.notes.pending = None;
         self.at += 1;
         let offset = std::mem::take(&mut self.reader).offset;
         if self.at == self.files.len() {
-            self.survey.note_end(self.end(), (self.last_file(), offset));
+            self.recovery
+                .note_end(self.end(), (self.last_file(), offset));
             LoadProgress::Done
         } else {
             LoadProgress::Reading
@@ -328,11 +247,11 @@ impl Loader {
         self.check_header(&header)
             .map_err(|text| self.fault(0, LoadReason::Misplaced(text)))?;
         if header.kind == FileKind::Log {
-            if self.pass == Pass::Survey {
-                self.survey.begin_run(header.run);
-            }
+            self.recovery.begin_run(header.run);
             self.index.note_segment(header.segment, header.position);
-            self.run = header.run;
+            if std::mem::replace(&mut self.run, header.run) != header.run {
+                self.closing_entries = 0;
+            }
             self.position = Some(header.position);
         }
         self.reader.header = Some(header);
@@ -378,12 +297,13 @@ impl Loader {
         let mut result = Ok(());
         while let Ok(frame) = decode_frame(&bytes, self.next_frame()) {
             let length = frame.len_bytes();
-            result = self.read_entries(&frame, header.kind, apply);
+            result = if self.recovery.is_surveying() {
+                self.survey_frame(&frame, header.kind)
+            } else {
+                self.load_frame(&frame, &bytes[..length], header.kind, apply)
+            };
             if result.is_err() {
                 break;
-            }
-            if self.at + 1 == self.files.len() {
-                self.note_unsynced(&frame, &bytes[..length]);
             }
             bytes.advance(length);
             self.reader.offset += length as u64;
@@ -393,31 +313,6 @@ impl Loader {
         }
         self.reader.bytes = bytes;
         result
-    }
-
-    fn read_entries(
-        &mut self,
-        frame: &Frame<'_>,
-        kind: FileKind,
-        apply: &mut impl FnMut(Requests<'_>),
-    ) -> Result<(), LoadFault> {
-        if kind == FileKind::Log && self.pass == Pass::Survey {
-            self.survey.note_epoch(frame.epoch);
-        } else if kind == FileKind::Log {
-            self.index_frame(frame.position);
-        }
-        let mut joiner = std::mem::take(&mut self.reader.joiner);
-        joiner.stores = self.stores;
-        let read = joiner.read_items(frame.entries, |item| {
-            match item {
-                Item::Entry(entry) => self.read_entry(frame, kind, &entry, apply),
-                Item::Note(note) if self.pass == Pass::Load => self.notes.take_note(note),
-                Item::Note(_) => self.survey.note_activity(),
-            }
-            Ok(())
-        });
-        self.reader.joiner = joiner;
-        read.map_err(|fault| self.fault(self.reader.offset, LoadReason::Entry(fault)))
     }
 
     /// Checks at the end of a file that it is complete, or has only a torn tail.
@@ -448,22 +343,5 @@ impl Loader {
             bytes: self.reader.bytes.split().freeze(),
         });
         Ok(())
-    }
-}
-
-/// The logical time (epoch) at which an entry was committed.
-pub(super) fn epoch_of(frame: &Frame<'_>, entry: &Entry<'_>) -> u64 {
-    match entry {
-        Entry::Part(part, _) if !part.is_isolated => part.epoch,
-        Entry::Part(..)
-        | Entry::Effects(_)
-        | Entry::Dropped { .. }
-        | Entry::Skipped { .. }
-        | Entry::EarlierRunsSettled
-        | Entry::Position(_)
-        | Entry::Reached(_)
-        | Entry::SnapshotBegin(_)
-        | Entry::SnapshotEnd { .. }
-        | Entry::Piece(_) => frame.epoch,
     }
 }

@@ -47,7 +47,7 @@ pub fn check_backlog(text: &str) {
         }),
         segments: (7, 7),
     };
-    Loader::new(Files { generation: 1 }, manifest).index_backlog(4096, text.as_bytes());
+    Loader::of_only_log(Files { generation: 1 }, manifest).index_backlog(4096, text.as_bytes());
 }
 
 fn segment(frames: impl Iterator<Item = BytesMut>) -> Vec<u8> {
@@ -80,11 +80,21 @@ fn load(file: &[u8]) {
         snapshot: None,
         segments: (1, 1),
     };
+    replay(Loader::of_only_log(Files { generation: 1 }, manifest), file);
+    replay_as_old_log(manifest, file);
+}
+
+/// The conversion of an old directory surveys each log before it loads it.
+#[expect(deprecated, reason = "old directories have to keep opening")]
+fn replay_as_old_log(manifest: Manifest, file: &[u8]) {
     let mut loader = Loader::new(Files { generation: 1 }, manifest);
-    if loader.handle_piece(file, |_| {}).is_err() {
-        return;
+    if loader.handle_piece(file, |_| {}).is_ok() {
+        loader.recover(&[loader.survey().clone()]);
+        replay(loader, file);
     }
-    loader.recover(&[loader.survey().clone()]);
+}
+
+fn replay(mut loader: Loader, file: &[u8]) {
     let mut nodes = [1, SHARDS].map(|shards| Vec::from_iter((0..shards).map(|_| Keyspace::new(1))));
     for store in nodes.iter_mut().flatten() {
         store.set_expiry_mode(ExpiryMode::Ignore);

@@ -37,8 +37,7 @@ struct Loading {
     failure: OnceLock<String>,
 }
 
-/// Replays the snapshot and the log into `shards`, after the loader's first pass has scanned them. Returns
-/// the requests that load function libraries.
+/// Replays the snapshot and the log into `shards`. Returns the requests that load function libraries.
 pub(super) fn load(
     disk: &mut FileDisk,
     loader: &mut Loader,
@@ -59,7 +58,7 @@ pub(super) fn load(
     while let Some(piece) = loader.next_piece() {
         let (file, offset, length) = (piece.file, piece.offset, piece.length);
         let bytes = disk.act(&file, DiskAction::Read { offset, length });
-        let bytes = bytes.map_err(|fault| DirectoryFault::Disk(file.to_string(), fault))?;
+        let bytes = bytes.map_err(|fault| DirectoryFault::of_read(&file, fault))?;
         let read = loader.handle_piece(&bytes, |requests| {
             requests.walk(|effect, encoded| loading.sort(effect, encoded));
         });

@@ -15,9 +15,7 @@ use crate::{KevyError, KevyResult};
 use bytes::Bytes;
 use kevy_log::epochs::{Closed, Lanes};
 use kevy_log::fs::{DirectoryLock, FileDisk};
-use kevy_log::{
-    DirectoryFault, DiskAction, Journal, Loader, Opener, at_once, open_directory, run_pass,
-};
+use kevy_log::{DirectoryFault, DiskAction, Journal, Loader, Opener, at_once, open_directory};
 use kevy_proto::replication::Position;
 use kevy_proto::time::Now;
 use std::path::Path;
@@ -74,11 +72,7 @@ pub(crate) fn open(
     let files = at_once(open_directory(&mut disk, &opener))
         .map_err(unusable)?
         .remove(0);
-    let mut loader = Loader::new(files.files, files.manifest);
-    at_once(run_pass(&mut disk, &mut loader, u64::MAX, None, |_, _| {})).map_err(unusable)?;
-    let survey = loader.survey().clone();
-
-    loader.recover(&[survey]);
+    let mut loader = Loader::of_only_log(files.files, files.manifest);
     let libraries = guarded(|| Ok(load(&mut disk, &mut loader, shards, now)))?.map_err(unusable)?;
     secure_tail(&mut disk, &mut loader, now)?;
     let now = clock.now();

@@ -50,9 +50,7 @@ impl Node {
         let config = at_once(open_directory(&mut disk, &opener))
             .unwrap()
             .remove(0);
-        let mut loader = Loader::new(config.files, config.manifest);
-        at_once(run_pass(&mut disk, &mut loader, u64::MAX, None, |_, _| {})).unwrap();
-        loader.recover(&[loader.survey().clone()]);
+        let mut loader = Loader::of_only_log(config.files, config.manifest);
         let read = loader.backlog_read(config.files);
         let file = read.and_then(|read| at_once(disk.perform(&read.file, read.action)).ok());
         loader.index_backlog(LIMIT_BYTES, &file.unwrap_or_default());

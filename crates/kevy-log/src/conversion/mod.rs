@@ -8,9 +8,9 @@ mod position;
 mod tests;
 
 use crate::directory::{DirectoryFault, Loaded, Opener, clean, load, replace, set_aside};
-use crate::manifest::{LAYOUT_FILE, Layout};
+use crate::manifest::{Files, LAYOUT_FILE, Layout, Manifest};
 use crate::texts::read_layout;
-use crate::{DirectoryWriter, Disk};
+use crate::{DirectoryWriter, Disk, Loader, run_pass};
 use kevy_engine::Keyspace;
 
 /// After this many keys, read or written, the progress is logged.
@@ -52,6 +52,31 @@ pub(super) async fn convert(
     set_aside(disk, layout, opener.now).await?;
     tracing::info!("Converted {keys} keys to {to}");
     Ok(layout)
+}
+
+/// Compares the logs of a directory that has several, and returns loaders that leave out the transactions which any of them lacks.
+/// `end_of` gives the length up to which each log's last file is read.
+#[expect(deprecated, reason = "old directories have to keep opening")]
+pub(super) async fn survey_logs(
+    disk: &mut impl Disk,
+    files: Files,
+    manifests: &[Manifest],
+    end_of: impl Fn(usize) -> u64,
+) -> Result<Vec<Loader>, DirectoryFault> {
+    let mut loaders = Vec::new();
+    for (index, manifest) in manifests.iter().enumerate() {
+        let mut loader = Loader::new(files, *manifest);
+        run_pass(disk, &mut loader, end_of(index), None, |_, _| {}).await?;
+        loaders.push(loader);
+    }
+    let surveys: Vec<_> = loaders
+        .iter()
+        .map(|loader| loader.survey().clone())
+        .collect();
+    for loader in &mut loaders {
+        loader.recover(&surveys);
+    }
+    Ok(loaders)
 }
 
 fn logs(count: u16) -> String {

@@ -2,8 +2,8 @@
 
 use crate::memory_disk::MemoryDisk;
 use crate::{
-    Checkpoint, Disk, DiskAction, DiskFault, DiskResult, Journal, Loader, Opener, Survey,
-    SyncPolicy, at_once, load_with_libraries, open_directory, run_pass,
+    Checkpoint, Disk, DiskAction, DiskFault, DiskResult, Journal, Loader, Opener, SyncPolicy,
+    at_once, load_with_libraries, open_directory, run_pass,
 };
 use kevy_engine::Effects;
 use kevy_proto::log::{push_effects, push_position};
@@ -63,7 +63,7 @@ fn running() -> (Vec<Journal>, MemoryDisk) {
     let (mut disk, mut journals) = (MemoryDisk::default(), Vec::new());
     let configs = at_once(open_directory(&mut disk, &opener(2, 1))).unwrap();
     for (config, lines) in configs.into_iter().zip(lines) {
-        let mut journal = Journal::new(config, SyncPolicy::Always, 0, Survey::default(), 0, NOW);
+        let mut journal = Journal::starting_at(config, SyncPolicy::Always, 0, 0, NOW);
         let history = History::begin(HistoryId(9), Epoch(3), 0);
         journal.append(NOW, 1, |out| {
             push_position(out, &Position { history, offset: 0 });
@@ -114,9 +114,7 @@ fn start(disk: &mut MemoryDisk, run: u64) -> (Loader, Journal) {
     let config = at_once(open_directory(disk, &opener(1, run)))
         .unwrap()
         .remove(0);
-    let mut loader = Loader::new(config.files, config.manifest);
-    at_once(run_pass(disk, &mut loader, u64::MAX, None, |_, _| {})).unwrap();
-    loader.recover(&[loader.survey().clone()]);
+    let mut loader = Loader::of_only_log(config.files, config.manifest);
     at_once(run_pass(disk, &mut loader, u64::MAX, None, |_, _| {})).unwrap();
     let journal = Journal::resume(config, SyncPolicy::Always, &loader, NOW);
     (loader, journal)
@@ -152,7 +150,7 @@ fn a_kill_at_any_step_of_a_conversion_loses_neither_data_nor_the_replication_pos
             expected.iter().all(|line| found.contains(line)),
             "{changes}: {found:?}"
         );
-        assert!(loader.survey().is_closed());
+        assert!(loader.is_closed());
         let position = loader.replicated().unwrap();
         assert_eq!(
             (position.offset, position.history.tip().unwrap().epoch),
@@ -181,12 +179,12 @@ fn converting_a_data_directory_keeps_each_old_file_unchanged_with_a_premigration
 fn a_crash_before_or_after_the_conversion_is_not_mistaken_for_a_clean_shutdown() {
     let (mut journals, mut disk) = running();
     close(&mut journals[0], &mut disk);
-    assert!(!start(&mut disk.clone(), 2).0.survey().is_closed());
+    assert!(!start(&mut disk.clone(), 2).0.is_closed());
     close(&mut journals[1], &mut disk);
     let (_, mut journal) = start(&mut disk, 2);
     journal.settle_earlier_runs(NOW, 1);
     drain(&mut journal, &mut disk);
-    assert!(!start(&mut disk, 3).0.survey().is_closed());
+    assert!(!start(&mut disk, 3).0.is_closed());
 }
 
 #[test]

@@ -5,18 +5,17 @@ use super::sample::{FILES, opener, set};
 use super::{inspect, load};
 use crate::memory_disk::MemoryDisk;
 use crate::{
-    Disk, Journal, Loader, Opener, Scrub, ScrubEvent, Survey, SyncPolicy, at_once, open_directory,
-    run_pass,
+    Disk, Journal, Loader, Opener, Scrub, ScrubEvent, SyncPolicy, at_once, open_directory, run_pass,
 };
 use kevy_proto::ids::ShardId;
 use kevy_proto::log::{SEGMENT_HEADER_BYTES, push_effects};
 use kevy_proto::time::Instant;
 
-const NOW: Instant = Instant::from_nanos(0);
+pub(super) const NOW: Instant = Instant::from_nanos(0);
 /// The padding after a file header's checksum, which is not verified.
 const IGNORED: std::ops::Range<usize> = 48..SEGMENT_HEADER_BYTES;
 
-fn drain(journal: &mut Journal, disk: &mut MemoryDisk) {
+pub(super) fn drain(journal: &mut Journal, disk: &mut MemoryDisk) {
     while let Some(operation) = journal.poll_operation(NOW) {
         let result = at_once(disk.perform(&operation.file, operation.action));
         journal.handle_done(operation.task, result, NOW);
@@ -24,12 +23,12 @@ fn drain(journal: &mut Journal, disk: &mut MemoryDisk) {
 }
 
 /// Shard 0 with a snapshot, and three frames in segment 3.
-fn running() -> (Journal, MemoryDisk) {
+pub(super) fn running() -> (Journal, MemoryDisk) {
     let mut disk = MemoryDisk::default();
     let config = at_once(open_directory(&mut disk, &opener()))
         .unwrap()
         .remove(0);
-    let mut journal = Journal::new(config, SyncPolicy::Always, 0, Survey::default(), 0, NOW);
+    let mut journal = Journal::starting_at(config, SyncPolicy::Always, 0, 0, NOW);
     drain(&mut journal, &mut disk);
     snapshot(&mut journal, &mut disk);
     for key in ["a", "b", "c"] {
@@ -48,14 +47,14 @@ fn snapshot(journal: &mut Journal, disk: &mut MemoryDisk) {
     drain(journal, disk);
 }
 
-fn close(journal: &mut Journal, disk: &mut MemoryDisk) {
+pub(super) fn close(journal: &mut Journal, disk: &mut MemoryDisk) {
     while !journal.close(NOW, 1) {
         drain(journal, disk);
     }
 }
 
 /// Calls `check` with every damaged variant of the layout and shard 0's files: removed, truncated at any byte, or any byte changed.
-fn for_each_damage(disk: &MemoryDisk, mut check: impl FnMut(MemoryDisk, &str)) {
+pub(super) fn for_each_damage(disk: &MemoryDisk, mut check: impl FnMut(MemoryDisk, &str)) {
     for (name, bytes) in disk
         .files
         .iter()
@@ -142,10 +141,10 @@ fn startup_detects_whether_the_last_shutdown_was_clean() {
         let config = at_once(open_directory(disk, &Opener { run, ..opener() }))
             .unwrap()
             .remove(0);
-        let mut loader = Loader::new(config.files, config.manifest);
+        let mut loader = Loader::of_only_log(config.files, config.manifest);
         at_once(run_pass(disk, &mut loader, u64::MAX, None, |_, _| {})).unwrap();
         (
-            loader.survey().is_closed(),
+            loader.is_closed(),
             Journal::resume(config, SyncPolicy::Always, &loader, NOW),
         )
     };

@@ -2,6 +2,7 @@
 
 mod decisions;
 mod durable;
+mod one_pass;
 mod prefix;
 mod sample;
 

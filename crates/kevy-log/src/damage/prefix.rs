@@ -1,10 +1,14 @@
 //! Tests that recovery and repair of per-shard logs keep a prefix of the writes, without gaps.
+#![expect(
+    deprecated,
+    reason = "a directory of an earlier release has a log for each shard"
+)]
 
 use super::sample::{FILES, RUN, UNIX_MS, entries_of, header, set};
 use super::{inspect, load, repair};
+use crate::compat::prerequisites::Ends;
 use crate::memory_disk::MemoryDisk;
 use crate::pieces::framed;
-use crate::prerequisites::Ends;
 use crate::{
     DiskAction, LAYOUT_FILE, Layout, Loader, Manifest, SnapshotFile, at_once, plan_repair, run_pass,
 };

@@ -42,7 +42,7 @@ impl Node {
         let config = at_once(open_directory(&mut disk, &opener(run)))
             .unwrap()
             .remove(0);
-        let mut loader = Loader::new(config.files, config.manifest);
+        let mut loader = Loader::of_only_log(config.files, config.manifest);
         at_once(run_pass(&mut disk, &mut loader, u64::MAX, None, |_, _| {})).unwrap();
         let (mut journal, archive) = (
             Journal::resume(config, SyncPolicy::Always, &loader, NOW),

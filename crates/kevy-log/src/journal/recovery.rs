@@ -3,7 +3,7 @@
 use super::{FileJob, Journal, JournalConfig};
 use crate::{Loader, SyncPolicy};
 use bytes::BytesMut;
-use kevy_proto::log::{Entry, push_dropped, push_earlier_runs_settled, push_skipped};
+use kevy_proto::log::{push_dropped, push_earlier_runs_settled};
 use kevy_proto::time::Instant;
 
 /// The maximum number of new segments that a shutdown starts while entries keep arriving.
@@ -24,9 +24,9 @@ impl Journal {
         loader: &Loader,
         now: Instant,
     ) -> Self {
-        let (end, mut survey) = (loader.end(), loader.survey().clone());
-        survey.forget_prerequisites();
-        let mut journal = Self::new(config, policy, end, survey, loader.snapshot_bytes(), now);
+        let mut journal =
+            Self::starting_at(config, policy, loader.end(), loader.snapshot_bytes(), now);
+        journal.adopt_survey(loader);
         journal.retention.index = loader.backlog_index();
         journal.saved_bytes = loader.saved_bytes;
         journal.notes.copies = loader.copies().cloned();
@@ -35,31 +35,14 @@ impl Journal {
         journal
     }
 
-    /// Logs and syncs the rollbacks that recovery made. Call it once the first segment of this run exists.
-    pub fn log_dropped(&mut self, loader: &Loader, now: Instant, epoch: u64) {
-        if let Some(ends) = loader.ends() {
-            self.append(now, epoch, |out| ends.encode(out));
-        }
-        for (&run, transactions) in loader.newly_dropped() {
-            let transactions: Vec<_> = transactions.iter().copied().collect();
-            self.append(now, epoch, |out| push_dropped(out, run, &transactions));
-            self.note(&Entry::Dropped { run, transactions });
-        }
-        if let Some(above) = loader.above() {
-            self.append(now, epoch, |out| push_skipped(out, above));
-            self.note(&Entry::Skipped { above });
-        }
-        self.request_sync();
-    }
-
-    /// Logs that crash recovery is final. Call it once the rollbacks from [`Journal::log_dropped`] are durable on all shards.
+    /// Logs that crash recovery is final. Call it once the first segment of this run, with any rollbacks, is durable.
     pub fn settle_earlier_runs(&mut self, now: Instant, epoch: u64) {
         self.append(now, epoch, push_earlier_runs_settled);
-        self.note(&Entry::EarlierRunsSettled);
+        self.transactions.settle_earlier_runs();
     }
 
     /// Sets whether the log may still lack writes lost in an earlier crash. If so, [`Journal::close`] writes a no-op entry instead of the
-    /// shutdown marker, and the next startup does not treat the log as [cleanly closed](crate::Survey::is_closed).
+    /// shutdown marker, and the next startup does not treat the log as cleanly closed.
     pub fn set_may_lack_writes(&mut self, may_lack_writes: bool) {
         self.may_lack_writes = may_lack_writes;
     }

@@ -40,8 +40,7 @@ impl Journal {
         let header = self.header(FileKind::Snapshot, position);
         let shard = self.config.manifest.shard;
         let file = self.config.files.snapshot(shard, header.segment).into();
-        let runs = self.survey.surveyed_runs();
-        let settled = self.survey.has_settled_earlier_runs();
+        let (runs, settled) = self.transactions.for_snapshot();
         if let Some(position) = replicated {
             self.retention.index.note_position(position);
         }

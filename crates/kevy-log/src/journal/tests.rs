@@ -20,7 +20,7 @@ fn journal() -> Journal {
         run: 7,
     };
     let policy = SyncPolicy::Always;
-    Journal::new(config, policy, 0, Survey::default(), 0, BEGIN)
+    Journal::starting_at(config, policy, 0, 0, BEGIN)
 }
 
 /// Completes the journal's operations until one matches `stop`, and returns that operation without completing it.

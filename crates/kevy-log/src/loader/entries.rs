@@ -1,10 +1,9 @@
-//! Handles one entry in each of the loader's two passes.
+//! Yields the effects of a frame's entries, and records what the other entries say about the log.
 
-use super::{Loader, Pass, epoch_of};
-use crate::decisions::Decision;
+use super::Loader;
+use crate::{LoadFault, LoadReason};
 use kevy_proto::domain::Copies;
-use kevy_proto::ids::TransactionId;
-use kevy_proto::log::{Entry, FileKind, Frame, Requests};
+use kevy_proto::log::{Entry, EntryFault, FileKind, Frame, Item, Requests};
 
 impl Loader {
     /// Lets each shard decompress its own keys: if the snapshot was written with `stores` shards, its blocks are yielded still
@@ -20,29 +19,42 @@ impl Loader {
         self.notes.copies.as_ref()
     }
 
-    pub(super) fn read_entry(
+    /// Loads `frame`, whose encoded form is `bytes`.
+    pub(super) fn load_frame(
         &mut self,
         frame: &Frame<'_>,
+        bytes: &[u8],
         kind: FileKind,
-        entry: &Entry<'_>,
         apply: &mut impl FnMut(Requests<'_>),
-    ) {
-        if let Entry::SnapshotEnd { keys } = entry {
-            self.reader.keys = Some(*keys);
+    ) -> Result<(), LoadFault> {
+        let in_log = kind == FileKind::Log;
+        if in_log {
+            self.index_frame(frame.position);
         }
-        match self.pass {
-            // The first pass collects dependencies on other shards' logs from `Reached` entries. Skip those in a snapshot, where
-            // the same entry type holds replication offsets instead.
-            Pass::Survey if kind == FileKind::Snapshot && matches!(entry, Entry::Reached(_)) => {}
-            Pass::Survey => {
-                self.note_what_does_not_count(entry, frame.position);
-                self.survey.note(entry);
-                if kind == FileKind::Log {
-                    self.survey.note_closing(entry);
-                }
+        if self.at + 1 == self.files.len() {
+            self.note_unsynced(frame, bytes);
+        }
+        self.read_items(frame, |loader, item| match item {
+            Item::Entry(entry) => loader.load_entry(frame, &entry, in_log, apply),
+            Item::Note(note) => {
+                loader.closing_entries = 0;
+                loader.notes.take_note(note);
+                Ok(())
             }
-            Pass::Load => self.load_entry(frame, entry, kind == FileKind::Log, apply),
-        }
+        })
+    }
+
+    /// Calls `take` with each item of `frame`, after joining the entries that span several frames.
+    pub(super) fn read_items(
+        &mut self,
+        frame: &Frame<'_>,
+        mut take: impl FnMut(&mut Self, Item<'_>) -> Result<(), EntryFault>,
+    ) -> Result<(), LoadFault> {
+        let mut joiner = std::mem::take(&mut self.reader.joiner);
+        joiner.stores = self.stores;
+        let read = joiner.read_items(frame.entries, |item| take(self, item));
+        self.reader.joiner = joiner;
+        read.map_err(|fault| self.fault(self.reader.offset, LoadReason::Entry(fault)))
     }
 
     fn load_entry(
@@ -51,9 +63,13 @@ impl Loader {
         entry: &Entry<'_>,
         in_log: bool,
         apply: &mut impl FnMut(Requests<'_>),
-    ) {
-        let is_skipped = in_log
-            && (self.rollbacks.is_void(frame.position, entry) || self.is_skipped(frame, entry));
+    ) -> Result<(), EntryFault> {
+        let is_skipped = in_log && self.recovery.is_skipped(frame, entry)?;
+        self.closing_entries = if in_log && matches!(entry, Entry::EarlierRunsSettled) {
+            self.closing_entries.saturating_add(1)
+        } else {
+            0
+        };
         self.index_entry(entry, in_log, is_skipped);
         if in_log && matches!(entry, Entry::Effects(_) | Entry::Part(..)) {
             self.notes.count_entry();
@@ -69,47 +85,21 @@ impl Loader {
                 }
             }
             Entry::Part(part, requests) => {
-                let is_dropped = self.is_dropped(part.id);
+                let is_dropped = self.recovery.is_dropped(self.run, part.id);
                 self.counting.count(in_log, is_skipped, is_dropped);
                 if !is_skipped && !is_dropped {
                     apply(*requests);
                 }
             }
+            Entry::SnapshotEnd { keys } => self.reader.keys = Some(*keys),
             Entry::Position(_)
             | Entry::Reached(_)
             | Entry::Dropped { .. }
             | Entry::Skipped { .. }
             | Entry::EarlierRunsSettled
             | Entry::SnapshotBegin(_)
-            | Entry::SnapshotEnd { .. }
             | Entry::Piece(_) => {}
         }
-    }
-
-    /// Records the rollbacks that earlier recoveries have logged.
-    fn note_what_does_not_count(&mut self, entry: &Entry<'_>, position: u64) {
-        match Decision::of(entry) {
-            Some(Decision::Skipped(above)) => self.skipped.push((position, above)),
-            Some(Decision::Ended(ends)) => self.rollbacks.add(position, ends),
-            Some(Decision::Dropped(run, transactions)) => {
-                self.dropped.entry(run).or_default().extend(transactions);
-            }
-            None => {}
-        }
-    }
-
-    fn is_skipped(&self, frame: &Frame<'_>, entry: &Entry<'_>) -> bool {
-        if self.skipped.is_empty() {
-            return false;
-        }
-        let epoch = epoch_of(frame, entry);
-        let mut skipped = self.skipped.iter();
-        skipped.any(|(before, above)| frame.position < *before && epoch > *above)
-    }
-
-    fn is_dropped(&self, id: TransactionId) -> bool {
-        let all = [&self.dropped, &self.newly_dropped];
-        let mut of_run = all.into_iter().filter_map(|dropped| dropped.get(&self.run));
-        of_run.any(|dropped| dropped.contains(&id))
+        Ok(())
     }
 }

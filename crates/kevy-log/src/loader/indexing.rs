@@ -1,4 +1,4 @@
-//! Builds the index of the [backlog](crate::backlog) during the second pass.
+//! Builds the index of the [backlog](crate::backlog) while the log is loaded.
 
 use super::Loader;
 use crate::backlog::{Index, file};
@@ -18,7 +18,7 @@ impl Loader {
         })
     }
 
-    /// Makes the second pass index a backlog of `limit_bytes`. `file` is the content of the `.backlog` file, or empty if unreadable.
+    /// Makes the loader index a backlog of `limit_bytes`. `file` is the content of the `.backlog` file, or empty if unreadable.
     #[doc(hidden)]
     pub fn index_backlog(&mut self, limit_bytes: u64, file: &[u8]) {
         let snapshot = self.manifest.snapshot;

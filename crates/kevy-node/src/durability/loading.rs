@@ -1,10 +1,9 @@
 //! Loads the snapshot and the log at startup.
 //!
-//! 1. Shard 0 scans (*surveys*) the log to find its end, and the recovery decisions that earlier releases recorded in it.
-//! 2. It reads the snapshot and the log, and every shard applies the effects on its own keys.
-//! 3. The loaded files are synced, since the previous process may have died before it synced them. A torn tail is
+//! 1. Shard 0 reads the snapshot and the log, and every shard applies the effects on its own keys.
+//! 2. The loaded files are synced, since the previous process may have died before it synced them. A torn tail is
 //!    copied to a separate file and truncated. The first segment of this run is created.
-//! 4. Requests are held until every shard knows that the log is open, so that a client served by one shard can be served by all.
+//! 3. Requests are held until every shard knows that the log is open, so that a client served by one shard can be served by all.
 //!
 //! Until then sessions get `-LOADING`, unless the disk is full (`full_disk`).
 
@@ -12,6 +11,7 @@ use super::log::Log;
 use super::{Durability, Event};
 use crate::base::{Env, NodeEvent, ShardConfig};
 use crate::store::Stores;
+use kevy_config::internal::Settings;
 use kevy_log::{
     DiskAction, DiskOperation, DiskResult, DiskTask, Journal, JournalConfig, LoadProgress, Loader,
     RETRY_AFTER, SyncPolicy,
@@ -61,7 +61,6 @@ pub(crate) struct Loading {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Step {
-    Survey,
     /// The index of the old log segments that serve as the replication backlog is read.
     Backlog,
     Load,
@@ -84,16 +83,21 @@ impl Loading {
     pub(super) fn begin(config: &ShardConfig) -> Option<Box<Self>> {
         let files = config.journal.clone().filter(|_| config.id == ShardId(0))?;
         let now = config.now.monotonic;
-        Some(Box::new(Self {
-            loader: Loader::new(files.files, files.manifest),
+        let mut loading = Box::new(Self {
+            loader: Loader::of_only_log(files.files, files.manifest),
             config: files,
-            step: Step::Survey,
+            step: Step::Backlog,
             is_busy: false,
             began: now,
             retry_at: now,
             largest_file_bytes: u64::MAX,
             next_report: now + REPORT_INTERVAL,
-        }))
+        });
+        // Only a snapshot has older segments before it.
+        if loading.config.manifest.snapshot.is_none() {
+            loading.begin_load(&config.settings, &[]);
+        }
+        Some(loading)
     }
 
     /// Whether a torn tail is still being repaired. No new segment may be created until then, because only the last segment may be torn.
@@ -106,7 +110,7 @@ impl Loading {
             return None;
         }
         let operation = match self.step {
-            Step::Survey | Step::Load => {
+            Step::Load => {
                 let piece = self.loader.next_piece()?;
                 let (offset, length) = (piece.offset, piece.length);
                 DiskOperation {
@@ -148,34 +152,23 @@ impl Loading {
 
     /// The loader, if the completed disk operation was a read for it.
     pub(crate) fn reader(&mut self) -> Option<&mut Loader> {
-        matches!(self.step, Step::Survey | Step::Load).then_some(&mut self.loader)
+        (self.step == Step::Load).then_some(&mut self.loader)
     }
 
     /// Advances loading after the loader has consumed a read, whose effects have been applied or queued.
     pub(crate) fn note_read(&mut self, env: &Env, progress: LoadProgress) {
         self.is_busy = false;
-        match (progress, self.step) {
-            (LoadProgress::Done, Step::Survey) => {
-                let survey = self.loader.survey().clone();
-                self.loader.recover(&[survey]);
-                self.step = Step::Backlog;
-                if self.config.manifest.snapshot.is_none() {
-                    self.begin_load(env, &[]);
-                }
-            }
-            (LoadProgress::Done, _) => self.step = Step::Settle,
-            (LoadProgress::Reading, _) if env.now().monotonic >= self.next_report => {
-                self.next_report = env.now().monotonic + REPORT_INTERVAL;
-                tracing::info!("Loading: {} MB read", self.loader.read_bytes() >> 20);
-            }
-            (LoadProgress::Reading, _) => {}
+        if progress == LoadProgress::Done {
+            self.step = Step::Settle;
+        } else if env.now().monotonic >= self.next_report {
+            self.next_report = env.now().monotonic + REPORT_INTERVAL;
+            tracing::info!("Loading: {} MB read", self.loader.read_bytes() >> 20);
         }
     }
 
-    /// Begins to load the keys, after the first pass has scanned the log. `index` lists the old segments kept
-    /// as replication backlog, if any.
-    fn begin_load(&mut self, env: &Env, index: &[u8]) {
-        let limit_bytes = env.settings().replication.replication_buffer_size;
+    /// Begins to load the keys. `index` lists the old segments kept as replication backlog, if any.
+    fn begin_load(&mut self, settings: &Settings, index: &[u8]) {
+        let limit_bytes = settings.replication.replication_buffer_size;
         self.loader.index_backlog(limit_bytes, index);
         self.step = Step::Load;
     }
@@ -192,7 +185,7 @@ impl Loading {
         let mut journal = Journal::resume(config, SyncPolicy::EverySecond, &self.loader, now);
         journal.limit_files(self.largest_file_bytes);
         let mut log = Log::new(journal, env);
-        log.follows_clean_shutdown = self.loader.survey().is_closed();
+        log.follows_clean_shutdown = self.loader.is_closed();
         log
     }
 }
@@ -234,7 +227,9 @@ impl Durability {
         };
         loading.is_busy = false;
         match (result, loading.step) {
-            (_, Step::Backlog) => loading.begin_load(env, result.as_deref().unwrap_or_default()),
+            (_, Step::Backlog) => {
+                loading.begin_load(env.settings(), result.as_deref().unwrap_or_default());
+            }
             (Ok(_), Step::SetAside) => loading.step = Step::Cut,
             (Ok(_), Step::Cut) => loading.step = Step::Open,
             (Ok(_), Step::Settle) => {
@@ -262,11 +257,9 @@ impl Durability {
     }
 
     /// Continues startup once the first segment of this run has been created.
-    pub(crate) fn log_has_opened(&mut self, env: &Env) {
+    pub(crate) fn log_has_opened(&mut self) {
         if let (Some(loading), Some(mut log)) = (&mut self.loading, self.shared.log.lock()) {
-            let now = env.now().monotonic;
-            log.journal
-                .log_dropped(&loading.loader, now, Log::time_of_frame(env));
+            log.journal.request_sync();
             loading.step = Step::SyncOpening(log.end());
         }
     }

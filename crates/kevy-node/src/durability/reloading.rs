@@ -12,7 +12,7 @@ use super::log::Log;
 use super::snapshots::SaveKind;
 use crate::base::{Caller, Env, Reply};
 use crate::store::Waiting;
-use kevy_log::{DiskAction, DiskOperation, DiskTask, Judgement, LoadProgress, Loader};
+use kevy_log::{DiskAction, DiskOperation, DiskTask, LoadProgress, Loader};
 use kevy_proto::ids::TransactionId;
 use std::collections::VecDeque;
 
@@ -54,16 +54,9 @@ enum Step {
 pub(crate) struct Reading {
     pub(crate) loader: Loader,
     is_busy: bool,
-    /// The first pass over the files, which only checks them, is over.
-    is_loading: bool,
 }
 
 impl Reading {
-    /// Whether this is the second pass over the files, which replays their commands. The first only checks them.
-    pub(crate) fn is_loading(&self) -> bool {
-        self.is_loading
-    }
-
     fn poll(&mut self) -> Option<DiskOperation> {
         if self.is_busy {
             return None;
@@ -157,13 +150,12 @@ impl Log {
             return journal.request_sync();
         }
         let config = journal.config();
-        let loader = Loader::new(config.files, config.manifest);
+        let loader = Loader::of_only_log(config.files, config.manifest);
         if let Some(reload) = self.reloads.front_mut() {
             reload.tries += 1;
             reload.step = Step::Reading(Box::new(Reading {
                 loader,
                 is_busy: false,
-                is_loading: false,
             }));
         }
     }
@@ -205,23 +197,16 @@ impl Log {
         mut reading: Box<Reading>,
         progress: LoadProgress,
     ) -> bool {
-        let is_done = progress == LoadProgress::Done;
         let is_current = reading.loader.torn_tail().is_none() && reading.loader.end() == self.end();
         let Some(reload) = self.reload_mut() else {
             return false;
         };
-        if is_done && reading.is_loading {
+        if progress == LoadProgress::Done {
             reload.step = Step::Settling;
             if !is_current && reload.tries >= TRIES {
                 self.end_reload(Err("the log kept growing. Try again with less write load"));
             }
             return is_current;
-        }
-        if is_done {
-            reading.is_loading = true;
-            // The empty `Judgement` tells the loader to roll back no transaction: this process applied all entries that it logged,
-            // and earlier rollbacks are recorded in the log.
-            reading.loader.begin_load(&Judgement::default());
         }
         reading.is_busy = false;
         reload.step = Step::Reading(reading);

@@ -3,7 +3,7 @@
 use super::log::Log;
 use super::{Durability, Event};
 use crate::base::{Caller, Env, Reply};
-use kevy_log::{Files, Journal, JournalConfig, Manifest, Survey, SyncPolicy};
+use kevy_log::{Files, Journal, JournalConfig, Manifest, SyncPolicy};
 use kevy_proto::ids::ShardId;
 
 impl Durability {
@@ -27,7 +27,7 @@ impl Durability {
             run,
         };
         let (now, policy) = (env.now().monotonic, SyncPolicy::EverySecond);
-        let mut journal = Journal::new(config, policy, 0, Survey::default(), 0, now);
+        let mut journal = Journal::starting_at(config, policy, 0, 0, now);
         journal.limit_files(self.largest_file_bytes);
         journal.trim_backlog(env.settings().replication.replication_buffer_size, None);
         journal.settle_earlier_runs(now, Log::time_of_frame(env));

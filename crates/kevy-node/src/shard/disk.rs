@@ -122,7 +122,7 @@ impl Shard {
         }
         match news {
             JournalEvent::Nothing | JournalEvent::Synced => {}
-            JournalEvent::Opened => self.durability.log_has_opened(&self.env),
+            JournalEvent::Opened => self.durability.log_has_opened(),
             JournalEvent::SnapshotAdopted => self.end_snapshot(None),
             JournalEvent::SnapshotFailed(fault) => self.end_snapshot(Some(&fault)),
         }

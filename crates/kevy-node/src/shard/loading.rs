@@ -45,7 +45,7 @@ impl Shard {
         self.durability.put_loading(loading);
     }
 
-    /// Passes a chunk of a file to `loader`, and queues its effects for the stores. At the end of a pass, all effects have been applied.
+    /// Passes a chunk of a file to `loader`, and queues its effects for the stores. After the last chunk, all effects have been applied.
     fn load_piece(
         &mut self,
         loader: &mut Loader,
@@ -108,7 +108,7 @@ impl Shard {
         let Some(Some(mut reading)) = self.with_own_log(|log, _, _| log.take_reading()) else {
             return;
         };
-        if !reading.is_loading() {
+        if reading.loader.read_bytes() == 0 {
             self.begin_replacements(WHY);
         }
         let bytes = result.as_ref().map_err(ToString::to_string);

@@ -36,9 +36,7 @@ pub(super) fn load(mut directory: MemoryDisk) -> Option<Vec<Keyspace>> {
 pub(crate) fn copies_on(disk: &SimulatedDisk) -> Option<Copies> {
     let disk = &mut within(&disk.copy(false), "");
     let config = at_once(open_directory(disk, &opener())).ok()?.pop()?;
-    let mut loader = Loader::new(config.files, config.manifest);
-    at_once(run_pass(disk, &mut loader, u64::MAX, None, |_, _| {})).ok()?;
-    loader.recover(&[loader.survey().clone()]);
+    let mut loader = Loader::of_only_log(config.files, config.manifest);
     at_once(run_pass(disk, &mut loader, u64::MAX, None, |_, _| {})).ok()?;
     loader.copies().cloned()
 }

@@ -1,14 +1,23 @@
 //! Released items that kevy no longer uses. They served a log and a stream for each shard.
+//!
+//! The modules that compare such logs also serve the conversion, the check and the repair of old directories.
+#![deprecated(note = "a server has one log and one stream")]
 #![expect(deprecated, reason = "released items have to keep working")]
 
+pub(crate) mod consistent_cut;
+pub(crate) mod decisions;
 pub(crate) mod names;
+pub(crate) mod prerequisites;
+pub(crate) mod survey;
+
+pub use survey::{Judgement, OpenParts, Survey, judge};
 
 use crate::replay::{changes_libraries, replay_selected};
 use crate::{Journal, Loader, SnapshotReader};
 use kevy_engine::Keyspace;
 use kevy_engine::keyspace::ExpiryMode;
 use kevy_proto::ids::ShardId;
-use kevy_proto::log::{Entries, Entry, Requests, SurveyedRun, TransactionPart, key_of_effect};
+use kevy_proto::log::{Entries, Entry, Requests, SurveyedRun, key_of_effect};
 use kevy_proto::resp::{Args, RequestBuffer};
 use kevy_proto::time::Now;
 
@@ -115,12 +124,6 @@ impl IncomingSnapshot {
 }
 
 impl Journal {
-    /// Looks at a part that is appended.
-    #[deprecated(note = "use `Journal::note`")]
-    pub fn note_part(&mut self, part: &TransactionPart) {
-        self.survey.note_part(part);
-    }
-
     /// Hands out what was appended and is not known to be durable; `None` for what is too long to stand in one frame.
     #[deprecated(note = "keep the effects until `Journal::synced` has passed them")]
     pub fn for_each_undurable(&self, mut take: impl FnMut(Option<Requests<'_>>)) {

@@ -5,11 +5,10 @@
 //! entries, half of a transaction would reappear. So the repair logs the decision again at the new end of the log. It reads the decision
 //! from after the damage or from another shard's log, and refuses to truncate if no log has it.
 
-use super::file_inspection::{FileInspection, FileState};
-use super::inspection::ShardInspection;
-use super::loader::epoch_of;
-use super::pieces::framed;
 use super::prerequisites::{Ends, Rollbacks};
+use crate::file_inspection::{FileInspection, FileState};
+use crate::inspection::ShardInspection;
+use crate::pieces::framed;
 use bytes::{Bytes, BytesMut};
 use kevy_proto::ids::TransactionId;
 use kevy_proto::log::{Entry, FileKind, Frame, push_dropped, push_skipped};
@@ -17,7 +16,7 @@ use std::collections::BTreeSet;
 
 /// A rollback that a recovery decided on.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Decision {
+pub(crate) enum Decision {
     /// The listed transactions of the given server run are rolled back.
     Dropped(u64, Vec<TransactionId>),
     /// Rolls back the preceding entries whose commit epoch (logical time) is later than this.
@@ -28,7 +27,7 @@ pub(super) enum Decision {
 
 impl Decision {
     /// The rollback decision that `entry` records, if any.
-    pub(super) fn of(entry: &Entry<'_>) -> Option<Self> {
+    pub(crate) fn of(entry: &Entry<'_>) -> Option<Self> {
         match entry {
             Entry::Dropped { run, transactions } => Some(Self::Dropped(*run, transactions.clone())),
             Entry::Skipped { above } => Some(Self::Skipped(*above)),
@@ -72,8 +71,25 @@ impl Decided {
     }
 }
 
+/// The logical time (epoch) at which an entry was committed.
+pub(crate) fn epoch_of(frame: &Frame<'_>, entry: &Entry<'_>) -> u64 {
+    match entry {
+        Entry::Part(part, _) if !part.is_isolated => part.epoch,
+        Entry::Part(..)
+        | Entry::Effects(_)
+        | Entry::Dropped { .. }
+        | Entry::Skipped { .. }
+        | Entry::EarlierRunsSettled
+        | Entry::Position(_)
+        | Entry::Reached(_)
+        | Entry::SnapshotBegin(_)
+        | Entry::SnapshotEnd { .. }
+        | Entry::Piece(_) => frame.epoch,
+    }
+}
+
 /// Encodes rollback decisions as a frame at log position `position`.
-pub(super) fn frame_of(decisions: &[Decision], position: u64) -> Bytes {
+pub(crate) fn frame_of(decisions: &[Decision], position: u64) -> Bytes {
     let mut entries = BytesMut::new();
     for decision in decisions {
         match decision {
@@ -90,7 +106,7 @@ pub(super) fn frame_of(decisions: &[Decision], position: u64) -> Bytes {
 ///
 /// # Errors
 /// The id of a server run whose rollback decisions cannot be read from any log.
-pub(super) fn to_be_kept(
+pub(crate) fn to_be_kept(
     shard: &ShardInspection,
     all: &[ShardInspection],
     cut: &FileInspection,

@@ -3,11 +3,11 @@
 //! transactions, even of those that the log records as durable on all their shards.
 
 use super::decisions::{Decided, Decision};
-use super::directory::DirectoryFault;
-use super::inspection::ShardInspection;
-use super::manifest::Layout;
 use super::prerequisites::prerequisites_of;
 use crate::Disk;
+use crate::directory::DirectoryFault;
+use crate::inspection::ShardInspection;
+use crate::manifest::Layout;
 use kevy_proto::ids::{ShardId, TransactionId};
 use kevy_proto::log::{Entry, FileKind, Frame, SurveyedRun};
 use std::collections::{BTreeMap, BTreeSet};
