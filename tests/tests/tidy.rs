@@ -5,7 +5,7 @@ mod violations;
 use std::path::Path;
 
 use kevy_tests::binary::repository;
-use kevy_tests::tidy::compat::{Retired, USES_OF_COMPAT};
+use kevy_tests::tidy::compat::{Retired, USES_OF_COMPAT, missing_deprecation};
 use kevy_tests::tidy::text::{LONG_LINES, LONGEST_LINES, LongFile};
 use kevy_tests::tidy::{SourceFile, layers, manifest, mutants, node, text, tracked_files};
 
@@ -59,6 +59,11 @@ fn the_folders_of_the_node_are_layers() {
 fn live_code_does_not_use_compat() {
     let retired = Retired::in_files(&tracked_files(repository()));
     hold(|file| retired.uses(file, USES_OF_COMPAT), is_source);
+}
+
+#[test]
+fn retired_items_are_deprecated() {
+    hold(missing_deprecation, is_source);
 }
 
 #[test]

@@ -17,6 +17,7 @@ mod runtime;
 mod search;
 mod server;
 
+#[expect(deprecated, reason = "released items keep their paths")]
 pub use crate::compat::{Directive, Row, SECTIONS, directives, rows};
 
 use super::value::Kind;

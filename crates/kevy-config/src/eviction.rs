@@ -1,5 +1,6 @@
 //! The values of `maxmemory-clients`.
 
+#[expect(deprecated, reason = "released items keep their paths")]
 pub use crate::compat::{Eviction, TINY_LFU};
 use crate::value::{Invalid, parse_memory};
 use core::fmt;

@@ -77,6 +77,7 @@ pub mod text;
 mod together;
 mod value;
 
+#[expect(deprecated, reason = "released items keep their paths")]
 pub use compat::{
     Change, Cluster, Configuration, Directive, Encoding, MaxmemoryPolicy, Memory, Monitoring,
     Persistence, Replication, Row, Server, Settings, Startup, directives, rows,
@@ -90,6 +91,7 @@ pub use sources::{ConfigFile, Inputs};
 
 /// The value types of settings.
 pub mod kind {
+    #[expect(deprecated, reason = "released items keep their paths")]
     pub use crate::compat::{Field, Kind};
     pub use crate::value::Invalid;
 }

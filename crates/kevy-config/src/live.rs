@@ -3,6 +3,7 @@
 use super::constants::{CONSTANTS, Constant};
 use super::directive::Live;
 use super::value::Invalid;
+#[expect(deprecated, reason = "released items keep their paths")]
 pub use crate::compat::Change;
 use crate::internal::{Row, Settings, rows};
 use kevy_proto::resp::ErrorReply;

@@ -1,6 +1,7 @@
 //! `CONFIG REWRITE`: writes the current settings into the existing configuration file. Comments, order and unchanged values are preserved.
 
 use super::{ConfigFile, Inputs, redis};
+#[expect(deprecated, reason = "released items keep their paths")]
 pub use crate::compat::rewritten;
 use crate::internal::{Configuration, Row, Settings, rows};
 use toml_edit::{DocumentMut, Item, Table, Value};

@@ -16,19 +16,22 @@
 extern crate alloc;
 
 mod compat;
-mod config;
 mod effect;
 #[doc(hidden)]
 pub mod group;
 mod membership;
+mod memory;
 mod mutants;
 mod reconfiguration;
 mod timing;
 
-pub use compat::{Catching, Election, Handing, HandoverRefused, Leader, MAX_QUEUED_EFFECTS, Role};
-pub use config::{Config, Memory};
+#[expect(deprecated, reason = "released items keep their paths")]
+pub use compat::{
+    Catching, Config, Election, Handing, HandoverRefused, Leader, MAX_QUEUED_EFFECTS, Role,
+};
 pub use effect::{Effect, Missing, Report};
 pub use membership::{MAX_MEMBERS, Member, Membership, MembershipFault, MembershipWarning};
+pub use memory::Memory;
 pub use mutants::Mutation;
 pub use reconfiguration::{Change, Reconfiguration};
 pub use timing::{MAX_CLOCK_DRIFT_PPM, Timing, TimingFault};

@@ -1,4 +1,5 @@
 //! Released items that kevy itself no longer uses.
+#![deprecated(note = "kevy no longer uses it")]
 
 use crate::Keyspace;
 use crate::keyspace::{Compaction, Entry, LARGE_VALUE_BYTES, TableId};

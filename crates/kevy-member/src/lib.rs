@@ -26,6 +26,7 @@ mod router;
 mod state_file;
 
 pub use action::{Action, Durability, LinkId, Notice};
+#[expect(deprecated, reason = "released items keep their paths")]
 pub use compat::{Feeds, Member, Recorder, Written};
 pub use config::{MemberConfig, Policy};
 #[doc(hidden)]

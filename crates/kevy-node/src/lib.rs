@@ -40,12 +40,12 @@ use base::mutants;
 pub use base::events;
 pub use base::process;
 pub use clients::{pause, reply_order, session, subscriptions, tracking};
-pub use compat::message;
+#[expect(deprecated, reason = "released items keep their paths")]
+pub use compat::{lock_table, message};
 pub use exec::{command_table, commands, observation, query, restart};
 pub use kevy_config as settings;
 pub use metrics::{histogram, latency, slow_log};
 pub use shard::{drive, healing, host, switching};
-pub use store::lock_table;
 
 /// Types that kevy's own hosts use instead of the stable public ones. They may change in any release.
 #[doc(hidden)]
@@ -70,16 +70,19 @@ pub mod reporting {
 /// Limits of clients that wait for keys.
 pub mod blocking {
     #[doc(hidden)]
+    #[expect(deprecated, reason = "released items keep their paths")]
     pub use crate::compat::{OFFERS_PER_HOLD, Offer, Registration, Served, Waiter};
     pub use crate::exec::AWAITED_KEYS_PER_CONNECTION;
 }
 
 /// Where a request runs.
 pub mod route {
+    #[expect(deprecated, reason = "released items keep their paths")]
     pub use crate::compat::{Route, route};
 }
 
 #[doc(hidden)]
 pub mod scan {
+    #[expect(deprecated, reason = "released items keep their paths")]
     pub use crate::compat::ScanOn;
 }

@@ -45,9 +45,11 @@ pub use freshness::Freshness;
 pub use refusals::RateLimit;
 pub use share::{OwnRequests, Share};
 pub use sink::{
-    ACK_INTERVAL, Incoming, MAX_HELD_PARTS, PartNotice, Position, Sink, SinkConfig, SinkEffect,
-    SinkReport, SinkStatus, TransactionKey, UpstreamFilter,
+    ACK_INTERVAL, Incoming, Position, Sink, SinkConfig, SinkEffect, SinkReport, SinkStatus,
+    UpstreamFilter,
 };
+#[expect(deprecated, reason = "released items keep their paths")]
+pub use sink::{MAX_HELD_PARTS, PartNotice, TransactionKey};
 #[doc(hidden)]
 pub use source::Logged;
 pub use source::{

@@ -3,10 +3,7 @@
 #![forbid(unsafe_code)]
 
 mod client;
+mod compat;
 mod conversations;
 mod lossy;
-#[expect(deprecated, reason = "released items have to keep working")]
-mod shards;
-#[expect(deprecated, reason = "released items have to keep working")]
-mod share;
 mod world;

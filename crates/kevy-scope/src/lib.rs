@@ -27,8 +27,9 @@ mod table;
 pub use answer::ScopeView;
 pub use answer::{Answer, ScopeRole, Split, View};
 pub use compat::names::Posture;
-pub use compat::{Fetch, Ingest, MAX_QUEUED_EFFECTS, MoveStatus, Ownership};
-pub use config::{Config, Duties, Handback, Mutation, Timing};
+#[expect(deprecated, reason = "released items keep their paths")]
+pub use compat::{Config, Fetch, Ingest, MAX_QUEUED_EFFECTS, MoveStatus, Ownership};
+pub use config::{Duties, Handback, Mutation, Timing};
 pub use effect::{Effect, MoveReport, Report, Ticket};
 pub use refusal::{MoveRefusal, TakeoverRefusal};
 pub use restart::{Exit, Memory};

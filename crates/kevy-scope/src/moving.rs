@@ -1,5 +1,6 @@
 //! The phases and errors of moving a scope to another writer (`MOVE-SCOPE`).
 
+#[expect(deprecated, reason = "released items keep their paths")]
 pub use crate::compat::{CHUNK_BYTES, MoveSource, MoveTarget, SourceStep, TargetStep};
 
 use alloc::string::String;

@@ -1,7 +1,6 @@
-//! The announcement that accompanies heartbeats: a member's group identity and client addresses. Release 0.1.0 skips this kind of frame.
+//! The announcement that accompanies heartbeats: a member's group identity and client addresses.
 
-use super::encode::kind;
-use super::{Envelope, field, frame, take_field};
+use super::fields::{field, take_field};
 use crate::group::{GroupId, Hello, ListStatus, MemberList};
 use crate::replication::{Epoch, HistoryId};
 use crate::scope::RegionStatus;
@@ -9,8 +8,6 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use bytes::{Buf, BytesMut};
 
-/// The size of a frame's header: its length, version and kind.
-const HEADER_BYTES: usize = 6;
 /// Longest host name (RFC 1035).
 const MAX_HOST_BYTES: usize = 253;
 
@@ -62,12 +59,6 @@ pub struct Announcement {
 }
 
 impl Announcement {
-    /// Appends the announcement as a frame, with the same sender, receiver and member-table checksum as `beside`.
-    pub fn encode(&self, beside: &Envelope, out: &mut BytesMut) {
-        let parties = (&beside.from, &beside.to, beside.table);
-        frame(out, kind::ANNOUNCE, parties, |out| self.put_fields(out));
-    }
-
     pub(crate) fn put_fields(&self, out: &mut BytesMut) {
         if let Some(host) = &self.host {
             field(out, HOST, host.as_bytes());
@@ -119,16 +110,6 @@ impl Announcement {
                 &[&hello.nonce.to_le_bytes(), &hello.echo.to_le_bytes(), group].concat(),
             );
         }
-    }
-
-    /// Reads one whole frame, as [`decode_frame`](super::decode_frame) has measured it. None if it is of another kind, or has a
-    /// value that cannot be used.
-    pub fn decode(frame: &[u8]) -> Option<Self> {
-        let (header, rest) = frame.split_at_checked(HEADER_BYTES)?;
-        if header.last() != Some(&kind::ANNOUNCE) {
-            return None;
-        }
-        Self::of_fields(rest)
     }
 
     pub(crate) fn of_fields(mut rest: &[u8]) -> Option<Self> {
@@ -186,8 +167,9 @@ fn host(bytes: &[u8]) -> Option<String> {
 }
 
 #[cfg(test)]
+#[expect(deprecated, reason = "the old frames carry the same fields")]
 mod tests {
-    use super::super::{Message, NodeId, decode_frame, encode_frame};
+    use super::super::{Envelope, Message, NodeId, decode_frame, encode_frame};
     use super::*;
 
     fn envelope() -> Envelope {

@@ -5,8 +5,6 @@ use alloc::vec::Vec;
 
 /// The maximum number of shards whose positions a message can carry.
 pub const MAX_SHARDS: usize = 1024;
-/// The length of an encoded position.
-pub(super) const POSITION_BYTES: usize = 16;
 
 /// The position of one shard's log, ordered by epoch and then by offset. An epoch has only one primary, so a log at a larger position
 /// contains every possibly acknowledged write of a log at a smaller one.

@@ -25,7 +25,6 @@
 //! kind among its [`Capabilities`].
 
 mod capabilities;
-mod cut;
 mod decode;
 mod handshake;
 mod history;
@@ -33,10 +32,11 @@ mod known_members;
 mod members;
 mod message;
 mod publications;
-mod push;
+pub(crate) mod push;
 
+#[expect(deprecated, reason = "released items keep their paths")]
+pub use crate::compat::cut::{CutRange, push_ordered};
 pub use capabilities::Capabilities;
-pub use cut::{CutRange, push_ordered};
 pub use decode::{StreamFault, StreamLimits, decode_message, decode_push};
 pub use handshake::{Answer, Handshake, MAX_REPLICA_ID_BYTES, PeerRequest, RequestFault, Terms};
 pub use history::{Branch, Continuity, History, HistoryId, MAX_BRANCHES, Position};

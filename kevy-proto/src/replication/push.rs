@@ -1,4 +1,5 @@
 //! Out-of-band messages from a primary. They have no replication offset, and are not acknowledged.
+#![expect(deprecated, reason = "the released `Push::Cut` holds a `CutRange`")]
 
 use super::message::push_line;
 use super::{CutRange, LINE_END, Members, Publications, StreamFault};
@@ -11,9 +12,9 @@ pub const PUSH_PREFIX: u8 = b'>';
 
 pub(super) const PUBLISH: &str = "publish";
 pub(super) const MEMBERS: &str = "members";
-pub(super) const ORDERED: &str = "ordered";
+pub(crate) const ORDERED: &str = "ordered";
 const GROUP: &str = "group";
-pub(super) const CUT: &str = "cut";
+pub(crate) const CUT: &str = "cut";
 
 /// An out-of-band message in the replication stream. It does not advance the offset.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -61,7 +62,7 @@ pub fn push_group(out: &mut BytesMut, group: Addressee) {
 }
 
 /// Appends a push message. `write` must append exactly `length` bytes of payload.
-pub(super) fn push_frame(
+pub(crate) fn push_frame(
     out: &mut BytesMut,
     kind: &str,
     length: usize,

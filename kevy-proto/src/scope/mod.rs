@@ -16,6 +16,7 @@ mod prefix;
 mod region;
 mod writers;
 
+#[expect(deprecated, reason = "released items keep their paths")]
 pub use crate::compat::scope::{
     Beat, BeatEnvelope, CopyStatus, Heartbeat, LINK_PREAMBLE, LinkFault, LinkFrame,
     MAX_CONTROL_FRAME_BYTES, Standing, Subscription, Word, decode_beat, decode_link_frame,

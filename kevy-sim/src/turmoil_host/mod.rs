@@ -19,6 +19,7 @@ mod shard_host;
 mod starting;
 mod table;
 
+#[expect(deprecated, reason = "released items keep their paths")]
 pub use crate::compat::kind;
 pub use clock::{NodeClock, SeededEntropy, UNIX_START_MILLIS};
 pub(crate) use connection::segment_bytes;

@@ -17,6 +17,28 @@ pub const USES_OF_COMPAT: &[Exception] = &[
     ),
     // The result of a default method of the released trait `Transport`. Only `compat` calls it.
     ("crates/kevy-node/src/shard/host.rs", &["FitClients"]),
+    // Released types keep the state of their retired methods in a field, or have variants that hold retired types.
+    ("crates/kevy-log/src/journal.rs", &["Transactions"]),
+    ("crates/kevy-log/src/loader.rs", &["Recovery"]),
+    (
+        "crates/kevy-replicate/src/sink/effect.rs",
+        &["PartNotice", "TransactionKey"],
+    ),
+    ("crates/kevy-replicate/src/sink/held.rs", &["Barriers"]),
+    ("crates/kevy-replicate/src/source/mod.rs", &["Cuts"]),
+    ("kevy-proto/src/replication/push.rs", &["CutRange"]),
+    // `kevy check` inspects and repairs the directories of earlier releases too, which have a log for each shard.
+    (
+        "crates/kevy-log/src/inspection.rs",
+        &["decisions", "survey"],
+    ),
+    ("crates/kevy-log/src/repair.rs", &["decisions"]),
+    (
+        "crates/kevy-log/src/repair/plan.rs",
+        &["consistent_cut", "decisions", "prerequisites"],
+    ),
+    // This test builds such directories.
+    ("crates/kevy-log/src/damage/prefix.rs", &["prerequisites"]),
 ];
 
 /// The re-exports of items in `compat`: the crate, the module that re-exports, and the item.
@@ -81,6 +103,16 @@ impl Retired {
                     .contains(&[&path[0], &pair[0], &pair[1]].map(String::from))
         })
     }
+}
+
+/// A crate's `compat` module must be deprecated as a whole, which marks every item that is moved there.
+pub fn missing_deprecation(file: &SourceFile) -> Vec<String> {
+    let is_root = ["/src/compat.rs", "/src/compat/mod.rs"]
+        .iter()
+        .any(|end| file.path.ends_with(end));
+    let is_missing = is_root && !file.text.contains("#![deprecated(");
+    let complaint = is_missing.then(|| format!("{}: add #![deprecated(note = ..)]", file.path));
+    complaint.into_iter().collect()
 }
 
 /// The module path of a file, from its crate's name on; `None` for tests, `compat`, and what is no source of a `kevy` crate.

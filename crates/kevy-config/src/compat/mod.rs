@@ -1,6 +1,7 @@
 //! The released types of settings. Programs build them with struct literals, so they cannot gain a field.
 //!
 //! Each method converts to [`internal::Settings`](crate::internal::Settings), and calls the code that the server runs.
+#![deprecated(note = "these types cannot gain the settings of later releases")]
 
 mod conversion;
 mod definition;

@@ -1,4 +1,6 @@
 //! The member of earlier releases, with their protocol for scopes. It is kept for programs that were written against them.
+#![expect(deprecated, reason = "released items have to keep working")]
+#![deprecated(note = "kevy no longer speaks this protocol; join a group with `kevy-embedded`")]
 
 mod context;
 mod electors;

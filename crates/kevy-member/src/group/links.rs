@@ -4,7 +4,7 @@ use crate::Action;
 use crate::LinkId;
 use bytes::{Buf, BytesMut};
 use kevy_proto::domain::{Frame, MAX_CONTROL_BYTES, PREAMBLE};
-use kevy_proto::election::{NodeId, decode_frame};
+use kevy_proto::election::{NodeId, sender_of_old_frame};
 use kevy_proto::time::Instant;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -191,9 +191,9 @@ impl Links {
         let polled = link.poll_frame();
         if polled.is_err()
             && link.is_new
-            && let Ok(Some((envelope, _))) = decode_frame(&link.input)
+            && let Some(sender) = sender_of_old_frame(&link.input)
         {
-            self.outdated = Some(envelope.from);
+            self.outdated = Some(sender);
         }
         polled.unwrap_or_else(|fault| {
             // A member of another release reconnects all the time, so a repeated fault is logged

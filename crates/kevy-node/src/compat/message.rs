@@ -14,13 +14,13 @@ use kevy_proto::ids::{ConnectionId, ShardId, TransactionId};
 use kevy_proto::resp::RequestBuffer;
 use std::sync::Arc;
 
+pub use super::lock_table::{Access, Claim};
 pub use crate::compat::Lent;
 #[doc(hidden)]
 pub use crate::compat::{Batch, Held, Hopped, Obstacle, Part, Partial, Restored};
 pub use crate::exec::Control;
 pub use crate::exec::Pipelines;
 pub use crate::exec::Shared;
-pub use crate::store::lock_table::{Access, Claim};
 
 /// A message between two shards.
 #[derive(Debug)]

@@ -1,5 +1,8 @@
 //! Released items that the node itself no longer uses. They keep their paths, so that programs which name them still work.
+#![expect(deprecated, reason = "released items have to keep working")]
+#![deprecated(note = "kevy no longer uses it; start `kevy`, or use `kevy-embedded`")]
 
+pub mod lock_table;
 mod mesh;
 pub mod message;
 pub(crate) mod names;

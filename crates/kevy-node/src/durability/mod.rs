@@ -32,6 +32,7 @@ mod switching;
 mod walk;
 
 use crate::base::{Caller, Env, Reply, ShardConfig};
+#[expect(deprecated, reason = "released items keep their paths")]
 pub use crate::compat::{Commit, ProxySync};
 use crate::store::{Stores, Waiting};
 pub(crate) use dump::{Dump, DumpOptions};

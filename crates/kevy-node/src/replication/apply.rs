@@ -72,6 +72,10 @@ impl Replication {
         self.budget.is_behind
     }
 
+    #[expect(
+        clippy::wildcard_enum_match_arm,
+        reason = "the other effects are retired"
+    )]
     fn take_effect(&mut self, cx: &mut Context<'_>, effect: SinkEffect) -> Option<Taken> {
         cx.env.emit(NodeEvent::Sink(&effect));
         match effect {
@@ -101,18 +105,13 @@ impl Replication {
                     => entry.void = true);
                 self.pending.push_back(entry);
             }
-            // These cannot occur. Only a primary of an earlier release, with one stream per shard, causes them, and it refuses this
-            // replica's handshake.
-            SinkEffect::Part(_)
-            | SinkEffect::PartVoid(_)
-            | SinkEffect::PartsForgotten
-            | SinkEffect::Full => {}
             SinkEffect::SnapshotBegin { .. } => return Some(Taken::SnapshotBegin),
             SinkEffect::SnapshotChunk(chunk) => return Some(Taken::SnapshotChunk(chunk)),
             SinkEffect::SnapshotEnd(position) => return Some(Taken::SnapshotEnd(position)),
             SinkEffect::SnapshotAbort => return Some(Taken::SnapshotAbort),
             SinkEffect::Report(SinkReport::Lost) if self.links.is_unreachable => {}
             SinkEffect::Report(report) => report_sink(cx.env, &report),
+            _ => {}
         }
         None
     }

@@ -17,7 +17,9 @@ mod waiting;
 
 pub use crate::base::ScopesConfig;
 #[doc(hidden)]
+#[expect(deprecated, reason = "released items keep their paths")]
 pub use crate::compat::ScopeStep;
+#[expect(deprecated, reason = "released items keep their paths")]
 pub use crate::compat::{ScopeMessage, StepResult};
 pub(crate) use control::Control;
 pub use forwarding::is_of_forwarding;

@@ -24,6 +24,7 @@ impl Shard {
             Query::Unblock(connection, with_error) => {
                 Answer::Count(self.unblock(connection, with_error))
             }
+            #[expect(deprecated, reason = "a host of an earlier release may send it")]
             Query::Configure(settings) => {
                 self.share_released_settings(&settings);
                 return self.take_settings(caller);

@@ -2,6 +2,7 @@
 //! deleted, and the group does not rely on the node's data until it has resynced.
 
 use super::switching::read_state;
+#[expect(deprecated, reason = "released items keep their paths")]
 pub use crate::compat::set_damage_aside;
 use crate::election::{BallotError, read_ballot};
 use crate::scopes::{ScopesError, read_scopes};

@@ -2,6 +2,7 @@
 //! simulation (`kevy-sim`). No other code of the node touches sockets, files, clocks or entropy.
 //!
 //! One host value belongs to one shard. [`drive`](crate::drive::drive) owns both and is the only place that awaits.
+#![expect(deprecated, reason = "released traits name retired types")]
 
 pub use crate::base::{Clock, ConnectionKind, Peer, Slot};
 #[doc(hidden)]

@@ -1,6 +1,7 @@
 //! Converts a member's data directory when its group gets its first scope, or loses its last one (decision 0024).
 
 use super::healing::{HealingError, replace};
+#[expect(deprecated, reason = "released items keep their paths")]
 pub use crate::compat::resume_scopes;
 use crate::election::read_ballot;
 use crate::exec::Restart;

@@ -1,5 +1,9 @@
 //! Tests of shards without an operating system. The tests feed in bytes, and deliver the messages between shards in
 //! random order, but FIFO for each pair of shards.
+#![expect(
+    deprecated,
+    reason = "the tests configure their shards through the released types"
+)]
 
 use super::*;
 use crate::host::ConnectionKind;

@@ -1,13 +1,21 @@
 //! Claims: locks on this shard's store that last across event-loop iterations. They are taken by `DEBUG RELOAD` and by
-//! the requests that wait for it.
+//! the requests that wait for it. Claims are granted in the order of their arrival, so none starves.
 
 use super::Stores;
-use super::lock_table::{Access, Claim, LockTable, Ticket};
 use kevy_proto::ids::TransactionId;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
+
+/// The lock mode of a claim.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Access {
+    /// A read, which is compatible with other reads.
+    Shared,
+    /// A write, which conflicts with every other claim.
+    Exclusive,
+}
 
 /// The action to take once a queued claim (a lock request) is granted.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Waiting {
     /// The requesting shard is notified, and holds the claim until it releases it.
     Holder(TransactionId, Access),
@@ -18,73 +26,101 @@ pub(crate) enum Waiting {
 /// The long-lived locks (claims) on one store.
 #[derive(Debug, Default)]
 pub(super) struct Claims {
-    table: LockTable,
-    waiting: BTreeMap<Ticket, Waiting>,
-    /// The granted claims that stay held across event-loop iterations.
-    held: BTreeMap<TransactionId, (Ticket, Access)>,
+    waiting: VecDeque<Waiting>,
+    held: BTreeMap<TransactionId, Access>,
 }
 
 impl Claims {
     pub(super) fn check(&self) {
-        assert_eq!(
-            self.table.len(),
-            self.waiting.len() + self.held.len(),
-            "every claim waits or is held"
-        );
-        let is_exclusive = self
-            .held
-            .values()
-            .any(|(_, access)| *access == Access::Exclusive);
         assert!(
-            !is_exclusive || self.held.len() == 1,
+            !self.is_exclusive() || self.held.len() == 1,
             "an exclusive claim is held alone"
         );
+        assert!(
+            self.waiting.is_empty() || !self.held.is_empty(),
+            "no claim waits for a free store"
+        );
+    }
+
+    fn is_exclusive(&self) -> bool {
+        let mut held = self.held.values();
+        held.any(|access| *access == Access::Exclusive)
+    }
+
+    fn grant(&mut self) -> Option<Waiting> {
+        let (id, access) = match *self.waiting.front()? {
+            Waiting::Holder(id, access) => (id, access),
+            Waiting::Reload(id) => (id, Access::Exclusive),
+        };
+        let is_free = match access {
+            Access::Shared => !self.is_exclusive(),
+            Access::Exclusive => self.held.is_empty(),
+        };
+        if !is_free {
+            return None;
+        }
+        self.held.insert(id, access);
+        self.waiting.pop_front()
     }
 }
 
 impl Stores {
     /// The number of long-lived locks on this shard's store, held or requested.
     pub(crate) fn claims(&self) -> usize {
-        self.claims.table.len()
+        self.claims.waiting.len() + self.claims.held.len()
     }
 
     /// Whether this shard's store is locked exclusively, as it is during `DEBUG RELOAD`.
     pub(crate) fn is_store_claimed(&self) -> bool {
-        self.claims
-            .held
-            .values()
-            .any(|(_, access)| *access == Access::Exclusive)
+        self.claims.is_exclusive()
     }
 
-    /// Queues a request for a long-lived lock on this shard's store. Returns its ticket if it is granted at once.
-    pub(crate) fn enqueue_claim(&mut self, waiting: Waiting) -> Option<Ticket> {
-        let access = match waiting {
-            Waiting::Holder(_, access) => access,
-            Waiting::Reload(_) => Access::Exclusive,
+    /// Queues a request for a long-lived lock on this shard's store. The caller must then call `grant_claim`.
+    pub(crate) fn enqueue_claim(&mut self, waiting: Waiting) {
+        self.claims.waiting.push_back(waiting);
+    }
+
+    /// Grants the oldest request, unless a held lock conflicts with it.
+    pub(crate) fn grant_claim(&mut self) -> Option<Waiting> {
+        self.claims.grant()
+    }
+
+    /// Releases the lock that is held under `id`, and returns whether there was one. The caller must then call `grant_claim`.
+    pub(crate) fn end_claim(&mut self, id: TransactionId) -> bool {
+        self.claims.held.remove(&id).is_some()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use kevy_proto::ids::ShardId;
+
+    fn id(sequence: u64) -> TransactionId {
+        let coordinator = ShardId(0);
+        TransactionId {
+            coordinator,
+            sequence,
+        }
+    }
+
+    #[test]
+    fn readers_share_the_store_and_do_not_overtake_a_waiting_reload() {
+        let reader = |sequence| Waiting::Holder(id(sequence), Access::Shared);
+        let reload = Waiting::Reload(id(3));
+        let mut claims = Claims {
+            waiting: [reader(1), reader(2), reload, reader(4), reader(5)].into(),
+            ..Claims::default()
         };
-        let (ticket, is_held) = self.claims.table.enqueue(Claim::Whole(access));
-        self.claims.waiting.insert(ticket, waiting);
-        is_held.then_some(ticket)
-    }
-
-    /// Removes and returns the action that waited for a store lock that is now granted. The caller must then
-    /// call `keep_claim` or `end_claim`.
-    pub(crate) fn take_granted(&mut self, ticket: Ticket) -> Option<Waiting> {
-        self.claims.waiting.remove(&ticket)
-    }
-
-    /// Keeps a granted store lock held across event-loop iterations, under `id`.
-    pub(crate) fn keep_claim(&mut self, id: TransactionId, ticket: Ticket, access: Access) {
-        self.claims.held.insert(id, (ticket, access));
-    }
-
-    /// Removes and returns the ticket stored by `keep_claim`. The caller must then call `end_claim`.
-    pub(crate) fn take_kept(&mut self, id: TransactionId) -> Option<Ticket> {
-        self.claims.held.remove(&id).map(|(ticket, _)| ticket)
-    }
-
-    /// Releases a long-lived store lock, and appends the waiting requests that now get the lock to `granted`.
-    pub(crate) fn end_claim(&mut self, ticket: Ticket, granted: &mut Vec<Ticket>) {
-        self.claims.table.release(ticket, granted);
+        let mut granted_after = |released| {
+            claims.held.remove(&id(released));
+            let granted: Vec<_> = std::iter::from_fn(|| claims.grant()).collect();
+            claims.check();
+            granted
+        };
+        assert_eq!(granted_after(0), [reader(1), reader(2)]);
+        assert_eq!(granted_after(1), []);
+        assert_eq!(granted_after(2), [reload]);
+        assert_eq!(granted_after(3), [reader(4), reader(5)]);
     }
 }

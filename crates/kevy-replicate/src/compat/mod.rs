@@ -1,6 +1,7 @@
 //! Released items that kevy no longer uses. They apply the streams of a primary that sends one for each shard.
 //!
 //! `sink/compat.rs` has the sink's part in that.
+#![deprecated(note = "a primary sends one stream, whose entries are applied as they come")]
 #![expect(deprecated, reason = "released items have to keep working")]
 
 mod cuts;

@@ -8,7 +8,6 @@ use kevy_proto::replication::HistoryId;
 
 /// Takes a replica from one consistent cut to the next. One for all shards.
 #[derive(Debug)]
-#[deprecated(note = "a primary sends one stream, whose entries are applied as they come")]
 pub struct Together {
     cuts: Cuts,
     /// For streams that carry no cuts.

@@ -1,11 +1,11 @@
-//! Buffers received entries until they may be applied. With one stream per shard, entries wait for a *cut*: a marker of a point that is
-//! consistent across all streams. In a stream without cuts, only the parts of cross-shard transactions wait.
+//! Buffers received entries until they are applied.
 
+use super::compat::Barriers;
 use crate::share::requests_of;
 use bytes::Bytes;
 use kevy_proto::ids::{ShardId, TransactionId};
 use kevy_proto::log::{Entries, Entry, EntryFault, Requests};
-use kevy_proto::replication::{Epoch, HistoryId};
+use kevy_proto::replication::Epoch;
 use std::collections::VecDeque;
 
 /// The memory that is counted for each entry in addition to its payload.
@@ -29,31 +29,6 @@ impl Incoming {
     pub fn requests(&self) -> Requests<'_> {
         requests_of(if self.void { &[] } else { &self.payload })
     }
-}
-
-/// A transaction id that is unique across all runs of all primaries.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct TransactionKey {
-    /// The history branch in which the transaction was written.
-    pub history: HistoryId,
-    /// The transaction's id within that branch.
-    pub id: TransactionId,
-}
-
-/// One shard's part of a transaction, or a consistency marker (cut), that waits for its counterparts on the other shards.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct PartNotice {
-    /// The transaction or consistency marker that the part belongs to.
-    pub key: TransactionKey,
-    /// Its offset in this shard's stream.
-    pub offset: u64,
-    /// The shards that have parts, this one included.
-    pub participants: Vec<ShardId>,
-    /// Earlier transactions of the same coordinator are durable at all of their participants.
-    pub settled_below: u64,
-    /// Counts how often the receive buffer was reset, to tell this part from an earlier copy that was dropped; see
-    /// [`super::Sink::release`].
-    pub generation: u64,
 }
 
 /// Classifies a replicated entry by whether it can be applied alone, or must wait for other shards' writes of the same
@@ -105,22 +80,11 @@ impl Class {
 
 #[derive(Debug, Default)]
 pub(super) struct Held {
-    queue: VecDeque<Incoming>,
+    pub(super) queue: VecDeque<Incoming>,
     bytes: usize,
-    /// The transaction parts and consistency markers that wait for other shards, with their offsets.
-    blocked: VecDeque<(u64, TransactionKey)>,
-    /// The last offset that may be applied. Set only in a stream with consistency markers (cuts).
-    released: Option<u64>,
     /// The offset of the last received entry.
     pub(super) received: u64,
-    pub(super) generation: u64,
-    /// This shard has agreed with the other shards to apply the cross-shard transactions up to this offset, so it must keep their entries
-    /// even after a disconnect.
-    promised: Option<u64>,
-    /// The caller was told that the buffer is full.
-    pub(super) full_reported: bool,
-    /// The primary has disconnected. Entries up to its last consistency marker may still be applied until the next connection attempt.
-    pub(super) is_draining: bool,
+    pub(super) barriers: Barriers,
 }
 
 impl Held {
@@ -128,64 +92,19 @@ impl Held {
     pub(super) fn restart(&mut self, offset: u64) {
         *self = Self {
             received: offset,
-            generation: self.generation + 1,
-            released: self.released.map(|_| offset),
+            barriers: self.barriers.restarted(offset),
             ..Self::default()
         };
     }
 
-    /// Sets whether a new connection's stream has cuts, which mark points that are consistent across shards.
-    pub(super) fn expect_cuts(&mut self, has_cuts: bool) {
-        self.released = has_cuts.then(|| self.released_to());
-    }
-
-    pub(super) fn has_cuts(&self) -> bool {
-        self.released.is_some()
-    }
-
-    /// Records a consistency marker after all entries received so far. Returns whether entries wait for it.
-    pub(super) fn push_cut(&mut self, key: TransactionKey) -> bool {
-        let waits = self.released_to() < self.received;
-        if waits
-            && self
-                .blocked
-                .back()
-                .is_none_or(|(offset, _)| *offset < self.received)
-        {
-            self.blocked.push_back((self.received, key));
-        }
-        waits
-    }
-
-    /// Whether no buffered entry can be applied until the next consistency marker arrives.
-    pub(super) fn lacks_cut(&self) -> bool {
-        self.blocked.is_empty()
-            && self
-                .queue
-                .front()
-                .is_some_and(|entry| entry.offset > self.released_to())
-    }
-
-    pub(super) fn push(&mut self, entry: Incoming, part: Option<TransactionKey>) {
+    pub(super) fn push(&mut self, entry: Incoming) {
         debug_assert_eq!(entry.offset, self.received + 1, "entries follow each other");
         self.received = entry.offset;
-        let key = part.map(|key| (entry.offset, key));
-        self.blocked.extend(key);
         self.bytes += entry.payload.len() + OVERHEAD_BYTES;
         self.queue.push_back(entry);
     }
 
-    /// Up to which offset entries may be applied.
-    pub(super) fn released_to(&self) -> u64 {
-        let before_part = || {
-            self.blocked
-                .front()
-                .map_or(self.received, |(offset, _)| offset - 1)
-        };
-        self.released.unwrap_or_else(before_part)
-    }
-
-    /// Takes the next entry, unless it still waits for other shards.
+    /// Takes the next entry that may be applied.
     pub(super) fn pop(&mut self) -> Option<Incoming> {
         let released = self.released_to();
         let entry = self.queue.pop_front_if(|entry| entry.offset <= released)?;
@@ -193,57 +112,15 @@ impl Held {
         Some(entry)
     }
 
-    /// Keeps this shard's parts of cross-shard transactions up to offset `up_to` across a disconnect, until they are applied or cancelled.
-    pub(super) fn promise(&mut self, up_to: u64) {
-        self.promised = Some(up_to);
-    }
-
-    pub(super) fn has_promised(&self) -> bool {
-        self.promised.is_some()
-    }
-
-    pub(super) fn forget_promise(&mut self) {
-        self.promised = None;
-    }
-
-    pub(super) fn release(&mut self, up_to: u64) {
-        self.released = self
-            .released
-            .map(|before| before.max(up_to.min(self.received)));
-        self.promised = None;
-        while self.blocked.pop_front_if(|(at, _)| *at <= up_to).is_some() {}
-    }
-
-    /// Marks this shard's buffered writes of transaction `id` as rolled back, after the primary has restarted without it. Returns the
-    /// transaction if it was still waiting for other shards.
-    pub(super) fn void(&mut self, id: TransactionId, now: HistoryId) -> Option<TransactionKey> {
-        let named = |(_, key): &(u64, TransactionKey)| key.id == id && key.history != now;
-        let at = self.blocked.iter().rposition(named)?;
-        let (offset, key) = self.blocked.remove(at)?;
-        let entry = self.queue.iter_mut().find(|entry| entry.offset == offset)?;
-        entry.void = true;
-        Some(key)
-    }
-
-    /// Drops the entries that still wait for other shards, except those that this shard has promised to
-    /// apply. Returns whether the other shards must be told.
-    pub(super) fn drop_unreleased(&mut self) -> bool {
-        let kept = self.released_to().max(self.promised.unwrap_or(0));
+    /// Drops the entries after offset `kept`.
+    pub(super) fn truncate(&mut self, kept: u64) {
         while let Some(entry) = self.queue.pop_back_if(|entry| entry.offset > kept) {
             self.bytes -= entry.payload.len() + OVERHEAD_BYTES;
         }
         self.received = kept;
-        self.generation += 1;
-        let waited = self.blocked.len();
-        self.blocked.retain(|(offset, _)| *offset <= kept);
-        self.blocked.len() < waited || self.has_cuts()
     }
 
     pub(super) fn bytes(&self) -> usize {
         self.bytes
-    }
-
-    pub(super) fn blocked_parts(&self) -> usize {
-        self.blocked.len()
     }
 }

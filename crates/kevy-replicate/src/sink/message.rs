@@ -1,8 +1,7 @@
 //! Handles the messages that a replica receives from its primary.
 
-use super::TransactionKey;
 use super::held::Class;
-use super::{ACK_INTERVAL, Incoming, PartNotice, Position, Sink, SinkEffect, SinkReport, State};
+use super::{ACK_INTERVAL, Incoming, Position, Sink, SinkEffect, SinkReport, State};
 use crate::LinkId;
 use bytes::{Buf, Bytes};
 use kevy_proto::log::EntryFault;
@@ -12,10 +11,6 @@ use kevy_proto::replication::{
     SnapshotTotals, StreamFault, StreamMessage, Terms, decode_message,
 };
 use kevy_proto::time::Instant;
-
-/// The limit on received entries that wait for the primary to mark a point at which all shards' streams are consistent (a cut).
-/// Beyond it, the replica gives up and requests a full sync.
-const UNCUT_BYTES: u64 = 4 << 30;
 
 /// A snapshot on its way.
 #[derive(Debug)]
@@ -264,42 +259,11 @@ impl Sink {
         position.map(|position| &position.history)
     }
 
-    fn hold(&mut self, mut entry: Incoming, history: HistoryId, now: Instant) {
-        let class = Class::of(&entry.payload);
-        let class = match self.config.share {
-            Some(share) => class.map(|class| class.shared(share, &mut entry)),
-            None => class,
-        };
-        match class {
+    fn hold(&mut self, entry: Incoming, history: HistoryId, now: Instant) {
+        match Class::of(&entry.payload) {
             Err(fault) => self.refuse_entry(fault, now),
-            Ok(_) if self.held.lacks_cut() && self.held.bytes() as u64 > UNCUT_BYTES => {
-                self.distrust(SinkReport::Doubted, now);
-            }
-            Ok(Class::Plain) => self.held.push(entry, None),
-            Ok(Class::Part { .. }) if self.held.has_cuts() => self.held.push(entry, None),
-            Ok(Class::Part {
-                id,
-                settled_below,
-                participants,
-            }) => {
-                let key = TransactionKey { history, id };
-                let notice = PartNotice {
-                    key,
-                    offset: entry.offset,
-                    participants,
-                    settled_below,
-                    generation: self.held.generation,
-                };
-                self.held.push(entry, Some(key));
-                self.effects.push_back(SinkEffect::Part(notice));
-            }
-            Ok(Class::Skipped) => self.distrust(SinkReport::AppliedIsSkipped, now),
-            Ok(Class::Dropped(transactions)) => {
-                self.held.push(entry, None);
-                for id in transactions {
-                    self.handle_void(id, history, now);
-                }
-            }
+            Ok(Class::Plain) if self.is_alone() => self.held.push(entry),
+            Ok(class) => self.hold_for_other_shards(entry, class, history, now),
         }
     }
 

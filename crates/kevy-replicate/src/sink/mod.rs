@@ -19,9 +19,11 @@ mod message;
 mod pushes;
 mod status;
 
+#[expect(deprecated, reason = "released items keep their paths")]
+pub use compat::{MAX_HELD_PARTS, PartNotice, TransactionKey};
 pub use config::SinkConfig;
 pub use effect::{SinkEffect, SinkReport};
-pub use held::{Incoming, PartNotice, TransactionKey};
+pub use held::Incoming;
 pub use status::SinkStatus;
 
 use crate::LinkId;
@@ -41,8 +43,6 @@ use std::time::Duration;
 pub const ACK_INTERVAL: Duration = Duration::from_secs(1);
 /// The buffer capacity for encoding one `REPLCONF ACK` without reallocating.
 const ACK_BYTES: usize = 128;
-/// How many parts of transactions may wait for other shards' parts.
-pub const MAX_HELD_PARTS: usize = 4096;
 
 /// Which upstreams a sink accepts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -202,10 +202,7 @@ impl Sink {
 
     /// Whether the connection should be read. False while too much is waiting to be applied.
     pub fn wants_bytes(&self) -> bool {
-        !self.end_handed
-            && !self.held.has_promised()
-            && (self.held.bytes() < self.config.held_bytes || self.held.lacks_cut())
-            && self.held.blocked_parts() < MAX_HELD_PARTS
+        !self.end_handed && self.held.has_room(self.config.held_bytes)
     }
 
     /// When [`Sink::handle_timeout`] wants to be called next.
@@ -213,7 +210,7 @@ impl Sink {
         match &self.state {
             State::Stopped => None,
             State::Resting { until } => {
-                (self.held.is_draining || self.is_settled()).then_some(*until)
+                (self.held.is_draining() || self.is_settled()).then_some(*until)
             }
             State::Connecting { since } | State::Handshaking { since } => {
                 Some(*since + self.config.handshake_timeout)
@@ -232,7 +229,7 @@ impl Sink {
             State::Stopped => {}
             State::Resting { until } => {
                 let is_due = *until <= now;
-                if is_due && self.held.is_draining {
+                if is_due && self.held.is_draining() {
                     self.forget_held();
                 }
                 // Reconnect only once all received entries are applied, because the handshake asks to resume from the applied offset.
@@ -314,11 +311,7 @@ impl Sink {
     pub fn handle_closed(&mut self, link: LinkId, now: Instant) {
         let open = !matches!(self.state, State::Stopped | State::Resting { .. });
         if link == self.link && open {
-            if matches!(self.state, State::Streaming) && self.has_cuts() {
-                let until = now + self.backoff.next();
-                self.leave_link(State::Resting { until });
-                self.held.is_draining = true;
-            } else {
+            if !self.drain_cuts(now) {
                 self.end_link(now);
             }
             self.report(SinkReport::Lost);
@@ -356,13 +349,6 @@ impl Sink {
         self.input.clear();
         (self.handshaking, self.ack_due) = (None, false);
         (self.mark, self.epoch) = (None, None);
-    }
-
-    fn forget_held(&mut self) {
-        if self.held.drop_unreleased() {
-            self.effects.push_back(SinkEffect::PartsForgotten);
-        }
-        (self.held.full_reported, self.held.is_draining) = (false, false);
     }
 
     /// Sets which upstreams are accepted. To be followed by [`Sink::retarget`].

@@ -7,7 +7,7 @@ use crate::Share;
 use bytes::{Buf, BytesMut};
 use kevy_proto::mutant;
 use kevy_proto::replication::{
-    Answer, Capabilities, Continuity, Handshake, Members, PeerRequest, Terms, VERSION, push_ordered,
+    Answer, Capabilities, Continuity, Handshake, Members, PeerRequest, Terms, VERSION,
 };
 use kevy_proto::resp::Decoded;
 use kevy_proto::time::Instant;
@@ -274,14 +274,8 @@ impl Source {
         if let Some(before) = before {
             self.close(before, CloseReason::Replaced);
         }
-        let makes_cuts = self.makes_cuts();
+        self.announce_cuts(link);
         if let Some(open) = self.links.get_mut(&link) {
-            if makes_cuts && open.capabilities.cuts {
-                let mut out = BytesMut::new();
-                push_ordered(&mut out);
-                open.queue(out.freeze());
-                open.next_cut = Some(0);
-            }
             open.replica = Some(key);
             open.heard_at = now;
             open.next = handshake.from.saturating_add(1);

@@ -11,7 +11,7 @@
 //! Only the bytes that are being sent are copied for a replica, so a stalled replica costs no further memory. Once the
 //! backlog has dropped its next entry, it gets a full sync.
 
-mod cuts;
+mod compat;
 mod handshake;
 mod link;
 mod logged;
@@ -33,7 +33,7 @@ use crate::Backlog;
 use bytes::Bytes;
 use kevy_proto::group::Addressee;
 use kevy_proto::ids::ShardId;
-use kevy_proto::replication::{CutRange, Epoch, History, HistoryId, Members};
+use kevy_proto::replication::{Epoch, History, HistoryId, Members};
 use kevy_proto::time::Instant;
 use link::{Link, LinkState};
 use slot::{Slot, SlotKey};
@@ -221,10 +221,8 @@ pub struct Source {
     has_databases: bool,
     /// Who this node is, if it is a member and knows its group.
     identity: Option<Addressee>,
-    offers_cuts: bool,
     sync_reserve_bytes: Option<usize>,
-    /// The consistency markers of the newest history branch: at most one for each entry of the backlog.
-    cuts: VecDeque<CutRange>,
+    cuts: compat::Cuts,
     /// The shard whose keys the last snapshot held, or `None` if it held all keys. Waiting full syncs are served round-robin,
     /// starting after this shard.
     last_snapshot_view: Option<ShardId>,
@@ -259,9 +257,8 @@ impl Source {
             voters: None,
             has_databases: false,
             identity: None,
-            offers_cuts: false,
             sync_reserve_bytes: None,
-            cuts: VecDeque::new(),
+            cuts: compat::Cuts::default(),
             last_snapshot_view: None,
         }
     }

@@ -141,10 +141,7 @@ impl Source {
             link.next += 1;
         }
         link.supplied.trim(link.next - 1);
-        if let Some(cut) = cut.filter(|_| link.next > last) {
-            cut.encode(&mut batch);
-            link.next_cut = Some(cut.last + 1);
-        }
+        link.push_cut(cut, &mut batch);
         if !batch.is_empty() {
             link.queue(batch.freeze());
         }

@@ -1,7 +1,5 @@
 //! Exchanges between a source and a sink, one for each known class of replication bug.
 
-#[expect(deprecated, reason = "released items have to keep working")]
-mod cuts;
 mod finder;
 mod logged;
 mod primary;

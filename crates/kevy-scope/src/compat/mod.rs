@@ -11,13 +11,17 @@
 //!   [`Ownership::note_complete`]. Only a copy of the newest generation may take over.
 //! * **Moving.** [Invite](Ownership::invite) the target, and call [`Ownership::begin_move`] when it has caught up. The keys travel in
 //!   the scope's stream, so the frames of the move only begin and seal it.
+#![expect(deprecated, reason = "released items have to keep working")]
+#![deprecated(note = "kevy no longer speaks this protocol; set `[cluster] scopes` of a server")]
 
+mod config;
 mod move_source;
 mod move_target;
 pub(crate) mod names;
 mod ownership;
 mod region;
 
+pub use config::Config;
 pub use move_source::{CHUNK_BYTES, MoveSource, SourceStep};
 pub use move_target::{MoveTarget, TargetStep};
 pub use ownership::{Fetch, Ingest, MAX_QUEUED_EFFECTS, MoveStatus, Ownership};

@@ -1,7 +1,9 @@
 //! The *beat*, which is the part of a heartbeat that carries each scope's term and lease holder, and its encoder.
 
 use super::{Given, MoveId, Prefix, Term};
-use crate::election::{Announcement, NodeId, field, flag, frame};
+use crate::compat::election::{flag, frame};
+use crate::election::fields::field;
+use crate::election::{Announcement, NodeId};
 use alloc::vec::Vec;
 use bytes::{BufMut, BytesMut};
 

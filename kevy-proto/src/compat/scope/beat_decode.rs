@@ -2,7 +2,8 @@
 
 use super::beat::{KIND_BEAT, standing, tag};
 use super::{Beat, BeatEnvelope, Given, MAX_SCOPES, MoveId, Prefix, Standing, Term, Word};
-use crate::election::{Announcement, FrameFault, MAX_FRAME_BYTES, NodeId, VERSION, take_field};
+use crate::election::fields::take_field;
+use crate::election::{Announcement, FrameFault, MAX_FRAME_BYTES, NodeId, VERSION};
 use alloc::vec::Vec;
 use bytes::Buf;
 

@@ -11,7 +11,6 @@ const LISTENING_ROUNDS: u32 = 5;
 
 impl Election {
     /// The shard count with which the owner should start this member again. Only a member without data is told one.
-    #[deprecated(note = "members of a group may have different shard counts")]
     pub fn shards_to_adopt(&self, now: Instant) -> Option<u16> {
         let timing = self.timing();
         let has_listened = now + timing.down_after

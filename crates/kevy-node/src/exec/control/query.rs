@@ -1,4 +1,8 @@
 //! The control queries that are sent to every shard, and their answers.
+#![expect(
+    deprecated,
+    reason = "the released `Query` and `Answer` hold retired types"
+)]
 
 use super::observation::{Observation, Observed};
 use super::summary::Summary;

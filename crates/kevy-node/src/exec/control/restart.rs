@@ -1,5 +1,6 @@
 //! In-process restarts, which a node uses to roll back its data or to change its members or scopes.
 
+#[expect(deprecated, reason = "released items keep their paths")]
 pub use crate::compat::keep_shard_count;
 use crate::shard::Shard;
 use kevy_config::ReplicationRole;

@@ -1,8 +1,9 @@
-//! A queue of lock requests (claims) on one store, for changes that span event-loop iterations. Ordinary commands do not use it.
+//! A queue of lock requests (claims) on one store, for changes that span event-loop iterations.
 //!
 //! A claim names keys (by fingerprint) or the whole store, shared or exclusive. Claims are queued in the order of their arrival;
 //! a claim is *held* once no earlier claim, held or waiting, is in conflict with it. Hence no claim starves.
 
+pub use crate::store::Access;
 use hashbrown::HashMap;
 use std::collections::{BTreeMap, VecDeque};
 
@@ -13,15 +14,6 @@ pub enum Claim {
     Keys(Vec<(u64, Access)>),
     /// The shard's whole key space.
     Whole(Access),
-}
-
-/// The lock mode of a claim.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Access {
-    /// A read, which is compatible with other reads.
-    Shared,
-    /// A write, which conflicts with every other claim.
-    Exclusive,
 }
 
 /// The place of a lock request (claim) in the order of arrival.

@@ -2,7 +2,6 @@
 
 use crate::Mutation;
 use crate::{Membership, Timing, TimingFault};
-use kevy_proto::election::Ballot;
 
 /// The configuration of an election.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -35,13 +34,4 @@ impl Config {
             mutation: Mutation::None,
         })
     }
-}
-
-/// The election state that a member finds on disk at startup.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Memory {
-    /// The stored epoch and vote.
-    Ballot(Ballot),
-    /// There is no file, or it cannot be read.
-    Lost,
 }

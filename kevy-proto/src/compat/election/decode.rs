@@ -1,10 +1,11 @@
 //! Decodes election messages, without trusting the lengths that they announce.
 
 use super::encode::{REASONS, STANDINGS, kind, tag};
-use super::position::POSITION_BYTES;
-use super::{
-    Accept, Echo, Envelope, Handover, Heartbeat, MAX_FRAME_BYTES, Message, NodeId, Offer,
-    Positions, Refuse, ShardPosition, VERSION,
+use super::{MAX_FRAME_BYTES, POSITION_BYTES, VERSION};
+use crate::election::fields::take_field;
+use crate::election::{
+    Accept, Echo, Envelope, Handover, Heartbeat, Message, NodeId, Offer, Positions, Refuse,
+    ShardPosition,
 };
 use crate::replication::Epoch;
 use bytes::Buf;
@@ -55,13 +56,6 @@ pub fn decode_frame(buffer: &[u8]) -> Result<Option<(Envelope, usize)>, FrameFau
     };
     let fields = Fields::read(&body[BODY_HEADER_BYTES..])?;
     Ok(Some((fields.envelope(body[1])?, end)))
-}
-
-/// Takes the next field off `rest` and returns its value; none if it is truncated.
-pub(crate) fn take_field<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
-    let _tag = rest.split_off_first()?;
-    let length = rest.try_get_u16_le().ok()?;
-    rest.split_off(..usize::from(length))
 }
 
 /// The field values of a frame, indexed by tag. Unknown tags are skipped.
@@ -177,8 +171,8 @@ fn required<T>(tag: u8, value: Option<T>) -> Result<T, FrameFault> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::*;
     use super::*;
+    use crate::election::*;
     use alloc::vec::Vec;
     use bytes::BytesMut;
     use proptest::prelude::*;

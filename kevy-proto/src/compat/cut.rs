@@ -1,6 +1,6 @@
 //! A cut is a point in each of a primary's streams, such that the entries before them form a consistent state.
 
-use super::push::{CUT, ORDERED, push_frame};
+use crate::replication::push::{CUT, ORDERED, push_frame};
 use bytes::{BufMut, BytesMut};
 
 /// A range of cuts (numbered points at which all shards' streams are consistent) that all fall at the same offset of one shard's stream.
@@ -26,7 +26,7 @@ impl CutRange {
         }
     }
 
-    pub(super) fn parse(payload: &[u8]) -> Option<Self> {
+    pub(crate) fn parse(payload: &[u8]) -> Option<Self> {
         let [first, last, offset] = payload.as_chunks().0.first_chunk()?.map(u64::from_le_bytes);
         (first <= last).then_some(Self {
             first,

@@ -1,6 +1,8 @@
 //! Encodes election messages.
 
-use super::{Echo, Envelope, Message, NodeId, Positions, Refusal, Standing, VERSION};
+use super::{POSITION_BYTES, VERSION};
+use crate::election::fields::field;
+use crate::election::{Echo, Envelope, Message, NodeId, Positions, Refusal, Standing};
 use crate::replication::Epoch;
 use bytes::{BufMut, BytesMut};
 
@@ -109,12 +111,6 @@ fn message(out: &mut BytesMut, message: &Message) {
     }
 }
 
-pub(crate) fn field(out: &mut BytesMut, tag: u8, bytes: &[u8]) {
-    out.put_u8(tag);
-    out.put_u16_le(bytes.len() as u16);
-    out.put_slice(bytes);
-}
-
 fn id(out: &mut BytesMut, tag: u8, id: &NodeId) {
     field(out, tag, id.as_bytes());
 }
@@ -141,7 +137,7 @@ pub(crate) fn flag(out: &mut BytesMut, tag: u8, set: bool) {
 fn positions(out: &mut BytesMut, positions: &Positions) {
     let shards = positions.shards();
     out.put_u8(tag::POSITIONS);
-    out.put_u16_le((shards.len() * super::position::POSITION_BYTES) as u16);
+    out.put_u16_le((shards.len() * POSITION_BYTES) as u16);
     for shard in shards {
         out.put_u64_le(shard.epoch.0);
         out.put_u64_le(shard.offset);

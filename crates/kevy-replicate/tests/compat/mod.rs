@@ -1,0 +1,6 @@
+//! Tests of the retired streams of single shards. `.ci/full compat` runs them.
+#![expect(deprecated, reason = "released items have to keep working")]
+
+mod cuts;
+mod shards;
+mod share;
