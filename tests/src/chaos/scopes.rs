@@ -11,6 +11,7 @@ use crate::members::Members;
 use crate::process::{self, Signal};
 use crate::reply::Reply;
 use fastrand::Rng;
+use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 const ALL: [usize; 4] = [0, 1, 2, 3];
@@ -76,15 +77,23 @@ pub struct ScopedCluster {
 
 impl ScopedCluster {
     /// Starts it with `handback = "auto"`. `config` is as for [`Members::start`].
-    pub fn start(config: &str, mut rng: Rng) -> Self {
+    pub fn start(config: &str, rng: Rng) -> Self {
+        Self::start_on(None, config, rng)
+    }
+
+    /// As [`ScopedCluster::start`], on another build of kevy. A member that is started again runs the build under test.
+    pub fn start_on(binary: Option<PathBuf>, config: &str, mut rng: Rng) -> Self {
         let mut members = Members::new(ALL.len(), MOST_THREADS, config);
+        members.set_binary(binary);
         let table = rng.usize(..TABLES.len());
         members.set_scopes(TABLES[table], HANDBACK);
         for index in ALL {
             members.set_threads(index, rng.u16(1..=MOST_THREADS));
         }
+        let mut members = members.start_all();
+        members.set_binary(None);
         Self {
-            members: members.start_all(),
+            members,
             table,
             rng,
             began: Instant::now(),
@@ -128,6 +137,15 @@ impl ScopedCluster {
             let scope = SCOPES[chosen];
             self.note(&format!("{fault:?} of {}", scope.prefix));
             self.inject(fault, scope, signal, &loads[chosen]);
+            self.await_recovery(loads);
+        }
+    }
+
+    /// Restarts the members one at a time, each after the cluster has recovered from the one before.
+    pub fn restart_in_turn(&mut self, order: [usize; 4], loads: &[Workload; 3]) {
+        self.await_recovery(loads);
+        for index in order {
+            self.restart(&[index], Signal::TERM);
             self.await_recovery(loads);
         }
     }

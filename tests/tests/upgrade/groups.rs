@@ -1,5 +1,8 @@
 //! The directories that a cluster of release 0.1.0 left after a kill open whole (`tests/data/cluster-0.1.0/README.md`).
-//! A release with a log for each shard and this version refuse each other, and lose nothing by it. `tests/upgrade` runs those tests.
+//! Running groups and replicas of a release lose nothing by an upgrade. `tests/upgrade` runs those tests.
+
+mod compatible;
+mod incompatible;
 
 use kevy_tests::binary::repository;
 use kevy_tests::chaos::{Workload, audit};
@@ -7,10 +10,11 @@ use kevy_tests::members::Members;
 use kevy_tests::ports;
 use kevy_tests::process::{Signal, poll};
 use kevy_tests::reply::Reply;
-use kevy_tests::server::{Server, Spec, run_kevy};
+use kevy_tests::server::{Server, Spec};
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::PathBuf;
+use tempfile::TempDir;
 
 #[test]
 fn a_killed_cluster_of_the_last_release_keeps_every_acknowledged_write() -> std::io::Result<()> {
@@ -90,12 +94,56 @@ fn audit_group(members: &Members, workload: Workload) {
     }
 }
 
-fn await_words(mut log: impl FnMut() -> String, words: &str) {
-    assert!(
-        poll(|| log().find(words)).is_some(),
-        "no {words:?} in {}",
-        log()
-    );
+/// A primary (0) and a replica (1) that run the release, until they are upgraded.
+struct Pair {
+    specs: [Spec; 2],
+    servers: Vec<Server>,
+    _configuration: (ports::PortRange, TempDir),
+}
+
+impl Pair {
+    /// Starts both, and replicates two keys.
+    fn start() -> Self {
+        let (ports, files) = (ports::free_ports(4), TempDir::new().unwrap());
+        let roles = [
+            "'primary'".into(),
+            format!("'replica'\nupstream = '127.0.0.1:{}'", ports.first()),
+        ];
+        let specs = [0, 1].map(|index: u16| {
+            let path = files.path().join(format!("{index}.toml"));
+            let (role, base) = (&roles[usize::from(index)], ports.at(2 * index));
+            let text = format!("[replication]\nlisten_port_base = {base}\nrole = {role}");
+            fs::write(&path, text).unwrap();
+            Spec::threads(2).durable().arg("--config").arg(path)
+        });
+        let pair = Self {
+            servers: specs
+                .clone()
+                .map(|spec| spec.binary(released()).start())
+                .into(),
+            specs,
+            _configuration: (ports, files),
+        };
+        pair.write("MSET a 1 b 1");
+        pair.await_replicated(2);
+        pair
+    }
+
+    fn upgrade(&mut self, index: usize) {
+        let (_, directory) = self.servers.remove(index).stop(Signal::TERM);
+        self.servers
+            .insert(index, self.specs[index].clone().start_in(directory));
+    }
+
+    fn write(&self, line: &str) {
+        assert_eq!(self.servers[0].connect().run(line), Reply::ok());
+    }
+
+    fn await_replicated(&self, keys: i64) {
+        let has_them =
+            || (self.servers[1].connect().run("DBSIZE") == Reply::Integer(keys)).then_some(());
+        assert!(poll(has_them).is_some(), "{keys} keys");
+    }
 }
 
 #[test]
@@ -111,82 +159,5 @@ fn a_group_that_is_upgraded_all_together_loses_no_acknowledged_write() {
         (1..=3).for_each(|step| end(&mut members, (primary + step) % 3));
         (0..3).for_each(|step| members.start_again((primary + step) % 3));
         audit_group(&members, workload);
-    }
-}
-
-#[test]
-#[ignore = "needs the binary of a release, which tests/upgrade builds"]
-fn members_of_both_versions_ignore_each_other_and_lose_no_acknowledged_write() {
-    // The primary goes last, first, and in between.
-    for (threads, steps) in [
-        (2, [1, 2, 0]),
-        (2, [0, 1, 2]),
-        (2, [1, 0, 2]),
-        (1, [1, 2, 0]),
-        (1, [1, 0, 2]),
-    ] {
-        let (mut members, workload) = released_group(threads, SYNCHRONOUS);
-        let primary = members.primary();
-        let [first, second, last] = steps.map(|step| (primary + step) % 3);
-        for index in [first, second] {
-            stop(&mut members, index);
-            members.start_again(index);
-            await_words(|| members.words(index), "runs an earlier release");
-            let address = format!("127.0.0.1:{}", members.port(index));
-            await_words(
-                || run_kevy(&["status", &address], &[]).stdout,
-                "members of an earlier release",
-            );
-            // The version that has the majority takes writes.
-            workload.await_more(1000);
-        }
-        stop(&mut members, last);
-        members.start_again(last);
-        audit_group(&members, workload);
-    }
-}
-
-#[test]
-#[ignore = "needs the binary of a release, which tests/upgrade builds"]
-fn a_replica_of_the_other_version_is_refused_and_keeps_its_data() {
-    for (first, refusal) in [(0, "upgrade this replica"), (1, "Upgrade the primary")] {
-        let (ports, files) = (ports::free_ports(4), tempfile::tempdir().unwrap());
-        let roles = [
-            "'primary'".into(),
-            format!("'replica'\nupstream = '127.0.0.1:{}'", ports.first()),
-        ];
-        let specs = [0, 1].map(|index: u16| {
-            let (path, role) = (
-                files.path().join(format!("{index}.toml")),
-                &roles[usize::from(index)],
-            );
-            let base = ports.at(2 * index);
-            fs::write(
-                &path,
-                format!("[replication]\nlisten_port_base = {base}\nrole = {role}"),
-            )
-            .unwrap();
-            Spec::threads(2).durable().arg("--config").arg(path)
-        });
-        let upgrade = |servers: &mut Vec<Server>, index: usize| {
-            let (_, directory) = servers.remove(index).stop(Signal::TERM);
-            servers.insert(index, specs[index].clone().start_in(directory));
-        };
-        let await_keys = |server: &Server, count| {
-            let has_them =
-                || (server.connect().run("DBSIZE") == Reply::Integer(count)).then_some(());
-            assert!(poll(has_them).is_some(), "{count} keys");
-        };
-        let mut servers = Vec::from(specs.clone().map(|spec| spec.binary(released()).start()));
-        assert_eq!(servers[0].connect().run("MSET a 1 b 1"), Reply::ok());
-        await_keys(&servers[1], 2);
-
-        upgrade(&mut servers, first);
-        assert_eq!(servers[0].connect().run("MSET c 2 d 2"), Reply::ok());
-        await_words(|| servers[1].process().stderr(), refusal);
-        await_keys(&servers[1], 2);
-
-        upgrade(&mut servers, 1 - first);
-        await_keys(&servers[1], 4);
     }
 }

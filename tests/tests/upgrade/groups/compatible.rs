@@ -1,0 +1,48 @@
+//! Releases from 0.2.0 on work with this version, so they are upgraded one server at a time.
+
+use super::{Pair, SYNCHRONOUS, audit_group, released, released_group, stop};
+use fastrand::Rng;
+use kevy_tests::chaos::ScopedCluster;
+
+#[test]
+#[ignore = "needs the binary of a release, which tests/upgrade builds"]
+fn a_rolling_upgrade_of_a_group_loses_no_acknowledged_write() {
+    // The primary goes last, first, and in between.
+    for steps in [[1, 2, 0], [0, 1, 2], [1, 0, 2]] {
+        let (mut members, workload) = released_group(2, SYNCHRONOUS);
+        let primary = members.primary();
+        for index in steps.map(|step| (primary + step) % 3) {
+            stop(&mut members, index);
+            members.start_again(index);
+            members.await_following(index);
+            workload.await_more(1000);
+        }
+        audit_group(&members, workload);
+    }
+}
+
+#[test]
+#[ignore = "needs the binary of a release, which tests/upgrade builds"]
+fn a_rolling_upgrade_of_a_group_with_scopes_loses_no_acknowledged_write() {
+    for order in [[0, 1, 2, 3], [3, 2, 1, 0]] {
+        let mut cluster = ScopedCluster::start_on(Some(released()), SYNCHRONOUS, Rng::with_seed(1));
+        let loads = cluster.load(0);
+        cluster.restart_in_turn(order, &loads);
+        cluster.audit(loads);
+    }
+}
+
+#[test]
+#[ignore = "needs the binary of a release, which tests/upgrade builds"]
+fn a_replica_follows_a_primary_of_the_other_version() {
+    for first in [0, 1] {
+        let mut pair = Pair::start();
+        pair.upgrade(first);
+        pair.write("MSET c 2 d 2");
+        pair.await_replicated(4);
+
+        pair.upgrade(1 - first);
+        pair.write("MSET e 3 f 3");
+        pair.await_replicated(6);
+    }
+}
