@@ -99,26 +99,31 @@ fn scopes_survive_chaos(persistence: &str) {
 }
 
 #[test]
+#[ignore = "long; .ci/full chaos runs it"]
 fn with_the_default_everysec() {
     survives_chaos(REPLICATION);
 }
 
 #[test]
+#[ignore = "long; .ci/full chaos runs it"]
 fn with_asynchronous_replication() {
     survives_chaos("replication_buffer_size = 100000\n");
 }
 
 #[test]
+#[ignore = "long; .ci/full chaos runs it"]
 fn with_always() {
     survives_chaos(&format!("{REPLICATION}{ALWAYS}"));
 }
 
 #[test]
+#[ignore = "long; .ci/full chaos runs it"]
 fn scopes_with_the_default_everysec() {
     scopes_survive_chaos("");
 }
 
 #[test]
+#[ignore = "long; .ci/full chaos runs it"]
 fn scopes_with_always() {
     scopes_survive_chaos(ALWAYS);
 }
