@@ -1,6 +1,6 @@
 //! Tests elections when a firewall lets a member's heartbeats out, but none in.
 
-use crate::cluster::id;
+use crate::id;
 use kevy_elect::group::{Config, Duty, Group};
 use kevy_elect::{Mutation, Timing};
 use kevy_proto::domain::{Placement, Position};

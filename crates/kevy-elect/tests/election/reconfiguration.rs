@@ -1,6 +1,6 @@
 //! Tests that restarting members with any `peers` setting, at any time, never yields two disjoint quorums.
 
-use crate::cluster::id;
+use crate::id;
 use kevy_elect::{Membership, Mutation, Reconfiguration};
 use kevy_proto::election::NodeId;
 use kevy_proto::group::MemberList;

@@ -2,7 +2,7 @@
 
 use super::site::{Input, fingerprint};
 use super::world::{Violation, World, pairs};
-use crate::cluster::{id, index_of};
+use crate::{id, index_of};
 use kevy_elect::group::Domain;
 use kevy_proto::domain::RoleName;
 use std::collections::{BTreeSet, HashMap, VecDeque};

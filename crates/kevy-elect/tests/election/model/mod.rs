@@ -8,7 +8,7 @@ mod scenes;
 mod site;
 mod world;
 
-use crate::cluster::id;
+use crate::id;
 use kevy_elect::Mutation;
 use scenes::{LIMITS, SCENES};
 use world::Violation;

@@ -3,7 +3,7 @@
 use super::explore::{Bounds, Found, explore};
 use super::site::{Disk, Input, TICK};
 use super::world::{Violation, World};
-use crate::cluster::id;
+use crate::id;
 use kevy_elect::group::Config;
 use kevy_elect::{Mutation, Timing};
 

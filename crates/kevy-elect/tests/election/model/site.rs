@@ -1,6 +1,6 @@
 //! One member in the model: its clock, disk and data, and a minimal host that drives its election.
 
-use crate::cluster::id;
+use crate::id;
 use kevy_elect::group::{Config, Domain, Duty, Group};
 use kevy_proto::domain::{Ballot, Copy, Heartbeat, Placement, Position, Regions, Successor};
 use kevy_proto::election::Vote;

@@ -3,7 +3,7 @@
 //! Members are named by letters. Links are written as `"ab bc"`: the members of each word hear each other.
 
 use super::site::{Input, Shared, Site, fingerprint};
-use crate::cluster::{id, index_of};
+use crate::{id, index_of};
 use kevy_elect::group::{Config, Duty};
 use kevy_proto::domain::{Heartbeat, Position, RoleName};
 use kevy_proto::election::Vote;

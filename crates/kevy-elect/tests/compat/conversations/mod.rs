@@ -3,7 +3,6 @@
 mod data;
 mod handover;
 mod leases;
-#[expect(deprecated, reason = "released items have to keep working")]
 mod shard_count;
 mod table;
 mod votes;
