@@ -1,8 +1,9 @@
-//! Tests `group` with a model checker, and under changes of `scopes` and of the members.
+//! Tests `group` with scripts, with a model checker, and under changes of `scopes` and of the members.
 
 mod model;
 mod one_way;
 mod reconfiguration;
+mod scripts;
 mod tables;
 
 use kevy_proto::election::NodeId;
