@@ -224,11 +224,15 @@ impl Domain {
     /// Records that the term and vote in `ballot` have reached the disk.
     ///
     /// # Panics
-    /// If its term is older than that of the last stored ballot.
+    /// If its term is older than that of the last stored ballot, or newer than this member's.
     pub fn handle_stored(&mut self, ballot: Ballot) {
         assert!(
             self.durable().is_none_or(|old| old.term <= ballot.term),
             "stored terms only grow"
+        );
+        assert!(
+            ballot.term <= self.term(),
+            "a term is adopted before it is stored"
         );
         if self.durable() != Some(&ballot) {
             (self.durable, self.announced) = (Some(ballot), None);
@@ -332,7 +336,21 @@ impl Domain {
             self.leads() || self.lease.end().is_none(),
             "only a winner has a lease"
         );
+        if matches!(self.role, Role::Candidate(_)) {
+            assert_eq!(
+                self.ballot.vote,
+                Vote::For(peers.own_id()),
+                "a candidate counts its own vote"
+            );
+        }
+        if let Duty::Follow(from) | Duty::Fetch(&Fetch { from, .. }) = self.duty() {
+            assert_ne!(from, peers.own(), "keys come from another member");
+        }
         if self.leads() {
+            assert!(
+                self.current_leader().is_none(),
+                "a winner has promised its term to nobody"
+            );
             let durable = self.durable().map(|ballot| (ballot.term, ballot.vote));
             assert_eq!(
                 durable,

@@ -182,6 +182,10 @@ impl Domain {
         (status, round): (&Status, u64),
         sent_after: Option<Instant>,
     ) -> bool {
+        assert!(
+            !self.leads() && self.lease.end().is_none(),
+            "a winner resigns before it follows"
+        );
         let (is_new, is_open) = (
             self.leader(peers) != Some(from),
             status.role == RoleName::Writer,

@@ -55,6 +55,11 @@ impl Hash for Peers {
 impl Peers {
     pub(super) fn new(config: Config, entropy: u64, now: Instant) -> Self {
         let (count, timing) = (config.members.len(), config.timing);
+        assert!(config.own < count, "a member is in its own list");
+        debug_assert!(
+            config.members.is_sorted(),
+            "members are found by binary search"
+        );
         let mut heartbeats = Heartbeats::new(
             count,
             Rounds::new(entropy, timing.rounds()),

@@ -53,6 +53,10 @@ impl Domain {
         placement: Placement,
     ) {
         assert_eq!((self.duty(), start.term), (Duty::Open, self.term()));
+        debug_assert!(
+            followers.iter().all(|(id, _)| *id != peers.own_id()),
+            "a writer does not wait for itself"
+        );
         self.ballot.is_trusted = true;
         let established = (!peers.has_in_sync_sets()).then(Vec::new);
         self.role = Role::Writer(Writer {
@@ -89,9 +93,10 @@ impl Domain {
     /// Proposes a new in-sync set. Each follower must have every acknowledged write, and writes must already be waiting for it.
     ///
     /// # Panics
-    /// Unless it [may propose](Domain::may_propose).
+    /// Unless it [may propose](Domain::may_propose), and `end` lies in its term.
     pub fn propose(&mut self, followers: Vec<(NodeId, Position)>, end: Position) {
         assert!(self.may_propose(), "one set is proposed at a time");
+        assert_eq!(end.term, self.term(), "a set ends in its writer's term");
         let last = self.in_sync().expect("a writer has a set").clone();
         self.propose_set(InSync {
             version: last.version.saturating_add(1),

@@ -189,6 +189,12 @@ impl Context {
                 ..
             },
         ) = (copy.end(), &mut copy.tail);
+        assert!(
+            records
+                .back()
+                .is_none_or(|last| last.position.offset == end),
+            "the backlog ends where the copy ends"
+        );
         let before_tail = records
             .front()
             .map_or(end, |first| first.position.offset - 1);

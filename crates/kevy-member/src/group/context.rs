@@ -106,6 +106,10 @@ impl LocalCopy {
         let Some(Contents::Whole(history)) = self.contents.only_mut() else {
             unreachable!("only a whole copy gets records");
         };
+        assert!(
+            record.position.offset > history.position().offset,
+            "offsets only grow"
+        );
         history.advance(record.position);
         self.tail.push(record);
     }

@@ -277,7 +277,9 @@ impl Feeds {
     /// Starts queueing the scope's writes for replication, after position `start`. The caller must have locked all stores and logged all
     /// commits.
     pub(super) fn open(&self, scope: ScopeIndex, start: Position) {
-        self.state.lock().by_scope[scope.index()] = Feed {
+        let feed = &mut self.state.lock().by_scope[scope.index()];
+        assert!(!feed.is_open, "a term ends before the next one begins");
+        *feed = Feed {
             is_open: true,
             end: start,
             ..Feed::default()
@@ -286,8 +288,14 @@ impl Feeds {
 
     /// Stops queueing the scope's writes for replication. The caller must have locked all stores and logged all commits.
     pub(super) fn close(&self, scope: ScopeIndex) {
-        self.state.lock().by_scope[scope.index()].is_open = false;
+        let was_open = std::mem::take(&mut self.state.lock().by_scope[scope.index()].is_open);
+        assert!(was_open, "a term ends once");
         self.good[scope.index()].store(0, Ordering::Release);
+    }
+
+    /// Whether the scope's writes are queued for replication.
+    pub(super) fn is_open(&self, scope: ScopeIndex) -> bool {
+        self.state.lock().by_scope[scope.index()].is_open
     }
 
     /// Drains the entries logged since the last call. With `awaits`, the scope's next entry wakes the member.

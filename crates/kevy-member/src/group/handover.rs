@@ -67,6 +67,16 @@ impl Handover {
         target: usize,
         is_permanent: bool,
     ) -> Self {
+        assert_ne!(
+            target,
+            cx.peers().own(),
+            "a scope is handed to another member"
+        );
+        assert_eq!(
+            (cx.domain(scope).role(), cx.domain(scope).term()),
+            (RoleName::Writer, term.source.start().term),
+            "only the writer hands a scope over"
+        );
         let id = cx.peers().id(target);
         if is_permanent {
             tracing::info!("Moving scope '{}' to {id}", cx.prefix(scope));
@@ -170,6 +180,11 @@ impl Handover {
             }
             return Ok(());
         }
+        assert_eq!(
+            cx.domain(scope).handover(),
+            Some(self.to),
+            "writes stay stopped until the hand-over ends"
+        );
         let subscriber = term
             .source
             .subscriber_mut(self.target)

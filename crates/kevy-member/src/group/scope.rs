@@ -216,6 +216,10 @@ impl Scope {
         let (scope, is_closing, should_write) =
             (self.index, self.is_closing(cx), self.should_write(cx));
         let Some(term) = &mut self.term else { return };
+        assert!(
+            term.closing.is_none() || is_closing,
+            "a term that has ended is never resumed"
+        );
         if term.changes == Changes::Allowed && !should_write {
             (term.changes, cx.has_news) = (Changes::Quiescing(cx.barriers.request()), true);
         }
@@ -385,5 +389,37 @@ impl Scope {
             cx.status_by_id(scope, &configured)?.preferences.configured == Some(configured);
         (is_agreed && placement::placement(cx, scope).configured != Some(configured))
             .then_some(configured)
+    }
+
+    /// Checks that the scope's state agrees with its election and its replication queue.
+    pub(super) fn check(&self, cx: &Context) {
+        let (domain, start) = (cx.domain(self.index), self.source().map(Source::start));
+        assert_eq!(
+            cx.feeds.is_open(self.index),
+            start.is_some(),
+            "writes are queued exactly during a term"
+        );
+        if start.is_some() {
+            assert!(self.follower.is_idle(), "a scope is written or followed");
+            assert!(
+                cx.copy(self.index).position().is_some(),
+                "a writer has a whole copy"
+            );
+        }
+        if domain.duty() == Duty::Write {
+            assert_eq!(
+                start.map(|start| start.term),
+                Some(domain.term()),
+                "a writer has logged the start of its term"
+            );
+        }
+        if domain.handover().is_some() {
+            assert!(
+                self.handover
+                    .as_ref()
+                    .is_some_and(Handover::has_stopped_writes),
+                "clients are told of a hand-over that stops their writes"
+            );
+        }
     }
 }

@@ -50,6 +50,10 @@ impl Scope {
         else {
             return not_yet;
         };
+        assert!(
+            domain.role() == RoleName::Writer && domain.handover().is_none(),
+            "only an established writer admits writes"
+        );
         let lacks_followers = cx.feeds.good_followers(self.index) + cx.policy.outside_replicas
             < cx.policy.min_replicas;
         match term.in_transit {

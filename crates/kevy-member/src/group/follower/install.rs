@@ -66,6 +66,10 @@ impl Install {
         (input, contents): (Input, Contents),
         lost: LostKeys,
     ) -> Self {
+        assert!(
+            !cx.feeds.is_open(scope),
+            "a writer's keys are never replaced"
+        );
         cx.set_contents(scope, &selection.region, &contents);
         cx.notice(Notice::Subscribed(scope, true));
         let (barrier, resync) = (cx.barriers.request(), Resync::new(scope, lost));
@@ -261,6 +265,14 @@ impl Install {
 
     /// Applies a bounded part of the full sync. Call it only if [`Self::has_work`], and commit the changed keys afterwards.
     pub(super) fn work(&mut self, cx: &mut Context, host: &mut dyn Host, now: Now) {
+        assert!(
+            cx.barriers.has_passed(self.barrier),
+            "no command reads the keys that are replaced"
+        );
+        assert!(
+            !cx.copy(self.scope).is_unlogged(),
+            "an install is logged before it changes keys"
+        );
         if self.unsynced_bytes >= SYNC_BYTES {
             (self.flush, self.unsynced_bytes) = (cx.flushes.request(Durability::Forced), 0);
         }

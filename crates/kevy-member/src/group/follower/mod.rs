@@ -251,6 +251,10 @@ impl Follower {
 
     /// Applies and commits a bounded amount of replicated data. Call it only if [`Self::has_work`].
     pub(super) fn work(&mut self, cx: &mut Context, host: &mut dyn Host, now: Now) {
+        debug_assert!(
+            self.has_work(cx),
+            "keys are applied only for the present upstream"
+        );
         if let Some(install) = &mut self.install {
             install.work(cx, host, now);
         } else if let Some(session) = &mut self.session {

@@ -246,6 +246,7 @@ impl Session {
         theirs: Option<&History>,
         install: &mut Option<Install>,
     ) -> Result<Phase, End> {
+        assert!(install.is_none(), "one full sync is installed at a time");
         let (scope, region, sender) = (
             self.scope,
             &self.selection.region,
@@ -358,6 +359,10 @@ impl Session {
             .zip(position)
             .filter(|_| ack != self.sent_ack && cx.links.is_draining(self.link))
         {
+            assert!(
+                applied <= position.offset,
+                "a follower acknowledges only records that it has"
+            );
             self.sent_ack = ack;
             cx.links.send(self.link, &Frame::Ack(applied, durable));
             cx.notice(Notice::Applied(

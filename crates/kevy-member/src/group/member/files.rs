@@ -90,6 +90,10 @@ impl Member {
             if let Some(operation) = cx.identity.poll_disk(DiskTask::Scopes, now) {
                 (Operation::Identity, operation)
             } else if let Some(operation) = files.state_file.poll(DiskTask::Scopes, now) {
+                assert!(
+                    files.writing.is_none(),
+                    "one version of the state is written at a time"
+                );
                 files.writing.clone_from(&files.wanted);
                 (Operation::State, operation)
             } else if let Some(operation) = cx.storage.poll(now) {

@@ -285,12 +285,12 @@ impl Member {
     /// # Panics
     /// If one is broken.
     pub fn check(&self) {
-        for scope in self.scopes.iter().filter(|scope| scope.term.is_some()) {
-            assert!(scope.follower.is_idle(), "a scope is written or followed");
-            assert!(
-                self.cx.copy(scope.index).position().is_some(),
-                "a writer has a whole copy"
-            );
-        }
+        self.scopes.iter().for_each(|scope| scope.check(&self.cx));
+        let handovers = self
+            .scopes
+            .iter()
+            .filter_map(|scope| scope.handover.as_ref());
+        let moves = handovers.filter(|handover| handover.to().is_permanent);
+        assert!(moves.count() <= 1, "one scope moves at a time");
     }
 }

@@ -137,6 +137,11 @@ impl Source {
     }
 
     pub(super) fn subscribe(&mut self, cx: &mut Context, member: usize, subscriber: Subscriber) {
+        assert_eq!(
+            subscriber.request().term,
+            self.start.term,
+            "a follower has stored the term that it replicates"
+        );
         if let Some(old) = self.followers[member].subscriber.replace(subscriber) {
             cx.release(old.link());
         }
@@ -159,6 +164,11 @@ impl Source {
     /// Processes acknowledgements, sends records, and updates the in-sync set.
     pub(super) fn drive(&mut self, cx: &mut Context) {
         let scope = self.scope;
+        assert_eq!(
+            self.start.term,
+            cx.domain(scope).term(),
+            "a writer serves followers only in its own term"
+        );
         self.connects_until
             .get_or_insert(cx.now + cx.timing().beat * CONNECT_HEARTBEATS);
         let is_urgent = cx.feeds.take_waited(scope)

@@ -191,6 +191,10 @@ impl Subscriber {
     }
 
     fn begin_full_sync(&mut self, cx: &mut Context) {
+        assert!(
+            !self.is_syncing(),
+            "a stream carries one full sync at a time"
+        );
         cx.links.send(self.link, &Frame::FullSync(self.history(cx)));
         let sync = FullSync::new(
             self.link,
@@ -232,6 +236,7 @@ impl Subscriber {
         let Some((last, _)) = records.last() else {
             return Ok(false);
         };
+        assert_eq!(records[0].0.offset, self.sent + 1, "a stream has no gaps");
         self.sent = last.offset;
         self.resume(cx);
         cx.links.send(self.link, &Frame::Records(records));
