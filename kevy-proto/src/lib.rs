@@ -18,6 +18,7 @@
 
 #![no_std]
 #![forbid(unsafe_code)]
+#![cfg_attr(test, expect(deprecated, reason = "retired items keep their tests"))]
 
 extern crate alloc;
 

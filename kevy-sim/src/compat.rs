@@ -1,4 +1,5 @@
 //! The released mesh of the simulated host, for programs that run shards of their own on it.
+#![expect(deprecated, reason = "released items have to keep working")]
 #![deprecated(note = "the simulator passes the messages of the server itself")]
 
 use crate::turmoil_host::ShardHost;

@@ -16,6 +16,7 @@
 //! * [`moving`] lets connections move between shards, in any kind of run.
 
 #![forbid(unsafe_code)]
+#![cfg_attr(test, expect(deprecated, reason = "retired items keep their tests"))]
 
 pub mod cache;
 mod changes;

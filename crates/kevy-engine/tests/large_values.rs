@@ -320,6 +320,7 @@ fn the_lazy_free_queue_is_bounded_when_it_is_not_drained() {
 }
 
 #[test]
+#[expect(deprecated, reason = "released items have to keep working")]
 fn defragmentation_moves_small_entries_and_changes_none() {
     let mut keyspace = keyspace_of_every_type(1, 20);
     fill(&mut keyspace, "list", "big", 1000);

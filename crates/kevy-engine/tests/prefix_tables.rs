@@ -176,6 +176,7 @@ fn a_random_key_is_found_among_many_expired_ones() {
 }
 
 #[test]
+#[expect(deprecated, reason = "released items have to keep working")]
 fn a_compaction_visits_every_table() {
     let (mut keyspace, mut visited, mut next) = (filled([900, 1, 900, 900]), 0, Some(0));
     for _ in 0..keyspace.len() {

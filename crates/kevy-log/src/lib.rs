@@ -8,6 +8,7 @@
 //! blocking the event loop. Decision record 0008 explains the design, and `kevy_proto::log` documents the byte format.
 
 #![forbid(unsafe_code)]
+#![cfg_attr(test, expect(deprecated, reason = "retired items keep their tests"))]
 
 mod aside;
 mod backlog;

@@ -10,6 +10,7 @@
 //! The design is in docs/decisions/0015-scopes.md.
 
 #![forbid(unsafe_code)]
+#![cfg_attr(test, expect(deprecated, reason = "retired items keep their tests"))]
 
 mod action;
 mod compat;

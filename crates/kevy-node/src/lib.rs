@@ -15,6 +15,7 @@
 //! [`reply_order`] -> the client.
 
 #![forbid(unsafe_code)]
+#![cfg_attr(test, expect(deprecated, reason = "retired items keep their tests"))]
 
 mod base;
 mod clients;

@@ -13,6 +13,7 @@
 //! This crate's README.md describes the protocol and its guarantees, and [`kevy_proto::replication`] the wire format.
 
 #![forbid(unsafe_code)]
+#![cfg_attr(test, expect(deprecated, reason = "retired items keep their tests"))]
 
 mod backlog;
 mod backoff;

@@ -124,7 +124,7 @@ fn retired_items_are_found_under_any_path() {
 #[test]
 fn a_compat_module_that_is_not_deprecated_is_found() {
     check(
-        kevy_tests::tidy::compat::missing_deprecation,
+        missing_deprecation,
         "crates/kevy-log/src/compat/mod.rs",
         &["#[deprecated(note = \"old\")]\npub struct Old;"],
         &["#![deprecated(note = \"old\")]\npub struct Old;"],

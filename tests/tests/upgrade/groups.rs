@@ -104,7 +104,10 @@ struct Pair {
 impl Pair {
     /// Starts both, and replicates two keys.
     fn start() -> Self {
-        let (ports, files) = (ports::free_ports(4), TempDir::new().unwrap());
+        let (ports, files) = (
+            ports::free_ports(4),
+            TempDir::new().expect("a temporary directory"),
+        );
         let roles = [
             "'primary'".into(),
             format!("'replica'\nupstream = '127.0.0.1:{}'", ports.first()),
@@ -113,7 +116,7 @@ impl Pair {
             let path = files.path().join(format!("{index}.toml"));
             let (role, base) = (&roles[usize::from(index)], ports.at(2 * index));
             let text = format!("[replication]\nlisten_port_base = {base}\nrole = {role}");
-            fs::write(&path, text).unwrap();
+            fs::write(&path, text).expect("a configuration file");
             Spec::threads(2).durable().arg("--config").arg(path)
         });
         let pair = Self {

@@ -150,6 +150,7 @@ mod tests {
             _ = Context::new(&mut keyspace, reply, effects, now)
                 .run(commands.find(args).unwrap(), args);
             keyspace.expire_due(now, 1, effects);
+            #[expect(deprecated, reason = "released items have to keep working")]
             keyspace.compact(0);
             let all = keyspace.tables().flat_map(|table| table.entries.iter());
             let own = all.filter(|entry| !keyspace.is_foreign(entry.key()));

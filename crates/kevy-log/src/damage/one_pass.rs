@@ -25,9 +25,9 @@ fn load_after_survey(
     let mut loader = Loader::new(config.files, config.manifest);
     at_once(run_pass(disk, &mut loader, u64::MAX, None, |_, _| {}))?;
     loader.recover(&[loader.survey().clone()]);
-    let loaded = load(disk, &mut loader)?;
+    let found = load(disk, &mut loader)?;
     assert_eq!(loader.is_closed(), loader.survey().is_closed());
-    Ok(loaded)
+    Ok(found)
 }
 
 fn loader_of(journal: &Journal) -> Loader {
@@ -62,7 +62,7 @@ fn a_start_reads_each_byte_once() {
     let data = data.filter(|bytes| bytes.starts_with(b"KEVY"));
     assert_eq!(
         loader.read_bytes(),
-        data.map(|bytes| bytes.len() as u64).sum()
+        data.map(|bytes| bytes.len() as u64).sum::<u64>()
     );
 }
 

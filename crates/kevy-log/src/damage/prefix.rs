@@ -188,7 +188,7 @@ impl Logs {
     /// Simulates a recovery that is interrupted after the first `count` shards have recorded the end positions of all logs.
     fn restart(&mut self, count: u16) {
         let surveys = [0, 1, 2].map(|shard| self.surveyed(shard).survey().clone());
-        let ends: Option<Ends> = crate::survey::short_ends(&surveys);
+        let ends: Option<Ends> = crate::compat::survey::short_ends(&surveys);
         self.run += 1;
         for shard in 0..count {
             let (mut manifest, end) = (self.manifest(shard), self.end(shard));

@@ -2,5 +2,6 @@
 #![expect(deprecated, reason = "released items have to keep working")]
 
 mod cuts;
+mod parts;
 mod shards;
 mod share;

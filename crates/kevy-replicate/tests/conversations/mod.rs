@@ -14,8 +14,7 @@ use kevy_proto::replication::{Epoch, Handshake, History, HistoryId, push_ack};
 use kevy_proto::rng::Rng;
 use kevy_proto::time::Instant;
 use kevy_replicate::{
-    CloseReason, LinkId, PartNotice, Position, Sink, SinkConfig, SinkEffect, SinkReport, Source,
-    SourceEvent,
+    CloseReason, LinkId, Position, Sink, SinkConfig, SinkEffect, SinkReport, Source, SourceEvent,
 };
 use std::time::Duration;
 
@@ -129,13 +128,6 @@ pub(crate) fn applied_offset(effect: &SinkEffect) -> Option<u64> {
         return None;
     };
     Some(entry.offset)
-}
-
-pub(crate) fn notice_of(effect: &SinkEffect) -> Option<&PartNotice> {
-    let SinkEffect::Part(notice) = effect else {
-        return None;
-    };
-    Some(notice)
 }
 
 /// Encodes a snapshot at `offset` with the given chunks.

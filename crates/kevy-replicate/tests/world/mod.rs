@@ -11,8 +11,8 @@ use kevy_proto::resp::RequestBuffer;
 use kevy_proto::rng::Rng;
 use kevy_proto::time::Instant;
 use kevy_replicate::{
-    Incoming, LinkId, PartNotice, Position, Sink, SinkConfig, SinkEffect, SinkReport, Source,
-    SourceConfig, SourceEvent,
+    Incoming, LinkId, Position, Sink, SinkConfig, SinkEffect, SinkReport, Source, SourceConfig,
+    SourceEvent,
 };
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -93,7 +93,8 @@ pub(crate) struct Replica {
     to_install: bool,
     persisted: (Option<Position>, Vec<Bytes>),
     pub(crate) reports: Vec<SinkReport>,
-    pub(crate) parts: Vec<PartNotice>,
+    #[expect(deprecated, reason = "released items have to keep working")]
+    pub(crate) parts: Vec<kevy_replicate::PartNotice>,
     pub(crate) snapshots: usize,
     pub(crate) aborted: usize,
     pub(crate) full: usize,
