@@ -132,10 +132,9 @@ impl Process {
         actions: &mut Vec<Action>,
         now: Instant,
     ) -> bool {
-        let mut is_busy = disk.is_some_and(|disk| self.use_disk(disk, now));
-        if self.member.has_work(true) {
+        let mut is_busy = self.member.has_work(true);
+        if is_busy {
             self.member.work(&mut self.store, true, clock(now));
-            is_busy = true;
         }
         self.member.drive(self.policy, now);
         while let Some(action) = self.member.poll_action() {
@@ -155,12 +154,13 @@ impl Process {
                 Action::Send(_) | Action::Acknowledged => {}
             }
         }
+        is_busy |= disk.is_some_and(|disk| self.use_disk(disk, now));
         self.member.check();
         is_busy || self.member.has_work(true)
     }
 
     /// Completes the requested syncs and one file operation. Returns whether there was any.
-    pub(crate) fn use_disk(&mut self, disk: &mut Disk, now: Instant) -> bool {
+    fn use_disk(&mut self, disk: &mut Disk, now: Instant) -> bool {
         let (has_synced, operation) = (!self.syncs.is_empty(), self.member.poll_disk(now, None));
         for (kind, number) in self.syncs.drain(..) {
             disk.log = self.store.log();
