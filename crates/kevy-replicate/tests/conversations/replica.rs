@@ -8,8 +8,7 @@ use kevy_replicate::{LinkId, Position, SinkEffect, SinkReport};
 use std::time::Duration;
 
 use crate::conversations::{
-    A, B, FULLSYNC, NOW, applied_offset, effects_of, entry, greeting, reports, seconds, snapshot,
-    streaming,
+    A, B, FULLSYNC, NOW, effects_of, entry, greeting, reports, seconds, snapshot, streaming,
 };
 
 #[test]
