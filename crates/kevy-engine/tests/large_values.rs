@@ -339,6 +339,7 @@ fn defragmentation_moves_small_entries_and_changes_none() {
 }
 
 #[test]
+#[expect(deprecated, reason = "released items have to keep working")]
 fn defragmentation_moves_only_selected_entries_and_about_a_megabyte_per_step() {
     let mut keyspace = Keyspace::new(1);
     let value = "v".repeat(100_000);
