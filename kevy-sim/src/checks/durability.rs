@@ -5,6 +5,7 @@ use super::Violation;
 use crate::turmoil_host::Node;
 use crate::world::simulated_time;
 use kevy_node::settings::AppendFsync;
+use kevy_proto::scope::StreamPosition;
 use std::cell::RefCell;
 use std::time::Duration;
 
@@ -13,8 +14,8 @@ use std::time::Duration;
 pub(crate) struct Ack {
     pub(crate) sent: Duration,
     pub(crate) received: Duration,
-    /// The node that holds the only copy; none if the write is replicated.
-    pub(crate) holder: Option<usize>,
+    /// With scopes, the position of the write in its scope's log.
+    pub(crate) record: Option<StreamPosition>,
 }
 
 impl Ack {
@@ -23,7 +24,7 @@ impl Ack {
         Self {
             sent,
             received: simulated_time(),
-            holder: None,
+            record: None,
         }
     }
 }
@@ -77,11 +78,8 @@ pub(crate) trait Losses {
 
 impl Losses for PowerLosses {
     fn may_lose(&self, ack: Ack) -> bool {
-        self.0.borrow().iter().any(|loss| {
-            ack.holder.is_none_or(|holder| holder == loss.node)
-                && ack.sent <= loss.until
-                && loss.since <= ack.received
-        })
+        let covers = |loss: &PowerLoss| ack.sent <= loss.until && loss.since <= ack.received;
+        self.0.borrow().iter().any(covers)
     }
 }
 
@@ -121,11 +119,11 @@ impl Counter {
 mod tests {
     use super::*;
 
-    /// Node 0 acknowledges `n` at second `n`, up to `last`. `node` loses the power at second 5. Then the key holds `value`.
-    fn passes(node: usize, last: u64, value: i64) -> bool {
+    /// A node acknowledges `n` at second `n`, up to `last`, and loses power at second 5. Then the key holds `value`.
+    fn passes(last: u64, value: i64) -> bool {
         let [since, at] = [3, 5].map(Duration::from_secs);
         let losses = PowerLosses(RefCell::new(vec![PowerLoss {
-            node,
+            node: 0,
             since,
             at,
             until: at,
@@ -136,7 +134,7 @@ mod tests {
             let ack = Ack {
                 sent,
                 received: sent,
-                holder: Some(0),
+                record: None,
             };
             counter.count(n as i64, ack, &losses).unwrap();
         }
@@ -145,9 +143,8 @@ mod tests {
 
     #[test]
     fn a_power_loss_explains_only_its_own_window() {
-        assert!(passes(0, 5, 2));
-        assert!(!passes(0, 5, 1), "before the window");
-        assert!(!passes(0, 6, 5), "after it");
-        assert!(!passes(1, 5, 4), "on another node");
+        assert!(passes(5, 2));
+        assert!(!passes(5, 1), "before the window");
+        assert!(!passes(6, 5), "after it");
     }
 }

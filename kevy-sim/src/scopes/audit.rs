@@ -4,12 +4,12 @@
 use super::Play;
 use super::clients::{DATABASES, GROUP, Worker, in_database};
 use crate::checks::Violation;
-use crate::checks::durability::{Ack, Losses};
 use crate::marks::Mark;
 use crate::members::{PROGRESS, Scene, copies_on, name_of};
 use crate::reply::{Reply, Request, request};
 use crate::world::sleep;
 use kevy_proto::domain::Contents;
+use kevy_proto::scope::StreamPosition;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -59,12 +59,12 @@ async fn check_rest(play: &Play, worker: &mut Worker) -> Result<(), Violation> {
 fn check_lost_writes(play: &Play) -> Result<(), Violation> {
     let lost = play.lost.borrow();
     lost.iter()
-        .filter(|(scope, _, ack, missed_at)| {
+        .filter(|(scope, _, write)| {
             let takeovers = play.observer.takeovers(*scope);
-            !takeovers.has_lost_a_writer_since(ack.sent)
-                && !takeovers.has_reinstated(*ack, *missed_at)
+            let writer = play.observer.writer(*scope);
+            writer.is_none_or(|writer| takeovers.must_be_saved(*write, writer))
         })
-        .try_for_each(|(_, key, ack, _)| check_saved(play, key, *ack))
+        .try_for_each(|(_, key, write)| check_saved(play, key, *write))
 }
 
 /// No member is left with a part of a scope, or with the file of a full sync.
@@ -143,9 +143,8 @@ fn must_follow(play: &Play, member: usize, scope: usize) -> bool {
         })
 }
 
-/// A former writer has saved a key whose write was lost, unless a power loss has taken the write from it, or from the member
-/// that took over.
-fn check_saved(play: &Play, key: &str, ack: Ack) -> Result<(), Violation> {
+/// A former writer has saved a key whose write was lost.
+fn check_saved(play: &Play, key: &str, write: StreamPosition) -> Result<(), Violation> {
     let line = format!("\r\n{key}\r\n");
     let has_key = |bytes: &[u8]| bytes.windows(line.len()).any(|at| at == line.as_bytes());
     let is_saved = play.disks.borrow().iter().any(|disk| {
@@ -155,12 +154,10 @@ fn check_saved(play: &Play, key: &str, ack: Ack) -> Result<(), Violation> {
             .filter(|name| name.starts_with("unreplicated-"));
         files.any(|name| disk.look(&name, |bytes| bytes.is_some_and(has_key)))
     });
-    if is_saved {
-        play.context().marks.meet(Mark::TailSaved);
-    } else if !play.power_losses().may_lose(ack) {
-        let at = ack.received.as_secs_f64();
-        let what = format!("{key}, acknowledged at {at:.3} s, is in no file of unreplicated keys");
+    if !is_saved {
+        let what = format!("{key}, written at {write:?}, is in no file of unreplicated keys");
         return Err(Violation::new("no_lost_ack", what));
     }
+    play.context().marks.meet(Mark::TailSaved);
     Ok(())
 }

@@ -8,11 +8,12 @@ use super::observer::COUNT_FROM;
 use super::values::{Kind, Known};
 use super::{Play, forwarding};
 use crate::checks::Violation;
-use crate::checks::durability::{Ack, Counter, Losses};
+use crate::checks::durability::{Ack, Counter, Losses, PowerLosses};
 use crate::marks::Mark;
 use crate::members::{AWAY, Scene, Visitor, number_of};
 use crate::reply::{Reply, Request, elements, request};
 use crate::world::{simulated_time, sleep};
+use kevy_proto::scope::StreamPosition;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -44,19 +45,18 @@ pub(super) struct Ledger {
     values: [Known; Kind::ALL.len()],
 }
 
-/// What may have cost acknowledged writes of one scope.
-struct ScopeLosses<'a>(&'a Play, usize);
+/// The writes of a scope that the transaction at the position `reader` may miss.
+struct ScopeLosses<'a> {
+    play: &'a Play,
+    scope: usize,
+    reader: StreamPosition,
+}
 
 impl Losses for ScopeLosses<'_> {
     fn may_lose(&self, ack: Ack) -> bool {
-        let Self(play, scope) = *self;
-        let (power, is_synchronous) = (play.power_losses(), play.options().min_replicas > 0);
-        // Hosts take turns: the writer's clock may have been up to a tick ahead of the client's.
-        let received = ack.received + play.options().tick;
-        let takeovers = play.observer.takeovers(scope);
-        let is_only_copy = !(is_synchronous && takeovers.has_left_holder(ack));
-        (is_only_copy && power.may_lose(ack))
-            || takeovers.may_lose(Ack { received, ..ack }, is_synchronous, power)
+        let is_synchronous = self.play.options().min_replicas > 0;
+        let takeovers = self.play.observer.takeovers(self.scope);
+        (ack.record).is_some_and(|write| takeovers.may_lose(write, self.reader, is_synchronous))
     }
 }
 
@@ -180,12 +180,8 @@ impl Worker {
             .ask_writer(scope, round.requests(&play.prefixes[scope]))
             .await;
         let last = replies.as_ref().and_then(|replies| replies.last());
-        let ack = Ack {
-            holder: Some(self.visitor.node),
-            ..self.visitor.ack
-        };
         let result = play.with_ledger(place, |ledger| {
-            let is_done = round.conclude(&play, ledger, last, ack)?;
+            let is_done = round.conclude(&self.visitor, ledger, last)?;
             if is_done && round.kinds.len() == play.kinds().len() && ledger.audited < changes {
                 ledger.audited = changes;
                 play.context().marks.meet(Mark::TakeoverAudited);
@@ -289,8 +285,12 @@ pub(super) fn in_database(play: &Play, database: &str, command: Request) -> Vec<
 }
 
 impl Round {
+    fn counter(&self, prefix: &str) -> String {
+        format!("{prefix}own{}", self.client)
+    }
+
     fn requests(&self, prefix: &str) -> Vec<Request> {
-        let own = format!("{prefix}own{}", self.client);
+        let own = self.counter(prefix);
         let base = (self.scope as i64 + 1) * COUNT_FROM;
         let mut all = vec![
             request(["MULTI"]),
@@ -309,11 +309,12 @@ impl Round {
     /// What the last reply tells: whether everything was done.
     fn conclude(
         &self,
-        play: &Play,
+        visitor: &Visitor<Play>,
         ledger: &mut Ledger,
         last: Option<&Reply>,
-        ack: Ack,
     ) -> Result<bool, Violation> {
+        let (play, scope) = (&*visitor.play, self.scope);
+        let prefix = &play.prefixes[scope];
         let kind = self.kinds.first().map_or(0, |kind| *kind as usize);
         match last {
             Some(Reply::Array(replies)) => {
@@ -321,23 +322,36 @@ impl Round {
                     Some(Reply::Integer(counted)) => *counted,
                     _ => return Err(Violation::new("replies", format!("{replies:?}"))),
                 };
-                let losses = ScopeLosses(play, self.scope);
+                let record =
+                    (play.observer).record_of(visitor.node, &self.counter(prefix), counted);
+                let Some(reader) = record else {
+                    let what = format!("{counted} is acknowledged, but not in the scope's log");
+                    return Err(Violation::new("no_lost_ack", what));
+                };
+                let (ack, losses) = (
+                    Ack {
+                        record,
+                        ..visitor.ack
+                    },
+                    ScopeLosses {
+                        play,
+                        scope,
+                        reader,
+                    },
+                );
                 ledger.counter.count(counted, ack, &losses)?;
-                if let Some(writer) = ack.holder.filter(|_| play.options().min_replicas > 0) {
-                    // Hosts take turns: the writer's clock may be up to a tick behind the client's.
-                    let sent = ack.sent.saturating_sub(play.options().tick);
-                    play.observer.see_replicated_write(writer, self.scope, sent);
+                if play.options().min_replicas > 0 {
+                    play.observer
+                        .see_replicated_write(visitor.node, scope, reader);
                 }
                 for (kind, seen) in self.kinds.iter().zip(replies[2..].chunks(2)) {
                     let known = &ledger.values[*kind as usize];
                     known.check(*kind, seen, &losses)?;
-                    if known.check(*kind, seen, play.power_losses()).is_err() {
-                        let key = kind.key(&play.prefixes[self.scope], self.client);
-                        play.lost.borrow_mut().extend(
-                            known
-                                .last_ack()
-                                .map(|last| (self.scope, key, last, ack.received)),
-                        );
+                    if known.check(*kind, seen, &PowerLosses::default()).is_err()
+                        && let Some(write) = known.last_ack().and_then(|last| last.record)
+                    {
+                        let key = kind.key(prefix, self.client);
+                        play.lost.borrow_mut().push((scope, key, write));
                     }
                 }
                 if let Some(number) = self.new {

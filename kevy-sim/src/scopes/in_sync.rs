@@ -1,4 +1,4 @@
-//! `in_sync_has_acked`: under `min_replicas_to_write`, every member of the in-sync set has every acknowledged write.
+//! `in_sync_has_acked`: under `min_replicas_to_write`, some follower and every member of the in-sync set have each acknowledged write.
 //!
 //! A take-over rarely shows a breach, because the winner also fetches from members outside of the set.
 
@@ -32,18 +32,24 @@ impl InSyncSets {
         *offset = position.offset.max(*offset);
     }
 
-    /// A follower that has no record behind `position`, in the last set of `term` that a `majority` has stored.
-    pub(super) fn follower_not_past(
+    /// Whether any follower has acknowledged `record`.
+    pub(super) fn is_replicated(&self, record: StreamPosition, writer: usize) -> bool {
+        (self.applied.keys()).any(|(member, _)| *member != writer && self.has(*member, record))
+    }
+
+    /// A follower that has not acknowledged `record`, in the last set of `term` that a `majority` has stored.
+    pub(super) fn follower_without(
         &self,
-        position: StreamPosition,
+        record: StreamPosition,
         term: u64,
         majority: usize,
     ) -> Option<usize> {
         let mut sets = self.stored.range((term, 0)..=(term, u64::MAX));
         let (_, (followers, _)) = sets.rfind(|(_, (_, holders))| holders.len() >= majority)?;
-        let is_behind = |member: &usize| {
-            self.applied.get(&(*member, position.stream)) <= Some(&position.offset)
-        };
-        followers.iter().copied().find(is_behind)
+        (followers.iter().copied()).find(|member| !self.has(*member, record))
+    }
+
+    fn has(&self, member: usize, record: StreamPosition) -> bool {
+        self.applied.get(&(member, record.stream)) >= Some(&record.offset)
     }
 }

@@ -29,7 +29,7 @@ pub use options::ScopesOptions;
 pub(crate) use options::timing;
 
 use crate::checks::Violation;
-use crate::checks::durability::Ack;
+use crate::checks::durability::PowerLoss;
 use crate::members::{self, Findings, Loss, Scene, Shared, Stage};
 use crate::simulation::Run;
 use crate::swarm::Options;
@@ -41,7 +41,7 @@ use kevy_node::events::NodeEvent;
 use kevy_node::internal::ShardConfig;
 use kevy_node::settings::internal::Settings;
 use kevy_proto::domain::State;
-use kevy_proto::scope::SCOPE_MEMORY_FILE;
+use kevy_proto::scope::{SCOPE_MEMORY_FILE, StreamPosition};
 use kevy_scope::{ScopeTable, UNSCOPED};
 use observer::Observer;
 use std::cell::{Cell, RefCell};
@@ -68,8 +68,8 @@ pub(crate) struct Play {
     disks: RefCell<Vec<SimulatedDisk>>,
     /// By client and scope: what it was told.
     ledgers: RefCell<BTreeMap<(u32, usize), Ledger>>,
-    /// The keys whose last acknowledged write a take-over has lost, with their scopes and the time at which a client missed it.
-    lost: RefCell<Vec<(usize, String, Ack, Duration)>>,
+    /// The keys whose last acknowledged write a take-over has lost, with their scopes and the positions of those writes.
+    lost: RefCell<Vec<(usize, String, StreamPosition)>>,
     values: Cell<u64>,
     /// By scope: the values below this one were written before the operator salvaged a half-loaded copy.
     salvaged: RefCell<BTreeMap<usize, u64>>,
@@ -240,12 +240,16 @@ impl Scene for Play {
         self.observer.writer(scope)
     }
 
-    fn lost(&self, at: Duration, member: usize, loss: Loss) {
-        self.observer.lost(at, member, loss, |scope| {
-            let others = (0..self.options().members).filter(|other| *other != member);
-            let mut copies = others.map(|other| self.copy_of(other, scope));
-            copies.all(|copy| copy.is_none())
-        });
+    fn lost_power(&self, loss: PowerLoss) {
+        for scope in 0..self.prefixes.len() {
+            let kept = self.copy_of(loss.node, scope).map(observer::in_stream);
+            (self.observer).lost_power(loss.node, scope, kept, loss.since);
+        }
+    }
+
+    fn lost(&self, _: Duration, member: usize, loss: Loss) {
+        let has_copy = |other, scope| self.copy_of(other, scope).is_some();
+        self.observer.lost(member, loss, has_copy);
     }
 
     fn has_standby(&self, scope: usize, writer: usize) -> bool {

@@ -16,12 +16,13 @@ use crate::members::{Findings, Loss, What, name_of, number_of};
 use crate::world::simulated_time;
 use kevy_member::Notice;
 use kevy_node::events::NodeEvent;
-use kevy_proto::domain::{Ballot, InSync, State};
-use kevy_proto::scope::Term;
+use kevy_proto::domain::{Ballot, InSync, Note, Position, State};
+use kevy_proto::log::{Entries, Entry, split_effect};
+use kevy_proto::scope::{StreamPosition, Term};
 use kevy_scope::moving::{MovePhase, Outcome};
 use kevy_scope::{Effect, MoveReport, Report, ScopeTable, UNSCOPED};
 use std::cell::{Ref, RefCell};
-
+use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -45,6 +46,8 @@ struct Seen {
     /// By scope.
     takeovers: Vec<Takeovers>,
     sets: Vec<InSyncSets>,
+    /// By writer, key and value: the record in which a client's counter has last got that value.
+    counts: BTreeMap<(usize, Vec<u8>, i64), StreamPosition>,
 }
 
 /// What one member is to one scope.
@@ -56,6 +59,8 @@ struct Stand {
     is_open: bool,
     /// The newest term in which it did, and since when.
     opened: Option<(Term, Duration)>,
+    /// The id of the last stream that it has begun.
+    stream: u64,
 }
 
 impl Stand {
@@ -71,6 +76,7 @@ impl Observer {
             sets: table.iter().map(|_| InSyncSets::default()).collect(),
             stands: vec![vec![Stand::default(); table.len()]; members],
             moving: vec![None; members],
+            counts: BTreeMap::new(),
         };
         Self {
             table,
@@ -99,6 +105,12 @@ impl Observer {
     /// The writers that a scope has had.
     pub(super) fn takeovers(&self, scope: usize) -> Ref<'_, Takeovers> {
         Ref::map(self.seen.borrow(), |seen| &seen.takeovers[scope])
+    }
+
+    /// The record in which `writer` has set a client's counter to `count`.
+    pub(super) fn record_of(&self, writer: usize, key: &str, count: i64) -> Option<StreamPosition> {
+        let counts = &self.seen.borrow().counts;
+        counts.get(&(writer, key.into(), count)).copied()
     }
 
     /// What the files of members call a scope.
@@ -150,6 +162,10 @@ impl Observer {
             self.see_effect(member, effect);
         } else if let NodeEvent::Member(notice) = event {
             self.see_notice(member, notice);
+        } else if let NodeEvent::Logged(Note::Written(records), entry) = event {
+            for (_, position) in records {
+                self.see_record(member, in_stream(*position), entry);
+            }
         } else if let NodeEvent::MoveBegan(scope, to) = event {
             self.findings.note(member, What::Says(format!("{event:?}")));
             self.seen.borrow_mut().moving[member] =
@@ -157,25 +173,53 @@ impl Observer {
         }
     }
 
+    /// A writer has logged `entry`, which may also hold writes to its other scopes.
+    fn see_record(&self, member: usize, record: StreamPosition, entry: &[u8]) {
+        let seen = &mut *self.seen.borrow_mut();
+        let Some(scope) = seen.takeovers.iter().position(|of| of.has_stream(record)) else {
+            return;
+        };
+        if seen.takeovers[scope].wrote(record, simulated_time()) {
+            self.marks.meet(Mark::FallbackWrote);
+        }
+        for entry in Entries::of(entry) {
+            let Ok(Entry::Effects(effects)) = entry else {
+                continue;
+            };
+            // The effect of `INCR` is a `SET`, and a counter's value tells its scope.
+            effects.for_each(|effect| {
+                let (_, effect) = split_effect(effect);
+                if effect.get(0) == Some(b"SET")
+                    && let Some(count) = effect.get(2).and_then(parse_number)
+                    && count / COUNT_FROM == scope as i64 + 1
+                {
+                    (seen.counts).insert((member, effect.at(1).to_vec(), count), record);
+                }
+            });
+        }
+    }
+
     fn see_notice(&self, member: usize, notice: &Notice) {
         let Seen {
-            takeovers, sets, ..
+            takeovers,
+            sets,
+            stands,
+            ..
         } = &mut *self.seen.borrow_mut();
         let now = simulated_time();
         match *notice {
-            Notice::Wrote(scope, end) => {
+            Notice::Wrote(scope, start) if !takeovers[scope.index()].has_stream(start) => {
+                stands[member][scope.index()].stream = start.stream;
                 let takeovers = &mut takeovers[scope.index()];
-                if let Some(missed) = takeovers.missed_by_target(member, end) {
+                if let Some(missed) = takeovers.missed_by_target(member, start) {
                     let what = format!(
                         "n{member} takes '{}' without {missed:?}",
                         self.prefix(scope.index())
                     );
                     self.findings.accuse("ingest_all_or_nothing", &what);
                 }
-                if takeovers.wrote(member, end, now) && self.table.unscoped() == Some(scope) {
+                if takeovers.begin(member, start, now) && self.table.unscoped() == Some(scope) {
                     self.marks.meet(Mark::UnscopedTakenOver);
-                } else if takeovers.follows_takeover(end) {
-                    self.marks.meet(Mark::FallbackWrote);
                 }
             }
             Notice::Applied(scope, position) => {
@@ -186,7 +230,7 @@ impl Observer {
                 self.findings
                     .note(member, What::Says(format!("{notice:?}")));
                 if is_full {
-                    takeovers[scope.index()].began_full_sync(member, now);
+                    takeovers[scope.index()].began_full_sync(member);
                 } else {
                     self.marks.meet(Mark::FollowerResumed);
                 }
@@ -196,7 +240,7 @@ impl Observer {
                 let what = format!("n{member} cannot apply a write to '{prefix}'");
                 self.findings.accuse("followers_match", &what);
             }
-            Notice::Effect(_) | Notice::MoveBegan(..) => {}
+            Notice::Effect(_) | Notice::MoveBegan(..) | Notice::Wrote(..) => {}
         }
     }
 
@@ -299,10 +343,8 @@ impl Observer {
     /// A member has sent these bytes to a client. A number as high as that is the acknowledgement of an `INCR`.
     pub(super) fn see_reply(&self, member: usize, bytes: &[u8]) {
         let lines = bytes.split_inclusive(|byte| *byte == b'\n');
-        let numbers = lines.filter_map(|line| {
-            let digits = line.strip_prefix(b":")?.strip_suffix(b"\r\n")?;
-            std::str::from_utf8(digits).ok()?.parse::<i64>().ok()
-        });
+        let numbers =
+            lines.filter_map(|line| parse_number(line.strip_prefix(b":")?.strip_suffix(b"\r\n")?));
         for number in numbers.filter(|number| *number >= COUNT_FROM) {
             let scope = (number / COUNT_FROM) as usize - 1;
             if scope < self.table.len() {
@@ -331,21 +373,26 @@ impl Observer {
         }
     }
 
-    /// Under `min_replicas_to_write`, `member` has acknowledged a write that reached it after `sent`.
-    pub(super) fn see_replicated_write(&self, member: usize, scope: usize, sent: Duration) {
+    /// Under `min_replicas_to_write`, `member` has acknowledged the write in `record`.
+    pub(super) fn see_replicated_write(&self, member: usize, scope: usize, record: StreamPosition) {
         let seen = self.seen.borrow();
-        let stand = &seen.stands[member][scope];
-        // The set of a term that has ended no longer matters. Events count terms from 0, and ballots from 1.
-        if let Some((term, _)) = stand.opened.filter(|(_, at)| stand.is_open && *at < sent)
-            && let Some(earlier) = seen.takeovers[scope].record_before(member, sent)
-            && let Some(follower) =
-                seen.sets[scope].follower_not_past(earlier, term.0 + 1, seen.stands.len() / 2 + 1)
-        {
+        let (stand, sets) = (&seen.stands[member][scope], &seen.sets[scope]);
+        let accuse = |absent: &str| {
             let prefix = self.prefix(scope);
-            let what = format!(
-                "n{member} acknowledges a write to '{prefix}' behind {earlier:?} without n{follower}"
-            );
+            let what = format!("n{member} acknowledges {record:?} of '{prefix}' without {absent}");
             self.findings.accuse("in_sync_has_acked", &what);
+        };
+        if !sets.is_replicated(record, member) {
+            accuse("any follower");
+        }
+        // The set of a term that has ended no longer matters. Events count terms from 0, and ballots from 1.
+        if let Some((term, _)) = stand.opened
+            && stand.is_open
+            && stand.stream == record.stream
+            && let Some(follower) =
+                sets.follower_without(record, term.0 + 1, seen.stands.len() / 2 + 1)
+        {
+            accuse(name_of(follower));
         }
     }
 
@@ -354,24 +401,33 @@ impl Observer {
         self.seen.borrow_mut().takeovers[scope].force(member)
     }
 
-    /// The operator has taken something from a member. `is_only_copy` says of a scope whether no other member has a copy.
-    pub(super) fn lost(
+    /// See [`Takeovers::lost_power`].
+    pub(super) fn lost_power(
         &self,
-        at: Duration,
         member: usize,
-        loss: Loss,
-        is_only_copy: impl Fn(usize) -> bool,
+        scope: usize,
+        kept: Option<StreamPosition>,
+        synced_until: Duration,
     ) {
+        self.seen.borrow_mut().takeovers[scope].lost_power(member, kept, synced_until);
+    }
+
+    /// The operator has taken something from a member. `has_copy` says whether a member's disk has keys of a scope.
+    pub(super) fn lost(&self, member: usize, loss: Loss, has_copy: impl Fn(usize, usize) -> bool) {
         let seen = &mut *self.seen.borrow_mut();
-        for scope in 0..self.table.len() {
+        for (scope, takeovers) in seen.takeovers.iter_mut().enumerate() {
             let mut sets = seen
                 .stands
                 .iter()
                 .filter_map(|stands| stands[scope].in_sync());
             let is_holder = sets.any(|set| set.writer.as_str() == name_of(member));
-            let is_gone = loss != Loss::State && is_only_copy(scope);
-            seen.takeovers[scope].lost_copy(member, at, is_holder, is_gone);
-
+            takeovers.distrust(member, is_holder);
+            if loss != Loss::State {
+                takeovers.lost_data(member);
+                // A member deletes the copy of a scope that it no longer follows, and reports nothing.
+                let empty = (0..seen.stands.len()).filter(|other| !has_copy(*other, scope));
+                empty.for_each(|other| takeovers.dropped_copy(other));
+            }
             if loss != Loss::Data {
                 seen.stands[member][scope].ballot = None;
             }
@@ -396,6 +452,17 @@ impl Observer {
             self.marks.meet(*mark);
         }
     }
+}
+
+pub(super) fn in_stream(position: Position) -> StreamPosition {
+    StreamPosition {
+        stream: position.branch,
+        offset: position.offset,
+    }
+}
+
+fn parse_number(digits: &[u8]) -> Option<i64> {
+    str::from_utf8(digits).ok()?.parse().ok()
 }
 
 fn in_short(ballot: &Ballot) -> String {

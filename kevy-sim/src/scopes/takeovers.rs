@@ -1,403 +1,391 @@
-//! Which acknowledged writes a take-over may lose.
+//! Which acknowledged writes a new writer of a scope may lack, judged by positions in the scope's log.
 //!
-//! Under `min_replicas_to_write` none. Without it, those that the new writer had not received; the audit then looks for them in
-//! a former writer's file. A power loss of the new writer, or of every follower that had a write, may cost what was not synced.
-//!
-//! `SCOPE TAKEOVER` may lose what its member had not received, whatever the setting. A scope's only copy takes everything with it.
+//! Each writer begins a stream behind the last record that it has, so the streams form a tree. A read must show every write on its path
+//! through that tree. A write off the path needs a stream that was allowed to leave it out; see [`Takeovers::may_leave_out`].
 
-use crate::checks::durability::{Ack, Losses, PowerLosses};
 use kevy_proto::scope::StreamPosition;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// The writers of one scope, and what its followers have received.
+/// The streams of one scope, and how much of them each member has.
 #[derive(Debug, Default)]
 pub(super) struct Takeovers {
-    /// For each stream, the offsets at which it has ended, and the last time that it did.
-    streams: BTreeMap<u64, BTreeMap<u64, Duration>>,
-    /// For each earlier stream, when the next one began.
-    superseded: BTreeMap<u64, Duration>,
-    /// Who has begun the last stream.
-    writer: Option<usize>,
-    /// Where that stream ends.
-    end: Option<StreamPosition>,
-    /// When each stream began, and who began it.
-    starts: Vec<(Duration, usize)>,
-    /// To whom the scope was moved since.
-    moved_to: Option<usize>,
-    /// By member, what it has received since it last lost its copy.
-    received: BTreeMap<usize, Vec<Received>>,
-    /// The members in a full sync, which ends with a sync of the log.
-    syncing: BTreeSet<usize>,
-    /// When each full sync began, and at which member.
-    full_syncs: Vec<(Duration, usize)>,
-    history: Vec<Takeover>,
+    /// In the order in which they began.
+    streams: Vec<Stream>,
+    /// By member.
+    copies: BTreeMap<usize, Holding>,
     /// How often the writer has changed, for whatever reason.
     changes: u64,
-    /// A member that held the scope has lost its copy, and no stream has begun since.
-    is_orphaned: bool,
-    /// To whom `SCOPE TAKEOVER` was sent since.
+    /// To whom the scope was moved since the last stream began.
+    moved_to: Option<usize>,
+    /// To whom `SCOPE TAKEOVER` was sent since then.
     forced: Option<usize>,
-    /// When the only copy was last lost.
-    gone_at: Option<Duration>,
-    /// When a member that had ever written it last lost its copy.
-    writer_lost_at: Option<Duration>,
+    /// A member that held the scope has lost its copy since then.
+    is_orphaned: bool,
 }
 
-#[derive(Clone, Copy, Debug)]
-struct Received {
-    position: StreamPosition,
-    at: Duration,
-    /// It had every write that was acknowledged up to this time.
-    up_to: Duration,
-    is_synced: bool,
-}
-
-/// How far a follower has come. The offset orders the records that were written at the same simulated time.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct Progress {
-    up_to: Duration,
-    offset: u64,
-}
-
-impl Received {
-    fn progress(&self) -> Progress {
-        Progress {
-            up_to: self.up_to,
-            offset: self.position.offset,
-        }
-    }
-}
-
+/// The records that one member has written in one term.
 #[derive(Debug)]
-struct Takeover {
-    member: usize,
-    at: Duration,
-    /// What each follower had received. The new writer fetches from the others what it lacks.
-    received: BTreeMap<usize, Vec<Received>>,
+struct Stream {
+    writer: usize,
+    /// The last record that the writer had when it began. `None` if it began without keys, or with keys that have no position.
+    parent: Option<StreamPosition>,
+    end: StreamPosition,
+    /// What each member had when the stream began.
+    copies: BTreeMap<usize, Holding>,
+    is_takeover: bool,
     is_forced: bool,
+    /// The operator has since destroyed the writer's data.
+    is_destroyed: bool,
 }
 
-impl Takeover {
-    /// Up to when a follower had all acknowledged writes: despite its power losses, and before them.
-    fn held_by(&self, member: usize, power: &PowerLosses) -> (Option<Progress>, Option<Progress>) {
-        let received = self.received.get(&member).into_iter().flatten();
-        let is_unsynced = |of: &&Received| {
-            !of.is_synced
-                && power.may_lose(Ack {
-                    sent: of.at,
-                    received: of.at,
-                    holder: Some(member),
-                })
-        };
-        // A follower resumes after a power loss, and receives again what that has taken.
-        let kept = received.clone().rfind(|entry| !is_unsynced(entry));
-        (
-            kept.map(Received::progress),
-            received.filter(is_unsynced).map(Received::progress).max(),
-        )
-    }
+/// What a member is bound to have, because it has written or acknowledged it.
+#[derive(Clone, Debug, Default)]
+struct Holding {
+    /// Each position that it has reached, and when. The time is zero if the position was synced at once.
+    reached: Vec<(StreamPosition, Duration)>,
+    /// The position that it has last reported. A writer reports it just before it begins a stream.
+    reported: Option<StreamPosition>,
+    /// Its positions before and after each power loss that took unsynced records.
+    power_losses: Vec<(StreamPosition, Option<StreamPosition>)>,
+    /// It is in a full sync, which ends with a sync of its log.
+    is_in_full_sync: bool,
+}
 
-    /// Whether followers had received a write, and each of them lost power before it had to be synced.
-    fn has_lost_all_replicas(&self, ack: Ack, power: &PowerLosses) -> bool {
-        let held = self
-            .received
-            .keys()
-            .map(|member| self.held_by(*member, power));
-        let kept = held.clone().filter_map(|(kept, _)| kept).max();
-        let unsynced = held.filter_map(|(_, unsynced)| unsynced).max();
-        // The power losses took the records between these two times. The write's record is from between its request and its reply.
-        kept < unsynced
-            && kept.is_none_or(|kept| kept.up_to < ack.received)
-            && unsynced.is_some_and(|unsynced| ack.sent <= unsynced.up_to)
-    }
-
-    fn may_lose(&self, ack: Ack, is_synchronous: bool, power: &PowerLosses) -> bool {
-        let (kept, unsynced) = self.held_by(self.member, power);
-        let has_lost_power = unsynced > kept;
-        let lacks = kept.map_or(self.is_forced || has_lost_power, |kept| {
-            kept.up_to < ack.received
-        });
-        lacks
-            && (!is_synchronous
-                || has_lost_power
-                || self.is_forced
-                || self.has_lost_all_replicas(ack, power))
+impl Holding {
+    fn position(&self) -> Option<StreamPosition> {
+        self.reached.last().map(|(position, _)| *position)
     }
 }
 
 impl Takeovers {
-    /// The stream of a writer ends here. Returns whether that is the beginning of a take-over.
-    pub(super) fn wrote(&mut self, member: usize, end: StreamPosition, now: Duration) -> bool {
-        let is_new = !self.streams.contains_key(&end.stream);
-        self.superseded
-            .extend(self.end.filter(|_| is_new).map(|last| (last.stream, now)));
-        // A deposed writer goes on reporting its stream, which lacks the writes of its successor.
-        let complete_until = self.superseded.get(&end.stream).copied().unwrap_or(now);
-        self.streams
-            .entry(end.stream)
-            .or_default()
-            .insert(end.offset, complete_until);
-        if is_new || self.end.is_some_and(|last| last.stream == end.stream) {
-            self.end = Some(end);
-        }
-        if !is_new {
+    /// Whether the transaction that was logged at `reader` may miss the acknowledged `write`.
+    pub(super) fn may_lose(
+        &self,
+        write: StreamPosition,
+        reader: StreamPosition,
+        is_synchronous: bool,
+    ) -> bool {
+        let Some(index) = self.index_of(write) else {
+            return false;
+        };
+        // A stream that continues a later one has only inherited the loss, so the later one must answer for it.
+        let leaves_out = |stream: &&Stream| {
+            !self.includes(stream.parent, write)
+                && stream.parent.and_then(|parent| self.index_of(parent)) <= Some(index)
+        };
+        let mut later = self.streams[index + 1..].iter().filter(leaves_out);
+        !self.includes(Some(reader), write)
+            && later.any(|stream| self.may_leave_out(stream, write, is_synchronous))
+    }
+
+    /// Whether the writer of `stream` was allowed to begin without `write`. `is_synchronous` stands for `min_replicas_to_write`.
+    fn may_leave_out(&self, stream: &Stream, write: StreamPosition, is_synchronous: bool) -> bool {
+        let has = |copy: &Holding| self.includes(copy.position(), write);
+        let has_lost = |copy: &Holding| self.has_lost_power_with(copy, write);
+        let own = stream.copies.get(&stream.writer);
+        if own.is_some_and(has) {
             return false;
         }
-        self.starts.push((now, member));
-        let has_changed = self.writer.replace(member).is_some_and(|old| old != member);
+        if stream.is_forced || own.is_some_and(has_lost) {
+            return true;
+        }
+        // A member without a position may begin only once the operator has destroyed every copy of the write.
+        if stream.parent.is_none() {
+            return !stream.copies.values().any(has);
+        }
+        let author = self.stream_of(write).map(|stream| stream.writer);
+        let mut followers = (stream.copies.iter())
+            .filter_map(|(member, copy)| (Some(*member) != author).then_some(copy));
+        !is_synchronous || (followers.clone().any(has_lost) && !followers.any(has))
+    }
+
+    /// Whether a write that a reader has missed must be in a file of unreplicated keys, now that `writer` writes the scope.
+    pub(super) fn must_be_saved(&self, write: StreamPosition, writer: usize) -> bool {
+        let is_back = self.includes(self.copies[&writer].position(), write);
+        self.stream_of(write).is_some_and(|stream| {
+            !is_back
+                && !stream.is_destroyed
+                && !self.has_lost_power_with(&self.copies[&stream.writer], write)
+        })
+    }
+
+    fn has_lost_power_with(&self, copy: &Holding, write: StreamPosition) -> bool {
+        copy.power_losses.iter().any(|(before, after)| {
+            self.includes(Some(*before), write) && !self.includes(*after, write)
+        })
+    }
+
+    /// Whether a copy at `position` has `record`.
+    fn includes(&self, position: Option<StreamPosition>, record: StreamPosition) -> bool {
+        let parent = |child: &StreamPosition| self.stream_of(*child)?.parent;
+        let mut path = std::iter::successors(position, parent);
+        // Offsets rise along the path. A follower may acknowledge an offset of the parent under the id of the stream that it follows.
+        position.is_some_and(|position| record.offset <= position.offset)
+            && path.any(|end| end.stream == record.stream && record.offset <= end.offset)
+    }
+
+    fn index_of(&self, position: StreamPosition) -> Option<usize> {
+        (self.streams.iter()).rposition(|stream| stream.end.stream == position.stream)
+    }
+
+    fn stream_of(&self, position: StreamPosition) -> Option<&Stream> {
+        self.index_of(position).map(|index| &self.streams[index])
+    }
+
+    pub(super) fn has_stream(&self, position: StreamPosition) -> bool {
+        self.index_of(position).is_some()
+    }
+
+    /// `member` begins a stream with the record `start`. Returns whether that is a take-over.
+    pub(super) fn begin(&mut self, member: usize, start: StreamPosition, now: Duration) -> bool {
+        let has_changed = (self.streams.last()).is_some_and(|last| last.writer != member);
         self.changes += u64::from(has_changed);
         let is_forced = self.forced.take() == Some(member);
         // A writer that has lost its copy takes the scope over from a follower's.
-        let is_other_copy = has_changed || self.is_orphaned;
+        let is_other_copy = std::mem::take(&mut self.is_orphaned) || has_changed;
         let is_takeover = (self.moved_to.take() != Some(member) && is_other_copy) || is_forced;
-        self.is_orphaned = false;
-        if is_takeover {
-            let received = self.received.clone();
-            self.history.push(Takeover {
-                member,
-                at: now,
-                received,
-                is_forced,
-            });
-        }
+        self.streams.push(Stream {
+            writer: member,
+            parent: self.parent_of(member, start),
+            end: start,
+            copies: self.copies.clone(),
+            is_takeover,
+            is_forced,
+            is_destroyed: false,
+        });
+        self.reach(member, start, now);
         is_takeover
     }
 
-    pub(super) fn moved(&mut self, member: usize) {
-        self.moved_to = Some(member);
+    fn parent_of(&self, member: usize, start: StreamPosition) -> Option<StreamPosition> {
+        let reported = self.copies.get(&member)?.reported;
+        reported.filter(|last| last.offset + 1 == start.offset && self.has_stream(*last))
     }
 
-    /// `is_gone`: no member has a copy any more.
-    pub(super) fn lost_copy(
+    /// If `start` begins the stream of a move's target: the source's last record, unless the target has it.
+    pub(super) fn missed_by_target(
+        &self,
+        member: usize,
+        start: StreamPosition,
+    ) -> Option<StreamPosition> {
+        let end = self.streams.last()?.end;
+        (self.moved_to == Some(member) && self.parent_of(member, start) != Some(end)).then_some(end)
+    }
+
+    /// A writer has logged `record`. Returns whether that is its first write after a take-over.
+    pub(super) fn wrote(&mut self, record: StreamPosition, now: Duration) -> bool {
+        let Some(index) = self.index_of(record) else {
+            return false;
+        };
+        let stream = &mut self.streams[index];
+        stream.end = record;
+        let (writer, is_takeover) = (stream.writer, std::mem::take(&mut stream.is_takeover));
+        self.reach(writer, record, now);
+        is_takeover
+    }
+
+    pub(super) fn began_full_sync(&mut self, member: usize) {
+        self.copies.entry(member).or_default().is_in_full_sync = true;
+    }
+
+    /// A member reports that it has the records up to `position`.
+    pub(super) fn applied(&mut self, member: usize, position: StreamPosition, now: Duration) {
+        let copy = self.copies.entry(member).or_default();
+        copy.reported = Some(position);
+        let is_synced = std::mem::take(&mut copy.is_in_full_sync);
+        let at = if is_synced { Duration::ZERO } else { now };
+        self.reach(member, position, at);
+    }
+
+    /// A member that reports an earlier position than before is still bound to the later one.
+    fn reach(&mut self, member: usize, position: StreamPosition, at: Duration) {
+        let last = self.copies.get(&member).and_then(Holding::position);
+        if self.has_stream(position) && !self.includes(last, position) {
+            let copy = self.copies.entry(member).or_default();
+            copy.reached.push((position, at));
+        }
+    }
+
+    /// A power loss has left a member's disk at `kept`. The member stays bound to what `appendfsync` had to sync by then, which is
+    /// what it had reached up to `synced_until`.
+    pub(super) fn lost_power(
         &mut self,
         member: usize,
-        at: Duration,
-        is_holder: bool,
-        is_gone: bool,
+        kept: Option<StreamPosition>,
+        synced_until: Duration,
     ) {
-        self.received.remove(&member);
-        self.is_orphaned |= is_holder || self.writer == Some(member);
-        if is_gone {
-            self.gone_at = Some(at);
+        let mut copy = self.copies.remove(&member).unwrap_or_default();
+        if let Some(before) = copy.position() {
+            let is_lost = |(position, at): &mut (StreamPosition, Duration)| {
+                *at > synced_until && !self.includes(kept, *position)
+            };
+            while copy.reached.pop_if(is_lost).is_some() {}
+            // The disk may end between two positions that the member has acknowledged.
+            let is_between = |kept: &StreamPosition| {
+                self.includes(Some(before), *kept) && !self.includes(copy.position(), *kept)
+            };
+            let between = kept.filter(is_between);
+            copy.reached
+                .extend(between.map(|kept| (kept, Duration::ZERO)));
+            copy.power_losses.push((before, copy.position()));
         }
-        if self.starts.iter().any(|(_, writer)| *writer == member) {
-            self.writer_lost_at = Some(at);
+        self.copies.insert(member, copy);
+    }
+
+    /// The operator has destroyed a member's data, and with it any file of unreplicated keys.
+    pub(super) fn lost_data(&mut self, member: usize) {
+        self.dropped_copy(member);
+        for stream in &mut self.streams {
+            stream.is_destroyed |= stream.writer == member;
         }
+    }
+
+    pub(super) fn dropped_copy(&mut self, member: usize) {
+        let copy = self.copies.entry(member).or_default();
+        (copy.reached, copy.reported) = (Vec::new(), None);
+    }
+
+    /// A member's copy no longer counts in elections. `is_holder` says that an in-sync set names it as the writer.
+    pub(super) fn distrust(&mut self, member: usize, is_holder: bool) {
+        let is_writer = (self.streams.last()).is_some_and(|last| last.writer == member);
+        self.is_orphaned |= is_holder || is_writer;
     }
 
     pub(super) fn is_orphaned(&self) -> bool {
         self.is_orphaned
     }
 
+    pub(super) fn moved(&mut self, member: usize) {
+        self.moved_to = Some(member);
+    }
+
     pub(super) fn force(&mut self, member: Option<usize>) -> Option<usize> {
         std::mem::replace(&mut self.forced, member)
     }
 
-    /// Whether a former writer may be unable to show an unreplicated write of that time in a file.
-    pub(super) fn has_lost_a_writer_since(&self, at: Duration) -> bool {
-        self.writer_lost_at >= Some(at)
-    }
-
-    /// If `start` begins the stream of a move's target: the source's last record, unless the target has received it.
-    pub(super) fn missed_by_target(
-        &self,
-        member: usize,
-        start: StreamPosition,
-    ) -> Option<StreamPosition> {
-        if self.moved_to != Some(member) || self.streams.contains_key(&start.stream) {
-            return None;
-        }
-        let last = self.received.get(&member).and_then(|all| all.last());
-        self.end.filter(|end| {
-            last.is_none_or(|change| {
-                change.position.stream != end.stream || change.position.offset < end.offset
-            })
-        })
-    }
-
-    /// Whether the record `end` is the first write of a member that has taken over.
-    pub(super) fn follows_takeover(&self, end: StreamPosition) -> bool {
-        let last = self.history.last().map(|change| (change.at, change.member));
-        last == self.starts.last().copied() && self.streams[&end.stream].len() == 2
-    }
-
-    /// A late record from before `time`, if `member` writes the last stream.
-    pub(super) fn record_before(&self, member: usize, time: Duration) -> Option<StreamPosition> {
-        let stream = self.end.filter(|_| self.writer == Some(member))?.stream;
-        let (&offset, _) = self.streams[&stream].iter().rfind(|(_, at)| **at < time)?;
-        Some(StreamPosition { stream, offset })
-    }
-
-    /// Whether the member that acknowledged a write became the writer again after `missed_at`, with the copy that has the write.
-    pub(super) fn has_reinstated(&self, ack: Ack, missed_at: Duration) -> bool {
-        let next = |events: &[(Duration, usize)], after| {
-            let mut of_holder = events
-                .iter()
-                .filter(|(_, member)| Some(*member) == ack.holder);
-            of_holder.find_map(|(at, _)| (*at > after).then_some(*at))
-        };
-        let replaced_at = next(&self.full_syncs, ack.sent).unwrap_or(Duration::MAX);
-        next(&self.starts, missed_at).is_some_and(|start| start < replaced_at)
-    }
-
-    pub(super) fn began_full_sync(&mut self, member: usize, now: Duration) {
-        self.full_syncs.push((now, member));
-        self.syncing.insert(member);
-    }
-
-    pub(super) fn applied(&mut self, member: usize, position: StreamPosition, now: Duration) {
-        let ends = self.streams.get(&position.stream);
-        if let Some((_, up_to)) = ends.and_then(|ends| ends.range(..=position.offset).next_back()) {
-            let (at, up_to) = (now, *up_to);
-            self.received.entry(member).or_default().push(Received {
-                position,
-                at,
-                up_to,
-                is_synced: self.syncing.remove(&member),
-            });
-        }
-    }
-
     pub(super) fn changes(&self) -> u64 {
         self.changes
-    }
-
-    /// Whether the scope went on at another member, so that a power loss of the one that acknowledged a write is no reason to lose it.
-    pub(super) fn has_left_holder(&self, ack: Ack) -> bool {
-        let next = self.starts.iter().find(|(at, _)| *at >= ack.sent);
-        next.is_some_and(|(_, member)| Some(*member) != ack.holder)
-    }
-
-    /// Whether a take-over may have lost a write. Nothing is excused for a member that never synchronised.
-    pub(super) fn may_lose(&self, ack: Ack, is_synchronous: bool, power: &PowerLosses) -> bool {
-        if self.gone_at >= Some(ack.sent) {
-            return true;
-        }
-        let mut later = self
-            .history
-            .iter()
-            .filter(|takeover| ack.sent <= takeover.at);
-        later.any(|takeover| takeover.may_lose(ack, is_synchronous, power))
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::checks::durability::PowerLoss;
 
-    fn position(stream: u64, offset: u64) -> StreamPosition {
+    fn at(stream: u64, offset: u64) -> StreamPosition {
         StreamPosition { stream, offset }
     }
 
-    /// Member 0 writes a record a second up to second 5. Member 1 has received those up to `received`, and writes from second 9.
-    fn lost(received: Option<u64>, is_moved: bool, is_synchronous: bool) -> Vec<u64> {
-        let (mut takeovers, at) = (Takeovers::default(), Duration::from_secs);
-        (0..=5).for_each(|second| _ = takeovers.wrote(0, position(1, second), at(second)));
-        if let Some(offset) = received {
-            takeovers.applied(1, position(1, offset), at(6));
+    /// Member 0 has written the records 2 to 5 of stream 1, and each follower has acknowledged them up to its offset. Each record's
+    /// offset is also the second in which all that happened.
+    fn written(followers: &[(usize, u64)]) -> Takeovers {
+        let mut takeovers = Takeovers::default();
+        takeovers.begin(0, at(1, 1), Duration::ZERO);
+        for offset in 2..=5 {
+            let now = Duration::from_secs(offset);
+            takeovers.wrote(at(1, offset), now);
+            for (member, _) in followers.iter().filter(|(_, last)| offset <= *last) {
+                takeovers.applied(*member, at(1, offset), now);
+            }
         }
-        if is_moved {
-            takeovers.moved(1);
-        }
-        assert_eq!(takeovers.wrote(1, position(2, 0), at(9)), !is_moved);
-        let ack = |second| Ack {
-            sent: at(second),
-            received: at(second),
-            holder: Some(0),
-        };
-        let may_lose = |second: &u64| {
-            takeovers.may_lose(ack(*second), is_synchronous, &PowerLosses::default())
-        };
-        [1, 2, 3, 4, 5, 10].into_iter().filter(may_lose).collect()
+        takeovers
+    }
+
+    fn take_over(takeovers: &mut Takeovers, member: usize, parent: StreamPosition, stream: u64) {
+        takeovers.applied(member, parent, Duration::from_secs(9));
+        takeovers.begin(
+            member,
+            at(stream, parent.offset + 1),
+            Duration::from_secs(9),
+        );
+    }
+
+    /// The records of stream 1 that a reader in the last stream may miss.
+    fn losable(takeovers: &Takeovers, is_synchronous: bool) -> Vec<u64> {
+        let reader = takeovers.streams.last().unwrap().end;
+        let may_lose = |offset: &u64| takeovers.may_lose(at(1, *offset), reader, is_synchronous);
+        (2..=5).filter(may_lose).collect()
     }
 
     #[test]
-    fn a_write_returns_with_its_writer_unless_a_full_sync_came_first() {
-        let (mut takeovers, at) = (Takeovers::default(), Duration::from_secs);
-        let ack = Ack {
-            sent: at(1),
-            received: at(1),
-            holder: Some(0),
-        };
-        takeovers.wrote(0, position(1, 0), at(0));
-        takeovers.wrote(1, position(2, 0), at(2));
-        assert!(!takeovers.has_reinstated(ack, at(3)));
-        takeovers.wrote(0, position(3, 0), at(5));
-        assert!(takeovers.has_reinstated(ack, at(3)));
-        assert!(!takeovers.has_reinstated(ack, at(6)), "it is still missed");
-        takeovers.began_full_sync(0, at(4));
-        assert!(!takeovers.has_reinstated(ack, at(3)));
+    fn a_takeover_may_lose_only_what_its_member_never_had() {
+        let mut takeovers = written(&[(1, 4)]);
+        take_over(&mut takeovers, 1, at(1, 3), 2);
+        assert_eq!(losable(&takeovers, false), [5]);
+        assert_eq!(losable(&takeovers, true), [], "min_replicas_to_write");
+    }
+
+    #[test]
+    fn a_later_takeover_does_not_excuse_the_loss_that_it_inherits() {
+        let mut takeovers = written(&[(1, 5)]);
+        take_over(&mut takeovers, 1, at(1, 3), 2);
+        take_over(&mut takeovers, 2, at(2, 4), 3);
+        assert_eq!(losable(&takeovers, false), []);
+    }
+
+    #[test]
+    fn an_empty_member_may_begin_only_if_forced_or_if_no_copy_is_left() {
+        let mut takeovers = written(&[(2, 3)]);
+        takeovers.begin(1, at(2, 1), Duration::from_secs(9));
+        assert_eq!(losable(&takeovers, false), []);
+        takeovers.lost_data(0);
+        takeovers.begin(1, at(3, 1), Duration::from_secs(9));
+        assert_eq!(losable(&takeovers, false), [4, 5]);
+        takeovers.force(Some(1));
+        takeovers.begin(1, at(4, 1), Duration::from_secs(9));
+        assert_eq!(losable(&takeovers, true), [2, 3, 4, 5]);
+    }
+
+    #[test]
+    fn a_power_loss_excuses_only_what_the_disk_lacks_and_was_not_due() {
+        for (kept, synced_until, lost) in [(4, 0, vec![5]), (2, 3, vec![4, 5]), (5, 0, vec![])] {
+            let mut takeovers = written(&[]);
+            takeovers.lost_power(0, Some(at(1, kept)), Duration::from_secs(synced_until));
+            take_over(&mut takeovers, 0, at(1, 2), 2);
+            assert_eq!(losable(&takeovers, true), lost);
+        }
+    }
+
+    #[test]
+    fn a_power_loss_does_not_excuse_what_a_full_sync_has_brought() {
+        let mut takeovers = written(&[]);
+        takeovers.began_full_sync(1);
+        takeovers.applied(1, at(1, 5), Duration::from_secs(5));
+        takeovers.lost_power(1, Some(at(1, 2)), Duration::ZERO);
+        take_over(&mut takeovers, 1, at(1, 2), 2);
+        assert_eq!(losable(&takeovers, true), []);
     }
 
     #[test]
     fn a_replicated_write_may_be_lost_only_if_every_follower_that_had_it_has_lost_power() {
-        let (mut takeovers, at) = (Takeovers::default(), Duration::from_secs);
-        (0..=5).for_each(|second| _ = takeovers.wrote(0, position(1, second), at(second)));
-        for (member, offset) in [(1, 3), (2, 5), (3, 5)] {
-            takeovers.applied(member, position(1, offset), at(offset));
-        }
-        takeovers.wrote(1, position(2, 0), at(9));
-        let ack = Ack {
-            sent: at(5),
-            received: at(5) + Duration::from_millis(40),
-            holder: Some(0),
-        };
-        let power = PowerLosses::default();
-        for (node, is_lost) in [(2, false), (3, true)] {
-            power.record([PowerLoss {
-                node,
-                since: at(4),
-                at: at(6),
-                until: at(6),
-            }]);
-            assert_eq!(takeovers.may_lose(ack, true, &power), is_lost);
-        }
-        let delayed = Ack { sent: at(2), ..ack };
-        assert!(takeovers.may_lose(delayed, true, &power));
-        let synced = Ack {
-            received: at(3),
-            ..delayed
-        };
-        assert!(!takeovers.may_lose(synced, true, &power));
-        let unreplicated = Ack {
-            sent: ack.received,
-            ..ack
-        };
-        assert!(!takeovers.may_lose(unreplicated, true, &power));
-    }
-
-    #[test]
-    fn a_power_loss_can_fall_between_two_records_of_the_same_time() {
-        for (recovered, is_lost) in [(1, true), (2, false)] {
-            let (mut takeovers, at) = (Takeovers::default(), Duration::from_secs);
-            (0..=2).for_each(|offset| _ = takeovers.wrote(0, position(1, offset), at(4)));
-            takeovers.applied(1, position(1, 2), at(5));
-            takeovers.applied(1, position(1, recovered), at(9));
-            takeovers.wrote(1, position(2, 0), at(9));
-            let ack = Ack {
-                sent: at(4),
-                received: at(5),
-                holder: Some(0),
-            };
-            let power = PowerLosses::default();
-            assert!(!takeovers.may_lose(ack, true, &power));
-            power.record([PowerLoss {
-                node: 1,
-                since: at(4),
-                at: at(6),
-                until: at(6),
-            }]);
-            assert_eq!(takeovers.may_lose(ack, true, &power), is_lost);
+        for (members, lost) in [(vec![0, 2], vec![]), (vec![2, 3], vec![5])] {
+            let mut takeovers = written(&[(1, 3), (2, 5), (3, 5)]);
+            for member in members {
+                takeovers.lost_power(member, Some(at(1, 4)), Duration::ZERO);
+            }
+            take_over(&mut takeovers, 1, at(1, 3), 2);
+            assert_eq!(losable(&takeovers, true), lost);
         }
     }
 
     #[test]
-    fn only_the_unreplicated_tail_of_a_takeover_may_be_lost() {
-        assert_eq!(lost(Some(3), false, false), [4, 5]);
-        assert_eq!(lost(Some(3), false, true), [], "min_replicas_to_write");
-        assert_eq!(lost(Some(3), true, false), [], "a move");
-        assert_eq!(lost(None, false, false), [], "it never synchronised");
+    fn a_lost_write_must_be_saved_unless_its_writer_has_lost_it_too() {
+        let mut takeovers = written(&[(1, 3)]);
+        take_over(&mut takeovers, 1, at(1, 3), 2);
+        takeovers.lost_power(0, Some(at(1, 4)), Duration::ZERO);
+        assert!(takeovers.must_be_saved(at(1, 4), 1));
+        assert!(!takeovers.must_be_saved(at(1, 5), 1));
+        takeovers.lost_data(0);
+        assert!(!takeovers.must_be_saved(at(1, 4), 1));
+    }
+
+    #[test]
+    fn a_write_that_returns_with_its_writer_must_be_read_again() {
+        let mut takeovers = written(&[(1, 3)]);
+        take_over(&mut takeovers, 1, at(1, 3), 2);
+        take_over(&mut takeovers, 0, at(1, 5), 3);
+        assert_eq!(losable(&takeovers, false), []);
+        assert!(!takeovers.must_be_saved(at(1, 5), 0));
     }
 }

@@ -20,6 +20,8 @@ pub enum NodeEvent<'a> {
     MoveBegan(ScopeIndex, NodeId),
     /// Any other event of a member with scopes.
     Member(&'a kevy_member::Notice),
+    /// A member with scopes has logged this entry of its own writes. The note gives the entry's position in each scope.
+    Logged(&'a kevy_proto::domain::Note, &'a [u8]),
     /// The replicated entry at this offset could not be applied.
     EntryRejected(u64),
     /// The primary's snapshot could not be used, for this reason.

@@ -6,7 +6,7 @@
 use super::Event;
 use super::log::{Appended, Log};
 use super::replicated::Replicated;
-use crate::base::{Caller, Env, Reply};
+use crate::base::{Caller, Env, NodeEvent, Reply};
 use crate::store::{Stores, UnstableKeys};
 use bytes::{Bytes, BytesMut};
 use kevy_config::AppendFsync;
@@ -151,6 +151,7 @@ impl Log {
             let (written, wakes) = feeds.log(scopes, |note| {
                 self.append_note(env, note);
                 entry = self.append_closed(env, &mut closed, &mut changes);
+                env.emit(NodeEvent::Logged(note, &entry));
                 (entry.clone(), self.backlog_offset())
             });
             self.wakes_member |= wakes;

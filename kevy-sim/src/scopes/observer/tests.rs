@@ -1,6 +1,6 @@
 use super::*;
 use kevy_proto::election::NodeId;
-use kevy_proto::scope::{MoveId, StreamPosition};
+use kevy_proto::scope::MoveId;
 
 fn id(name: &str) -> NodeId {
     NodeId::new(name).unwrap()
@@ -41,7 +41,8 @@ fn a_target_that_lacks_the_last_record_of_its_source_is_found() {
         let observer = observer();
         let scope = observer.table.find(b"a:").unwrap();
         let at = |stream, offset| StreamPosition { stream, offset };
-        (1..=5).for_each(|offset| observer.see_notice(0, &Notice::Wrote(scope, at(1, offset))));
+        observer.see_notice(0, &Notice::Wrote(scope, at(1, 1)));
+        (2..=5).for_each(|offset| observer.see_record(0, at(1, offset), &[]));
         if let Some(offset) = received {
             observer.see_notice(2, &Notice::Applied(scope, at(1, offset)));
         }
@@ -52,7 +53,7 @@ fn a_target_that_lacks_the_last_record_of_its_source_is_found() {
                 scope,
             },
         );
-        observer.see_notice(2, &Notice::Wrote(scope, at(2, 6)));
+        observer.see_notice(2, &Notice::Wrote(scope, at(2, received.unwrap_or(0) + 1)));
         assert_eq!(
             check_name(&observer),
             (received != Some(5)).then_some("ingest_all_or_nothing")
