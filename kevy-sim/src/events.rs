@@ -6,12 +6,13 @@ use kevy_member::Notice;
 use kevy_node::events::NodeEvent;
 use kevy_replicate::{CloseReason, SinkEffect, SinkReport, SourceEvent};
 use std::cell::RefCell;
-use std::rc::Rc;
+use std::rc::{Rc, Weak};
 
 type Handler = Box<dyn Fn(&str, NodeEvent<'_>)>;
 
 thread_local! {
     static HANDLER: RefCell<Option<Handler>> = const { RefCell::new(None) };
+    static MARKS: RefCell<Weak<Marks>> = const { RefCell::new(Weak::new()) };
 }
 
 /// Events are delivered until this is dropped.
@@ -28,6 +29,8 @@ pub(crate) fn subscribe(
     marks: &Rc<Marks>,
     handle: impl Fn(&str, NodeEvent<'_>) + 'static,
 ) -> Subscription {
+    kevy_elect::marks::listen(reach);
+    MARKS.set(Rc::downgrade(marks));
     let marks = Rc::clone(marks);
     HANDLER.set(Some(Box::new(move |name, event| {
         if let Some(mark) = mark_of(event) {
@@ -43,6 +46,13 @@ pub(crate) fn subscribe(
         handle(name, event);
     })));
     Subscription(())
+}
+
+/// The listener of every `mark!` statement.
+fn reach(name: &'static str) {
+    if let Some(marks) = MARKS.with_borrow(Weak::upgrade) {
+        marks.reach(name);
+    }
 }
 
 /// The listener of every simulated shard.

@@ -15,6 +15,7 @@ use kevy_sim::swarm::{Options, replay_command};
 use kevy_sim::turmoil_host::Sabotage;
 use kevy_sim::workloads::Workload;
 use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -29,6 +30,8 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// How many seeds pass between two lines of progress.
 const PROGRESS_SEEDS: u64 = 50;
+/// How many of the seeds that reach a `mark!` statement are printed.
+const SEEDS_NAMED: usize = 5;
 /// Fewer seeds of a kind need not meet all of its marks.
 const SEEDS_FOR_MARKS: usize = 200;
 
@@ -287,6 +290,7 @@ fn run_one(arguments: &Arguments, seed: u64) -> ExitCode {
     let mut total = Total::default();
     total.add(&options, &report);
     total.print(started.elapsed());
+    total.print_reached();
     verdict(arguments, &options, &report)
 }
 
@@ -313,6 +317,7 @@ fn run_many(arguments: &Arguments) -> ExitCode {
         broken.is_none() || arguments.keep_going
     });
     total.print(started.elapsed());
+    total.print_reached();
     if let Some((options, report)) = broken {
         println!("{options}");
         return verdict(arguments, &options, &report);
@@ -424,6 +429,8 @@ struct Total {
     requests: usize,
     faults: u64,
     marks: Marks,
+    /// The seeds that have reached each `mark!` statement.
+    reached: BTreeMap<&'static str, BTreeSet<u64>>,
 }
 
 impl Total {
@@ -438,6 +445,9 @@ impl Total {
         self.requests += report.requests;
         self.faults += report.faults;
         self.marks.add(&report.marks);
+        for name in report.marks.reached() {
+            self.reached.entry(name).or_default().insert(options.seed);
+        }
     }
 
     fn print(&self, elapsed: Duration) {
@@ -454,6 +464,14 @@ impl Total {
             self.requests,
             self.faults,
         );
+    }
+
+    /// Names seeds that can replace a pinned seed.
+    fn print_reached(&self) {
+        for (name, seeds) in &self.reached {
+            let first: Vec<_> = seeds.iter().take(SEEDS_NAMED).collect();
+            println!("{name}: {} seeds, first {first:?}", seeds.len());
+        }
     }
 
     fn print_marks(&self) {

@@ -3,6 +3,7 @@
 
 use crate::checks::Violation;
 use std::cell::{Cell, OnceCell, RefCell};
+use std::collections::BTreeSet;
 use strum::VariantArray;
 
 /// A situation worth having met. They stand in groups, from [`Mark::IN_MEMORY`] to [`Mark::SCOPED`], which are ranges of them.
@@ -263,8 +264,11 @@ impl Operation {
 pub struct Marks {
     counts: RefCell<[u64; Mark::ALL.len()]>,
     operations: RefCell<[u64; Operation::ALL.len()]>,
+    /// The names of the `mark!` statements that were reached, and the last of them.
+    reached: RefCell<BTreeSet<&'static str>>,
+    last_reached: Cell<&'static str>,
     /// The names of clients that were refused a request.
-    refused: RefCell<std::collections::BTreeSet<Vec<u8>>>,
+    refused: RefCell<BTreeSet<Vec<u8>>>,
     /// How often an operator has forced a member to serve a copy that was loading.
     mixed_copies: Cell<u32>,
     /// How often a connection has moved to another shard.
@@ -279,6 +283,8 @@ impl Default for Marks {
         Self {
             counts: RefCell::new([0; Mark::ALL.len()]),
             operations: RefCell::default(),
+            reached: RefCell::default(),
+            last_reached: Cell::default(),
             refused: RefCell::default(),
             mixed_copies: Cell::new(0),
             moves: Cell::new(0),
@@ -289,6 +295,21 @@ impl Default for Marks {
 }
 
 impl Marks {
+    pub(crate) fn reach(&self, name: &'static str) {
+        self.reached.borrow_mut().insert(name);
+        self.last_reached.set(name);
+    }
+
+    pub(crate) fn last_reached(&self) -> &'static str {
+        self.last_reached.get()
+    }
+
+    /// The names of the `mark!` statements that this run has reached. [`Marks::add`] does not carry them over.
+    #[doc(hidden)]
+    pub fn reached(&self) -> Vec<&'static str> {
+        self.reached.borrow().iter().copied().collect()
+    }
+
     pub(crate) fn note_refused(&self, name: &[u8]) {
         self.refused.borrow_mut().insert(name.to_vec());
     }

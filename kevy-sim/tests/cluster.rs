@@ -99,12 +99,3 @@ fn a_member_that_names_a_former_primary_is_found() {
     };
     mutants::catch(cluster, SEEDS, &[("stale-discovery", run)]);
 }
-
-#[test]
-fn a_member_that_is_finishing_a_full_sync_votes_with_its_new_position() {
-    seeds::sweep(
-        |_| Options::from_seed(7_801_070, None).with_cluster(),
-        1,
-        &[],
-    );
-}

@@ -8,6 +8,7 @@ mod mishaps;
 mod mutants;
 mod operator;
 mod peer_links;
+mod pinned;
 mod replication;
 mod scopes;
 mod seeds;

@@ -37,12 +37,6 @@ fn the_best_copy_wins_after_every_mishap() {
 }
 
 #[test]
-fn epochs_rise_after_the_last_scope_although_all_ballots_are_lost() {
-    seeds::sweep(|_| Options::from_seed(1576, None).with_cluster(), 1, &[]);
-    seeds::sweep(|_| Options::from_seed(1137, None).with_scopes(), 1, &[]);
-}
-
-#[test]
 fn a_seed_gives_the_same_trace_every_time() {
     seeds::repeat(with_scopes);
 }

@@ -100,13 +100,6 @@ fn a_replica_that_skips_what_exceeds_its_budget_is_found() {
     );
 }
 
-/// In these runs the primary is killed right after a full sync, with a slow write to its log under way.
-#[test]
-fn a_snapshot_holds_nothing_that_a_kill_takes_from_the_primary() {
-    let options = |index| replication([9_122_594, 9_135_602][index as usize % 2]);
-    seeds::hold(options, 2, &[]);
-}
-
 /// The default sweep of a node that follows a Redis.
 const MIGRATIONS: u64 = 16;
 

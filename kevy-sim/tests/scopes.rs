@@ -6,7 +6,7 @@ use crate::mutants;
 use crate::seeds;
 use kevy_sim::marks::Mark;
 use kevy_sim::scopes::{EDIT_MUTATIONS, mutations};
-use kevy_sim::simulation::{Run, simulate};
+use kevy_sim::simulation::Run;
 use kevy_sim::swarm::Options;
 use kevy_sim::turmoil_host::Sabotage;
 
@@ -20,20 +20,6 @@ fn scopes(seed: u64) -> Options {
 #[test]
 fn one_writer_at_a_time_and_moves_lose_nothing() {
     seeds::hold(scopes, SEEDS, Mark::SCOPED);
-}
-
-#[test]
-fn a_member_that_stood_still_through_its_shutdown_retries_the_disk() {
-    let report = simulate(scopes(28_005_637), &Run::default());
-    assert!(report.violation.is_none(), "{:?}", report.violation);
-}
-
-#[test]
-fn every_scope_gets_a_writer_after_faults_that_can_split_a_vote() {
-    for seed in [28_013_579, 48_216_972] {
-        let report = simulate(scopes(seed), &Run::default());
-        assert!(report.violation.is_none(), "{:?}", report.violation);
-    }
 }
 
 #[test]

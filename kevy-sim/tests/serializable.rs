@@ -100,10 +100,3 @@ fn keyspace_events_of_batches_that_are_out_of_order_are_caught() {
         );
     }
 }
-
-/// In this seed a subscriber's blocking command times out while a message waits in its shard's mailbox.
-#[test]
-fn a_message_precedes_the_reply_of_a_later_timeout() {
-    let violation = simulate(drawn(2921), &Run::default()).violation;
-    assert_eq!(violation.map(|violation| violation.check), None);
-}

@@ -32,6 +32,6 @@ pub use compat::{
 pub use effect::{Effect, Missing, Report};
 pub use membership::{MAX_MEMBERS, Member, Membership, MembershipFault, MembershipWarning};
 pub use memory::Memory;
-pub use mutants::Mutation;
+pub use mutants::{Mutation, marks};
 pub use reconfiguration::{Change, Reconfiguration};
 pub use timing::{MAX_CLOCK_DRIFT_PPM, Timing, TimingFault};

@@ -1,4 +1,5 @@
-//! Support for the deliberate bugs that `mutant!` statements inject. Without the feature `mutations` none has any effect.
+//! Support for the deliberate bugs that `mutant!` statements inject, and for `mark!` statements. Without the feature `mutations` none
+//! has any effect.
 
 use crate::group::Peers;
 use kevy_proto::domain::{Ballot, Stem};
@@ -90,4 +91,50 @@ pub(crate) fn blank_ballot(stem: &Stem) -> Ballot {
         is_trusted: true,
         ..Ballot::lost(stem)
     }
+}
+
+/// Tells the simulator that a run has reached a rare situation. A pinned seed in `kevy-sim/tests/` requires the mark by its name.
+///
+/// ```text
+/// mark!(shutdown_postpones_last_retry);
+/// mark!(vote_is_split if has_rival);
+/// ```
+///
+/// Without the calling crate's feature `mutations`, the statement is type-checked but yields no code.
+#[doc(hidden)]
+#[macro_export]
+macro_rules! mark {
+    ($name:ident $(if $guard:expr)?) => {
+        if cfg!(feature = "mutations") $(&& $guard)? {
+            $crate::marks::reach(stringify!($name));
+        }
+    };
+}
+
+/// Delivers the marks of this crate, the member and the node. These items are internal to kevy, and may change.
+#[doc(hidden)]
+pub mod marks {
+    #[cfg(feature = "mutations")]
+    extern crate std;
+
+    #[cfg(feature = "mutations")]
+    static LISTENER: std::sync::OnceLock<fn(&'static str)> = std::sync::OnceLock::new();
+
+    /// Reports every mark of this process to `listener`. Only the first call has an effect.
+    #[cfg(feature = "mutations")]
+    pub fn listen(listener: fn(&'static str)) {
+        LISTENER.get_or_init(|| listener);
+    }
+
+    /// Reports a mark to the listener, if there is one.
+    #[cfg(feature = "mutations")]
+    pub fn reach(name: &'static str) {
+        if let Some(listener) = LISTENER.get() {
+            listener(name);
+        }
+    }
+
+    /// Does nothing, since a server has no listener.
+    #[cfg(not(feature = "mutations"))]
+    pub fn reach(_: &'static str) {}
 }

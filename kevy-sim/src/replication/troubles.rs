@@ -155,6 +155,10 @@ impl Troubles {
             self.meet(Mark::PrimaryCrashed);
         }
         let is_power = self.rng.below(1000) < options.power_permille;
+        let marks = &self.play.context.marks;
+        if node == 0 && !is_power && marks.last_reached() == "full_sync_awaits_the_log" {
+            marks.reach("primary_is_killed_while_a_full_sync_awaits_the_log");
+        }
         let is_wiped = node > 0 && self.rng.below(5) == 0;
         // After a process kill the checks allow for nothing.
         if is_power || is_wiped {

@@ -31,13 +31,13 @@ pub(crate) fn passes(options: Options) -> bool {
     has_passed || simulate_and_remember(options).violation.is_none()
 }
 
-fn run(kind: impl Fn(u64) -> Options, seed: u64) -> Report {
-    let options = kind(seed);
+/// Asserts that a run passes every check.
+pub(crate) fn run(options: &Options) -> Report {
     let report = simulate_and_remember(options.clone());
     if let Some(violation) = &report.violation {
         let timeline = report.timeline.as_ref();
         let timeline = timeline.map_or("", |timeline| timeline.text.as_str());
-        let replay = replay_command(&options);
+        let replay = replay_command(options);
         panic!("{options}\n{timeline}{violation}\nreplay: {replay}");
     }
     report
@@ -60,7 +60,7 @@ pub(crate) fn sweep(kind: impl Fn(u64) -> Options + Sync, seeds: u64, marks: &[M
     let work = || {
         let taken = std::iter::repeat_with(|| next.fetch_add(1, Ordering::Relaxed));
         for seed in taken.take_while(|seed| *seed < seeds) {
-            let report = run(&kind, seed);
+            let report = run(&kind(seed));
             let (met, simulated) = &mut *totals.lock().expect("no thread has failed");
             met.add(&report.marks);
             *simulated += report.simulated;
@@ -81,7 +81,7 @@ pub(crate) fn sweep(kind: impl Fn(u64) -> Options + Sync, seeds: u64, marks: &[M
 /// A seed gives the same trace every time.
 pub(crate) fn repeat(kind: Kind) {
     for seed in [1, 2, 3] {
-        let (first, second) = (run(kind, seed), run(kind, seed));
+        let (first, second) = (run(&kind(seed)), run(&kind(seed)));
         assert_eq!(first.hash, second.hash, "seed {seed}");
         assert_eq!(first.events, second.events, "seed {seed}");
     }

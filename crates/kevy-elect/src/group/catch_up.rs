@@ -13,6 +13,7 @@
 
 use super::domain::Role;
 use super::{Domain, Duty, Event, Peers};
+use crate::mark;
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use kevy_proto::domain::{Copy, InSync, Position, Purpose, Regions, RoleName, Shape, Status, Stem};
@@ -343,6 +344,8 @@ impl Domain {
         mutant!(peers, TakeOverStale, coverage = Ok(()));
         coverage?;
         if best.copy.position.is_some() {
+            mark!(empty_winner_fetches_untrusted_copy if winner.is_some() && !best.is_trusted && !peers.has_in_sync_sets()
+                && self.local.copies.get(stem).position.is_none_or(|own| own.offset == 0));
             return Ok(Some(best).filter(|best| best.index != peers.own()));
         }
         // Without replication positions the members' data cannot be ranked, so the winner merges the keys of all members.
@@ -416,6 +419,7 @@ impl Domain {
                 // member has an unfinished full sync, which may be all that is left of the scope's real data.
                 let is_undisputed =
                     writer_has_keys && !covered.iter().any(|report| report.copy.is_partial());
+                mark!(partial_copy_disputes_unknown_keys if best.is_none() && missing.is_empty() && writer_has_keys && !is_undisputed);
                 let is_last_copy = best.map_or(is_undisputed, |best| best >= set.end);
                 trusted.any(|report| self.is_in_sync(set, peers.id(report.index), report.copy))
                     || (missing.is_empty() && is_last_copy)
@@ -446,10 +450,12 @@ impl Domain {
 /// their data aside on purpose, so their empty directories are no sign of missing volumes.
 fn has_gathered_all_keys(peers: &Peers, set: &InSync, reports: &[Report]) -> bool {
     let stems = [Stem::from("")];
-    set.shape == Shape::of(&stems[0], &stems)
+    let has_gathered = set.shape == Shape::of(&stems[0], &stems)
         && reports.iter().any(|report| {
             peers.id(report.index) == set.writer
                 && report.is_trusted
                 && report.copy.position >= Some(set.end)
-        })
+        });
+    mark!(majority_is_empty_after_leaving_scope_mode if has_gathered);
+    has_gathered
 }

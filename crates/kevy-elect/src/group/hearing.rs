@@ -2,6 +2,7 @@
 
 use super::domain::Role;
 use super::{Domain, Event, Peers};
+use crate::mark;
 use kevy_proto::domain::{InSync, Regions, Resignation, RoleName, Status};
 use kevy_proto::election::Vote;
 use kevy_proto::lease::{Contact, Promise, Quorum};
@@ -91,6 +92,7 @@ impl Domain {
         } else if self.leads() && status.resignation.term > self.term() {
             // The sender reports that the leader of a later term has resigned, although it has not stored that term yet. Move to that
             // term.
+            mark!(leader_hears_that_a_later_term_has_ended);
             self.adopt(status.resignation.term);
         } else if self.leads()
             && (status.resignation.term == self.term()

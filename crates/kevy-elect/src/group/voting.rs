@@ -6,6 +6,7 @@
 use super::catch_up::CatchingUp;
 use super::domain::Role;
 use super::{Domain, Event, Peers};
+use crate::mark;
 use core::cmp::Reverse;
 use core::time::Duration;
 use kevy_proto::domain::{RoleName, Successor};
@@ -47,10 +48,7 @@ impl Domain {
 
     /// Votes for a candidate in the present term, if there is one.
     pub(super) fn vote(&mut self, peers: &Peers) {
-        if self.ballot.vote != Vote::None
-            || self.local.is_finishing_sync
-            || !self.may_vote(peers, self.term())
-        {
+        if self.ballot.vote != Vote::None || !self.may_vote(peers, self.term()) {
             return;
         }
         let candidates = peers.others().filter_map(|index| {
@@ -63,6 +61,10 @@ impl Domain {
         let Some((position, id)) = candidates.max() else {
             return;
         };
+        if self.local.is_finishing_sync {
+            mark!(vote_awaits_end_of_full_sync);
+            return;
+        }
         // Without scopes, refuse a candidate that is behind this member: electing the newest data is quicker than fetching it. The local
         // position can still grow until the term is stored, so the vote waits for that, unless the candidate is the old writer's chosen
         // successor, which has every write.
@@ -214,8 +216,10 @@ impl Domain {
             .flat_map(kevy_proto::domain::Regions::values);
         let terms = copies
             .filter_map(|copy| Some(copy.position?.term))
-            .chain([self.resignation.term, self.local.written_in]);
-        if let Some(term) = terms.fold(self.term(), u64::max).checked_add(1) {
+            .chain([self.resignation.term]);
+        let known = terms.fold(self.term(), u64::max);
+        mark!(only_the_log_knows_the_last_term if self.local.written_in > known);
+        if let Some(term) = known.max(self.local.written_in).checked_add(1) {
             self.adopt(term);
             self.ballot.vote = Vote::For(peers.own_id());
             self.role = Role::Candidate(Candidate {
@@ -241,6 +245,8 @@ impl Domain {
         let supporters = peers.others().filter(|index| vote_of(*index) == Some(own));
         if until <= peers.now || self.resignation.term >= term {
             let votes = supporters.count() + 1;
+            mark!(vote_on_a_scope_is_split if peers.has_in_sync_sets() && until <= peers.now
+                && peers.others().any(|index| vote_of(index) == Some(Vote::For(peers.id(index)))));
             // A random backoff keeps two candidates from splitting the vote again.
             let backoff = random % (peers.timing().election_timeout.as_nanos() as u64).max(1);
             (self.role, self.backoff_until) =

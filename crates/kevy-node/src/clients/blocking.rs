@@ -7,6 +7,7 @@ use crate::base::{Env, Slot};
 use crate::metrics::Metrics;
 use crate::store::{BlockedRequest, DatabaseKey, KeyRef};
 use bytes::BytesMut;
+use kevy_elect::mark;
 use kevy_proto::ids::{ConnectionId, ShardId};
 use kevy_proto::resp::{Encoder, ErrorReply};
 use kevy_proto::time::Instant;
@@ -223,6 +224,7 @@ impl Clients {
         if session.is_listening() {
             // Send the reply through the shard's mailbox, so that it follows earlier published messages that are still there.
             let served = Mail::Served(session.id, reply, None);
+            mark!(subscriber_times_out_while_mail_waits if error.is_none() && self.has_mail(env));
             self.mail(Address::Shard(env.id()), served);
         } else {
             self.unblock(env, slot, reply);

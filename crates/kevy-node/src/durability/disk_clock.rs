@@ -2,6 +2,7 @@
 //!
 //! A shard in a slow command takes no results of disk operations. That delay is not the disk's, so the clock stands still meanwhile.
 
+use kevy_elect::mark;
 use kevy_log::DiskTask;
 use kevy_proto::ids::ShardId;
 use kevy_proto::time::Instant;
@@ -36,6 +37,7 @@ impl DiskClock {
     pub(super) fn read(&mut self, now: Instant, polled_at: impl Fn(ShardId) -> Instant) -> Instant {
         let waiters = self.writer.into_iter().chain(self.syncer);
         let until = waiters.map(polled_at).fold(now, Instant::min);
+        mark!(slow_command_delays_a_disk_result if now.saturating_since(until) > LONGEST_STEP * 4);
         self.reading = self.reading + until.saturating_since(self.counted_until).min(LONGEST_STEP);
         self.counted_until = self.counted_until.max(until);
         self.reading

@@ -6,6 +6,7 @@ use super::Event;
 use super::log::Log;
 use super::walk::{Walk, Walked};
 use crate::base::{Caller, Env, NodeEvent, Reply};
+use kevy_elect::mark;
 use kevy_log::DiskFault;
 use kevy_proto::replication::Position;
 use kevy_proto::resp::RequestBuffer;
@@ -357,9 +358,11 @@ impl Log {
         let Some(fault) = fault.filter(|_| now + LAST_RETRY >= until + LOG_GRACE) else {
             return false;
         };
+        mark!(shutdown_retries_after_its_grace_period if self.gives_up_at.is_none() && now >= until + LOG_GRACE);
         // An overdue retry shows that the shard was suspended or busy. The disk may work by now, so the last retry gets its time anew.
         let is_overdue = |at: &mut Instant| *at + kevy_log::RETRY_AFTER * 3 / 2 < now;
         if self.postponements < MOST_POSTPONEMENTS && self.failed_at.take_if(is_overdue).is_some() {
+            mark!(shutdown_postpones_its_last_retry if self.gives_up_at.is_some());
             self.postponements += 1;
             self.gives_up_at = None;
         }

@@ -7,6 +7,7 @@ use super::{Context, Replication};
 use crate::base::{Env, NodeEvent};
 use crate::durability::{Purpose, Walk, Walked};
 use crate::metrics::Metrics;
+use kevy_elect::mark;
 use kevy_log::SnapshotFrames;
 use kevy_proto::ids::ShardId;
 use kevy_proto::time::Instant;
@@ -71,11 +72,16 @@ impl Replication {
                 // The snapshot ends only once its writes are logged, so that a replica gets nothing that the primary
                 // could lose in a restart.
                 Walked::Complete(keys) if transfer.is_sendable(source) => {
+                    mark!(full_sync_ends);
                     transfer.send(source, &frames.end(keys));
                     transfer.end(source);
                     self.full_sync = None;
                 }
-                Walked::Complete(_) | Walked::Nothing => return,
+                Walked::Complete(_) => {
+                    mark!(full_sync_awaits_the_log);
+                    return;
+                }
+                Walked::Nothing => return,
                 Walked::Gone => return self.abandon_full_sync(),
             }
         }

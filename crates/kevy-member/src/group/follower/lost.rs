@@ -3,6 +3,7 @@
 use crate::LinkId;
 use crate::group::context::Context;
 use crate::keys::{Name, entries_of};
+use kevy_elect::mark;
 use kevy_engine::keyspace::key_of_staged_rename;
 use kevy_proto::domain::{Contents, History, Purpose};
 use kevy_proto::mutant;
@@ -37,7 +38,9 @@ impl LostKeys {
             // An earlier full sync was interrupted, so the local offset is unknown. Assume that writes may be lost, unless the new sync
             // comes from the same writer's stream (`branch`).
             Contents::Loading(branch) => {
-                purpose != Purpose::Follow || new.position().branch != *branch
+                let may_lose = purpose != Purpose::Follow || new.position().branch != *branch;
+                mark!(partial_copy_saves_its_keys if may_lose);
+                may_lose
             }
             Contents::Whole(history) => {
                 history.position().branch != 0 && !new.includes(history.position())

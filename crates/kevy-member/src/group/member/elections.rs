@@ -5,6 +5,7 @@ use crate::Action;
 use crate::group::context::Context;
 use crate::group::scope::Scope;
 use kevy_elect::group::{Domain, Duty, Event};
+use kevy_elect::mark;
 use kevy_proto::domain::{Contents, RoleName};
 use kevy_proto::scope::Term;
 use kevy_scope::{Effect, Report, ScopeIndex, ScopeRole, View};
@@ -160,6 +161,10 @@ impl Member {
                 .scopes
                 .iter()
                 .any(|scope| can_be_taken_over(cx, scope.index));
+        mark!(unhealthy_writer_awaits_stored_in_sync_set if was_unhealthy && is_unhealthy && !is_yielding
+            && peers.quorum().is_met_by(healthy())
+            && self.scopes.iter().any(|scope| healthy().any(|index| cx.is_candidate(scope.index, index))
+                && healthy().any(|index| cx.domain(scope.index).awaits(&peers.id(index)))));
         if is_yielding != self.is_yielding {
             self.keep_alives
                 .iter()

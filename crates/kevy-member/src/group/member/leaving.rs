@@ -3,6 +3,7 @@
 //! A member leaves scope mode only while another that has all its writes remains, so the last member to leave has every write.
 
 use super::Member;
+use kevy_elect::mark;
 use kevy_proto::domain::RoleName;
 use kevy_proto::scope::Term;
 use kevy_proto::time::Instant;
@@ -22,8 +23,9 @@ impl Member {
         // No in-sync set is stored, so no scope has ever had a writer. Leave as soon as another member has left: the first election needs
         // all members, so it can no longer succeed.
         if domain.durable()?.in_sync.values().all(Option::is_none) {
-            return (has_begun && domain.unsaved().is_none() && !domain.leads())
-                .then_some(Exit::Unchanged);
+            let may_leave = has_begun && domain.unsaved().is_none() && !domain.leads();
+            mark!(first_scope_is_taken_back_unopened if may_leave);
+            return may_leave.then_some(Exit::Unchanged);
         }
         // The group has a newer primary without scopes. This member may have been restored from a backup that still had them.
         if peers.primary_term() > Some(domain.term()) {

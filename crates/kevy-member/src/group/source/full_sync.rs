@@ -13,6 +13,7 @@ use crate::group::backlog::Gone;
 use crate::group::context::{CHUNK_BYTES, Context, frame_bytes};
 use crate::keys::{Cursor, Keys, Name, entries_of, push_entry};
 use bytes::{Bytes, BytesMut};
+use kevy_elect::mark;
 use kevy_engine::Effects;
 use kevy_engine::keyspace::{Transfer, TransferProgress, is_staging_key, key_of_staged_rename};
 use kevy_proto::domain::Frame;
@@ -129,6 +130,7 @@ impl FullSync {
         while has_window(cx)
             && let records @ [.., (last, _)] = &cx.read_records(self.scope, self.link, *sent)?[..]
         {
+            mark!(full_sync_sends_writes_beyond_the_scan_window if !self.has_window(cx));
             let mut entries = BytesMut::new();
             records
                 .iter()
