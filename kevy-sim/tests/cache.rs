@@ -1,6 +1,7 @@
 //! Eviction, tracking, functions and consumer groups.
 
 use crate::seeds;
+use crate::tiers::{Tier, in_both_tiers};
 use kevy_sim::marks::Mark;
 use kevy_sim::mutant::{Mutant, with_mutant};
 use kevy_sim::simulation::{Run, simulate};
@@ -14,14 +15,15 @@ fn cache(number: u64) -> Options {
     options
 }
 
-#[test]
-fn a_full_cache_keeps_its_promises() {
+fn a_full_cache_keeps_its_promises(tier: Tier) {
     seeds::hold(
+        tier,
         cache,
         SEEDS,
         &[Mark::PrimaryCrashed, Mark::SnapshotTaken, Mark::PartialSync],
     );
 }
+in_both_tiers!(a_full_cache_keeps_its_promises);
 
 #[test]
 fn each_check_finds_its_mutant() {

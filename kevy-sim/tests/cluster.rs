@@ -4,6 +4,7 @@
 
 use crate::mutants;
 use crate::seeds;
+use crate::tiers::{Tier, in_both_tiers};
 use kevy_sim::cluster::{Aim, MUTATIONS, mutation_named};
 use kevy_sim::marks::{Mark, Marks};
 use kevy_sim::simulation::{Run, simulate};
@@ -17,13 +18,14 @@ fn cluster(seed: u64) -> Options {
     Options::from_seed(seed, None).with_cluster()
 }
 
-#[test]
-fn one_primary_at_a_time_and_nothing_that_was_acknowledged_is_lost() {
-    seeds::hold(cluster, SEEDS, Mark::ELECTED);
+fn one_primary_at_a_time_and_nothing_that_was_acknowledged_is_lost(tier: Tier) {
+    seeds::hold(tier, cluster, SEEDS, Mark::ELECTED);
 }
+in_both_tiers!(one_primary_at_a_time_and_nothing_that_was_acknowledged_is_lost);
 
 /// Only a partially synced voter can be ahead of its candidate, which is too rare for a sweep. So the stalest member wins here.
 #[test]
+#[ignore = "long; .ci/full simulations runs it"]
 fn a_winner_that_is_behind_its_voters_catches_up_and_loses_nothing() {
     let run = Run {
         mutation: mutation_named("vote-for-behind").expect("a mutant"),
@@ -53,8 +55,7 @@ fn a_seed_gives_the_same_trace_every_time() {
     seeds::repeat(cluster);
 }
 
-#[test]
-fn elections_that_do_wrong_are_found() {
+fn elections_that_do_wrong_are_found(tier: Tier) {
     let mutants = MUTATIONS.map(|(mutation, name)| {
         let run = Run {
             mutation,
@@ -62,11 +63,11 @@ fn elections_that_do_wrong_are_found() {
         };
         (name, run)
     });
-    mutants::catch(cluster, SEEDS, &mutants);
+    mutants::catch_in(tier, cluster, SEEDS, &mutants);
 }
+in_both_tiers!(elections_that_do_wrong_are_found);
 
-#[test]
-fn members_that_mishandle_their_data_are_found() {
+fn members_that_mishandle_their_data_are_found(tier: Tier) {
     let mutants = [
         "admitted-stranger",
         "ignored-sickness",
@@ -88,8 +89,9 @@ fn members_that_mishandle_their_data_are_found() {
         };
         (name, run)
     });
-    mutants::catch(cluster, SEEDS, &mutants);
+    mutants::catch_in(tier, cluster, SEEDS, &mutants);
 }
+in_both_tiers!(members_that_mishandle_their_data_are_found);
 
 #[test]
 fn a_member_that_names_a_former_primary_is_found() {

@@ -1,6 +1,7 @@
 //! Connections that move between shards, in every kind of simulation.
 
 use crate::seeds;
+use crate::tiers::{Tier, in_both_tiers};
 use kevy_sim::moving::{has_administrator, is_chosen};
 use kevy_sim::mutant::{Mutant, with_mutant};
 use kevy_sim::simulation::{Run, simulate};
@@ -42,32 +43,38 @@ fn on_disk(number: u64) -> Options {
     })
 }
 
-fn hold(kind: impl Fn(u64) -> Options + Sync, seeds: u64) {
-    assert!(seeds::sweep(kind, seeds, &[]).moves() > seeds);
+fn hold(tier: Tier, kind: impl Fn(u64) -> Options + Sync, full: u64) {
+    let seeds = tier.share(full);
+    assert!(seeds::sweep(kind, (seeds, full), &[]).moves() > seeds);
 }
 
-#[test]
-fn no_client_of_one_node_can_tell_that_it_moves() {
+fn no_client_of_one_node_can_tell_that_it_moves(tier: Tier) {
     for kind in [serializable, strings, administered, on_disk] {
-        hold(kind, SEEDS);
+        hold(tier, kind, SEEDS);
     }
-    hold(|number| alone(number, Workload::Queues), SEEDS);
+    hold(tier, |number| alone(number, Workload::Queues), SEEDS);
+}
+in_both_tiers!(no_client_of_one_node_can_tell_that_it_moves);
+
+#[test]
+fn a_seed_gives_the_same_trace_every_time() {
     seeds::repeat(administered);
 }
 
-#[test]
-fn groups_keep_their_promises_while_connections_move() {
+fn groups_keep_their_promises_while_connections_move(tier: Tier) {
     for with in [
         Options::with_replication,
         Options::with_cluster,
         Options::with_scopes,
     ] {
         hold(
+            tier,
             |number| nth(number, |seed| Some(with(Options::from_seed(seed, None)))),
             20,
         );
     }
 }
+in_both_tiers!(groups_keep_their_promises_while_connections_move);
 
 #[test]
 fn each_mistake_in_a_move_is_caught() {

@@ -4,6 +4,7 @@
 mod cache;
 mod cluster;
 mod connection_moves;
+mod fresh;
 mod mishaps;
 mod mutants;
 mod operator;
@@ -14,3 +15,4 @@ mod scopes;
 mod seeds;
 mod serializable;
 mod swarm;
+mod tiers;

@@ -1,5 +1,6 @@
 //! The seeds with old images, swapped directories and restarts in any order, and the mutants that they show.
 
+use crate::tiers::{Tier, in_both_tiers};
 use crate::{mutants, seeds};
 use kevy_sim::mishaps::{OPERATIONS, is_chosen};
 use kevy_sim::mutant::{Mutant, with_mutant};
@@ -21,11 +22,10 @@ fn with_scopes(number: u64) -> Options {
     Options::from_seed(without_scopes(number).seed, None).with_scopes()
 }
 
-#[test]
-fn the_best_copy_wins_after_every_mishap() {
+fn the_best_copy_wins_after_every_mishap(tier: Tier) {
     for marks in [without_scopes, with_scopes]
         .into_iter()
-        .filter_map(|kind| seeds::hold(kind, SEEDS, &[]))
+        .filter_map(|kind| seeds::hold(tier, kind, SEEDS, &[]))
     {
         for operation in OPERATIONS {
             assert!(
@@ -35,6 +35,7 @@ fn the_best_copy_wins_after_every_mishap() {
         }
     }
 }
+in_both_tiers!(the_best_copy_wins_after_every_mishap);
 
 #[test]
 fn a_seed_gives_the_same_trace_every_time() {

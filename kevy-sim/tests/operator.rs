@@ -2,6 +2,7 @@
 //!
 //! `KEVY_SIM_SEEDS` says how many seeds there are.
 
+use crate::tiers::{Tier, in_both_tiers};
 use crate::{mutants, seeds};
 use kevy_sim::cluster::OPERATOR_MUTATIONS;
 use kevy_sim::marks::Operation;
@@ -25,9 +26,8 @@ fn operated(number: u64) -> Options {
     }
 }
 
-#[test]
-fn no_operation_erases_an_acknowledged_write() {
-    if let Some(marks) = seeds::hold(operated, SEEDS, &[]) {
+fn no_operation_erases_an_acknowledged_write(tier: Tier) {
+    if let Some(marks) = seeds::hold(tier, operated, SEEDS, &[]) {
         let mut never = Operation::ALL.to_vec();
         never.retain(|operation| {
             marks.performed(*operation) == 0 && !kevy_sim::mishaps::OPERATIONS.contains(operation)
@@ -35,14 +35,14 @@ fn no_operation_erases_an_acknowledged_write() {
         assert!(never.is_empty(), "never performed: {never:?}");
     }
 }
+in_both_tiers!(no_operation_erases_an_acknowledged_write);
 
 #[test]
 fn a_seed_gives_the_same_trace_every_time() {
     seeds::repeat(operated);
 }
 
-#[test]
-fn members_that_trust_the_wrong_copy_are_found() {
+fn members_that_trust_the_wrong_copy_are_found(tier: Tier) {
     let mut mutants = vec![
         ("admitted-stranger", Run::default()),
         ("discarded-copy", Run::default()),
@@ -65,5 +65,6 @@ fn members_that_trust_the_wrong_copy_are_found() {
             },
         )
     }));
-    mutants::catch(operated, SEEDS, &mutants);
+    mutants::catch_in(tier, operated, SEEDS, &mutants);
 }
+in_both_tiers!(members_that_trust_the_wrong_copy_are_found);

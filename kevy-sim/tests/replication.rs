@@ -4,6 +4,7 @@
 
 use crate::mutants;
 use crate::seeds;
+use crate::tiers::{Tier, in_both_tiers};
 use kevy_sim::marks::{Mark, Marks};
 use kevy_sim::migration;
 use kevy_sim::mutant::{Mutant, with_mutant};
@@ -18,18 +19,23 @@ fn replication(seed: u64) -> Options {
     Options::from_seed(seed, None).with_replication()
 }
 
-#[test]
-fn replicas_are_what_their_primary_was_and_come_to_be_what_it_is() {
-    if let Some(met) = seeds::hold(replication, SEEDS, Mark::REPLICATED) {
+fn replicas_are_what_their_primary_was_and_come_to_be_what_it_is(tier: Tier) {
+    if let Some(met) = seeds::hold(tier, replication, SEEDS, Mark::REPLICATED) {
         let (reads, failed) = met.backlog_reads();
         assert!(reads > failed, "no replica got entries from a segment");
     }
 }
+in_both_tiers!(replicas_are_what_their_primary_was_and_come_to_be_what_it_is);
 
-#[test]
-fn replicas_follow_a_standalone_server_over_the_port_of_its_clients() {
-    seeds::sweep(|number| replication(1004 + 7 * number), SEEDS / 5, &[]);
+fn replicas_follow_a_standalone_server_over_the_port_of_its_clients(tier: Tier) {
+    seeds::hold(
+        tier,
+        |number| replication(1004 + 7 * number),
+        SEEDS / 5,
+        &[],
+    );
 }
+in_both_tiers!(replicas_follow_a_standalone_server_over_the_port_of_its_clients);
 
 #[test]
 fn a_seed_gives_the_same_trace_every_time() {
@@ -105,11 +111,8 @@ const MIGRATIONS: u64 = 16;
 
 #[test]
 fn a_follower_of_a_redis_shows_only_whole_copies_and_cuts_over() {
-    let (met, asked) = (Marks::default(), std::env::var("KEVY_SIM_SEEDS"));
-    let seeds = asked.map_or(MIGRATIONS, |text| {
-        text.parse().expect("KEVY_SIM_SEEDS is a number")
-    });
-    for seed in 0..seeds.max(MIGRATIONS) {
+    let met = Marks::default();
+    for seed in 0..Tier::Long.seeds(MIGRATIONS).max(MIGRATIONS) {
         let report = migration::simulate(replication(seed), &Run::default());
         assert!(
             report.violation.is_none(),
@@ -141,8 +144,7 @@ fn a_follower_of_a_redis_that_loses_its_copy_or_tears_transactions_is_found() {
 
 #[test]
 fn a_redis_that_follows_gets_whole_transactions_and_the_last_write() {
-    let asked = std::env::var("KEVY_SIM_SEEDS").map_or(0, |text| text.parse().expect("a number"));
-    for seed in 0..MIGRATIONS.max(asked) {
+    for seed in 0..Tier::Long.seeds(MIGRATIONS).max(MIGRATIONS) {
         let report = migration::simulate_way_back(replication(seed), &Run::default());
         assert!(
             report.violation.is_none(),
@@ -177,6 +179,7 @@ fn a_stream_or_a_dump_for_a_redis_that_tears_transactions_is_found() {
 }
 
 #[test]
+#[ignore = "long; .ci/full simulations runs it"]
 fn a_replica_that_applies_one_shard_ahead_is_found() {
     mutants::catch(replication, SEEDS, &[("shard-ahead", Run::default())]);
 }

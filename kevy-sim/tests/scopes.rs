@@ -4,6 +4,7 @@
 
 use crate::mutants;
 use crate::seeds;
+use crate::tiers::{Tier, in_both_tiers};
 use kevy_sim::marks::Mark;
 use kevy_sim::scopes::{EDIT_MUTATIONS, mutations};
 use kevy_sim::simulation::Run;
@@ -17,18 +18,17 @@ fn scopes(seed: u64) -> Options {
     Options::from_seed(seed, None).with_scopes()
 }
 
-#[test]
-fn one_writer_at_a_time_and_moves_lose_nothing() {
-    seeds::hold(scopes, SEEDS, Mark::SCOPED);
+fn one_writer_at_a_time_and_moves_lose_nothing(tier: Tier) {
+    seeds::hold(tier, scopes, SEEDS, Mark::SCOPED);
 }
+in_both_tiers!(one_writer_at_a_time_and_moves_lose_nothing);
 
 #[test]
 fn a_seed_gives_the_same_trace_every_time() {
     seeds::repeat(scopes);
 }
 
-#[test]
-fn scopes_that_do_wrong_are_found() {
+fn scopes_that_do_wrong_are_found(tier: Tier) {
     let mutants = mutations().filter(|mutant| {
         !EDIT_MUTATIONS.contains(mutant) && !kevy_sim::mishaps::SCOPE_MUTATIONS.contains(mutant)
     });
@@ -41,10 +41,12 @@ fn scopes_that_do_wrong_are_found() {
         };
         (name, run)
     });
-    mutants::catch(scopes, SEEDS, &mutants.collect::<Vec<_>>());
+    mutants::catch_in(tier, scopes, SEEDS, &mutants.collect::<Vec<_>>());
 }
+in_both_tiers!(scopes_that_do_wrong_are_found);
 
 #[test]
+#[ignore = "long; .ci/full simulations runs it"]
 fn members_that_fail_over_too_late_or_too_soon_are_found() {
     let mutants = ["ignored-sickness", "no-keep-alives"].map(|name| (name, Run::default()));
     mutants::catch(scopes, SEEDS, &mutants);

@@ -1,6 +1,7 @@
 //! Many shards behave as one server. `KEVY_SIM_SEEDS` says how many seeds each test gets.
 
 use crate::seeds;
+use crate::tiers::{Tier, in_both_tiers};
 use kevy_sim::marks::Mark;
 use kevy_sim::mutant::{Mutant, with_mutant};
 use kevy_sim::simulation::{Run, simulate};
@@ -21,15 +22,15 @@ fn drawn(seed: u64) -> Options {
 }
 
 /// A failure here means that the checker's model and a single shard disagree. Replay it with this test: the seed draws more shards.
-#[test]
-fn one_shard_is_strictly_serializable() {
-    seeds::hold(one_shard, 50, &[Mark::VanishedMidPipeline]);
+fn one_shard_is_strictly_serializable(tier: Tier) {
+    seeds::hold(tier, one_shard, 50, &[Mark::VanishedMidPipeline]);
 }
+in_both_tiers!(one_shard_is_strictly_serializable);
 
-#[test]
-fn any_number_of_shards_is_strictly_serializable() {
-    seeds::hold(drawn, 200, &[Mark::VanishedMidPipeline]);
+fn any_number_of_shards_is_strictly_serializable(tier: Tier) {
+    seeds::hold(tier, drawn, 200, &[Mark::VanishedMidPipeline]);
 }
+in_both_tiers!(any_number_of_shards_is_strictly_serializable);
 
 #[test]
 fn a_seed_gives_the_same_trace_every_time() {

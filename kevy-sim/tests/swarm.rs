@@ -2,7 +2,8 @@
 //!
 //! `KEVY_SIM_SEEDS` says how many seeds each workload gets (200 for atomicity, a part of that for the others).
 
-use crate::mutants;
+use crate::tiers::{Tier, in_both_tiers};
+use crate::{mutants, seeds};
 use kevy_node::settings::AppendFsync;
 use kevy_sim::marks::Mark;
 use kevy_sim::simulation::{Report, Run, simulate};
@@ -19,44 +20,37 @@ fn on_disk(seed: u64) -> Options {
     Options::from_seed(seed, None).with_disk()
 }
 
-fn seeds() -> u64 {
-    let asked = std::env::var("KEVY_SIM_SEEDS");
-    asked.map_or(SEEDS, |text| {
-        text.parse().expect("KEVY_SIM_SEEDS is a number")
-    })
+/// Runs a sweep of a workload that has `SEEDS / divisor` seeds.
+fn swarm(workload: Workload, divisor: u64, expected: &[Mark]) {
+    let seeds = (Tier::Long.seeds(SEEDS) / divisor).max(1);
+    let options = |seed| Options::from_seed(seed, Some(workload));
+    seeds::sweep(options, (seeds, SEEDS / divisor), expected);
 }
 
-/// Runs `seeds` seeds of a workload; every one must keep every promise.
-fn swarm(workload: Workload, seeds: u64, expected: &[Mark]) {
-    swarm_of(seeds, expected, |seed| {
-        Options::from_seed(seed, Some(workload))
-    });
-}
-
-fn swarm_of(seeds: u64, expected: &[Mark], options: impl Fn(u64) -> Options + Sync) {
-    crate::seeds::sweep(
+/// Runs the tier's part of a sweep that has `SEEDS * factor` seeds.
+fn swarm_of(tier: Tier, factor: u64, expected: &[Mark], options: impl Fn(u64) -> Options + Sync) {
+    seeds::sweep(
         options,
-        seeds.max(1),
-        if seeds < 40 { &[] } else { expected },
+        (tier.seeds(SEEDS) * factor, SEEDS * factor),
+        expected,
     );
 }
 
 #[test]
 fn groups_of_keys_change_as_one() {
     // Together these are all marks there are.
-    swarm(Workload::Pairs, seeds(), Mark::IN_MEMORY);
+    swarm(Workload::Pairs, 1, Mark::IN_MEMORY);
 }
 
 /// Nothing that was acknowledged is lost, no transaction is there in part, and no crash keeps a node from starting.
-#[test]
-fn crashes_lose_nothing_that_was_acknowledged() {
-    swarm_of(seeds() * DISK_FACTOR, Mark::ON_DISK, on_disk);
+fn crashes_lose_nothing_that_was_acknowledged(tier: Tier) {
+    swarm_of(tier, DISK_FACTOR, Mark::ON_DISK, on_disk);
 }
+in_both_tiers!(crashes_lose_nothing_that_was_acknowledged);
 
 /// The log fails, and the node crashes before the retry.
-#[test]
-fn a_copy_does_not_survive_a_crash_without_its_source() {
-    swarm_of(seeds() * 2, &[Mark::DiskFailed, Mark::Crashed], |seed| {
+fn a_copy_does_not_survive_a_crash_without_its_source(tier: Tier) {
+    swarm_of(tier, 2, &[Mark::DiskFailed, Mark::Crashed], |seed| {
         let mut options = Options::from_seed(seed, Some(Workload::Moves)).with_disk();
         (options.shards, options.accept_shards, options.clients) = (2, 2, 12);
         options.chunk_bytes = 1 << 16;
@@ -68,9 +62,10 @@ fn a_copy_does_not_survive_a_crash_without_its_source() {
         options
     });
 }
+in_both_tiers!(a_copy_does_not_survive_a_crash_without_its_source);
 
 /// Many crashes amid many clients, whose batches wait long for their parts.
-fn crashing_often(seed: u64) -> Options {
+pub(crate) fn crashing_often(seed: u64) -> Options {
     let workload = [Workload::Transfers, Workload::Moves][seed as usize % 2];
     let mut options = Options::from_seed(seed, Some(workload)).with_disk();
     (options.shards, options.accept_shards, options.clients) = (4, 2, 8);
@@ -80,10 +75,10 @@ fn crashing_often(seed: u64) -> Options {
     options
 }
 
-#[test]
-fn every_crash_leaves_a_prefix_of_the_history() {
-    swarm_of(seeds(), &[Mark::Crashed, Mark::TornTail], crashing_often);
+fn every_crash_leaves_a_prefix_of_the_history(tier: Tier) {
+    swarm_of(tier, 1, &[Mark::Crashed, Mark::TornTail], crashing_often);
 }
+in_both_tiers!(every_crash_leaves_a_prefix_of_the_history);
 
 #[test]
 fn the_checks_find_commits_in_the_wrong_epoch() {
@@ -97,44 +92,44 @@ fn the_checks_find_commits_in_the_wrong_epoch() {
 
 #[test]
 fn transfers_keep_their_sum() {
-    swarm(Workload::Transfers, seeds() / 4, &[Mark::LockContended]);
+    swarm(Workload::Transfers, 4, &[Mark::LockContended]);
 }
 
 #[test]
 fn moved_values_are_neither_lost_nor_doubled() {
-    swarm(Workload::Moves, seeds() / 4, &[Mark::TransactionOrdered]);
+    swarm(Workload::Moves, 4, &[Mark::TransactionOrdered]);
 }
 
 #[test]
 fn replies_come_in_the_order_of_requests() {
-    swarm(Workload::Strings, seeds() / 4, &[Mark::PartialRead]);
+    swarm(Workload::Strings, 4, &[Mark::PartialRead]);
 }
 
 #[test]
 fn single_keys_are_linearizable() {
-    swarm(Workload::Registers, seeds() / 4, &[Mark::QueueFull]);
+    swarm(Workload::Registers, 4, &[Mark::QueueFull]);
 }
 
 #[test]
 fn keys_expire_at_their_moment_on_all_shards() {
-    swarm(Workload::Expiry, seeds(), &[Mark::TransactionTried]);
+    swarm(Workload::Expiry, 1, &[Mark::TransactionTried]);
 }
 
 #[test]
 fn scans_miss_nothing() {
-    swarm(Workload::Scan, seeds() / 4, &[Mark::PartialWrite]);
+    swarm(Workload::Scan, 4, &[Mark::PartialWrite]);
 }
 
 #[test]
 fn queues_lose_nothing_and_deliver_nothing_twice() {
-    swarm(Workload::Queues, seeds() / 2, &[Mark::LockContended]);
+    swarm(Workload::Queues, 2, &[Mark::LockContended]);
 }
 
 #[test]
 fn clients_that_vanish_leave_nothing_behind() {
     swarm(
         Workload::Vanish,
-        seeds() / 4,
+        4,
         &[Mark::VanishedMidPipeline, Mark::ClosedMidTransaction],
     );
 }

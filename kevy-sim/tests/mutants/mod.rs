@@ -1,5 +1,6 @@
 //! A mutant counts as caught only if the default sweep would fail on it.
 
+use crate::tiers::Tier;
 use kevy_sim::mutant::with_mutant;
 use kevy_sim::simulation::{Run, simulate};
 use kevy_sim::swarm::Options;
@@ -47,6 +48,25 @@ const HINTS: &[(&str, u64)] = &[
     ("unstaged-changes", 9),
 ];
 
+/// The mutants that few seeds catch. Once a hint is stale, the search for one of them takes as long as a good part of its sweep.
+const RARELY_CAUGHT: &[&str] = &[
+    "counted-outsider",
+    "discarded-copy",
+    "ignored-sickness",
+    "lease-from-arrival",
+    "no-checkpoint",
+    "no-keep-alives",
+    "quorum-of-setting",
+    "shown-abandoned",
+];
+
+/// As [`catch`], for those of `mutants` that belong to `tier`.
+pub(crate) fn catch_in(tier: Tier, kind: fn(u64) -> Options, seeds: u64, mutants: &[(&str, Run)]) {
+    let mut mutants = mutants.to_vec();
+    mutants.retain(|(name, _)| RARELY_CAUGHT.contains(name) == (tier == Tier::Long));
+    catch(kind, seeds, &mutants);
+}
+
 /// Asserts that each mutant fails one of the first `seeds` seeds that kevy itself passes. Its name may be that of a `Mutant`.
 pub(crate) fn catch(kind: fn(u64) -> Options, seeds: u64, mutants: &[(&str, Run)]) {
     let mut survivors = Vec::new();
@@ -59,7 +79,7 @@ pub(crate) fn catch(kind: fn(u64) -> Options, seeds: u64, mutants: &[(&str, Run)
                 with_mutant(name.parse().ok(), || simulate(kind(seed), run)).violation?,
             ))
         });
-        match failures.find(|(seed, _)| crate::seeds::passes(kind(*seed))) {
+        match failures.find(|(seed, _)| crate::seeds::passes(&kind(*seed))) {
             Some((seed, violation)) => println!("{name}: seed {seed}, {}", violation.check),
             None => survivors.push(name),
         }
