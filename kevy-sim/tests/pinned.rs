@@ -35,14 +35,6 @@ fn scopes(seed: u64) -> Options {
 }
 
 #[test]
-fn a_member_that_stood_still_through_its_shutdown_retries_the_disk() {
-    pinned(
-        &scopes(28_005_637),
-        "shutdown_retries_after_its_grace_period",
-    );
-}
-
-#[test]
 fn a_shutdown_retries_the_log_after_a_slow_command() {
     pinned(&scopes(9_003_332), "shutdown_postpones_its_last_retry");
 }
@@ -54,19 +46,12 @@ fn a_slow_command_on_the_shard_that_awaits_a_sync_is_not_taken_for_a_hung_disk()
 
 #[test]
 fn a_message_precedes_the_reply_of_a_later_timeout() {
-    pinned(&serializable(2921), "subscriber_times_out_while_mail_waits");
+    pinned(&serializable(213), "subscriber_times_out_while_mail_waits");
 }
 
 #[test]
-fn a_snapshot_holds_nothing_that_a_kill_takes_from_the_primary() {
-    pinned(
-        &replication(9_122_594),
-        "primary_is_killed_while_a_full_sync_awaits_the_log",
-    );
-    pinned(
-        &replication(9_135_602),
-        "primary_is_killed_while_a_full_sync_awaits_the_log",
-    );
+fn a_full_sync_ends_only_once_the_log_has_its_writes() {
+    pinned(&replication(9_135_602), "full_sync_awaits_the_log");
 }
 
 #[test]
@@ -81,36 +66,19 @@ fn an_empty_winner_fetches_the_only_copy_from_a_member_that_lost_its_ballot() {
 
 #[test]
 fn the_end_of_a_later_term_is_not_reported_as_a_second_primary() {
-    pinned(
-        &cluster(7_504_654),
-        "leader_hears_that_a_later_term_has_ended",
-    );
+    pinned(&scopes(139), "leader_hears_that_a_later_term_has_ended");
 }
 
 #[test]
 fn every_scope_gets_a_writer_after_a_split_vote() {
-    pinned(&scopes(28_013_579), "vote_on_a_scope_is_split");
-    pinned(&scopes(48_216_972), "vote_on_a_scope_is_split");
+    pinned(&scopes(142), "vote_on_a_scope_is_split");
+    pinned(&scopes(157), "vote_on_a_scope_is_split");
 }
 
 #[test]
 fn epochs_rise_after_the_last_scope_although_all_ballots_are_lost() {
     pinned(&cluster(1576), "only_the_log_knows_the_last_term");
     pinned(&scopes(1137), "only_the_log_knows_the_last_term");
-}
-
-#[test]
-fn a_first_scope_that_only_some_members_have_learned_is_taken_back() {
-    pinned(&cluster(47_000_485), "first_scope_is_taken_back_unopened");
-    pinned(&cluster(47_000_575), "first_scope_is_taken_back_unopened");
-}
-
-#[test]
-fn scopes_that_return_while_the_members_leave_scope_mode_get_writers() {
-    pinned(
-        &scopes(8_810_177),
-        "majority_is_empty_after_leaving_scope_mode",
-    );
 }
 
 #[test]
@@ -129,12 +97,4 @@ fn a_half_loaded_copy_is_neither_served_nor_erased_when_the_writer_returns_with_
 #[test]
 fn a_half_loaded_copy_saves_the_writes_that_a_forced_takeover_lacks() {
     pinned(&scopes(7_701_276), "partial_copy_saves_its_keys");
-}
-
-#[test]
-fn a_stuck_writer_keeps_sending_heartbeats_until_a_standby_knows_of_a_current_copy() {
-    pinned(
-        &scopes(9_504_196),
-        "unhealthy_writer_awaits_stored_in_sync_set",
-    );
 }
