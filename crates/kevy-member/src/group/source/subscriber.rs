@@ -236,7 +236,7 @@ impl Subscriber {
         let Some((last, _)) = records.last() else {
             return Ok(false);
         };
-        assert_eq!(records[0].0.offset, self.sent + 1, "a stream has no gaps");
+        debug_assert_eq!(records[0].0.offset, self.sent + 1, "a stream has no gaps");
         self.sent = last.offset;
         self.resume(cx);
         cx.links.send(self.link, &Frame::Records(records));
