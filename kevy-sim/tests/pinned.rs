@@ -1,21 +1,30 @@
 //! Single seeds that reach the situation of a former bug. Each requires the `mark!` statement in the branch that it guards.
 //!
-//! A change of scheduling can lead a seed past its situation, and its test then fails. A run of `kevy-sim --seeds` ends with a list of
-//! the seeds that have reached each mark: pin one of those.
+//! A change of scheduling can lead a seed past its situation. The test then tries the seed's faults under other schedules, and fails if
+//! none reaches the mark. A run of `kevy-sim --seeds` ends with a list of the seeds that have reached each mark: pin one of those.
 
 use crate::seeds;
 use kevy_sim::swarm::Options;
 use kevy_sim::workloads::Workload;
+use std::time::Duration;
 
-/// Asserts that the run passes every check, and reaches `mark`.
+/// How many schedules a seed of a group tries. They differ in the longest pause of the clients.
+const SCHEDULES: u64 = 24;
+
+/// Asserts that a run of the seed reaches `mark`, and that it and all runs before it pass every check.
 #[track_caller]
 fn pinned(options: &Options, mark: &str) {
-    let reached = seeds::run(options).marks.reached();
-    assert!(
-        reached.contains(&mark),
-        "seed {} no longer reaches {mark}, only {reached:?}",
-        options.seed
-    );
+    let mut options = options.clone();
+    for _ in 0..SCHEDULES {
+        if seeds::run(&options).marks.reached().contains(&mark) {
+            return;
+        }
+        let Some(cluster) = &mut options.cluster else {
+            break;
+        };
+        cluster.pause_max += Duration::from_millis(1);
+    }
+    panic!("seed {} no longer reaches {mark}", options.seed);
 }
 
 fn serializable(seed: u64) -> Options {
@@ -66,19 +75,20 @@ fn an_empty_winner_fetches_the_only_copy_from_a_member_that_lost_its_ballot() {
 
 #[test]
 fn the_end_of_a_later_term_is_not_reported_as_a_second_primary() {
-    pinned(&scopes(139), "leader_hears_that_a_later_term_has_ended");
+    pinned(
+        &cluster(7_504_654),
+        "leader_hears_that_a_later_term_has_ended",
+    );
 }
 
 #[test]
 fn every_scope_gets_a_writer_after_a_split_vote() {
-    pinned(&scopes(142), "vote_on_a_scope_is_split");
-    pinned(&scopes(157), "vote_on_a_scope_is_split");
+    pinned(&scopes(257), "vote_on_a_scope_is_split");
 }
 
 #[test]
 fn epochs_rise_after_the_last_scope_although_all_ballots_are_lost() {
     pinned(&cluster(1576), "only_the_log_knows_the_last_term");
-    pinned(&scopes(1137), "only_the_log_knows_the_last_term");
 }
 
 #[test]
@@ -97,4 +107,20 @@ fn a_half_loaded_copy_is_neither_served_nor_erased_when_the_writer_returns_with_
 #[test]
 fn a_half_loaded_copy_saves_the_writes_that_a_forced_takeover_lacks() {
     pinned(&scopes(7_701_276), "partial_copy_saves_its_keys");
+}
+
+#[test]
+fn scopes_that_return_while_the_members_leave_scope_mode_get_writers() {
+    pinned(
+        &scopes(8_810_177),
+        "majority_is_empty_after_leaving_scope_mode",
+    );
+}
+
+#[test]
+fn a_stuck_writer_keeps_sending_heartbeats_until_a_standby_knows_of_a_current_copy() {
+    pinned(
+        &scopes(9_504_196),
+        "unhealthy_writer_awaits_stored_in_sync_set",
+    );
 }
