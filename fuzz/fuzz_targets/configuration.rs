@@ -1,7 +1,8 @@
 //! `redis.conf` and `kevy.toml`: no text panics, and what is accepted gives the same settings when converted or rewritten.
 #![no_main]
 
-use kevy_config::{ConfigFile, Configuration, Inputs};
+use kevy_config::internal::{Configuration, Launch, Settings};
+use kevy_config::{ConfigFile, Inputs};
 
 /// A file that is included has the first lines of the same text.
 fn resolve(name: &str, text: &str) -> Option<Configuration> {
@@ -20,21 +21,25 @@ fn resolve(name: &str, text: &str) -> Option<Configuration> {
     Configuration::resolve(&inputs, 2, &|_| Ok(vec![included.clone()])).ok()
 }
 
+/// The settings that a file states. `launch` says how they were given.
+fn stated(configuration: &Configuration) -> Settings {
+    Settings {
+        launch: Launch::default(),
+        ..configuration.settings.clone()
+    }
+}
+
 libfuzzer_sys::fuzz_target!(|text: &str| {
     let Some(first) = resolve("file", text) else {
         return;
     };
     let converted = resolve("kevy.toml", &first.to_toml()).expect("it is converted");
-    assert_eq!(converted.settings, first.settings);
+    assert_eq!(stated(&converted), stated(&first));
     let mut changed = first;
     changed.settings.server.maxmemory ^= 1;
-    changed.startup.shutdown_timeout ^= 1;
+    changed.settings.server.shutdown_timeout ^= 1;
     if let Ok(text) = changed.rewritten(text) {
         let after = resolve("file", &text).expect("it loads");
-        assert_eq!(after.settings, changed.settings);
-        assert_eq!(
-            after.startup.shutdown_timeout,
-            changed.startup.shutdown_timeout
-        );
+        assert_eq!(stated(&after), stated(&changed));
     }
 });

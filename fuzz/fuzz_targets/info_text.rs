@@ -12,7 +12,8 @@ mod time;
 libfuzzer_sys::fuzz_target!(|text: &str| {
     for text in [text, &format!("{text} ago")] {
         assert!(time::parse_duration(text).ok().is_none_or(|ms| ms >= 1000));
-        if let Ok(ms @ ..time::LATEST) = time::parse_time(text)
+        if let Ok(ms) = time::parse_time(text)
+            && ms != time::LATEST
             && time::show(ms) != "now"
         {
             assert_eq!(time::parse_time(&time::show(ms)), Ok(ms));

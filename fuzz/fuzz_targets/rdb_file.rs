@@ -6,6 +6,7 @@
 
 #![no_main]
 
+#[expect(dead_code, reason = "other targets use the rest")]
 mod engine;
 mod psync;
 
