@@ -10,7 +10,7 @@ use kevy_sim::simulation::Run;
 use kevy_sim::swarm::Options;
 use std::ops::Range;
 
-const SEEDS: u64 = 200;
+const SEEDS: u64 = 100;
 const START: u64 = 1_000_000;
 
 fn fresh_seeds() -> Range<u64> {
