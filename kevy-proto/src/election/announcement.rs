@@ -166,8 +166,8 @@ fn host(bytes: &[u8]) -> Option<String> {
     text.map(String::from)
 }
 
-#[cfg(test)]
 #[expect(deprecated, reason = "the old frames carry the same fields")]
+#[cfg(test)]
 mod tests {
     use super::super::{Envelope, Message, NodeId, decode_frame, encode_frame};
     use super::*;

@@ -29,8 +29,8 @@ pub fn sender_of_old_frame(buffer: &[u8]) -> Option<NodeId> {
     NodeId::from_bytes(take_field(&mut fields)?).ok()
 }
 
-#[cfg(test)]
 #[expect(deprecated, reason = "the old encoder writes the frames")]
+#[cfg(test)]
 mod tests {
     use super::*;
     use crate::domain::PREAMBLE;

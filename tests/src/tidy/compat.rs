@@ -38,7 +38,10 @@ pub const USES_OF_COMPAT: &[Exception] = &[
         &["consistent_cut", "decisions", "prerequisites"],
     ),
     // This test builds such directories.
-    ("crates/kevy-log/src/damage/prefix.rs", &["prerequisites"]),
+    (
+        "crates/kevy-log/src/damage/prefix.rs",
+        &["prerequisites", "survey"],
+    ),
 ];
 
 /// The re-exports of items in `compat`: the crate, the module that re-exports, and the item.
