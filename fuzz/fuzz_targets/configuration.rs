@@ -38,7 +38,7 @@ libfuzzer_sys::fuzz_target!(|text: &str| {
     let mut changed = first;
     changed.settings.server.maxmemory ^= 1;
     changed.settings.server.shutdown_timeout ^= 1;
-    if let Ok(text) = changed.rewritten(text) {
+    if let Ok(text) = changed.settings.rewritten(text) {
         let after = resolve("file", &text).expect("it loads");
         assert_eq!(stated(&after), stated(&changed));
     }
