@@ -2,7 +2,7 @@
 
 use super::args;
 use crate::connection::{Args, Connection};
-use crate::reply;
+use crate::reply::{self, Reply};
 
 /// Which Redis the oracle is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -78,6 +78,23 @@ const REDIS_7_0: &[Rule] = &[
     // It counts what a group has read in another way.
     (Known::Reply, |case| {
         case.is(&["XINFO"]) && without_counters(case.redis) == without_counters(case.kevy)
+    }),
+    // It writes coordinates with 17 decimals.
+    (Known::Reply, |case| {
+        let decode = |bytes| Some(reply::decode(bytes).ok().flatten()?.0);
+        let items = |reply: Reply| {
+            let mut items = reply.as_items()?.to_vec();
+            // Only the results of a search may come in another order.
+            if !case.is(&["GEOPOS"]) {
+                items.sort();
+            }
+            Some(items)
+        };
+        let ours = decode(case.kevy).map(with_17_decimals).and_then(items);
+        let name = case.args.first().map(|name| name.to_ascii_uppercase());
+        name.is_some_and(|name| name.starts_with(b"GEO"))
+            && ours.is_some()
+            && ours == decode(case.redis).and_then(items)
     }),
     // It keeps the last id above deleted ones.
     (Known::State, |case| {
@@ -223,11 +240,36 @@ fn has(args: &Args, option: &str) -> bool {
     args.iter().any(|word| is(word, option))
 }
 
+/// Rewrites each pair of numbers in a reply as Redis 7.0 writes a longitude and a latitude.
+fn with_17_decimals(reply: Reply) -> Reply {
+    let digits = |text: &str| {
+        let text = format!("{:.17}", text.parse::<f64>().ok()?);
+        Some(text.trim_end_matches('0').trim_end_matches('.').to_owned())
+    };
+    let coordinate = |item: &Reply| {
+        if let Reply::Double(text) = item {
+            digits(text).map(Reply::Double)
+        } else if let Reply::Bulk(text) = item {
+            digits(str::from_utf8(text).ok()?).map(|text| Reply::bulk(&text))
+        } else {
+            None
+        }
+    };
+    let Reply::Array(items) = reply else {
+        return reply;
+    };
+    let point: Option<Vec<Reply>> = items.iter().map(coordinate).collect();
+    Reply::Array(match point {
+        Some(point) if point.len() == 2 => point,
+        _ => items.into_iter().map(with_17_decimals).collect(),
+    })
+}
+
 /// The canonical text of an `XINFO` reply without the values of `entries-read` and `lag`.
 fn without_counters(reply: &[u8]) -> String {
     let mut text = String::from_utf8_lossy(reply).into_owned();
     for name in ["entries-read", "lag"] {
-        let name = format!("{:?}, ", reply::Reply::bulk(name));
+        let name = format!("{:?}, ", Reply::bulk(name));
         let mut parts = text.split(&name);
         let first = parts.next().unwrap_or_default();
         let rest = parts.map(|part| {

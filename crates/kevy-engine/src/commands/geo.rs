@@ -16,7 +16,7 @@ use alloc::format;
 use alloc::vec::Vec;
 use cell::Cell;
 use kevy_proto::command::{Flags, Kind};
-use kevy_proto::resp::{Args, Encoder, ErrorReply, RespVersion};
+use kevy_proto::resp::{Args, Encoder, ErrorReply};
 use sphere::{Point, Shape};
 
 /// The commands of this family.
@@ -197,16 +197,6 @@ fn put_distance(reply: &mut Encoder<'_>, distance: f64) {
 
 fn put_point(reply: &mut Encoder<'_>, point: Point) {
     reply.array(2);
-    put_coordinate(reply, point.longitude);
-    put_coordinate(reply, point.latitude);
-}
-
-/// A coordinate as `%.17Lf` writes it, without zeros at the end.
-fn put_coordinate(reply: &mut Encoder<'_>, coordinate: f64) {
-    let text = format!("{coordinate:.17}");
-    let text = text.trim_end_matches('0').trim_end_matches('.').as_bytes();
-    match reply.version() {
-        RespVersion::V2 => reply.bulk(text),
-        RespVersion::V3 => [b",", text, b"\r\n"].into_iter().for_each(|t| reply.raw(t)),
-    }
+    reply.double(point.longitude);
+    reply.double(point.latitude);
 }
