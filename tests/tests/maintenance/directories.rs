@@ -73,6 +73,23 @@ fn without_peers_expired_keys_stay_until_the_first_write() {
 }
 
 #[test]
+fn without_peers_a_write_to_a_hash_whose_fields_have_expired_reports_the_fields() {
+    let mut members = Members::start(1, 1, "");
+    members.write(0, "SET k v");
+    run(&mut members.connect(0), "DEBUG SET-ACTIVE-EXPIRE 0");
+    run(&mut members.connect(0), "HSETEX emptied PX 1 FIELDS 1 f v");
+    stop(&mut members, 0);
+    with_server(&mut members, 0, |server| {
+        let (mut client, mut listener) = (server.connect(), server.connect());
+        run(&mut client, "CONFIG SET notify-keyspace-events KA");
+        listener.run("SUBSCRIBE __keyspace@0__:emptied");
+        run(&mut client, "HSET emptied g v");
+        let events = [0; 3].map(|_| listener.read().unwrap().items()[2].text());
+        assert_eq!(events, ["hexpired", "del", "hset"]);
+    });
+}
+
+#[test]
 fn the_winner_fetches_the_last_writes_from_a_member_that_has_lost_its_ballot() {
     let mut members = Members::start(3, 1, "");
     let primary = members.primary();

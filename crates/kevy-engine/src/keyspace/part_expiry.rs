@@ -3,7 +3,7 @@
 //! Each hash tracks the deadlines of its own fields. The keyspace indexes only each hash's earliest
 //! deadline, to find the next hash with a field to expire.
 
-use super::{Entry, ExpiryMode, Keyspace};
+use super::{Entry, ExpiryMode, Keyspace, Place};
 use crate::value::Hash;
 use crate::{Effects, EventClasses};
 use alloc::vec::Vec;
@@ -27,16 +27,30 @@ impl Keyspace {
                 self.part_deadlines
                     .find_due(&self.table, Entry::part_deadline_ms, now)
         {
-            let key = self.table.get(place).map(|entry| entry.key().to_vec());
-            let key = key.unwrap_or_default();
-            let removed = self
-                .change_at(hash, place, |fields: &mut Hash, _| {
-                    fields.remove_due(now.unix.0, left)
-                })
-                .unwrap_or_default();
-            self.note_expired_fields(&key, &removed, effects);
-            left -= removed.len().clamp(1, left);
+            left -= self
+                .expire_fields_at((hash, place), now, left, effects)
+                .clamp(1, left);
         }
+    }
+
+    /// Removes up to `budget` expired fields of the hash at `place`, and returns their number.
+    #[cold]
+    pub(super) fn expire_fields_at(
+        &mut self,
+        (hash, place): (u64, Place),
+        now: Now,
+        budget: usize,
+        effects: &mut Effects,
+    ) -> usize {
+        let key = self.table.get(place).map(|entry| entry.key().to_vec());
+        let key = key.unwrap_or_default();
+        let removed = self
+            .change_at(hash, place, |fields: &mut Hash, _| {
+                fields.remove_due(now.unix.0, budget)
+            })
+            .unwrap_or_default();
+        self.note_expired_fields(&key, &removed, effects);
+        removed.len()
     }
 
     /// Records the expiry of hash fields: updates the statistics, emits an `HDEL` and queues the

@@ -88,10 +88,24 @@ impl Keyspace {
                 ExpiryMode::Ignore => false,
             });
         if due {
-            self.expire_at(hash, place, effects);
+            self.remove_expired(hash, place, now, effects);
             return None;
         }
         Some(place)
+    }
+
+    /// Removes a key whose deadline has passed, or a hash whose fields have all expired. They cause different events.
+    #[cold]
+    fn remove_expired(&mut self, hash: u64, place: Place, now: Now, effects: &mut Effects) {
+        if self
+            .table
+            .get(place)
+            .is_some_and(|entry| is_due(entry, now))
+        {
+            self.expire_at(hash, place, effects);
+        } else {
+            self.expire_fields_at((hash, place), now, usize::MAX, effects);
+        }
     }
 
     #[inline(always)]
