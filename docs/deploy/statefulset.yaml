@@ -47,8 +47,8 @@ spec:
       annotations: {prometheus.io/scrape: "true", prometheus.io/port: "9121"}
     spec:
       enableServiceLinks: false
-      # A primary hands over before it exits.
-      terminationGracePeriodSeconds: 60
+      # A primary hands over before it exits. It waits for up to 60 s if it has the only whole copy.
+      terminationGracePeriodSeconds: 90
       securityContext:
         runAsNonRoot: true
         runAsUser: 999

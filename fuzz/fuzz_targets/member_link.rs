@@ -1,4 +1,4 @@
-//! What a member with scopes reads from its connections, from `scopes.meta` and from the notes in its log: never a panic, and a
+//! What a member with scopes reads from its connections, from `scopes.meta`, `changes.meta` and the notes in its log: never a panic, and a
 //! writer's stream changes no key outside its scope.
 //!
 //! The first byte chooses whether frames come over an accepted connection or from the writer of a scope that the member follows, and
@@ -16,7 +16,7 @@ use kevy_log::DiskAction;
 use kevy_member::group::{Definitions, Feeds, Host, Member, Recovered};
 use kevy_member::{Action, LinkId, MemberConfig, Policy, Router, Stores};
 use kevy_proto::domain::{
-    Ballot, Copies, Copy, Frame, Heartbeat, NamedChange, Note, PREAMBLE, Position, Preferences,
+    Ballot, CHANGES_FILE, Copies, Copy, Frame, Heartbeat, NamedChange, Note, PREAMBLE, Position, Preferences,
     Regions, Resignation, RoleName, Shape, State, Status,
 };
 use kevy_proto::election::NodeId;
@@ -49,7 +49,8 @@ fuzz_target!(|data: &[u8]| {
     let (mut input, mut recovered) = (Bytes::copy_from_slice(bytes), Recovered::default());
     let file = state_file(*choice, &mut input, &mut recovered);
     let ((mut member, checksum), mut store) = (member(recovered), Store::new());
-    let mut files = Files::from([(SCOPE_MEMORY_FILE.into(), file)]);
+    // A sealed text of the input is offered as both files.
+    let mut files = Files::from([CHANGES_FILE, SCOPE_MEMORY_FILE].map(|name| (name.into(), file.clone())));
     run(&mut member, &mut store, &mut files);
     let mut link = member.links_mut().accept(NOW.monotonic);
     member.handle_bytes(link, &PREAMBLE, NOW.monotonic);

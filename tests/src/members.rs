@@ -1,6 +1,7 @@
 //! Members of a cluster that elects its primary, or shares out who writes what, as real processes, and writers that go wherever it is.
 
 mod disks;
+mod readiness;
 mod writers;
 
 pub use writers::{Writers, assert_kept};

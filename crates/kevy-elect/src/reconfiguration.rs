@@ -85,6 +85,16 @@ impl Reconfiguration {
         checksum_of(&self.list.members)
     }
 
+    /// Whether `configured`, the checksum of the `peers` setting of the server `id`, proposes to add that server. A group of one may add
+    /// several at once, so it cannot check the setting.
+    #[doc(hidden)]
+    pub fn is_added_by(&self, id: NodeId, configured: u32) -> bool {
+        let mut members = self.list.members.clone();
+        members.push(id);
+        members.sort_unstable();
+        members.len() == 2 || checksum_of(&members) == configured
+    }
+
     /// The quorum of the current list. After [`Reconfiguration::hear`], apply it before handling the rest of that message.
     pub fn quorum(&self) -> Quorum {
         let (table, own) = (&self.membership, self.membership.own_index());

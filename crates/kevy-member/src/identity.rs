@@ -1,6 +1,7 @@
 //! Agrees on the group's id, which keeps members of other groups out (decision 0022), and persists the member list
 //! (decision 0023). Groups with and without scopes both use it.
 
+mod guests;
 mod report;
 #[cfg(test)]
 mod tests;
@@ -188,15 +189,21 @@ impl Identity {
     /// Adds the group id and member list to the announcement `own`, for a message to member `to`. Returns the member list's checksum to
     /// send, or `None` if nothing may be sent.
     pub fn announce(&self, to: usize, own: &mut Announcement, now: Instant) -> Option<u32> {
-        let (mut hello, peer) = (Hello::default(), &self.peers[to]);
-        (hello.group, hello.nonce, hello.echo) = (self.group(), self.nonce, peer.nonce);
-        (own.hello, own.list) = (Some(hello), self.group().map(|_| self.members.status()));
-        own.redis.clone_from(&self.redis);
+        let peer = &self.peers[to];
+        self.introduce(own, peer.nonce);
         own.missing_peer = self.members.missing_from(to).map(ToString::to_string);
         // Send to a removed member only while it is still running, since its address may later belong to another node.
         let is_gone = self.members.is_removed(&self.membership.members()[to].id)
             && peer.heard_at.is_none_or(|at| at + self.down_after <= now);
         (self.state != State::Reading && !is_gone).then(|| self.members.checksum())
+    }
+
+    /// Adds the group id and member list to the announcement `own`, for a receiver whose nonce is `echo`.
+    pub(crate) fn introduce(&self, own: &mut Announcement, echo: u64) {
+        let mut hello = Hello::default();
+        (hello.group, hello.nonce, hello.echo) = (self.group(), self.nonce, echo);
+        (own.hello, own.list) = (Some(hello), self.group().map(|_| self.members.status()));
+        own.redis.clone_from(&self.redis);
     }
 
     /// Whether to accept a message, given its sender, receiver, member list checksum (`table`) and announcement. If so,

@@ -17,6 +17,8 @@ mod compat;
 mod config;
 #[doc(hidden)]
 pub mod group;
+#[doc(hidden)]
+pub mod health;
 mod identity;
 mod keep_alive;
 mod keys;

@@ -56,6 +56,10 @@ pub struct ScopeView {
     pub has_keys: bool,
     /// The scope has no writer, and this member cannot take over because it lacks keys.
     pub is_vacant: bool,
+    /// A bit for each other member that can be reached and has a copy, by its index.
+    pub copies: u32,
+    /// The holder refuses connections, so it has probably crashed, although it does not count as down yet.
+    pub is_holder_refusing: bool,
 }
 
 /// The `CROSSSCOPE` error: a command's keys are in scopes that different members serve.
@@ -105,6 +109,12 @@ impl View {
         });
         let first = writers.next()??;
         writers.all(|writer| writer == Some(first)).then_some(first)
+    }
+
+    /// The state of each of the `touched` scopes.
+    #[doc(hidden)]
+    pub fn scope_views<'a>(&'a self, touched: &'a Touched) -> impl Iterator<Item = &'a ScopeView> {
+        (touched.scopes.iter()).map(|scope| &self.scope_views[scope.index()])
     }
 
     /// Whether a scope is [`ScopeRole::Fenced`] because no member has its keys, rather than because there is no majority.
@@ -254,6 +264,8 @@ mod tests {
             until: until.map(at),
             has_keys: until.is_some(),
             is_vacant: false,
+            copies: 0,
+            is_holder_refusing: false,
         };
         View {
             own: id("a"),

@@ -67,7 +67,7 @@ wire_enum!(Frame {
 pub struct NamedChange {
     /// The name of the library, or the first two words of the definition's request.
     pub name: String,
-    /// The time of the change in Unix microseconds, or 0 if it is unknown because every member has restarted since.
+    /// The time of the change in Unix microseconds, or 0 if it is unknown, as for one that came with imported data.
     pub at: u64,
     /// The library's source or the encoded request. `None` if it was deleted.
     pub code: Option<Bytes>,
@@ -145,9 +145,7 @@ impl Wire for Announcement {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FrameFault {
     /// The connection does not begin with [`PREAMBLE`].
-    #[error(
-        "the peer is no member of a kevy group, or runs another release. All members are upgraded together"
-    )]
+    #[error("the peer is no member of a kevy group, or runs a release before 0.2.0")]
     Preamble,
     /// A frame is longer than its receiver allows.
     #[error("a frame of {0} bytes is too long")]

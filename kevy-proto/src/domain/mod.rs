@@ -4,6 +4,7 @@
 //!
 //! These items are internal to kevy, and may change.
 
+mod changes;
 mod copies;
 mod frame;
 mod history;
@@ -12,6 +13,7 @@ mod state;
 mod status;
 mod wire;
 
+pub use changes::{CHANGES_FILE, ChangeTime, MAX_CHANGES_BYTES};
 pub use copies::{Contents, Copies, Note, Spool};
 pub use frame::{
     Frame, FrameFault, MAX_CONTROL_BYTES, NamedChange, PREAMBLE, Purpose, Subscription,

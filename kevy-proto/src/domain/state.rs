@@ -7,7 +7,7 @@
 //! crc32c 1b2c3d4e     of all lines before
 //! ```
 
-use super::wire::wire_struct;
+use super::wire::{from_hex, wire_struct};
 use super::{InSync, Regions, Stem, Wire, enclosing};
 use crate::election::{NodeId, Vote};
 use crate::sealed::{seal, unseal};
@@ -170,14 +170,7 @@ impl State {
     pub fn decode(file: &[u8]) -> Option<Self> {
         let text = unseal(file, MAX_STATE_BYTES)?
             .strip_prefix(&format!("kevy scopes {STATE_FORMAT}\n"))?;
-        let digits = text.lines().nth(1)?.strip_prefix("state ")?;
-        let byte = |at: usize| u8::from_str_radix(digits.get(at..at + 2)?, 16).ok();
-        Self::from_bytes(
-            (0..digits.len())
-                .step_by(2)
-                .map(byte)
-                .collect::<Option<_>>()?,
-        )
+        from_hex(text.lines().nth(1)?.strip_prefix("state ")?)
     }
 }
 

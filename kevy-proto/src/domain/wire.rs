@@ -23,6 +23,13 @@ pub trait Wire: Sized {
     }
 }
 
+/// Reads a value from the hexadecimal digits of its binary form.
+pub(super) fn from_hex<T: Wire>(digits: &str) -> Option<T> {
+    let byte = |at: usize| u8::from_str_radix(digits.get(at..at + 2)?, 16).ok();
+    let bytes: Option<_> = (0..digits.len()).step_by(2).map(byte).collect();
+    T::from_bytes(bytes?)
+}
+
 macro_rules! wire_struct {
     ($name:ident { $($field:tt),* }) => {
         impl super::Wire for $name {

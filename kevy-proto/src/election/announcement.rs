@@ -1,5 +1,6 @@
 //! The announcement that accompanies heartbeats: a member's group identity and client addresses.
 
+use super::NodeId;
 use super::fields::{field, take_field};
 use crate::group::{GroupId, Hello, ListStatus, MemberList};
 use crate::replication::{Epoch, HistoryId};
@@ -23,6 +24,9 @@ const MISSING_PEER: u8 = 40;
 const UNHEALTHY: u8 = 41;
 const KEEP_ALIVE: u8 = 42;
 const REDIS: u8 = 43;
+const UNREADY: u8 = 44;
+const UNREACHABLE: u8 = 45;
+const PRIORITY_ZERO: u8 = 46;
 const REGION: u8 = 48;
 
 /// Information about a member that the `peers` setting lacks, such as the addresses that its clients use.
@@ -56,6 +60,15 @@ pub struct Announcement {
     /// `host:port` of the external Redis server that the group replicates from, as far as the sender knows.
     #[doc(hidden)]
     pub redis: Option<String>,
+    /// The sender is not ready for clients. Release 0.2.0 does not send this.
+    #[doc(hidden)]
+    pub is_unready: bool,
+    /// The members to whose replication port the sender cannot connect, although it exchanges heartbeats with them.
+    #[doc(hidden)]
+    pub unreachable: Vec<NodeId>,
+    /// The sender has `replica-priority 0`.
+    #[doc(hidden)]
+    pub has_priority_zero: bool,
 }
 
 impl Announcement {
@@ -80,6 +93,15 @@ impl Announcement {
         }
         if self.is_sick {
             field(out, UNHEALTHY, &[]);
+        }
+        if self.is_unready {
+            field(out, UNREADY, &[]);
+        }
+        if self.has_priority_zero {
+            field(out, PRIORITY_ZERO, &[]);
+        }
+        for member in &self.unreachable {
+            field(out, UNREACHABLE, member.as_bytes());
         }
         if let Some(token) = self.keep_alive {
             field(out, KEEP_ALIVE, &token.to_le_bytes());
@@ -126,6 +148,9 @@ impl Announcement {
                 KEEP_ALIVE => found.keep_alive = Some(u64::from_le_bytes(bytes.try_into().ok()?)),
                 REDIS => found.redis = host(bytes),
                 UNHEALTHY => found.is_sick = true,
+                UNREADY => found.is_unready = true,
+                PRIORITY_ZERO => found.has_priority_zero = true,
+                UNREACHABLE => found.unreachable.push(NodeId::from_bytes(bytes).ok()?),
                 HELLO => found.hello = Some(hello(bytes)?),
                 LIST => found.list = Some(list(bytes)?),
                 MISSING_PEER => found.missing_peer = Some(core::str::from_utf8(bytes).ok()?.into()),
@@ -212,6 +237,9 @@ mod tests {
             regions: Vec::new(),
             failover: Some(Epoch(3)),
             redis: Some("redis.example:6379".into()),
+            is_unready: true,
+            unreachable: alloc::vec![NodeId::new("c").unwrap()],
+            has_priority_zero: true,
         };
         for announcement in [full, Announcement::default()] {
             let out = encoded(&announcement);

@@ -36,6 +36,12 @@ impl Discovery {
         &self.own
     }
 
+    /// This member's announcement, for the caller to update. The next heartbeats carry the change.
+    #[doc(hidden)]
+    pub fn own_mut(&mut self) -> &mut Announcement {
+        &mut self.own
+    }
+
     /// Asks the primary of `epoch` to hand over. Returns false if that request is already pending.
     pub fn request_failover(&mut self, epoch: Epoch, now: Instant) -> bool {
         let is_new = self.announcement(now).failover != Some(epoch);

@@ -30,6 +30,9 @@ pub struct Capabilities {
     pub blocks: bool,
     /// `group`: the replica is not a group member, and wants to learn its primary's group identity.
     pub group: bool,
+    /// `echo`: the replica measures its staleness with [`Echo`](super::Echo) messages.
+    #[doc(hidden)]
+    pub echoes: bool,
     /// The handshake option `MEMBER`: the replica's name, if it takes part in elections.
     pub member: Option<NodeId>,
     /// The handshake option `TO`: the server that the replica expects. Any other must refuse it.
@@ -59,6 +62,7 @@ impl Capabilities {
             capabilities.group |= name == b"group";
             capabilities.labels |= name == b"labels";
             capabilities.derive |= name == b"derive";
+            capabilities.echoes |= name == b"echo";
             capabilities.blocks |= name == b"blocks";
         }
         capabilities
@@ -75,6 +79,7 @@ impl Capabilities {
             (self.group, "group"),
             (self.derive, "derive"),
             (self.blocks, "blocks"),
+            (self.echoes, "echo"),
         ];
         let names: Vec<_> = all
             .iter()

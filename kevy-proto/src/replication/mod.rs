@@ -12,6 +12,7 @@
 //!                      +SNAPSHOT END offset chunks bytes crc32c          the checksum of all bytes, in hexadecimal
 //! replica -> primary   REPLCONF ACK offset [FACK durable_offset]         once a second at least
 //! push                 >2 $length kind $length bytes                     outside the offsets, only if asked for
+//! replica -> primary   REPLCONF ECHO token                               a push returns the token with the last offset
 //! anybody -> member    REPLCONF MEMBERS                                  in place of a handshake; a push answers it
 //! ```
 //!
@@ -26,6 +27,7 @@
 
 mod capabilities;
 mod decode;
+mod echo;
 mod handshake;
 mod history;
 mod known_members;
@@ -38,6 +40,8 @@ pub(crate) mod push;
 pub use crate::compat::cut::{CutRange, push_ordered};
 pub use capabilities::Capabilities;
 pub use decode::{StreamFault, StreamLimits, decode_message, decode_push};
+#[doc(hidden)]
+pub use echo::Echo;
 pub use handshake::{Answer, Handshake, MAX_REPLICA_ID_BYTES, PeerRequest, RequestFault, Terms};
 pub use history::{Branch, Continuity, History, HistoryId, MAX_BRANCHES, Position};
 pub use known_members::{KnownMembers, MAX_UPSTREAM_FILE_BYTES, UPSTREAM_FILE};

@@ -2,7 +2,7 @@
 #![expect(deprecated, reason = "the released `Push::Cut` holds a `CutRange`")]
 
 use super::message::push_line;
-use super::{CutRange, LINE_END, Members, Publications, StreamFault};
+use super::{CutRange, Echo, LINE_END, Members, Publications, StreamFault};
 use crate::group::Addressee;
 use alloc::string::ToString;
 use bytes::{Bytes, BytesMut};
@@ -13,6 +13,7 @@ pub const PUSH_PREFIX: u8 = b'>';
 pub(super) const PUBLISH: &str = "publish";
 pub(super) const MEMBERS: &str = "members";
 pub(crate) const ORDERED: &str = "ordered";
+pub(super) const ECHO: &str = "echo";
 const GROUP: &str = "group";
 pub(crate) const CUT: &str = "cut";
 
@@ -33,6 +34,9 @@ pub enum Push {
     Group(Addressee),
     /// A kind that this version does not know.
     Unknown,
+    /// The answer to a replica that measures its staleness.
+    #[doc(hidden)]
+    Echo(Echo),
 }
 
 impl Push {
@@ -47,6 +51,7 @@ impl Push {
             Ok(ORDERED) => Some(Self::Ordered),
             Ok(CUT) => CutRange::parse(&payload).map(Self::Cut),
             Ok(GROUP) => Addressee::parse(&payload).map(Self::Group),
+            Ok(ECHO) => Echo::parse(&payload).map(Self::Echo),
             Ok(_) | Err(_) => Some(Self::Unknown),
         };
         push.ok_or(StreamFault::Envelope)

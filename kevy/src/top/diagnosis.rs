@@ -226,6 +226,17 @@ impl Report {
     fn examine_links(&mut self, answers: &Answers) {
         // Do not blame the network if a membership problem already explains why members ignore each other.
         let are_links_suspect = self.problems.is_empty();
+        for (name, info) in infos(answers) {
+            for other in filled(info, "election_unreachable")
+                .into_iter()
+                .flat_map(|names| names.split(','))
+            {
+                self.add(
+                    format!("{name} cannot reach the replication port of {other}, and could not follow it"),
+                    "Open that port (listen_port_base in its INFO) to the other members. A member that none can follow is not elected",
+                );
+            }
+        }
         for (sample, _) in answers {
             let name = sample.label();
             match &sample.info {
@@ -385,6 +396,12 @@ impl Report {
         let has_primary = own.clone().any(|(_, info)| role(info) == "primary");
         let patience = patience.or(has_primary.then_some(
             "Another member is the primary. These follow it once they are members and hear it",
+        ));
+        let declines = |(_, info): (&str, &Info)| {
+            info.text("election_role").is_some() && info.text("slave_priority") == Some("0")
+        };
+        let patience = patience.or(own.clone().all(declines).then_some(
+            "All of these have replica-priority 0. Raise it on one with CONFIG SET, or start a member that may lead",
         ));
         let mut by_trouble: BTreeMap<_, Vec<_>> = BTreeMap::new();
         for (name, trouble) in own.filter_map(|(name, info)| Some((name, trouble(info)?))) {

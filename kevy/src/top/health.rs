@@ -30,6 +30,8 @@ pub(super) fn lag(info: &Info) -> Option<f64> {
 pub(super) fn trouble(info: &Info) -> Option<(&'static str, &'static str)> {
     const DISK: &str = "Free disk space, or replace the disk. The server's log has the error";
     const WAIT: &str = "Wait until it is done";
+    const SYNC: &str = "Stop no other member until this one is ready";
+    let is_linked = info.text("master_link_error").is_none();
     let is = |name, value| info.text(name) == Some(value);
     let members = info.rows("member");
     let has_primary = members.is_empty() || members.values().any(|member| member.is_set("primary"));
@@ -50,14 +52,26 @@ pub(super) fn trouble(info: &Info) -> Option<(&'static str, &'static str)> {
             if info.text("scopes").is_some() {
                 "An election takes about 6 s, and needs a majority of the members. If the last primary's data is gone, SCOPE TAKEOVER * accepts an incomplete copy"
             } else {
-                "An election takes about 6 s. It needs a majority of members with data; the first one needs all members"
+                "An election takes about 6 s. It needs a majority of members with data; the first one needs all members. If a majority has lost its data for good, SCOPE TAKEOVER * promotes an intact member"
             },
         ),
         (info.is_set("master_sync_in_progress"), "full sync", WAIT),
+        (is_linked && is("readiness", "no-copy"), "no copy", SYNC),
+        (
+            is_linked && is("readiness", "catching-up"),
+            "catching up",
+            SYNC,
+        ),
         (
             is("master_link_status", "down"),
             "link down",
-            "Check the primary's replication ports, and the replica's log",
+            "Check the primary's replication ports, and master_link_error in the replica's INFO",
+        ),
+        (is("readiness", "indexing"), "indexing", WAIT),
+        (
+            is("readiness", "refusing"),
+            "refuses reads",
+            "Send it a read to see why. If it lags by more than replica_max_staleness_ms, check its link to the primary",
         ),
         (
             is("write_refusal", "NOREPLICAS"),

@@ -48,8 +48,18 @@ pub(super) fn lacks_replicas(answers: &Answers, scope: &Scope) -> bool {
                 .split_once('=')
                 .is_some_and(|pair| pair.0 == scope.prefix)
         });
+        // After a take-over, the other members connect only once the first write has come.
+        let followers = if scope.state == "taken over" {
+            let lists = answers.iter().flat_map(|(_, details)| &details.scopes);
+            let follows = |words| Info::of_words(words).text("copy").is_some();
+            lists
+                .filter(|(prefix, words)| *prefix == scope.prefix && follows(words))
+                .count()
+        } else {
+            followers.count()
+        };
         let replicas = info.number("connected_slaves").unwrap_or_default() as usize;
-        Some(followers.count() + replicas < least.parse().ok()?)
+        Some(followers + replicas < least.parse().ok()?)
     };
     let mut owners = answers
         .iter()

@@ -130,14 +130,14 @@ fn notes(report: &Report) -> Vec<String> {
     lines.extend(report.servers.iter().filter_map(|server| {
         let (name, files) = server.name.as_ref().zip(server.unreplicated_files.as_ref())?;
         Some(format!(
-            "A resync has replaced keys of {name}, which saved them in {files} in its data directory. To read such a file, replay it into a scratch server with `redis-cli --pipe < FILE`"
+            "A resync has replaced keys of {name}, which saved them in {files} in its data directory. They may hold acknowledged writes if other members were restored or started on other volumes meanwhile. To read such a file, replay it into a scratch server with `redis-cli --pipe < FILE`"
         ))
     }));
     for server in &report.servers {
         let name = server.name.as_ref().unwrap_or(&server.address);
         if let Some(copy) = &server.copy_set_aside {
             lines.push(format!(
-                "A full sync has replaced data of {name}, which kept it in {copy}"
+                "A full sync has replaced data of {name}, which kept it in {copy}. It has writes that the primary lacks. They may be acknowledged ones if other members were restored or started on other volumes meanwhile"
             ));
         }
         if let Some(names) = &server.set_aside_before_start {

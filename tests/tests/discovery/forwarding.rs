@@ -412,3 +412,20 @@ fn a_watched_transaction_is_misdirected_while_its_writer_is_down() {
     let reply = transaction(&mut client, &["INCR own:t"]);
     assert!(reply.error().contains("CROSSSCOPE"), "{reply:?}");
 }
+
+#[test]
+fn a_member_without_a_copy_forwards_reads_to_any_that_has_one() {
+    // The scope has no fallback, so it gets no other writer. `b` follows it as a reader.
+    let scopes = ("bill:=a, own:=c", "forward = true");
+    let mut members = Members::start_with_scopes(3, 1, scopes, "");
+    members.write(C, "SET bill:1 v");
+    members.await_copy(B, "bill:", "complete");
+    members.await_reply(A, "INFO replication", |reply| {
+        reply.text().contains("scope_follower_lag:0")
+    });
+    let mut client = members.connect(C);
+    assert_eq!(client.run("READONLY"), Reply::ok());
+    assert_eq!(client.run("GET bill:1"), Reply::bulk("v"));
+    members.kill(A);
+    members.await_reply(C, "GET bill:1", |reply| *reply == Reply::bulk("v"));
+}

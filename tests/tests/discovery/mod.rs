@@ -24,6 +24,7 @@ fn start_with_threads(cluster: &str, threads: [u16; 3]) -> (Members, usize) {
     members.open_all_ports();
     let members = members.start_all();
     members.write_everywhere("SET first 1");
+    members.await_all_offered();
     let primary = members.primary();
     (members, primary)
 }

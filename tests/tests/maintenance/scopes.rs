@@ -303,6 +303,26 @@ fn members_that_lose_their_state_while_the_last_scope_is_removed_do_not_vote() {
 }
 
 #[test]
+fn a_takeover_finishes_the_removal_of_the_last_scope_without_a_dead_member() {
+    let mut members = Members::start_with_scopes(3, 1, ("bill:=a", ""), "");
+    set_everywhere(&members, "old");
+    stop(&mut members, 2);
+    set_everywhere(&members, "later");
+    (0..2).for_each(|index| stop(&mut members, index));
+    members.set_cluster("");
+    (0..2).for_each(|index| members.start_again(index));
+    set_everywhere(&members, "new");
+    // A member that has left scope mode is empty.
+    let last = members.writer_of("other:");
+    members.kill(1 - last);
+    members.wipe(1 - last);
+    members.start_again(1 - last);
+    members.write(last, "SCOPE TAKEOVER *");
+    assert_eq!(members.primary(), last);
+    assert_everywhere(&members, "new");
+}
+
+#[test]
 fn a_takeover_is_refused_while_a_member_without_scopes_or_a_ballot_has_later_data() {
     let mut members = Members::new(3, 1, "");
     members.set_scopes("bill:=a", "");

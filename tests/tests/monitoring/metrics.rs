@@ -220,7 +220,7 @@ fn a_member_is_not_ready_before_it_has_found_a_primary() {
     let mut members = Members::new(3, 1, ANY_PORT);
     members.start_again(0);
     let port = metrics_port(&members.words(0));
-    await_response(port, "/readyz", 503, "waiting for a primary");
+    await_response(port, "/readyz", 503, "no whole copy");
     await_response(port, "/healthz", 200, "ok");
 }
 

@@ -25,6 +25,7 @@ impl Cluster {
         members.open_all_ports();
         let members = members.start_all();
         members.write_everywhere("SET ready 1");
+        members.await_all_offered();
         let primary = members.primary();
         Self { members, primary }
     }

@@ -103,3 +103,17 @@ fn a_restart_and_a_full_sync_keep_the_links_of_a_graph() {
     }
     assert_ne!(answers(&primary)[1..], before[1..]);
 }
+
+#[test]
+fn a_restarted_server_is_ready_only_once_its_indexes_are_built() {
+    let mut node = Node::standalone(2, "");
+    let lines = [
+        "EVAL for~n=1,30000~do~redis.call('HSET','d:'..n,'t','word'..n)~end 0",
+        "FT.CREATE i SCHEMA t TEXT",
+    ];
+    run_all(&mut node.connect(), &lines);
+    node.stop();
+    node.start_again();
+    node.await_info("readiness", "ready");
+    assert!(progress(&node.connect().run("FT.INFO i")) >= 1.0);
+}

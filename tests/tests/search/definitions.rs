@@ -248,7 +248,10 @@ fn members_with_scopes_share_definitions_and_answer_only_from_whole_copies() {
             .starts_with("CROSSSCOPE")
     );
     check_index_of_other_writer(client);
+    // This member has no copy to read, so the query is forwarded all the same, unless forwarding is off.
     run_all(client, &["READONLY"]);
+    assert_eq!(found(client, "bills *"), ["bill:1"]);
+    run_all(client, &["SCOPE NOFORWARD"]);
     assert_eq!(
         client.run("FT.SEARCH bills *").error(),
         "CROSSSCOPE the index covers keys of scope 'bill:', of which this member has no copy"

@@ -287,3 +287,21 @@ fn info_counts_the_keys_that_clients_wait_for() {
         assert_eq!(counts(&mut client), ["1", "0"]);
     });
 }
+
+#[test]
+fn a_client_that_leaves_during_a_pause_takes_nothing_and_frees_its_place() {
+    on_shards(|server| {
+        let mut admin = server.connect();
+        admin.run("RPUSH jobs a b");
+        admin.run("CLIENT PAUSE 600000 WRITE");
+        for words in [&["BRPOP", "jobs", "0"][..], &["RPOP", "jobs"]] {
+            let mut worker = server.connect();
+            worker.run("PING");
+            worker.send(&request(words)).expect("sent");
+        }
+        let is_alone = || (info(&mut admin, "clients", "connected_clients") == "1").then_some(());
+        assert!(kevy_tests::process::poll(is_alone).is_some());
+        admin.run("CLIENT UNPAUSE");
+        assert_eq!(admin.run("LLEN jobs"), Reply::Integer(2));
+    });
+}

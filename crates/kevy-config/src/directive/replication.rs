@@ -147,7 +147,7 @@ pub(super) static ROWS: &[Directive<Settings>] = &[
             unit: "",
             field: optional_number!(replication.replica_priority: u32),
         },
-        about: "Redis Sentinel promotes the replica with the lowest priority, and none with 0. Unset: 0 while following a Redis, otherwise 100. Elections ignore it.",
+        about: "Redis Sentinel promotes the replica with the lowest priority, and none with 0. Unset: 0 while following a Redis, otherwise 100. A member of a group is not elected with 0; other values do not affect elections.",
         ..ROW
     },
 ];

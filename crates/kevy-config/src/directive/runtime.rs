@@ -67,7 +67,7 @@ pub(super) static ROWS: &[Directive<Settings>] = &[
             unit: "seconds",
             field: number!(server.shutdown_timeout: u64),
         },
-        about: "How long a primary that is stopped waits for its replicas. 0: not at all.",
+        about: "How long a primary that is stopped waits for its replicas, or up to six times as long while the only other copy is catching up. 0: not at all.",
         ..ROW
     },
     Directive {

@@ -16,8 +16,8 @@ use super::{Domain, Duty, Event, Peers};
 use crate::mark;
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
-use kevy_proto::domain::{Copy, InSync, Position, Purpose, Regions, RoleName, Shape, Status, Stem};
-use kevy_proto::election::{NodeId, Vote};
+use kevy_proto::domain::{Copy, Position, Purpose, Regions, RoleName, Status, Stem};
+use kevy_proto::election::NodeId;
 use kevy_proto::mutant;
 use kevy_proto::time::Instant;
 
@@ -68,10 +68,10 @@ pub enum Obstacle {
 
 /// One member's reported replication state for one key prefix.
 #[derive(Clone, Copy)]
-struct Report {
-    index: usize,
-    copy: Copy,
-    is_trusted: bool,
+pub(super) struct Report {
+    pub(super) index: usize,
+    pub(super) copy: Copy,
+    pub(super) is_trusted: bool,
 }
 
 impl CatchingUp {
@@ -99,30 +99,6 @@ impl Domain {
     /// directory. Groups with scopes detect that by their stored in-sync sets, and the others rely on [`super::Local::related`].
     pub(super) fn is_usable(&self, peers: &Peers, index: usize, status: &Status) -> bool {
         status.ballot.is_trusted || peers.has_in_sync_sets() || self.local.related.contains(&index)
-    }
-
-    /// Whether a majority may have lost its disks. That majority may have stored a newer in-sync set, so every remaining copy may be
-    /// stale.
-    fn may_have_lost_majority(&self, peers: &Peers, stem: &Stem) -> bool {
-        mutant!(peers, IgnoreLostMajority => return false);
-        let (mut empty, mut unheard) = (Vec::new(), Vec::new());
-        for (index, heard) in self.heard.iter().enumerate() {
-            let (ballot, copies) = match heard {
-                _ if index == peers.own() => (&self.ballot, &self.local.copies),
-                Some(_) if peers.stream_port(index).is_some() => continue,
-                Some(heard) => (&heard.status.ballot, &heard.status.copies),
-                None => {
-                    unheard.push(index);
-                    continue;
-                }
-            };
-            // A copy without its vote shows that only the election state is lost.
-            let has_copy = copies.get(stem).position.is_some();
-            if ballot.may_have_lost_sets() && ballot.vote == Vote::Unknown && !has_copy {
-                empty.push(index);
-            }
-        }
-        !empty.is_empty() && peers.quorum().is_met_by(empty.into_iter().chain(unheard))
     }
 
     /// Why an election winner could not start writing, judging by the last heartbeats of the live members.
@@ -154,6 +130,15 @@ impl Domain {
     pub fn note_progress(&mut self, now: Instant) {
         if let Role::CatchingUp(state) = &mut self.role {
             state.progress_at = now;
+        }
+    }
+
+    /// Gives the current fetch up without waiting for its timeout, because its source cannot be reached.
+    pub fn abandon_fetch(&mut self) {
+        if let Role::CatchingUp(state) = &mut self.role
+            && let Step::Fetching(Fetch { from, .. }) = state.step
+        {
+            state.skipped.insert(from);
         }
     }
 
@@ -380,82 +365,4 @@ impl Domain {
         peers.quorum().is_voter(index)
             && sets.any(|set| set.start.term > best.unwrap_or_default().term)
     }
-
-    /// Checks that the data at position `best` has every acknowledged write. `covered` lists the members that are not ahead of it.
-    fn check_coverage(
-        &self,
-        peers: &Peers,
-        stem: &Stem,
-        covered: &[Report],
-        best: Option<Position>,
-    ) -> Result<(), Obstacle> {
-        let mut trusted = covered.iter().filter(|report| report.is_trusted);
-        let voters = peers.others().filter(|index| peers.quorum.is_voter(*index));
-        let missing: Vec<_> = voters
-            .filter(|index| covered.iter().all(|report| report.index != *index))
-            .map(|index| peers.id(index))
-            .collect();
-        let is_covered = match self.ballot.in_sync.get(stem) {
-            _ if !peers.has_in_sync_sets() => {
-                peers.quorum().is_met_by(trusted.map(|report| report.index))
-            }
-            _ if covered.iter().any(|report| report.copy.is_forced) => true,
-            // The volumes may only be unmounted, so an operator must decide.
-            Some(set)
-                if set.start.term > 0
-                    && self.may_have_lost_majority(peers, stem)
-                    && !has_gathered_all_keys(peers, set, covered) =>
-            {
-                false
-            }
-            Some(set) if set.start.term > 0 => {
-                // Without a member of the in-sync set, `best` is still accepted if all members have answered, since no newer data exists.
-                // But data older than `set.end` is known to lack writes that may yet be recovered from the writer's disk, so an operator
-                // must decide.
-                let writer_has_keys = covered.iter().any(|report| {
-                    peers.id(report.index) == set.writer && report.copy.has_unknown_keys
-                });
-                // `best` is `None` if no member has a replication position. The last writer's keys then count as complete, unless some
-                // member has an unfinished full sync, which may be all that is left of the scope's real data.
-                let is_undisputed =
-                    writer_has_keys && !covered.iter().any(|report| report.copy.is_partial());
-                mark!(partial_copy_disputes_unknown_keys if best.is_none() && missing.is_empty() && writer_has_keys && !is_undisputed);
-                let is_last_copy = best.map_or(is_undisputed, |best| best >= set.end);
-                trusted.any(|report| self.is_in_sync(set, peers.id(report.index), report.copy))
-                    || (missing.is_empty() && is_last_copy)
-            }
-            Some(_) | None if missing.is_empty() => true,
-            Some(_) | None => return Err(Obstacle::AwaitsMembers(missing)),
-        };
-        is_covered
-            .then_some(())
-            .ok_or_else(|| Obstacle::NoCurrentCopy(stem.clone()))
-    }
-
-    /// Whether the in-sync `set` guarantees that member `id` has every acknowledged write. A member that is behind the
-    /// position at which it joined was restored from a backup. After a change of `scopes`, only the writer qualifies.
-    pub fn is_in_sync(&self, set: &InSync, id: NodeId, copy: Copy) -> bool {
-        let followers = set
-            .followers
-            .iter()
-            .copied()
-            .filter(|_| set.shape == self.shape());
-        followers
-            .chain([(set.writer, set.start)])
-            .any(|(member, joined_at)| member == id && copy.position >= Some(joined_at))
-    }
-}
-
-/// Whether the writer of `set` has gathered all keys after the removal of the last scope, and still has them. The other members then set
-/// their data aside on purpose, so their empty directories are no sign of missing volumes.
-fn has_gathered_all_keys(peers: &Peers, set: &InSync, reports: &[Report]) -> bool {
-    let stems = [Stem::from("")];
-    let has_gathered = set.shape == Shape::of(&stems[0], &stems)
-        && reports.iter().any(|report| {
-            peers.id(report.index) == set.writer
-                && report.is_trusted
-                && report.copy.position >= Some(set.end)
-        });
-    mark!(majority_is_empty_after_leaving_scope_mode if has_gathered);
-    has_gathered
 }

@@ -93,6 +93,10 @@ pub struct Local {
     /// The term in which some thread of the server may still be acknowledging writes. While it is set, this member does not announce that
     /// it has resigned that term.
     pub lease_in_use: Option<u64>,
+    /// How many followers have each acknowledged write (`min_replicas_to_write`).
+    pub min_replicas: usize,
+    /// This member has no election state because the group has only just got its first scope. Its copy is intact.
+    pub is_converted: bool,
 }
 
 /// What the election requires the server to do with the keys that it governs.
@@ -171,6 +175,8 @@ impl Domain {
                 is_withdrawn: false,
                 is_finishing_sync: false,
                 lease_in_use: None,
+                min_replicas: 0,
+                is_converted: false,
             },
             heard: vec![None; members],
             leader: None,

@@ -280,9 +280,19 @@ impl Domain {
         let have_ballots = answers
             .clone()
             .map(|(index, status)| (index, status.role != RoleName::Recovering));
-        if peers
-            .heartbeats
-            .can_recover(peers.quorum(), have_ballots, peers.now)
+        // A member that comes from a group without scopes has lost nothing, so it need not hear those that stay down. It still waits for
+        // a while, since it cannot tell its directory from an old image of it.
+        let has_log = |(_, status): &(usize, &Status)| {
+            let position = status.copies.outer().position;
+            position.is_some_and(|position| position.term > 0)
+        };
+        let is_accounted_for =
+            |index| peers.is_down(index) || answers.clone().any(|(other, _)| other == index);
+        let is_first_scope = self.local.is_converted
+            && !peers.has_just_started()
+            && peers.others().all(is_accounted_for)
+            && (peers.quorum()).is_met(answers.clone().filter(has_log).map(|(index, _)| index));
+        if is_first_scope || (peers.heartbeats).can_recover(peers.quorum(), have_ballots, peers.now)
         {
             let term = answers.fold(self.term(), |term, (_, status)| {
                 term.max(status.ballot.term)

@@ -17,6 +17,8 @@
 //! These items are internal to kevy, and may change.
 
 mod catch_up;
+mod copies;
+mod coverage;
 mod domain;
 mod hearing;
 mod peers;
@@ -216,14 +218,27 @@ impl Group {
         self.notify_all();
     }
 
+    /// The answer to a `heartbeat` from a server that is about to join, and is not in this member's table yet. It lets that server
+    /// follow. The host fills in `table`.
+    pub fn answer_guest(&self, heartbeat: &Heartbeat) -> Heartbeat {
+        let mut answer = self.peers.heartbeat(heartbeat.from, Some(heartbeat.round));
+        answer.domains = self.statuses();
+        // The guest would answer an invitation at once, and so would this member in turn.
+        for status in &mut answer.domains {
+            status.preferences.invited = None;
+        }
+        answer
+    }
+
+    fn statuses(&self) -> Vec<Status> {
+        let domains = self.domains.iter();
+        domains.map(|domain| domain.status(&self.peers)).collect()
+    }
+
     /// The next heartbeat to send, with the index of its receiver. The host fills in `table`, the checksum of the member list.
     pub fn poll_heartbeat(&mut self) -> Option<(usize, Heartbeat)> {
         let (to, mut heartbeat) = self.peers.poll_heartbeat()?;
-        heartbeat.domains = self
-            .domains
-            .iter()
-            .map(|domain| domain.status(&self.peers))
-            .collect();
+        heartbeat.domains = self.statuses();
         Some((to, heartbeat))
     }
 }

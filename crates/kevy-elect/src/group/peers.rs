@@ -231,16 +231,20 @@ impl Peers {
         let to = self
             .others()
             .find(|index| core::mem::take(&mut self.all[*index].is_heartbeat_due))?;
-        let heartbeat = Heartbeat {
+        Some((to, self.heartbeat(self.id(to), self.all[to].round)))
+    }
+
+    /// A heartbeat without the statuses of the domains.
+    pub(super) fn heartbeat(&self, to: NodeId, echo: Option<u64>) -> Heartbeat {
+        Heartbeat {
             from: self.own_id(),
-            to: self.id(to),
+            to,
             table: 0,
             round: self.heartbeats.rounds().last(),
-            echo: self.all[to].round,
+            echo,
             is_unhealthy: self.is_unhealthy,
             stream_port: self.config.stream_port,
             domains: Vec::new(),
-        };
-        Some((to, heartbeat))
+        }
     }
 }

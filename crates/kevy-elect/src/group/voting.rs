@@ -34,16 +34,26 @@ impl Domain {
             .is_some_and(|leader| leader.term > resigned && leader.promise.is_active(peers.now));
         mutant!(peers, ForgetDownAfter, is_bound = false);
         // Before a restart, this member may have promised a leader to vote for nobody else. So it does not vote for `down_after` after
-        // starting, unless the previous term's leader is known to have resigned.
+        // starting, unless the previous term's leader is known to have resigned. The only voter of a group has had no other leader.
         let may_be_bound = peers.heartbeats.is_starting(peers.now)
+            && !peers.quorum.is_met(core::iter::empty())
             && (resigned == 0 || resigned < term.saturating_sub(1));
-        // In a group without scopes, a winner must catch up with a majority of members that have lost no data. So a member that may have
-        // lost data does not vote there.
-        let counts = self.ballot.is_trusted || peers.has_in_sync_sets();
         matches!(self.role, Role::Follower { .. } | Role::Candidate(_))
-            && counts
+            && (self.ballot.is_trusted || self.do_all_vote(peers))
             && !may_be_bound
             && !is_bound
+    }
+
+    /// Whether members that may have lost data vote too. In a group without scopes they normally do not, because a winner must catch up
+    /// with a majority that has lost none. `SCOPE TAKEOVER` waives that.
+    fn do_all_vote(&self, peers: &Peers) -> bool {
+        let is_forced = |index| {
+            self.status_of(peers, index)
+                .is_some_and(|status| status.copies.outer().is_forced)
+        };
+        peers.has_in_sync_sets()
+            || self.local.copies.outer().is_forced
+            || peers.others().any(is_forced)
     }
 
     /// Votes for a candidate in the present term, if there is one.
@@ -69,7 +79,9 @@ impl Domain {
         // position can still grow until the term is stored, so the vote waits for that, unless the candidate is the old writer's chosen
         // successor, which has every write.
         let is_successor = self.successor().is_some_and(|successor| successor.id == id);
-        let is_behind = position < self.local.copies.outer().position;
+        // A member that will not stand itself has to vote, or nobody could be elected. The winner then fetches its writes.
+        let will_stand = self.ballot.is_trusted && self.local.preferences.priority.is_some();
+        let is_behind = will_stand && position < self.local.copies.outer().position;
         mutant!(peers, VoteForBehind | OpenBeforeCatchUp if !peers.has_in_sync_sets(),
             is_behind = false);
         if peers.has_in_sync_sets() || (!is_behind && (is_successor || self.is_term_durable())) {
@@ -237,7 +249,7 @@ impl Domain {
         let vote_of = |index: usize| {
             let ballot = &self
                 .status_of(peers, index)
-                .filter(|status| status.ballot.is_trusted || peers.has_in_sync_sets())?
+                .filter(|status| status.ballot.is_trusted || self.do_all_vote(peers))?
                 .ballot;
             mutant!(peers, CountOldVotes => return Some(ballot.vote));
             (ballot.term == term).then_some(ballot.vote)

@@ -201,6 +201,14 @@ impl Domain {
         }
     }
 
+    /// Gives up `term`, which this member won before its restart, so that the others need not wait until their promises have run out.
+    /// The caller must have proof of that victory. A vote for itself is none, because another candidate may have won and may still lead.
+    pub fn resign_after_restart(&mut self, term: u64) {
+        assert!(!self.leads(), "a restarted member leads no term");
+        let successor = None;
+        self.resignation = self.resignation.max(Resignation { term, successor });
+    }
+
     /// Gives up the term. The resignation need not be stored, because a restarted member never resumes leading an old term.
     pub(super) fn resign_in_favour_of(&mut self, successor: Option<Successor>) {
         assert!(

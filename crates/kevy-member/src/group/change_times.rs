@@ -1,7 +1,7 @@
 //! Decides between the members' versions of a function library or a search definition. For each name the last change wins.
 
 use bytes::Bytes;
-use kevy_proto::domain::NamedChange;
+use kevy_proto::domain::{ChangeTime, NamedChange};
 use std::collections::BTreeMap;
 
 /// How many deletions of libraries or search definitions are remembered, so that a member that was down learns of them when it returns.
@@ -10,7 +10,7 @@ const MAX_DELETED: usize = 4096;
 /// The source code of each function library, or the command that creates each search definition, by name.
 pub(super) type Texts = BTreeMap<String, Bytes>;
 
-/// When each name was last set or deleted on any member, in Unix microseconds. It is not persisted.
+/// When each name was last set or deleted on any member, in Unix microseconds.
 #[derive(Debug, Default)]
 pub struct ChangeTimes(BTreeMap<String, u64>);
 
@@ -33,6 +33,21 @@ impl ChangeTimes {
                 .min_by_key(|(_, at)| **at)
                 .map(|(name, _)| name.clone());
             self.0.remove(&oldest.unwrap_or_default());
+        }
+    }
+
+    /// Recalls the `stored` times after a restart, for the names that have not changed since.
+    pub fn restore<'a>(&mut self, texts: &Texts, stored: impl Iterator<Item = &'a ChangeTime>) {
+        for time in stored {
+            let now = ChangeTime::of(&self.last_change(texts, &time.name));
+            // The file is written after the log is synced, so another text is a later one. A text that is missing may have been lost
+            // with the data, and must not count as deleted.
+            let at = match now.checksum {
+                checksum if checksum == time.checksum => time.at,
+                Some(_) => time.at.saturating_add(1),
+                None => continue,
+            };
+            self.0.entry(now.name).or_insert(at);
         }
     }
 

@@ -25,6 +25,7 @@ pub(super) const CHUNK_BYTES: usize = 256 * 1024;
 pub(super) const RECORDS_BYTES: usize = 64 * 1024;
 
 #[derive(Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 pub(super) struct Context {
     pub(super) router: Arc<Router>,
     pub(super) feeds: Arc<Feeds>,
@@ -46,6 +47,10 @@ pub(super) struct Context {
     pub(super) has_backlog: bool,
     /// See [`Recovered::elected_term`](super::Recovered::elected_term).
     pub(super) elected_term: u64,
+    /// A bit for each member that refuses connections to its election port.
+    pub(super) refusing: u32,
+    /// The member has `replica-priority 0`.
+    pub(super) has_priority_zero: bool,
     /// The member is shutting down.
     pub(super) is_leaving: bool,
     /// The elections and the routing of commands must be re-evaluated. Ordinary replication traffic does not set this.

@@ -3,14 +3,18 @@
 use super::change_times::{ChangeTimes, Texts};
 use kevy_engine::Keyspace;
 use kevy_engine::index_requests::{decode, encode, is_alias_of, removal_of};
-use kevy_proto::domain::NamedChange;
+use kevy_proto::domain::{ChangeTime, NamedChange};
 use kevy_proto::resp::{ErrorReply, RequestBuffer};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
+use std::sync::OnceLock;
 
 /// A copy of the keyspace's search definitions with the times of their changes. It can be read without locking a shard.
 #[derive(Debug, Default)]
-pub struct Definitions(Mutex<State>);
+pub struct Definitions {
+    state: Mutex<State>,
+    library_times: OnceLock<Vec<ChangeTime>>,
+}
 
 #[derive(Debug, Default)]
 struct State {
@@ -25,12 +29,27 @@ struct State {
 impl Definitions {
     /// A number that grows with each change. It is 0 until the first.
     pub fn version(&self) -> u64 {
-        self.0.lock().version
+        self.state.lock().version
+    }
+
+    /// Recalls the times in `changes.meta`, once the definitions in the log have been [mirrored](Definitions::mirror).
+    pub(super) fn restore(&self, stored: Vec<ChangeTime>) {
+        let (definitions, libraries): (Vec<_>, _) =
+            stored.into_iter().partition(ChangeTime::is_definition);
+        let state = &mut *self.state.lock();
+        state.times.restore(&state.texts, definitions.iter());
+        state.version += u64::from(!definitions.is_empty());
+        self.library_times.get_or_init(|| libraries);
+    }
+
+    /// The times of the function libraries in `changes.meta`, for a server to restore. `None` until the file is read.
+    pub fn stored_library_times(&self) -> Option<&[ChangeTime]> {
+        self.library_times.get().map(Vec::as_slice)
     }
 
     /// The last change of each definition, in an order in which they can be applied.
     pub fn last_changes(&self) -> Vec<NamedChange> {
-        let state = self.0.lock();
+        let state = self.state.lock();
         let mut changes = state.times.last_changes(&state.texts);
         changes.sort_by_key(|change| change.name.starts_with("FT.ALIAS"));
         changes
@@ -38,7 +57,7 @@ impl Definitions {
 
     /// The key prefixes of the index with this name or alias. An unknown index has none.
     pub fn prefixes(&self, name: &[u8]) -> Vec<Vec<u8>> {
-        self.0
+        self.state
             .lock()
             .prefixes
             .get(name)
@@ -48,7 +67,7 @@ impl Definitions {
 
     /// Copies the definitions of `keyspace`. If a client of this member has changed them, `at` is the time in Unix microseconds.
     pub fn mirror(&self, keyspace: &Keyspace, at: Option<u64>) {
-        let state = &mut *self.0.lock();
+        let state = &mut *self.state.lock();
         let old = std::mem::take(&mut state.texts);
         state.prefixes.clear();
         for definition in keyspace.index_definitions() {
@@ -82,7 +101,7 @@ impl Definitions {
         theirs: &NamedChange,
         run: &mut dyn FnMut(&RequestBuffer) -> Result<(), ErrorReply>,
     ) -> Result<bool, ErrorReply> {
-        let mut guard = self.0.lock();
+        let mut guard = self.state.lock();
         let State { texts, times, .. } = &mut *guard;
         let own = match times.outdated_by(texts, theirs) {
             Ok(own) => own.code.as_deref().and_then(decode),
@@ -98,7 +117,7 @@ impl Definitions {
         }
         drop(guard);
         requests.iter().try_for_each(run)?;
-        let state = &mut *self.0.lock();
+        let state = &mut *self.state.lock();
         state.times.note(&state.texts, &theirs.name, theirs.at);
         state.version += 1;
         Ok(true)

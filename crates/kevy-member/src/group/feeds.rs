@@ -12,6 +12,7 @@ use kevy_proto::log::{Requests, Scoped, key_of_effect};
 use kevy_proto::resp::Args;
 use kevy_scope::{ScopeIndex, ScopeTable};
 use parking_lot::Mutex;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 /// The maximum bytes of log entries queued for replication, which pile up while a slow command blocks the thread that sends them. Beyond
@@ -27,6 +28,8 @@ pub struct Feeds {
     /// For each scope, how many followers are within `min_replicas_max_lag_ms`.
     good: Box<[AtomicUsize]>,
     has_news: AtomicBool,
+    /// Some scope has a [`Doubt`].
+    has_doubts: AtomicBool,
     definitions: Definitions,
 }
 
@@ -47,6 +50,16 @@ struct Feed {
     /// A client is waiting for followers to acknowledge writes, as with `WAIT`.
     is_waited_for: bool,
     acks: Acks,
+    doubt: Option<Doubt>,
+}
+
+/// The writes to a scope that timed out before its in-sync set had them. A take-over can undo them, so reads must not show them.
+#[derive(Debug)]
+struct Doubt {
+    /// The offset of the last such write.
+    offset: u64,
+    /// The keys that they changed, or `None` if that may be any key of the scope.
+    keys: Option<BTreeSet<Vec<u8>>>,
 }
 
 /// A log entry, with its position in a scope's replication stream.
@@ -125,6 +138,7 @@ impl Feeds {
             }),
             good: table.iter().map(|_| AtomicUsize::new(0)).collect(),
             has_news: AtomicBool::new(false),
+            has_doubts: AtomicBool::new(false),
             definitions: Definitions::default(),
             table,
         }
@@ -259,11 +273,64 @@ impl Feeds {
     /// no longer the writer of that term: the caller's lease check then decides.
     pub fn is_replicated(&self, written: &Written, count: usize) -> bool {
         self.all(written, |feed, record| {
-            feed.acks
-                .in_sync
-                .is_none_or(|offset| offset >= record.offset)
-                && feed.count(record, false) >= count
+            feed.acks.covers(record.offset) && feed.count(record, false) >= count
         })
+    }
+
+    /// Hides the `abandoned` writes from reads until the in-sync sets of their scopes have them. `keys` includes all that they changed,
+    /// and is `None` if that is unknown. Other scopes are not affected, although they share the log.
+    pub fn hide<'a>(
+        &self,
+        abandoned: impl Iterator<Item = &'a Written>,
+        keys: Option<&BTreeSet<Vec<u8>>>,
+    ) {
+        let (feeds, mut last) = (&mut self.state.lock().by_scope, BTreeMap::new());
+        last.extend(abandoned.flat_map(|written| written.0.iter().copied()));
+        for (scope, record) in last {
+            let feed = &mut feeds[scope.index()];
+            if !feed.is_open || feed.end.term != record.term || feed.acks.covers(record.offset) {
+                continue;
+            }
+            let own = keys.map(|keys| {
+                keys.iter()
+                    .filter(|key| self.table.lookup(key) == Some(scope))
+            });
+            let earlier = feed
+                .doubt
+                .take()
+                .map_or(Some(BTreeSet::new()), |doubt| doubt.keys);
+            let keys = earlier.zip(own).map(|(mut all, own)| {
+                all.extend(own.cloned());
+                all
+            });
+            let offset = record.offset;
+            feed.doubt = Some(Doubt { offset, keys });
+            self.has_doubts.store(true, Ordering::SeqCst);
+        }
+    }
+
+    /// Whether any write is [hidden](Feeds::hide).
+    #[inline]
+    pub fn has_hidden_writes(&self) -> bool {
+        self.has_doubts.load(Ordering::SeqCst)
+    }
+
+    /// Whether the last write to `key` may be a [hidden](Feeds::hide) one.
+    pub fn is_hidden(&self, key: &[u8]) -> bool {
+        let feeds = &self.state.lock().by_scope;
+        let doubt = (self.table.lookup(key)).and_then(|scope| feeds[scope.index()].doubt.as_ref());
+        doubt.is_some_and(|doubt| doubt.keys.as_ref().is_none_or(|keys| keys.contains(key)))
+    }
+
+    /// Shows the hidden writes that the in-sync set has by now. Those of a term that has ended are left to the resync.
+    fn review_doubts(&self, feeds: &mut [Feed]) {
+        if self.has_hidden_writes() {
+            for feed in &mut *feeds {
+                (feed.doubt).take_if(|doubt| !feed.is_open || feed.acks.covers(doubt.offset));
+            }
+            let has_doubts = feeds.iter().any(|feed| feed.doubt.is_some());
+            self.has_doubts.store(has_doubts, Ordering::SeqCst);
+        }
     }
 
     /// Whether `holds` is true for each position in `written`, ignoring those whose term has ended.
@@ -288,8 +355,12 @@ impl Feeds {
 
     /// Stops queueing the scope's writes for replication. The caller must have locked all stores and logged all commits.
     pub(super) fn close(&self, scope: ScopeIndex) {
-        let was_open = std::mem::take(&mut self.state.lock().by_scope[scope.index()].is_open);
-        assert!(was_open, "a term ends once");
+        let feeds = &mut self.state.lock().by_scope;
+        assert!(
+            std::mem::take(&mut feeds[scope.index()].is_open),
+            "a term ends once"
+        );
+        self.review_doubts(feeds);
         self.good[scope.index()].store(0, Ordering::Release);
     }
 
@@ -317,15 +388,26 @@ impl Feeds {
     /// Stores the followers' acknowledgements for the threads whose replies wait for them. Returns whether they changed, and the scope's
     /// last offset. Writes after that offset are certain to be checked against the new values.
     pub(super) fn set_acks(&self, scope: ScopeIndex, acks: Acks, good: usize) -> (bool, u64) {
-        let feed = &mut self.state.lock().by_scope[scope.index()];
+        let feeds = &mut self.state.lock().by_scope;
+        let feed = &mut feeds[scope.index()];
         let is_other_count = self.good_followers(scope) != good;
         if is_other_count {
             self.good[scope.index()].store(good, Ordering::Release);
         }
-        (
-            std::mem::replace(&mut feed.acks, acks) != feed.acks || is_other_count,
+        let (has_changed, end) = (
+            std::mem::replace(&mut feed.acks, acks) != feed.acks,
             feed.end.offset,
-        )
+        );
+        self.review_doubts(feeds);
+        (has_changed || is_other_count, end)
+    }
+}
+
+impl Acks {
+    /// Whether every follower that may take over has the write at `offset`.
+    fn covers(&self, offset: u64) -> bool {
+        self.in_sync
+            .is_none_or(|acknowledged| acknowledged >= offset)
     }
 }
 

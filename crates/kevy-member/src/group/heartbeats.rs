@@ -1,10 +1,11 @@
-//! Each member connects to each other one to send its heartbeats, and only reads the connections of the others.
+//! Each member connects to each other one to send its heartbeats, and only reads the connections of the others. A
+//! [guest](Identity::is_guest) is the exception: the members do not know its address, so they answer on its own connections.
 
 use super::links::{Links, Role};
 use crate::{Identity, LinkId};
 use kevy_elect::Membership;
 use kevy_elect::group::Group;
-use kevy_proto::domain::Frame;
+use kevy_proto::domain::{Frame, Heartbeat};
 use kevy_proto::election::Announcement;
 use kevy_proto::time::Instant;
 use std::time::Duration;
@@ -26,6 +27,8 @@ struct Peer {
     /// When the connection was established or, if there is none, when to connect again.
     since: Instant,
     was_down: bool,
+    /// The last attempt to connect has failed.
+    is_refusing: bool,
     /// The connection on which a heartbeat was sent since the last `poll_sent`.
     sent_on: Option<LinkId>,
 }
@@ -52,6 +55,28 @@ impl Heartbeats {
         self.0[member].is_open
     }
 
+    /// A bit for each member to which the last attempt to connect has failed.
+    pub(super) fn refusing(&self) -> u32 {
+        let bits = self.0.iter().enumerate();
+        bits.map(|(index, peer)| u32::from(peer.is_refusing) << index)
+            .sum()
+    }
+
+    /// Answers the `heartbeat` of a guest on its connection `link`. `theirs` is the guest's announcement, and `own` this member's.
+    pub fn answer_guest(
+        (links, link): (&mut Links, LinkId),
+        (group, identity): (&Group, &Identity),
+        (heartbeat, theirs): (&Heartbeat, &Announcement),
+        mut own: Announcement,
+    ) {
+        if links.role(link) == Some(Role::Unknown) && links.is_draining(link) {
+            let mut answer = group.answer_guest(heartbeat);
+            identity.introduce(&mut own, theirs.hello.map_or(0, |hello| hello.nonce));
+            (answer.table, own.is_sick) = (identity.members().checksum(), answer.is_unhealthy);
+            links.send(link, &Frame::Heartbeat(answer, Box::new(own)));
+        }
+    }
+
     /// The next member that has gone down or come up, and whether it is down.
     pub fn poll_change(&mut self, group: &Group) -> Option<(usize, bool)> {
         let mut states = group
@@ -73,10 +98,14 @@ impl Heartbeats {
             match peer.link {
                 Some(link) if is_stale || links.fault(link).is_some() => {
                     links.remove(link);
-                    (peer.link, peer.is_open, peer.since) = (None, false, now + RECONNECT_AFTER);
+                    // After a connection that has lasted, the first attempt is made at once. It shows whether the member has crashed.
+                    let has_lasted = peer.is_open && !is_stale && peer.since + RENEW_AFTER <= now;
+                    let rest = RECONNECT_AFTER * u32::from(!has_lasted);
+                    peer.is_refusing = !peer.is_open;
+                    (peer.link, peer.is_open, peer.since) = (None, false, now + rest);
                 }
                 Some(link) if !peer.is_open && links.is_connected(link) => {
-                    (peer.is_open, peer.since) = (true, now);
+                    (peer.is_open, peer.is_refusing, peer.since) = (true, false, now);
                     group.notify_all();
                 }
                 None if peer.since <= now => {

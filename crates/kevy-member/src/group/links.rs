@@ -30,7 +30,7 @@ pub(super) enum Role {
     Unknown,
     /// Heartbeats come from the member at this index.
     From(usize),
-    /// The connection carries this member's heartbeats to a peer.
+    /// The connection carries this member's heartbeats to a peer. The peer answers on it only while this member is its guest.
     To,
     /// The connection carries a scope's replication stream, in either direction.
     Stream,
@@ -134,6 +134,19 @@ impl Links {
         id
     }
 
+    /// Opens a connection that sends nothing, to test whether `address` can be reached.
+    pub fn probe(&mut self, address: String, now: Instant) -> LinkId {
+        let id = self.connect(address, Role::To, now);
+        self.by_id.entry(id).and_modify(|link| link.output.clear());
+        id
+    }
+
+    /// Whether a [probe](Links::probe) has succeeded, once that is known.
+    pub fn probe_result(&self, id: LinkId) -> Option<bool> {
+        let is_connected = self.is_connected(id);
+        (is_connected || self.fault(id).is_some()).then_some(is_connected)
+    }
+
     /// Registers a connection accepted on the election port. Closes the oldest unidentified one if there are too many.
     pub fn accept(&mut self, now: Instant) -> LinkId {
         let unknown = self.with_role(Role::Unknown);
@@ -176,7 +189,7 @@ impl Links {
     /// Buffers the bytes that a connection has received.
     pub fn handle_bytes(&mut self, id: LinkId, bytes: &[u8], now: Instant) {
         let link = self.by_id.get_mut(&id);
-        if let Some(link) = link.filter(|link| !matches!(link.role, Role::To | Role::Closing)) {
+        if let Some(link) = link.filter(|link| link.role != Role::Closing) {
             link.input.extend_from_slice(bytes);
             link.heard_at = now;
         }
@@ -423,8 +436,8 @@ impl Link {
         }
         let is_stream = self.role == Role::Stream;
         let most_bytes = match self.role {
-            Role::Stream | Role::From(_) => MAX_MEMBER_FRAME_BYTES,
-            Role::Unknown | Role::To | Role::Closing => MAX_CONTROL_BYTES,
+            Role::Stream | Role::From(_) | Role::To => MAX_MEMBER_FRAME_BYTES,
+            Role::Unknown | Role::Closing => MAX_CONTROL_BYTES,
         };
         while !self.is_new
             && let Some(mut frame) =

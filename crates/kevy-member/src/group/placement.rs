@@ -107,6 +107,7 @@ impl Intent {
         let local = cx.group.domain_mut(scope.index()).0.local_mut();
         (local.preferences, local.synced, local.is_withdrawn) =
             (preferences, synced, cx.is_leaving);
+        local.min_replicas = cx.policy.min_replicas;
     }
 
     /// Once the scope has a writer, a misplaced copy stays only if that writer has used it, and has no other follower.
@@ -152,6 +153,12 @@ impl Intent {
         match domain.in_sync() {
             _ if cx.is_unscoped(scope) && !cx.config.duties.may_be_primary => None,
             _ if self.is_forced() => Some(Priority::Forced),
+            _ if cx.is_unscoped(scope)
+                && cx.has_priority_zero
+                && cx.peers().quorum().members() > 1 =>
+            {
+                None
+            }
             // There is replicated data but no last writer, so the group had no scopes before. The member with the newest data serves each
             // scope until the scope has moved to its configured writer.
             None if has_position => Some(Priority::Incumbent),

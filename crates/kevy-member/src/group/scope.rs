@@ -111,11 +111,12 @@ impl Scope {
         self.written_in = cx.domain(self.index).term();
     }
 
-    /// Accepts another member's request to replicate or fetch the scope, or returns the reason for refusing.
+    /// Accepts another member's request to replicate or fetch the scope, or returns the reason for refusing. `member` is `None` for a
+    /// guest.
     pub(super) fn subscribe(
         &mut self,
         cx: &mut Context,
-        member: usize,
+        member: Option<usize>,
         link: LinkId,
         request: Subscription,
     ) -> Result<(), &'static str> {
@@ -131,7 +132,7 @@ impl Scope {
                 .ok_or("it does not write the scope now")?;
             term.source
                 .subscribe(cx, member, Subscriber::new(link, self.index, request));
-        } else if !self.can_supply(cx, &request) {
+        } else if member.is_none() || !self.can_supply(cx, &request) {
             return Err("it cannot supply these keys now");
         } else {
             self.intent.note_fetched();

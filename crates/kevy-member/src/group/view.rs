@@ -28,7 +28,24 @@ impl Scope {
             until: domain.lease().end(),
             has_keys: self.is_readable(cx),
             is_vacant,
+            copies: self.other_copies(cx),
+            is_holder_refusing: (cx.peers().index_of(&holder))
+                .is_some_and(|index| cx.refusing & 1 << index != 0),
         }
+    }
+
+    /// A bit for each other member to which a read can be forwarded, because it can be reached and has a whole copy.
+    fn other_copies(&self, cx: &Context) -> u32 {
+        let has_copy = |index: &usize| {
+            cx.status(self.index, *index).is_some_and(|status| {
+                let copy = status.copies.only();
+                status.ballot.is_trusted
+                    && status.preferences.follows
+                    && copy.is_some_and(|copy| copy.position.is_some() && !copy.is_installing)
+            })
+        };
+        let holders = cx.peers().others().filter(has_copy);
+        holders.map(|index| 1 << index).sum::<u32>() & !cx.refusing
     }
 
     fn role_of_winner(&self, cx: &Context, before: Option<ScopeRole>) -> ScopeRole {
@@ -186,7 +203,9 @@ impl Scope {
     fn is_readable(&self, cx: &Context) -> bool {
         let (domain, copy) = (cx.domain(self.index), cx.copy(self.index));
         if self.term.is_some() {
-            return true;
+            // Once the lease has ended, another member may have taken over and accepted later writes.
+            let bound = domain.lease().end().zip(cx.policy.max_staleness);
+            return bound.is_none_or(|(end, most)| cx.now.saturating_since(end) <= most);
         }
         if domain.in_sync().is_none()
             && !cx.is_unscoped(self.index)

@@ -108,6 +108,7 @@ impl Process {
             elected_term: elected
                 .as_ref()
                 .map_or(0, |history| history.position().term),
+            was_intact: elected.is_some(),
             elected,
             has_backlog: false,
         };

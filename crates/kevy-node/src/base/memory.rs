@@ -3,7 +3,7 @@
 use kevy_log::{ALL_ENTRIES, ASIDE_PREFIX, Disk, DiskAction};
 use kevy_member::KeepAlives;
 use kevy_proto::domain::SavedKeys;
-use kevy_proto::election::{BALLOT_FILE, NodeId};
+use kevy_proto::election::{BALLOT_FILE, Ballot, MAX_BALLOT_BYTES, NodeId};
 use kevy_proto::group::{Addressee, GROUP_FILE, GroupFile, GroupId, MAX_GROUP_FILE_BYTES};
 use kevy_proto::replication::{KnownMembers, MAX_UPSTREAM_FILE_BYTES, UPSTREAM_FILE};
 use kevy_proto::scope::WRITERS_FILE;
@@ -29,6 +29,8 @@ pub struct GroupMemory {
     pub(super) had_scopes: bool,
     /// The directory has `group.meta` and `elect.meta`, so the epochs in its log are those of this member's group.
     has_own_epochs: bool,
+    /// `elect.meta` exists, and does not demand a resync.
+    is_trusted: bool,
     /// On a member: how many members voted when it last ran.
     voters: usize,
     /// On a member: the id of the member that owns the data directory.
@@ -57,6 +59,9 @@ impl GroupMemory {
         let length = MAX_GROUP_FILE_BYTES + 1;
         let read = disk.perform(GROUP_FILE, DiskAction::Read { offset, length });
         let group = GroupFile::decode(&read.await.unwrap_or_default());
+        let length = MAX_BALLOT_BYTES + 1;
+        let read = disk.perform(BALLOT_FILE, DiskAction::Read { offset, length });
+        let ballot = Ballot::decode(&read.await.unwrap_or_default());
         let read = disk.perform(
             ALL_ENTRIES,
             DiskAction::Read {
@@ -69,6 +74,7 @@ impl GroupMemory {
             set_aside: names_set_aside(&listing),
             had_scopes: listing.split('/').any(|name| name == WRITERS_FILE),
             has_own_epochs: group.is_some() && listing.split('/').any(|name| name == BALLOT_FILE),
+            is_trusted: ballot.is_ok_and(|ballot| !ballot.needs_resync()),
             followed: KnownMembers::decode_with_group(&file).and_then(|(_, group)| group),
             voters: group.as_ref().map_or(0, |file| file.list.members.len()),
             owner: group.as_ref().and_then(|file| file.node),
@@ -86,6 +92,7 @@ pub(crate) struct SharedGroup {
     pub(super) refusals: Mutex<RateLimit>,
     owner: Option<NodeId>,
     has_own_epochs: bool,
+    was_trusted: bool,
     was_only_voter: bool,
     set_aside: String,
     /// The address of the last Redis server whose attempt to replicate from this node was refused, and the time of the refusal.
@@ -120,6 +127,7 @@ impl SharedGroup {
             refusals: Mutex::default(),
             owner: memory.owner,
             has_own_epochs: memory.has_own_epochs,
+            was_trusted: memory.is_trusted,
             was_only_voter: memory.voters == 1,
             set_aside: memory.set_aside.clone(),
             refused_redis: Mutex::default(),
@@ -140,6 +148,12 @@ impl super::Env {
     /// Whether the epochs in the log were known at startup to be those of this member's group.
     pub(crate) fn has_own_epochs(&self) -> bool {
         self.group.has_own_epochs
+    }
+
+    /// Whether this member started on its own directory, and had lost no data when it last ran without scopes.
+    pub(crate) fn was_intact(&self) -> bool {
+        let own = self.membership().map(|membership| membership.own().id);
+        self.group.has_own_epochs && self.group.was_trusted && self.group.owner == own
     }
 
     /// Whether the group had one voter at startup.

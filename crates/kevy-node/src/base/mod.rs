@@ -327,6 +327,11 @@ impl Env {
         self.router.as_ref()
     }
 
+    /// Whether `replica-priority` is 0, so that this member is not elected unless an operator names it.
+    pub(crate) fn has_priority_zero(&self) -> bool {
+        self.settings.replication.replica_priority == Some(0)
+    }
+
     /// Whether this node follows a primary once it has started.
     pub(crate) fn starts_as_replica(&self) -> bool {
         let replication = &self.settings.replication;

@@ -108,6 +108,12 @@ pub enum Mutation {
     OvertakingMail,
     /// A reply to a client overtakes the messages that earlier batches produced for that client.
     UnfencedReply,
+    /// A member is ready as soon as it runs, even if it is empty.
+    ReadyWithoutCopy,
+    /// A member with a whole copy is ready, however old that is.
+    ReadyBeforeCatchUp,
+    /// A replica dates its primary's position by the moment at which it arrives.
+    StalenessByArrival,
 }
 
 impl Env {

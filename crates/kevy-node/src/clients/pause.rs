@@ -85,6 +85,14 @@ impl Clients {
         self.pausing.waiting.push(session.slot);
     }
 
+    /// Forgets that a closing session waits for the pause. Returns whether it did.
+    pub(crate) fn abandon_paused(&mut self, session: &Session) -> bool {
+        if session.is_paused() {
+            self.pausing.waiting.retain(|slot| *slot != session.slot);
+        }
+        session.is_paused()
+    }
+
     /// The sessions that have waited for the pause.
     pub(crate) fn take_paused(&mut self) -> Vec<Slot> {
         std::mem::take(&mut self.pausing.waiting)

@@ -59,6 +59,8 @@ pub struct Session {
     pub(crate) has_failed_watch: bool,
     /// Whether reading is suspended because too much input is pending.
     pub(crate) is_throttled: bool,
+    /// When input last arrived, or reading was last resumed.
+    pub(crate) heard_at: Instant,
     /// Whether the client has closed its side. Requests that it sent earlier still run.
     pub(crate) is_input_closed: bool,
     /// Nothing can be sent to the client any more.
@@ -256,6 +258,7 @@ impl Session {
             is_leaving: false,
             has_failed_watch: false,
             is_throttled: false,
+            heard_at: now.monotonic,
             is_input_closed: false,
             is_output_closed: false,
             has_overflowed: false,

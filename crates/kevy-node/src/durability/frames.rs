@@ -383,7 +383,7 @@ impl Log {
     }
 
     /// The keys changed by writes that cannot be acknowledged yet. `None` if any key may have changed.
-    fn unstable_keys(&self) -> Option<UnstableKeys> {
+    pub(super) fn unstable_keys(&self) -> Option<UnstableKeys> {
         let mut unstable = UnstableKeys {
             epoch: self.unsettled.logged,
             ..UnstableKeys::default()

@@ -173,6 +173,17 @@ impl Log {
         }
     }
 
+    /// Keeps reads from showing the writes that wait for the followers of their scopes.
+    pub(crate) fn hide_unreplicated(&self, feeds: &Feeds) {
+        if let Some(replicated) = &self.replicated {
+            let written = replicated.waiting.iter().map(|waiting| &waiting.written);
+            feeds.hide(
+                written,
+                self.unstable_keys().map(|unstable| unstable.keys).as_ref(),
+            );
+        }
+    }
+
     /// Abandons the writes that wait for replicas. Their clients are disconnected.
     pub(crate) fn abandon_unreplicated(&mut self, env: &mut Env, stores: &Stores) {
         let epoch = self.unsettled.logged();

@@ -73,11 +73,13 @@ impl Bootstrap {
 
 impl Elector {
     /// Whether this member must not run for election because it is empty: winning would wipe the data that another member may have
-    /// brought to the new group. If only members that need a resync are ahead, it runs, and fetches their data.
+    /// brought to the new group. If only members that will not run are ahead, it runs, and fetches their data.
     pub(super) fn awaits_data(&self) -> bool {
-        let cannot_stand = |index| {
+        let cannot_stand = |index: usize| {
+            let heard = self.discovery.heard()[index].as_ref();
+            let declines = heard.is_some_and(|heard| heard.has_priority_zero);
             self.status(index).is_some_and(|status| {
-                status.role == RoleName::Follower && !status.ballot.is_trusted
+                status.role == RoleName::Follower && (declines || !status.ballot.is_trusted)
             })
         };
         self.lacks_data() && !self.maybe_ahead().all(cannot_stand)

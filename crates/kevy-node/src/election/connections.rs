@@ -2,7 +2,7 @@
 
 use super::{Context, Elector};
 use kevy_member::LinkId;
-use kevy_member::group::Links;
+use kevy_member::group::{Heartbeats, Links};
 use kevy_proto::domain::{Frame, Heartbeat};
 use kevy_proto::election::Announcement;
 use kevy_proto::mutant;
@@ -58,7 +58,7 @@ impl Elector {
             && self.outdated.insert(member)
         {
             tracing::warn!(
-                "member {member} runs an earlier release, and is ignored. Upgrade it: all members are upgraded together"
+                "member {member} runs a release before 0.2.0, and is ignored until it is upgraded"
             );
         }
     }
@@ -75,6 +75,12 @@ impl Elector {
             (heartbeat.from, heartbeat.to, heartbeat.table),
             self.now(cx.env),
         );
+        if self.identity.is_guest(parties, &announcement) {
+            let mut own = self.discovery.announcement(now).clone();
+            own.branches = self.bootstrap.branches();
+            let (group, theirs) = ((&self.group, &self.identity), (heartbeat, &announcement));
+            return Heartbeats::answer_guest((&mut self.links, link), group, theirs, own);
+        }
         let is_admitted = self.identity.admit(parties, &announcement, now);
         mutant!(cx.env, AdmittedStranger, is_admitted = true);
         let Some(from) = self

@@ -65,7 +65,7 @@ impl Elector {
             primary: primary.filter(|index| writes || *index != membership.own_index()),
             up: membership.others().filter(is_up).map(|at| 1 << at).sum(),
             embedded: 0,
-            is_editing: false,
+            is_ready: false,
             is_handing_over: self.handover.is_some() || self.domain().duty() == Duty::Open,
             removed: membership
                 .others()

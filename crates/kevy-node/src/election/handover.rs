@@ -19,6 +19,7 @@ const NO_MEMBER: &str =
 const PROBE_EVERY: Duration = Duration::from_millis(5);
 const UNHEALTHY_TARGET: &str =
     "ERR the disk of the FAILOVER target is full, failing or hung, or a command there is stuck";
+const CLOSED_TARGET: &str = "ERR the replication port of the FAILOVER target cannot be reached from here. Check its firewall";
 /// How long a shutdown waits for the follower it has chosen before it chooses again.
 const SUCCESSOR_TIMEOUT: Duration = Duration::from_millis(500);
 
@@ -81,6 +82,9 @@ impl Elector {
         if index.is_some_and(|at| self.discovery.is_unhealthy(at)) {
             return cx.replication.refuse_change(caller, UNHEALTHY_TARGET);
         }
+        if index.is_some_and(|at| self.reachability.is_closed(at)) {
+            return cx.replication.refuse_change(caller, CLOSED_TARGET);
+        }
         (cx.replication).begin_to_give(cx.env, Some(caller), id, address, timeout);
     }
 
@@ -92,7 +96,7 @@ impl Elector {
             .filter(|member| member.id != membership.own().id)
     }
 
-    fn is_reachable(&self, index: usize) -> bool {
+    pub(super) fn is_reachable(&self, index: usize) -> bool {
         self.status(index).is_some() && self.heartbeats.is_open(index)
     }
 
@@ -105,7 +109,7 @@ impl Elector {
         let able = self
             .members()
             .others()
-            .filter(|index| self.heartbeats.is_open(*index))
+            .filter(|index| self.heartbeats.is_open(*index) && !self.reachability.is_closed(*index))
             .filter(would_stand);
         able.filter_map(|index| {
             Some((
@@ -185,11 +189,14 @@ impl Elector {
                 .others()
                 .filter(|index| self.is_reachable(*index))
         });
+        let would_lead = |at: usize| {
+            let heard = self.discovery.heard()[at].as_ref();
+            quorum.is_voter(at)
+                && !heard.is_some_and(|heard| heard.is_sick || heard.has_priority_zero)
+        };
         if !self.leads() && self.primary().is_some() {
             Succession::Complete
-        } else if reachable().any(|at| quorum.is_voter(at) && !self.discovery.is_unhealthy(at))
-            && quorum.is_met(reachable())
-        {
+        } else if reachable().any(would_lead) && quorum.is_met(reachable()) {
             Succession::Possible
         } else {
             Succession::Impossible

@@ -3,12 +3,12 @@
 use super::Elector;
 use super::report::publish;
 use super::unverified::Unverified;
-use crate::base::Env;
+use crate::base::{Env, MemberConfig};
 use crate::replication::Replication;
-use kevy_elect::group::{Domain, Duty, Peers};
+use kevy_elect::group::{Config, Domain, Duty, Group, Peers};
 use kevy_elect::{Effect, Membership, Memory, Report};
 use kevy_proto::domain::{self, Copy, Position, Regions, RoleName, Status};
-use kevy_proto::election::{Ballot, NodeId, ShardPosition};
+use kevy_proto::election::{Ballot, NodeId, ShardPosition, Vote};
 use kevy_proto::replication::Epoch;
 use kevy_proto::time::Instant;
 
@@ -63,6 +63,38 @@ pub(super) fn recall(
         .filter(|owner| *owner != membership.own().id);
     let unverified = owner.and_then(|owner| Unverified::new(owner, &mut ballot));
     (Some(ballot), unverified)
+}
+
+/// Starts the state machine. A member that was the primary before its restart resigns at once, so that the others need not wait for its
+/// lease to end.
+pub(super) fn start(
+    env: &Env,
+    replication: &Replication,
+    config: &MemberConfig,
+    (membership, ballot): (&Membership, Option<domain::Ballot>),
+    entropy: u64,
+) -> Group {
+    let own = membership.own().id;
+    let config = Config {
+        members: membership
+            .members()
+            .iter()
+            .map(|member| member.id)
+            .collect(),
+        own: membership.own_index(),
+        stems: vec!["".into()],
+        stream_port: Some(env.settings().replication_port_base()),
+        timing: config.timing,
+        mutation: config.mutation,
+    };
+    let mut group = Group::new(config, ballot.as_slice(), entropy, env.clock());
+    if let Some(ballot) = ballot
+        && ballot.vote == Vote::For(own)
+        && replication.was_led_by(own, Epoch(ballot.term))
+    {
+        group.domain_mut(0).0.resign_after_restart(ballot.term);
+    }
+    group
 }
 
 impl Elector {
@@ -191,20 +223,33 @@ impl Elector {
         let position = Some(position_of(before.unwrap_or(self.position)));
         let best = self.unverified.and_then(|unverified| unverified.best);
         let is_voter = self.members().quorum().is_voter(self.members().own());
+        let is_forced = self.forced_until.is_some();
+        let is_held = (self.is_held && !is_forced) || self.is_unreachable();
         let local = self.group.domain_mut(0).0.local_mut();
         local.copies = Regions::uniform(
             local.copies.stem(),
             Copy {
                 position: position.max(best),
                 is_installing: is_installing || best.is_some(),
+                is_forced,
                 ..Copy::default()
             },
         );
         (local.synced, local.is_withdrawn) = (
             position,
-            self.is_held || self.hidden_at.is_some() || best.is_some() || !is_voter,
+            is_held || self.hidden_at.is_some() || best.is_some() || !is_voter,
         );
         local.is_finishing_sync = before.is_some() && !replication.is_replacing_keys();
-        (local.preferences.priority, local.preferences.follows) = (Some(0), true);
+        local.preferences.follows = true;
+    }
+
+    /// Tells the election whether this member stands. With `replica-priority 0` it does so only if no other could take its place.
+    pub(super) fn report_priority(&mut self, env: &Env) {
+        let founds_group = self.epoch() == Epoch(0) && self.position.offset > 0;
+        let is_needed =
+            founds_group || self.forced_until.is_some() || self.members().quorum().members() == 1;
+        self.discovery.own_mut().has_priority_zero = env.has_priority_zero();
+        let local = self.group.domain_mut(0).0.local_mut();
+        local.preferences.priority = (is_needed || !env.has_priority_zero()).then_some(0);
     }
 }

@@ -19,10 +19,13 @@ mod health;
 mod machine;
 mod members;
 mod partial_sync;
+mod reachability;
+mod readiness;
 mod redis_link;
 mod report;
 mod state;
 mod steps;
+mod takeover;
 mod unverified;
 
 pub use crate::base::MemberConfig;
@@ -38,12 +41,13 @@ use crate::replication::Replication;
 use crate::replication::messages::ShardMessage;
 use bootstrap::Bootstrap;
 use kevy_elect::Membership;
-use kevy_elect::group::{Config, Group};
+use kevy_elect::group::Group;
 use kevy_member::Identity;
 use kevy_member::group::{Heartbeats, Links};
 use kevy_proto::election::{Ballot, Discovery, NodeId, ShardPosition};
 use kevy_proto::replication::{Epoch, History};
 use kevy_proto::time::Instant;
+use reachability::Reachability;
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 use steps::{Planned, Step};
@@ -121,6 +125,9 @@ pub(crate) struct Elector {
     identity: Identity,
     bootstrap: Bootstrap,
     unverified: Option<Unverified>,
+    reachability: Reachability,
+    /// Until when an operator's `SCOPE TAKEOVER` lets this member be elected without an intact majority.
+    forced_until: Option<Instant>,
 }
 
 /// The state of writing the ballot to disk.
@@ -136,7 +143,7 @@ enum Writing {
 impl Elector {
     fn new(
         env: &mut Env,
-        history: &History,
+        replication: &Replication,
         position: ShardPosition,
         is_lost: bool,
     ) -> Result<Self, String> {
@@ -145,31 +152,15 @@ impl Elector {
             .membership()
             .cloned()
             .ok_or("[cluster] peers is not set")?;
-        let MemberConfig {
-            memory,
-            timing,
-            mutation,
-            ..
-        } = env.config().election.ok_or("this node is not a member")?;
+        let config = env.config().election.ok_or("this node is not a member")?;
+        let (memory, timing, mutation) = (config.memory, config.timing, config.mutation);
         let members = membership.members().len();
-        let config = Config {
-            members: membership
-                .members()
-                .iter()
-                .map(|member| member.id)
-                .collect(),
-            own: membership.own_index(),
-            stems: vec!["".into()],
-            stream_port: Some(env.settings().replication_port_base()),
-            timing,
-            mutation,
-        };
         // A repair may have left holes below the position, so such data is not offered as a part of the group's history.
         let may_have_holes = matches!(memory, kevy_elect::Memory::Ballot(ballot) if ballot.needs_resync() && ballot.epoch.0 > 0);
         let history = if may_have_holes {
             &History::unknown()
         } else {
-            history
+            replication.history()
         };
         let (ballot, unverified) = machine::recall(env, memory, is_lost, &membership);
         let mut identity = Identity::new(membership.clone(), timing.down_after, entropy);
@@ -181,12 +172,15 @@ impl Elector {
         let mut own = own_announcement(env.settings(), env.shards());
         own.keep_alive = Some(entropy);
         env.keep_alives().start(entropy, members, timing);
+        let group = machine::start(env, replication, &config, (&membership, ballot), entropy);
         Ok(Self {
+            reachability: Reachability::new(members),
+            forced_until: None,
             bootstrap: Bootstrap::new(history, position, env.had_scopes().then_some(now), entropy),
             identity: identity.with_mutation(mutation),
             unverified,
             discovery: Discovery::new(own, members),
-            group: Group::new(config, ballot.as_slice(), entropy, now),
+            group,
             links: Links::new(members * SPARE_LINKS_PER_MEMBER),
             heartbeats: Heartbeats::new(&membership),
             outdated: BTreeSet::new(),
@@ -252,7 +246,10 @@ impl Elector {
         self.is_held = self.drive_bootstrap(now);
         self.drive_unverified(now);
         self.note_followed_redis(cx);
+        self.drive_reachability(cx, now);
+        self.drive_takeover(now);
         self.report_copy(cx.replication);
+        self.report_priority(cx.env);
         self.group.set_quorum(self.identity.quorum());
         self.group.advance(random, now);
         self.plan_steps(cx, now);

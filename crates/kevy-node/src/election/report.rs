@@ -145,6 +145,7 @@ impl Elector {
             ("election_needs_resync", u8::from(needs_resync).to_string()),
             ("election_lease", u8::from(has_lease).to_string()),
             ("election_down", down.join(",")),
+            ("election_unreachable", self.closed_members()),
             ("election_outdated", outdated.join(",")),
             ("election_unrelated", self.bootstrap.unrelated()),
             (

@@ -53,7 +53,7 @@ impl ElectionState {
         is_lost: bool,
         scope_term: u64,
     ) {
-        match Elector::new(cx.env, cx.replication.history(), position, is_lost) {
+        match Elector::new(cx.env, cx.replication, position, is_lost) {
             Ok(mut elector) => {
                 // Epochs must go on rising even if every `elect.meta` is lost, or an old image with scopes would outrank later writes.
                 elector.domain_mut().local_mut().written_in = scope_term;

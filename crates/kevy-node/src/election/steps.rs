@@ -72,7 +72,7 @@ impl Elector {
     }
 
     /// The replication address of a member.
-    fn upstream_of(&self, id: &NodeId) -> Option<Upstream> {
+    pub(super) fn upstream_of(&self, id: &NodeId) -> Option<Upstream> {
         let membership = &self.membership;
         let index = membership.index_of(id)?;
         let host = &membership.members()[index].host;

@@ -34,6 +34,7 @@ pub use parse::command_table;
 pub(crate) use parse::command_table::CommandTable;
 pub use run::blocking::AWAITED_KEYS_PER_CONNECTION;
 pub use run::expiry::EXPIRED_PER_TURN;
+pub(crate) use run::indexing::IndexBuilds;
 pub(crate) use run::prefetch::BATCH_KEYS;
 
 use crate::base::Slot;
@@ -224,6 +225,7 @@ impl Shard {
             return;
         };
         if std::mem::take(&mut session.is_throttled) {
+            session.heard_at = self.env.now().monotonic;
             self.env.sockets().read_again(slot);
         }
         self.execute_buffered(&mut session);

@@ -42,11 +42,18 @@ impl Change {
             }
         };
         let pairs = self.before.members.iter().zip(&self.after.members);
-        let changed = pairs.filter(|(was, is)| was.is_up != is.is_up && !is.is_embedded);
+        let is_offered =
+            |member: &MemberView| member.is_ready || (member.is_up && member.id == old.id);
+        let changed =
+            pairs.filter(|(was, is)| is_offered(was) != is_offered(is) && !is.is_embedded);
         let mut events: Vec<_> = changed
             .map(|(_, member)| {
                 (
-                    if member.is_up { "-sdown" } else { "+sdown" },
+                    if is_offered(member) {
+                        "-sdown"
+                    } else {
+                        "+sdown"
+                    },
                     instance(member, old),
                 )
             })

@@ -62,11 +62,11 @@ pub(crate) struct Status {
     pub(crate) embedded: u32,
     /// A bit for each member that has been removed in this run.
     pub(crate) removed: u32,
-    /// Some member's `scopes` setting has different prefixes, or none.
-    pub(crate) is_editing: bool,
+    /// This member is ready for clients.
+    pub(crate) is_ready: bool,
     /// This member is handing the primary role over, or is becoming primary.
     pub(crate) is_handing_over: bool,
-    /// Incremented whenever a member announces different addresses or another shard count.
+    /// Incremented whenever a member's announcement changes.
     pub(crate) announcements: u64,
 }
 
@@ -80,6 +80,8 @@ pub(crate) struct MemberView {
     pub(crate) port: u16,
     pub(crate) sentinel_port: Option<u16>,
     pub(crate) is_up: bool,
+    /// The member is up, and says that it is ready for clients.
+    pub(crate) is_ready: bool,
     pub(crate) is_embedded: bool,
     pub(crate) is_removed: bool,
     /// Whether Redis Cluster clients can use this member: its per-shard ports and this node's both serve all keys, regardless of scopes.
@@ -116,7 +118,6 @@ pub(crate) struct GroupView {
     last_primary: Option<usize>,
     /// This member has been the primary in this run.
     has_led: bool,
-    is_editing: bool,
     /// Until when clients that ask for the primary wait for a new one.
     awaits_successor_until: Option<Instant>,
 }
@@ -161,11 +162,6 @@ impl GroupView {
         &self.members[self.last_primary.unwrap_or(self.own)]
     }
 
-    /// Whether an edit of `scopes` has reached only some members.
-    pub(crate) fn is_editing(&self) -> bool {
-        self.is_editing
-    }
-
     /// All servers but the master.
     pub(crate) fn replicas(&self) -> impl Iterator<Item = &MemberView> {
         let master = self.master().id;
@@ -203,6 +199,7 @@ pub(crate) fn own_announcement(settings: &Settings, shards: u16) -> Announcement
     own.sentinel_port = Some(cluster.sentinel_port).filter(|port| *port != 0);
     let serves_all_keys = !settings.has_scopes() || cluster.forward;
     own.cluster_shards = (cluster.enabled && serves_all_keys).then_some(shards);
+    own.is_unready = true;
     own
 }
 
@@ -215,7 +212,6 @@ impl Group {
             primary: None,
             last_primary: None,
             has_led: false,
-            is_editing: false,
             awaits_successor_until: None,
         };
         let group = Self {
@@ -262,12 +258,19 @@ impl Group {
             let base = told.and_then(|told| told.shard_port_base);
             let usual_base = member.client_port.wrapping_add(self.shard_port_offset);
             let shards = told.and_then(|told| told.cluster_shards);
+            let is_up = is_own || status.up & (1 << index) != 0;
+            let is_ready = if is_own {
+                status.is_ready
+            } else {
+                is_up && !told.is_some_and(|told| told.is_unready)
+            };
             MemberView {
                 id: member.id,
                 host: host.unwrap_or(&member.host).trim_matches(['[', ']']).into(),
                 port: member.client_port,
                 sentinel_port: told.and_then(|told| told.sentinel_port),
-                is_up: is_own || status.up & (1 << index) != 0,
+                is_up,
+                is_ready,
                 is_embedded: status.embedded & (1 << index) != 0,
                 is_removed: status.removed & (1 << index) != 0,
                 is_in_cluster: self.elects
@@ -292,7 +295,6 @@ impl Group {
             primary: status.primary,
             last_primary: status.primary.or(before.last_primary),
             has_led: before.has_led || status.primary == Some(before.own),
-            is_editing: status.is_editing,
         }
     }
 }

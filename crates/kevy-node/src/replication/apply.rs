@@ -78,6 +78,9 @@ impl Replication {
     )]
     fn take_effect(&mut self, cx: &mut Context<'_>, effect: SinkEffect) -> Option<Taken> {
         cx.env.emit(NodeEvent::Sink(&effect));
+        if matches!(effect, SinkEffect::Attached { .. }) {
+            self.links.error = None;
+        }
         match effect {
             SinkEffect::Connect(link) => {
                 if let Role::Replica(following) = &self.role
@@ -110,7 +113,10 @@ impl Replication {
             SinkEffect::SnapshotEnd(position) => return Some(Taken::SnapshotEnd(position)),
             SinkEffect::SnapshotAbort => return Some(Taken::SnapshotAbort),
             SinkEffect::Report(SinkReport::Lost) if self.links.is_unreachable => {}
-            SinkEffect::Report(report) => report_sink(cx.env, &report),
+            SinkEffect::Report(report) => {
+                self.links.error = Some(report.to_string());
+                report_sink(cx.env, &report);
+            }
             _ => {}
         }
         None

@@ -29,6 +29,9 @@ use std::time::Duration;
 /// The error for promoting a replica whose full sync is incomplete.
 pub(super) const INCOMPLETE: &str = "the data is not complete: wait until master_link_status is up, or restart this replica to roll back to its previous copy, and try again";
 
+const UNREPLICATED: &str = "a majority of the members does not have all of the Redis's writes yet. Check `kevy status`, and try again";
+const UNCONFIRMED: &str = "a majority of the members has not confirmed the cut-over, so this primary follows the Redis again. If it fails before they hear of that, the cut-over takes effect after all. Check `kevy status` and ROLE, and try again";
+
 /// Why a member of an electing group refuses `REPLICAOF`.
 pub(crate) const ELECTED: &str = "the members of [cluster] peers elect their primary: use FAILOVER";
 
@@ -199,10 +202,12 @@ impl Replication {
         let is_overdue = |change: &Change| change.until.is_some_and(|until| until <= now);
         match change.filter(|change| is_overdue(change)).map(|change| (&change.role_request, &change.step)) {
             None => {}
-            Some((RoleRequest::Lead, Step::Stopping(_) | Step::AwaitingMajority)) => {
+            Some((RoleRequest::Lead, step @ (Step::Stopping(_) | Step::AwaitingMajority))) => {
+                // The record of the cut-over cannot be recalled from the network, so its outcome is as uncertain as that of a write.
+                let why = if *step == Step::AwaitingMajority { UNCONFIRMED } else { UNREPLICATED };
                 self.is_stopping = false;
                 self.take_next(ShardMessage::Resume);
-                self.fail_change("a majority of the members does not have all of the Redis's writes yet. Check `kevy status`, and try again");
+                self.fail_change(why);
             }
             Some((RoleRequest::Lead, _)) => self.cut_over_unless_reachable(env, false),
             Some(_) => self.fail_change("it timed out. Check that the other node is reachable and not lagging, and try again"),

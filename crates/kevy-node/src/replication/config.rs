@@ -56,9 +56,18 @@ pub(super) fn new_sink(env: &mut Env, position: Option<Position>) -> Sink {
     capabilities.databases = true;
     capabilities.blocks = true;
     capabilities.labels = true;
+    let echoes = true;
+    mutant!(env, StalenessByArrival, echoes = false);
+    capabilities.echoes = echoes;
     capabilities.derive = !env.needs_values();
     sink.set_capabilities(capabilities);
+    sink.set_staleness_bound(staleness_bound(env));
     sink
+}
+
+/// `replica_max_staleness_ms`. Zero means that there is no bound.
+pub(super) fn staleness_bound(env: &Env) -> Duration {
+    Duration::from_millis(env.settings().replication.replica_max_staleness_ms)
 }
 
 pub(super) fn sink_config(env: &Env) -> SinkConfig {

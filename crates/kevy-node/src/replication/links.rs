@@ -32,6 +32,8 @@ pub(super) struct Links {
     sink: u64,
     /// The last attempt to connect to the primary failed. Only the first of a series is logged.
     pub(super) is_unreachable: bool,
+    /// Why the link to a kevy primary last failed, until it has recovered.
+    pub(super) error: Option<String>,
 }
 
 #[expect(clippy::struct_excessive_bools, reason = "independent facts")]
@@ -171,6 +173,7 @@ impl Replication {
             psync.handle_closed(link, reason, env.now().monotonic);
             return self.look_for_known_cluster();
         }
+        self.links.error = Some(format!("cannot connect to the primary: {reason}"));
         if !std::mem::replace(&mut self.links.is_unreachable, true) {
             tracing::warn!("Cannot connect to the primary, retrying: {reason}");
         }

@@ -20,6 +20,7 @@ mod discarding;
 mod discovery;
 mod events;
 mod full_sync;
+mod health;
 mod holding;
 mod install;
 mod links;
@@ -33,6 +34,7 @@ mod refusal;
 mod report;
 mod requests;
 mod role;
+mod signature;
 pub(crate) mod spool;
 mod start;
 mod steps;
@@ -135,8 +137,10 @@ pub(crate) struct Replication {
     is_partially_synced: bool,
     /// The keys match no replication position until a full sync: the log marked it unknown, or an entry could not be applied.
     is_diverged: bool,
-    /// The node started after its data files were repaired or moved away, and has not caught up since.
+    /// The node is a member that started empty or with repaired files, and has not caught up since.
     is_incomplete: bool,
+    /// The node is not ready until it has all that its primary had at this time: that of its start, or of the last `REPLICAOF`.
+    must_reach: Option<Instant>,
     /// Whether a snapshot may replace the keys: the node serves no reads, and a crash would roll back to the old data.
     is_hidden_everywhere: bool,
     node: Node,
@@ -259,6 +263,7 @@ impl Replication {
             is_partially_synced: false,
             is_diverged: false,
             is_incomplete: false,
+            must_reach: Some(Instant::default()),
             is_hidden_everywhere: false,
             node: Node::default(),
             image: None,
@@ -355,6 +360,9 @@ impl Replication {
     pub(crate) fn apply_settings(&mut self, env: &Env) {
         if self.keeps_backlog() {
             self.source.set_backlog_bytes(backlog::tail_bytes(env));
+        }
+        if let Some(sink) = self.sink_mut() {
+            sink.set_staleness_bound(config::staleness_bound(env));
         }
     }
 

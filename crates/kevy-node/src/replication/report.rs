@@ -80,6 +80,10 @@ impl Replication {
                 followed.map(|addressee| ("master_group_id", addressee.group().to_string())),
             );
         }
+        let is_down = !self.follows_redis() && self.sink().is_some_and(|sink| !sink.status(now).up);
+        if let Some(error) = self.links.error.as_ref().filter(|_| is_down) {
+            election.push(("master_link_error", error.replace(char::is_control, " ")));
+        }
         election.splice(..0, self.backlog_fields());
         let source = &self.source;
         let branches = source.history().branches();

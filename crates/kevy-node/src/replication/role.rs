@@ -68,7 +68,7 @@ impl NodeRole {
         self.0 & Self::IS_HIDDEN != 0
     }
 
-    /// Whether the node started after its data files were repaired or moved away, and has not caught up since.
+    /// Whether the node is a member that started empty or with repaired files, and has not caught up since.
     pub(super) fn is_incomplete(self) -> bool {
         self.0 & Self::IS_INCOMPLETE != 0
     }
@@ -130,7 +130,9 @@ impl Replication {
 
     /// Publishes this node's current role to all shards.
     pub(crate) fn publish_role(&mut self, env: &Env) {
-        let (now, shared) = (env.now().monotonic, &self.shared.role);
+        let now = env.now().monotonic;
+        self.note_caught_up(now);
+        let shared = &self.shared.role;
         let staleness = self.following().map(|_| self.staleness(now));
         if let Some(staleness) = staleness {
             let nanos = staleness.map_or(0, |staleness| {

@@ -185,8 +185,9 @@ impl Replication {
         // A node that needs a resync, for example after a repair, offers the primary no position. That forces a full sync.
         let ballot = stored_ballot(cx);
         let is_incomplete = ballot.is_some_and(|ballot| ballot.needs_resync());
-        replica.is_incomplete =
-            is_incomplete && ballot.is_some_and(|ballot| ballot.epoch > Epoch(0));
+        // An empty member cannot tell a new group from one whose keys it has lost.
+        replica.is_incomplete = (cx.env.elects() && offset == 0)
+            || (is_incomplete && ballot.is_some_and(|ballot| ballot.epoch > Epoch(0)));
         let position = position.filter(|position| !is_incomplete || position.offset == 0);
         let mut sink = new_sink(cx.env, position);
         if upstream.is_none() {

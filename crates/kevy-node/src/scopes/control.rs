@@ -99,6 +99,11 @@ impl Control {
         &self.member
     }
 
+    /// Sets whether the other members are told that this one is ready for clients.
+    pub(crate) fn set_ready(&mut self, is_ready: bool) {
+        self.member.set_ready(is_ready);
+    }
+
     pub(crate) fn group_status(&self) -> Status {
         self.status
     }
@@ -143,6 +148,7 @@ impl Control {
         }
         cx.env.note_group_id(self.member.group_id());
         self.member.set_unhealthy(cx.env.is_unhealthy());
+        self.member.set_priority_zero(cx.env.has_priority_zero());
         self.member.drive(policy(cx), cx.env.clock());
         while let Some(action) = self.member.poll_action() {
             self.carry_out(cx, action);
@@ -227,7 +233,6 @@ fn group_status(member: &Member, membership: &Membership, now: Instant) -> Statu
         epoch: primary.map_or(0, |(_, term)| term.0),
         primary: primary.and_then(|(id, _)| membership.index_of(&id)),
         announcements: member.discovery().changes(),
-        is_editing: member.differing_members(now).next().is_some(),
         ..Status::default()
     };
     for index in membership.others() {

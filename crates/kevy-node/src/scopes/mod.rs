@@ -74,6 +74,18 @@ pub(crate) enum Event {
     ExtendTable,
 }
 
+/// Where some keys can be read.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Copies {
+    pub(crate) is_here: bool,
+    /// A bit for each other member that can be reached and has them.
+    pub(crate) elsewhere: u32,
+    /// Some of them are changing their writer in a planned move.
+    pub(crate) is_moving: bool,
+    /// Their writer has probably crashed, although it does not count as down yet.
+    pub(crate) is_writer_refusing: bool,
+}
+
 /// One shard's state for scopes, the key prefixes that each have their own writer.
 #[derive(Debug)]
 pub(crate) struct Scoping {
@@ -225,6 +237,21 @@ impl Scoping {
         let touched = self.router.table().touched(keys.iter().copied());
         let writer = self.view.as_ref()?.foreign_writer(&touched)?;
         self.router.membership().index_of(&writer)
+    }
+
+    /// Which members have all of `keys`.
+    pub(crate) fn copies_of(&self, keys: &[&[u8]]) -> Option<Copies> {
+        let (view, touched) = (
+            self.view.as_ref()?,
+            self.router.table().touched(keys.iter().copied()),
+        );
+        let scopes = || view.scope_views(&touched);
+        Some(Copies {
+            is_here: scopes().all(|scope| scope.has_keys),
+            elsewhere: scopes().fold(u32::MAX, |members, scope| members & scope.copies),
+            is_moving: scopes().any(|scope| matches!(scope.scope_role, ScopeRole::Moving(_))),
+            is_writer_refusing: scopes().any(|scope| scope.is_holder_refusing),
+        })
     }
 
     pub(crate) fn forwarding(&self) -> &Forwarding {

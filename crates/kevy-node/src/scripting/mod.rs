@@ -103,8 +103,10 @@ struct SharedLibraries {
     texts: BTreeMap<String, Bytes>,
     /// The name of the library that each recent version changed, newest first.
     recent: VecDeque<String>,
-    /// With scopes: when each library was last loaded or deleted on any member, in Unix microseconds. It is not persisted.
+    /// With scopes: when each library was last loaded or deleted on any member, in Unix microseconds.
     changed_at: kevy_member::group::ChangeTimes,
+    /// `changed_at` includes the times from before the last restart.
+    has_stored_times: bool,
 }
 
 impl Scripts {

@@ -2,7 +2,7 @@
 
 use super::{Scripts, SharedLibraries};
 use bytes::BytesMut;
-use kevy_proto::domain::NamedChange;
+use kevy_proto::domain::{ChangeTime, NamedChange};
 use kevy_proto::resp::{ErrorReply, RequestBuffer, RespVersion};
 
 impl SharedLibraries {
@@ -19,7 +19,16 @@ impl Scripts {
 
     /// A number that grows with each change of a library.
     pub(crate) fn library_change_count(&self) -> u64 {
-        self.shared.libraries.lock().version
+        let shared = self.shared.libraries.lock();
+        shared.version + u64::from(shared.has_stored_times)
+    }
+
+    /// Recalls the times of the changes from before the last restart, unless that has been done.
+    pub(crate) fn restore_change_times(&self, stored: &[ChangeTime]) {
+        let shared = &mut *self.shared.libraries.lock();
+        if !std::mem::replace(&mut shared.has_stored_times, true) {
+            shared.changed_at.restore(&shared.texts, stored.iter());
+        }
     }
 
     /// The last change of each library.

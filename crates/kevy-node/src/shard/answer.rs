@@ -11,6 +11,7 @@ use bytes::Bytes;
 use kevy_config::AppendFsync;
 use kevy_proto::ids::{ConnectionId, ShardId};
 use kevy_proto::resp::ErrorReply;
+use kevy_scope::UNSCOPED;
 use std::collections::BTreeSet;
 
 impl Shard {
@@ -138,6 +139,17 @@ impl Shard {
     }
 
     fn request_of_scopes(&mut self, caller: Caller, request: ScopeRequest) {
+        if self.env.elects()
+            && matches!(&request, ScopeRequest::Takeover(prefix) if prefix == UNSCOPED)
+        {
+            let forced = self.with_elector(|elector, cx| elector.force_takeover(cx.env.clock()));
+            let answer = match forced {
+                Some(Ok(risk)) => Answer::Keys(vec![risk.into_bytes()]),
+                Some(Err(text)) => Answer::Failed(ErrorReply::Other(text.into())),
+                None => Answer::Failed(STARTING),
+            };
+            return self.reply(caller, answer);
+        }
         self.ask_scopes(caller, |scoping, env| {
             scoping.request_of_scopes(env, caller, request);
         });

@@ -47,6 +47,14 @@ impl Shard {
         let Some(definitions) = self.stores.feeds().map(|feeds| feeds.definitions()) else {
             return;
         };
+        let Some(stored) = definitions.stored_library_times() else {
+            return;
+        };
+        self.scripts.restore_change_times(stored);
+        if let Some(control) = self.scopes.as_deref_mut().and_then(Scoping::control_mut) {
+            let version = self.scripts.library_change_count();
+            (control.member()).set_libraries(version, || self.scripts.library_changes());
+        }
         if !self.scripts.has_library_changes() && definitions.version() == 0 {
             return;
         }
@@ -64,6 +72,10 @@ impl Shard {
         let Some((group, router)) = self.shared.group.as_ref().zip(self.env.router()) else {
             return Vec::new();
         };
+        // A link that does not name the group is a client's, and may not pass anything on.
+        if self.env.identity().is_none() {
+            return Vec::new();
+        }
         let (view, others) = (group.view(), router.membership().others());
         others
             .filter(|at| view.members()[*at].is_up && !view.members()[*at].is_embedded)

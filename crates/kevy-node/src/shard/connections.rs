@@ -14,6 +14,9 @@ use kevy_proto::ids::ShardId;
 /// Output of at least this size is sent immediately, instead of at the end of the event-loop iteration.
 const EARLY_OUTPUT_BYTES: usize = 16 * 1024;
 
+/// How many bytes a paused session buffers before it is no longer read.
+const PAUSED_INPUT_BYTES: usize = 16 * 1024 * 1024;
+
 /// The component that a connection belongs to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Owner {
@@ -220,7 +223,7 @@ impl Shard {
         };
         self.metrics.stats().count_read(bytes.len());
         (session.may_batch, session.handed_back) = (true, None);
-        session.has_passed_barrier = false;
+        (session.has_passed_barrier, session.heard_at) = (false, self.env.now().monotonic);
         if session.input.is_empty() && session.state == State::Open {
             let consumed = self.execute_input(&mut session, bytes);
             if session.state != State::Draining {
@@ -281,7 +284,11 @@ impl Shard {
         let Some(mut session) = self.clients.take_session(slot) else {
             return;
         };
-        session.is_output_closed |= std::mem::replace(&mut session.is_input_closed, true);
+        if std::mem::replace(&mut session.is_input_closed, true) {
+            session.is_output_closed = true;
+        } else {
+            self.drop_abandoned_requests(&mut session);
+        }
         self.return_session(session);
         if self.clients.session(slot).is_some_and(Session::is_drained) {
             self.close(slot);
@@ -458,7 +465,14 @@ impl Shard {
             // bounds its input.
             State::Blocked if session.is_blocked() => true,
             State::Blocked | State::Paused | State::Parked => {
-                session.is_throttled |= session.input_bytes() >= BLOCKED_INPUT_BYTES;
+                // A pause can be long, and a disconnect is noticed only behind all that the client has sent.
+                let most = if session.is_paused() {
+                    let limit = self.env.settings().server.client_query_buffer_limit;
+                    PAUSED_INPUT_BYTES.min(limit as usize / 4)
+                } else {
+                    BLOCKED_INPUT_BYTES
+                };
+                session.is_throttled |= session.input_bytes() >= most;
                 !session.is_throttled
             }
             // Keep reading a draining session, to notice a disconnect.
@@ -468,7 +482,7 @@ impl Shard {
 
     /// Whether the log or another shard lags so much that clients must wait. Always false during a slow script, which
     /// may be the cause and which only a client can kill.
-    fn is_congested(&self) -> bool {
+    pub(super) fn is_congested(&self) -> bool {
         let is_behind = self.durability.is_log_congested()
             || self.stores.admission_elsewhere().is_congested
             || self.stores.backpressure().is_on()

@@ -15,6 +15,7 @@ impl Shard {
                 self.stores.redis_feed().handle_time(&mut self.env);
             }
         }
+        self.note_connections_read();
         self.follow_finished_shards();
         self.durability.look_again();
         self.clients.sample_buffers();
@@ -83,6 +84,8 @@ impl Shard {
         let (stable, end) = ends.unwrap_or_default();
         self.metrics.stats().sample_log(now, stable, end);
         self.metrics.stats().mark_stale();
+        self.stores.refresh_admission();
+        self.review_readiness();
         self.report();
         self.stores.release();
     }

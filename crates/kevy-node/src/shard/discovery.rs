@@ -6,6 +6,7 @@ use crate::clients::Session;
 use crate::election::Elector;
 use crate::exec::{Answer, ControlMessage};
 use crate::scopes::STARTING;
+use kevy_member::health::Readiness;
 use kevy_proto::command::Kind;
 use kevy_proto::ids::ShardId;
 use kevy_proto::mutant;
@@ -20,6 +21,7 @@ impl Shard {
             (None, None) => None,
         };
         let status = status.map(|mut status| {
+            status.is_ready = *self.readiness() == Readiness::Ready;
             status.is_handing_over |= self.is_giving_role_away(status.primary.is_some());
             status
         });

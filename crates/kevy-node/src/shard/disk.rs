@@ -1,11 +1,13 @@
 //! Connects the log to the host's disk, to the stores and to replication.
 
 use super::Shard;
+use crate::base::Lease;
 use crate::election::ElectionState;
 use crate::replication::Replication;
 use crate::scopes::Scoping;
 use kevy_log::{DiskOperation, DiskResult, DiskTask, JournalEvent};
 use kevy_proto::ids::ShardId;
+use kevy_proto::mutant;
 
 /// Commits cannot be logged while queued requests belong to the same group commit, so [`Shard::log_all`] runs the queues up to this many
 /// times: for the previous group, for the current one, and for requests that arrived meanwhile.
@@ -198,17 +200,38 @@ impl Shard {
                 self.give_up_on_replicas();
             }
             self.with_log(|log, _, _| log.set_awaits_replicas(is_wanted));
-        } else if is_wanted {
-            self.with_replication(|replication, cx| {
-                let feeds = cx.stores.feeds().map(|feeds| &**feeds);
-                let acknowledged =
-                    |replicas, durably| replication.acknowledged_offset(replicas, durably);
-                if cx.log.note_replicated(cx.env, (lease, feeds), acknowledged) {
-                    cx.log.abandon_unreplicated(cx.env, cx.stores);
-                    cx.log.note_replicated(cx.env, (lease, feeds), acknowledged);
-                }
-            });
+        } else if is_wanted && self.release_replicated(lease) {
+            self.abandon_unreplicated();
+            self.release_replicated(lease);
         }
+    }
+
+    /// Returns whether a write has timed out.
+    fn release_replicated(&mut self, lease: Lease) -> bool {
+        let has_timed_out = self.with_replication(|replication, cx| {
+            let feeds = cx.stores.feeds().map(|feeds| &**feeds);
+            let acknowledged = |count, durably| replication.acknowledged_offset(count, durably);
+            cx.log.note_replicated(cx.env, (lease, feeds), acknowledged)
+        });
+        has_timed_out == Some(true)
+    }
+
+    /// Gives up on the writes that wait for replicas. With scopes only their keys stay hidden, so that the other scopes go on.
+    fn abandon_unreplicated(&mut self) {
+        let hides =
+            self.env.has_scopes() && self.env.settings().replication.min_replicas_to_write > 0;
+        mutant!(self.env, ShownAbandoned, hides = false);
+        if hides {
+            // The latches wait for the reads that have passed their check for hidden keys.
+            self.latch_all();
+        }
+        self.with_replication(|_, cx| {
+            if let Some(feeds) = cx.stores.feeds().filter(|_| hides) {
+                cx.log.hide_unreplicated(feeds);
+            }
+            cx.log.abandon_unreplicated(cx.env, cx.stores);
+        });
+        self.stores.release();
     }
 
     /// Stops waiting for replicas, because this node has lost its right to write.

@@ -13,6 +13,7 @@ use kevy_log::{
     ASIDE_PREFIX, AsideReason, DirectoryFault, Disk, DiskAction, MOST_COPIES_ASIDE, is_aside_full,
     is_damaged, is_partly_aside, set_aside,
 };
+use kevy_proto::domain::CHANGES_FILE;
 use kevy_proto::election::{BALLOT_FILE, Ballot};
 use kevy_proto::group::GROUP_FILE;
 use kevy_proto::replication::{Epoch, UPSTREAM_FILE};
@@ -138,6 +139,7 @@ pub async fn reset(disk: &mut impl Disk, unix_ms: i64) -> Result<Option<String>,
     let imported = Settings::default().persistence.redis_files;
     // The group state is moved first, so that a crash cannot leave a member that votes without its data.
     let mut first = STATE_FILES.to_vec();
+    first.push(CHANGES_FILE);
     first.extend(imported.iter().map(String::as_str));
     Ok(set_aside(disk, AsideReason::Unwanted, &first, unix_ms).await?)
 }

@@ -13,6 +13,7 @@ mod claims;
 mod compaction;
 mod connections;
 mod cron;
+mod departures;
 mod directory_jobs;
 mod discovery;
 mod disk;
@@ -28,6 +29,7 @@ mod memory;
 pub(crate) mod mesh;
 mod moving;
 mod pending_shutdown;
+mod readiness;
 pub(crate) mod reporting;
 mod roles;
 mod shutdown;
@@ -128,6 +130,9 @@ struct Lifecycle {
     /// On shard 0: the status from which the shared view of the group was last built.
     group_status: Status,
     reporting: Option<reporting::Reporting>,
+    verdict: readiness::Verdict,
+    /// The times of the last two crons, the earlier one first. All connections were read in between.
+    crons: [Instant; 2],
 }
 
 impl Shard {

@@ -8,9 +8,11 @@ use crate::base::Caller;
 use crate::election::{Elector, Succession};
 use crate::exec::{Answer, ControlMessage, DirectoryRequest};
 use crate::replication::Replication;
+use kevy_member::health::Unreplicated;
 use kevy_proto::ids::{ShardId, TransactionId};
 use kevy_proto::resp::ErrorReply;
 use kevy_proto::time::Instant;
+use kevy_scope::UNSCOPED;
 use std::time::Duration;
 
 const ROUND_INTERVAL: Duration = Duration::from_millis(10);
@@ -21,6 +23,9 @@ const STRAGGLER_WAIT: Duration = Duration::from_millis(200);
 /// prefixes). The wait is short, since they may be shutting down too.
 const SUCCESSOR_WAIT: Duration = Duration::from_secs(1);
 
+/// While no other server has everything and one is catching up, the wait lasts up to this multiple of `shutdown-timeout`.
+const LAST_COPY_FACTOR: u32 = 6;
+
 /// A shutdown that waits for replicas, on shard 0.
 #[derive(Debug)]
 pub(super) struct PendingShutdown {
@@ -28,6 +33,8 @@ pub(super) struct PendingShutdown {
     id: TransactionId,
     began: Instant,
     until: Instant,
+    /// The last value of [`Shard::transferred`].
+    transferred: u64,
     next_round: Instant,
     rounds: u64,
     /// Shards that have not reported in this round.
@@ -76,7 +83,10 @@ impl Shard {
     pub(super) fn begin_shutdown(&mut self, caller: Option<Caller>) {
         let (id, now) = (self.env.new_transaction_id(), self.env.now().monotonic);
         let timeout = Duration::from_secs(self.env.settings().server.shutdown_timeout);
-        let is_new = self.lifecycle.pending_shutdown.is_none();
+        let (is_new, transferred) = (
+            self.lifecycle.pending_shutdown.is_none(),
+            self.transferred(),
+        );
         let pending_shutdown = self
             .lifecycle
             .pending_shutdown
@@ -84,6 +94,7 @@ impl Shard {
                 id,
                 began: now,
                 until: now + timeout,
+                transferred,
                 next_round: now,
                 rounds: 0,
                 awaited: 0,
@@ -98,8 +109,9 @@ impl Shard {
         let leads = !self.is_replica() || self.elector().is_some_and(Elector::leads);
         if leads && self.may_have_replicas() && !timeout.is_zero() && !self.is_shutting_down() {
             tracing::info!(
-                "Waiting for replicas before shutting down, for at most {} s",
-                timeout.as_secs()
+                "Waiting for replicas before shutting down, for at most {} s, or {} s while the only other copy is catching up",
+                timeout.as_secs(),
+                timeout.as_secs().saturating_mul(LAST_COPY_FACTOR.into())
             );
             self.drive_pending_shutdown();
         } else {
@@ -109,6 +121,7 @@ impl Shard {
 
     /// Polls the shards again, or stops waiting after `shutdown-timeout`. Called by the cron.
     pub(super) fn drive_pending_shutdown(&mut self) {
+        self.extend_pending_shutdown();
         let (shards, now, is_overtaken) = (
             self.shards(),
             self.env.now().monotonic,
@@ -121,9 +134,7 @@ impl Shard {
             return self.end_pending_shutdown();
         }
         if now >= pending_shutdown.until {
-            tracing::warn!(
-                "shutdown-timeout is over before replicas caught up or took over: the latest writes may exist only in this server's data directory"
-            );
+            tracing::warn!("shutdown-timeout is over before replicas caught up or took over");
             return self.end_pending_shutdown();
         }
         self.lifecycle.next_cron = self.lifecycle.next_cron.min(now + ROUND_INTERVAL);
@@ -133,6 +144,69 @@ impl Shard {
             (pending_shutdown.awaited, pending_shutdown.is_replica_behind) = (shards, false);
             let message = ControlMessage::PrepareShutdown(pending_shutdown.id);
             self.broadcast_control(message);
+        }
+    }
+
+    /// Lets `shutdown-timeout` count from a replica's last progress, as long as this server has the only whole copy.
+    fn extend_pending_shutdown(&mut self) {
+        if self.lifecycle.pending_shutdown.is_none() || self.unreplicated().is_empty() {
+            return;
+        }
+        let (transferred, now) = (self.transferred(), self.env.now().monotonic);
+        let timeout = Duration::from_secs(self.env.settings().server.shutdown_timeout);
+        if let Some(pending) = &mut self.lifecycle.pending_shutdown
+            && std::mem::replace(&mut pending.transferred, transferred) != transferred
+        {
+            let limit = pending.began + timeout.saturating_mul(LAST_COPY_FACTOR);
+            pending.until = limit.min(now + timeout);
+        }
+    }
+
+    /// A number that changes whenever a replica or a follower makes progress.
+    fn transferred(&self) -> u64 {
+        let of_scopes = self.control().map(|control| control.state().transferred());
+        let of_stream = self.replication.as_deref().map(Replication::transferred);
+        (of_scopes.unwrap_or(0)).wrapping_add(of_stream.unwrap_or(0))
+    }
+
+    /// The keys of which no other member or connected replica has everything, by scope.
+    fn unreplicated(&self) -> Vec<(&str, Unreplicated)> {
+        if let Some(control) = self.control() {
+            return control.state().unreplicated().collect();
+        }
+        let unreplicated = self.replication.as_deref().and_then(|replication| {
+            if let Some(elector) = self.elector() {
+                return elector.unreplicated(&self.env, replication);
+            }
+            replication.connected_replicas(&self.env).next()?;
+            Unreplicated::after(
+                replication.best_acknowledged(&self.env, true),
+                replication.last_offset(),
+            )
+        });
+        unreplicated
+            .map(|part| (UNSCOPED, part))
+            .into_iter()
+            .collect()
+    }
+
+    fn warn_of_last_copy(&self) {
+        for (prefix, part) in self.unreplicated() {
+            let keys = match prefix {
+                UNSCOPED => "the keys".into(),
+                _ => format!("scope '{prefix}'"),
+            };
+            let lack = match part {
+                Unreplicated::Everything => format!("No other server has a whole copy of {keys}"),
+                Unreplicated::Entries(count) => {
+                    format!(
+                        "The best other copy of {keys} lacks the last {count} entries of the log"
+                    )
+                }
+            };
+            tracing::warn!(
+                "{lack}. They exist only in this server's data directory: keep that, and start this server again before the others take writes"
+            );
         }
     }
 
@@ -177,13 +251,16 @@ impl Shard {
             return;
         }
         let (began, is_behind) = (pending_shutdown.began, pending_shutdown.is_replica_behind);
-        if let Some(control) = self
-            .scopes
-            .as_mut()
-            .and_then(|scoping| scoping.control_mut())
+        let is_early = self.env.now().monotonic < began + STRAGGLER_WAIT;
+        let awaits_follower = is_behind && (is_early || !self.unreplicated().is_empty());
+        if let Some(pending_shutdown) = &mut self.lifecycle.pending_shutdown
+            && let Some(control) = self
+                .scopes
+                .as_mut()
+                .and_then(|scoping| scoping.control_mut())
         {
             let now = self.env.clock();
-            if is_behind || control.member().resign(now) {
+            if awaits_follower || control.member().resign(now) {
                 pending_shutdown.progress_at = now;
             }
             if control.state().awaits_successor()
@@ -196,8 +273,7 @@ impl Shard {
             .elector()
             .map_or(Succession::Impossible, Elector::succession);
         match succession {
-            Succession::Possible
-                if is_behind && self.env.now().monotonic < began + STRAGGLER_WAIT => {}
+            Succession::Possible if is_behind && is_early => {}
             Succession::Possible => {
                 self.with_elector(|elector, cx| elector.seek_successor(cx, began));
             }
@@ -212,6 +288,7 @@ impl Shard {
     }
 
     fn end_pending_shutdown(&mut self) {
+        self.warn_of_last_copy();
         self.shut_all_down();
         for caller in self
             .lifecycle

@@ -2,8 +2,8 @@
 //! no client connection, and succeeds even while the shard is stuck.
 
 use super::Shard;
-use crate::exec::Intent;
 use crate::metrics::Histogram;
+use kevy_member::health::Readiness;
 use kevy_proto::ids::ShardId;
 use kevy_proto::time::Instant;
 use std::fmt::Debug;
@@ -48,9 +48,6 @@ pub struct Durations {
 pub(super) struct Reporting {
     receiver: Box<dyn Receiver>,
     figures_due: Instant,
-    /// The node has been a primary or has followed one. It stays ready through a failover, since it
-    /// still answers reads.
-    has_joined: bool,
 }
 
 impl Shard {
@@ -60,7 +57,6 @@ impl Shard {
         self.lifecycle.reporting = Some(Reporting {
             receiver,
             figures_due: Instant::default(),
-            has_joined: false,
         });
     }
 
@@ -70,9 +66,7 @@ impl Shard {
             return;
         };
         let (id, now) = (self.env.id(), self.env.now().monotonic);
-        self.stores.refresh_admission();
-        let health = self.health(&mut reporting.has_joined);
-        reporting.receiver.health(id, health);
+        reporting.receiver.health(id, self.health());
         if reporting.figures_due <= now && !self.is_loading() {
             reporting.figures_due = now + FIGURES_INTERVAL;
             reporting.receiver.durations(id, self.durations());
@@ -86,31 +80,17 @@ impl Shard {
         self.lifecycle.reporting = Some(reporting);
     }
 
-    fn health(&self, has_joined: &mut bool) -> Health {
-        let is_stopping = self.is_shutting_down() || self.lifecycle.pending_shutdown.is_some();
-        if is_stopping || self.is_loading() {
-            let state = if is_stopping { "stopping" } else { "loading" };
-            return Health {
-                not_ready: Some(state.into()),
-                not_primary: Some(state.into()),
-            };
-        }
+    fn health(&self) -> Health {
+        let readiness = self.readiness();
         let view = self.shared.group.as_ref().map(crate::group::Group::view);
         let primary = view.as_ref().map(|view| {
             let primary = view.primary();
             primary.map(|member| (member.id, member.id == view.own().id))
         });
-        let role = self.role();
-        let has_synced = if role.streams() {
-            !(role.is_link_down() || role.is_hidden())
-        } else {
-            !self.env.starts_as_replica()
-        };
-        // While the members have different `scopes` settings, report ready even without a primary. Otherwise the rolling restart that
-        // spreads the new setting could not proceed.
-        let is_editing = view.as_ref().is_some_and(|view| view.is_editing());
-        *has_joined |= has_synced && (primary != Some(None) || is_editing);
         let not_primary = match primary {
+            _ if matches!(readiness, Readiness::Stopping | Readiness::Loading) => {
+                Some(readiness.to_string())
+            }
             Some(None) => Some("no primary is elected".to_owned()),
             Some(Some((id, false))) => Some(format!("the primary is {id}")),
             Some(Some((_, true))) | None => self
@@ -118,21 +98,8 @@ impl Shard {
                 .err()
                 .map(|error| error.to_string()),
         };
-        let not_ready = self.refusal(Intent::Read).map(|error| error.to_string());
-        let not_ready = not_ready.or_else(|| {
-            let fault = self.follower_fault()?;
-            Some(format!("this follower cannot apply writes: {fault}"))
-        });
-        let lacks_scopes = *has_joined
-            && !is_editing
-            && self
-                .control()
-                .is_some_and(|control| !control.state().is_ready());
-        let not_ready = not_ready.or_else(|| {
-            lacks_scopes.then(|| "this member has not caught up with its scopes".into())
-        });
         Health {
-            not_ready: not_ready.or_else(|| (!*has_joined).then(|| "waiting for a primary".into())),
+            not_ready: (*readiness != Readiness::Ready).then(|| readiness.to_string()),
             not_primary,
         }
     }

@@ -49,6 +49,7 @@ impl Shard {
                 elected_term: tip
                     .filter(|_| self.env.has_own_epochs())
                     .map_or(0, |tip| tip.epoch.0),
+                was_intact: self.env.was_intact(),
                 has_backlog: true,
             };
             self.own_store();

@@ -8,6 +8,7 @@ use crate::exec::Restart;
 use crate::scopes::read_scopes;
 use kevy_config::internal::Settings;
 use kevy_log::{AsideReason, DirectoryFault, Disk, DiskAction, set_aside};
+use kevy_proto::domain::CHANGES_FILE;
 use kevy_proto::domain::{MAX_STATE_BYTES, State};
 use kevy_proto::election::{BALLOT_FILE, Ballot, Vote};
 use kevy_proto::group::{GROUP_FILE, GroupFile, MAX_GROUP_FILE_BYTES};
@@ -64,10 +65,13 @@ pub async fn prepare_restart(
 ) -> Result<(), HealingError> {
     match restart.exit {
         Some(Exit::Primary(term)) => keep_data(disk, &restart.settings, term).await,
-        Some(Exit::Unchanged) => remove(disk, SCOPE_MEMORY_FILE).await,
+        Some(Exit::Unchanged) => {
+            remove(disk, CHANGES_FILE).await?;
+            remove(disk, SCOPE_MEMORY_FILE).await
+        }
         Some(_) => {
             // Move the imported Redis files too, or the next start would load them again.
-            let mut first = vec![BALLOT_FILE, SCOPE_MEMORY_FILE, WRITERS_FILE];
+            let mut first = vec![BALLOT_FILE, SCOPE_MEMORY_FILE, WRITERS_FILE, CHANGES_FILE];
             first.extend(
                 restart
                     .settings
@@ -105,6 +109,7 @@ async fn keep_data(
     // scope's writer, since those terms began above every such epoch.
     let ballot = Ballot::new(epoch(disk).await?.max(Epoch(term.0)), Vote::None, false);
     replace(disk, BALLOT_FILE, ballot.encode()).await?;
+    remove(disk, CHANGES_FILE).await?;
     remove(disk, SCOPE_MEMORY_FILE).await?;
     remove(disk, WRITERS_FILE).await
 }

@@ -128,7 +128,7 @@ impl Sink {
         self.primary_shards = terms.shards;
         self.progress_at = now;
         self.ack_at = now + ACK_INTERVAL;
-        self.mark = None;
+        self.staleness.restart_stream();
     }
 
     /// Handles a partial resync, after checking the primary's history against the local position.
@@ -212,12 +212,8 @@ impl Sink {
         if last == self.held.received {
             self.progress_at = now;
         }
-        // The replica counts as up to date as of this heartbeat once it has applied `last`, which may happen later.
-        let applied = self.acknowledged();
-        if applied >= last && self.installing.is_none() {
-            self.fresh_at = Some(now);
-        } else if self.mark.is_none() {
-            self.mark = Some((last, now));
+        if !self.staleness.has_echoes() {
+            self.take_report(last, now);
         }
     }
 

@@ -17,6 +17,7 @@ mod effect;
 mod held;
 mod message;
 mod pushes;
+mod staleness;
 mod status;
 
 #[expect(deprecated, reason = "released items keep their paths")]
@@ -36,6 +37,7 @@ use kevy_proto::rng::Rng;
 use kevy_proto::time::Instant;
 use message::Loading;
 use pushes::Pushes;
+use staleness::Staleness;
 use std::collections::VecDeque;
 use std::time::Duration;
 
@@ -97,8 +99,7 @@ pub struct Sink {
     /// The primary's client port.
     primary_port: Option<u16>,
     primary_shards: Option<u16>,
-    fresh_at: Option<Instant>,
-    mark: Option<(u64, Instant)>,
+    staleness: Staleness,
     epoch: Option<Epoch>,
     duplicates: u64,
     pushes: Pushes,
@@ -135,8 +136,7 @@ impl Sink {
             primary_last: 0,
             primary_port: None,
             primary_shards: None,
-            fresh_at: None,
-            mark: None,
+            staleness: Staleness::new(),
             epoch: None,
             duplicates: 0,
             pushes: Pushes::default(),
@@ -159,7 +159,7 @@ impl Sink {
 
     /// Whether [`Sink::poll_transmit`] has bytes to send to the primary.
     pub fn has_output(&self) -> bool {
-        self.handshaking.is_some() || self.ack_due
+        self.handshaking.is_some() || self.ack_due || self.staleness.has_request()
     }
 
     /// The next bytes to send to the primary. Call it after draining the effects.
@@ -167,10 +167,14 @@ impl Sink {
         if let Some(handshaking) = self.handshaking.take() {
             return Some(handshaking);
         }
-        if !std::mem::take(&mut self.ack_due) {
+        if !self.has_output() {
             return None;
         }
         let mut out = BytesMut::with_capacity(ACK_BYTES);
+        self.staleness.push_request(&mut out);
+        if !std::mem::take(&mut self.ack_due) {
+            return Some(out.freeze());
+        }
         let offset = if self.withholds_acks {
             0
         } else {
@@ -218,7 +222,8 @@ impl Sink {
             State::Streaming | State::AwaitingSnapshot(_) | State::Loading(_) => {
                 let silent = self.heard_at + self.config.link_timeout;
                 let stalled = self.progress_at + self.config.stall_timeout;
-                Some(self.ack_at.min(silent).min(stalled))
+                let at = self.ack_at.min(silent).min(stalled);
+                Instant::earliest(&[Some(at), self.staleness.deadline()])
             }
         }
     }
@@ -274,6 +279,7 @@ impl Sink {
         if self.progress_at + self.config.stall_timeout <= now {
             return self.lose(SinkReport::Stalled, now);
         }
+        self.staleness.handle_timeout(now);
         if self.ack_at <= now {
             self.ack_at = now + ACK_INTERVAL;
             self.ack_due = true;
@@ -286,6 +292,7 @@ impl Sink {
             return;
         }
         self.state = State::Handshaking { since: now };
+        self.staleness.begin_link(now);
         let mut out = BytesMut::new();
         self.handshake().encode_with(self.pushes.wanted, &mut out);
         self.handshaking = Some(out.freeze());
@@ -348,7 +355,8 @@ impl Sink {
         }
         self.input.clear();
         (self.handshaking, self.ack_due) = (None, false);
-        (self.mark, self.epoch) = (None, None);
+        self.epoch = None;
+        self.staleness.end_link();
     }
 
     /// Sets which upstreams are accepted. To be followed by [`Sink::retarget`].
@@ -395,9 +403,7 @@ impl Sink {
         // Acknowledged offsets are capped at `ack_limit`, the last entry in this replica's log. If the previous offset had
         // already reached the cap, another acknowledgement would tell the primary nothing new.
         let is_news = std::mem::replace(&mut position.offset, offset) < self.ack_limit;
-        if let Some((_, at)) = self.mark.take_if(|(mark, _)| *mark <= offset) {
-            self.fresh_at = self.fresh_at.max(Some(at));
-        }
+        self.staleness.note_applied(offset);
         self.ack_due |= is_news && matches!(self.state, State::Streaming);
     }
 
@@ -413,7 +419,8 @@ impl Sink {
             return;
         };
         self.end_handed = false;
-        self.fresh_at = None;
+        self.staleness.note_installed();
+        self.staleness.note_applied(position.offset);
         self.durable = self.durable.map(|_| 0);
         self.position = Some(position);
         self.ack_due |= matches!(self.state, State::Streaming);

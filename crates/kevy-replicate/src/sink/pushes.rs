@@ -96,6 +96,8 @@ impl Sink {
             self.pushes.is_ordered = self.pushes.wanted.cuts;
         } else if let Push::Cut(cut) = push {
             self.take_cut(cut, now);
+        } else if let Push::Echo(echo) = push {
+            self.take_echo(echo, now);
         } else if let Push::Group(group) = push {
             self.pushes.group = Some(group);
         } else if let Push::Members(members) = push {

@@ -55,10 +55,4 @@ impl Sink {
     pub fn primary_shards(&self) -> Option<u16> {
         self.primary_shards
     }
-
-    /// The time since this replica was last known to be up to date (`replica_max_staleness_ms`);
-    /// `None` if it never was. A heartbeat's transit time is not counted.
-    pub fn staleness(&self, now: Instant) -> Option<Duration> {
-        self.fresh_at.map(|at| now.saturating_since(at))
-    }
 }

@@ -7,7 +7,7 @@ use crate::Share;
 use bytes::{Buf, BytesMut};
 use kevy_proto::mutant;
 use kevy_proto::replication::{
-    Answer, Capabilities, Continuity, Handshake, Members, PeerRequest, Terms, VERSION,
+    Answer, Capabilities, Continuity, Echo, Handshake, Members, PeerRequest, Terms, VERSION,
 };
 use kevy_proto::resp::Decoded;
 use kevy_proto::time::Instant;
@@ -92,6 +92,9 @@ impl Source {
                 let request = PeerRequest::parse(args);
                 if let Ok(PeerRequest::Replicate(_)) = request {
                     open.capabilities = Capabilities::of_handshake(args);
+                    open.echo_due = open.capabilities.echoes.then_some(0);
+                } else if let Some(token) = Echo::token_of(args) {
+                    open.echo_due = Some(token);
                 }
                 open.members_due |= self.members.is_some() && Members::are_asked_by(args);
                 open.input.advance(consumed);

@@ -124,6 +124,8 @@ pub(super) struct Link {
     pub(super) publications: Unsent,
     /// The member list must be sent. A flag, so that updates do not pile up.
     pub(super) members_due: bool,
+    /// The token of the replica's latest request for an echo, until it is answered.
+    pub(super) echo_due: Option<u64>,
 }
 
 impl Link {
@@ -151,6 +153,7 @@ impl Link {
             capabilities: Capabilities::default(),
             publications: Unsent::default(),
             members_due: false,
+            echo_due: None,
         }
     }
 

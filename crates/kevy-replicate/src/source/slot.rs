@@ -126,6 +126,16 @@ impl Slot {
 }
 
 impl Source {
+    /// A number that changes whenever a connected replica takes more of a snapshot, or acknowledges more entries.
+    #[doc(hidden)]
+    pub fn transferred(&self) -> u64 {
+        let synced = self.links.values().filter_map(|link| link.synced_bytes);
+        let connected = self.slots.values().filter(|slot| slot.link.is_some());
+        (synced.map(|bytes| bytes as u64))
+            .chain(connected.map(|slot| slot.acked))
+            .fold(0, u64::wrapping_add)
+    }
+
     /// The status of each replica. A client that reads shards separately is reported once, with its slowest open connection.
     pub fn replicas(&self, now: Instant) -> impl Iterator<Item = ReplicaStatus> {
         let slowest = self
@@ -240,6 +250,13 @@ impl Source {
     pub fn set_voters(&mut self, members: Vec<NodeId>) {
         self.members_needed = members.len() / 2;
         self.voters = Some(members);
+    }
+
+    /// Whether a connected member of the group has sent an acknowledgement at or after `since`.
+    #[doc(hidden)]
+    pub fn has_heard_member(&self, since: Instant) -> bool {
+        let mut connected = self.slots.values().filter(|slot| slot.link.is_some());
+        connected.any(|slot| self.is_member(slot) && slot.heard_at >= Some(since))
     }
 
     fn is_member(&self, slot: &Slot) -> bool {

@@ -1,11 +1,11 @@
 //! Produces the output for replicas. Entries are read from the backlog only when a connection has room.
 
-use super::Source;
 use super::link::{LinkId, LinkState};
 use super::snapshot::fall_out;
+use super::{Role, Source};
 use bytes::{Bytes, BytesMut};
 use kevy_proto::log::{needs_other_keys, without_labels};
-use kevy_proto::replication::{Answer, LINE_END, push_entry, push_entry_header, push_ping};
+use kevy_proto::replication::{Answer, Echo, LINE_END, push_entry, push_entry_header, push_ping};
 
 /// The most bytes that small entries are gathered into.
 const BATCH_BYTES: usize = 64 * 1024;
@@ -45,6 +45,7 @@ impl Source {
                     LinkState::Live => {
                         let (last, cut) = self.next_stretch(link);
                         link.is_heartbeat_due
+                            || link.echo_due.is_some()
                             || (link.next <= last && !self.awaits_log(link))
                             || cut.is_some()
                             || link.publications.is_due(link.next)
@@ -57,6 +58,12 @@ impl Source {
     /// The last entry that replicas may get.
     pub fn sendable_offset(&self) -> u64 {
         self.last_offset().min(self.sendable)
+    }
+
+    /// Whether this node is the primary and, in a group, holds the lease.
+    fn may_write(&self) -> bool {
+        matches!(self.role, Role::Leads)
+            && self.members.as_ref().is_none_or(|members| members.leads)
     }
 
     fn refill(&mut self, id: LinkId, room: usize) {
@@ -72,11 +79,18 @@ impl Source {
             self.answer(id, &Answer::Full(terms));
         }
         let (epoch, next_offset) = (self.epoch(), self.next_offset());
+        let last = self.may_write().then(|| self.last_offset());
         let Some(link) = self.links.get_mut(&id) else {
             return;
         };
         if unannounced {
             link.state = LinkState::Waiting { announced: true };
+        } else if matches!(link.state, LinkState::Live)
+            && let Some(token) = link.echo_due.take()
+        {
+            let mut out = BytesMut::new();
+            Echo { token, last }.encode(&mut out);
+            link.queue(out.freeze());
         } else if link.is_heartbeat_due && link.is_accepted() {
             link.is_heartbeat_due = false;
             let mut out = BytesMut::new();

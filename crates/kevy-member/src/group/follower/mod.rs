@@ -12,7 +12,7 @@ use super::Host;
 use super::context::Context;
 use install::Install;
 use kevy_elect::group::Duty;
-use kevy_proto::domain::{Position, Purpose, Regions, SavedKeys};
+use kevy_proto::domain::{Position, Purpose, Regions, RoleName, SavedKeys};
 use kevy_proto::rng::Rng;
 use kevy_proto::time::{Instant, Now};
 use kevy_replicate::Backoff;
@@ -168,7 +168,9 @@ impl Follower {
             .filter(|session| session.is_streaming())
             .map(|session| session.upstream().member);
         let newest = writer.and_then(|writer| {
-            cx.status(self.scope, writer)?
+            // A writer that is cut off from the majority says that it is a follower. Its position is then no longer the latest.
+            cx.status(self.scope, writer)
+                .filter(|status| status.role == RoleName::Writer)?
                 .copies
                 .outer()
                 .position

@@ -2,8 +2,9 @@
 
 use super::Member;
 use crate::LinkId;
+use crate::group::heartbeats::Heartbeats;
 use crate::group::links::{Links, Role};
-use kevy_proto::domain::{Frame, Heartbeat, Subscription};
+use kevy_proto::domain::{Frame, Heartbeat, NamedChange, Subscription};
 use kevy_proto::election::Announcement;
 use kevy_proto::time::Instant;
 
@@ -31,8 +32,7 @@ impl Member {
                     self.cx.links.refuse(link, reason.into());
                 }
             } else if let Frame::Definition(change) = frame
-                && change.is_definition()
-                && matches!(self.cx.links.role(link), Some(Role::From(_)))
+                && self.is_shared_by(link, &change)
             {
                 self.sharing.receive(change);
             } else {
@@ -41,14 +41,26 @@ impl Member {
         }
     }
 
+    /// Whether a `change` that has arrived on `link` is to be applied. Members send each other only definitions here. A guest also gets
+    /// the libraries, on the connection over which it has joined.
+    fn is_shared_by(&self, link: LinkId, change: &NamedChange) -> bool {
+        match self.cx.links.role(link) {
+            Some(Role::From(_)) => change.is_definition(),
+            Some(Role::To) => true,
+            Some(Role::Unknown | Role::Stream | Role::Closing) | None => false,
+        }
+    }
+
     fn take_heartbeat(&mut self, link: LinkId, heartbeat: &Heartbeat, announcement: Announcement) {
         let (is_running, cx) = (self.is_running(), &mut self.cx);
-        let is_admitted = is_running
-            && cx.identity.admit(
-                (heartbeat.from, heartbeat.to, heartbeat.table),
-                &announcement,
-                cx.now,
-            );
+        let parties = (heartbeat.from, heartbeat.to, heartbeat.table);
+        if is_running && cx.identity.is_guest(parties, &announcement) {
+            let own = self.discovery.announcement(cx.now).clone();
+            let (group, theirs) = ((&cx.group, &cx.identity), (heartbeat, &announcement));
+            Heartbeats::answer_guest((&mut cx.links, link), group, theirs, own);
+            return self.share_with_guest(link);
+        }
+        let is_admitted = is_running && cx.identity.admit(parties, &announcement, cx.now);
         let Some(from) = cx.peers().index_of(&heartbeat.from).filter(|_| is_admitted) else {
             return;
         };
@@ -76,13 +88,15 @@ impl Member {
         let is_meant = request.to == cx.own()
             && request.from != cx.own()
             && request.group == cx.group_checksum();
-        let member = cx.peers().index_of(&request.from).filter(|_| is_meant);
+        // A server that knows the group's id and is not in the table is a guest.
+        let member = cx.peers().index_of(&request.from);
+        let is_meant = is_meant && (member.is_some() || cx.identity.group().is_some());
         let mut scopes = self.scopes.iter_mut();
         let scope = scopes.find(|scope| {
             cx.domain(scope.index).shape() == request.shape
                 && cx.stem(scope.index) == request.region.stem()
         });
-        let (member, scope) = member.zip(scope).ok_or("it is in another group, or has other [cluster] peers or scopes. Give all members the same")?;
+        let scope = scope.filter(|_| is_meant).ok_or("it is in another group, or has other [cluster] peers or scopes. Give all members the same")?;
         if !(is_running && cx.links.set_role(link, Role::Stream)) {
             return Err("it is starting");
         }

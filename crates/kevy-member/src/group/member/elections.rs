@@ -23,6 +23,19 @@ impl Member {
             .set_unhealthy(is_unhealthy || self.cx.identity.is_unhealthy(self.cx.now));
     }
 
+    /// Sets whether this member has `replica-priority 0`, so that it becomes the primary only at an operator's command.
+    pub fn set_priority_zero(&mut self, is_zero: bool) {
+        self.discovery.own_mut().has_priority_zero = is_zero;
+        self.cx.has_news |= std::mem::replace(&mut self.cx.has_priority_zero, is_zero) != is_zero;
+    }
+
+    /// Sets whether the other members are told that this one is ready for clients.
+    pub fn set_ready(&mut self, is_ready: bool) {
+        if std::mem::replace(&mut self.discovery.own_mut().is_unready, !is_ready) == is_ready {
+            self.cx.group.notify_all();
+        }
+    }
+
     pub(super) fn report_copies(&mut self) {
         for scope in &mut self.scopes {
             let domain = self.cx.domain(scope.index);
@@ -69,6 +82,7 @@ impl Member {
     pub(super) fn announce(&mut self) {
         self.report_copies();
         self.save();
+        self.save_change_times();
         self.publish_view();
         self.decide_yielding();
         let cx = &mut self.cx;
@@ -80,6 +94,8 @@ impl Member {
             }
         }
         self.heartbeats.drive(&mut cx.links, &mut cx.group, cx.now);
+        let refusing = self.heartbeats.refusing();
+        cx.has_news |= std::mem::replace(&mut cx.refusing, refusing) != refusing;
         if !self.is_yielding {
             let own = self.discovery.announcement(cx.now);
             self.heartbeats.send(

@@ -1,9 +1,12 @@
 //! A member's operations on files, which run one at a time.
 
 use super::Member;
+use crate::Durability;
 use crate::group::placement::Intent;
 use kevy_log::{DiskOperation, DiskResult, DiskTask, Journal, SmallFile, SmallFileEvent};
-use kevy_proto::domain::{Ballot, MAX_STATE_BYTES, State};
+use kevy_proto::domain::{
+    Ballot, CHANGES_FILE, ChangeTime, MAX_CHANGES_BYTES, MAX_STATE_BYTES, State,
+};
 use kevy_proto::scope::SCOPE_MEMORY_FILE;
 use kevy_proto::time::Instant;
 
@@ -13,12 +16,18 @@ pub(super) struct Files {
     /// The state that `scopes.meta` holds, or that will be written to it next.
     wanted: Option<State>,
     writing: Option<State>,
+    changes_file: SmallFile,
+    /// The version of the libraries and definitions that was last looked at, and their times.
+    change_times: (u64, Vec<ChangeTime>),
+    /// The sync of the log after which those times are written to `changes.meta`.
+    changes_flush: Option<u64>,
     under_way: Option<Operation>,
 }
 
 #[derive(Clone, Copy, Debug)]
 enum Operation {
     Identity,
+    Changes,
     State,
     Storage,
     Backlog,
@@ -28,8 +37,13 @@ impl Files {
     pub(super) fn new() -> Self {
         let mut state_file = SmallFile::default();
         state_file.read(SCOPE_MEMORY_FILE, MAX_STATE_BYTES);
+        let mut changes_file = SmallFile::default();
+        changes_file.read(CHANGES_FILE, MAX_CHANGES_BYTES);
         Self {
             state_file,
+            changes_file,
+            change_times: (0, Vec::new()),
+            changes_flush: None,
             wanted: None,
             writing: None,
             under_way: None,
@@ -75,6 +89,43 @@ impl Member {
         }
     }
 
+    /// Writes `changes.meta` if a library or a definition has changed. The log is synced first, so that the file is never ahead of it.
+    pub(super) fn save_change_times(&mut self) {
+        // A server's libraries must be known first, or their stored times would be dropped.
+        let has_libraries = self.sharing.libraries.is_some() || self.keep_alives.is_none();
+        if !(self.is_running() && has_libraries) {
+            return;
+        }
+        let version = self.shared_version();
+        if version != self.files.change_times.0 {
+            let changes = self.shared_changes();
+            let known = changes.iter().filter(|change| change.at > 0);
+            let times: Vec<_> = known.map(ChangeTime::of).collect();
+            if times != self.files.change_times.1 {
+                self.files.changes_flush = Some(self.cx.flushes.request(Durability::Forced));
+            }
+            self.files.change_times = (version, times);
+        }
+        let (files, flushes) = (&mut self.files, &self.cx.flushes);
+        let is_synced = |flush: &mut u64| flushes.is_done(Durability::Forced, *flush);
+        if files.changes_flush.take_if(is_synced).is_some() {
+            let text = ChangeTime::encode_all(&files.change_times.1);
+            files.changes_file.replace(CHANGES_FILE, text);
+        }
+    }
+
+    fn recall_change_times(&mut self, file: &[u8]) {
+        let times = ChangeTime::decode_all(file);
+        if times.is_none() && !file.is_empty() {
+            tracing::warn!(
+                "{CHANGES_FILE} is damaged, so the other members' function libraries and search indexes replace those that differ here"
+            );
+        }
+        let times = times.unwrap_or_default();
+        self.files.change_times.1.clone_from(&times);
+        self.cx.feeds.definitions().restore(times);
+    }
+
     /// Whether [`Member::poll_disk`] needs the journal, to read the backlog.
     pub fn wants_journal(&self) -> bool {
         self.files.under_way.is_none() && self.cx.readers.is_due()
@@ -89,6 +140,12 @@ impl Member {
         let (kind, operation) =
             if let Some(operation) = cx.identity.poll_disk(DiskTask::Scopes, now) {
                 (Operation::Identity, operation)
+            } else if cx.feeds.definitions().stored_library_times().is_none() {
+                // The member starts to run once `scopes.meta` is read, and must know the times by then.
+                (
+                    Operation::Changes,
+                    files.changes_file.poll(DiskTask::Scopes, now)?,
+                )
             } else if let Some(operation) = files.state_file.poll(DiskTask::Scopes, now) {
                 assert!(
                     files.writing.is_none(),
@@ -96,6 +153,8 @@ impl Member {
                 );
                 files.writing.clone_from(&files.wanted);
                 (Operation::State, operation)
+            } else if let Some(operation) = files.changes_file.poll(DiskTask::Scopes, now) {
+                (Operation::Changes, operation)
             } else if let Some(operation) = cx.storage.poll(now) {
                 (Operation::Storage, operation)
             } else {
@@ -111,6 +170,13 @@ impl Member {
         self.cx.has_news = true;
         match self.files.under_way.take() {
             Some(Operation::Identity) => self.cx.identity.handle_disk(result, now),
+            Some(Operation::Changes) => {
+                if let Some(SmallFileEvent::Read(bytes)) =
+                    self.files.changes_file.handle(result, now)
+                {
+                    self.recall_change_times(&bytes);
+                }
+            }
             Some(Operation::Storage) => self.cx.storage.handle(result, now),
             Some(Operation::Backlog) => self.cx.handle_backlog_read(result),
             Some(Operation::State) => match (

@@ -10,6 +10,16 @@ use kevy_proto::time::Instant;
 use kevy_scope::Exit;
 
 impl Member {
+    /// Whether this member is a writer that cannot regain its lease, because others have left scope mode.
+    pub(super) fn is_left_behind(&self) -> bool {
+        let ([state], peers) = (&self.scopes[..], self.cx.peers()) else {
+            return false;
+        };
+        let domain = self.cx.domain(state.index);
+        let has_left = |index| peers.stream_port(index).is_some() && !peers.is_down(index);
+        domain.leads() && !domain.may_acknowledge(self.cx.now) && peers.others().any(has_left)
+    }
+
     /// The role in which the host should now restart this member to return it to ordinary replication, or `None` if it must
     /// stay in scope mode. It can leave only when the `scopes` setting is empty, so that just the catch-all scope remains.
     pub fn exit(&self, _now: Instant) -> Option<Exit> {
@@ -33,7 +43,9 @@ impl Member {
         }
         let set = domain.ballot().in_sync.only()?.as_ref()?;
         let own = cx.copy(scope).position();
-        let counts = |index: &usize| peers.quorum().is_voter(*index) || !peers.is_down(*index);
+        // A member that is down may have later writes. Only an operator can give those up.
+        let is_awaited = |index| peers.quorum().is_voter(index) && !state.intent.is_forced();
+        let counts = |index: &usize| is_awaited(*index) || !peers.is_down(*index);
         let staying = peers
             .others()
             .filter(counts)

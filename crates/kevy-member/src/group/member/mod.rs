@@ -3,6 +3,7 @@
 mod connections;
 mod elections;
 mod files;
+mod health;
 mod leaving;
 mod operator;
 mod report;

@@ -87,7 +87,7 @@ impl Member {
             return Err(format!(
                 "ERR '{to}' is an embedded store, and cannot be the primary"
             ));
-        } else if self.cx.is_unscoped(scope) && !self.cx.is_candidate(scope, target) {
+        } else if self.cx.is_unscoped(scope) && !self.may_succeed(scope, target) {
             return Err(format!("ERR '{to}' is starting or stopping; retry later"));
         }
         let state = &mut self.scopes[scope.index()];
@@ -95,6 +95,13 @@ impl Member {
         Ok(state
             .handover
             .insert(Handover::begin(&mut self.cx, scope, term, target, true)))
+    }
+
+    /// Whether an operator may make the member at `target` the primary. As in Redis, that overrides `replica-priority 0`.
+    fn may_succeed(&self, scope: ScopeIndex, target: usize) -> bool {
+        let heard = self.discovery.heard()[target].as_ref();
+        self.cx.is_candidate(scope, target)
+            || heard.is_some_and(|heard| heard.has_priority_zero && !heard.is_unready)
     }
 
     fn check_move(

@@ -1,4 +1,4 @@
-//! Reports the state of scopes for `SCOPE LIST`, `MOVE-SCOPE STATUS`, `INFO` and the readiness check.
+//! Reports the state of scopes for `SCOPE LIST`, `MOVE-SCOPE STATUS` and `INFO`.
 
 use super::Member;
 use super::elections::shown;
@@ -113,43 +113,6 @@ impl Member {
             || !self.cx.feeds.is_consumed(&self.cx.feeds.ends(|_| true))
     }
 
-    /// Whether a rolling restart may stop the next member: this one has caught up with every writer, and is ready to take over.
-    pub fn is_ready(&self) -> bool {
-        let cx = &self.cx;
-        self.is_running()
-            && self.scopes.iter().all(|scope| {
-                let domain = cx.domain(scope.index);
-                let has_caught_up = match self.copy_state(scope) {
-                    None | Some("standby") => true,
-                    Some("complete") => {
-                        domain.local().preferences.priority.is_none()
-                            && scope.follower.is_streaming()
-                    }
-                    Some(_) => false,
-                };
-                // A scope without a writer must not block readiness, because restarting another member may be the way to fix it.
-                let is_settled = if writer(cx, scope.index).is_some() {
-                    has_caught_up
-                } else {
-                    !self.awaits_first_election(scope)
-                };
-                !scope.follower.is_loading() && is_settled
-            })
-    }
-
-    /// Whether a scope is about to get its first writer since this member's start.
-    fn awaits_first_election(&self, scope: &Scope) -> bool {
-        let (cx, domain, peers) = (&self.cx, self.cx.domain(scope.index), self.cx.peers());
-        let has_candidate = domain.local().preferences.priority.is_some()
-            || peers
-                .others()
-                .any(|index| cx.is_candidate(scope.index, index));
-        !scope.has_had_winner
-            && peers.has_just_started()
-            && has_candidate
-            && domain.obstacle(peers).is_none()
-    }
-
     /// `SCOPE LIST`: the prefix and a status line for each configured scope.
     pub fn list(&self, _now: Instant) -> Lines {
         self.named()
@@ -199,7 +162,7 @@ impl Member {
     }
 
     /// The state of this member's copy of a scope that it follows.
-    fn copy_state(&self, scope: &Scope) -> Option<&'static str> {
+    pub(super) fn copy_state(&self, scope: &Scope) -> Option<&'static str> {
         let (cx, copy, domain) = (
             &self.cx,
             self.cx.copy(scope.index),

@@ -1,4 +1,5 @@
-//! Sends search definitions to and from embedded stores, between the heartbeats. Among themselves, servers use their client ports.
+//! Sends search definitions to and from embedded stores, and libraries and definitions to guests, between the heartbeats. Among
+//! themselves, members that are servers use their client ports.
 
 use super::Member;
 use crate::LinkId;
@@ -14,6 +15,10 @@ const RETRY_AFTER: Duration = Duration::from_secs(1);
 #[derive(Debug, Default)]
 pub(super) struct Sharing {
     by_member: BTreeMap<usize, Outgoing>,
+    /// The version of the libraries and definitions that each guest's connection has carried.
+    by_guest: BTreeMap<LinkId, u64>,
+    /// The server's function libraries, with a number that grows with each change. `None` until it has reported them.
+    pub(super) libraries: Option<(u64, Vec<NamedChange>)>,
     /// The other members' changes that have not been applied yet, in the order of arrival.
     received: VecDeque<NamedChange>,
     /// The changes that could not be applied. They are tried again at `retry_at`.
@@ -58,6 +63,44 @@ impl Sharing {
 }
 
 impl Member {
+    /// Reports the last change of each of the server's function libraries. `version` must grow with each change.
+    pub fn set_libraries(&mut self, version: u64, changes: impl FnOnce() -> Vec<NamedChange>) {
+        if (self.sharing.libraries.as_ref()).is_none_or(|(known, _)| *known != version) {
+            self.sharing.libraries = Some((version, changes()));
+        }
+        self.save_change_times();
+    }
+
+    /// A number that grows with each change of a library or a definition.
+    pub(super) fn shared_version(&self) -> u64 {
+        let libraries = self.sharing.libraries.as_ref();
+        self.cx.feeds.definitions().version() + libraries.map_or(0, |(version, _)| *version)
+    }
+
+    /// The last change of each library and definition, in an order in which they can be applied.
+    pub(super) fn shared_changes(&self) -> Vec<NamedChange> {
+        let libraries = self
+            .sharing
+            .libraries
+            .iter()
+            .flat_map(|(_, changes)| changes);
+        let definitions = self.cx.feeds.definitions().last_changes();
+        libraries.cloned().chain(definitions).collect()
+    }
+
+    /// Sends all libraries and definitions to the guest on `link`, if any has changed since they were last sent.
+    pub(super) fn share_with_guest(&mut self, link: LinkId) {
+        let (version, links) = (self.shared_version(), &self.cx.links);
+        self.sharing
+            .by_guest
+            .retain(|link, _| links.role(*link).is_some());
+        if links.is_draining(link) && self.sharing.by_guest.insert(link, version) != Some(version) {
+            for change in self.shared_changes() {
+                self.cx.links.send(link, &Frame::Definition(change));
+            }
+        }
+    }
+
     /// Sends changed definitions on the connections that have just carried a heartbeat, so that they never crowd heartbeats out.
     pub(super) fn send_definitions(&mut self) {
         let version = self.cx.feeds.definitions().version();

@@ -118,6 +118,8 @@ impl Member {
                 move_result: None,
                 has_backlog: recovered.has_backlog,
                 elected_term: recovered.elected_term,
+                refusing: 0,
+                has_priority_zero: false,
                 is_leaving: false,
                 has_news: true,
                 router,
@@ -157,6 +159,7 @@ impl Member {
         // `old` is set if `scopes.meta` has the format of release 0.1.0-2, which did not delete the file when `scopes` was removed.
         // `recovered.elected` is set if the server last ran without scopes. The file is stale then, so use it only if that is `None`.
         let (converted, old_contents) = old.filter(|_| recovered.elected.is_none()).unzip();
+        let is_converted = recovered.was_intact && recovered.elected.is_some();
         let logged = recovered
             .copies
             .take()
@@ -190,6 +193,9 @@ impl Member {
             cx.rng.next_u64(),
             cx.now,
         );
+        for index in 0..self.scopes.len() {
+            cx.group.domain_mut(index).0.local_mut().is_converted = is_converted;
+        }
         let scopes = self.scopes.iter().map(|scope| scope.index);
         let unseen = scopes
             .filter(|scope| cx.copy(*scope).contents().only() == Some(&Contents::Unknown))

@@ -54,6 +54,9 @@ impl Member {
         self.set_now(now);
         let (scope, stem) = self.find_region(prefix)?;
         self.check_takeover(scope, &stem)?;
+        if self.is_left_behind() {
+            self.cx.group.domain_mut(scope.index()).0.resign();
+        }
         let (position, cx) = (self.position_to_declare(scope, &stem), &mut self.cx);
         let region = Regions::select(cx.domain(scope).regions().into_iter(), &stem);
         if let Some(mut position) = position {
@@ -161,7 +164,8 @@ impl Member {
         let better = ranks
             .max()
             .filter(|(theirs, _)| Some(*theirs) > self.rank(scope, stem, peers.own()));
-        let refusal = match (writer(cx, scope).or(next.map(|(_, index)| index)), better) {
+        let writer = writer(cx, scope).filter(|_| !self.is_left_behind());
+        let refusal = match (writer.or(next.map(|(_, index)| index)), better) {
             _ if !self.is_running() || domain.role() == RoleName::Recovering => {
                 TakeoverRefusal::Blank
             }

@@ -1,6 +1,7 @@
 //! The writer's side of a scope's replication: its followers, their offsets, and the in-sync set.
 
 mod full_sync;
+mod in_sync;
 mod subscriber;
 
 pub(super) use subscriber::Subscriber;
@@ -11,10 +12,12 @@ use super::feeds::Acks;
 use crate::pacing::Pacing;
 use crate::{Action, Notice};
 use kevy_proto::domain::Position;
+use kevy_proto::election::NodeId;
 use kevy_proto::mutant;
 use kevy_proto::time::{Instant, Now};
 use kevy_replicate::Freshness;
 use kevy_scope::ScopeIndex;
+use std::collections::BTreeMap;
 use std::time::Duration;
 use subscriber::End;
 
@@ -30,6 +33,8 @@ pub(super) struct Source {
     connects_until: Option<Instant>,
     /// The state of each follower, by member index.
     followers: Vec<Follower>,
+    /// The streams to [guests](crate::Identity::is_guest). No write waits for them, and their acknowledgements do not count.
+    guests: BTreeMap<NodeId, Subscriber>,
     pacing: Pacing,
 }
 
@@ -66,6 +71,7 @@ impl Source {
             start,
             connects_until: None,
             followers,
+            guests: BTreeMap::new(),
             pacing: Pacing::default(),
         }
     }
@@ -129,6 +135,28 @@ impl Source {
         self.followers
             .iter()
             .filter_map(|follower| follower.subscriber.as_ref())
+            .chain(self.guests.values())
+    }
+
+    /// The highest offset that a follower has acknowledged in this term, unless it is in a full sync now or has come back empty.
+    pub(super) fn best_acknowledged(&self, cx: &Context) -> Option<u64> {
+        let has_copy = |(index, follower): &(usize, &Follower)| match follower.subscriber {
+            Some(_) => follower.ack().is_some(),
+            None => (cx.status(self.scope, *index)).is_none_or(|status| status.ballot.is_trusted),
+        };
+        let followers = self.followers.iter().enumerate();
+        followers
+            .filter(has_copy)
+            .filter_map(|(_, follower)| follower.acked)
+            .max()
+    }
+
+    /// A number that changes whenever a connected follower makes progress.
+    pub(super) fn transferred(&self) -> u64 {
+        let progress = self.subscribers().map(Subscriber::progress);
+        progress.fold(0, |sum, (steps, acked)| {
+            sum.wrapping_add(steps).wrapping_add(acked.unwrap_or(0))
+        })
     }
 
     /// Whether the term is so new that missing followers are probably still connecting.
@@ -136,15 +164,42 @@ impl Source {
         self.connects_until.is_none_or(|until| now < until)
     }
 
-    pub(super) fn subscribe(&mut self, cx: &mut Context, member: usize, subscriber: Subscriber) {
+    /// Begins a stream to the member at the index `member`, or to a guest.
+    pub(super) fn subscribe(
+        &mut self,
+        cx: &mut Context,
+        member: Option<usize>,
+        subscriber: Subscriber,
+    ) {
         assert_eq!(
             subscriber.request().term,
             self.start.term,
             "a follower has stored the term that it replicates"
         );
-        if let Some(old) = self.followers[member].subscriber.replace(subscriber) {
+        let old = match member {
+            Some(member) => self.followers[member].subscriber.replace(subscriber),
+            None if self.guests.len() >= kevy_elect::MAX_MEMBERS => Some(subscriber),
+            None => self.guests.insert(subscriber.request().from, subscriber),
+        };
+        if let Some(old) = old {
             cx.release(old.link());
         }
+    }
+
+    /// Advances the stream to each guest by `step`, and ends those that fail.
+    fn serve_guests(
+        &mut self,
+        cx: &mut Context,
+        mut step: impl FnMut(&mut Subscriber, &mut Context) -> Result<(), End>,
+    ) {
+        self.guests.retain(|id, guest| {
+            let result = step(guest, cx);
+            if let Err(end) = &result {
+                end.log(*id, cx.prefix(self.scope));
+                cx.release(guest.link());
+            }
+            result.is_ok()
+        });
     }
 
     /// Disconnects all followers, at the end of the term.
@@ -152,6 +207,7 @@ impl Source {
         self.followers
             .iter_mut()
             .filter_map(|follower| follower.subscriber.take())
+            .chain(std::mem::take(&mut self.guests).into_values())
             .for_each(|subscriber| cx.release(subscriber.link()));
         self.pacing = Pacing::default();
     }
@@ -195,6 +251,7 @@ impl Source {
                 .freshness
                 .acknowledge(follower.acked.unwrap_or(0), end, cx.now);
         }
+        self.serve_guests(cx, |guest, cx| guest.drive(cx, is_paused));
         self.publish_acks(cx);
         if cx.domain(scope).may_propose() {
             self.revise_in_sync_set(cx, end);
@@ -226,6 +283,7 @@ impl Source {
             self.followers
                 .iter_mut()
                 .filter_map(|follower| follower.subscriber.as_mut())
+                .chain(self.guests.values_mut())
                 .for_each(Subscriber::release_reserve);
         }
     }
@@ -277,140 +335,6 @@ impl Source {
         end
     }
 
-    /// Proposes one change to the in-sync set: adds a follower that has caught up, or removes one that delays writes.
-    fn revise_in_sync_set(&mut self, cx: &mut Context, end: u64) {
-        for index in cx.peers().others() {
-            if !self.is_in_set(cx, index)
-                && let Some(offset) = self.prepare_joining(cx, index)
-            {
-                return self.propose(cx, index, Some(offset), end);
-            }
-        }
-        for index in cx.peers().others() {
-            if !self.is_in_set(cx, index) {
-                continue;
-            }
-            let is_late = self.is_late(cx, index) && !self.awaits_replacement(cx, index);
-            if is_late {
-                tracing::warn!(
-                    "{} lags behind in scope '{}', and its copy does not count until it has caught up",
-                    cx.peers().id(index),
-                    cx.prefix(self.scope)
-                );
-            }
-            if is_late || !self.is_wanted(cx, index) {
-                return self.propose(cx, index, None, end);
-            }
-        }
-        self.record_absent_reader(cx, end);
-    }
-
-    /// Moves the end of the in-sync set past the copy of an absent follower outside the set. That copy is then known to lack writes, and
-    /// does not win by itself if all others lose their positions.
-    fn record_absent_reader(&self, cx: &mut Context, end: u64) {
-        let recorded = cx
-            .domain(self.scope)
-            .in_sync()
-            .map_or(end, |set| set.end.offset);
-        let absent = cx.peers().others().find_map(|index| {
-            let offered = self.followers[index].offered?;
-            ((recorded..end).contains(&offered) && !self.is_in_set(cx, index))
-                .then_some((index, offered))
-        });
-        if let Some((index, offered)) = absent {
-            self.propose(cx, index, None, offered + 1);
-        }
-    }
-
-    fn is_in_set(&self, cx: &Context, member: usize) -> bool {
-        cx.domain(self.scope).awaits(&cx.peers().id(member))
-    }
-
-    /// Proposes adding `member` to the in-sync set at offset `joined_at`, or removing it if that is `None`.
-    fn propose(&self, cx: &mut Context, member: usize, joined_at: Option<u64>, end: u64) {
-        let (id, old) = (cx.peers().id(member), cx.domain(self.scope).in_sync());
-        let mut followers = old.map(|set| set.followers.clone()).unwrap_or_default();
-        followers.retain(|(other, _)| *other != id);
-        followers.extend(joined_at.map(|offset| (id, self.at(offset))));
-        cx.domain_mut(self.scope).propose(followers, self.at(end));
-    }
-
-    /// Whether a lagging follower stays in the in-sync set until its replacement has joined. Under
-    /// `min_replicas_to_write` the set should not be empty in between, because no member could then take over.
-    fn awaits_replacement(&self, cx: &Context, index: usize) -> bool {
-        let current_at = self.followers[index].freshness.at().unwrap_or_default();
-        cx.policy.min_replicas > 0
-            && cx.now < current_at + patience(cx) * 3 / 2
-            && self.followers.iter().any(|other| other.joins_at.is_some())
-    }
-
-    /// Makes writes wait for a follower that has nearly caught up. Returns its offset once it has all earlier writes on its disk.
-    fn prepare_joining(&mut self, cx: &mut Context, index: usize) -> Option<u64> {
-        if !(self.followers[index].is_within(patience(cx), cx.now) && self.is_wanted(cx, index)) {
-            cx.has_news |= self.followers[index].joins_at.take().is_some();
-            return None;
-        }
-        if self.followers[index].joins_at.is_none() {
-            // Any `Some` in `joins_at` makes `publish_acks` hold client replies for this follower, hence the placeholder. The offset that
-            // it returns covers every write acknowledged without the follower, which must reach that offset to join.
-            self.followers[index].joins_at = Some(u64::MAX);
-            self.followers[index].joins_at = Some(self.publish_acks(cx));
-        }
-        let Follower {
-            subscriber,
-            joins_at,
-            ..
-        } = &mut self.followers[index];
-        joins_at.take_if(|offset| {
-            subscriber
-                .as_mut()
-                .is_some_and(|subscriber| subscriber.sync_to(cx, *offset))
-        })
-    }
-
-    /// Whether a follower belongs in the in-sync set, whose members must have every acknowledged write. Under `min_replicas_to_write`
-    /// each of them delays writes, so followers that cannot take over are included only while none that can is.
-    fn is_wanted(&self, cx: &Context, index: usize) -> bool {
-        let is_standby = |other| {
-            cx.is_candidate(self.scope, other)
-                && self.followers[other].ack().is_some()
-                && self.is_in_set(cx, other)
-                && !self.is_late(cx, other)
-        };
-        let (row, id) = (cx.row(self.scope), cx.peers().id(index));
-        let is_reader = !cx.is_unscoped(self.scope) && row.writer != id && row.fallback != Some(id);
-        cx.status(self.scope, index)
-            .is_none_or(|status| status.preferences.follows)
-            && !(cx.policy.min_replicas > 0
-                && is_reader
-                && cx
-                    .peers()
-                    .others()
-                    .any(|other| other != index && is_standby(other)))
-    }
-
-    /// Whether a follower lags enough to leave the in-sync set. Under `min_replicas_to_write` it stays unless others can replace it.
-    fn is_late(&self, cx: &Context, index: usize) -> bool {
-        let (follower, end) = (&self.followers[index], cx.copy(self.scope).end());
-        // A term begins with an empty log entry. A follower that lacks only that entry does not count as lagging.
-        if follower.acked.unwrap_or(0).max(self.start.offset) >= end {
-            return false;
-        }
-        let is_slow = follower.freshness.at().unwrap_or_default() + patience(cx) < cx.now;
-        let is_absent = follower.ack().is_none()
-            && (follower.acked.is_some() || !self.expects_followers(cx.now));
-        if cx.policy.min_replicas == 0 {
-            return is_slow || (follower.ack().is_none() && cx.is_leaving);
-        }
-        let ahead = self
-            .followers
-            .iter()
-            .filter_map(Follower::ack)
-            .filter(|(applied, _)| Some(*applied) > follower.acked)
-            .count();
-        ahead + cx.policy.outside_replicas >= cx.policy.min_replicas && (is_slow || is_absent)
-    }
-
     pub(super) fn is_syncing(&self) -> bool {
         self.subscribers().any(Subscriber::is_syncing)
     }
@@ -428,6 +352,7 @@ impl Source {
                 .map(|subscriber| subscriber.work(cx, host, now));
             follower.note_result(cx, (self.scope, index), result);
         }
+        self.serve_guests(cx, |guest, cx| guest.work(cx, host, now));
     }
 }
 
@@ -453,15 +378,9 @@ impl Follower {
         result: Option<Result<(), End>>,
     ) {
         let Some(Err(end)) = result else { return };
-        let (id, prefix) = (cx.peers().id(index), cx.prefix(scope));
-        match end {
-            End::Lost(reason) => {
-                tracing::info!("{id} stopped following scope '{prefix}': {reason}");
-            }
-            End::Refused(reason) => {
-                tracing::warn!("{id} cannot follow scope '{prefix}': {reason}");
-                self.refusal = Some(reason);
-            }
+        end.log(cx.peers().id(index), cx.prefix(scope));
+        if let End::Refused(reason) = end {
+            self.refusal = Some(reason);
         }
         if let Some(subscriber) = self.subscriber.take() {
             cx.release(subscriber.link());

@@ -7,6 +7,7 @@ use crate::group::backlog::Gone;
 use crate::group::context::Context;
 use crate::group::table::Selection;
 use kevy_proto::domain::{Frame, History, Purpose, Subscription};
+use kevy_proto::election::NodeId;
 use kevy_proto::pacing::SYNC_RESERVE_BYTES;
 use kevy_proto::time::Now;
 use kevy_scope::ScopeIndex;
@@ -48,6 +49,19 @@ pub(in crate::group) enum End {
     Lost(String),
     /// The follower is refused, because a retry would fail in the same way.
     Refused(String),
+}
+
+impl End {
+    pub(super) fn log(&self, id: NodeId, prefix: &str) {
+        match self {
+            Self::Lost(reason) => {
+                tracing::info!("{id} stopped following scope '{prefix}': {reason}");
+            }
+            Self::Refused(reason) => {
+                tracing::warn!("{id} cannot follow scope '{prefix}': {reason}");
+            }
+        }
+    }
 }
 
 impl From<Gone> for End {

@@ -35,8 +35,9 @@ impl Shard {
             return Allowed::Writes;
         }
         // While the log is stalled, each read is checked separately, so that reads of unchanged keys need not wait.
-        let is_stalled =
-            self.durability.has_log_fault() || self.stores.watermark().hides_abandoned();
+        let is_stalled = self.durability.has_log_fault()
+            || self.stores.watermark().hides_abandoned()
+            || (self.stores.feeds()).is_some_and(|feeds| feeds.has_hidden_writes());
         if is_stalled || self.durability.is_starting() || self.refusal(Intent::Read).is_some() {
             Allowed::Nothing
         } else if self.refusal(Intent::Write).is_some() {

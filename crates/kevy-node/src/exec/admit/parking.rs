@@ -167,6 +167,17 @@ impl Shard {
         must_wait
     }
 
+    /// Forgets that the session at `slot` waits for a store, a scope or an index. Returns whether it did.
+    pub(crate) fn forget_parked(&mut self, slot: Slot) -> bool {
+        let Parking {
+            parked, stalled, ..
+        } = &mut self.exec.parking;
+        let before = parked.len() + stalled.len();
+        parked.retain(|other| *other != slot);
+        stalled.retain(|other| *other != slot);
+        parked.len() + stalled.len() < before
+    }
+
     pub(crate) fn retry_stalled_soon(&mut self) {
         if let Some(at) = &mut self.exec.parking.retry_at {
             *at = self.env.now().monotonic;

@@ -6,6 +6,8 @@ use crate::clients::Session;
 use crate::exec::Intent;
 use crate::exec::control::message::Message;
 use crate::exec::parse::command_table::{Found, Handler};
+use crate::exec::route::forward::push_keys;
+use crate::exec::run::unit::UNREPLICATED;
 use crate::exec::scripting::busy_error;
 use crate::replication::{LOADING, NOREPLICAS};
 use crate::scopes::messages::ScopeMessage;
@@ -13,6 +15,7 @@ use crate::shard::Shard;
 use core::net::SocketAddr;
 use kevy_config::Permission;
 use kevy_engine::Command;
+use kevy_engine::executor::follows_patterns;
 use kevy_member::Refusal;
 use kevy_proto::command::{Flags, Kind};
 use kevy_proto::ids::ShardId;
@@ -87,7 +90,28 @@ impl Shard {
         if command.is_write() && scopes.any(|scope| self.lacks_followers(scope)) {
             return Err(NOREPLICAS);
         }
+        if self.shows_hidden_write(command, args) {
+            return Err(UNREPLICATED);
+        }
         Ok(())
+    }
+
+    /// Whether a command could show a write that has timed out, and that a take-over of its scope may still undo.
+    fn shows_hidden_write(&self, command: &Command, args: Args<'_>) -> bool {
+        let Some(feeds) = self
+            .stores
+            .feeds()
+            .filter(|feeds| feeds.has_hidden_writes())
+        else {
+            return false;
+        };
+        let mut keys = Vec::new();
+        push_keys(command, args, &mut keys);
+        let is_read = command.flags.contains(Flags::READONLY);
+        let reads_any_key = (keys.is_empty() && is_read) || follows_patterns(command, args);
+        // Each call of a script is checked by itself.
+        !(command.flags.contains(Flags::RUNS_SCRIPT) || command.flags.contains(Flags::LOADING))
+            && (reads_any_key || keys.iter().any(|key| feeds.is_hidden(key)))
     }
 
     /// Checks that this primary accepts writes, apart from `maxmemory`. With scopes, only the keys under no scope count.

@@ -137,7 +137,7 @@ pub(super) fn connected_replicas(
 pub(super) fn cut_links(side: Side) -> Outcome {
     let finish = Finish::new(move |shard, _, answers, reply| {
         let report = report(answers);
-        let is_linked = matches!(&report.standing, ReportedRole::Replica { link, .. } if link.up || link.syncing);
+        let is_linked = matches!(&report.standing, ReportedRole::Replica { link, .. } if link.state == "connected" || link.syncing);
         let count = match side {
             Side::Replicas => connected_replicas(&report).count() + shard.redis_replicas().len(),
             Side::Primary => is_linked.into(),

@@ -197,7 +197,8 @@ const SCOPE_HELP: &[&str] = &[
     "    Do not forward this connection's commands to other members.",
     "    With an argument, fail unless this server is that member.",
     "TAKEOVER <prefix>",
-    "    Write a scope that has no writer with the keys that are here. Writes may be lost.",
+    "    Write a scope that has no writer with the keys that are here; * stands for the keys",
+    "    under no scope. Writes that only other members had are lost.",
     "HELP",
     "    Lists the subcommands.",
 ];
@@ -233,13 +234,18 @@ fn refuse_in_transaction(session: &Session) -> Result<(), ErrorReply> {
 }
 
 fn done(request: ScopeRequest) -> Outcome {
-    let finish =
-        Finish::new(
-            |_, _, answers, reply| match answers.into_iter().find_map(Answer::failure) {
-                Some(error) => reply.error(&error),
-                None => reply.ok(),
-            },
-        );
+    let finish = Finish::new(|_, _, answers, reply| {
+        let mut text = String::from("OK");
+        for answer in answers {
+            if let Answer::Failed(error) = answer {
+                return reply.error(&error);
+            }
+            for remark in answer.keys() {
+                text = format!("{text} {}", String::from_utf8_lossy(&remark));
+            }
+        }
+        reply.simple(&text);
+    });
     Outcome::Ask(Query::Scopes(request), finish)
 }
 

@@ -187,10 +187,12 @@ fn run_id(member: &MemberView) -> String {
 }
 
 fn flags(role: &str, member: &MemberView) -> String {
-    if member.is_up {
-        role.into()
-    } else {
+    if !member.is_up {
         format!("s_down,{role},disconnected")
+    } else if role == "slave" && !member.is_ready {
+        format!("s_down,{role}")
+    } else {
+        role.into()
     }
 }
 
@@ -282,7 +284,7 @@ fn replicas(
             member.port,
             flags("slave", member),
         );
-        let is_linked = member.is_up && view.primary().is_some();
+        let is_linked = member.is_ready && view.primary().is_some();
         fields.extend([
             ("role-reported", "slave".into()),
             (

@@ -7,6 +7,7 @@ use super::summary::Summary;
 use crate::base::{Env, SharedGroup};
 use crate::clients::SharedClients;
 use crate::durability::SharedLogs;
+use crate::exec::IndexBuilds;
 use crate::exec::batch::{Queues, ReplayFaults};
 use crate::group::Group;
 use crate::metrics::SlowLog;
@@ -32,6 +33,7 @@ pub struct Shared {
     pub(crate) clients: Arc<SharedClients>,
     pub(crate) logs: Arc<SharedLogs>,
     pub(crate) streams: Arc<SharedStreams>,
+    pub(crate) index_builds: IndexBuilds,
     /// Set on a member of `[cluster] peers`.
     pub(crate) group: Option<Group>,
     pub(crate) group_id: Arc<SharedGroup>,
@@ -56,6 +58,7 @@ impl Shared {
             clients: Arc::new(SharedClients::new(shards)),
             logs: Arc::new(SharedLogs::new(config)),
             streams: Arc::default(),
+            index_builds: IndexBuilds::new(shards),
             group: env
                 .membership()
                 .map(|table| Group::new(&config.settings, table.clone(), shards)),

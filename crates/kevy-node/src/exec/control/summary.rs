@@ -3,10 +3,11 @@
 use crate::base::Sharing;
 use crate::clients::Topic;
 use crate::durability::SaveReport;
-use crate::election::ElectionState;
+use crate::election::{ElectionState, Elector};
 use crate::group::FailoverState;
 use crate::metrics::{Histograms, Stats};
 use crate::replication::ReplicationReport;
+use crate::replication::ReportedRole;
 use crate::scripting::ScriptingReport;
 use crate::shard::Shard;
 use crate::store::Store;
@@ -230,6 +231,13 @@ impl Shard {
         if self.env.id().0 > 0 {
             return ReplicationReport::default();
         }
+        let mut report = self.report_of_role();
+        let readiness = self.current_readiness().name();
+        report.election.push(("readiness", readiness.into()));
+        report
+    }
+
+    fn report_of_role(&self) -> ReplicationReport {
         let Some(replication) = &self.replication else {
             return ReplicationReport::without_replication(
                 &self.env,
@@ -249,7 +257,14 @@ impl Shard {
             .or_else(|| elector?.failover_state())
             .or_else(|| self.scopes.as_ref()?.failover_state());
         fields.extend(failover.map(|state| (FailoverState::FIELD, state.name().into())));
-        replication.report(&self.env, fields)
+        let mut report = replication.report(&self.env, fields);
+        if let ReportedRole::Replica { link, .. } = &mut report.standing {
+            // Heartbeats do not wait behind the stream, so they know of the entries that are still in the network.
+            let last = elector.and_then(Elector::offset_of_primary).unwrap_or(0);
+            link.lag_frames = link.lag_frames.max(last.saturating_sub(link.offset));
+            link.up &= self.has_ready_copy();
+        }
+        report
     }
 
     /// Whether a snapshot is under way here, or about to be.

@@ -52,11 +52,14 @@ impl Shard {
             self.cancel_forwarded_wait(&mut session);
         }
         if session.is_input_closed {
-            // As in Redis, a client that has closed its side does not wait for keys or replicas.
+            // As in Redis, a client that has closed its side does not wait for keys, for replicas or for the end of a pause.
             let is_done = session.state == State::Open
                 && !self.is_released(slot)
                 && !session.replies.has_fences();
-            if is_done || self.clients.abandon_waiting(&mut session) {
+            if is_done
+                || self.clients.abandon_paused(&session)
+                || self.clients.abandon_waiting(&mut session)
+            {
                 session.drain();
             }
             self.stop_asking(session.id);

@@ -1,4 +1,4 @@
-//! `[cluster] forward`: which requests go to another member, and how their replies come back.
+//! `[cluster] forward`: decides which requests go to another member.
 //!
 //! A session has requests under way at one member at most. Any other request waits for their replies, which keeps the order.
 
@@ -6,16 +6,13 @@ use crate::clients::{Hop, Queue, Session, State, WrittenAt};
 use crate::exec::admit::prepare::Next;
 use crate::exec::admit::queue::aborted_because;
 use crate::exec::parse::command_table::{Found, Handler};
-use crate::scopes::{Forwarding, Link, Scoping};
-use crate::scripting::digest_of;
+use crate::scopes::{Forwarding, Scoping};
 use crate::shard::Shard;
-use bytes::{Bytes, BytesMut};
 use kevy_engine::number::parse_i64;
 use kevy_engine::{Command, may_block};
 use kevy_proto::command::{self, Flags};
-use kevy_proto::ids::ConnectionId;
 use kevy_proto::mutant;
-use kevy_proto::resp::{Args, Encoder, ErrorReply};
+use kevy_proto::resp::{Args, ErrorReply};
 
 /// A session waits once it has this many forwarded requests in flight, or this many unsent bytes of them.
 const FORWARDED_REQUESTS: usize = 1024;
@@ -65,7 +62,7 @@ pub(in crate::exec) fn push_keys<'a>(command: &Command, args: Args<'a>, keys: &m
 
 /// Classifies a request for forwarding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Kind {
+pub(super) enum Kind {
     Read,
     Write,
     Watch,
@@ -77,7 +74,7 @@ enum Kind {
 }
 
 impl Kind {
-    fn blocks(self) -> bool {
+    pub(super) fn blocks(self) -> bool {
         matches!(self, Self::BlockingRead | Self::BlockingWrite | Self::Wait)
     }
 
@@ -146,7 +143,7 @@ impl Shard {
         lost.map(|hop| hop.member).or_else(moved)
     }
 
-    fn kind_of(&self, session: &Session, found: Found, args: Args<'_>) -> Kind {
+    pub(super) fn kind_of(&self, session: &Session, found: Found, args: Args<'_>) -> Kind {
         match (found.handler, &session.queue) {
             (Handler::Engine(command), None) => {
                 match (may_block(command, args), may_write(command)) {
@@ -182,7 +179,11 @@ impl Shard {
     ) -> Option<Next> {
         let kind = self.kind_of(session, found, args);
         mutant!(self.env, OvertakingRead if kind == Kind::Read => return None);
-        let member = self.destination(session, kind, found, args);
+        let is_exec =
+            session.queue.is_some() && kind != Kind::Other && !reads_own_copy(session, kind);
+        let lost = is_exec.then(|| self.lost_watch(session)).flatten();
+        session.has_failed_watch |= lost.is_some();
+        let member = lost.or_else(|| self.destination(session, kind, found, args));
         if let Some((hop, count)) = session.forwarded.pending {
             let forwarding = self.forwarding()?;
             let is_same =
@@ -220,26 +221,24 @@ impl Shard {
                 };
                 return self.is_alive(hop).then_some(hop.member);
             }
-            _ if reads_own_copy(session, kind) => return None,
             (_, Handler::Engine(command), _) => {
                 samples = self.sample_keys_of_query(command.kind(), args);
                 keys.extend(samples.iter().map(Vec::as_slice));
                 push_keys(command, args, &mut keys);
             }
-            (_, Handler::Node(_), Some(queue)) => return self.destination_of_exec(session, queue),
+            (_, Handler::Node(_), Some(queue)) => {
+                return self.destination_of_exec(session, kind, queue);
+            }
             (_, Handler::Node(_), None) => keys.extend(args.skip(1).iter()),
         }
-        let member = self.reachable_writer(session, &keys)?;
+        let member = self.member_for(session, kind, &keys)?;
         let is_split = kind == Kind::Watch && watch.is_some_and(|hop| hop.member != member);
         (!is_split).then_some(member)
     }
 
     /// The member to forward a transaction to: the writer of all its keys, including the watched ones.
-    fn destination_of_exec(&self, session: &Session, queue: &Queue) -> Option<usize> {
+    fn destination_of_exec(&self, session: &Session, kind: Kind, queue: &Queue) -> Option<usize> {
         let watch = session.forwarded.watch;
-        if let Some(member) = self.lost_watch(session) {
-            return Some(member);
-        }
         let samples = self.sample_keys_of_queue(queue);
         let (mut keys, is_tied_here) = self.keys_of_queue(session, queue);
         keys.extend(samples.iter().map(Vec::as_slice));
@@ -248,7 +247,7 @@ impl Shard {
         let member = if keys.is_empty() {
             watched_at
         } else {
-            self.reachable_writer(session, &keys)
+            self.member_for(session, kind, &keys)
         };
         member.filter(|member| !is_tied_here && watched_at.is_none_or(|watched| watched == *member))
     }
@@ -290,6 +289,39 @@ impl Shard {
             let is_foreign = |key: &&[u8]| scoping.foreign_writer(&[key]).is_some();
             keys.iter().any(is_foreign) && (is_tied_here || scoping.foreign_writer(keys).is_none())
         })
+    }
+
+    /// The other member that is to run a request on `keys`. That is their writer, but a read goes on while a copy is anywhere.
+    fn member_for(&self, session: &Session, kind: Kind, keys: &[&[u8]]) -> Option<usize> {
+        let (writer, prefers_own) = (
+            self.reachable_writer(session, keys),
+            reads_own_copy(session, kind),
+        );
+        let is_watching = session.forwarded.watch.is_some() || !session.watched.is_empty();
+        if !matches!(kind, Kind::Read | Kind::BlockingRead)
+            || session.forwarded.is_link
+            || is_watching
+        {
+            return writer.filter(|_| !prefers_own);
+        }
+        let copies = self.scopes.as_ref()?.copies_of(keys)?;
+        // Tracking covers only local reads.
+        if prefers_own && (copies.is_here || session.tracking.is_some()) {
+            return None;
+        }
+        // A copy may lack the client's own writes, so it answers only if the writer cannot.
+        let has_writer = (writer.is_some() && !copies.is_writer_refusing) || copies.is_moving;
+        if has_writer || (!prefers_own && self.is_split(keys, false)) {
+            return writer;
+        }
+        if copies.is_here {
+            return None;
+        }
+        let view = self.shared.group.as_ref()?.view();
+        let mut servers = view.members().iter().enumerate();
+        let holder = servers
+            .position(|(at, member)| copies.elsewhere & (1 << at) != 0 && !member.is_embedded);
+        holder.or(writer)
     }
 
     /// The other member that writes all of `keys`, if it is up and has a client port. An already forwarded request is
@@ -349,149 +381,5 @@ impl Shard {
             }
             (_, Handler::Engine(_) | Handler::Node(_), _) => None,
         }
-    }
-
-    /// Sends a request to `member`, and reserves a position for its reply.
-    pub(in crate::exec) fn forward(
-        &mut self,
-        session: &mut Session,
-        member: usize,
-        found: Found,
-        args: Args<'_>,
-    ) {
-        self.metrics.stats().count_call(found.index);
-        session.client.last_command = self.commands.all()[found.index].full_name;
-        let (kind, watch) = (self.kind_of(session, found, args), session.forwarded.watch);
-        let is_watch_lost = session.queue.is_some() && self.lost_watch(session).is_some();
-        let queue = session.queue.take();
-        if queue.is_some() {
-            self.clients.unwatch_all(&self.env, session);
-            if is_watch_lost {
-                let mut reply = BytesMut::new();
-                Encoder::new(&mut reply, session.client.version).null_array();
-                return session.finish_reply(reply);
-            }
-        }
-        let queued = || {
-            queue
-                .iter()
-                .flat_map(|queue| queue.iter())
-                .map(|queued| queued.request.args())
-        };
-        let scripts: Vec<_> = queued()
-            .chain([args])
-            .filter_map(|request| self.script_of(request))
-            .collect();
-        let needs_libraries = (queued().chain([args])).any(|request| {
-            matches!(
-                self.commands.kind_of(request.at(0)),
-                command::Kind::Function | command::Kind::Query | command::Kind::DescribeIndex
-            )
-        });
-        let (libraries, now) = (&self.scripts, self.env.now().monotonic);
-        let (number, version) = (session.begin_reply(), session.client.version);
-        let database = session.selection.database;
-        let write = |link: &mut Link| {
-            link.use_version(version);
-            link.use_database(database);
-            if needs_libraries {
-                link.share_libraries(libraries, self.stores.shared_definitions(), now);
-            }
-            for (digest, source) in &scripts {
-                // Load the script first: a `NOSCRIPT` error would leave a transaction partly applied.
-                link.load_script(*digest, source, queue.is_some());
-            }
-            if queue.is_some() || kind == Kind::Watch {
-                link.settle_watches(watch.is_some(), kind == Kind::Watch);
-            }
-            if queue.is_some() {
-                link.send(&[b"MULTI"], None);
-            }
-            for request in queued() {
-                link.send(&request.iter().collect::<Vec<_>>(), None);
-            }
-            link.send(&args.iter().collect::<Vec<_>>(), Some(number));
-        };
-        let Some(scoping) = &mut self.scopes else {
-            unreachable!("only a member with scopes finds a destination");
-        };
-        let link = scoping
-            .forwarding_mut()
-            .send(&mut self.env, (session.id, member), write);
-        note_forwarded(session, kind, args, Hop { member, link });
-    }
-
-    /// The script that an `EVALSHA` names, if it is known here.
-    fn script_of(&self, args: Args<'_>) -> Option<([u8; 40], Bytes)> {
-        let kind = self.commands.kind_of(args.at(0));
-        let digest = args.get(1).filter(|_| kind == command::Kind::EvalSha);
-        let digest = digest_of(digest?)?;
-        Some((digest, self.scripts.script_source(&digest)?))
-    }
-
-    /// Hands the next reply of another member to its session; false if there is none.
-    pub(in crate::exec) fn relay_reply(&mut self) -> bool {
-        let reply = self
-            .scopes
-            .as_mut()
-            .and_then(|scoping| scoping.forwarding_mut().poll_reply());
-        let Some((client, number, reply)) = reply else {
-            return false;
-        };
-        if let Some(session) = self.clients.session_of(client) {
-            session.replies.complete(number, reply);
-            if session.forwarded.note_reply() && session.state == State::Parked {
-                session.state = State::Open;
-            }
-            let slot = session.slot;
-            self.resume(slot);
-        }
-        true
-    }
-
-    /// Cancels a session's forwarded blocking request, so that it does not pop an element that nobody would receive.
-    pub(in crate::exec) fn cancel_forwarded_wait(&mut self, session: &mut Session) {
-        if let (Some((hop, _)), Some(scoping)) = (session.forwarded.pending, &mut self.scopes)
-            && session.forwarded.is_blocking
-        {
-            scoping
-                .forwarding_mut()
-                .abandon(&mut self.env, hop.link, "the client has left");
-            session.drain();
-        }
-    }
-
-    pub(in crate::exec) fn close_links_of(&mut self, client: ConnectionId) {
-        if let Some(scoping) = &mut self.scopes {
-            scoping
-                .forwarding_mut()
-                .forget_client(&mut self.env, client);
-        }
-    }
-
-    /// Fails the forwarded requests that wait for members that are down. The cron calls this.
-    pub(crate) fn abandon_silent_writers(&mut self) {
-        if let (Some(scoping), Some(group)) = (&mut self.scopes, &self.shared.group) {
-            let view = group.view();
-            scoping
-                .forwarding_mut()
-                .abandon_silent(&mut self.env, |member| view.members()[member].is_up);
-        }
-    }
-}
-
-fn note_forwarded(session: &mut Session, kind: Kind, args: Args<'_>, hop: Hop) {
-    let forwarded = &mut session.forwarded;
-    forwarded.has_sent = true;
-    let count = forwarded.pending.map_or(0, |(_, count)| count);
-    (forwarded.pending, forwarded.is_blocking) = (Some((hop, count + 1)), kind.blocks());
-    match kind {
-        Kind::Write | Kind::BlockingWrite => forwarded.note_write(WrittenAt::There(hop)),
-        Kind::Wait => forwarded.note_wait(),
-        // Remember only the connection of the first `WATCH`. If that one was lost, `EXEC` must fail even after a later `WATCH`.
-        Kind::Watch if forwarded.watch.is_none() => {
-            (forwarded.watch, forwarded.watched_key) = (Some(hop), args.at(1).to_vec());
-        }
-        Kind::Watch | Kind::Read | Kind::BlockingRead | Kind::Other => {}
     }
 }

@@ -3,3 +3,4 @@
 pub(super) mod forward;
 mod plan;
 pub(super) mod redirect;
+mod relay;

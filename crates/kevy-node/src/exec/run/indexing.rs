@@ -9,6 +9,7 @@ use kevy_proto::ids::{ConnectionId, ShardId};
 use kevy_proto::resp::Args;
 use kevy_proto::time::Instant;
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 use std::time::Duration;
 
 /// A request waits for the build of its index as long as `search-timeout` allows, but at least this long.
@@ -33,6 +34,31 @@ impl Indexing {
     }
 }
 
+/// Lets shard 0 learn when the index builds that are under way have ended on all shards. It begins a round, and each shard confirms that
+/// round once it has nothing left to build.
+#[derive(Debug)]
+pub(crate) struct IndexBuilds {
+    round: AtomicU64,
+    confirmed: Box<[AtomicU64]>,
+}
+
+impl IndexBuilds {
+    pub(crate) fn new(shards: u16) -> Self {
+        Self {
+            round: AtomicU64::new(0),
+            confirmed: (0..shards).map(|_| AtomicU64::new(0)).collect(),
+        }
+    }
+
+    pub(crate) fn begin_round(&self) -> u64 {
+        self.round.fetch_add(1, SeqCst) + 1
+    }
+
+    pub(crate) fn is_complete(&self, round: u64) -> bool {
+        (self.confirmed.iter()).all(|confirmed| confirmed.load(SeqCst) >= round)
+    }
+}
+
 impl Shard {
     pub(in crate::exec) fn query_options(&self) -> QueryOptions {
         let defaults = &self.env.settings().search;
@@ -48,7 +74,12 @@ impl Shard {
     pub(crate) fn look_after_indexes(&mut self) {
         let (is_loaded, now) = (!self.durability.is_starting(), self.env.now().monotonic);
         let (keyspace, indexing) = (&mut self.stores.own().keyspace, &mut self.exec.indexing);
+        let builds = &self.shared.index_builds;
+        let round = builds.round.load(SeqCst);
         indexing.is_building = is_loaded && keyspace.continue_indexing();
+        if is_loaded && !indexing.is_building {
+            builds.confirmed[self.env.id().index()].store(round, SeqCst);
+        }
         keyspace.expire_cursors(self.env.now().unix);
         indexing.are_writes_slow = keyspace.take_graph_work() >= SLOW_WRITES_WORK;
         // Forget the sessions that waited for an index but no longer retry their request: they have

@@ -10,7 +10,7 @@ use kevy_proto::mutant;
 use kevy_proto::resp::{Args, ErrorReply};
 use kevy_proto::time::{Instant, Now};
 
-const UNREPLICATED: ErrorReply = ErrorReply::text(
+pub(in crate::exec) const UNREPLICATED: ErrorReply = ErrorReply::text(
     "NOREPLICAS The last write to these keys has not reached a majority; try again later.",
 );
 

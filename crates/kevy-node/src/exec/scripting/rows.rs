@@ -231,6 +231,8 @@ impl Shard {
         change: &NamedChange,
     ) -> Result<(), ErrorReply> {
         self.refusal(Intent::Write).map_or(Ok(()), Err)?;
+        let stored = self.stores.shared_definitions().stored_library_times();
+        (self.scripts).restore_change_times(stored.ok_or(crate::scopes::STARTING)?);
         let mut logged = Vec::new();
         let adopted = if change.is_definition() {
             self.adopt_definition(change)

@@ -105,6 +105,9 @@ impl Replication {
             return self.fail_change(&format!("{host}:{port} is not a replica"));
         }
         self.forget_group(env);
+        if !is_target {
+            (self.must_reach, self.links.error) = (Some(env.now().monotonic), None);
+        }
         let step = if is_target {
             self.events.push(Event::HoldWrites);
             Step::Holding {

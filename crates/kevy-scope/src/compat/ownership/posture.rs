@@ -24,6 +24,8 @@ impl Ownership {
                 until: state.lease.end(),
                 has_keys: readiness.is_readable,
                 is_vacant: readiness.is_vacant,
+                copies: 0,
+                is_holder_refusing: false,
             }
         };
         View {

@@ -18,8 +18,26 @@ struct Node {
     id: String,
     host: String,
     port: u16,
-    is_up: bool,
+    health: Health,
     first_slot: u16,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Health {
+    Online,
+    /// The node is a follower that is up, but not ready for reads.
+    Loading,
+    Failed,
+}
+
+impl Health {
+    fn of(is_up: bool, is_ready: bool) -> Self {
+        match (is_up, is_ready) {
+            (false, _) => Self::Failed,
+            (true, false) => Self::Loading,
+            (true, true) => Self::Online,
+        }
+    }
 }
 
 /// The nodes that hold one range of slots.
@@ -68,12 +86,12 @@ impl Topology {
             .map_or(shard.env.map(), |view| view.master().map);
         let range = |id: ShardId| {
             let slots = map.range(id);
-            let node = |member: &MemberView, id, is_up| Node {
+            let node = |member: &MemberView, id, health| Node {
                 id: node_id(Some(member.id.as_str()), id),
                 host: member.host.clone(),
                 port: member.shard_port(id),
                 first_slot: *member.map.range(id).start(),
-                is_up,
+                health,
             };
             let (master, replicas) = if let Some(view) = &view {
                 let replicas = view
@@ -82,22 +100,26 @@ impl Topology {
                     .flat_map(|member| {
                         let shards =
                             member.map.owner(*slots.start()).0..=member.map.owner(*slots.end()).0;
-                        shards.map(move |shard| node(member, ShardId(shard), member.is_up))
+                        let health = Health::of(member.is_up, member.is_ready);
+                        shards.map(move |shard| node(member, ShardId(shard), health))
                     });
                 (
-                    node(view.master(), id, view.primary().is_some()),
+                    node(
+                        view.master(),
+                        id,
+                        Health::of(view.primary().is_some(), true),
+                    ),
                     replicas.collect(),
                 )
             } else {
                 let (host, port) = shard.own_endpoint(id, session);
-                let (id, is_up) = (node_id(name, id), true);
                 (
                     Node {
-                        id,
+                        id: node_id(name, id),
                         host,
                         port,
                         first_slot: *slots.start(),
-                        is_up,
+                        health: Health::Online,
                     },
                     Vec::new(),
                 )
@@ -126,10 +148,10 @@ impl Topology {
     fn line(&self, range: &Range, node: &Node) -> String {
         let Node { id, host, port, .. } = node;
         let myself = if *id == self.own_id { "myself," } else { "" };
-        let (fail, link) = if node.is_up {
-            ("", "connected")
-        } else {
-            (",fail", "disconnected")
+        let (fail, link) = match node.health {
+            Health::Online => ("", "connected"),
+            Health::Loading => (",fail?", "connected"),
+            Health::Failed => (",fail", "disconnected"),
         };
         let (role, master, slots) = if *id == range.master.id {
             (
@@ -163,7 +185,12 @@ pub(super) fn slots(
     let mut reply = Encoder::new(reply, session.client.version);
     reply.array(topology.ranges.len());
     for range in &topology.ranges {
-        let replicas = || range.replicas.iter().filter(|node| node.is_up);
+        let replicas = || {
+            range
+                .replicas
+                .iter()
+                .filter(|node| node.health == Health::Online)
+        };
         reply.array(3 + replicas().count());
         reply.integer(i64::from(*range.slots.start()));
         reply.integer(i64::from(*range.slots.end()));
@@ -210,7 +237,11 @@ pub(super) fn shards(
             reply.bulk(b"replication-offset");
             reply.integer(0);
             reply.bulk(b"health");
-            reply.bulk(if node.is_up { b"online" } else { b"fail" });
+            reply.bulk(match node.health {
+                Health::Online => b"online",
+                Health::Loading => b"loading",
+                Health::Failed => b"fail",
+            });
         }
     }
     Ok(Outcome::Replied)
@@ -261,7 +292,7 @@ pub(super) fn info(
         ranges, own_range, ..
     } = Topology::new(shard, session)?;
     let (own, size) = (&ranges[own_range.index()], ranges.len());
-    let (state, ok, failed) = if own.master.is_up {
+    let (state, ok, failed) = if own.master.health == Health::Online {
         ("ok", SLOTS, 0)
     } else {
         ("fail", 0, SLOTS)

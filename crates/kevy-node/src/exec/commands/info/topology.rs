@@ -76,13 +76,14 @@ pub(super) fn members(shard: &Shard, _: &Total) -> String {
             .is_some_and(|primary| primary.id == member.id);
         let _ = write!(
             text,
-            "member{index}:id={},address={},myself={},up={},primary={},embedded={}\r\n",
+            "member{index}:id={},address={},myself={},up={},primary={},embedded={},ready={}\r\n",
             member.id,
             member.address(),
             u8::from(member.id == view.own().id),
             u8::from(member.is_up),
             u8::from(is_primary),
             u8::from(member.is_embedded),
+            u8::from(member.is_ready),
         );
     }
     text

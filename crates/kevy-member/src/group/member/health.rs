@@ -1,0 +1,77 @@
+//! Reports this member's copies for its [health](crate::health), and what a stop would leave without another copy.
+
+use super::Member;
+use crate::group::placement::writer;
+use crate::group::scope::Scope;
+use crate::health::{CopyState, Replica, Unreplicated, Writer};
+use kevy_proto::domain::Contents;
+
+impl Member {
+    /// The state of each scope that this member writes or follows. `None` until it has read its election state.
+    pub fn replicas(&self) -> Option<impl Iterator<Item = Replica>> {
+        let is_wanted = |scope: &&Scope| {
+            self.cx.domain(scope.index).local().preferences.follows || scope.follower.is_loading()
+        };
+        let scopes = self.scopes.iter().filter(is_wanted);
+        self.is_running()
+            .then(|| scopes.map(|scope| self.replica(scope)))
+    }
+
+    fn replica(&self, scope: &Scope) -> Replica {
+        let (cx, domain) = (&self.cx, self.cx.domain(scope.index));
+        let contents = cx.copy(scope.index).contents();
+        // Every server has the keys under no scope. A named scope may be one that this member has only just been told to follow.
+        let is_empty = cx.is_unscoped(scope.index) && contents.outer().history().is_none();
+        let state = if scope.follower.is_loading() {
+            CopyState::Syncing
+        } else if is_empty || !domain.is_intact() || contents.values().any(Contents::is_partial) {
+            CopyState::Missing
+        } else {
+            CopyState::Intact
+        };
+        let writer = match writer(cx, scope.index) {
+            Some(index) if index == cx.peers().own() => Writer::Own,
+            Some(_) => Writer::Other,
+            None if !scope.has_had_winner && domain.expects_writer(cx.peers()) => Writer::Expected,
+            None => Writer::Absent,
+        };
+        // A member that may take over has caught up only once a majority knows that, because it cannot be elected before.
+        let has_caught_up = match self.copy_state(scope) {
+            Some("standby") => true,
+            Some("complete") => {
+                domain.local().preferences.priority.is_none() && scope.follower.has_been_current()
+            }
+            Some(_) | None => false,
+        };
+        Replica {
+            state,
+            writer,
+            has_caught_up,
+        }
+    }
+
+    /// For each scope of which no other member has everything, its prefix and what only this member has.
+    pub fn unreplicated(&self) -> impl Iterator<Item = (&str, Unreplicated)> {
+        self.scopes.iter().filter_map(|scope| {
+            let (cx, domain) = (&self.cx, self.cx.domain(scope.index));
+            let prefix = cx.prefix(scope.index);
+            let Some(source) = scope.source().filter(|_| cx.peers().others().count() > 0) else {
+                return domain
+                    .has_only_copy()
+                    .then_some((prefix, Unreplicated::Everything));
+            };
+            let reported = domain.best_other_copy().map(|position| position.offset);
+            let best = source.best_acknowledged(cx).max(reported);
+            Some((
+                prefix,
+                Unreplicated::after(best, cx.copy(scope.index).end())?,
+            ))
+        })
+    }
+
+    /// A number that changes whenever a follower of this member makes progress.
+    pub fn transferred(&self) -> u64 {
+        let sources = self.scopes.iter().filter_map(Scope::source);
+        sources.fold(0, |sum, source| sum.wrapping_add(source.transferred()))
+    }
+}

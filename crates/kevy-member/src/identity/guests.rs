@@ -1,0 +1,26 @@
+//! Recognizes a server that is about to join the group.
+
+use super::Identity;
+use kevy_proto::election::{Announcement, NodeId};
+use kevy_proto::group::Hello;
+
+impl Identity {
+    /// Whether a message comes from a *guest*: a server whose `peers` is the group's list plus itself, and which this member's `peers`
+    /// does not name yet. A guest may follow, so that a rollout which starts it first can go on. It does not vote.
+    pub fn is_guest(
+        &self,
+        (from, to, table): (NodeId, NodeId, u32),
+        theirs: &Announcement,
+    ) -> bool {
+        let configured = theirs
+            .list
+            .as_ref()
+            .map_or(table, |status| status.configured);
+        let is_ours = |hello: Hello| hello.group.is_none() || hello.group == self.group();
+        self.membership.index_of(&from).is_none()
+            && to == self.membership.own().id
+            && self.group().is_some()
+            && theirs.hello.is_some_and(is_ours)
+            && self.members.is_added_by(from, configured)
+    }
+}

@@ -1,0 +1,36 @@
+//! Drops the requests of a client that disconnects while they are held, so that it takes nothing that it can no longer receive.
+//!
+//! The end of a client's input alone does not show that it has gone: a script may send its requests, close its side, and still read the
+//! replies. Such a client closes at once, whereas one that gives up has waited first.
+
+use super::Shard;
+use crate::clients::{Session, State};
+use kevy_proto::time::Instant;
+use std::time::Duration;
+
+/// A client that closes its connection at least this long after its last request has given up waiting for the reply.
+const PATIENCE: Duration = Duration::from_millis(100);
+
+impl Shard {
+    /// Records that the connections have been read up to now. The cron calls this.
+    pub(super) fn note_connections_read(&mut self) {
+        self.lifecycle.crons = if self.is_congested() {
+            [Instant::default(); 2]
+        } else {
+            [self.lifecycle.crons[1], self.env.now().monotonic]
+        };
+    }
+
+    /// Drops the held requests of a session whose input has just ended, if its client has given up on them.
+    pub(super) fn drop_abandoned_requests(&mut self, session: &mut Session) {
+        // The shard may have been busy, so the time at which it reads the end of the input says nothing. The connection was certainly
+        // still open at the last cron but one.
+        let has_given_up = session.heard_at + PATIENCE <= self.lifecycle.crons[0];
+        if has_given_up && session.forwarded.pending.is_some() {
+            self.cancel_forwarded_requests(session);
+        } else if has_given_up && session.state == State::Parked && self.forget_parked(session.slot)
+        {
+            session.drain();
+        }
+    }
+}

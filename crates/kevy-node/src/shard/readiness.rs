@@ -1,0 +1,125 @@
+//! Gathers the facts from which [`judge`] decides whether the server is ready, and passes its verdict on to the other members.
+
+use super::Shard;
+use crate::exec::Intent;
+use kevy_member::health::{CopyState, Readiness, Replica, Server, Writer, judge};
+use kevy_proto::ids::ShardId;
+use kevy_proto::mutant;
+
+/// What shard 0 has concluded in its last cron.
+#[derive(Debug)]
+pub(super) struct Verdict {
+    readiness: Readiness,
+    /// The round of [index builds](crate::exec::IndexBuilds) that began when the keys were complete. `None` while they are not.
+    index_round: Option<u64>,
+}
+
+impl Default for Verdict {
+    fn default() -> Self {
+        Self {
+            readiness: Readiness::Loading,
+            index_round: None,
+        }
+    }
+}
+
+impl Shard {
+    /// Whether the server was ready at the last cron. Only shard 0 knows of its copies and indexes; another shard judges by its own state.
+    pub(super) fn readiness(&self) -> &Readiness {
+        &self.lifecycle.verdict.readiness
+    }
+
+    /// Whether the server is ready now. It becomes so only in a cron, which looks at the indexes, but can cease to be at any time.
+    pub(crate) fn current_readiness(&self) -> Readiness {
+        let now = self.judge(self.replicas(), false);
+        if now == Readiness::Ready {
+            self.readiness().clone()
+        } else {
+            now
+        }
+    }
+
+    fn judge(&self, replicas: Option<Vec<Replica>>, is_indexing: bool) -> Readiness {
+        let server = Server {
+            is_stopping: self.is_shutting_down() || self.lifecycle.pending_shutdown.is_some(),
+            is_loading: self.is_loading() || replicas.is_none(),
+            is_indexing,
+            fault: self.follower_fault(),
+            refusal: self.refusal(Intent::Read).map(|error| error.to_string()),
+        };
+        mutant!(self.env, ReadyWithoutCopy => return judge(Server { refusal: None, ..server }, []));
+        let replicas = replicas.into_iter().flatten();
+        mutant!(self.env, ReadyBeforeCatchUp => return judge(server, replicas.map(|replica| Replica { has_caught_up: true, ..replica })));
+        judge(server, replicas)
+    }
+
+    /// Judges the server anew. The cron calls this with the shard's own store latched.
+    pub(super) fn review_readiness(&mut self) {
+        let replicas = self.replicas();
+        let is_whole = |all: &Vec<Replica>| all.iter().all(|one| one.shortfall().is_none());
+        let has_keys = !self.durability.is_starting() && replicas.as_ref().is_some_and(is_whole);
+        mutant!(
+            self.env,
+            ReadyWithoutCopy | ReadyBeforeCatchUp,
+            has_keys = true
+        );
+        let is_indexing = self.env.id() == ShardId(0) && !self.has_built_indexes(has_keys);
+        let readiness = self.judge(replicas, is_indexing);
+        let is_ready = readiness == Readiness::Ready;
+        self.lifecycle.verdict.readiness = readiness;
+        self.with_control(|control, _| control.set_ready(is_ready));
+        if let Some(elector) = self.election.as_mut().and_then(|state| state.elector_mut()) {
+            elector.set_ready(is_ready);
+        }
+    }
+
+    /// Whether all shards have built the indexes that existed when the keys became complete. Later indexes do not count, or an
+    /// `FT.CREATE` would take all members out of service at once.
+    fn has_built_indexes(&mut self, has_keys: bool) -> bool {
+        let (builds, round) = (
+            &self.shared.index_builds,
+            &mut self.lifecycle.verdict.index_round,
+        );
+        if !has_keys {
+            *round = None;
+        } else if round.is_none() {
+            let has_indexes = self.stores.own().keyspace.has_indexes();
+            *round = Some(if has_indexes { builds.begin_round() } else { 0 });
+        }
+        round.is_some_and(|round| builds.is_complete(round))
+    }
+
+    /// The sets of keys that this server writes or follows. `None` until it knows them.
+    fn replicas(&self) -> Option<Vec<Replica>> {
+        if self.env.id() != ShardId(0) {
+            Some(Vec::new())
+        } else if self.env.has_scopes() {
+            Some(self.control()?.state().replicas()?.collect())
+        } else {
+            Some(vec![self.replica()])
+        }
+    }
+
+    /// The state of the keys of a server without scopes.
+    fn replica(&self) -> Replica {
+        let replica = (self.replication.as_ref()).map(|replication| replication.replica(&self.env));
+        match (replica, self.elector()) {
+            (Some(replica), Some(elector)) => elector.complete_replica(replica),
+            (Some(replica), None) if !self.env.elects() => replica,
+            _ => Replica {
+                state: CopyState::Intact,
+                writer: if self.env.starts_as_replica() {
+                    Writer::Expected
+                } else {
+                    Writer::Own
+                },
+                has_caught_up: false,
+            },
+        }
+    }
+
+    /// Whether a replica has a whole copy that has caught up since its start, as `master_link_status:up` promises.
+    pub(crate) fn has_ready_copy(&self) -> bool {
+        self.replica().shortfall().is_none()
+    }
+}
