@@ -92,6 +92,9 @@ struct Arguments {
     /// Of many seeds, only those with old images, swapped directories and restarts in any order. The first thousand have none.
     #[arg(long, conflicts_with = "operator")]
     mishaps: bool,
+    /// Of many seeds, only those with an orchestrator that trusts the members' readiness. The first thousand have none.
+    #[arg(long, conflicts_with_all = ["operator", "mishaps"])]
+    orchestrator: bool,
     /// Of many seeds, only those with a cache: eviction, tracking, functions and consumer groups. The first thousand have none.
     #[arg(long, requires = "replication")]
     cache: bool,
@@ -193,6 +196,7 @@ impl Arguments {
         (self.aim.is_none() || self.aim == aim)
             && (!self.operator || has_operator(options))
             && (!self.mishaps || kevy_sim::mishaps::is_chosen(options))
+            && (!self.orchestrator || kevy_sim::members::has_orchestrator(options))
             && (!self.cache || kevy_sim::cache::is_chosen(options))
     }
 
@@ -212,6 +216,7 @@ impl Arguments {
             || self.aim.is_some()
             || self.operator
             || self.mishaps
+            || self.orchestrator
             || self.cache
         {
             return Vec::new();

@@ -72,6 +72,12 @@ pub enum Mutant {
     OvertakingMail,
     /// The reply to a listener does not wait for the mail of earlier batches.
     UnfencedReply,
+    /// A member is ready as soon as it runs, even if it is empty.
+    ReadyWithoutCopy,
+    /// A member with a whole copy is ready, however old that is.
+    ReadyBeforeCatchUp,
+    /// A replica dates its primary's position by the moment at which it arrives.
+    StalenessByArrival,
 }
 
 /// Gives `mutant` to the nodes that `simulate` starts on this thread.
@@ -115,6 +121,9 @@ pub(crate) fn injected() -> Option<Mutation> {
         Mutant::UngatedInMove => Mutation::UngatedInMove,
         Mutant::StaleAddress => Mutation::StaleAddress,
         Mutant::MoveDuringQuestion => Mutation::MoveDuringQuestion,
+        Mutant::ReadyWithoutCopy => Mutation::ReadyWithoutCopy,
+        Mutant::ReadyBeforeCatchUp => Mutation::ReadyBeforeCatchUp,
+        Mutant::StalenessByArrival => Mutation::StalenessByArrival,
         Mutant::NoKeepAlives | Mutant::ForgottenAddress => return None,
     })
 }

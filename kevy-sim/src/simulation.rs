@@ -100,7 +100,7 @@ fn simulate_kind(options: Options, run: &Run) -> Report {
     if crate::mishaps::is_chosen(&options) {
         return members::simulate::<crate::mishaps::Play>(options, run);
     }
-    if crate::changes::is_chosen(&options) {
+    if crate::changes::is_chosen(&options) || members::has_orchestrator(&options) {
         return members::simulate::<crate::changes::Play>(options, run);
     }
     if options.scopes.is_some() {

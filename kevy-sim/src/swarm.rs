@@ -367,6 +367,9 @@ impl fmt::Display for Options {
             if crate::members::has_operator(self) {
                 write!(f, " operator")?;
             }
+            if crate::members::has_orchestrator(self) {
+                write!(f, " orchestrator")?;
+            }
             return self.scopes.map_or(Ok(()), |scopes| write!(f, " {scopes}"));
         }
         if self.changes_threads() && (self.disk.is_some() || self.replication.is_some()) {

@@ -8,6 +8,7 @@ mod fresh;
 mod mishaps;
 mod mutants;
 mod operator;
+mod orchestrator;
 mod peer_links;
 mod pinned;
 mod replication;

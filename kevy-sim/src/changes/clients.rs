@@ -26,7 +26,7 @@ impl Worker {
     }
 
     /// The reply, if the write was acknowledged.
-    async fn write(&mut self, prefix: usize, write: Request) -> Option<Reply> {
+    pub(super) async fn write(&mut self, prefix: usize, write: Request) -> Option<Reply> {
         self.visitor.go_to(self.guesses[prefix]);
         let named = match self
             .visitor
@@ -69,13 +69,16 @@ impl Worker {
 
     /// Increments a client's counter under a prefix; whether that was acknowledged.
     async fn count(&mut self, client: u32, prefix: usize) -> bool {
-        let key = format!("{}own{client}", PREFIXES[prefix]);
+        let key = counter_key(client, prefix);
         let Some(Reply::Integer(count)) = self.write(prefix, request(["INCR", &key])).await else {
             return false;
         };
         let (play, node) = (&self.visitor.play, self.visitor.node);
         if self.visitor.ack.sent < play.incidents.restored_at() {
             return false;
+        }
+        if let Some(orchestrator) = &play.orchestrator {
+            orchestrator.reads.note_acknowledged(&key, count);
         }
         let mut counters = play.counters.borrow_mut();
         let counter = counters.entry((client, prefix)).or_default();
@@ -87,6 +90,10 @@ impl Worker {
         }
         true
     }
+}
+
+pub(super) fn counter_key(client: u32, prefix: usize) -> String {
+    format!("{}own{client}", PREFIXES[prefix])
 }
 
 fn no_writer(prefix: usize) -> Violation {

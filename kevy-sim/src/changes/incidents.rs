@@ -3,7 +3,7 @@
 use super::{PREFIXES, Play};
 use crate::checks::Violation;
 use crate::marks::Operation;
-use crate::members::{AWAY, Scene, Troubles, Visitor, What, name_of};
+use crate::members::{AWAY, Scene, Troubles, Visitor, What, has_orchestrator, name_of};
 use crate::replication::backups;
 use crate::reply::{Reply, request};
 use crate::swarm::{Options, pick};
@@ -48,10 +48,14 @@ impl Incidents {
         use Kind::{HastyTakeover, LostDisk, None, Restore};
         let mut rng = Rng::from_seed(options.seed ^ 0x1c1d);
         Self {
-            kind: pick(
-                &mut rng,
-                &[None, None, LostDisk, LostDisk, HastyTakeover, Restore],
-            ),
+            kind: if has_orchestrator(options) {
+                None
+            } else {
+                pick(
+                    &mut rng,
+                    &[None, None, LostDisk, LostDisk, HastyTakeover, Restore],
+                )
+            },
             doomed: Cell::default(),
             has_lost_disk: Cell::default(),
             has_forced: Cell::default(),
@@ -183,11 +187,9 @@ pub(super) async fn take_over(play: Rc<Play>) {
             // It may take effect before its reply comes, or without one.
             let had_forced = incidents.has_forced.replace(true);
             let replies = visitor.ask(requests.into()).await;
-            let accepted = replies
-                .iter()
-                .flatten()
-                .zip(names)
-                .filter(|(reply, _)| **reply == Reply::OK);
+            let accepted = replies.iter().flatten().zip(names).filter(
+                |(reply, _)| matches!(reply, Reply::Simple(text) if text.starts_with(b"OK")),
+            );
             let accepted: Vec<_> = accepted.map(|(_, name)| name).collect();
             if !accepted.is_empty() {
                 play.context().marks.perform(Operation::Takeover);

@@ -3,6 +3,8 @@
 
 mod clients;
 mod incidents;
+mod orchestrator;
+mod reads;
 mod rollout;
 
 use crate::checks::Violation;
@@ -13,7 +15,7 @@ use crate::members::{self, Cut, Findings, Loss, Scene, Shared, Stage, Troubles, 
 use crate::scopes::{self, ScopesOptions};
 use crate::simulation::Run;
 use crate::swarm::Options;
-use crate::turmoil_host::Hooks;
+use crate::turmoil_host::{Crash, Hooks};
 use crate::world::{World, spawn};
 use incidents::Incidents;
 use kevy_elect::{Effect, Report};
@@ -22,10 +24,12 @@ use kevy_node::internal::ShardConfig;
 use kevy_node::settings::HandbackChoice;
 use kevy_node::settings::internal::Settings;
 use kevy_proto::rng::Rng;
+use orchestrator::Orchestrator;
 use rollout::{Configuration, Rollout};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// Each is a scope in some table, and part of another scope or of none in another.
@@ -45,6 +49,8 @@ pub(crate) struct Play {
     findings: Findings,
     rollout: Rollout,
     incidents: Incidents,
+    /// It takes the operator's place in the seeds that have one.
+    orchestrator: Option<Orchestrator>,
     /// By prefix: who last acknowledged a probe, unless that has crashed since.
     writers: [Cell<Option<usize>>; PREFIXES.len()],
     /// By client and prefix.
@@ -61,7 +67,12 @@ impl Play {
         let is_calm = self.options().troubles == 0
             && self.context().marks.performed(Operation::ReusedAddress) == 0
             && !self.incidents.has_lost_disk();
-        (self.options().min_replicas > 0 || is_calm) && !self.incidents.has_forced()
+        (self.waits_for_half() || is_calm) && !self.incidents.has_forced()
+    }
+
+    /// Whether `min_replicas_to_write` is half of the members.
+    fn waits_for_half(&self) -> bool {
+        self.options().min_replicas > 0 || self.orchestrator.is_some()
     }
 
     /// A backup was restored: this is another group.
@@ -77,6 +88,7 @@ impl Scene for Play {
         Self {
             rollout: Rollout::new(&shared.context.options, members),
             incidents: Incidents::new(&shared.context.options),
+            orchestrator: Orchestrator::of(&shared.context.options),
             findings: Findings::default(),
             writers: Default::default(),
             counters: RefCell::default(),
@@ -95,9 +107,11 @@ impl Scene for Play {
     }
 
     fn reconfigure(&self, member: usize, options: &mut Options) -> bool {
-        let Configuration { members, scopes } = self.rollout.start(member);
+        let Configuration {
+            members, scopes, ..
+        } = self.rollout.start(member);
         if let Some(cluster) = &mut options.cluster {
-            if cluster.min_replicas > 0 {
+            if self.waits_for_half() {
                 cluster.min_replicas = cluster.members as u32 / 2;
             }
             cluster.members = members;
@@ -119,6 +133,10 @@ impl Scene for Play {
     }
 
     fn configure(&self, config: &mut ShardConfig, run: &Run) {
+        if let Some(bound) = (self.orchestrator.as_ref()).and_then(|it| it.reads.staleness_bound) {
+            let replication = &mut Arc::make_mut(&mut config.settings).replication;
+            replication.replica_max_staleness_ms = bound.as_millis() as u64;
+        }
         if let Some(election) = &mut config.election {
             (election.timing, election.mutation) = (self.options().timing(), run.mutation);
         }
@@ -132,7 +150,11 @@ impl Scene for Play {
         Hooks::default()
     }
 
-    fn prepare(_: &Stage<Self>) {}
+    fn prepare(stage: &Stage<Self>) {
+        if let Some(orchestrator) = &stage.play.orchestrator {
+            orchestrator.adopt(&stage.nodes);
+        }
+    }
 
     fn see_event(&self, name: &str, event: NodeEvent<'_>) {
         if is_bug(event) {
@@ -176,7 +198,11 @@ impl Scene for Play {
         spawn(clients::probe(Rc::clone(&self)));
         spawn(incidents::take_over(Rc::clone(&self)));
         members::spawn_witness(&self, false, |play| Some((play.writer_of(1)?, PREFIXES[1])));
-        rollout::change(self, number).await;
+        if self.orchestrator.is_some() {
+            orchestrator::run(self, number).await;
+        } else {
+            rollout::change(self, number).await;
+        }
     }
 
     async fn audit(self: &Rc<Self>) -> Result<(), Violation> {
@@ -217,12 +243,23 @@ impl Scene for Play {
 
     fn lost(&self, _: Duration, _: usize, _: Loss) {}
 
+    fn started(&self, at: Duration, member: usize) {
+        if let Some(orchestrator) = &self.orchestrator {
+            orchestrator.note_start(self, at, member);
+        }
+    }
+
     fn disturb(troubles: &mut Troubles<Self>, sim: &mut World) {
         // A minority of all hosts may be half of the members.
         troubles.wipes_left = 0;
         let (any, prefix) = (troubles.any(), troubles.rng.below(PREFIXES.len() as u64));
         let writer = troubles.play.writer_of(prefix as usize).unwrap_or(any);
         match troubles.rng.below(12) {
+            // A power loss could excuse what the orchestrator must not lose.
+            kind @ 0..=4 if troubles.play.orchestrator.is_some() => {
+                let (member, down_for) = (if kind < 2 { writer } else { any }, troubles.downtime());
+                troubles.crash_for(sim, member, Crash::Process, false, down_for);
+            }
             0 | 1 => troubles.crash(sim, writer),
             2 | 3 => troubles.crash(sim, any),
             4 => troubles.crash_all(sim),

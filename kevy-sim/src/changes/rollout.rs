@@ -3,7 +3,7 @@
 use super::{Play, incidents};
 use crate::cluster::MEMBERS_MAX;
 use crate::marks::Operation;
-use crate::members::{AWAY, PROGRESS, Scene, Visitor, What};
+use crate::members::{AWAY, PROGRESS, Scene, Visitor, What, has_orchestrator};
 use crate::reply::{Reply, request};
 use crate::swarm::{Options, pick};
 use crate::world::{simulated_time, sleep};
@@ -13,7 +13,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 /// Going from one to another adds, nests and removes prefixes, and changes writers and fallbacks.
-const TABLES: [Option<&str>; 7] = [
+pub(super) const TABLES: [Option<&str>; 7] = [
     None,
     None,
     Some("a:=n1"),
@@ -23,22 +23,24 @@ const TABLES: [Option<&str>; 7] = [
     Some("a:=n0|n1, b:=n1|n2, c:=n2, a:in:=n1"),
 ];
 /// How many members the tables name.
-const NAMED_MEMBERS: usize = 3;
+pub(super) const NAMED_MEMBERS: usize = 3;
 /// Simulated time within which a change is in force once all members have it and everything is healed.
-const IN_FORCE_WITHIN: Duration = Duration::from_secs(100);
+pub(super) const IN_FORCE_WITHIN: Duration = Duration::from_secs(100);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Configuration {
     /// `peers` has the first so many hosts. The others run no server.
     pub(super) members: usize,
     pub(super) scopes: Option<&'static str>,
+    /// A new number makes a member restart although its settings stay.
+    pub(super) revision: u32,
 }
 
 pub(super) struct Rollout {
     /// Else it changes `peers`.
     pub(super) edits_scopes: bool,
     /// By host: what its next start reads, and what it runs with.
-    pushed: RefCell<[Configuration; MEMBERS_MAX]>,
+    pub(super) pushed: RefCell<[Configuration; MEMBERS_MAX]>,
     running: RefCell<[Configuration; MEMBERS_MAX]>,
     /// Members to shut down, and for how long.
     pub(super) orders: RefCell<Vec<(usize, Duration)>>,
@@ -60,14 +62,20 @@ impl Rollout {
         let is_alone = options
             .cluster
             .is_some_and(|cluster| cluster.min_replicas == 0)
+            && !has_orchestrator(options)
             && scopes.is_none();
         let members = match rng.below(3) {
             _ if edits_scopes => hosts,
             0 if is_alone && hosts == 3 => 1,
+            0 if hosts == NAMED_MEMBERS && has_orchestrator(options) => hosts,
             0 => hosts - 1,
             _ => hosts,
         };
-        let first = [Configuration { members, scopes }; MEMBERS_MAX];
+        let first = [Configuration {
+            members,
+            scopes,
+            revision: 0,
+        }; MEMBERS_MAX];
         Self {
             edits_scopes,
             pushed: RefCell::new(first),
@@ -178,7 +186,7 @@ async fn roll_out(play: &Play, rng: &mut Rng, new: Configuration, count: usize) 
 }
 
 /// Returns when these hosts run with what they were given.
-async fn restart(play: &Play, hosts: &[usize], down_for: Duration) {
+pub(super) async fn restart(play: &Play, hosts: &[usize], down_for: Duration) {
     let rollout = &play.rollout;
     loop {
         let orders: Vec<_> = hosts
@@ -210,7 +218,7 @@ async fn await_restored(play: &Play) {
 }
 
 /// Waits until no member reports a change under way.
-async fn await_in_force(visitor: &mut Visitor<Play>, new: Configuration) {
+pub(super) async fn await_in_force(visitor: &mut Visitor<Play>, new: Configuration) {
     let play = Rc::clone(&visitor.play);
     let mut until = simulated_time() + IN_FORCE_WITHIN;
     for member in 0..new.members {

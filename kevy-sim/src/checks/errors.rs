@@ -7,6 +7,7 @@ use crate::workloads::Workload;
 const WITH_DISK: &[&str] = &["LOADING", "MISCONF", "ERR The server is shutting down"];
 const WITH_MEMBERS: &[&str] = &["NOREPLICAS"];
 const WITH_ELECTIONS: &[&str] = &["READONLY"];
+const WITH_STALENESS_BOUND: &[&str] = &["STALE"];
 const WITH_SCOPES: &[&str] = &[
     "MISDIRECTED",
     "QUIESCED",
@@ -60,6 +61,12 @@ const OF_ADMINISTRATION: &[(&str, &[&str])] = &[
             "ERR this server has no copy of the scope, *",
             "ERR there is no scope '*'",
             "ERR this server has no * scopes",
+            "ERR this server is the primary already",
+            "ERR '*' is the primary; *",
+            "ERR this group has never had a primary; *",
+            "ERR this server has no intact copy; *",
+            "ERR a majority of the members must be up; *",
+            "ERR a majority of the members is intact, *",
         ],
     ),
     ("REPLICAOF", &["ERR the data is not complete: *"]),
@@ -109,12 +116,14 @@ pub(crate) fn check(
     let cause = error
         .strip_prefix("EXECABORT Transaction discarded because of: ")
         .unwrap_or(error);
-    let changes = has_switched || crate::changes::is_chosen(options);
+    let has_orchestrator = crate::members::has_orchestrator(options);
+    let changes = has_switched || has_orchestrator || crate::changes::is_chosen(options);
     let by_set_up = [
         (has_disk, WITH_DISK),
         (has_members, WITH_MEMBERS),
         (changes || (has_members && !has_scopes), WITH_ELECTIONS),
         (changes || has_scopes, WITH_SCOPES),
+        (has_orchestrator, WITH_STALENESS_BOUND),
     ];
     let refusals = by_set_up
         .iter()

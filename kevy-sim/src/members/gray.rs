@@ -36,7 +36,8 @@ fn dice(options: &Options, purpose: u64) -> Option<Rng> {
 
 /// Whether this seed begins with a drill.
 pub(super) fn has_drill(options: &Options) -> bool {
-    !has_operator(options) && dice(options, 1).is_some_and(|mut rng| rng.below(5) == 0)
+    !(has_operator(options) || super::has_orchestrator(options))
+        && dice(options, 1).is_some_and(|mut rng| rng.below(5) == 0)
 }
 
 /// The gray failures that come beside the other faults of a seed.

@@ -43,6 +43,13 @@ pub(crate) const PROGRESS: &str = "progress";
 /// The number of a replica that is not in the table.
 pub(crate) const OUTSIDER: usize = MEMBERS_MAX + 1;
 
+/// Whether an orchestrator restarts, replaces and reconfigures the members of this seed, going by their readiness alone.
+pub fn has_orchestrator(options: &Options) -> bool {
+    options.cluster.is_some()
+        && options.seed >= FIRST_OPERATOR_SEED
+        && (13..16).contains(&(options.seed % 23))
+}
+
 pub(crate) fn name_of(member: usize) -> &'static str {
     if member == OUTSIDER {
         return "outsider";

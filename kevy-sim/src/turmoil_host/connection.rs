@@ -2,11 +2,12 @@
 //! the network.
 
 use super::Process;
+use super::gray::Gray;
 use super::table::Table;
 use crate::marks::Mark;
 use crate::world::{Bell, Task, rest_of_step, sleep, spawn, timeout};
 use bytes::{Buf, BytesMut};
-use kevy_node::host::{Event, Received, Sent, Slot};
+use kevy_node::host::{ConnectionKind, Event, Received, Sent, Slot};
 use kevy_proto::rng::Rng;
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -144,7 +145,7 @@ impl Connection {
     /// Starts the tasks of `stream`.
     pub(crate) fn start(
         slot: Slot,
-        stream: TcpStream,
+        Arrival { stream, peer }: Arrival,
         inbox: Rc<Inbox>,
         process: &Rc<Process>,
         rng: &mut Rng,
@@ -159,7 +160,9 @@ impl Connection {
             news: Bell::default(),
         });
         let (read_half, write_half) = stream.into_split();
-        let reader = spawn(read(Rc::clone(&connection), read_half));
+        let is_of_client = matches!(peer.door, ConnectionKind::Main | ConnectionKind::Shard(_));
+        let gray = (!is_of_client).then(|| Rc::clone(&process.upstream.gray));
+        let reader = spawn(read(Rc::clone(&connection), read_half, gray));
         spawn(write(
             Rc::clone(process),
             Rc::clone(&connection),
@@ -406,7 +409,8 @@ async fn retransmit(process: &Process, rng: &mut Rng) {
     }
 }
 
-async fn read(connection: Rc<Connection>, mut half: OwnedReadHalf) {
+/// Receives for a connection. `gray` is given if it leads to another server, so that its bandwidth may be limited.
+async fn read(connection: Rc<Connection>, mut half: OwnedReadHalf, gray: Option<Rc<Gray>>) {
     let mut buffer = [0; READ_BYTES];
     loop {
         let room = connection.has_room().await;
@@ -417,7 +421,12 @@ async fn read(connection: Rc<Connection>, mut half: OwnedReadHalf) {
                 connection.broke();
                 return connection.ended();
             }
-            Ok(count) => connection.arrived(&buffer[..count]),
+            Ok(count) => {
+                if let Some(rate) = gray.as_ref().and_then(|gray| gray.bandwidth.get()) {
+                    sleep(Duration::from_millis((count as u64 * 1000).div_ceil(rate))).await;
+                }
+                connection.arrived(&buffer[..count]);
+            }
         }
     }
 }

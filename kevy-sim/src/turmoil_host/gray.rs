@@ -43,6 +43,9 @@ pub(crate) struct Gray {
     pub(crate) slow: Cell<(Slow, Duration)>,
     pub(crate) no_dns_until: Cell<Duration>,
     pub(crate) clock_step_millis: Cell<i64>,
+    /// The bytes per second that the node receives on each connection from another server, if that is limited. The rest waits in the
+    /// network, where its sender cannot see it.
+    pub(crate) bandwidth: Cell<Option<u64>>,
 }
 
 impl Gray {

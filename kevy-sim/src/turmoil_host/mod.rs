@@ -24,7 +24,7 @@ pub use crate::compat::kind;
 pub use clock::{NodeClock, SeededEntropy, UNIX_START_MILLIS};
 pub(crate) use connection::segment_bytes;
 pub use disk::{Crash, DiskFaults, SimulatedDisk};
-pub(crate) use gray::{Sickness, Slow};
+pub(crate) use gray::{Gray, Sickness, Slow};
 pub use listen::{ELECTION_PORT, MAIN_PORT, replication_port, shard_port};
 pub use mesh::Sabotage;
 pub use shard_host::ShardHost;
@@ -131,7 +131,7 @@ pub struct Upstream {
     lines: Rc<RefCell<Vec<Line>>>,
     /// The names that lead this node to another host than the one of that name.
     hosts: Rc<RefCell<BTreeMap<&'static str, &'static str>>>,
-    gray: Rc<gray::Gray>,
+    pub(crate) gray: Rc<Gray>,
     /// Superseded files stay on its disk.
     pub(crate) keeps_history: Rc<Cell<bool>>,
     /// Is shown the heartbeats that the node sends.

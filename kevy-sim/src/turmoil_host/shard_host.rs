@@ -117,16 +117,17 @@ impl ShardHost {
     fn collect(&mut self, events: &mut Vec<Event>) {
         let inbox = Rc::clone(&self.process.inboxes[self.shard.index()]);
         while let Some(arrival) = inbox.arrivals.borrow_mut().pop_front() {
+            let peer = arrival.peer.clone();
             let slot = inbox.table.borrow_mut().insert(|slot| {
-                let (stream, inbox) = (arrival.stream, Rc::clone(&inbox));
+                let inbox = Rc::clone(&inbox);
                 let connection =
-                    Connection::start(slot, stream, inbox, &self.process, &mut self.rng);
-                if let ConnectionKind::Upstream(number) = arrival.peer.door {
+                    Connection::start(slot, arrival, inbox, &self.process, &mut self.rng);
+                if let ConnectionKind::Upstream(number) = peer.door {
                     self.process.upstream.add(self.shard, number, &connection);
                 }
                 Entry {
                     connection,
-                    door: arrival.peer.door,
+                    door: peer.door,
                     has_subscribed: false,
                     ending: Ending::default(),
                 }
@@ -135,7 +136,6 @@ impl ShardHost {
                 shard: self.shard.0,
                 slot: slot.0,
             });
-            let peer = arrival.peer;
             events.push(Event::Connected { slot, peer });
         }
         inbox.collect(events);

@@ -1,0 +1,61 @@
+//! The seeds in which an orchestrator trusts the members' readiness, and the mutants that they show.
+
+use crate::seeds;
+use crate::tiers::{Tier, in_both_tiers};
+use kevy_sim::marks::Operation;
+use kevy_sim::members::{FIRST_OPERATOR_SEED, has_orchestrator};
+use kevy_sim::mutant::{Mutant, with_mutant};
+use kevy_sim::simulation::{Run, simulate};
+use kevy_sim::swarm::Options;
+
+/// The default sweep, which has to catch every mutant.
+const SEEDS: u64 = 48;
+
+/// The seeds with an orchestrator, in order, each without and with scopes.
+fn orchestrated(number: u64) -> Options {
+    let all = (FIRST_OPERATOR_SEED..).map(|seed| Options::from_seed(seed, None).with_cluster());
+    let options = all.filter(has_orchestrator).nth(number as usize / 2);
+    let options = options.expect("the seeds do not end");
+    if number % 2 == 1 {
+        Options::from_seed(options.seed, None).with_scopes()
+    } else {
+        options
+    }
+}
+
+fn an_orchestrator_that_trusts_readiness_loses_nothing(tier: Tier) {
+    if let Some(marks) = seeds::hold(tier, orchestrated, SEEDS, &[]) {
+        for operation in [
+            Operation::NewDisk,
+            Operation::ScopesEdit,
+            Operation::PeersChange,
+        ] {
+            assert!(
+                marks.performed(operation) > 0,
+                "never performed: {operation:?}"
+            );
+        }
+    }
+}
+in_both_tiers!(an_orchestrator_that_trusts_readiness_loses_nothing);
+
+#[test]
+fn each_check_of_readiness_finds_its_mutant() {
+    let mutants = [
+        (Mutant::ReadyWithoutCopy, "no_lost_ack"),
+        (Mutant::ReadyBeforeCatchUp, "ready_has_earlier_writes"),
+        (Mutant::StalenessByArrival, "staleness_is_bounded"),
+    ];
+    for (mutant, check) in mutants {
+        let run = |number| {
+            with_mutant(Some(mutant), || {
+                simulate(orchestrated(number), &Run::default())
+            })
+        };
+        let mut violations = (0..SEEDS).filter_map(|number| run(number).violation);
+        assert!(
+            violations.any(|of| of.check == check),
+            "{mutant:?} survives"
+        );
+    }
+}
