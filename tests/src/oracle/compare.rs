@@ -58,7 +58,12 @@ const ALLOWED: &[Allowed] = &[
             let name = args[0].to_ascii_uppercase();
             let scores =
                 name.starts_with(b"Z") || name.starts_with(b"BZ") || name.starts_with(b"GEO");
-            scores && same_scores(redis, kevy)
+            // A negative weight reverses the sign of zero, so that Redis has 0 where kevy has -0.
+            let mut weights = args
+                .iter()
+                .skip_while(|word| !word.eq_ignore_ascii_case(b"WEIGHTS"));
+            let reverses = weights.any(|word| word.starts_with(b"-"));
+            scores && same_scores(redis, kevy, reverses)
         },
     },
     Allowed {
@@ -138,24 +143,25 @@ fn encodings(args: &Args, redis: &[u8], kevy: &[u8], theirs: &str, ours: &str) -
 
 /// Whether both replies have the same shape and words, but for scores that are written differently and mean
 /// the same.
-fn same_scores(redis: &[u8], kevy: &[u8]) -> bool {
+fn same_scores(redis: &[u8], kevy: &[u8], reverses_zero: bool) -> bool {
     let reply = |bytes| Some(reply::decode(bytes).ok().flatten()?.0);
     match (reply(redis), reply(kevy)) {
-        (Some(redis), Some(kevy)) => same_score(&redis, &kevy),
+        (Some(redis), Some(kevy)) => same_score(&redis, &kevy, reverses_zero),
         _ => false,
     }
 }
 
-fn same_score(redis: &Reply, kevy: &Reply) -> bool {
+fn same_score(redis: &Reply, kevy: &Reply, reverses_zero: bool) -> bool {
     if let (Some(theirs), Some(ours)) = (redis.as_items(), kevy.as_items()) {
         let pairs = || theirs.iter().zip(ours);
-        return theirs.len() == ours.len() && pairs().all(|(a, b)| same_score(a, b));
+        return theirs.len() == ours.len() && pairs().all(|(a, b)| same_score(a, b, reverses_zero));
     }
     let (Some(theirs), Some(ours)) = (digits(redis), digits(kevy)) else {
         return redis == kevy;
     };
     theirs == ours
         || (theirs == "-0" && ours == "0")
+        || (theirs == "0" && ours == "-0" && reverses_zero)
         || (theirs.len().max(ours.len()) >= MANY_DIGITS && near_by(&theirs, &ours))
 }
 
@@ -249,6 +255,9 @@ mod tests {
         ));
         assert!(!same(&range, b"$3\r\n0.2\r\n", b"$3\r\n0.1\r\n"));
         assert!(same(&range, b",-0\r\n", b",0\r\n"));
+        assert!(!same(&range, b",0\r\n", b",-0\r\n"));
+        let union = args!["ZUNION", "1", "z", "WEIGHTS", "-1", "WITHSCORES"];
+        assert!(same(&union, b",0\r\n", b",-0\r\n"));
         assert!(!same(&args!["GET", "a"], b"$2\r\n-0\r\n", b"$1\r\n0\r\n"));
     }
 
