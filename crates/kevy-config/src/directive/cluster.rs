@@ -212,7 +212,7 @@ pub(super) static ROWS: &[Directive<Settings>] = &[
         env: Some("KEVY_CLUSTER_NODE_LOCAL"),
         name: "cluster-node-local",
         kind: Kind::Switch(plain!(cluster.node_local)),
-        live: Live::Immutable,
+        live: Live::Fixed(RESTART),
         about: "Each shard's port acts as a node of Redis Cluster, so that what clients ask of every master adds up. It includes local_scan.",
         ..ROW
     },

@@ -2,7 +2,7 @@
 
 use super::definition::Directive;
 use super::fields::{number, plain};
-use super::{I32_MAX, Live, ROW};
+use super::{I32_MAX, Live, RESTART, ROW};
 use crate::Permission;
 use crate::eviction::ClientMemory;
 use crate::internal::Settings;
@@ -25,7 +25,7 @@ pub(super) static ROWS: &[Directive<Settings>] = &[
         env: Some("KEVY_PIN_SHARDS"),
         name: "pin-shards",
         kind: Kind::Switch(plain!(server.pin_shards)),
-        live: Live::Immutable,
+        live: Live::Fixed(RESTART),
         about: "Pin each shard to a core while no other program wants that core. Off: the kernel places the shards.",
         ..ROW
     },
@@ -39,7 +39,7 @@ pub(super) static ROWS: &[Directive<Settings>] = &[
             unit: "",
             field: number!(server.assumed_cores: u16),
         },
-        live: Live::Immutable,
+        live: Live::Fixed(RESTART),
         about: "For tests: route work as on a loaded machine with this many cores, so with all shards active. 0: use the real cores.",
         ..ROW
     },
