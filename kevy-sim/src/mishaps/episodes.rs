@@ -208,6 +208,9 @@ impl Operator {
 
     /// The writer stops last, with a write of its own. That is owed if the writer is back before anybody may vote.
     async fn start_cold(&mut self, prefix: usize, all: &[usize]) {
+        if all.len() >= 5 && self.play.context().options.seed % 2 == 1 {
+            return self.start_cold_without_writer(prefix, all).await;
+        }
         self.stop_or_kill(&all[1..]).await;
         let key = self.write_on(all[0], prefix, "1").await;
         self.stop_or_kill(all).await;
@@ -219,6 +222,19 @@ impl Operator {
         } else {
             self.start_in_any_order().await;
         }
+    }
+
+    /// One follower has the writer's last write, and starts too late to vote. The others are a majority without both.
+    async fn start_cold_without_writer(&mut self, prefix: usize, all: &[usize]) {
+        self.stop_or_kill(&all[2..]).await;
+        self.write_on(all[0], prefix, "1").await;
+        sleep(self.play.options().heartbeat).await;
+        self.stop_or_kill(all).await;
+        self.record(Operation::ColdStart, all[1]);
+        self.start(&all[2..]).await;
+        sleep(self.down_after() / 2).await;
+        self.start(&all[1..2]).await;
+        sleep(self.down_after() * 2).await;
     }
 
     /// A stale member starts while the writer shuts down.

@@ -14,7 +14,7 @@ const HINTS: &[(&str, u64)] = &[
     ("discarded-copy", 64),
     ("early-epoch", 37),
     ("early-publication", 49),
-    ("elect-past-better", 9),
+    ("elect-past-better", 1),
     ("forget-down-after", 28),
     ("forget-down-after", 82),
     ("forgotten-address", 10),
