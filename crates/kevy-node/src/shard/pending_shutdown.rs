@@ -34,7 +34,7 @@ pub(super) struct PendingShutdown {
     began: Instant,
     until: Instant,
     /// The last value of [`Shard::transferred`].
-    transferred: u64,
+    transferred: Option<u64>,
     next_round: Instant,
     rounds: u64,
     /// Shards that have not reported in this round.
@@ -149,24 +149,28 @@ impl Shard {
 
     /// Lets `shutdown-timeout` count from a replica's last progress, as long as this server has the only whole copy.
     fn extend_pending_shutdown(&mut self) {
-        if self.lifecycle.pending_shutdown.is_none() || self.unreplicated().is_empty() {
+        if self.lifecycle.pending_shutdown.is_none() {
             return;
         }
         let (transferred, now) = (self.transferred(), self.env.now().monotonic);
         let timeout = Duration::from_secs(self.env.settings().server.shutdown_timeout);
         if let Some(pending) = &mut self.lifecycle.pending_shutdown
             && std::mem::replace(&mut pending.transferred, transferred) != transferred
+            && transferred.is_some()
         {
             let limit = pending.began + timeout.saturating_mul(LAST_COPY_FACTOR);
             pending.until = limit.min(now + timeout);
         }
     }
 
-    /// A number that changes whenever a replica or a follower makes progress.
-    fn transferred(&self) -> u64 {
-        let of_scopes = self.control().map(|control| control.state().transferred());
-        let of_stream = self.replication.as_deref().map(Replication::transferred);
-        (of_scopes.unwrap_or(0)).wrapping_add(of_stream.unwrap_or(0))
+    /// A number that changes whenever a replica or a follower receives more of what only this server has. `None` if there is no such
+    /// transfer.
+    fn transferred(&self) -> Option<u64> {
+        if let Some(control) = self.control() {
+            return control.state().transferred();
+        }
+        let replication = self.replication.as_deref()?;
+        (!self.unreplicated().is_empty()).then(|| replication.transferred())
     }
 
     /// The keys of which no other member or connected replica has everything, by scope.
@@ -252,7 +256,7 @@ impl Shard {
         }
         let (began, is_behind) = (pending_shutdown.began, pending_shutdown.is_replica_behind);
         let is_early = self.env.now().monotonic < began + STRAGGLER_WAIT;
-        let awaits_follower = is_behind && (is_early || !self.unreplicated().is_empty());
+        let awaits_follower = is_behind && (is_early || self.transferred().is_some());
         if let Some(pending_shutdown) = &mut self.lifecycle.pending_shutdown
             && let Some(control) = self
                 .scopes

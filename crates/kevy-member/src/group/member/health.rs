@@ -52,26 +52,29 @@ impl Member {
 
     /// For each scope of which no other member has everything, its prefix and what only this member has.
     pub fn unreplicated(&self) -> impl Iterator<Item = (&str, Unreplicated)> {
-        self.scopes.iter().filter_map(|scope| {
-            let (cx, domain) = (&self.cx, self.cx.domain(scope.index));
-            let prefix = cx.prefix(scope.index);
-            let Some(source) = scope.source().filter(|_| cx.peers().others().count() > 0) else {
-                return domain
-                    .has_only_copy()
-                    .then_some((prefix, Unreplicated::Everything));
-            };
-            let reported = domain.best_other_copy().map(|position| position.offset);
-            let best = source.best_acknowledged(cx).max(reported);
-            Some((
-                prefix,
-                Unreplicated::after(best, cx.copy(scope.index).end())?,
-            ))
-        })
+        let scopes = self.scopes.iter();
+        scopes.filter_map(|scope| Some((self.cx.prefix(scope.index), self.unreplicated_of(scope)?)))
     }
 
-    /// A number that changes whenever a follower of this member makes progress.
-    pub fn transferred(&self) -> u64 {
-        let sources = self.scopes.iter().filter_map(Scope::source);
-        sources.fold(0, |sum, source| sum.wrapping_add(source.transferred()))
+    fn unreplicated_of(&self, scope: &Scope) -> Option<Unreplicated> {
+        let (cx, domain) = (&self.cx, self.cx.domain(scope.index));
+        let Some(source) = scope.source().filter(|_| cx.peers().others().count() > 0) else {
+            return domain.has_only_copy().then_some(Unreplicated::Everything);
+        };
+        let reported = domain.best_other_copy().map(|position| position.offset);
+        Unreplicated::after(
+            source.best_acknowledged(cx).max(reported),
+            cx.copy(scope.index).end(),
+        )
+    }
+
+    /// A number that changes whenever a follower receives more of what only this member has. `None` if no follower is doing that.
+    pub fn transferred(&self) -> Option<u64> {
+        let scopes = self
+            .scopes
+            .iter()
+            .filter(|scope| self.unreplicated_of(scope).is_some());
+        let progress = scopes.filter_map(|scope| scope.source()?.transferred());
+        progress.reduce(u64::wrapping_add)
     }
 }

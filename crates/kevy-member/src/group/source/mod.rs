@@ -151,12 +151,12 @@ impl Source {
             .max()
     }
 
-    /// A number that changes whenever a connected follower makes progress.
-    pub(super) fn transferred(&self) -> u64 {
+    /// A number that changes whenever a follower makes progress. `None` if none is connected.
+    pub(super) fn transferred(&self) -> Option<u64> {
         let progress = self.subscribers().map(Subscriber::progress);
-        progress.fold(0, |sum, (steps, acked)| {
-            sum.wrapping_add(steps).wrapping_add(acked.unwrap_or(0))
-        })
+        progress
+            .map(|(steps, acked)| steps.wrapping_add(acked.unwrap_or(0)))
+            .reduce(u64::wrapping_add)
     }
 
     /// Whether the term is so new that missing followers are probably still connecting.
