@@ -1,7 +1,7 @@
 //! `[metrics]`: the HTTP endpoint.
 
 use super::definition::Directive;
-use super::{Live, ROW};
+use super::{Live, RESTART, ROW};
 use crate::internal::Settings;
 use crate::metrics;
 use crate::value::{Invalid, Kind};
@@ -25,7 +25,7 @@ pub(super) static ROWS: &[Directive<Settings>] = &[Directive {
         },
         expects: "an IP address and a port, such as 127.0.0.1:9121 or [::]:9121",
     },
-    live: Live::Immutable,
+    live: Live::Fixed(RESTART),
     about: "Where Prometheus metrics and probes are served over HTTP. Empty: nowhere.",
     ..ROW
 }];
