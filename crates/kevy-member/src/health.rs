@@ -103,11 +103,19 @@ impl Unreplicated {
 
 /// Judges a server by its state, and by each set of keys that it writes or follows.
 pub fn judge(server: Server, replicas: impl IntoIterator<Item = Replica>) -> Readiness {
+    let replicas: Vec<_> = replicas.into_iter().collect();
+    // Without a writer every copy becomes too stale for reads. That must not stop the rollout that brings a writer back.
+    let can_be_fresh = replicas
+        .iter()
+        .all(|replica| replica.writer != Writer::Absent);
     let first_reason = (server.is_stopping.then_some(Readiness::Stopping))
         .or(server.is_loading.then_some(Readiness::Loading))
         .or(server.fault.map(Readiness::Faulty))
         .or_else(|| replicas.into_iter().find_map(Replica::shortfall))
-        .or(server.refusal.map(Readiness::Refusing))
+        .or(server
+            .refusal
+            .filter(|_| can_be_fresh)
+            .map(Readiness::Refusing))
         .or(server.is_indexing.then_some(Readiness::Indexing));
     first_reason.unwrap_or(Readiness::Ready)
 }
@@ -194,6 +202,27 @@ mod tests {
                 );
             }
         }
+    }
+
+    #[test]
+    fn a_stale_copy_is_ready_only_while_it_has_no_writer_to_follow() {
+        let stale = |writer| {
+            let (state, refusal) = (CopyState::Intact, Some("STALE".into()));
+            let server = Server {
+                refusal,
+                ..Server::default()
+            };
+            judge(
+                server,
+                [Replica {
+                    state,
+                    writer,
+                    has_caught_up: true,
+                }],
+            )
+        };
+        assert_eq!(stale(Writer::Other), Readiness::Refusing("STALE".into()));
+        assert_eq!(stale(Writer::Absent), Readiness::Ready);
     }
 
     #[test]

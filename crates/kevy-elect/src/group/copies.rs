@@ -10,10 +10,22 @@ impl Domain {
         is_stored || (self.local.is_converted && self.term() == 0)
     }
 
+    /// Whether an edit of `scopes` has reached some of the members that are up.
+    pub fn is_edited(&self, peers: &Peers) -> bool {
+        (peers.others()).any(|index| self.differing_status_of(peers, index).is_some())
+    }
+
+    /// Whether an edit has left too few members with this one's setting for a majority. Their writer then has no lease, and cannot
+    /// confirm that a follower has caught up.
+    pub fn is_outvoted(&self, peers: &Peers) -> bool {
+        let alike = (peers.others()).filter(|index| self.status_of(peers, *index).is_some());
+        self.is_edited(peers) && !peers.quorum().is_met(alike)
+    }
+
     /// Whether a member that has not seen a writer since its start should wait for one, before it declares itself ready with the copy
     /// that it has. It does not wait if the rollout of a change must go on before any writer can be elected.
     pub fn expects_writer(&self, peers: &Peers) -> bool {
-        if (peers.others()).any(|index| self.differing_status_of(peers, index).is_some()) {
+        if self.is_edited(peers) {
             return false;
         }
         let statuses = || {

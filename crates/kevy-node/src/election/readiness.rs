@@ -10,16 +10,14 @@ impl Elector {
     /// Adds what the election knows to replication's view of this member's copy.
     pub(crate) fn complete_replica(&self, mut replica: Replica) -> Replica {
         let (domain, peers) = (self.domain(), self.members());
-        if replica.writer == Writer::Own {
-            return replica;
-        }
         if replica.state == CopyState::Intact && !domain.is_intact() {
             replica.state = CopyState::Missing;
         }
         // Before a group's first election nobody knows whose data it will keep.
-        let is_forming = self.epoch() == Epoch(0)
-            && !(peers.others()).any(|index| domain.differing_status_of(peers, index).is_some());
+        let is_forming = self.epoch() == Epoch(0) && !domain.is_edited(peers);
         replica.writer = match self.primary() {
+            _ if domain.is_outvoted(peers) => Writer::Absent,
+            _ if replica.writer == Writer::Own => Writer::Own,
             Some(_) => Writer::Other,
             None if is_forming || domain.leads() || domain.expects_writer(peers) => {
                 Writer::Expected

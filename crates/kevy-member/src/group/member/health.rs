@@ -31,6 +31,7 @@ impl Member {
         };
         let writer = match writer(cx, scope.index) {
             Some(index) if index == cx.peers().own() => Writer::Own,
+            Some(_) if domain.is_outvoted(cx.peers()) => Writer::Absent,
             Some(_) => Writer::Other,
             None if !scope.has_had_winner && domain.expects_writer(cx.peers()) => Writer::Expected,
             None => Writer::Absent,
