@@ -50,7 +50,15 @@ fn a_shutdown_retries_the_log_after_a_slow_command() {
 
 #[test]
 fn a_slow_command_on_the_shard_that_awaits_a_sync_is_not_taken_for_a_hung_disk() {
-    pinned(&cluster(9_726_859), "slow_command_delays_a_disk_result");
+    // The slow command must begin while its shard has a write in flight, which busy clients and slow disks make likely.
+    let mut options = cluster(9_726_859);
+    if let Some(cluster) = &mut options.cluster {
+        cluster.pause_max = Duration::from_millis(40);
+        for disk in &mut cluster.disks {
+            disk.faults.latency_max = Duration::from_millis(30);
+        }
+    }
+    pinned(&options, "slow_command_delays_a_disk_result");
 }
 
 #[test]
@@ -75,10 +83,11 @@ fn an_empty_winner_fetches_the_only_copy_from_a_member_that_lost_its_ballot() {
 
 #[test]
 fn the_end_of_a_later_term_is_not_reported_as_a_second_primary() {
-    pinned(
-        &cluster(7_504_654),
-        "leader_hears_that_a_later_term_has_ended",
-    );
+    let mut options = cluster(7_504_654);
+    if let Some(cluster) = &mut options.cluster {
+        cluster.pause_max += Duration::from_millis(43);
+    }
+    pinned(&options, "leader_hears_that_a_later_term_has_ended");
 }
 
 #[test]

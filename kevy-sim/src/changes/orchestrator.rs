@@ -59,6 +59,12 @@ impl Orchestrator {
         }
     }
 
+    fn lift_bandwidths(&self) {
+        for (_, gray) in self.hosts() {
+            gray.bandwidth.set(None);
+        }
+    }
+
     /// Slows down the links to all hosts, or to one of them.
     fn draw_bandwidths(&self, rng: &mut Rng, haste: u32) {
         let rate = pick(rng, &BANDWIDTHS) * u64::from(haste);
@@ -101,9 +107,7 @@ pub(super) async fn run(play: Rc<Play>, number: u32) {
         routines.perform_one().await;
         play.rollout.is_done.set(play.shared.is_healed.get());
     }
-    for (_, gray) in orchestrator.hosts() {
-        gray.bandwidth.set(None);
-    }
+    orchestrator.lift_bandwidths();
     play.writers.iter().for_each(|writer| writer.set(None));
 }
 
@@ -203,6 +207,10 @@ impl Routines<'_> {
                     PROGRESS,
                     &format!("n{host} does not become ready: {info:?}"),
                 );
+            }
+            // Busy clients can write more than a slow link carries, and its follower then rightly never catches up.
+            if simulated_time() + IN_FORCE_WITHIN * 2 / 3 > until {
+                self.orchestrator.lift_bandwidths();
             }
             host = 0;
             sleep(AWAY * 2).await;
