@@ -99,7 +99,7 @@ fn grow(scopes: Option<&str>) {
     members.start_again(3);
     members.await_readiness(3, "ready");
     assert_has_keys(&members, 3);
-    assert_eq!(members.info(0, "group_members").unwrap(), "a,b,c");
+    assert_eq!(members.info(0, "group_members").as_deref(), Some("a,b,c"));
     for index in (0..3).rev() {
         stop(&mut members, index);
         members.start_again(index);
