@@ -63,6 +63,7 @@ pub(crate) struct Exec {
     parking: admit::parking::Parking,
     batches: batch::Batches,
     barrier: admit::barrier::Barrier,
+    verdict: admit::readiness::Verdict,
     renames: run::renames::Renames,
     dry_runs: crate::scripting::DryRunVm,
     upstream: run::upstream::Applier,

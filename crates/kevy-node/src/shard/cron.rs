@@ -85,7 +85,7 @@ impl Shard {
         self.metrics.stats().sample_log(now, stable, end);
         self.metrics.stats().mark_stale();
         self.stores.refresh_admission();
-        self.review_readiness();
+        self.announce_readiness();
         self.report();
         self.stores.release();
     }

@@ -12,6 +12,16 @@ use kevy_proto::ids::ShardId;
 use kevy_proto::mutant;
 
 impl Shard {
+    /// Judges whether the server is ready, and passes the verdict on to the other members. The cron calls this.
+    pub(super) fn announce_readiness(&mut self) {
+        self.review_readiness(self.is_shutting_down() || self.lifecycle.pending_shutdown.is_some());
+        let is_ready = *self.readiness() == Readiness::Ready;
+        self.with_control(|control, _| control.set_ready(is_ready));
+        if let Some(elector) = self.election.as_mut().and_then(|state| state.elector_mut()) {
+            elector.set_ready(is_ready);
+        }
+    }
+
     /// Updates the shared view of the group. Shard 0 calls this after driving the election or the scopes.
     pub(super) fn update_group(&mut self) {
         let now = self.env.now().monotonic;

@@ -29,7 +29,6 @@ mod memory;
 pub(crate) mod mesh;
 mod moving;
 mod pending_shutdown;
-mod readiness;
 pub(crate) mod reporting;
 mod roles;
 mod shutdown;
@@ -130,7 +129,6 @@ struct Lifecycle {
     /// On shard 0: the status from which the shared view of the group was last built.
     group_status: Status,
     reporting: Option<reporting::Reporting>,
-    verdict: readiness::Verdict,
     /// The times of the last two crons, the earlier one first. All connections were read in between.
     crons: [Instant; 2],
 }

@@ -8,5 +8,6 @@ pub(super) mod parking;
 pub(super) mod pause;
 pub(super) mod prepare;
 pub(super) mod queue;
+pub(super) mod readiness;
 pub(super) mod refusal;
 mod request;

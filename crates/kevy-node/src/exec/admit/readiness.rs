@@ -1,14 +1,15 @@
-//! Gathers the facts from which [`judge`] decides whether the server is ready, and passes its verdict on to the other members.
+//! Gathers the facts from which [`judge`] decides whether the server is ready.
 
-use super::Shard;
+use crate::election::ElectionState;
 use crate::exec::Intent;
+use crate::shard::Shard;
 use kevy_member::health::{CopyState, Readiness, Replica, Server, Writer, judge};
 use kevy_proto::ids::ShardId;
 use kevy_proto::mutant;
 
 /// What shard 0 has concluded in its last cron.
 #[derive(Debug)]
-pub(super) struct Verdict {
+pub(in crate::exec) struct Verdict {
     readiness: Readiness,
     /// The round of [index builds](crate::exec::IndexBuilds) that began when the keys were complete. `None` while they are not.
     index_round: Option<u64>,
@@ -25,13 +26,14 @@ impl Default for Verdict {
 
 impl Shard {
     /// Whether the server was ready at the last cron. Only shard 0 knows of its copies and indexes; another shard judges by its own state.
-    pub(super) fn readiness(&self) -> &Readiness {
-        &self.lifecycle.verdict.readiness
+    pub(crate) fn readiness(&self) -> &Readiness {
+        &self.exec.verdict.readiness
     }
 
     /// Whether the server is ready now. It becomes so only in a cron, which looks at the indexes, but can cease to be at any time.
-    pub(crate) fn current_readiness(&self) -> Readiness {
-        let now = self.judge(self.replicas(), false);
+    pub(in crate::exec) fn current_readiness(&self) -> Readiness {
+        let is_stopping = *self.readiness() == Readiness::Stopping;
+        let now = self.judge(self.replicas(), is_stopping, false);
         if now == Readiness::Ready {
             self.readiness().clone()
         } else {
@@ -39,9 +41,14 @@ impl Shard {
         }
     }
 
-    fn judge(&self, replicas: Option<Vec<Replica>>, is_indexing: bool) -> Readiness {
+    fn judge(
+        &self,
+        replicas: Option<Vec<Replica>>,
+        is_stopping: bool,
+        is_indexing: bool,
+    ) -> Readiness {
         let server = Server {
-            is_stopping: self.is_shutting_down() || self.lifecycle.pending_shutdown.is_some(),
+            is_stopping,
             is_loading: self.is_loading() || replicas.is_none(),
             is_indexing,
             fault: self.follower_fault(),
@@ -54,7 +61,7 @@ impl Shard {
     }
 
     /// Judges the server anew. The cron calls this with the shard's own store latched.
-    pub(super) fn review_readiness(&mut self) {
+    pub(crate) fn review_readiness(&mut self, is_stopping: bool) {
         let replicas = self.replicas();
         let is_whole = |all: &Vec<Replica>| all.iter().all(|one| one.shortfall().is_none());
         let has_keys = !self.durability.is_starting() && replicas.as_ref().is_some_and(is_whole);
@@ -64,13 +71,7 @@ impl Shard {
             has_keys = true
         );
         let is_indexing = self.env.id() == ShardId(0) && !self.has_built_indexes(has_keys);
-        let readiness = self.judge(replicas, is_indexing);
-        let is_ready = readiness == Readiness::Ready;
-        self.lifecycle.verdict.readiness = readiness;
-        self.with_control(|control, _| control.set_ready(is_ready));
-        if let Some(elector) = self.election.as_mut().and_then(|state| state.elector_mut()) {
-            elector.set_ready(is_ready);
-        }
+        self.exec.verdict.readiness = self.judge(replicas, is_stopping, is_indexing);
     }
 
     /// Whether all shards have built the indexes that existed when the keys became complete. Later indexes do not count, or an
@@ -78,7 +79,7 @@ impl Shard {
     fn has_built_indexes(&mut self, has_keys: bool) -> bool {
         let (builds, round) = (
             &self.shared.index_builds,
-            &mut self.lifecycle.verdict.index_round,
+            &mut self.exec.verdict.index_round,
         );
         if !has_keys {
             *round = None;
@@ -94,7 +95,8 @@ impl Shard {
         if self.env.id() != ShardId(0) {
             Some(Vec::new())
         } else if self.env.has_scopes() {
-            Some(self.control()?.state().replicas()?.collect())
+            let control = self.scopes.as_ref()?.control()?;
+            Some(control.state().replicas()?.collect())
         } else {
             Some(vec![self.replica()])
         }
@@ -103,7 +105,8 @@ impl Shard {
     /// The state of the keys of a server without scopes.
     fn replica(&self) -> Replica {
         let replica = (self.replication.as_ref()).map(|replication| replication.replica(&self.env));
-        match (replica, self.elector()) {
+        let elector = self.election.as_deref().and_then(ElectionState::elector);
+        match (replica, elector) {
             (Some(replica), Some(elector)) => elector.complete_replica(replica),
             (Some(replica), None) if !self.env.elects() => replica,
             _ => Replica {
@@ -119,7 +122,7 @@ impl Shard {
     }
 
     /// Whether a replica has a whole copy that has caught up since its start, as `master_link_status:up` promises.
-    pub(crate) fn has_ready_copy(&self) -> bool {
+    pub(in crate::exec) fn has_ready_copy(&self) -> bool {
         self.replica().shortfall().is_none()
     }
 }
