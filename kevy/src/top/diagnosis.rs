@@ -1,5 +1,6 @@
 //! Diagnoses a group's problems from the `INFO` and settings of its servers. `kevy status --json` prints these types.
 
+use super::edits;
 use super::group::{Details, EMBEDDED, Sample};
 use super::health::{role, trouble};
 use super::scopes::{Scope, complete_copies, lacks_replicas, problems_of_member, scopes};
@@ -14,8 +15,6 @@ const NOT_COMPARED: &str = "port bind threads accept-shards unixsocket dir metri
     replication-upstream replica-priority replicaof masterauth primaryauth masteruser primaryuser lua-time-limit repl-backlog-size min-replicas-max-lag";
 const PEERS: &str = "cluster-peers";
 const SCOPES: &str = "cluster-scopes";
-const FINISH_EDIT: &str =
-    "Writes resume when all members run with the same scopes. Go on with the restarts";
 
 #[derive(Debug, Serialize)]
 pub(super) struct Report {
@@ -37,7 +36,7 @@ pub(super) struct Problem {
 
 pub(super) type Answers = [(Sample, Details)];
 
-fn infos<'a>(
+pub(super) fn infos<'a>(
     answers: impl IntoIterator<Item = &'a (Sample, Details), IntoIter: Clone>,
 ) -> impl Iterator<Item = (&'a str, &'a Info)> + Clone {
     answers
@@ -101,6 +100,11 @@ impl Report {
     fn examine_membership(&mut self, answers: &Answers) {
         self.examine_peers(answers);
         let is_changing = !self.problems.is_empty();
+        if self.differences.contains_key(SCOPES)
+            && let Some(problem) = edits::missing_copies(answers)
+        {
+            self.problems.insert(0, problem);
+        }
         for setting in [PEERS, SCOPES] {
             if self.differences.contains_key(setting) && !(setting == PEERS && is_changing) {
                 self.add(
@@ -339,7 +343,7 @@ impl Report {
         // While the `scopes` setting is being changed or members are still starting, a scope may lack a writer only temporarily.
         // Advise finishing that step instead of `SCOPE TAKEOVER`, which may lose writes.
         let patience = if is_editing {
-            Some(FINISH_EDIT)
+            Some(edits::remedy(answers))
         } else if infos(answers).any(|(_, info)| info.is_set("scopes_starting")) {
             Some(
                 "Start all members. One with a new directory learns the scopes from the others in about 5 s",

@@ -76,7 +76,7 @@ pub(super) fn trouble(info: &Info) -> Option<(&'static str, &'static str)> {
         (
             is("write_refusal", "NOREPLICAS"),
             "lacks replicas",
-            "Start more replicas, or lower min-replicas-to-write",
+            "Start more replicas, and wait for those that are syncing. With a lower min-replicas-to-write, a failure can lose acknowledged writes",
         ),
         (is("write_refusal", "MISCONF"), "save fails", DISK),
         (

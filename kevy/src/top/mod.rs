@@ -1,6 +1,7 @@
 //! `kevy top`: the members of a group and the shards of one of them, refreshed in place. `kevy status` asks the same servers once.
 
 mod diagnosis;
+mod edits;
 mod group;
 mod health;
 mod scopes;
