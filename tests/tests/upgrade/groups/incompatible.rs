@@ -29,7 +29,10 @@ fn members_of_both_versions_ignore_each_other_and_lose_no_acknowledged_write() {
         for index in [first, second] {
             stop(&mut members, index);
             members.start_again(index);
-            await_words(|| members.words(index), "runs an earlier release");
+            await_words(
+                || members.words(index),
+                "runs a release before 0.2.0, and is ignored",
+            );
             let address = format!("127.0.0.1:{}", members.port(index));
             await_words(
                 || run_kevy(&["status", &address], &[]).stdout,
