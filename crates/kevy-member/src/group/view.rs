@@ -239,10 +239,11 @@ impl Scope {
         if is_replaced && !self.follower.has_been_current() {
             return false;
         }
+        // The staleness bound holds for the last writer too, because another member may have taken over without its knowledge.
         matches!(domain.duty(), Duty::Ready | Duty::Open)
             || (domain.local().preferences.follows
                 && (domain.ballot().is_trusted || self.follower.is_streaming())
-                && (is_last_writer || !self.follower.is_stale(cx)))
+                && !self.follower.is_stale(cx))
     }
 }
 
