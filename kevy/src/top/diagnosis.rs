@@ -67,6 +67,10 @@ fn is_starting(info: &Info) -> bool {
     info.text("election_role") == Some("starting") || info.is_set("scopes_starting")
 }
 
+fn is_silent((sample, _): &(Sample, Details)) -> bool {
+    sample.info.as_ref().is_err_and(|reason| reason != EMBEDDED)
+}
+
 impl Report {
     pub(super) fn new(answers: &Answers) -> Self {
         let ids = infos(answers).filter_map(|(_, info)| filled(info, "group_id"));
@@ -82,7 +86,9 @@ impl Report {
         };
         report.examine_membership(answers);
         report.examine_links(answers);
-        infos(answers).for_each(|(name, info)| report.examine_data(name, info));
+        // A take-over may lose writes, and is refused anyway until all members that are up have the same setting.
+        let of_edit = (report.differences.contains_key(SCOPES)).then(|| edits::remedy(answers));
+        infos(answers).for_each(|(name, info)| report.examine_data(name, info, of_edit));
         report
             .problems
             .extend(of_group(answers, group_id).flat_map(problems_of_member));
@@ -189,7 +195,11 @@ impl Report {
                 "pending" if self.examine_leaving(&new) => {}
                 "pending" => self.add(
                     format!("the change of members from {old} to {new} waits for {}", self.lacking_peers(&new).as_deref().unwrap_or(others)),
-                    "Start or restart those in turn with the new peers setting, and let them catch up",
+                    if self.differences.contains_key(PEERS) || answers.iter().any(is_silent) {
+                        "Start or restart those in turn with the new peers setting, and let them catch up"
+                    } else {
+                        "All run with the new peers setting. Wait until they have caught up"
+                    },
                 ),
                 _ => {}
             }
@@ -261,7 +271,7 @@ impl Report {
                             .split(',')
                             .any(|name| name == other)
                     };
-                    let is_silent = |other: &&str| {
+                    let is_running = |other: &&str| {
                         infos(answers).any(|(name, info)| {
                             name == *other && (!is_starting(info) || is_down(name))
                         })
@@ -273,7 +283,8 @@ impl Report {
                             name == *other && info.text("aof_last_write_status") == Some("err")
                         })
                     };
-                    for other in unheard.filter(|member| is_silent(member) && !is_unhealthy(member))
+                    for other in
+                        unheard.filter(|member| is_running(member) && !is_unhealthy(member))
                     {
                         self.add(
                             format!("{name} does not hear {other}"),
@@ -286,7 +297,8 @@ impl Report {
         }
     }
 
-    fn examine_data(&mut self, name: &str, info: &Info) {
+    /// Reports the problems with a server's data. `of_edit` is the remedy for missing keys during an edit of `scopes`.
+    fn examine_data(&mut self, name: &str, info: &Info, of_edit: Option<&'static str>) {
         if let Some(names) = filled(info, "election_unrelated") {
             self.add(
                 format!("the members {names} hold unrelated data"),
@@ -309,13 +321,13 @@ impl Report {
         if let Some(names) = filled(info, "scopes_awaited_members") {
             self.add(
                 format!("{name} opens its scopes when it has the keys of {names}"),
-                "Start them, and let them sync. To open a scope without their keys, run SCOPE TAKEOVER on its writer",
+                of_edit.unwrap_or("Start them, and let them sync. To open a scope without their keys, run SCOPE TAKEOVER on its writer"),
             );
         }
         if let Some(prefixes) = filled(info, "scopes_missing_prefixes") {
             self.add(
                 format!("{name} needs the keys of the removed prefixes {prefixes}"),
-                "Start their last writers with the new scopes setting. If one is gone, run SCOPE TAKEOVER for its prefix on a follower",
+                of_edit.unwrap_or("Start their last writers with the new scopes setting. If one is gone, run SCOPE TAKEOVER for its prefix on a follower"),
             );
         }
         if info.text("scrub_status") == Some("err") {
@@ -350,9 +362,6 @@ impl Report {
             )
         } else {
             None
-        };
-        let is_silent = |(sample, _): &(Sample, Details)| {
-            sample.info.as_ref().is_err_and(|reason| reason != EMBEDDED)
         };
         let remedy = patience.unwrap_or(if answers.iter().any(is_silent) {
             "Start the members that do not answer: one of them may have the newest keys. Only if its data is gone, run SCOPE TAKEOVER on a member with a copy; it names a better one if there is any"
@@ -404,8 +413,10 @@ impl Report {
         let declines = |(_, info): (&str, &Info)| {
             info.text("election_role").is_some() && info.text("slave_priority") == Some("0")
         };
-        let patience = patience.or(own.clone().all(declines).then_some(
-            "All of these have replica-priority 0. Raise it on one with CONFIG SET, or start a member that may lead",
+        let intact = || (own.clone()).filter(|(_, info)| !info.is_set("election_needs_resync"));
+        let do_all_decline = intact().any(declines) && intact().all(declines);
+        let patience = patience.or(do_all_decline.then_some(
+            "All of these that have a copy have replica-priority 0. Raise it on one with CONFIG SET, or start a member that may lead",
         ));
         let mut by_trouble: BTreeMap<_, Vec<_>> = BTreeMap::new();
         for (name, trouble) in own.filter_map(|(name, info)| Some((name, trouble(info)?))) {

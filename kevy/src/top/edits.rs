@@ -38,7 +38,9 @@ mod tests {
             let sample = Sample {
                 name: Some(name.into()),
                 address: format!("{name}:1"),
-                info: Ok(Info::parse(&format!("readiness:{readiness}"))),
+                info: Ok(Info::parse(&format!(
+                    "readiness:{readiness}\nscopes_awaited_members:c"
+                ))),
                 before: None,
             };
             let listed = ("p:".into(), "owner=b writer=b state=fenced".into());
@@ -53,6 +55,13 @@ mod tests {
             answer("b", readiness_of_b, "p:=b"),
         ])
         .problems
+    }
+
+    #[test]
+    fn no_takeover_is_suggested_while_the_settings_differ() {
+        for problem in problems("ready") {
+            assert!(!problem.remedy.contains("TAKEOVER"), "{problem:?}");
+        }
     }
 
     #[test]

@@ -167,7 +167,7 @@ pub(super) fn scopes(answers: &Answers, group_id: Option<&str>) -> Vec<Scope> {
         };
         let standbys = views
             .iter()
-            .filter(|(_, view)| view.text("copy") == Some("standby"));
+            .filter(|(name, view)| *name != owner && view.text("copy") == Some("standby"));
         Some(Scope {
             prefix: (*prefix).into(),
             owner: owner.into(),
