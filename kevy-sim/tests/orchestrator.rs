@@ -2,6 +2,7 @@
 
 use crate::seeds;
 use crate::tiers::{Tier, in_both_tiers};
+use kevy_scope::Mutation;
 use kevy_sim::marks::Operation;
 use kevy_sim::members::{FIRST_OPERATOR_SEED, has_orchestrator};
 use kevy_sim::mutant::{Mutant, with_mutant};
@@ -38,6 +39,17 @@ fn an_orchestrator_that_trusts_readiness_loses_nothing(tier: Tier) {
     }
 }
 in_both_tiers!(an_orchestrator_that_trusts_readiness_loses_nothing);
+
+#[test]
+fn a_failed_disk_after_an_edit_shows_a_copy_that_was_deleted_too_early() {
+    let run = Run {
+        scope_mutation: Mutation::DeleteFormerCopy,
+        ..Run::default()
+    };
+    let mut violations =
+        (0..SEEDS).filter_map(|number| simulate(orchestrated(number), &run).violation);
+    assert!(violations.any(|of| of.check == "no_lost_ack"));
+}
 
 #[test]
 fn each_check_of_readiness_finds_its_mutant() {

@@ -32,8 +32,9 @@ fn scopes_that_do_wrong_are_found(tier: Tier) {
     let mutants = mutations().filter(|mutant| {
         !EDIT_MUTATIONS.contains(mutant) && !kevy_sim::mishaps::SCOPE_MUTATIONS.contains(mutant)
     });
-    // A stale member starts while its writer is down in the mishaps, whose sweep catches this one.
-    let mutants = mutants.filter(|(_, name)| *name != "take-over-stale");
+    // A stale member starts while its writer is down in the mishaps, whose sweep catches the first. The orchestrator's catches the second.
+    let mutants =
+        mutants.filter(|(_, name)| !["take-over-stale", "delete-former-copy"].contains(name));
     let mutants = mutants.map(|(scope_mutation, name)| {
         let run = Run {
             scope_mutation,

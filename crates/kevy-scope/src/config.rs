@@ -132,4 +132,6 @@ pub enum Mutation {
     IgnoreLostMajority,
     /// A member discards the in-sync sets in another member's directory.
     ForgetForeignSets,
+    /// A member deletes its copy of a scope that it no longer follows, although the scope's followers lack acknowledged writes.
+    DeleteFormerCopy,
 }

@@ -29,6 +29,8 @@ enum Kind {
     HastyTakeover,
     /// All members get new directories, and the last backup.
     Restore,
+    /// The orchestrator's seeds may lose a disk after an edit. A take-over may be needed then, but excuses no loss.
+    FailedDisk,
 }
 
 pub(super) struct Incidents {
@@ -45,11 +47,11 @@ pub(super) struct Incidents {
 
 impl Incidents {
     pub(super) fn new(options: &Options) -> Self {
-        use Kind::{HastyTakeover, LostDisk, None, Restore};
+        use Kind::{FailedDisk, HastyTakeover, LostDisk, None, Restore};
         let mut rng = Rng::from_seed(options.seed ^ 0x1c1d);
         Self {
             kind: if has_orchestrator(options) {
-                None
+                FailedDisk
             } else {
                 pick(
                     &mut rng,
@@ -69,7 +71,11 @@ impl Incidents {
     }
 
     pub(super) fn has_forced(&self) -> bool {
-        self.has_forced.get()
+        self.has_forced.get() && self.kind != Kind::FailedDisk
+    }
+
+    pub(super) fn note_failed_disk(&self) {
+        self.has_lost_disk.set(true);
     }
 
     pub(super) fn restored_at(&self) -> Duration {
@@ -166,7 +172,7 @@ pub(super) async fn take_over(play: Rc<Play>) {
     let (hosts, down_after) = (play.options().members, play.options().timing().down_after);
     let names = PREFIXES.map(|prefix| if prefix == "other:" { UNSCOPED } else { prefix });
     let mut calm_since = Duration::ZERO;
-    while !play.is_over() && [Kind::LostDisk, Kind::HastyTakeover].contains(&incidents.kind) {
+    while !play.is_over() && ![Kind::None, Kind::Restore].contains(&incidents.kind) {
         sleep(down_after.mul_f64(visitor.rng.unit_f64())).await;
         let is_healed = play.shared.is_healed.get();
         if !is_healed || play.rollout.is_restarting() {
@@ -174,12 +180,12 @@ pub(super) async fn take_over(play: Rc<Play>) {
         }
         let count = match incidents.kind {
             Kind::HastyTakeover => usize::from(!is_healed),
-            Kind::LostDisk
+            Kind::LostDisk | Kind::FailedDisk
                 if incidents.has_lost_disk() && simulated_time() > calm_since + down_after * 4 =>
             {
                 hosts
             }
-            Kind::LostDisk | Kind::None | Kind::Restore => 0,
+            Kind::LostDisk | Kind::FailedDisk | Kind::None | Kind::Restore => 0,
         };
         for _ in 0..count {
             visitor.go_to((visitor.node + 1) % hosts);

@@ -25,7 +25,7 @@ use kevy_node::settings::HandbackChoice;
 use kevy_node::settings::internal::Settings;
 use kevy_proto::rng::Rng;
 use orchestrator::Orchestrator;
-use rollout::{Configuration, Rollout};
+use rollout::{Configuration, PAIRED_TABLES, Rollout};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -130,6 +130,9 @@ impl Scene for Play {
     fn adjust(settings: &mut Settings, options: &Options) {
         crate::cluster::Play::adjust(settings, options);
         scopes::Play::adjust(settings, options);
+        if (options.scopes).is_some_and(|scopes| PAIRED_TABLES.contains(&scopes.table)) {
+            settings.cluster.follow = None;
+        }
     }
 
     fn configure(&self, config: &mut ShardConfig, run: &Run) {
@@ -278,6 +281,7 @@ impl Scene for Play {
             troubles.terminate(sim, member, down_for);
         }
         incidents::react(troubles, sim);
+        orchestrator::react(troubles, sim);
     }
 
     fn is_changing(&self) -> bool {

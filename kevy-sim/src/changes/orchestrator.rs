@@ -2,15 +2,15 @@
 //! and does not wait for a slow link.
 
 use super::clients::Worker;
-use super::reads::{self, Reads};
-use super::rollout::{self, Configuration, IN_FORCE_WITHIN, NAMED_MEMBERS, TABLES};
+use super::reads::{self, Reads, field};
+use super::rollout::{self, Configuration, IN_FORCE_WITHIN, NAMED_MEMBERS, PAIRED_TABLES, TABLES};
 use super::{PREFIXES, Play};
 use crate::marks::Operation;
-use crate::members::{AWAY, PROGRESS, Scene, Visitor, What, has_orchestrator};
+use crate::members::{AWAY, PROGRESS, Scene, Troubles, Visitor, What, has_orchestrator};
 use crate::reply::request;
 use crate::swarm::{Options, pick};
-use crate::turmoil_host::{Gray, Node, SimulatedDisk};
-use crate::world::{simulated_time, sleep, spawn};
+use crate::turmoil_host::{Crash, Gray, Node, SimulatedDisk};
+use crate::world::{World, simulated_time, sleep, spawn};
 use kevy_proto::rng::Rng;
 use std::cell::{Cell, OnceCell};
 use std::rc::Rc;
@@ -29,6 +29,10 @@ pub(super) struct Orchestrator {
     hosts: OnceCell<Vec<(Option<SimulatedDisk>, Rc<Gray>)>>,
     /// The host that gets an empty disk at its next start.
     replaced: Cell<Option<usize>>,
+    /// The seed loses a disk just after each edit of `scopes`, if it has three members.
+    loses_disks: bool,
+    /// The host whose disk is to fail now.
+    failing: Cell<Option<usize>>,
 }
 
 impl Orchestrator {
@@ -37,6 +41,8 @@ impl Orchestrator {
             reads: Reads::new(options),
             hosts: OnceCell::new(),
             replaced: Cell::new(None),
+            loses_disks: Rng::from_seed(options.seed ^ 0xd15c).below(3) > 0,
+            failing: Cell::new(None),
         })
     }
 
@@ -72,6 +78,18 @@ impl Orchestrator {
         for (host, (_, gray)) in self.hosts().iter().enumerate() {
             (gray.bandwidth).set(only.is_none_or(|only| only == host).then_some(rate));
         }
+    }
+}
+
+/// Kills the host whose disk has failed. It returns with an empty one. Called after each step.
+pub(super) fn react(troubles: &mut Troubles<Play>, sim: &mut World) {
+    let play = Rc::clone(&troubles.play);
+    if let Some(orchestrator) = &play.orchestrator
+        && let Some(host) = orchestrator.failing.take()
+    {
+        let down_for = troubles.downtime();
+        orchestrator.replaced.set(Some(host));
+        troubles.crash_for(sim, host, Crash::Process, false, down_for);
     }
 }
 
@@ -115,14 +133,21 @@ impl Routines<'_> {
     async fn perform_one(&mut self) {
         let (play, rng) = (self.play, &mut self.prober.rng);
         let (old, hosts) = (play.rollout.pushed.borrow()[0], play.options().members);
-        let (is_change, replaces) = (rng.below(2) == 0, rng.below(2) == 0);
+        let loses_disk =
+            self.orchestrator.loses_disks && play.rollout.edits_scopes && hosts == NAMED_MEMBERS;
+        let is_change = rng.below(2) == 0 || loses_disk;
+        let replaces = rng.below(2) == 0 && !loses_disk;
         let mut new = Configuration {
             revision: old.revision + 1,
             ..old
         };
         if is_change && play.rollout.edits_scopes {
             while new.scopes == old.scopes {
-                new.scopes = pick(rng, &TABLES);
+                new.scopes = if loses_disk {
+                    Some(pick(rng, &PAIRED_TABLES))
+                } else {
+                    pick(rng, &TABLES)
+                };
             }
         } else if is_change && old.members < hosts {
             new.members = hosts;
@@ -139,8 +164,11 @@ impl Routines<'_> {
         }
         let mut turns: Vec<_> = (0..old.members.min(new.members)).rev().collect();
         turns.rotate_left(self.prober.rng.below(old.members as u64 - 1) as usize);
-        for host in turns {
+        for &host in &turns {
             self.restart(host, new, replaces).await;
+            if loses_disk && turns.last() == Some(&host) {
+                self.lose_disk(host).await;
+            }
             // An empty member cannot sync from those with other prefixes. It then rightly stops the rollout.
             let patience = play.options().timing().down_after * EDIT_PATIENCE;
             let may_halt = (replaces && new.scopes != old.scopes).then_some(patience);
@@ -157,6 +185,37 @@ impl Routines<'_> {
         } else if new.members != old.members {
             play.context().marks.perform(Operation::PeersChange);
         }
+    }
+
+    /// Fails the disk of any member soon after `last` has restarted, when the copies are about to move to their new followers.
+    async fn lose_disk(&mut self, last: usize) {
+        let (play, orchestrator) = (self.play, self.orchestrator);
+        let down_after = play.options().timing().down_after;
+        let until = simulated_time() + down_after * 3;
+        while simulated_time() < until && field(&self.probe(last).await, "readiness") != "ready" {
+            sleep(AWAY).await;
+        }
+        let rng = &mut self.prober.rng;
+        sleep(down_after.mul_f64(rng.unit_f64() * pick(rng, &[0.05, 0.3]))).await;
+        let host = rng.below(NAMED_MEMBERS as u64) as usize;
+        play.incidents.note_failed_disk();
+        orchestrator.failing.set(Some(host));
+        while orchestrator
+            .failing
+            .get()
+            .or(orchestrator.replaced.get())
+            .is_some()
+        {
+            sleep(AWAY).await;
+        }
+    }
+
+    /// The `INFO replication` of `host`, or nothing if it does not answer.
+    async fn probe(&mut self, host: usize) -> String {
+        self.prober.go_to(host);
+        let requests = vec![request(["INFO", "replication"])];
+        let replies = self.prober.ask(requests).await;
+        reads::text_of(replies.iter().flatten().next())
     }
 
     /// Returns to the former configuration, without waiting for members that cannot become ready.
@@ -188,13 +247,8 @@ impl Routines<'_> {
         let (play, began) = (self.play, simulated_time());
         let (mut until, mut host) = (began + IN_FORCE_WITHIN, 0);
         while host < count {
-            self.prober.go_to(host);
-            let replies = self
-                .prober
-                .ask(vec![request(["INFO", "replication"])])
-                .await;
-            let info = reads::text_of(replies.iter().flatten().next());
-            if reads::field(&info, "readiness") == "ready" {
+            let info = self.probe(host).await;
+            if field(&info, "readiness") == "ready" {
                 host += 1;
                 continue;
             }

@@ -22,6 +22,12 @@ pub(super) const TABLES: [Option<&str>; 7] = [
     Some("a:=n2|n0, b:=n1, b:in:=n1|n2"),
     Some("a:=n0|n1, b:=n1|n2, c:=n2, a:in:=n1"),
 ];
+/// Tables in which every scope has a fallback, so that the members need not follow all scopes. An edit then changes who has the copies.
+pub(super) const PAIRED_TABLES: [&str; 3] = [
+    "a:=n0|n1, b:=n1|n2, b:in:=n2|n1",
+    "a:=n0|n1, b:=n1|n2, c:=n2|n0, a:in:=n2|n0",
+    "a:=n0|n2, b:=n1|n0, c:=n2|n1",
+];
 /// How many members the tables name.
 pub(super) const NAMED_MEMBERS: usize = 3;
 /// Simulated time within which a change is in force once all members have it and everything is healed.

@@ -53,6 +53,7 @@ fn named() -> impl Iterator<Item = (Mutation, &'static str)> {
         .chain(COPY_MUTATIONS)
         .chain(EDIT_MUTATIONS)
         .chain(crate::mishaps::SCOPE_MUTATIONS.iter().copied())
+        .chain([(Mutation::DeleteFormerCopy, "delete-former-copy")])
 }
 
 /// The mutation of this name.

@@ -92,13 +92,16 @@ impl Domain {
         let is_writer_down = peers
             .index_of(&set.writer)
             .is_some_and(|at| peers.is_down(at));
-        let has_joined = |(member, joined_at): &(NodeId, Position)| {
-            *member == id && report.copy.position >= Some(*joined_at)
-        };
         self.is_in_sync(set, id, report.copy)
-            || (self.local.min_replicas > 0
-                && is_writer_down
-                && set.followers.iter().any(has_joined))
+            || (is_writer_down && self.was_awaited(set, id, report.copy))
+    }
+
+    /// Whether the writer of `set` has acknowledged no write without the follower `id`. That holds across a change of `scopes`.
+    pub fn was_awaited(&self, set: &InSync, id: NodeId, copy: Copy) -> bool {
+        let has_joined = |(member, joined_at): &(NodeId, Position)| {
+            *member == id && copy.position >= Some(*joined_at)
+        };
+        self.local.min_replicas > 0 && set.followers.iter().any(has_joined)
     }
 
     /// Whether the first term of a scope may begin without the `missing` members. That is safe if the group has had an elected primary,

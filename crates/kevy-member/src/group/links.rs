@@ -53,6 +53,8 @@ struct Link {
     inbox_bytes: u64,
     /// The bytes that were sent, and for which the peer has not returned flow control credit yet.
     in_flight: u64,
+    /// All the flow control credit that the peer has returned.
+    credited: u64,
     /// Frames that wait for the flow control window to open. Senders check the window before producing more, so this holds at most the
     /// rest of one batch of frames, and any control frames after it.
     held: VecDeque<Frame>,
@@ -116,6 +118,7 @@ impl Links {
             inbox: VecDeque::new(),
             inbox_bytes: 0,
             in_flight: 0,
+            credited: 0,
             held: VecDeque::new(),
             unencoded: Vec::new(),
             owed: 0,
@@ -309,6 +312,11 @@ impl Links {
         link.is_some_and(|link| link.is_connected && link.in_flight < window)
     }
 
+    /// The number of bytes of entries that the peer has processed.
+    pub(super) fn credited(&self, id: LinkId) -> u64 {
+        self.by_id.get(&id).map_or(0, |link| link.credited)
+    }
+
     /// The next frame of a stream.
     pub(super) fn peek(&self, id: LinkId) -> Option<&Frame> {
         self.by_id.get(&id)?.inbox.front()
@@ -422,6 +430,7 @@ impl Link {
 
     fn take_credit(&mut self, bytes: u64) {
         self.in_flight = self.in_flight.saturating_sub(bytes);
+        self.credited = self.credited.wrapping_add(bytes);
         while self.held.front().is_some_and(|frame| self.admits(frame))
             && let Some(frame) = self.held.pop_front()
         {

@@ -1,5 +1,5 @@
 //! Derives election preferences from `scopes`: which members replicate a scope, which stand for election and in what
-//! order, and when a scope returns to its configured writer. None of this affects safety.
+//! order, and when a scope returns to its configured writer.
 
 use super::context::Context;
 use kevy_proto::domain::{
@@ -295,16 +295,49 @@ pub(super) fn first_followers(cx: &Context, scope: ScopeIndex) -> Vec<(NodeId, P
         let position = copy
             .position
             .filter(|position| history.includes(*position))?;
-        let was_in_sync =
-            status.ballot.is_trusted && last.is_some_and(|set| domain.is_in_sync(set, id, copy));
+        let is_listed = |set| domain.is_in_sync(set, id, copy) || domain.was_awaited(set, id, copy);
+        let was_in_sync = status.ballot.is_trusted && last.is_some_and(is_listed);
         let has_all = was_in_sync || position.offset.saturating_add(1) == history.position().offset;
         // If the last writer no longer stands for election, it is shutting down or about to delete its keys.
         let is_leaving =
             status.preferences.priority.is_none() && last.is_some_and(|set| set.writer == id);
-        (has_all && status.preferences.follows && !is_leaving && cx.peers().is_connected(index))
-            .then_some((id, position))
+        (has_all && !is_leaving && cx.peers().is_connected(index))
+            .then_some((status.preferences.follows, (id, position)))
     });
-    followers.collect()
+    // Members that only keep a former copy count while they are the only ones that have the writes.
+    let counts_former =
+        cx.policy.min_replicas > 0 && !followers.clone().any(|(follows, _)| follows);
+    followers
+        .filter_map(|(follows, follower)| (follows || counts_former).then_some(follower))
+        .collect()
+}
+
+/// Whether this member must keep replicating a scope that it no longer follows, because the scope's followers lack acknowledged writes.
+/// Deleting the copy would leave those on the writer alone, or on fewer members than `min_replicas_to_write` has promised.
+pub(super) fn is_former_copy_needed(cx: &Context, scope: ScopeIndex) -> bool {
+    mutant!(cx.config, DeleteFormerCopy => return false);
+    let (domain, peers) = (cx.domain(scope), cx.peers());
+    let has_copy = (cx.copy(scope).contents().values()).any(|part| part.history().is_some());
+    let Some(set) = domain.in_sync().filter(|_| has_copy) else {
+        return has_copy;
+    };
+    let followers = peers.others().filter_map(|index| {
+        let (id, status) = (peers.id(index), cx.status(scope, index)?);
+        (status.preferences.follows && id != set.writer).then_some((id, status))
+    });
+    let has_fallback = (cx.row(scope).fallback)
+        .is_some_and(|id| id != set.writer && peers.index_of(&id).is_some());
+    let is_followed = has_fallback || followers.clone().next().is_some();
+    let needed = cx.policy.min_replicas.max(is_followed.into());
+    let mut copies = followers
+        .filter(|(_, status)| status.ballot.is_trusted)
+        .map(|(id, status)| (id, *status.copies.outer()));
+    // Readers stay outside the in-sync set while it has a standby, so their positions count too.
+    let current = copies
+        .clone()
+        .filter(|(id, copy)| domain.is_in_sync(set, *id, *copy) || copy.position >= Some(set.end));
+    current.count() < needed
+        || (needed > 0 && !copies.any(|(id, copy)| domain.is_in_sync(set, id, copy)))
 }
 
 /// If the scope should return to its configured writer and that member is up, returns its id and whether to move automatically.

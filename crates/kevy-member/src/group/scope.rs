@@ -83,6 +83,10 @@ impl Scope {
         self.term.as_ref().map(|term| &term.source)
     }
 
+    pub(super) fn supply(&self) -> Option<&Subscriber> {
+        self.supply.as_ref()
+    }
+
     /// This member's term as the writer, if clients, expiry and eviction can currently change the keys.
     pub(super) fn changing_term(&self) -> Option<&Term> {
         self.term

@@ -5,7 +5,7 @@
 //!
 //! | command | effect |
 //! | --- | --- |
-//! | `new 3 p:=a\|b OPTION...` | creates three stopped members. The options are `handback=auto`, `min-replicas=1` and `follow=*` |
+//! | `new 3 p:=a\|b OPTION...` | creates three stopped members. The options are `handback=auto`, `min-replicas=1`, `max-staleness=1s` and `follow=*` |
 //! | `group 3 p:=a\|b OPTION...` | the same, but the script begins when the members have started and elected their writers |
 //! | `scopes p:=a,q:=b` | sets `scopes` for the members that start from now on |
 //! | `crash a`, `start a`, `restart a` | ends or starts the process, or both. The log keeps all that was written |
@@ -73,6 +73,10 @@ const MUTANTS: &[(Mutation, &str)] = &[
         "takeover_is_refused_while_another_member_has_the_keys",
     ),
     (Mutation::SkipMerge, "changes_of_scopes_lose_no_write"),
+    (
+        Mutation::DeleteFormerCopy,
+        "former_follower_keeps_its_copy_until_another_is_in_sync",
+    ),
 ];
 
 #[test]

@@ -24,6 +24,7 @@ pub(crate) struct Settings {
     pub(crate) follows_all: bool,
     pub(crate) handback: Handback,
     pub(crate) min_replicas: usize,
+    pub(crate) max_staleness: Option<Duration>,
     pub(crate) timing: Timing,
     pub(crate) mutation: Mutation,
 }
@@ -99,7 +100,7 @@ impl Process {
             min_replicas: settings.min_replicas,
             outside_replicas: 0,
             max_lag: Duration::from_secs(10),
-            max_staleness: None,
+            max_staleness: settings.max_staleness,
             backlog_bytes: 1 << 20,
         };
         let elected = disk.log.elected.clone();

@@ -53,7 +53,7 @@ impl Upstream {
         let (domain, term) = (cx.domain(scope), cx.domain(scope).term());
         match domain.duty() {
             // Connect to the writer even if this member no longer replicates the scope. Its leftover keys may be deleted only once the
-            // writer is known to have all their writes.
+            // writer and its followers are known to have all their writes.
             Duty::Follow(member)
                 if domain.local().preferences.follows || !cx.copy(scope).is_empty() =>
             {

@@ -12,6 +12,7 @@ use super::{Upstream, note_progress};
 use crate::group::Host;
 use crate::group::context::{Context, RECORDS_BYTES, in_stream};
 use crate::group::links::Role;
+use crate::group::placement::is_former_copy_needed;
 use crate::group::table::Selection;
 use crate::keys::{entries_of, first_key};
 use crate::{Durability, LinkId, Notice};
@@ -55,7 +56,7 @@ enum Phase {
 #[derive(Debug)]
 pub(super) enum End {
     Done,
-    /// This member no longer needs the scope's keys, and can delete them because the writer has all their writes.
+    /// This member no longer needs the scope's keys, and can delete them because the writer and its followers have all their writes.
     Unwanted,
     Failed(String),
 }
@@ -119,6 +120,12 @@ impl Session {
     fn is_unwanted(&self, cx: &Context) -> bool {
         self.upstream.purpose == Purpose::Follow
             && !cx.domain(self.scope).local().preferences.follows
+            && !is_former_copy_needed(cx, self.scope)
+    }
+
+    /// Whether the writer is known to have every write of the local copy.
+    fn has_nothing_to_save(&self) -> bool {
+        self.is_streaming() || matches!(&self.phase, Phase::Spooling(_, lost) if !lost.has_any())
     }
 
     fn enter(&mut self, cx: &mut Context, phase: Phase) {
@@ -190,7 +197,7 @@ impl Session {
                 "the connection to {} ended: {fault}",
                 cx.peers().id(self.upstream.member)
             ))),
-            None if self.is_streaming()
+            None if self.has_nothing_to_save()
                 && self.is_unwanted(cx)
                 && cx.domain(self.scope).leader(cx.peers()).is_some() =>
             {

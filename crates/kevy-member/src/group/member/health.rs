@@ -69,13 +69,26 @@ impl Member {
         )
     }
 
-    /// A number that changes whenever a follower receives more of what only this member has. `None` if no follower is doing that.
+    /// A number that changes whenever another member receives more of what only this one has. `None` if none is doing that, or is
+    /// about to.
     pub fn transferred(&self) -> Option<u64> {
-        let scopes = self
+        let to_followers = self.scopes.iter().filter_map(|scope| {
+            self.unreplicated_of(scope)?;
+            scope.source()?.transferred()
+        });
+        let to_others = self
             .scopes
             .iter()
-            .filter(|scope| self.unreplicated_of(scope).is_some());
-        let progress = scopes.filter_map(|scope| scope.source()?.transferred());
-        progress.reduce(u64::wrapping_add)
+            .filter_map(|scope| self.transferred_to_others(scope));
+        to_followers.chain(to_others).reduce(u64::wrapping_add)
+    }
+
+    /// As [`Member::transferred`], for the members that do not follow the scope yet: an election winner, or one that is connecting.
+    pub(super) fn transferred_to_others(&self, scope: &Scope) -> Option<u64> {
+        if let Some(supply) = scope.supply() {
+            return Some(supply.progress().0);
+        }
+        self.unreplicated_of(scope)?;
+        scope.source()?.misses_follower(&self.cx).then_some(0)
     }
 }

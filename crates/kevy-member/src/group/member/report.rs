@@ -102,12 +102,14 @@ impl Member {
             .map(|index| self.cx.peers().id(index))
     }
 
-    /// Whether a connected follower lacks writes of this member: a shutdown should wait for it.
+    /// Whether a connected follower lacks writes of this member, or another member is about to get writes that only this one has. A
+    /// shutdown should wait for it.
     pub fn is_follower_behind(&self) -> bool {
         let is_behind = |scope: &Scope| {
             scope
                 .source()
                 .is_some_and(|source| source.lag(&self.cx) > 0)
+                || self.transferred_to_others(scope).is_some()
         };
         self.scopes.iter().any(is_behind)
             || !self.cx.feeds.is_consumed(&self.cx.feeds.ends(|_| true))

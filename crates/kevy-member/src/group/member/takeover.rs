@@ -74,9 +74,15 @@ impl Member {
             .set(&region, &true);
         cx.has_news = true;
         tracing::warn!(
-            "An operator has declared this member's keys of '{}' complete",
+            "An operator has declared this member's keys of '{}' complete. Writes that only the lost or absent members had are lost, even acknowledged ones",
             prefix.escape_ascii()
         );
+        let up = (cx.peers().others()).filter(|index| !cx.peers().is_down(*index));
+        if !cx.peers().quorum().is_met(up) && cx.router.table().len() > 1 {
+            tracing::warn!(
+                "The take-over waits until a majority of the members is up. Start the others, on empty directories if need be"
+            );
+        }
         Ok(())
     }
 

@@ -98,6 +98,18 @@ impl Source {
     /// Whether a follower belongs in the in-sync set, whose members must have every acknowledged write. Under `min_replicas_to_write`
     /// each of them delays writes, so followers that cannot take over are included only while none that can is.
     fn is_wanted(&self, cx: &Context, index: usize) -> bool {
+        let follows = |other| {
+            cx.status(self.scope, other)
+                .is_none_or(|status| status.preferences.follows)
+        };
+        if !follows(index) {
+            // A member keeps its former copy until a follower is in the set. Meanwhile it may be the only one to acknowledge writes.
+            let is_replaced = |other| follows(other) && self.is_in_set(cx, other);
+            return cx.policy.min_replicas > 0
+                && (cx.status(self.scope, index))
+                    .is_some_and(|status| status.copies.outer().position.is_some())
+                && !cx.peers().others().any(is_replaced);
+        }
         let is_standby = |other| {
             cx.is_candidate(self.scope, other)
                 && self.followers[other].ack().is_some()
@@ -109,14 +121,12 @@ impl Source {
         let is_named =
             row.writer == id || row.fallback == Some(id) || cx.is_candidate(self.scope, index);
         let is_reader = !(cx.is_unscoped(self.scope) || is_named);
-        cx.status(self.scope, index)
-            .is_none_or(|status| status.preferences.follows)
-            && !(cx.policy.min_replicas > 0
-                && is_reader
-                && cx
-                    .peers()
-                    .others()
-                    .any(|other| other != index && is_standby(other)))
+        !(cx.policy.min_replicas > 0
+            && is_reader
+            && cx
+                .peers()
+                .others()
+                .any(|other| other != index && is_standby(other)))
     }
 
     /// Whether a follower lags enough to leave the in-sync set. Under `min_replicas_to_write` it stays unless others can replace it.

@@ -11,7 +11,7 @@ use super::context::{Context, in_stream};
 use super::feeds::Acks;
 use crate::pacing::Pacing;
 use crate::{Action, Notice};
-use kevy_proto::domain::Position;
+use kevy_proto::domain::{Position, RoleName, Status};
 use kevy_proto::election::NodeId;
 use kevy_proto::mutant;
 use kevy_proto::time::{Instant, Now};
@@ -157,6 +157,18 @@ impl Source {
         progress
             .map(|(steps, acked)| steps.wrapping_add(acked.unwrap_or(0)))
             .reduce(u64::wrapping_add)
+    }
+
+    /// Whether a member that is up has yet to connect. One that has just lost its disk does not know yet what it follows.
+    pub(super) fn misses_follower(&self, cx: &Context) -> bool {
+        let will_follow =
+            |status: &Status| status.preferences.follows || status.role == RoleName::Recovering;
+        cx.peers().others().any(|index| {
+            self.subscriber(index).is_none()
+                && cx.peers().is_connected(index)
+                && cx.refusing & 1 << index == 0
+                && cx.status(self.scope, index).is_some_and(will_follow)
+        })
     }
 
     /// Whether the term is so new that missing followers are probably still connecting.

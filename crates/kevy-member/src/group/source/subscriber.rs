@@ -28,6 +28,8 @@ pub(in crate::group) struct Subscriber {
     /// The number of keys and bytes that the full sync has sent.
     copied: (u64, u64),
     steps: u64,
+    /// The bytes that the follower has processed before its first acknowledgement. On a slow link they arrive long after the last step.
+    received: u64,
     /// The last send reached the end of the stream.
     is_caught_up: bool,
     /// The log entries kept for this follower may exceed the backlog size, from the start of its full sync until it has caught up.
@@ -84,6 +86,7 @@ impl Subscriber {
             sync_requested: None,
             copied: (0, 0),
             steps: 0,
+            received: 0,
             is_caught_up: false,
             has_reserve: false,
         }
@@ -114,7 +117,8 @@ impl Subscriber {
 
     /// A value that changes whenever the follower makes progress.
     pub(in crate::group) fn progress(&self) -> (u64, Option<u64>) {
-        (self.steps, self.ack.map(|(applied, _)| applied))
+        let applied = self.ack.map(|(applied, _)| applied);
+        (self.steps.wrapping_add(self.received), applied)
     }
 
     /// Returns the offset after which this follower needs the backlog in memory, and the most bytes to keep for it.
@@ -164,6 +168,9 @@ impl Subscriber {
         }
         if let Some(fault) = cx.links.fault(self.link) {
             return Err(End::Lost(fault.to_owned()));
+        }
+        if self.ack.is_none() {
+            self.received = cx.links.credited(self.link);
         }
         if matches!(self.phase, Phase::Starting) {
             self.start(cx);
