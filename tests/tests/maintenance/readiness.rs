@@ -119,6 +119,25 @@ fn a_new_member_with_scopes_becomes_ready_before_the_others_have_heard_of_it() {
 }
 
 #[test]
+fn a_removed_member_that_returns_empty_becomes_ready_before_the_others_restart() {
+    let mut members = Members::start(4, 1, REPLICATED);
+    members.write_everywhere("SET k v");
+    members.set_peers("abc");
+    for index in 0..3 {
+        await_all_ready(&members, 4);
+        stop(&mut members, index);
+        members.start_again(index);
+    }
+    await_members(&members, "abc");
+    stop(&mut members, 3);
+    members.wipe(3);
+    members.set_peers("abcd");
+    members.start_again(3);
+    members.await_readiness(3, "ready");
+    assert_eq!(members.connect(3).run("GET k"), Reply::bulk("v"));
+}
+
+#[test]
 fn a_primary_that_stops_with_the_only_copy_of_some_writes_says_so() {
     let mut members = Members::start(3, 1, "");
     members.write_everywhere("SET k v");

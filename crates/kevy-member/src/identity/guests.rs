@@ -17,7 +17,11 @@ impl Identity {
             .as_ref()
             .map_or(table, |status| status.configured);
         let is_ours = |hello: Hello| hello.group.is_none() || hello.group == self.group();
-        self.membership.index_of(&from).is_none()
+        // A removed member stays in the table until the next restart. If it returns empty, it must learn the group's id as a guest,
+        // because nothing is sent to its address before it has shown that id.
+        let has_returned = self.members.is_removed(&from)
+            && theirs.hello.is_some_and(|hello| hello.group.is_none());
+        (self.membership.index_of(&from).is_none() || has_returned)
             && to == self.membership.own().id
             && self.group().is_some()
             && theirs.hello.is_some_and(is_ours)

@@ -349,10 +349,12 @@ impl Session {
         }
         let (position, synced) = (cx.copy(self.scope).position(), cx.copy(self.scope).synced);
         if synced != position && self.unsynced.is_none() {
-            // A member that lost data counts in elections again only after an fsync. Force one, since `appendfsync no` may never do it.
+            // A member counts in elections after a loss of data, and is ready after a start, only once it has synced. Force that, since
+            // `appendfsync no` may never do it.
+            let has_caught_up = cx.domain(self.scope).caught_up_at().is_some();
             self.request_sync(
                 cx,
-                if is_trusted {
+                if is_trusted && has_caught_up {
                     Durability::Synced
                 } else {
                     Durability::Forced
