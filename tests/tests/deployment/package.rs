@@ -15,6 +15,8 @@ fn the_package_holds_a_server_that_accepts_its_configuration_and_a_manual() {
     let mut command = Command::new("bash");
     command.args(["-c", script]).current_dir(directory.path());
     command.arg(repository().join("packaging/deb")).arg(kevy());
+    // At the default level, a busy machine does not compress a debug binary before the test's timeout.
+    command.env("DPKG_DEB_COMPRESSOR_LEVEL", "1");
     let output = succeed(command);
     for words in [
         "port = 6004",
