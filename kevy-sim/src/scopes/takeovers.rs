@@ -26,6 +26,7 @@ pub(super) struct Takeovers {
 
 /// The records that one member has written in one term.
 #[derive(Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 struct Stream {
     writer: usize,
     /// The last record that the writer had when it began. `None` if it began without keys, or with keys that have no position.
@@ -37,6 +38,8 @@ struct Stream {
     is_forced: bool,
     /// The operator has since destroyed the writer's data.
     is_destroyed: bool,
+    /// The writer had deleted its copy when the operator destroyed some member's data.
+    is_dropped: bool,
 }
 
 /// What a member is bound to have, because it has written or acknowledged it.
@@ -103,9 +106,13 @@ impl Takeovers {
     /// Whether a write that a reader has missed must be in a file of unreplicated keys, now that `writer` writes the scope.
     pub(super) fn must_be_saved(&self, write: StreamPosition, writer: usize) -> bool {
         let is_back = self.includes(self.copies[&writer].position(), write);
+        // The source of a move deletes its copy, so the write is then destroyed with the target's data.
+        let is_heir_destroyed = (self.streams.iter())
+            .any(|heir| heir.is_destroyed && self.includes(heir.parent, write));
         self.stream_of(write).is_some_and(|stream| {
+            let is_destroyed = stream.is_destroyed || (stream.is_dropped && is_heir_destroyed);
             !is_back
-                && !stream.is_destroyed
+                && !is_destroyed
                 && !self.has_lost_power_with(&self.copies[&stream.writer], write)
         })
     }
@@ -153,6 +160,7 @@ impl Takeovers {
             is_takeover,
             is_forced,
             is_destroyed: false,
+            is_dropped: false,
         });
         self.reach(member, start, now);
         is_takeover
@@ -244,6 +252,9 @@ impl Takeovers {
     pub(super) fn dropped_copy(&mut self, member: usize) {
         let copy = self.copies.entry(member).or_default();
         (copy.reached, copy.reported) = (Vec::new(), None);
+        for stream in &mut self.streams {
+            stream.is_dropped |= stream.writer == member;
+        }
     }
 
     /// A member's copy no longer counts in elections. `is_holder` says that an in-sync set names it as the writer.
@@ -378,6 +389,17 @@ mod tests {
         assert!(!takeovers.must_be_saved(at(1, 5), 1));
         takeovers.lost_data(0);
         assert!(!takeovers.must_be_saved(at(1, 4), 1));
+    }
+
+    #[test]
+    fn a_write_is_destroyed_with_the_next_writer_only_if_its_own_has_deleted_it() {
+        let mut takeovers = written(&[(1, 3)]);
+        take_over(&mut takeovers, 1, at(1, 3), 2);
+        takeovers.lost_data(1);
+        assert!(takeovers.must_be_saved(at(1, 3), 1));
+        takeovers.dropped_copy(0);
+        assert!(!takeovers.must_be_saved(at(1, 3), 1));
+        assert!(takeovers.must_be_saved(at(1, 4), 1));
     }
 
     #[test]
