@@ -46,8 +46,10 @@ fn a_failed_disk_after_an_edit_shows_a_copy_that_was_deleted_too_early() {
         scope_mutation: Mutation::DeleteFormerCopy,
         ..Run::default()
     };
-    let mut violations =
-        (0..SEEDS).filter_map(|number| simulate(orchestrated(number), &run).violation);
+    let with_scopes = (0..SEEDS * 4).map(|number| orchestrated(number * 2 + 1));
+    let mut violations = with_scopes
+        .filter(|options| options.cluster.is_some_and(|cluster| cluster.members == 3))
+        .filter_map(|options| simulate(options, &run).violation);
     assert!(violations.any(|of| of.check == "no_lost_ack"));
 }
 

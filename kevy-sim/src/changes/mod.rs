@@ -187,6 +187,9 @@ impl Scene for Play {
             }
         } else if let NodeEvent::Election(Effect::Report(Report::Voted { epoch, .. })) = event {
             self.votes.borrow_mut().insert((epoch.0, member));
+        } else if let (NodeEvent::Member(notice), Some(orchestrator)) = (event, &self.orchestrator)
+        {
+            orchestrator.see_notice(member, notice);
         } else if let NodeEvent::Scope(effect @ kevy_scope::Effect::Opened { .. }) = event {
             self.findings
                 .note(member, What::Says(format!("{effect:?}")));

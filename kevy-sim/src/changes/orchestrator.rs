@@ -2,7 +2,7 @@
 //! and does not wait for a slow link.
 
 use super::clients::Worker;
-use super::reads::{self, Reads, field};
+use super::reads::{self, Reads};
 use super::rollout::{self, Configuration, IN_FORCE_WITHIN, NAMED_MEMBERS, PAIRED_TABLES, TABLES};
 use super::{PREFIXES, Play};
 use crate::marks::Operation;
@@ -11,8 +11,10 @@ use crate::reply::request;
 use crate::swarm::{Options, pick};
 use crate::turmoil_host::{Crash, Gray, Node, SimulatedDisk};
 use crate::world::{World, simulated_time, sleep, spawn};
+use kevy_member::Notice;
 use kevy_proto::rng::Rng;
-use std::cell::{Cell, OnceCell};
+use std::cell::{Cell, OnceCell, RefCell};
+use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -33,6 +35,10 @@ pub(super) struct Orchestrator {
     loses_disks: bool,
     /// The host whose disk is to fail now.
     failing: Cell<Option<usize>>,
+    /// After this many more copies were replaced or deleted, the disk of the last one's writer fails.
+    countdown: Cell<Option<u64>>,
+    /// By scope: who has last written it.
+    writers: RefCell<BTreeMap<usize, usize>>,
 }
 
 impl Orchestrator {
@@ -43,6 +49,8 @@ impl Orchestrator {
             replaced: Cell::new(None),
             loses_disks: Rng::from_seed(options.seed ^ 0xd15c).below(3) > 0,
             failing: Cell::new(None),
+            countdown: Cell::new(None),
+            writers: RefCell::default(),
         })
     }
 
@@ -62,6 +70,18 @@ impl Orchestrator {
             self.hosts()[host].0.iter().for_each(SimulatedDisk::wipe);
             play.context().marks.perform(Operation::NewDisk);
             (play.findings).note_at(at, host, What::Trouble(Operation::NewDisk.name().into()));
+        }
+    }
+
+    pub(super) fn see_notice(&self, member: usize, notice: &Notice) {
+        if let Notice::Wrote(scope, _) = notice {
+            self.writers.borrow_mut().insert(scope.index(), member);
+        } else if let (Notice::Subscribed(scope, true), Some(left)) = (notice, self.countdown.get())
+        {
+            self.countdown.set(left.checked_sub(1));
+            if left == 0 {
+                (self.failing).set(self.writers.borrow().get(&scope.index()).copied());
+            }
         }
     }
 
@@ -167,7 +187,7 @@ impl Routines<'_> {
         for &host in &turns {
             self.restart(host, new, replaces).await;
             if loses_disk && turns.last() == Some(&host) {
-                self.lose_disk(host).await;
+                self.lose_disk().await;
             }
             // An empty member cannot sync from those with other prefixes. It then rightly stops the rollout.
             let patience = play.options().timing().down_after * EDIT_PATIENCE;
@@ -187,19 +207,23 @@ impl Routines<'_> {
         }
     }
 
-    /// Fails the disk of any member soon after `last` has restarted, when the copies are about to move to their new followers.
-    async fn lose_disk(&mut self, last: usize) {
-        let (play, orchestrator) = (self.play, self.orchestrator);
-        let down_after = play.options().timing().down_after;
-        let until = simulated_time() + down_after * 3;
-        while simulated_time() < until && field(&self.probe(last).await, "readiness") != "ready" {
+    /// Fails one disk after the last restart of an edit. It aims at a writer while the copies of its scope move to their new followers.
+    async fn lose_disk(&mut self) {
+        let (play, orchestrator, rng) = (self.play, self.orchestrator, &mut self.prober.rng);
+        let until = simulated_time()
+            + play
+                .options()
+                .timing()
+                .down_after
+                .mul_f64(3.0 * rng.unit_f64().sqrt());
+        play.incidents.note_failed_disk();
+        orchestrator.countdown.set(Some(pick(rng, &[0, 0, 1, 3])));
+        while simulated_time() < until && orchestrator.countdown.get().is_some() {
             sleep(AWAY).await;
         }
-        let rng = &mut self.prober.rng;
-        sleep(down_after.mul_f64(rng.unit_f64() * pick(rng, &[0.05, 0.3]))).await;
-        let host = rng.below(NAMED_MEMBERS as u64) as usize;
-        play.incidents.note_failed_disk();
-        orchestrator.failing.set(Some(host));
+        if orchestrator.countdown.take().is_some() {
+            (orchestrator.failing).set(Some(rng.below(NAMED_MEMBERS as u64) as usize));
+        }
         while orchestrator
             .failing
             .get()
@@ -208,14 +232,6 @@ impl Routines<'_> {
         {
             sleep(AWAY).await;
         }
-    }
-
-    /// The `INFO replication` of `host`, or nothing if it does not answer.
-    async fn probe(&mut self, host: usize) -> String {
-        self.prober.go_to(host);
-        let requests = vec![request(["INFO", "replication"])];
-        let replies = self.prober.ask(requests).await;
-        reads::text_of(replies.iter().flatten().next())
     }
 
     /// Returns to the former configuration, without waiting for members that cannot become ready.
@@ -247,8 +263,13 @@ impl Routines<'_> {
         let (play, began) = (self.play, simulated_time());
         let (mut until, mut host) = (began + IN_FORCE_WITHIN, 0);
         while host < count {
-            let info = self.probe(host).await;
-            if field(&info, "readiness") == "ready" {
+            self.prober.go_to(host);
+            let replies = self
+                .prober
+                .ask(vec![request(["INFO", "replication"])])
+                .await;
+            let info = reads::text_of(replies.iter().flatten().next());
+            if reads::field(&info, "readiness") == "ready" {
                 host += 1;
                 continue;
             }
