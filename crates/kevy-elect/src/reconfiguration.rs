@@ -144,12 +144,25 @@ impl Reconfiguration {
 
     /// Whether all remaining members have dropped `id` from `peers`. If it is the primary, it must hand over now.
     pub fn is_leaving(&self, id: &NodeId, now: Instant) -> bool {
-        self.proposal().is_some_and(|new| {
-            !new.contains(id)
-                && self
-                    .lacking(new, now, |status| self.agrees(status))
-                    .is_empty()
-        })
+        self.agreed_proposal(now)
+            .is_some_and(|new| !new.contains(id))
+    }
+
+    /// The proposed list, if all of its members are up and run with it. The change then needs no further restart.
+    #[doc(hidden)]
+    pub fn agreed_proposal(&self, now: Instant) -> Option<&[NodeId]> {
+        let agrees = |status: &ListStatus| self.agrees(status);
+        self.proposal()
+            .filter(|new| self.lacking(new, now, agrees).is_empty())
+    }
+
+    /// Whether this member is about to become a voter of a group that survives no failure until then.
+    #[doc(hidden)]
+    pub fn is_needed_as_voter(&self, now: Instant) -> bool {
+        let voters = &self.list.members;
+        voters.len() < 3
+            && !voters.contains(&self.membership.own().id)
+            && self.agreed_proposal(now).is_some()
     }
 
     /// This member's view of the member list, which is sent with each heartbeat.

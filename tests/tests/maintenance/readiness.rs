@@ -118,6 +118,45 @@ fn a_new_member_with_scopes_becomes_ready_before_the_others_have_heard_of_it() {
     grow(Some("bill:=a|b"));
 }
 
+/// The only voter `a` has a key, and `b` has copied it. `c` has not started, so the change of members is pending.
+fn begin_to_grow_from_one() -> Members {
+    let mut members = Members::new(3, 1, "");
+    members.set_peers("a");
+    members.start_again(0);
+    members.write(members.primary(), "SET k v");
+    members.set_peers("abc");
+    stop(&mut members, 0);
+    (0..2).for_each(|index| members.start_again(index));
+    members.await_readiness(1, "ready");
+    members
+}
+
+#[test]
+fn the_last_member_that_joins_a_group_of_one_is_ready_only_as_a_voter() {
+    let mut members = begin_to_grow_from_one();
+    members.start_again(2);
+    members.await_readiness(2, "ready");
+    assert_eq!(members.info(2, "group_members").as_deref(), Some("a,b,c"));
+}
+
+#[test]
+fn a_takeover_promotes_a_joining_member_after_the_only_voter_has_lost_its_disk() {
+    let mut members = begin_to_grow_from_one();
+    members.kill(0);
+    members.wipe(0);
+    members.start_again(0);
+    members.await_reply(1, "SCOPE TAKEOVER *", |reply| {
+        format!("{reply:?}").contains("does not vote yet")
+    });
+    members.start_again(2);
+    members.await_reply(1, "SCOPE TAKEOVER *", |reply| {
+        matches!(reply, Reply::Simple(_))
+    });
+    assert_eq!(members.primary(), 1);
+    await_members(&members, "abc");
+    (0..3).for_each(|index| await_value(&members, index, "k", "v"));
+}
+
 #[test]
 fn a_removed_member_that_returns_empty_becomes_ready_before_the_others_restart() {
     let mut members = Members::start(4, 1, REPLICATED);

@@ -15,7 +15,8 @@ impl Elector {
         }
         let is_ready =
             has_caught_up && primary.is_some_and(|id| self.membership.configured().contains(&id));
-        self.identity.drive(is_ready, now);
+        self.identity
+            .drive(is_ready || self.has_forced_newcomer(), now);
         self.has_news = true;
         if !self.identity.quorum().is_voter(self.members().own()) {
             self.domain_mut().resign();

@@ -5,14 +5,17 @@ use crate::base::Env;
 use crate::replication::Replication;
 use kevy_member::health::{CopyState, Replica, Unreplicated, Writer};
 use kevy_proto::replication::Epoch;
+use kevy_proto::time::Instant;
 
 impl Elector {
     /// Adds what the election knows to replication's view of this member's copy.
-    pub(crate) fn complete_replica(&self, mut replica: Replica) -> Replica {
+    pub(crate) fn complete_replica(&self, mut replica: Replica, now: Instant) -> Replica {
         let (domain, peers) = (self.domain(), self.members());
         if replica.state == CopyState::Intact && !domain.is_intact() {
             replica.state = CopyState::Missing;
         }
+        // An orchestrator must not replace one of the few voters before this member can stand in for it.
+        replica.has_caught_up &= !self.identity.members().is_needed_as_voter(now);
         // Before a group's first election nobody knows whose data it will keep.
         let is_forming = self.epoch() == Epoch(0) && !domain.is_edited(peers);
         replica.writer = match self.primary() {

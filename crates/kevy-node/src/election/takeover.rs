@@ -13,7 +13,7 @@ const VALID_FOR: u32 = 6;
 impl Elector {
     /// Lets this member be elected with the votes of members that have lost their data. Returns what that risks.
     pub(crate) fn force_takeover(&mut self, now: Instant) -> Result<String, String> {
-        self.check_takeover()?;
+        self.check_takeover(now)?;
         self.forced_until = Some(now + self.members().config().timing.down_after * VALID_FOR);
         self.has_news = true;
         let risk = format!(
@@ -24,7 +24,7 @@ impl Elector {
         Ok(risk)
     }
 
-    fn check_takeover(&self) -> Result<(), String> {
+    fn check_takeover(&self, now: Instant) -> Result<(), String> {
         let (domain, members) = (self.domain(), self.members());
         let up = (members.others()).filter(|index| self.status(*index).is_some());
         let better = up.clone().find(|index| {
@@ -52,6 +52,9 @@ impl Elector {
             _ if !domain.is_intact() || self.position.offset == 0 || self.hidden_at.is_some() => {
                 "ERR this server has no intact copy; run SCOPE TAKEOVER on a member that has one".into()
             }
+            _ if !members.quorum().is_voter(members.own()) && self.identity.members().agreed_proposal(now).is_none() => {
+                "ERR this server does not vote yet; start all members with its [cluster] peers, on empty directories if need be".into()
+            }
             _ if !members.quorum().is_met(up) => {
                 "ERR a majority of the members must be up; start the others, on empty directories if need be".into()
             }
@@ -61,6 +64,19 @@ impl Elector {
             _ => return Ok(()),
         };
         Err(refusal)
+    }
+
+    /// Whether the declaration was made on a member that is being added. It can stand only as a voter, so the change of members must go
+    /// ahead although there is no primary to catch up with.
+    pub(super) fn has_forced_newcomer(&self) -> bool {
+        let members = self.members();
+        let is_forced = |index: &usize| {
+            self.status(*index)
+                .is_some_and(|status| status.copies.outer().is_forced)
+        };
+        let own = self.forced_until.map(|_| members.own());
+        let mut forced = members.others().filter(is_forced).chain(own);
+        forced.any(|index| !members.quorum().is_voter(index))
     }
 
     /// Ends the declaration once there is a primary, or its time is over.

@@ -47,7 +47,7 @@ impl Member {
         Replica {
             state,
             writer,
-            has_caught_up,
+            has_caught_up: has_caught_up && !cx.identity.members().is_needed_as_voter(cx.now),
         }
     }
 

@@ -107,7 +107,9 @@ impl Shard {
         let replica = (self.replication.as_ref()).map(|replication| replication.replica(&self.env));
         let elector = self.election.as_deref().and_then(ElectionState::elector);
         match (replica, elector) {
-            (Some(replica), Some(elector)) => elector.complete_replica(replica),
+            (Some(replica), Some(elector)) => {
+                elector.complete_replica(replica, self.env.now().monotonic)
+            }
             (Some(replica), None) if !self.env.elects() => replica,
             _ => Replica {
                 state: CopyState::Intact,
