@@ -51,7 +51,7 @@ pub use shard::{drive, healing, host, switching};
 /// Types that kevy's own hosts use instead of the stable public ones. They may change in any release.
 #[doc(hidden)]
 pub mod internal {
-    pub use crate::base::{ClientFitter, ShardConfig, Tuning};
+    pub use crate::base::{ClientFitter, HangUpProbe, ShardConfig, Tuning};
     pub use crate::exec::Message;
     pub use crate::shard::mesh::{Host, Mesh};
 }

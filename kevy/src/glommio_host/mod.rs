@@ -51,7 +51,7 @@ use executor::Outstanding;
 use kevy_node::host::{
     Clock, Event, Load, Peer, Received, Sent, Slot, Spread, Storage, Transport, WaitLimit,
 };
-use kevy_node::internal::{ClientFitter, Host, Mesh, Message};
+use kevy_node::internal::{ClientFitter, HangUpProbe, Host, Mesh, Message};
 use kevy_node::log::DiskOperation;
 use kevy_proto::ids::ShardId;
 use kevy_proto::time::Now;
@@ -291,6 +291,14 @@ impl Host for GlommioHost {
             let server = &settings.server;
             probe::fit_clients(server.maxclients, server.threads, settings.replicates())
                 .unwrap_or(0)
+        }))
+    }
+
+    fn hang_up_probe(&self, slot: Slot) -> Option<HangUpProbe> {
+        // A weak reference does not keep the connection open.
+        let socket = Arc::downgrade(self.network.socket(slot)?);
+        Some(HangUpProbe::new(move || {
+            (socket.upgrade()).is_none_or(|socket| socket::has_hung_up(&socket))
         }))
     }
 }

@@ -26,6 +26,7 @@ use rustix::fd::{AsFd, AsRawFd, OwnedFd};
 use rustix::io::Errno;
 use rustix::net::{RecvFlags, SendAncillaryBuffer, SendFlags, recv, send, sendmsg};
 use std::io::{self, IoSlice};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 /// The poller token of the eventfd that wakes the shard.
@@ -45,7 +46,8 @@ pub(crate) struct Arrival {
 #[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 #[derive(Debug)]
 struct Connection {
-    socket: OwnedFd,
+    /// Other shards may look at the socket of a blocked client, to see whether it has gone.
+    socket: Arc<OwnedFd>,
     is_unix: bool,
     /// A send was partial, so the shard must be told when the socket is writable again.
     is_blocked: bool,
@@ -70,7 +72,7 @@ impl Connection {
         assigned: Option<Assigned>,
     ) -> Self {
         Self {
-            socket,
+            socket: Arc::new(socket),
             is_unix,
             is_blocked: false,
             has_ended: false,
@@ -309,14 +311,8 @@ impl Network {
         }
     }
 
-    /// Removes a connection from this shard without closing it. Returns its socket, and any bytes already read ahead.
-    pub(crate) fn detach(&mut self, slot: Slot) -> Option<(OwnedFd, Vec<u8>)> {
-        let unread = self.peek(slot).to_vec();
-        let socket = self.connections.get_mut(slot.index())?.take()?.socket;
-        self.closed.push(slot);
-        let source = &mut SourceFd(&socket.as_raw_fd());
-        self.poll.registry().deregister(source).ok()?;
-        Some((socket, unread))
+    pub(crate) fn socket(&self, slot: Slot) -> Option<&Arc<OwnedFd>> {
+        Some(&connection_at(&self.connections, slot)?.socket)
     }
 
     /// Leaks a connection's socket, so that it closes only when the process exits. The slot is not reused.

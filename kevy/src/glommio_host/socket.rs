@@ -1,5 +1,6 @@
 //! System calls on one connected socket.
 
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::fd::OwnedFd;
 use rustix::io::Errno;
 use rustix::net::{RecvFlags, Shutdown, recv, shutdown};
@@ -15,6 +16,12 @@ pub(super) fn retry<T>(mut call: impl FnMut() -> Result<T, Errno>) -> Result<T, 
             result => return result,
         }
     }
+}
+
+/// Whether the peer has closed its side, or the connection is broken. Unread input makes no difference.
+pub(super) fn has_hung_up(socket: &OwnedFd) -> bool {
+    let mut watched = [PollFd::new(socket, PollFlags::RDHUP)];
+    retry(|| poll(&mut watched, Some(&Timespec::default()))) == Ok(1)
 }
 
 /// Shuts down the write side and discards unread input. Closing a socket with unread bytes sends a reset,

@@ -1,6 +1,7 @@
 //! Clients that wait for keys, as clients see it; the same against Redis (`KEVY_TEST_SERVER=redis`).
 
 use kevy_tests::connection::{Connection, request};
+use kevy_tests::process::Signal;
 use kevy_tests::reply::Reply;
 use kevy_tests::server::{Server, Spec};
 use kevy_tests::slots::key_on_each_shard;
@@ -304,4 +305,54 @@ fn a_client_that_leaves_during_a_pause_takes_nothing_and_frees_its_place() {
         admin.run("CLIENT UNPAUSE");
         assert_eq!(admin.run("LLEN jobs"), Reply::Integer(2));
     });
+}
+
+/// Sends a slow command and then `pipeline`, and calls `meanwhile` before the slow command has ended.
+fn behind_slow_command(server: &mut Server, pipeline: &[&[&str]], meanwhile: impl FnOnce()) {
+    let mut slow = server.connect();
+    slow.run("PING");
+    server.process().signal(Signal::STOP);
+    let requests = [&["DEBUG", "SLEEP", "0.2"][..]].into_iter();
+    let requests: Vec<_> = requests.chain(pipeline.iter().copied()).collect();
+    let bytes: Vec<_> = requests.iter().flat_map(|words| request(words)).collect();
+    slow.send(&bytes).expect("sent");
+    meanwhile();
+    server.process().signal(Signal::CONT);
+    for _ in requests {
+        slow.read().expect("a reply");
+    }
+}
+
+#[test]
+fn a_blocked_client_that_leaves_during_a_slow_command_takes_nothing() {
+    for shards in [1, 4] {
+        let (mut server, keys) = (Spec::spread(shards).start(), keys());
+        let (mut one, mut other) = (server.connect(), server.connect());
+        block(&server, &mut one, &["BRPOP", &keys[0], "0"], 1);
+        block(&server, &mut other, &["BRPOP", &keys[1], &keys[2], "0"], 2);
+        let pushes = [0, 1, 2].map(|at| ["RPUSH", keys[at].as_str(), "job"]);
+        let pushes = pushes.each_ref().map(|words| &words[..]);
+        behind_slow_command(&mut server, &pushes, || drop((one, other)));
+        await_blocked(&server, 0);
+        let exists = ["EXISTS", &keys[0], &keys[1], &keys[2]];
+        assert_eq!(server.connect().ask(&exists), Reply::Integer(3));
+    }
+}
+
+#[test]
+fn a_blocking_pop_behind_a_slow_command_takes_nothing_if_its_client_has_hung_up() {
+    let mut server = Spec::threads(1).start();
+    let (mut gone, mut patient) = (server.connect(), server.connect());
+    gone.run("RPUSH jobs a b");
+    patient.run("PING");
+    behind_slow_command(&mut server, &[], || {
+        gone.send(b"BLPOP jobs 0\r\nSET later yes\r\n")
+            .expect("sent");
+        gone.finish_sending().expect("closed");
+        patient.send(b"BLPOP jobs 0\r\n").expect("sent");
+    });
+    assert!(gone.read().unwrap().error().contains("nothing was taken"));
+    assert_eq!(gone.read().unwrap().text(), "OK");
+    assert_eq!(strings(&patient.read().unwrap()), ["jobs", "a"]);
+    assert_eq!(patient.run("LLEN jobs"), Reply::Integer(1));
 }

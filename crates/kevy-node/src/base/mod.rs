@@ -4,6 +4,7 @@ mod config;
 mod connection;
 #[doc(hidden)]
 pub mod events;
+mod hang_up;
 mod injection;
 mod memory;
 pub(crate) mod mutants;
@@ -18,6 +19,7 @@ pub use config::{
 };
 pub use connection::{ConnectionKind, Peer, Slot};
 pub(crate) use events::NodeEvent;
+pub use hang_up::HangUpProbe;
 pub(crate) use injection::CHECKS_INVARIANTS;
 pub use injection::Injection;
 pub use mutants::Mutation;
@@ -97,6 +99,7 @@ pub(crate) struct Env {
     /// The shards to wake, without duplicates.
     wakes: Vec<ShardId>,
     fit_clients: Option<ClientFitter>,
+    prober: Option<hang_up::Prober>,
     injection: Injection,
     /// The fatal error that stops the shard, if any.
     failure: Option<String>,
@@ -132,6 +135,7 @@ impl Env {
             sockets: Sockets::default(),
             wakes: Vec::new(),
             fit_clients: None,
+            prober: None,
             injection: Injection::default(),
             failure: None,
             settings,

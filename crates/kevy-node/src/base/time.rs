@@ -10,6 +10,8 @@ use std::time::Duration;
 /// A longer gap between two clock readings counts as a stall, since even an idle shard wakes every second.
 const STALL: Duration = Duration::from_millis(1500);
 const NANOS_PER_MILLI: u64 = 1_000_000;
+/// An event-loop iteration of this length may have made clients give up on their requests.
+const LONG_TURN_NANOS: u64 = 100 * NANOS_PER_MILLI;
 
 /// Reads the clocks.
 pub trait Clock {
@@ -65,6 +67,9 @@ pub(super) struct Time {
     outdated_at: Instant,
     /// When this event-loop iteration began, or when it last finished waiting for a store's lock.
     working_since: Instant,
+    turn_began: Instant,
+    /// Until this time, requests may be read that have waited for a long event-loop iteration.
+    backlog_until: Instant,
 }
 
 impl fmt::Debug for Time {
@@ -100,6 +105,33 @@ impl Env {
     #[inline]
     pub(crate) fn end_waiting(&mut self) {
         self.time.working_since = self.now.monotonic;
+    }
+
+    /// Begins an event-loop iteration at the last clock reading.
+    #[inline]
+    pub(crate) fn begin_turn(&mut self) {
+        self.time.turn_began = self.now.monotonic;
+        self.end_waiting();
+    }
+
+    /// Ends an event-loop iteration. Returns [`Env::time_at_work`].
+    #[inline]
+    pub(crate) fn end_turn(&mut self) -> Duration {
+        let now = self.clock();
+        if self.is_turn_long(now) {
+            self.time.backlog_until = Instant::from_nanos(now.nanos + LONG_TURN_NANOS);
+        }
+        now.saturating_since(self.time.working_since)
+    }
+
+    #[inline]
+    fn is_turn_long(&self, now: Instant) -> bool {
+        self.time.turn_began.nanos + LONG_TURN_NANOS <= now.nanos
+    }
+
+    /// Whether the request that runs now may have waited for a slow command, in its socket or for a latch.
+    pub(crate) fn was_held_up(&self) -> bool {
+        self.time.turn_began < self.time.backlog_until || self.is_turn_long(self.clock())
     }
 
     /// How long the shard has worked since it last waited.

@@ -4,14 +4,23 @@
 //! replies. Such a client closes at once, whereas one that gives up has waited first.
 
 use super::Shard;
+use super::mesh::Host;
 use crate::clients::{Session, State};
 use kevy_proto::time::Instant;
+use std::cell::RefCell;
+use std::rc::Rc;
 use std::time::Duration;
 
 /// A client that closes its connection at least this long after its last request has given up waiting for the reply.
 const PATIENCE: Duration = Duration::from_millis(100);
 
 impl Shard {
+    /// Lets blocking commands ask the host whether their client has gone.
+    pub(super) fn watch_hang_ups<H: Host + 'static>(&mut self, host: Rc<RefCell<H>>) {
+        self.env
+            .set_prober(move |slot| host.borrow().hang_up_probe(slot));
+    }
+
     /// Records that the connections have been read up to now. The cron calls this.
     pub(super) fn note_connections_read(&mut self) {
         self.lifecycle.crons = if self.is_congested() {

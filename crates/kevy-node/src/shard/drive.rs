@@ -55,6 +55,7 @@ pub async fn drive<H: Host + 'static>(
     shard.exec.allow_attachments();
     shard.set_shares_cores(host.borrow().shares_cores());
     shard.env.set_clock(host.clone());
+    shard.watch_hang_ups(Rc::clone(&host));
     shard.env.set_client_fitter(host.borrow().fitter());
     shard
         .durability

@@ -1,6 +1,6 @@
 //! The part of a host that carries messages between shards.
 
-use crate::base::{ClientFitter, Injection};
+use crate::base::{ClientFitter, HangUpProbe, Injection, Slot};
 use crate::exec::Message;
 use crate::shard::host::{Clock, Storage, Transport};
 use kevy_proto::ids::ShardId;
@@ -9,6 +9,11 @@ use kevy_proto::ids::ShardId;
 pub trait Host: Transport + Mesh + Clock + Storage {
     /// The function that raises the host's connection limit, if the host has a limit. Called once.
     fn fitter(&self) -> Option<ClientFitter>;
+
+    /// A probe that notices when the client at `slot` closes its side of the connection.
+    fn hang_up_probe(&self, _slot: Slot) -> Option<HangUpProbe> {
+        None
+    }
 }
 
 /// Messages between the shards of one process: bounded queues, first in first out per ordered pair of shards, never lost.

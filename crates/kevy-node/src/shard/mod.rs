@@ -202,7 +202,7 @@ impl Shard {
             self.env.keep_alives().note_turn(id, now.monotonic);
         }
         self.set_time(now);
-        self.env.end_waiting();
+        self.env.begin_turn();
         self.clients.make_room_for_mail(&mut self.env, &self.stores);
         self.evict_clients();
         self.end_pause_if_due();
@@ -294,7 +294,7 @@ impl Shard {
     /// Ends the event-loop iteration that [`Shard::handle_time`] began, and records its duration. Debug builds and the simulator also
     /// check the invariants of all components.
     pub fn end_turn(&mut self) {
-        let took = self.env.time_at_work();
+        let took = self.env.end_turn();
         let stats = self.metrics.stats();
         stats.longest_turn = stats.longest_turn.max(took);
         stats.busy += took;

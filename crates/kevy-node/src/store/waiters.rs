@@ -3,6 +3,7 @@
 use super::data::shrink;
 use super::ordered_keys::OrderedKeys;
 use super::{DatabaseKey, KeyRef};
+use crate::base::HangUpProbe;
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
 use kevy_engine::commands::{claims_idle_entries, has_idle_entries};
@@ -30,6 +31,8 @@ pub(crate) struct BlockedRequest {
     /// The stores of all its keys.
     pub(crate) stores: Vec<ShardId>,
     pub(crate) needs: Needs,
+    /// Set if serving the client takes something away. Its own shard may be too busy to notice that it has gone.
+    pub(crate) hang_up: Option<HangUpProbe>,
     /// Cleared by whoever serves or cancels it, so that exactly one of the two happens.
     pub(crate) is_waiting: Mutex<bool>,
 }

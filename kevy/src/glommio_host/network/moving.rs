@@ -5,7 +5,8 @@ use super::{Arrival, Connection, Network};
 use kevy_node::host::{Event, Peer, Slot};
 use kevy_proto::ids::ShardId;
 use mio::unix::SourceFd;
-use rustix::fd::AsRawFd;
+use rustix::fd::{AsRawFd, OwnedFd};
+use std::sync::Arc;
 
 /// Each read or write adds this many bytes to a connection's measured traffic, so that load balancing also accounts for the cost
 /// of the system call.
@@ -155,6 +156,16 @@ impl Network {
         });
         self.closed.extend(moved.map(|_| slot));
         moved
+    }
+
+    /// Removes a connection from this shard without closing it. Returns its socket, and any bytes already read ahead.
+    pub(crate) fn detach(&mut self, slot: Slot) -> Option<(OwnedFd, Vec<u8>)> {
+        let unread = self.peek(slot).to_vec();
+        let socket = self.connections.get_mut(slot.index())?.take()?.socket;
+        self.closed.push(slot);
+        let source = &mut SourceFd(&socket.as_raw_fd());
+        self.poll.registry().deregister(source).ok()?;
+        Some((Arc::into_inner(socket)?, unread))
     }
 
     /// Hands a connection to shard `to`. Implements [`Transport::pass_on`](kevy_node::host::Transport::pass_on). If the target's inbox is

@@ -4,6 +4,7 @@
 //! changes such a key retries the waiting commands before it releases its latches, and sends their replies.
 
 use super::keys::Call;
+use crate::base::HangUpProbe;
 use crate::clients::{Asker, Mail, Selection, Session};
 use crate::shard::Shard;
 use crate::store::Needs;
@@ -21,12 +22,22 @@ use std::sync::Arc;
 /// How many keys one connection may wait for at once.
 pub const AWAITED_KEYS_PER_CONNECTION: usize = 65_536;
 
+const HUNG_UP: ErrorReply = ErrorReply::text(
+    "ERR the client closed its connection while this command was held up, so nothing was taken",
+);
+
 impl Shard {
     /// Runs a blocking command such as `BLPOP`, and blocks the session if there is no data for it. The caller must have found the stores
     /// of its keys.
     pub(in crate::exec) fn run_or_block(&mut self, session: &mut Session, call: Call<'_>) {
         if call.args.len() > AWAITED_KEYS_PER_CONNECTION {
             return self.reply_error(session, &ErrorReply::text("ERR too many keys to wait for"));
+        }
+        // A client may close its side at once and still read the reply, so a hang-up counts only after a delay.
+        if self.env.was_held_up()
+            && (self.probe_for_pop(session, call)).is_some_and(|probe| probe.has_hung_up())
+        {
+            return self.reply_error(session, &HUNG_UP);
         }
         let mut reply = BytesMut::new();
         let Some(wait) = self.run_planned(call, &mut reply) else {
@@ -40,6 +51,12 @@ impl Shard {
         if let Some(blocked) = &mut session.blocked {
             blocked.set_waiter(waiter);
         }
+    }
+
+    /// A probe of the session's connection, if `call` takes something that would be lost with its reply.
+    fn probe_for_pop(&self, session: &Session, call: Call<'_>) -> Option<HangUpProbe> {
+        let slot = call.command.is_write().then_some(session.slot)?;
+        self.env.hang_up_probe(slot)
     }
 
     /// Whether a blocked client needs the global lock even for one store: its reply must be ordered among
@@ -74,6 +91,7 @@ impl Shard {
             awaited: wait.awaited,
             stores: self.stores.held().to_vec(),
             needs,
+            hang_up: self.probe_for_pop(session, call),
             is_waiting: Mutex::new(true),
         });
         let (args, mut positions) = (waiter.request.args(), Vec::new());
@@ -193,7 +211,8 @@ impl Shard {
 
     fn serve(&mut self, id: ShardId, waiter: &BlockedRequest) {
         let mut is_waiting = waiter.is_waiting.lock();
-        if !*is_waiting {
+        // A client that has hung up stays marked as waiting, so that its own shard cancels the wait when it reads the end of the input.
+        if !*is_waiting || (waiter.hang_up.as_ref()).is_some_and(HangUpProbe::has_hung_up) {
             return self.stores.get(id).waiters.remove(waiter.connection);
         }
         if self.stores.is_exclusive() {
