@@ -209,7 +209,7 @@ impl Shard {
                 }
             };
             tracing::warn!(
-                "{lack}. They exist only in this server's data directory: keep that, and start this server again before the others take writes"
+                "{lack}. The missing writes exist only in this server's data directory: keep that, and start this server again before the others take writes"
             );
         }
     }

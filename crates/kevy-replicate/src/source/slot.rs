@@ -130,9 +130,14 @@ impl Source {
     #[doc(hidden)]
     pub fn transferred(&self) -> u64 {
         let synced = self.links.values().filter_map(|link| link.synced_bytes);
-        let connected = self.slots.values().filter(|slot| slot.link.is_some());
+        let connected = self.slots.values().filter_map(|slot| {
+            // A large entry takes long on a slow link, and no acknowledgement shows how much of it has arrived. So each one counts.
+            let awaits_large = slot.acked < self.links.get(&slot.link?)?.last_large;
+            let heard_at = slot.heard_at.filter(|_| awaits_large);
+            Some((slot.acked).wrapping_add(heard_at.map_or(0, |at| at.nanos)))
+        });
         (synced.map(|bytes| bytes as u64))
-            .chain(connected.map(|slot| slot.acked))
+            .chain(connected)
             .fold(0, u64::wrapping_add)
     }
 

@@ -147,7 +147,7 @@ impl Source {
                 link.queue(batch.split().freeze());
                 link.queue(payload);
                 link.queue(Bytes::from_static(LINE_END));
-                link.next += 1;
+                (link.last_large, link.next) = (link.next, link.next + 1);
                 break;
             } else {
                 break;

@@ -33,6 +33,21 @@ fn a_replica_that_does_not_read_blocks_no_other() {
 }
 
 #[test]
+fn a_repeated_acknowledgement_is_progress_only_while_a_large_entry_is_on_its_way() {
+    let mut source = source(10_000_000, 10);
+    greet(&mut source, 1, &at(A, 1, 10));
+    for (offset, bytes, is_progress) in [(10, 100, false), (11, 1_000_000, true), (12, 100, false)]
+    {
+        source.append(effects(offset, bytes));
+        said(&mut source, 1);
+        ack(&mut source, 1, offset, seconds(2 * offset));
+        let before = source.transferred();
+        ack(&mut source, 1, offset, seconds(2 * offset + 1));
+        assert_eq!(source.transferred() != before, is_progress, "{offset}");
+    }
+}
+
+#[test]
 fn a_write_during_a_promotion_reaches_a_fresh_replica() {
     let mut old = source(1 << 20, 3);
     let mut promoted = Source::new(config(1 << 20), History::unknown(), 0);
