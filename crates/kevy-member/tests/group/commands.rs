@@ -4,6 +4,7 @@ use super::network::Members;
 use super::site::{Disk, Log, Process, id};
 use super::transcript::{STEP, Scripted, member, members};
 use kevy_member::Refusal;
+use kevy_member::health::{Readiness, Server, judge};
 use kevy_proto::domain::{History, Position, SavedKeys};
 use kevy_proto::resp::{ErrorReply, RequestBuffer};
 use kevy_scope::Handback;
@@ -47,6 +48,14 @@ impl Members {
                 self.disks[member(to)] = self.disks[member(from)].clone();
             }
             ["fill-memory", name] => self.process(member(name)).store.is_full = true,
+            ["probe", names] => members(names).for_each(|own| {
+                let member = &mut self.process(own).member;
+                let readiness = (member.replicas())
+                    .map_or(Readiness::Loading, |all| judge(Server::default(), all));
+                member.set_ready(readiness == Readiness::Ready);
+                self.world
+                    .report(own, format!("readiness: {}", readiness.name()));
+            }),
             ["keys"] => (0..self.world.members).for_each(|own| self.report_keys(own)),
             ["set", names, ref keys @ ..] => {
                 for own in members(names) {

@@ -17,6 +17,7 @@
 //! | `fill-memory c` | `c` has no room for more keys |
 //! | `set a KEY...`, `get a KEY` | a client's request. `set` then lets 0.1 s pass |
 //! | `move a p: a c`, `abort a p:`, `takeover a p:` | `MOVE-SCOPE p: a c`, `MOVE-SCOPE p: ABORT` or `SCOPE TAKEOVER p:`, sent to `a` |
+//! | `probe a` | judges whether `a` is ready, and lets it tell the others |
 //! | `keys`, `list a`, `info a FIELD` | shows each member's keys and those that it has saved to files, `SCOPE LIST`, or a field of `INFO` |
 //!
 //! A script fails if two members accept writes to one key.

@@ -31,6 +31,7 @@ impl Member {
 
     /// Sets whether the other members are told that this one is ready for clients.
     pub fn set_ready(&mut self, is_ready: bool) {
+        self.is_ready = is_ready;
         if std::mem::replace(&mut self.discovery.own_mut().is_unready, !is_ready) == is_ready {
             self.cx.group.notify_all();
         }

@@ -33,7 +33,7 @@ impl Member {
             Some(index) if index == cx.peers().own() => Writer::Own,
             Some(_) if domain.is_outvoted(cx.peers()) => Writer::Absent,
             Some(_) => Writer::Other,
-            None if !scope.has_had_winner && domain.expects_writer(cx.peers()) => Writer::Expected,
+            None if self.expects_writer(scope) && !self.stays_ready() => Writer::Expected,
             None => Writer::Absent,
         };
         // A member that may take over has caught up only once a majority knows that, because it cannot be elected before.
@@ -49,6 +49,26 @@ impl Member {
             writer,
             has_caught_up: has_caught_up && !cx.identity.members().is_needed_as_voter(cx.now),
         }
+    }
+
+    /// Whether a scope is about to get a writer: its first election since this member's start is due, or a winner is catching up.
+    fn expects_writer(&self, scope: &Scope) -> bool {
+        let (cx, domain) = (&self.cx, self.cx.domain(scope.index));
+        let leader = (domain.leader(cx.peers())).and_then(|index| cx.status(scope.index, index));
+        (domain.leads() && !scope.is_standing_in(cx))
+            || leader.is_some_and(|status| status.preferences.is_opening)
+            || (!scope.has_had_winner && domain.expects_writer(cx.peers()))
+    }
+
+    /// Whether this is the first of the ready members. At the end of an edit it answers reads until there is a writer, while the others
+    /// halt the rollout. It takes two others to do that, because one of them may become the writer, and so ready.
+    fn stays_ready(&self) -> bool {
+        let peers = self.cx.peers();
+        let is_ready = |index: usize| {
+            let heard = self.discovery.heard()[index].as_ref();
+            !peers.is_down(index) && heard.is_some_and(|heard| !heard.is_unready)
+        };
+        self.is_ready && peers.quorum().members() >= 3 && !(0..peers.own()).any(is_ready)
     }
 
     /// For each scope of which no other member has everything, its prefix and what only this member has.

@@ -31,6 +31,7 @@ const PASSES_PER_TURN: usize = 8;
 
 /// One member of a group with scopes.
 #[derive(Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 pub struct Member {
     cx: Context,
     phase: Phase,
@@ -39,6 +40,8 @@ pub struct Member {
     heartbeats: Heartbeats,
     sharing: sharing::Sharing,
     discovery: Discovery,
+    /// The host has last judged this member ready for clients. An embedded store never does.
+    is_ready: bool,
     /// The shared state of the pings that renew leases during slow commands, if enabled, and the count of its changes handled so far.
     keep_alives: Option<(Arc<KeepAlives>, u64)>,
     files: Files,

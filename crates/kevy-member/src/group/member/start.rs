@@ -86,6 +86,7 @@ impl Member {
             scopes: table.iter().map(|(index, _)| Scope::new(index)).collect(),
             heartbeats: Heartbeats::new(router.membership()),
             discovery: Discovery::new(Announcement::default(), members),
+            is_ready: false,
             sharing: super::sharing::Sharing::default(),
             keep_alives: None,
             files: Files::new(),
