@@ -192,6 +192,10 @@ impl Report {
                     format!("{name} is not one of the members {old}, and does not vote"),
                     "To add it, restart the others in turn with it in peers. If it was removed, stop it",
                 ),
+                "pending" if old == new => self.add(
+                    format!("{name} has not stored the members {new} yet"),
+                    "Wait a moment. If this lasts, check its disk",
+                ),
                 "pending" if self.examine_leaving(&new) => {}
                 "pending" => self.add(
                     format!("the change of members from {old} to {new} waits for {}", self.lacking_peers(&new).as_deref().unwrap_or(others)),
@@ -414,7 +418,8 @@ impl Report {
             info.text("election_role").is_some() && info.text("slave_priority") == Some("0")
         };
         let intact = || (own.clone()).filter(|(_, info)| !info.is_set("election_needs_resync"));
-        let do_all_decline = intact().any(declines) && intact().all(declines);
+        // A higher priority does not help if most members have lost their data.
+        let do_all_decline = intact().count() * 2 > own.clone().count() && intact().all(declines);
         let patience = patience.or(do_all_decline.then_some(
             "All of these that have a copy have replica-priority 0. Raise it on one with CONFIG SET, or start a member that may lead",
         ));
