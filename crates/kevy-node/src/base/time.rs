@@ -10,8 +10,13 @@ use std::time::Duration;
 /// A longer gap between two clock readings counts as a stall, since even an idle shard wakes every second.
 const STALL: Duration = Duration::from_millis(1500);
 const NANOS_PER_MILLI: u64 = 1_000_000;
-/// An event-loop iteration of this length may have made clients give up on their requests.
-const LONG_TURN_NANOS: u64 = 100 * NANOS_PER_MILLI;
+/// A wait of this length may have made a client give up on its request.
+const LONG_WAIT_NANOS: u64 = 100 * NANOS_PER_MILLI;
+
+#[inline]
+fn is_long(from: Instant, until: Instant) -> bool {
+    from.nanos + LONG_WAIT_NANOS <= until.nanos
+}
 
 /// Reads the clocks.
 pub trait Clock {
@@ -118,20 +123,16 @@ impl Env {
     #[inline]
     pub(crate) fn end_turn(&mut self) -> Duration {
         let now = self.clock();
-        if self.is_turn_long(now) {
-            self.time.backlog_until = Instant::from_nanos(now.nanos + LONG_TURN_NANOS);
+        if is_long(self.time.turn_began, now) {
+            self.time.backlog_until = Instant::from_nanos(now.nanos + LONG_WAIT_NANOS);
         }
         now.saturating_since(self.time.working_since)
     }
 
-    #[inline]
-    fn is_turn_long(&self, now: Instant) -> bool {
-        self.time.turn_began.nanos + LONG_TURN_NANOS <= now.nanos
-    }
-
-    /// Whether the request that runs now may have waited for a slow command, in its socket or for a latch.
-    pub(crate) fn was_held_up(&self) -> bool {
-        self.time.turn_began < self.time.backlog_until || self.is_turn_long(self.clock())
+    /// Whether a request that was read at `read_at`, and runs now, may have waited long: in its socket, in its session or for a latch.
+    pub(crate) fn was_held_up(&self, read_at: Instant) -> bool {
+        let began = self.time.turn_began;
+        began < self.time.backlog_until || is_long(began.min(read_at), self.clock())
     }
 
     /// How long the shard has worked since it last waited.

@@ -34,7 +34,7 @@ impl Shard {
             return self.reply_error(session, &ErrorReply::text("ERR too many keys to wait for"));
         }
         // A client may close its side at once and still read the reply, so a hang-up counts only after a delay.
-        if self.env.was_held_up()
+        if self.env.was_held_up(session.heard_at)
             && (self.probe_for_pop(session, call)).is_some_and(|probe| probe.has_hung_up())
         {
             return self.reply_error(session, &HUNG_UP);
