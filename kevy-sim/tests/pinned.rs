@@ -109,21 +109,8 @@ fn steady_writes_do_not_starve_a_full_sync_with_a_small_backlog() {
 }
 
 #[test]
-fn a_half_loaded_copy_is_neither_served_nor_erased_when_the_writer_returns_with_other_data() {
-    pinned(&scopes(7_502_148), "partial_copy_disputes_unknown_keys");
-}
-
-#[test]
 fn a_half_loaded_copy_saves_the_writes_that_a_forced_takeover_lacks() {
     pinned(&scopes(7_701_276), "partial_copy_saves_its_keys");
-}
-
-#[test]
-fn scopes_that_return_while_the_members_leave_scope_mode_get_writers() {
-    pinned(
-        &scopes(8_810_177),
-        "majority_is_empty_after_leaving_scope_mode",
-    );
 }
 
 #[test]

@@ -5,7 +5,7 @@ use super::site::{Disk, Log, Process, id};
 use super::transcript::{STEP, Scripted, member, members};
 use kevy_member::Refusal;
 use kevy_member::health::{Readiness, Server, judge};
-use kevy_proto::domain::{History, Position, SavedKeys};
+use kevy_proto::domain::{Contents, History, Position, SavedKeys};
 use kevy_proto::resp::{ErrorReply, RequestBuffer};
 use kevy_scope::Handback;
 use std::time::Duration;
@@ -21,6 +21,8 @@ impl Members {
                 self.world.end_setup();
             }
             ["scopes", scopes] => self.settings.scopes = scopes.into(),
+            ["scopes"] => self.settings.scopes.clear(),
+            ["half-load", name] => half_load(&mut self.disks[member(name)].log),
             ["start", names] => members(names).for_each(|own| self.start(own)),
             ["crash", names] => members(names).for_each(|own| self.crash(own)),
             ["restart", names] => {
@@ -209,5 +211,14 @@ fn seeded(words: &[&str]) -> Log {
         keys: keys.iter().map(ToString::to_string).collect(),
         copies: None,
         elected,
+    }
+}
+
+fn half_load(log: &mut Log) {
+    for (_, copy) in &mut log.copies.as_mut().expect("it has run").0 {
+        *copy = copy.map(|contents| {
+            let branch = contents.history().map(|history| history.position().branch);
+            branch.map_or(Contents::Empty, Contents::Loading)
+        });
     }
 }

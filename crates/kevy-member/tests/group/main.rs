@@ -7,13 +7,14 @@
 //! | --- | --- |
 //! | `new 3 p:=a\|b OPTION...` | creates three stopped members. The options are `handback=auto`, `min-replicas=1`, `max-staleness=1s` and `follow=*` |
 //! | `group 3 p:=a\|b OPTION...` | the same, but the script begins when the members have started and elected their writers |
-//! | `scopes p:=a,q:=b` | sets `scopes` for the members that start from now on |
+//! | `scopes p:=a,q:=b` | sets `scopes` for the members that start from now on. Without an argument it removes the last scope |
 //! | `crash a`, `start a`, `restart a` | ends or starts the process, or both. The log keeps all that was written |
 //! | `power-off a`, `wipe a` | ends the process. The log keeps what was synced, or the whole disk is erased |
 //! | `sync a` | syncs the log, which otherwise happens only when the member asks for it |
 //! | `shut-down a` | `a` hands its scopes over and exits, as after `SIGTERM` but without a time limit |
 //! | `seed a KEY...`, `seed a at=5:3 KEY...` | gives a stopped member keys from before scopes; with `at`, from a group with elections |
 //! | `delete a FILE`, `copy-directory b a` | changes the data directory of the stopped member `a` |
+//! | `half-load b` | makes the copies of the stopped member `b` look like the remains of a full sync |
 //! | `fill-memory c` | `c` has no room for more keys |
 //! | `set a KEY...`, `get a KEY` | a client's request. `set` then lets 0.1 s pass |
 //! | `move a p: a c`, `abort a p:`, `takeover a p:` | `MOVE-SCOPE p: a c`, `MOVE-SCOPE p: ABORT` or `SCOPE TAKEOVER p:`, sent to `a` |
@@ -30,6 +31,7 @@ mod transcript;
 
 use kevy_scope::Mutation;
 use network::Members;
+use std::cell::RefCell;
 use std::time::Duration;
 use transcript::Scripted;
 
@@ -87,6 +89,28 @@ fn scripts_detect_the_bugs_injected_into_the_member() {
         .filter(|(mutant, script)| transcript::passes(script, Members::new(*mutant)))
         .collect();
     assert!(survivors.is_empty(), "not detected: {survivors:?}");
+}
+
+/// The `mark!` statements of situations that the simulator rarely reaches, and the script that must reach each.
+const MARKS: &[(&str, &str)] = &[
+    (
+        "partial_copy_disputes_unknown_keys",
+        "half_loaded_copy_is_neither_served_nor_erased_when_the_writer_has_other_data",
+    ),
+    (
+        "majority_is_empty_after_leaving_scope_mode",
+        "scopes_that_return_while_the_members_leave_scope_mode_get_writers",
+    ),
+];
+
+#[test]
+fn scripts_of_rare_situations_reach_them() {
+    thread_local!(static REACHED: RefCell<Vec<&'static str>> = RefCell::default());
+    kevy_elect::marks::listen(|mark| REACHED.with_borrow_mut(|all| all.push(mark)));
+    for (mark, script) in MARKS {
+        let passes = transcript::passes(script, Members::new(Mutation::None));
+        assert!(passes && REACHED.take().contains(mark), "{script}");
+    }
 }
 
 #[test]

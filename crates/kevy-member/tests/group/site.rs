@@ -84,7 +84,10 @@ impl Process {
             .collect();
         let membership = Membership::parse(ids[own], &peers.join(",")).expect("members");
         let table = ScopeTable::parse(&settings.scopes, &ids).expect("a table");
-        let router = Arc::new(Router::new(membership, table.expect("scopes")));
+        let router = Arc::new(Router::new(
+            membership,
+            table.unwrap_or_else(|| ScopeTable::of_prefixes([])),
+        ));
         let follow = if settings.follows_all { "*" } else { "none" };
         let config = MemberConfig {
             duties: Duties {
