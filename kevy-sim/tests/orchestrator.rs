@@ -10,7 +10,7 @@ use kevy_sim::simulation::{Run, simulate};
 use kevy_sim::swarm::Options;
 
 /// The default sweep, which has to catch every mutant.
-const SEEDS: u64 = 48;
+const SEEDS: u64 = 72;
 
 /// The seeds with an orchestrator, in order, each without and with scopes.
 fn orchestrated(number: u64) -> Options {
@@ -55,18 +55,20 @@ fn a_failed_disk_after_an_edit_shows_a_copy_that_was_deleted_too_early() {
 
 #[test]
 fn each_check_of_readiness_finds_its_mutant() {
+    // The number says where in the sweep the search begins.
     let mutants = [
-        (Mutant::ReadyWithoutCopy, "no_lost_ack"),
-        (Mutant::ReadyBeforeCatchUp, "ready_has_earlier_writes"),
-        (Mutant::StalenessByArrival, "staleness_is_bounded"),
+        (Mutant::ReadyWithoutCopy, "no_lost_ack", 0),
+        (Mutant::ReadyBeforeCatchUp, "ready_has_earlier_writes", 66),
+        (Mutant::StalenessByArrival, "staleness_is_bounded", 0),
     ];
-    for (mutant, check) in mutants {
+    for (mutant, check, first) in mutants {
         let run = |number| {
             with_mutant(Some(mutant), || {
                 simulate(orchestrated(number), &Run::default())
             })
         };
-        let mut violations = (0..SEEDS).filter_map(|number| run(number).violation);
+        let numbers = (first..SEEDS).chain(0..first);
+        let mut violations = numbers.filter_map(|number| run(number).violation);
         assert!(
             violations.any(|of| of.check == check),
             "{mutant:?} survives"
