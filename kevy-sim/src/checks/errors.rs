@@ -65,6 +65,7 @@ const OF_ADMINISTRATION: &[(&str, &[&str])] = &[
             "ERR '*' is the primary; *",
             "ERR this group has never had a primary; *",
             "ERR this server has no intact copy; *",
+            "ERR this server does not vote yet; *",
             "ERR a majority of the members must be up; *",
             "ERR a majority of the members is intact, *",
         ],
