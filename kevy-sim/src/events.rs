@@ -38,6 +38,8 @@ pub(crate) fn subscribe(
         }
         if let NodeEvent::Refused(client) = event {
             marks.note_refused(client);
+        } else if let NodeEvent::ShutdownExtended = event {
+            marks.note_extended_shutdown(name);
         } else if let NodeEvent::MixedCopyForced = event {
             marks.note_mixed_copy();
         } else if let NodeEvent::BacklogRead { has_failed } = event {

@@ -271,6 +271,8 @@ pub struct Marks {
     refused: RefCell<BTreeSet<Vec<u8>>>,
     /// How often an operator has forced a member to serve a copy that was loading.
     mixed_copies: Cell<u32>,
+    /// The nodes that have extended their shutdown since this was last asked.
+    extended_shutdowns: RefCell<BTreeSet<String>>,
     /// How often a connection has moved to another shard.
     moves: Cell<u64>,
     backlog_reads: Cell<(u64, u64)>,
@@ -287,6 +289,7 @@ impl Default for Marks {
             last_reached: Cell::default(),
             refused: RefCell::default(),
             mixed_copies: Cell::new(0),
+            extended_shutdowns: RefCell::default(),
             moves: Cell::new(0),
             backlog_reads: Cell::default(),
             unexpected: OnceCell::new(),
@@ -316,6 +319,14 @@ impl Marks {
 
     pub(crate) fn was_refused(&self, name: &str) -> bool {
         self.refused.borrow().contains(name.as_bytes())
+    }
+
+    pub(crate) fn note_extended_shutdown(&self, node: &str) {
+        self.extended_shutdowns.borrow_mut().insert(node.into());
+    }
+
+    pub(crate) fn take_extended_shutdown(&self, node: &str) -> bool {
+        self.extended_shutdowns.borrow_mut().remove(node)
     }
 
     pub(crate) fn note_mixed_copy(&self) {

@@ -8,6 +8,9 @@ use std::time::Duration;
 
 /// How long a member may run after SIGTERM, not counting the time for which it is stopped.
 const EXIT_WITHIN: Duration = Duration::from_secs(20);
+/// While the only other copy makes progress, that time counts from the last progress, but from no later than this after SIGTERM. The
+/// wait then ends after the 60 s that the manual promises.
+const EXTENDED_FOR: Duration = Duration::from_secs(50);
 
 /// A shutdown under way.
 #[derive(Clone, Copy, Debug)]
@@ -15,6 +18,8 @@ pub(super) struct Exit {
     running_since: Duration,
     /// Until when a slow command or a hung disk has held it up.
     held_until: Duration,
+    /// When a follower last received something that only this member had.
+    progress_at: Duration,
     down_for: Duration,
 }
 
@@ -79,6 +84,7 @@ impl<P: Scene> Troubles<P> {
             Exit {
                 running_since,
                 held_until: Duration::ZERO,
+                progress_at: Duration::ZERO,
                 down_for,
             },
         );
@@ -93,6 +99,10 @@ impl<P: Scene> Troubles<P> {
                 .max(self.nodes[member].hooks.stopped_until.get());
             let held_until = self.nodes[member].held_up_until().min(sim.elapsed());
             exit.held_until = exit.held_until.max(held_until);
+            let since = exit.running_since.max(exit.held_until);
+            if (self.play.context().marks).take_extended_shutdown(name_of(member)) {
+                exit.progress_at = sim.elapsed().min(since + EXTENDED_FOR);
+            }
             if !sim.is_host_running(name_of(member)) {
                 self.take_down(sim, member, false, exit.down_for);
                 // A failing disk may keep a member from closing its logs.
@@ -102,7 +112,7 @@ impl<P: Scene> Troubles<P> {
                 }
                 self.meet(Mark::Terminated);
                 self.record_remedy(sim, "exit", member, "");
-            } else if sim.elapsed() > exit.running_since.max(exit.held_until) + EXIT_WITHIN {
+            } else if sim.elapsed() > since.max(exit.progress_at) + EXIT_WITHIN {
                 let what = format!("n{member} still runs {EXIT_WITHIN:?} after SIGTERM");
                 return Err(Violation::new("shutdown", what));
             } else {

@@ -4,7 +4,7 @@
 //! caught up, because until every shard has paused, any of them may write to any store.
 
 use super::Shard;
-use crate::base::Caller;
+use crate::base::{Caller, NodeEvent};
 use crate::election::{Elector, Succession};
 use crate::exec::{Answer, ControlMessage, DirectoryRequest};
 use crate::replication::Replication;
@@ -160,6 +160,7 @@ impl Shard {
         {
             let limit = pending.began + timeout.saturating_mul(LAST_COPY_FACTOR);
             pending.until = limit.min(now + timeout);
+            self.env.emit(NodeEvent::ShutdownExtended);
         }
     }
 
