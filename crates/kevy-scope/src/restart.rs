@@ -23,4 +23,6 @@ pub enum Exit {
     Primary(Term),
     /// With its previous data, because the first scope was removed again before it accepted any write.
     Unchanged,
+    /// As [`Exit::Replica`], but knowing that the group's terms have reached this one.
+    Follower(Term),
 }

@@ -69,7 +69,7 @@ pub async fn prepare_restart(
             remove(disk, CHANGES_FILE).await?;
             remove(disk, SCOPE_MEMORY_FILE).await
         }
-        Some(_) => {
+        Some(exit) => {
             // Move the imported Redis files too, or the next start would load them again.
             let mut first = vec![BALLOT_FILE, SCOPE_MEMORY_FILE, WRITERS_FILE, CHANGES_FILE];
             first.extend(
@@ -84,6 +84,11 @@ pub async fn prepare_restart(
                 tracing::warn!(
                     "Moved this member's copy to {aside}; remove that once it has resynced from the primary"
                 );
+            }
+            // Without a ballot the member would first have to relearn the epoch, and could not follow the primary until then.
+            if let Exit::Follower(term) = exit {
+                let ballot = Ballot::new(Epoch(term.0), Vote::Unknown, true);
+                replace(disk, BALLOT_FILE, ballot.encode()).await?;
             }
             Ok(())
         }

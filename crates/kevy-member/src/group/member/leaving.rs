@@ -69,6 +69,6 @@ impl Member {
             };
             is_due && position >= Some(set.start) && rank(index, position) > rank(peers.own(), own)
         });
-        may_leave.then_some(Exit::Replica)
+        may_leave.then_some(Exit::Follower(Term(domain.term())))
     }
 }
