@@ -79,7 +79,8 @@ pub struct Local {
     pub copies: Regions<Copy>,
     /// The replication position up to which the local data survives a power loss.
     pub synced: Option<Position>,
-    /// The last term in which the local data was written, if `copies` cannot show it. This member stands only in later terms.
+    /// The last term that the group may have used in its other mode, with or without scopes, if `copies` cannot show it. This member
+    /// stands and votes only in later terms.
     pub written_in: u64,
     /// The local settings that affect the election, such as this member's priority as a candidate.
     pub preferences: Preferences,

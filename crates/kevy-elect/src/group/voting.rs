@@ -71,6 +71,13 @@ impl Domain {
         let Some((position, id)) = candidates.max() else {
             return;
         };
+        // A term with two writers would make the data of the first look foreign. The candidate stands again above the one it now hears.
+        if self.term() <= self.local.written_in {
+            if self.term() < self.local.written_in {
+                self.adopt(self.local.written_in);
+            }
+            return;
+        }
         if self.local.is_finishing_sync {
             mark!(vote_awaits_end_of_full_sync);
             return;
@@ -230,7 +237,7 @@ impl Domain {
             .filter_map(|copy| Some(copy.position?.term))
             .chain([self.resignation.term]);
         let known = terms.fold(self.term(), u64::max);
-        mark!(only_the_log_knows_the_last_term if self.local.written_in > known);
+        mark!(only_the_log_knows_the_last_term if self.local.written_in > known && !peers.has_in_sync_sets());
         if let Some(term) = known.max(self.local.written_in).checked_add(1) {
             self.adopt(term);
             self.ballot.vote = Vote::For(peers.own_id());

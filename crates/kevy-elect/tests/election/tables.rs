@@ -215,6 +215,18 @@ fn an_election_winner_stops_waiting_for_newer_data_from_a_member_stuck_in_a_full
 }
 
 #[test]
+fn a_term_that_only_the_voter_knows_from_the_other_mode_is_not_used_again() {
+    let mut members = Members::formed(ONE, Mutation::None);
+    let used = members.domain(0).term() + 7;
+    members.restart(&[0, 1], ONE);
+    members.groups[1].domain_mut(0).0.local_mut().written_in = used;
+    members.run(&[0, 1]);
+    members.run(&[0, 1]);
+    assert!(members.writes(0));
+    assert_eq!(members.domain(0).term(), used + 1);
+}
+
+#[test]
 fn a_winner_that_fetches_data_of_a_later_term_stands_again_above_it() {
     let mut members = Members::formed(ONE, Mutation::None);
     members.opens = false;

@@ -32,6 +32,8 @@ pub struct Recovered {
     pub elected: Option<History>,
     /// The last epoch in which this group has written the log without scopes, or 0.
     pub elected_term: u64,
+    /// The last epoch that this member has known of in its group without scopes, or 0. Another member may have written in it.
+    pub known_term: u64,
     /// The member had lost no data when it last ran without scopes.
     pub was_intact: bool,
     /// The host keeps a backlog on disk, and passes its journal to [`Member::poll_disk`](super::Member::poll_disk).

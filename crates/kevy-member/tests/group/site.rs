@@ -112,6 +112,7 @@ impl Process {
             elected_term: elected
                 .as_ref()
                 .map_or(0, |history| history.position().term),
+            known_term: 0,
             was_intact: elected.is_some(),
             elected,
             has_backlog: false,

@@ -31,6 +31,8 @@ pub struct GroupMemory {
     has_own_epochs: bool,
     /// `elect.meta` exists, and does not demand a resync.
     is_trusted: bool,
+    /// The epoch in `elect.meta`, or 0.
+    epoch: u64,
     /// On a member: how many members voted when it last ran.
     voters: usize,
     /// On a member: the id of the member that owns the data directory.
@@ -74,6 +76,7 @@ impl GroupMemory {
             set_aside: names_set_aside(&listing),
             had_scopes: listing.split('/').any(|name| name == WRITERS_FILE),
             has_own_epochs: group.is_some() && listing.split('/').any(|name| name == BALLOT_FILE),
+            epoch: ballot.as_ref().map_or(0, |ballot| ballot.epoch.0),
             is_trusted: ballot.is_ok_and(|ballot| !ballot.needs_resync()),
             followed: KnownMembers::decode_with_group(&file).and_then(|(_, group)| group),
             voters: group.as_ref().map_or(0, |file| file.list.members.len()),
@@ -93,6 +96,7 @@ pub(crate) struct SharedGroup {
     owner: Option<NodeId>,
     has_own_epochs: bool,
     was_trusted: bool,
+    epoch_at_start: u64,
     was_only_voter: bool,
     set_aside: String,
     /// The address of the last Redis server whose attempt to replicate from this node was refused, and the time of the refusal.
@@ -128,6 +132,7 @@ impl SharedGroup {
             owner: memory.owner,
             has_own_epochs: memory.has_own_epochs,
             was_trusted: memory.is_trusted,
+            epoch_at_start: memory.epoch,
             was_only_voter: memory.voters == 1,
             set_aside: memory.set_aside.clone(),
             refused_redis: Mutex::default(),
@@ -148,6 +153,11 @@ impl super::Env {
     /// Whether the epochs in the log were known at startup to be those of this member's group.
     pub(crate) fn has_own_epochs(&self) -> bool {
         self.group.has_own_epochs
+    }
+
+    /// The last epoch that this member knew of when it last ran without scopes, or 0.
+    pub(crate) fn epoch_at_start(&self) -> u64 {
+        self.group.epoch_at_start
     }
 
     /// Whether this member started on its own directory, and had lost no data when it last ran without scopes.

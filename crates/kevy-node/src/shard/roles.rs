@@ -49,6 +49,7 @@ impl Shard {
                 elected_term: tip
                     .filter(|_| self.env.has_own_epochs())
                     .map_or(0, |tip| tip.epoch.0),
+                known_term: self.env.epoch_at_start(),
                 was_intact: self.env.was_intact(),
                 has_backlog: true,
             };

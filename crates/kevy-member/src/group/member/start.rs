@@ -161,6 +161,7 @@ impl Member {
         // `recovered.elected` is set if the server last ran without scopes. The file is stale then, so use it only if that is `None`.
         let (converted, old_contents) = old.filter(|_| recovered.elected.is_none()).unzip();
         let is_converted = recovered.was_intact && recovered.elected.is_some();
+        let known_term = recovered.known_term;
         let logged = recovered
             .copies
             .take()
@@ -195,7 +196,8 @@ impl Member {
             cx.now,
         );
         for index in 0..self.scopes.len() {
-            cx.group.domain_mut(index).0.local_mut().is_converted = is_converted;
+            let local = cx.group.domain_mut(index).0.local_mut();
+            (local.is_converted, local.written_in) = (is_converted, known_term);
         }
         let scopes = self.scopes.iter().map(|scope| scope.index);
         let unseen = scopes
