@@ -33,6 +33,12 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} cannot write its log, and refuses writes. Check the disk."
+      - alert: KevyDiskSlow
+        expr: increase(kevy_log_sync_duration_seconds_sum[5m]) / increase(kevy_log_sync_duration_seconds_count[5m]) > 0.5 or increase(kevy_log_sync_delays_total[5m]) > 3
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The disk of {{ $labels.instance }} syncs slowly, so writes may wait. Check its load and its I/O limits."
       - alert: KevySnapshotFailing
         expr: kevy_snapshot_ok == 0 or kevy_save_ok == 0
         for: 5m

@@ -14,6 +14,7 @@ mod segments;
 use kevy_proto::group::{Addressee, GroupFile};
 use kevy_proto::replication::KnownMembers;
 use kevy_proto::scope::{decode_writers, encode_writers};
+use kevy_proto::slotted;
 use manifest::sealed;
 use std::fmt::{Debug, Display};
 use std::str::FromStr;
@@ -30,7 +31,21 @@ fn round_trip<T: FromStr + Display + Debug + PartialEq>(text: &str) {
 libfuzzer_sys::fuzz_target!(|data: &[u8]| {
     segments::check(data);
     check_texts(&String::from_utf8_lossy(data));
+    check_slots(data);
 });
+
+fn check_slots(data: &[u8]) {
+    let text = String::from_utf8_lossy(data);
+    let file = slotted::create(&text).1.into_bytes();
+    assert_eq!(slotted::content(&file), text.as_bytes());
+    // The input also replaces the beginning of one slot, with a valid checksum.
+    let mut damaged = file;
+    let slot = sealed(text.into_owned());
+    damaged[..slot.len()].copy_from_slice(slot.as_bytes());
+    let (version, newest) = slotted::newest(&damaged).expect("three slots are intact");
+    version.next(newest);
+    slotted::newest(data);
+}
 
 fn check_texts(text: &str) {
     // The fuzzer would not guess a checksum.

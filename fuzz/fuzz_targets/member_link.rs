@@ -200,8 +200,9 @@ fn perform(file: &mut Vec<u8>, action: DiskAction) -> Bytes {
         }
         DiskAction::Replace(bytes) => *file = bytes.into(),
         DiskAction::Write { offset, bytes } => {
-            file.resize(offset as usize, 0);
-            file.extend(bytes);
+            let range = offset as usize..offset as usize + bytes.len();
+            file.resize(file.len().max(range.end), 0);
+            file[range].copy_from_slice(&bytes);
         }
         _ => {}
     }

@@ -47,6 +47,8 @@ pub mod rounds;
 pub mod scope;
 mod sealed;
 pub mod slot;
+#[doc(hidden)]
+pub mod slotted;
 pub mod time;
 
 /// The version of Redis whose commands kevy speaks; clients read it to know what they may use.

@@ -78,6 +78,12 @@ pub enum Mutant {
     ReadyBeforeCatchUp,
     /// A replica dates its primary's position by the moment at which it arrives.
     StalenessByArrival,
+    /// A read waits for the last write to any key of its store.
+    ReadAwaitsStore,
+    /// A read does not wait for the write that it shows.
+    ReadAwaitsNothing,
+    /// A voter needs one sync for the epoch, and another for its vote.
+    SplitBallot,
 }
 
 /// Gives `mutant` to the nodes that `simulate` starts on this thread.
@@ -124,6 +130,9 @@ pub(crate) fn injected() -> Option<Mutation> {
         Mutant::ReadyWithoutCopy => Mutation::ReadyWithoutCopy,
         Mutant::ReadyBeforeCatchUp => Mutation::ReadyBeforeCatchUp,
         Mutant::StalenessByArrival => Mutation::StalenessByArrival,
+        Mutant::ReadAwaitsStore => Mutation::ReadAwaitsStore,
+        Mutant::ReadAwaitsNothing => Mutation::ReadAwaitsNothing,
+        Mutant::SplitBallot => Mutation::SplitBallot,
         Mutant::NoKeepAlives | Mutant::ForgottenAddress => return None,
     })
 }

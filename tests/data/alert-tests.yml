@@ -8,6 +8,9 @@ tests:
       - {series: 'kevy_shard_report_age_seconds{job="kevy",instance="x",shard="0"}', values: 0.1x30}
       - {series: 'kevy_shard_busy_seconds_total{job="kevy",instance="x",shard="0"}', values: 0+30x30}
       - {series: 'kevy_log_write_ok{job="kevy",instance="x"}', values: 1x30}
+      - {series: 'kevy_log_sync_duration_seconds_sum{job="kevy",instance="x"}', values: 0+12x30}
+      - {series: 'kevy_log_sync_duration_seconds_count{job="kevy",instance="x"}', values: 0+60x30}
+      - {series: 'kevy_log_sync_delays_total{job="kevy",instance="x"}', values: 0x20 1x10}
       - {series: 'kevy_snapshot_ok{job="kevy",instance="x"}', values: 1x30}
       - {series: 'kevy_save_ok{job="kevy",instance="x"}', values: 1x30}
       - {series: 'kevy_shard_sync_lag_seconds{job="kevy",instance="x",shard="0"}', values: 1x30}
@@ -38,6 +41,8 @@ tests:
       - {series: 'kevy_shard_busy_seconds_total{job="kevy",instance="x",shard="0"}', values: 0+59x30}
       - {series: 'kevy_log_write_ok{job="kevy",instance="x"}', values: 0x30}
       - {series: 'kevy_snapshot_ok{job="kevy",instance="x"}', values: 1x30}
+      - {series: 'kevy_log_sync_duration_seconds_sum{job="kevy",instance="x"}', values: 0+60x30}
+      - {series: 'kevy_log_sync_duration_seconds_count{job="kevy",instance="x"}', values: 0+30x30}
       - {series: 'kevy_save_ok{job="kevy",instance="x"}', values: 0x30}
       - {series: 'kevy_shard_sync_lag_seconds{job="kevy",instance="x",shard="0"}', values: 90x30}
       - {series: 'kevy_errors_total{job="kevy",instance="x",code="OOM"}', values: 0+1x30}
@@ -65,6 +70,7 @@ tests:
           - {labels: '{alertname="KevyShardStalled"}', value: 1}
           - {labels: '{alertname="KevyShardSaturated"}', value: 1}
           - {labels: '{alertname="KevyLogFailing"}', value: 1}
+          - {labels: '{alertname="KevyDiskSlow"}', value: 1}
           - {labels: '{alertname="KevySnapshotFailing"}', value: 1}
           - {labels: '{alertname="KevySyncLag"}', value: 1}
           - {labels: '{alertname="KevyMemoryFull"}', value: 1}

@@ -30,6 +30,7 @@ pub struct Spec {
     /// In place of the binary under test.
     binary: Option<PathBuf>,
     arguments: Vec<OsString>,
+    preload: Option<PathBuf>,
 }
 
 impl Spec {
@@ -41,6 +42,7 @@ impl Spec {
             ulimit: None,
             binary: None,
             arguments: Vec::new(),
+            preload: None,
         }
     }
 
@@ -73,6 +75,13 @@ impl Spec {
     #[must_use]
     pub fn binary(mut self, path: PathBuf) -> Self {
         self.binary = Some(path);
+        self
+    }
+
+    /// Loads this shared library into the server before all others.
+    #[must_use]
+    pub fn preload(mut self, library: PathBuf) -> Self {
+        self.preload = Some(library);
         self
     }
 
@@ -158,6 +167,7 @@ impl Spec {
             shell
         });
         command
+            .envs(self.preload.iter().map(|library| ("LD_PRELOAD", library)))
             .args(["--bind", "127.0.0.1", "--port", &port.to_string()])
             .args(["--threads", &self.threads.to_string()])
             .args((!self.is_durable).then_some("--no-aof"))

@@ -183,6 +183,12 @@ impl Effects {
         Some(list)
     }
 
+    /// Prepares the buffer for the effect of a large request that is still arriving. See [`RequestList::prepare`].
+    #[doc(hidden)]
+    pub fn prepare(&mut self, total_bytes: usize, arrived: core::ops::Range<usize>) {
+        self.list.prepare(total_bytes, arrived);
+    }
+
     #[inline(never)]
     fn keep_tag(&mut self) {
         let mut digits = itoa::Buffer::new();

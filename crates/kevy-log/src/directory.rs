@@ -13,6 +13,7 @@ use super::operation::{DiskAction, TEMPORARY_SUFFIX};
 use super::piece::LoadProgress;
 use super::replay::{changes_libraries, replay_selected};
 use super::rollback::{read_checkpoint, roll_back};
+use super::successor;
 use super::texts::{read_layout, read_manifests};
 use crate::Disk;
 use crate::backlog::file::kept_files;
@@ -63,6 +64,7 @@ pub async fn open_directory(
     };
     let mut configs = Vec::new();
     for manifest in read_manifests(disk, layout).await? {
+        successor::recover(disk, layout, &manifest, opener.now).await?;
         remove_unnamed(disk, layout, &manifest).await?;
         configs.push(JournalConfig {
             files: files(layout),

@@ -2,6 +2,7 @@
 
 use crate::{Disk, DiskAction, DiskFault, DiskResult, PIECE_BYTES, TEMPORARY_SUFFIX, compressed};
 use bytes::Bytes;
+use std::collections::VecDeque;
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::os::unix::fs::FileExt;
@@ -11,6 +12,9 @@ use std::path::{Path, PathBuf};
 pub const LOCK_FILE: &str = "kevy.lock";
 /// An upper bound on the digits of a pid.
 const LONGEST_PID: u64 = 20;
+
+/// How many durable names a [`FileDisk`] remembers.
+const NAMED_FILES: usize = 8;
 
 /// The Linux error numbers with which a read reports lost data: `EIO` and `ENODATA` for a bad sector, and `EBADMSG` and `EUCLEAN`
 /// for a mismatch in the file system's own checksums.
@@ -22,15 +26,14 @@ pub struct FileDisk {
     directory: PathBuf,
     /// A cached handle of the last written file, which is usually the log's current segment.
     open: Option<OpenFile>,
+    /// The files whose names this value has made durable most recently. For these, `fdatasync` suffices.
+    named: VecDeque<String>,
 }
 
 #[derive(Debug)]
 struct OpenFile {
     name: String,
     file: File,
-    /// Whether the directory has been synced since this file was opened. The file's name is then durable, so `fdatasync`
-    /// suffices.
-    is_named: bool,
 }
 
 impl FileDisk {
@@ -39,7 +42,20 @@ impl FileDisk {
         Self {
             directory: directory.to_owned(),
             open: None,
+            named: VecDeque::new(),
         }
+    }
+
+    /// The file that was written or synced last, while it is open.
+    #[doc(hidden)]
+    pub fn open_file(&self) -> Option<&File> {
+        self.open.as_ref().map(|open| &open.file)
+    }
+
+    /// Closes that file, so that removing it frees its space.
+    #[doc(hidden)]
+    pub fn close(&mut self) {
+        self.open = None;
     }
 
     /// Performs `action` on the file `name`.
@@ -60,6 +76,7 @@ impl FileDisk {
                     |open: &str| matches!(&action, DiskAction::Rename { to } if **to == *open);
                 self.open
                     .take_if(|open| open.name == name || target(&open.name));
+                self.named.retain(|named| named != name && !target(named));
             }
             DiskAction::Write { .. }
             | DiskAction::Sync
@@ -80,6 +97,7 @@ impl FileDisk {
                 file.sync_all()?;
                 fs::rename(temporary, path())?;
                 self.sync_parent(name)?;
+                self.note_named(name);
             }
             DiskAction::Cut { length } => {
                 expand_in_place(&self.directory, name)?;
@@ -120,6 +138,9 @@ impl FileDisk {
             return Ok(self.open.insert(open));
         }
         expand_in_place(&self.directory, name)?;
+        if !self.directory.join(name).exists() {
+            self.named.retain(|named| named != name);
+        }
         let open = OpenFile {
             name: name.to_owned(),
             file: OpenOptions::new()
@@ -127,20 +148,25 @@ impl FileDisk {
                 .create(creates)
                 .truncate(false)
                 .open(self.directory.join(name))?,
-            is_named: false,
         };
         Ok(self.open.insert(open))
     }
 
     fn sync(&mut self, name: &str) -> io::Result<()> {
+        let is_named = self.named.iter().any(|named| named == name);
         let open = self.opened(name, false)?;
-        if open.is_named {
+        if is_named {
             return open.file.sync_data();
         }
         open.file.sync_all()?;
         self.sync_directory()?;
-        self.opened(name, false)?.is_named = true;
+        self.note_named(name);
         Ok(())
+    }
+
+    fn note_named(&mut self, name: &str) {
+        self.named.push_front(name.to_owned());
+        self.named.truncate(NAMED_FILES);
     }
 
     fn sync_directory(&self) -> io::Result<()> {

@@ -3,8 +3,8 @@
 //! This is a sans-I/O state machine. [`Journal::poll_operation`] returns file operations, and [`Journal::handle_done`]
 //! receives their results. Only one change to the set of files runs at a time:
 //!
-//! * **Rolling** syncs the current segment, writes and syncs the next one's header, and adds it to the manifest. Only then
-//!   do entries go there. So every listed segment exists, and only the last one can be torn.
+//! * **Rolling** begins the next segment, as `rolling` describes. The manifest lists a segment only once the previous one and its own
+//!   header are durable, so of the listed segments only the last can be torn.
 //! * **Adopting a snapshot** syncs it, and writes a manifest that lists it and the segments after it. The superseded files
 //!   are then removed, except for segments that the replication backlog needs.
 
@@ -18,6 +18,7 @@ mod noting;
 mod pinning;
 mod recovery;
 mod retention;
+mod rolling;
 mod snapshots;
 #[cfg(test)]
 mod tests;
@@ -62,7 +63,11 @@ pub struct JournalConfig {
 pub struct Journal {
     config: JournalConfig,
     pub(crate) writer: LogWriter,
-    segment_file: Arc<str>,
+    /// The number and the name of the segment that was written or synced last.
+    segment_file: (u64, Arc<str>),
+    spare: rolling::Spare,
+    /// A snapshot is about to begin a segment, so none is begun for the size of the log.
+    is_spare_reserved: bool,
     /// How long a segment grows before the next begins.
     segment_bytes: u64,
     transactions: compat::Transactions,
@@ -109,6 +114,13 @@ enum FileJob {
     /// Write the next segment's header.
     Header,
     HeaderSync,
+    /// Create the next segment's file ahead of its use, make its name durable, and announce it in the manifest.
+    Create,
+    CreateSync,
+    Announce,
+    /// Wait until the header of the announced segment, which is in use by now, is durable. Then list it in the manifest.
+    Switch,
+    List,
     /// Write the `.backlog` index of the superseded segments that are kept, and then this manifest.
     Backlog(Bytes, Manifest),
     /// Replace the manifest with this one.
@@ -147,7 +159,12 @@ impl Journal {
         let mut writer = LogWriter::new(policy, last, position, now);
         writer.roll();
         Self {
-            segment_file: config.files.segment(config.manifest.shard, last).into(),
+            segment_file: (
+                last,
+                config.files.segment(config.manifest.shard, last).into(),
+            ),
+            spare: rolling::Spare::None,
+            is_spare_reserved: false,
             segment_bytes: SEGMENT_BYTES,
             transactions: compat::Transactions::none(config.run),
             config,
@@ -264,7 +281,7 @@ impl Journal {
 
     /// Returns the next file operation that is due, if any.
     pub fn poll_operation(&mut self, now: Instant) -> Option<DiskOperation> {
-        self.roll_if_long();
+        self.roll_if_long(now);
         self.install_compressed_copy();
         let operation = self.writer.poll_operation(now);
         operation
@@ -272,20 +289,6 @@ impl Journal {
             .or_else(|| self.poll_file_job(now))
             .or_else(|| self.poll_snapshot())
             .or_else(|| self.poll_removal())
-    }
-
-    /// Starts a new segment if the current one is long. Writes stall during the switch, so most of the segment is
-    /// synced beforehand.
-    fn roll_if_long(&mut self) {
-        let limit = self.writer.segment_start() + self.segment_bytes;
-        if self.writer.end() < limit || self.file_job != FileJob::None || !self.is_open {
-            return;
-        }
-        if self.writer.synced() < limit {
-            return self.writer.request_sync();
-        }
-        self.writer.roll();
-        self.file_job = FileJob::Drain;
     }
 
     /// Returns only the next log write, for callers that write on their own thread and leave other operations to another thread.
@@ -297,12 +300,18 @@ impl Journal {
     /// Returns only the next log write or sync, for callers that leave snapshots and new segments to another thread.
     #[doc(hidden)]
     pub fn poll_segment(&mut self, now: Instant) -> Option<DiskOperation> {
+        self.switch_if_long(now);
         let operation = self.writer.poll_operation(now)?;
         Some(self.on_segment(operation))
     }
 
-    fn on_segment(&self, operation: Operation) -> DiskOperation {
-        let file = Arc::clone(&self.segment_file);
+    fn on_segment(&mut self, operation: Operation) -> DiskOperation {
+        let (Operation::Write { segment, .. } | Operation::Sync { segment }) = operation;
+        if self.segment_file.0 != segment {
+            let shard = self.config.manifest.shard;
+            self.segment_file = (segment, self.config.files.segment(shard, segment).into());
+        }
+        let file = Arc::clone(&self.segment_file.1);
         match operation {
             Operation::Write { offset, bytes, .. } => DiskOperation {
                 task: DiskTask::LogWrite,
@@ -326,16 +335,21 @@ impl Journal {
         }
         self.adopt_snapshot_if_ready();
         self.begin_checkpoint_if_due();
+        self.prepare_spare_if_due();
         let shard = self.config.manifest.shard;
         let next_segment = || Arc::from(self.config.files.segment(shard, self.next_segment()));
         let (file, action) = match &self.file_job {
-            FileJob::None | FileJob::Drain => return None,
+            FileJob::None | FileJob::Drain | FileJob::Switch => return None,
+            FileJob::Create => {
+                let bytes = Bytes::new();
+                (next_segment(), DiskAction::Write { offset: 0, bytes })
+            }
             FileJob::Header => {
                 let header = self.header(FileKind::Log, self.writer.synced());
                 let bytes = Bytes::copy_from_slice(&header.encode());
                 (next_segment(), DiskAction::Write { offset: 0, bytes })
             }
-            FileJob::HeaderSync => (next_segment(), DiskAction::Sync),
+            FileJob::HeaderSync | FileJob::CreateSync => (next_segment(), DiskAction::Sync),
             FileJob::Backlog(text, manifest) => {
                 let name = self.config.files.backlog(shard, manifest.segments.0);
                 (name.into(), DiskAction::Replace(text.clone()))
@@ -343,11 +357,8 @@ impl Journal {
             FileJob::Checkpoint(text) => {
                 (CHECKPOINT_FILE.into(), DiskAction::Replace(text.clone()))
             }
-            FileJob::Manifest(manifest) => {
-                let text = Bytes::from(manifest.to_string());
-                let name = self.config.files.manifest(shard);
-                (name.into(), DiskAction::Replace(text))
-            }
+            FileJob::Announce | FileJob::List => self.replace_manifest(&self.config.manifest),
+            FileJob::Manifest(manifest) => self.replace_manifest(manifest),
         };
         self.is_file_job_busy = true;
         Some(DiskOperation {

@@ -55,6 +55,7 @@ mod small_file;
 mod snapshot;
 mod stamp;
 mod streamed;
+mod successor;
 mod texts;
 mod writer;
 
@@ -105,10 +106,12 @@ pub use rollback::check_rollback;
 #[doc(hidden)]
 pub use scrub::{Scrub, ScrubEvent};
 #[doc(hidden)]
-pub use small_file::{SmallFile, SmallFileEvent};
+pub use small_file::{SmallFile, SmallFileEvent, rewrite_slots};
 pub use snapshot::SnapshotWriter;
 pub use streamed::{SnapshotFrames, SnapshotReader};
 pub use texts::read_layout;
+#[doc(hidden)]
+pub use writer::long_frames::LongFrame;
 pub use writer::{
     LogWriter, Operation, RETRY_AFTER, SYNC_INTERVAL, SyncPolicy, WRITE_BYTES, WRITE_DELAY,
 };

@@ -23,6 +23,8 @@ pub const LAYOUT_FILE: &str = "kevy.layout";
 
 const LAYOUT_TITLE: &str = "kevy layout 1";
 const MANIFEST_TITLE: &str = "kevy shard 1";
+/// The title of a manifest that announces the next segment. Earlier releases refuse it, since they would delete that segment.
+const ANNOUNCING_TITLE: &str = "kevy shard 2";
 
 /// The content of `kevy.layout`, which selects the current set of files in the data directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -142,18 +144,35 @@ impl fmt::Display for Layout {
     }
 }
 
-impl fmt::Display for Manifest {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut text = format!(
-            "{MANIFEST_TITLE}\nshard {} of {}\n",
-            self.shard, self.shards
-        );
+impl Manifest {
+    /// The manifest's text. With `announces`, it says that the log may go on in the segment after the last listed one.
+    pub(crate) fn encode(&self, announces: bool) -> String {
+        let title = if announces {
+            ANNOUNCING_TITLE
+        } else {
+            MANIFEST_TITLE
+        };
+        let mut text = format!("{title}\nshard {} of {}\n", self.shard, self.shards);
         if let Some(SnapshotFile { number, position }) = self.snapshot {
-            writeln!(text, "snapshot {number} position {position}")?;
+            _ = writeln!(text, "snapshot {number} position {position}");
         }
         let (first, last) = self.segments;
-        writeln!(text, "segments {first} to {last}")?;
-        f.write_str(&sealed(text))
+        _ = writeln!(text, "segments {first} to {last}");
+        if announces {
+            _ = writeln!(text, "next {}", last + 1);
+        }
+        sealed(text)
+    }
+
+    /// Whether the valid manifest `text` announces the next segment.
+    pub(crate) fn announces(text: &str) -> bool {
+        text.lines().next() == Some(ANNOUNCING_TITLE)
+    }
+}
+
+impl fmt::Display for Manifest {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.encode(false))
     }
 }
 
@@ -219,7 +238,13 @@ impl FromStr for Manifest {
     type Err = ManifestFault;
 
     fn from_str(text: &str) -> Result<Self, ManifestFault> {
-        let lines = unsealed(text, MANIFEST_TITLE)?;
+        let (lines, next) = if Self::announces(text) {
+            let mut lines = unsealed(text, ANNOUNCING_TITLE)?;
+            let next = lines.pop();
+            (lines, next)
+        } else {
+            (unsealed(text, MANIFEST_TITLE)?, None)
+        };
         let (whose, snapshot, segments) = match lines.as_slice() {
             [whose, segments] => (whose, None, segments),
             [whose, snapshot, segments] => (whose, Some(snapshot), segments),
@@ -239,6 +264,10 @@ impl FromStr for Manifest {
             numbers(segments, "segments # to #").ok_or(line_fault(Some(segments)))?;
         if first > last {
             return Err(line_fault(Some(segments)));
+        }
+        let is_next = |line: &str| last < u64::MAX && numbers(line, "next #") == Some([last + 1]);
+        if !next.is_none_or(is_next) {
+            return Err(line_fault(next.as_ref()));
         }
         Ok(Self {
             shard: ShardId(index(shard)?),
@@ -306,8 +335,11 @@ mod tests {
 
     #[test]
     fn a_manifest_with_a_valid_checksum_but_invalid_content_is_rejected() {
-        let strange = sealed("kevy shard 2\nshard 0 of 4\n".to_owned());
-        let fault = ManifestFault::Title("kevy shard 2".to_owned());
+        let strange = sealed("kevy shard 3\nshard 0 of 4\n".to_owned());
+        let fault = ManifestFault::Title("kevy shard 3".to_owned());
+        assert_eq!(strange.parse::<Manifest>(), Err(fault));
+        let strange = sealed("kevy shard 2\nshard 0 of 1\nsegments 6 to 9\nnext 9\n".to_owned());
+        let fault = ManifestFault::Line("next 9".to_owned());
         assert_eq!(strange.parse::<Manifest>(), Err(fault));
         let strange = sealed("kevy shard 1\nshard 0 of 4\nsegments 9 to 6\n".to_owned());
         let fault = ManifestFault::Line("segments 9 to 6".to_owned());

@@ -141,7 +141,8 @@ impl SnapshotWriter {
     }
 
     /// Appends commands that are encoded already. They become one entry, unless that would make a long frame.
-    pub(crate) fn push_encoded(&mut self, effects: &Requests<'_>) {
+    #[doc(hidden)]
+    pub fn push_encoded(&mut self, effects: &Requests<'_>) {
         Block::read(effects, |block| self.saved_bytes += block.saved_bytes());
         if effects.is_empty() || effects.bytes().len() > WAITING_BYTES / 4 {
             return effects.for_each(|effect| self.push(std::iter::once(effect)));
@@ -200,15 +201,21 @@ impl SnapshotWriter {
         self.waiting.push_back(frame);
     }
 
+    /// Completes the open frame and computes its checksum, if it is long enough and no other is queued.
+    #[doc(hidden)]
+    pub fn seal_if_due(&mut self) {
+        if self.waiting.is_empty() && self.next_frame.entries().len() >= FRAME_BYTES {
+            self.seal_frame();
+            self.next_frame.reserve(FRAME_BYTES);
+        }
+    }
+
     /// Returns the next write or sync of the file, if one is due.
     pub fn poll_action(&mut self) -> Option<DiskAction> {
         if self.is_busy {
             return None;
         }
-        if self.waiting.is_empty() && self.next_frame.entries().len() >= FRAME_BYTES {
-            self.seal_frame();
-            self.next_frame.reserve(FRAME_BYTES);
-        }
+        self.seal_if_due();
         let action = match (self.waiting.front(), self.state) {
             (Some(bytes), _) => DiskAction::Write {
                 offset: self.written,

@@ -1,8 +1,9 @@
 //! Reads the layout and the manifests, which name the current files of a data directory.
 
-use super::directory::{DirectoryFault, list, perform};
+use super::directory::{DirectoryFault, files, list, perform};
 use super::manifest::{Files, LAYOUT_FILE, Layout, Manifest, ManifestFault, is_shard_file};
 use super::operation::DiskAction;
+use super::successor::continues_log;
 use crate::Disk;
 use kevy_proto::ids::ShardId;
 use kevy_proto::log::SEGMENT_HEADER_BYTES;
@@ -75,7 +76,7 @@ pub(super) async fn read_manifests(
     Ok(manifests)
 }
 
-/// One shard's manifest.
+/// One shard's manifest, including an announced segment in which the log has gone on.
 ///
 /// # Errors
 /// If it is missing or cannot be read.
@@ -84,6 +85,19 @@ pub(super) async fn read_manifest(
     layout: Layout,
     shard: ShardId,
 ) -> Result<Manifest, DirectoryFault> {
+    let (mut manifest, announces) = read_stored_manifest(disk, layout, shard).await?;
+    if announces && continues_log(disk, files(layout), &manifest).await? {
+        manifest.segments.1 += 1;
+    }
+    Ok(manifest)
+}
+
+/// One shard's manifest as it is stored, and whether it announces the next segment.
+pub(super) async fn read_stored_manifest(
+    disk: &mut impl Disk,
+    layout: Layout,
+    shard: ShardId,
+) -> Result<(Manifest, bool), DirectoryFault> {
     let name = Files {
         generation: layout.generation,
     }
@@ -99,7 +113,7 @@ pub(super) async fn read_manifest(
         let line = format!("shard {} of {}", manifest.shard, manifest.shards);
         return Err(DirectoryFault::Text(name, ManifestFault::Line(line)));
     }
-    Ok(manifest)
+    Ok((manifest, Manifest::announces(&text)))
 }
 
 pub(super) async fn read_text(

@@ -4,10 +4,15 @@
 //! sync covers many requests (group commit), without a timer. Unsynced frames stay in memory: after a failed sync it is
 //! unknown which bytes reached the disk, so they are written again.
 
+pub(crate) mod long_frames;
+mod switching;
+#[cfg(test)]
+mod tests;
+
 use super::frame_buffer::FrameBuffer;
 use super::pieces::{FRAME_BYTES, framed, in_frames};
 use bytes::{Bytes, BytesMut};
-use kevy_proto::log::{FRAME_HEADER_BYTES, SEGMENT_HEADER_BYTES, decode_frame, encode_frame};
+use kevy_proto::log::{SEGMENT_HEADER_BYTES, decode_frame};
 use kevy_proto::time::Instant;
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -71,6 +76,9 @@ pub struct LogWriter {
     segment: u64,
     /// Where in the log the segment begins.
     segment_start: u64,
+    /// Set from when the log goes on in a new segment until that segment's header is durable.
+    switch: Option<switching::Switch>,
+    long_frames: long_frames::LongFrames,
     next_frame: FrameBuffer,
     /// The timestamp to record in the header of the open frame.
     epoch: u64,
@@ -86,11 +94,13 @@ pub struct LogWriter {
     synced: u64,
     /// The position at which `frames` ends.
     sealed: u64,
-    /// Where the write under way begins and ends.
+    /// Where the write under way begins and ends. The range of a segment's header is empty.
     writing: Option<(u64, u64)>,
     /// The position up to which the sync in flight will make the log durable.
     syncing: Option<u64>,
     last_sync: Instant,
+    /// How many syncs have ended.
+    syncs: u64,
     /// Under `always`, no sync begins before this time.
     sync_after: Instant,
 
@@ -110,6 +120,8 @@ impl LogWriter {
             frame_bytes: FRAME_BYTES,
             segment,
             segment_start: position,
+            switch: None,
+            long_frames: long_frames::LongFrames::default(),
             next_frame: FrameBuffer::default(),
             epoch: 0,
             collecting_since: None,
@@ -121,6 +133,7 @@ impl LogWriter {
             writing: None,
             syncing: None,
             last_sync: now,
+            syncs: 0,
             sync_after: now,
 
             sync_up_to: position,
@@ -141,7 +154,7 @@ impl LogWriter {
 
     /// The position up to which the log has been written to the kernel, and so survives a kill of the process.
     pub fn written(&self) -> u64 {
-        self.written
+        self.long_frames.boundary_before(self.written)
     }
 
     /// Whether the last disk operation failed. Client writes should then be refused rather than buffered.
@@ -155,6 +168,11 @@ impl LogWriter {
 
     pub(super) fn is_syncing(&self) -> bool {
         self.syncing.is_some()
+    }
+
+    /// How many syncs have ended.
+    pub(super) fn syncs(&self) -> u64 {
+        self.syncs
     }
 
     /// The number of log bytes kept in memory because they are not written, or not known to be durable.
@@ -221,22 +239,6 @@ impl LogWriter {
         self.next_frame.close(self.sealed, self.synced, self.epoch);
     }
 
-    /// Appends `frame`, which holds space for a header followed by one entry, as a frame of its own. Returns the encoded entry.
-    pub(crate) fn append_frame(&mut self, epoch: u64, mut frame: BytesMut) -> Bytes {
-        self.seal();
-        self.epoch = epoch;
-        let (header, entry) = frame.split_at_mut(FRAME_HEADER_BYTES);
-        if entry.len() > self.frame_bytes {
-            self.copy_to_frames(entry);
-            return frame.freeze().slice(FRAME_HEADER_BYTES..);
-        }
-        header.copy_from_slice(&encode_frame(self.sealed, self.synced, epoch, entry));
-        let frame = frame.freeze();
-        self.sealed += frame.len() as u64;
-        self.frames.push_back(frame.clone());
-        frame.slice(FRAME_HEADER_BYTES..)
-    }
-
     /// The log position at which the current segment begins.
     pub fn segment_start(&self) -> u64 {
         self.segment_start
@@ -289,18 +291,20 @@ impl LogWriter {
         if self.roll_at.is_none() {
             self.seal();
         }
-        let bytes = self.unwritten()?;
-
+        if let Some(header) = self.poll_header() {
+            return Some(header);
+        }
+        let (bytes, (segment, start)) = (self.unwritten()?, self.segment_at(self.written));
         self.writing = Some((self.written, self.written + bytes.len() as u64));
         Some(Operation::Write {
-            segment: self.segment,
-            offset: SEGMENT_HEADER_BYTES as u64 + (self.written - self.segment_start),
+            segment,
+            offset: SEGMENT_HEADER_BYTES as u64 + (self.written - start),
             bytes,
         })
     }
 
     /// Whether a write should wait. Under `always` it gains nothing until a sync can follow, so entries accumulate meanwhile.
-    fn awaits_next_sync(&self) -> bool {
+    pub(super) fn awaits_next_sync(&self) -> bool {
         self.policy == SyncPolicy::Always
             && self.syncing.is_some()
             && self.end() - self.written < JOINED_BYTES
@@ -338,7 +342,13 @@ impl LogWriter {
             start -= self.frames[first].len() as u64;
         }
         debug_assert_eq!(start, self.written, "writes end at buffer boundaries");
-        let limit = self.roll_at.unwrap_or(u64::MAX).min(start + JOINED_BYTES);
+        let cut = Some(self.segment_start).filter(|cut| start < *cut);
+        let stops = [self.roll_at, cut, self.long_frames.first_unsummed()];
+        let stop = stops.into_iter().flatten().min().unwrap_or(u64::MAX);
+        if stop == start {
+            return None;
+        }
+        let limit = stop.min(start + JOINED_BYTES);
         let fitting = self.frames.range(first..).take_while(|frame| {
             start += frame.len() as u64;
             start <= limit
@@ -353,18 +363,17 @@ impl LogWriter {
     }
 
     fn poll_sync(&mut self, now: Instant) -> Option<Operation> {
-        if self.is_backing_off(now)
-            || self.syncing.is_some()
-            || self.written == self.synced
-            || !self.sync_is_due(now)
-        {
+        if self.is_backing_off(now) || self.syncing.is_some() {
             return None;
         }
-        self.syncing = Some(self.written);
-        self.last_sync = now;
-        Some(Operation::Sync {
-            segment: self.segment,
-        })
+        let end = if self.switch.is_some() {
+            self.end_of_switching_sync()?
+        } else {
+            Some(self.written()).filter(|end| *end > self.synced && self.sync_is_due(now))?
+        };
+        (self.syncing, self.last_sync) = (Some(end), now);
+        let (segment, _) = self.segment_at(self.synced);
+        Some(Operation::Sync { segment })
     }
 
     fn sync_is_due(&self, now: Instant) -> bool {
@@ -377,7 +386,7 @@ impl LogWriter {
     }
 
     fn holds_too_much(&self) -> bool {
-        self.written - self.synced >= EARLY_SYNC_BYTES
+        self.written() - self.synced >= EARLY_SYNC_BYTES
     }
 
     fn next_periodic_sync(&self) -> Instant {
@@ -396,11 +405,13 @@ impl LogWriter {
         if !succeeded {
             return self.fail(now);
         }
-        // A failed fsync may have rewound `written` while this write was in flight. The write then does not count, and is
-        // repeated along with the earlier data.
+        // If an fsync has failed while this write was in flight, the write does not count, and is repeated along with the earlier data.
         if start == self.written {
             self.written = end;
             self.retry_at = None;
+            if let Some(switch) = self.switch.as_mut().filter(|_| start == end) {
+                switch.has_header = true;
+            }
         }
     }
 
@@ -409,13 +420,18 @@ impl LogWriter {
         let Some(end) = self.syncing.take() else {
             return;
         };
-        self.has_failed_sync = !succeeded;
+        (self.has_failed_sync, self.syncs) = (!succeeded, self.syncs + 1);
         if !succeeded {
             self.sync_up_to = self.sync_up_to.max(end);
             // The kernel may have dropped the pages it could not write, so rewrite everything since the last successful sync.
             self.written = self.synced;
+            self.writing = self.writing.map(|_| (u64::MAX, u64::MAX));
+            if let Some(switch) = &mut self.switch {
+                switch.has_header = false;
+            }
             return self.fail(now);
         }
+        self.switch.take_if(|_| self.synced >= self.segment_start);
         self.advance_synced(end);
         // Cancel the retry only if no frame is left to write. Otherwise a write may have failed after this fsync began.
         if self.written == self.roll_at.unwrap_or(self.sealed) {
@@ -444,6 +460,7 @@ impl LogWriter {
             self.synced += frame.len() as u64;
         }
         debug_assert_eq!(self.synced, position, "syncs end at buffer boundaries");
+        self.long_frames.forget_before(position);
     }
 
     /// The latest time at which to call [`LogWriter::poll_operation`] again, if work is pending.
@@ -451,8 +468,11 @@ impl LogWriter {
         if let Some(retry_at) = self.retry_at {
             return Some(retry_at);
         }
-        let waits = self.written > self.synced && self.syncing.is_none();
+        let waits = self.written() > self.synced && self.syncing.is_none();
         let sync = match self.policy {
+            _ if self.switch.is_some() => (self.end_of_switching_sync())
+                .filter(|_| self.syncing.is_none())
+                .map(|_| self.last_sync),
             SyncPolicy::EverySecond if waits => Some(self.next_periodic_sync()),
             SyncPolicy::Always if waits => Some(self.sync_after),
             SyncPolicy::Never if waits && self.holds_too_much() => Some(self.last_sync),
@@ -462,374 +482,5 @@ impl LogWriter {
             self.writing.is_none() && self.roll_at.is_none() && !self.awaits_next_sync();
         let write = self.collecting_since.filter(|_| may_write);
         Instant::earliest(&[sync, write])
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::pieces::Joiner;
-    use kevy_proto::log::{Entries, Entry, FrameFault, decode_frame, push_effects};
-    use kevy_proto::resp::RequestBuffer;
-    use kevy_proto::rng::Rng;
-
-    const BEGIN: u64 = 1000;
-    const POLICIES: [SyncPolicy; 3] = [
-        SyncPolicy::Always,
-        SyncPolicy::EverySecond,
-        SyncPolicy::Never,
-    ];
-
-    fn at(millis: u64) -> Instant {
-        Instant::from_nanos(millis * 1_000_000)
-    }
-
-    fn writer(policy: SyncPolicy) -> LogWriter {
-        LogWriter::new(policy, 7, BEGIN, at(0))
-    }
-
-    /// Appends one entry that carries `number`. Returns the log position after it.
-    fn append(log: &mut LogWriter, number: u64) -> u64 {
-        let request = RequestBuffer::from_slices([&b"SET"[..], &number.to_le_bytes()]);
-        log.append(at(0), 1, |out| {
-            push_effects(out, [request.args()].into_iter());
-        });
-        log.end()
-    }
-
-    #[test]
-    fn a_prebuilt_frame_is_written_in_order_without_being_copied() {
-        for frame_bytes in [FRAME_BYTES, 10] {
-            let mut log = writer(SyncPolicy::Never);
-            log.frame_bytes = frame_bytes;
-            append(&mut log, 1);
-            let request = RequestBuffer::from_slices([&b"SET"[..], &2_u64.to_le_bytes()]);
-            let mut frame = BytesMut::zeroed(FRAME_HEADER_BYTES);
-            push_effects(&mut frame, [request.args()].into_iter());
-            let place = frame.as_ptr();
-            log.append_frame(1, frame);
-            let is_kept = log.frames.iter().any(|frame| frame.as_ptr() == place);
-            assert_eq!(is_kept, frame_bytes == FRAME_BYTES);
-            append(&mut log, 3);
-            let Some(Operation::Write { bytes, .. }) = log.poll_write(at(0)) else {
-                panic!("nothing is written");
-            };
-            assert_eq!(read_back(&bytes), [1, 2, 3]);
-        }
-    }
-
-    /// Decodes the numbers in the intact frames of `file`, which is a segment without its header.
-    fn read_back(file: &[u8]) -> Vec<u64> {
-        let mut numbers = Vec::new();
-        let mut joiner = Joiner::default();
-        let mut at = 0;
-        let mut note = |entry: &Entry<'_>| {
-            let Entry::Effects(requests) = entry else {
-                panic!("{entry:?}");
-            };
-            requests.for_each(|args| {
-                let number = args.at(1).try_into().expect("eight bytes");
-                numbers.push(u64::from_le_bytes(number));
-            });
-        };
-        loop {
-            match decode_frame(&file[at..], BEGIN + at as u64) {
-                Ok(frame) => {
-                    for entry in Entries::of(frame.entries).map(Result::unwrap) {
-                        if let Entry::Piece(piece) = &entry {
-                            let whole = joiner.join(piece).unwrap_or_default();
-                            Entries::of(&whole).flatten().for_each(|entry| note(&entry));
-                        } else {
-                            note(&entry);
-                        }
-                    }
-                    at += frame.len_bytes();
-                }
-                Err(FrameFault::Short | FrameFault::Misplaced | FrameFault::Checksum) => {
-                    return numbers;
-                }
-            }
-        }
-    }
-
-    #[test]
-    fn policy_always_syncs_at_once_and_batches_writes_during_the_sync() {
-        let mut log = writer(SyncPolicy::Always);
-        let first = append(&mut log, 1);
-        let Some(Operation::Write {
-            segment: 7,
-            offset: 64,
-            bytes,
-        }) = log.poll_operation(at(0))
-        else {
-            panic!("nothing is written");
-        };
-        assert_eq!(bytes.len() as u64, first - BEGIN);
-        assert_eq!(
-            log.poll_operation(at(0)),
-            None,
-            "one write at a time, and nothing to sync"
-        );
-        log.handle_written(true, at(1));
-        assert_eq!(
-            log.poll_operation(at(1)),
-            Some(Operation::Sync { segment: 7 })
-        );
-        append(&mut log, 2);
-        let third = append(&mut log, 3);
-        assert_eq!((log.poll_operation(at(1)), log.deadline()), (None, None));
-        log.handle_synced(true, at(2));
-        assert_eq!(log.synced(), first);
-        let Some(Operation::Write { bytes, .. }) = log.poll_operation(at(2)) else {
-            panic!("the entries are not written");
-        };
-        assert_eq!(bytes.len() as u64, third - first, "both by one write");
-        log.handle_written(true, at(2));
-        assert_eq!(log.poll_operation(at(2)), None, "who was answered may join");
-        let due = at(2) + Duration::from_millis(1) / REGROUP_PART;
-        assert_eq!(log.deadline(), Some(due));
-        assert_eq!(
-            log.poll_operation(due),
-            Some(Operation::Sync { segment: 7 })
-        );
-        log.handle_synced(true, at(3));
-        assert_eq!(
-            (log.synced(), log.held_bytes()),
-            (third, 0),
-            "both by one sync"
-        );
-        assert_eq!(log.deadline(), None);
-        assert_eq!(log.poll_operation(at(3)), None);
-    }
-
-    #[test]
-    fn policy_everysec_syncs_early_when_much_data_is_unsynced() {
-        let mut log = writer(SyncPolicy::EverySecond);
-        let write = |log: &mut LogWriter| {
-            log.append(at(1), 1, |out| out.resize(EARLY_SYNC_BYTES as usize / 2, 0));
-            assert!(log.poll_operation(at(1)).is_some());
-            log.handle_written(true, at(1));
-        };
-        write(&mut log);
-        assert_eq!(log.poll_operation(at(1)), None);
-        write(&mut log);
-        assert_eq!(log.deadline(), Some(at(0)));
-        let sync = Operation::Sync { segment: 7 };
-        assert_eq!(log.poll_operation(at(1)), Some(sync));
-        log.handle_synced(true, at(2));
-        assert_eq!(log.held_bytes(), 0);
-    }
-
-    #[test]
-    fn everysec_syncs_once_a_second_and_on_request() {
-        let mut log = writer(SyncPolicy::EverySecond);
-        append(&mut log, 1);
-        assert!(matches!(
-            log.poll_operation(at(10)),
-            Some(Operation::Write { .. })
-        ));
-        log.handle_written(true, at(11));
-        assert_eq!(log.poll_operation(at(999)), None);
-        assert_eq!(log.deadline(), Some(at(1000)));
-        assert!(log.poll_operation(at(1000)).is_some());
-        log.handle_synced(true, at(1001));
-        assert_eq!(log.deadline(), None, "nothing is left to be done");
-        append(&mut log, 2);
-        log.request_sync();
-        assert!(log.poll_operation(at(1002)).is_some());
-        log.handle_written(true, at(1003));
-        assert_eq!(
-            log.poll_operation(at(1003)),
-            Some(Operation::Sync { segment: 7 })
-        );
-    }
-
-    #[test]
-    fn a_successful_sync_does_not_clear_a_write_failure() {
-        let mut log = writer(SyncPolicy::Always);
-        for is_written in [true, false] {
-            append(&mut log, 1);
-            assert!(log.poll_write(at(0)).is_some());
-            log.handle_written(is_written, at(0));
-            log.poll_operation(at(0));
-        }
-        log.handle_synced(true, at(1));
-        assert_eq!(log.synced(), log.written());
-        assert!(log.is_failing());
-    }
-
-    #[test]
-    fn appendfsync_no_syncs_only_to_bound_memory_use() {
-        let mut log = writer(SyncPolicy::Never);
-        let now = at(100_000);
-        for _ in 0..2 {
-            assert_eq!((log.poll_operation(now), log.deadline()), (None, None));
-            log.append(now, 1, |out| out.resize(EARLY_SYNC_BYTES as usize / 2, 0));
-            assert!(log.poll_operation(now).is_some());
-            log.handle_written(true, now);
-        }
-        assert_eq!(log.deadline(), Some(at(0)));
-        let sync = Operation::Sync { segment: 7 };
-        assert_eq!(log.poll_operation(now), Some(sync));
-        log.handle_synced(true, now);
-        assert_eq!((log.held_bytes(), log.deadline()), (0, None));
-    }
-
-    #[test]
-    fn frames_written_under_appendfsync_no_are_rewritten_after_a_failed_sync() {
-        for policy in POLICIES {
-            let mut log = writer(SyncPolicy::Never);
-            append(&mut log, 1);
-            let write = log.poll_operation(at(0));
-            log.handle_written(true, at(0));
-            log.set_policy(policy);
-            log.request_sync();
-            assert!(log.poll_operation(at(0)).is_some());
-            log.handle_synced(false, at(0));
-            assert_eq!(log.poll_operation(at(0) + RETRY_AFTER), write);
-        }
-    }
-
-    #[test]
-    fn a_failed_log_write_is_retried_after_a_delay() {
-        let mut log = writer(SyncPolicy::Always);
-        append(&mut log, 1);
-        let write = log.poll_operation(at(0)).expect("a write");
-        log.handle_written(false, at(5));
-        assert!(log.is_failing());
-        assert_eq!(
-            (log.poll_operation(at(6)), log.deadline()),
-            (None, Some(at(1005)))
-        );
-        assert_eq!(log.poll_operation(at(1005)), Some(write.clone()));
-        log.handle_written(true, at(1006));
-        assert!(!log.is_failing());
-        assert!(log.poll_operation(at(1006)).is_some());
-        log.handle_synced(false, at(1007));
-        assert!(log.is_failing());
-        assert_eq!(
-            log.poll_operation(at(3000)),
-            Some(write),
-            "written again, not only synced again"
-        );
-        log.handle_written(true, at(3000));
-        assert!(log.is_failing() && log.poll_operation(at(3000)).is_some());
-        log.handle_synced(true, at(3001));
-        assert!(!log.is_failing());
-    }
-
-    #[test]
-    fn the_next_log_segment_is_written_only_after_the_previous_one_is_fsynced() {
-        let mut log = writer(SyncPolicy::EverySecond);
-        append(&mut log, 1);
-        let end = log.roll();
-        append(&mut log, 2);
-        assert!(log.poll_operation(at(0)).is_some(), "at once");
-        log.handle_written(true, at(0));
-        assert!(!log.has_drained());
-        assert_eq!(
-            log.poll_operation(at(0)),
-            Some(Operation::Sync { segment: 7 })
-        );
-        log.handle_synced(true, at(1));
-        assert!(log.has_drained());
-        assert_eq!(
-            log.poll_operation(at(100)),
-            None,
-            "it goes into the next segment"
-        );
-        log.begin_segment(8);
-        assert_eq!(log.segment_start(), end);
-        let Some(Operation::Write {
-            segment: 8,
-            offset: 64,
-            ..
-        }) = log.poll_operation(at(100))
-        else {
-            panic!("nothing is written");
-        };
-    }
-
-    /// Under random appends, disk errors and power losses, every entry reported as durable is read back, in order and without extras.
-    #[test]
-    fn entries_reported_as_durable_survive_any_crash() {
-        for seed in 0..300 {
-            let mut rng = Rng::from_seed(seed);
-            let mut log = writer(POLICIES[rng.below(3) as usize]);
-            // Vary the frame size, so that some entries fit in one frame and others are split.
-            log.frame_bytes = [FRAME_BYTES, 100, 16, 7][rng.below(4) as usize];
-            let (mut cache, mut disk) = (Vec::new(), Vec::new());
-            let (mut writes, mut syncs) = (VecDeque::new(), VecDeque::new());
-            let mut ends = Vec::new();
-            for step in 0..200 {
-                let now = at(step * 37);
-                match rng.below(40) {
-                    0 => log.set_policy(POLICIES[rng.below(3) as usize]),
-                    1 => log.request_sync(),
-                    _ => {}
-                }
-                if rng.below(2) == 0 {
-                    ends.push(append(&mut log, ends.len() as u64));
-                }
-                while let Some(operation) = log.poll_operation(now) {
-                    match operation {
-                        Operation::Write { offset, bytes, .. } => {
-                            writes.push_back((offset as usize - 64, bytes));
-                        }
-                        Operation::Sync { .. } => syncs.push_back(cache.clone()),
-                    }
-                }
-                if rng.below(3) == 0
-                    && let Some((offset, bytes)) = writes.pop_front()
-                {
-                    let succeeded = rng.below(10) > 0;
-                    let count = if succeeded {
-                        bytes.len()
-                    } else {
-                        rng.below(bytes.len() as u64) as usize
-                    };
-                    cache.resize(cache.len().max(offset + count), 0);
-                    cache[offset..offset + count].copy_from_slice(&bytes[..count]);
-                    log.handle_written(succeeded, now);
-                }
-                if rng.below(3) == 0
-                    && let Some(content) = syncs.pop_front()
-                {
-                    let succeeded = rng.below(10) > 0;
-                    if succeeded {
-                        disk = content;
-                    } else {
-                        // The kernel drops the dirty pages.
-                        cache.clone_from(&disk);
-                    }
-                    log.handle_synced(succeeded, now);
-                }
-                let durable = ends.iter().filter(|end| **end <= log.synced()).count();
-                let read = read_back(&disk);
-                assert!(
-                    read.len() >= durable,
-                    "seed {seed}: {} of {durable}",
-                    read.len()
-                );
-                let counted: Vec<u64> = (0..read.len() as u64).collect();
-                assert_eq!(read, counted, "seed {seed}");
-            }
-        }
-    }
-
-    #[test]
-    fn frames_with_different_timestamps_are_written_and_listed_in_order() {
-        let now = Instant::default();
-        let mut writer = writer(SyncPolicy::EverySecond);
-        for epoch in 1..=5 {
-            writer.append(now, epoch, |out| out.extend_from_slice(&[epoch as u8]));
-            if epoch == 3 {
-                let Some(Operation::Write { bytes, .. }) = writer.poll_write(now) else {
-                    panic!("a write is due")
-                };
-                assert_eq!(bytes.len(), 3 * (FRAME_HEADER_BYTES + 1));
-            }
-        }
-        assert!(writer.undurable().eq([[1], [2], [3], [4], [5]]));
     }
 }

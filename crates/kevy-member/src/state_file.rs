@@ -3,6 +3,7 @@
 use kevy_log::{Disk, DiskAction, DiskFault};
 use kevy_proto::domain::{MAX_STATE_BYTES, State};
 use kevy_proto::scope::{SCOPE_MEMORY_FILE, ScopeMemoryFault, ScopeState};
+use kevy_proto::slotted;
 use kevy_scope::Memory;
 use std::{fmt, io};
 
@@ -39,14 +40,14 @@ impl std::error::Error for ScopesError {}
 pub async fn read_scopes(disk: &mut impl Disk) -> Result<Memory, ScopesError> {
     let read = DiskAction::Read {
         offset: 0,
-        length: MAX_STATE_BYTES + 1,
+        length: slotted::most_bytes(MAX_STATE_BYTES) + 1,
     };
     let bytes = match disk.perform(SCOPE_MEMORY_FILE, read).await {
         Ok(bytes) => bytes,
         Err(fault) if fault.kind == io::ErrorKind::NotFound => return Ok(Memory::Lost),
         Err(fault) => return Err(ScopesError::Disk(fault)),
     };
-    match ScopeState::decode(&bytes) {
+    match ScopeState::decode(slotted::content(&bytes)) {
         Ok(state) if state.copies.is_empty() => Ok(Memory::Known(state.memory)),
         Ok(state) => Ok(Memory::Stored(state)),
         // `Memory` can hold only the older formats. A file of the current format is not damaged, so leave it in place: `group::Member`
@@ -54,7 +55,9 @@ pub async fn read_scopes(disk: &mut impl Disk) -> Result<Memory, ScopesError> {
         Err(_) if State::decode(&bytes).is_some() => Ok(Memory::Lost),
         Err(ScopeMemoryFault::Version(version)) => Err(ScopesError::Newer(version)),
         Err(_) => {
-            tracing::error!("{SCOPE_MEMORY_FILE} is damaged: it is kept as {DAMAGED_FILE}");
+            tracing::error!(
+                "{SCOPE_MEMORY_FILE} is damaged: it is kept as {DAMAGED_FILE}, and this member learns from the others who writes each scope"
+            );
             let to = DAMAGED_FILE.into();
             let renamed = disk
                 .perform(SCOPE_MEMORY_FILE, DiskAction::Rename { to })

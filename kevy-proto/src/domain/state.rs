@@ -1,4 +1,4 @@
-//! Format 3 of `scopes.meta`. The file is replaced as a whole.
+//! Format 3 of the text of `scopes.meta`. A member keeps it in [slots](crate::slotted), and also reads a file of the text alone.
 //!
 //! ```text
 //! kevy scopes 3
@@ -11,6 +11,7 @@ use super::wire::{from_hex, wire_struct};
 use super::{InSync, Regions, Stem, Wire, enclosing};
 use crate::election::{NodeId, Vote};
 use crate::sealed::{seal, unseal};
+use crate::slotted;
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -18,7 +19,7 @@ use bytes::BytesMut;
 
 /// The number of this format.
 pub const STATE_FORMAT: u32 = 3;
-/// The maximum length of the file.
+/// The maximum length of the text.
 pub const MAX_STATE_BYTES: usize = 4 * 1024 * 1024;
 
 /// A member's durable election state for one scope, or for the keys outside all scopes.
@@ -168,7 +169,7 @@ impl State {
 
     /// Reads a file. Returns `None` if it is damaged, or has another format.
     pub fn decode(file: &[u8]) -> Option<Self> {
-        let text = unseal(file, MAX_STATE_BYTES)?
+        let text = unseal(slotted::content(file), MAX_STATE_BYTES)?
             .strip_prefix(&format!("kevy scopes {STATE_FORMAT}\n"))?;
         from_hex(text.lines().nth(1)?.strip_prefix("state ")?)
     }

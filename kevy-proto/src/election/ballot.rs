@@ -8,8 +8,8 @@
 //! crc32c 1b2c3d4e               of all lines before
 //! ```
 //!
-//! The file is replaced as a whole: written under a temporary name, synced, renamed, and its directory synced. Only then may
-//! the election be told that it is durable.
+//! A server keeps this text in [slots](crate::slotted), which it overwrites and syncs. Only then may the election be told that the
+//! ballot is durable. A file that consists of the text alone is read too.
 //!
 //! **Handling errors.** [`BallotFault::Version`] means that a newer kevy wrote the file, and the server must not start. Treat any other
 //! error like a missing file, and report the loss to the election. The member then does not vote, campaign or promise until it has learned
@@ -20,12 +20,13 @@ use super::NodeId;
 use crate::number::parse_digits;
 use crate::replication::Epoch;
 use crate::sealed::{seal, unseal};
+use crate::slotted;
 use alloc::format;
 use alloc::string::String;
 
 /// The name of the file, in the data directory.
 pub const BALLOT_FILE: &str = "elect.meta";
-/// The maximum length of a ballot file.
+/// The maximum length of a ballot's text.
 pub const MAX_BALLOT_BYTES: usize = 256;
 
 const TITLE: &str = "kevy ballot ";
@@ -104,7 +105,7 @@ impl Ballot {
     /// # Errors
     /// If the file is damaged, malformed or of a newer format.
     pub fn decode(file: &[u8]) -> Result<Self, BallotFault> {
-        let body = unseal(file, MAX_BALLOT_BYTES).ok_or(BallotFault::Checksum)?;
+        let body = unseal(slotted::content(file), MAX_BALLOT_BYTES).ok_or(BallotFault::Checksum)?;
         Self::parse(body)
     }
 

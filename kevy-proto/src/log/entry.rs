@@ -253,11 +253,17 @@ pub fn push_snapshot_end(out: &mut BytesMut, keys: u64) {
 
 /// Appends one fragment of a run of entries that is too long for one frame.
 pub fn push_piece(out: &mut BytesMut, piece: &Piece<'_>) {
+    push_piece_head(out, piece);
+    out.extend_from_slice(piece.bytes);
+}
+
+/// Appends the part of [`push_piece`] that precedes the fragment's bytes.
+#[doc(hidden)]
+pub fn push_piece_head(out: &mut BytesMut, piece: &Piece<'_>) {
     out.extend_from_slice(&[PIECE]);
     push_number(out, piece.number);
     push_number(out, u64::from(piece.is_last));
     push_number(out, piece.bytes.len() as u64);
-    out.extend_from_slice(piece.bytes);
 }
 
 fn push_shards(out: &mut BytesMut, shards: &[ShardId]) {

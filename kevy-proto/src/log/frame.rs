@@ -65,18 +65,31 @@ pub fn encode_frame(
     epoch: u64,
     entries: &[u8],
 ) -> [u8; FRAME_HEADER_BYTES] {
-    debug_assert!(!entries.is_empty(), "a frame without entries says nothing");
+    encode_frame_of(position, synced, epoch, &[entries])
+}
+
+/// As [`encode_frame`], for entries that lie in several buffers.
+#[doc(hidden)]
+#[inline]
+pub fn encode_frame_of(
+    position: u64,
+    synced: u64,
+    epoch: u64,
+    parts: &[&[u8]],
+) -> [u8; FRAME_HEADER_BYTES] {
+    let length: usize = parts.iter().map(|part| part.len()).sum();
+    debug_assert!(length > 0, "a frame without entries says nothing");
     debug_assert!(synced <= position, "what is not written is not durable");
     assert!(
-        u32::try_from(entries.len()).is_ok(),
+        u32::try_from(length).is_ok(),
         "a frame's length is told in 32 bits"
     );
     let mut header = [0; FRAME_HEADER_BYTES];
-    header[4..8].copy_from_slice(&(entries.len() as u32).to_le_bytes());
+    header[4..8].copy_from_slice(&(length as u32).to_le_bytes());
     header[8..16].copy_from_slice(&position.to_le_bytes());
     header[16..24].copy_from_slice(&synced.to_le_bytes());
     header[24..32].copy_from_slice(&epoch.to_le_bytes());
-    let sum = sum_of(&header, entries);
+    let sum = sum_of(&header, parts);
     header[..4].copy_from_slice(&sum.to_le_bytes());
     header
 }
@@ -97,7 +110,7 @@ pub fn decode_frame(bytes: &[u8], position: u64) -> Result<Frame<'_>, FrameFault
     let entries = bytes
         .get(FRAME_HEADER_BYTES..FRAME_HEADER_BYTES + length)
         .ok_or(FrameFault::Short)?;
-    if u32_at(header, 0) != sum_of(header, entries) {
+    if u32_at(header, 0) != sum_of(header, &[entries]) {
         return Err(FrameFault::Checksum);
     }
     Ok(Frame {
@@ -198,10 +211,12 @@ impl FrameCheck {
     }
 }
 
-fn sum_of(header: &[u8; FRAME_HEADER_BYTES], entries: &[u8]) -> u32 {
+fn sum_of(header: &[u8; FRAME_HEADER_BYTES], parts: &[&[u8]]) -> u32 {
     let mut digest = crc_fast::Digest::new(crc_fast::CrcAlgorithm::Crc32Iscsi);
     digest.update(&header[CHECKED_FROM..]);
-    digest.update(entries);
+    for part in parts {
+        digest.update(part);
+    }
     digest.finalize() as u32
 }
 

@@ -37,14 +37,14 @@ pub use effect::{GRAPH, changes_indexes};
 pub use entry::{
     Entries, Entry, EntryFault, Piece, RequestList, Requests, SurveyedRun, TransactionPart,
     push_dropped, push_earlier_runs_settled, push_effects, push_encoded_effects, push_encoded_part,
-    push_part, push_piece, push_position, push_reached, push_request, push_selected_effects,
-    push_skipped, push_snapshot_begin, push_snapshot_end,
+    push_part, push_piece, push_piece_head, push_position, push_reached, push_request,
+    push_selected_effects, push_skipped, push_snapshot_begin, push_snapshot_end,
 };
 #[doc(hidden)]
 pub use entry::{Item, push_note};
 pub use frame::{
     FRAME_HEADER_BYTES, Frame, FrameCheck, FrameFault, Verdict, decode_frame, encode_frame,
-    judge_fault,
+    encode_frame_of, judge_fault,
 };
 pub use frames::{Frames, SegmentEnd};
 #[doc(hidden)]

@@ -200,6 +200,15 @@ impl Decoder {
         self.understood_bytes == 0 && self.searched_bytes == 0
     }
 
+    /// The length that `buffer` must reach to hold the argument that the last decode found incomplete, if its header has arrived.
+    #[doc(hidden)]
+    pub fn awaited_bytes(&self, buffer: &[u8]) -> Option<usize> {
+        self.missing.filter(|_| !self.complete)?;
+        let header = usual_header(buffer.get(self.understood_bytes..)?, b'$')?;
+        let framing = self.understood_bytes + header.length_bytes + LINE_END_BYTES;
+        framing.checked_add(header.number)
+    }
+
     fn forget(&mut self) {
         self.complete = false;
         self.unescaped = false;

@@ -59,6 +59,8 @@ pub struct SimulatedDisk {
     faults: Rc<Cell<DiskFaults>>,
     /// What is wrong with it as a whole, and until when.
     sickness: Rc<Cell<Option<(Sickness, Duration)>>>,
+    /// How long every sync takes, and until when.
+    slowness: Rc<Cell<(Duration, Duration)>>,
     pub(crate) stalls: Rc<Stalls>,
     pub(crate) tripwire: Rc<Tripwire>,
     /// A bit was flipped since the node last set its files aside. Damage without that is a bug, which healing must not hide.
@@ -87,6 +89,7 @@ impl SimulatedDisk {
             inner: Rc::new(RefCell::new(inner)),
             faults: Rc::new(Cell::new(faults)),
             sickness: Rc::default(),
+            slowness: Rc::default(),
             stalls: Rc::default(),
             tripwire: Rc::default(),
             has_rotted: Rc::default(),
@@ -100,6 +103,7 @@ impl SimulatedDisk {
         Self {
             faults: Rc::default(),
             sickness: Rc::default(),
+            slowness: Rc::default(),
             ..self.clone()
         }
     }
@@ -121,7 +125,12 @@ impl SimulatedDisk {
         self.sickness.set(Some((sickness, until)));
     }
 
+    pub(crate) fn slow_down(&self, sync: Duration, until: Duration) {
+        self.slowness.set((sync, until));
+    }
+
     pub(crate) fn cure(&self, now: Duration) {
+        self.slowness.update(|(sync, until)| (sync, until.min(now)));
         self.sickness
             .update(|sick| sick.map(|(sickness, until)| (sickness, until.min(now))));
     }
@@ -133,6 +142,7 @@ impl SimulatedDisk {
     pub(super) fn hung_until(&self) -> Duration {
         let hung = self.sickness.get().filter(|(of, _)| *of == Sickness::Hung);
         hung.map_or(Duration::ZERO, |(_, until)| until)
+            .max(self.slowness.get().1)
     }
 
     fn suffers(&self, sickness: Sickness) -> bool {
@@ -285,6 +295,16 @@ impl SimulatedDisk {
         Ok(())
     }
 
+    /// As `operate`, for an operation that includes this many syncs.
+    async fn operate_with_syncs(&self, syncs: u32) -> io::Result<()> {
+        let (sync, until) = self.slowness.get();
+        if simulated_time() < until {
+            (self.stalls).note_operation(simulated_time(), sync * syncs, false);
+            sleep(sync * syncs).await;
+        }
+        self.operate().await
+    }
+
     /// Whether `more` bytes in `name` fit.
     fn check_room(&self, name: &str, length: usize) -> io::Result<()> {
         if self.suffers(Sickness::Full) {
@@ -348,7 +368,7 @@ impl SimulatedDisk {
             debug_assert!(file.syncable()[..from] == file.durable[..from]);
             (from, file.syncable()[from..].to_vec(), ended.count())
         };
-        let result = self.operate().await;
+        let result = self.operate_with_syncs(1).await;
         let mut inner = self.inner.borrow_mut();
         if result.is_err() {
             let Inner { rng, files, .. } = &mut *inner;
@@ -379,7 +399,7 @@ impl SimulatedDisk {
     async fn replace(&self, name: &str, content: &[u8]) -> io::Result<()> {
         self.check_room(name, content.len())?;
         // Until this returns only a temporary file has changed: a crash here leaves the old content.
-        self.operate().await?;
+        self.operate_with_syncs(2).await?;
         let mut inner = self.inner.borrow_mut();
         inner.files.insert(name.to_owned(), File::whole(content));
         inner.removed.clear();
@@ -407,7 +427,7 @@ impl SimulatedDisk {
                 }
             }
             DiskAction::Rename { to } => {
-                self.operate().await?;
+                self.operate_with_syncs(1).await?;
                 let mut inner = self.inner.borrow_mut();
                 let file = inner.files.remove(name).ok_or(io::ErrorKind::NotFound)?;
                 inner.files.insert(to, file);

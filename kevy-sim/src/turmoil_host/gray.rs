@@ -78,7 +78,7 @@ impl Node {
         Ok(())
     }
 
-    /// Until when a slow command or a hung disk keeps it from shutting down.
+    /// Until when a slow command or a hung or slow disk keeps it from shutting down.
     pub(crate) fn held_up_until(&self) -> Duration {
         let hung = self.disk.as_ref().map(super::SimulatedDisk::hung_until);
         hung.unwrap_or_default().max(self.gray().slow.get().1)

@@ -391,6 +391,10 @@ impl Node {
             return Ok(None);
         };
         let memory = read_ballot(&mut disk.reliable()).await;
+        // That has also made a ballot durable which the last run had only written.
+        if let Some(look) = &self.hooks.on_replaced {
+            look(kevy_proto::election::BALLOT_FILE, disk);
+        }
         memory
             .map(Some)
             .map_err(|fault| io::Error::other(fault.to_string()))

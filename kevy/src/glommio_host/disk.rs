@@ -80,22 +80,6 @@ impl GlommioDisk {
 
     /// Starts an operation. [`GlommioDisk::collect`] delivers its result.
     pub(crate) fn start(&self, operation: DiskOperation) {
-        if let Some(written) = self
-            .shared
-            .segment
-            .write(&self.shared.directory, &operation)
-        {
-            let (task, result) = (
-                operation.task,
-                written.map(|()| Bytes::new()).map_err(DiskFault::from),
-            );
-            return self
-                .shared
-                .done
-                .borrow_mut()
-                .events
-                .push_back(Event::Disk { task, result });
-        }
         if operation.uses_directories() {
             let mut disk = FileDisk::new(&self.shared.directory);
             let DiskOperation { task, file, action } = operation;
@@ -130,7 +114,6 @@ impl GlommioDisk {
 
     /// Closes all cached file handles, so that deleting the files frees their space.
     pub(crate) fn close_all(&self) {
-        self.shared.segment.close_any();
         self.shared.open.borrow_mut().clear();
     }
 
@@ -420,36 +403,6 @@ mod tests {
                 length: 2,
             };
             assert_eq!(disk.perform("a".into(), read).await.unwrap(), content);
-        });
-    }
-
-    #[test]
-    fn a_large_log_write_completes_without_waiting_for_a_pending_sync() {
-        in_directory(async |path: &Path| {
-            std::fs::write(path.join("log"), b"").unwrap();
-            let outstanding = Outstanding::default();
-            let disk = GlommioDisk::new(path, Arc::default(), outstanding.clone());
-            let bytes = Bytes::from(vec![7; 5_000_000]);
-            for (task, action) in [
-                (DiskTask::LogSync, DiskAction::Sync),
-                (DiskTask::LogWrite, DiskAction::Write { offset: 0, bytes }),
-            ] {
-                let file = "log".into();
-                disk.start(DiskOperation { task, file, action });
-            }
-            let ended = |task| Event::Disk {
-                task,
-                result: Ok(Bytes::new()),
-            };
-            let mut events = Vec::new();
-            disk.collect(&mut events);
-            assert_eq!(events, [ended(DiskTask::LogWrite)]);
-            assert_eq!(path.join("log").metadata().unwrap().len(), 5_000_000);
-            while outstanding.any() {
-                super::super::executor::give_way().await;
-            }
-            disk.collect(&mut events);
-            assert_eq!(events[1..], [ended(DiskTask::LogSync)]);
         });
     }
 

@@ -26,6 +26,7 @@ pub(crate) mod listener;
 pub(crate) mod mesh;
 pub(crate) mod moderation;
 pub(crate) mod network;
+pub(crate) mod page_cache;
 pub(crate) mod park;
 mod pinning;
 pub(crate) mod probe;
@@ -46,13 +47,13 @@ use clock::HostClock;
 use connecting::Connecting;
 use contention::Contention;
 use disk::GlommioDisk;
-use disk_thread::DiskThread;
+use disk_thread::DiskThreads;
 use executor::Outstanding;
 use kevy_node::host::{
     Clock, Event, Load, Peer, Received, Sent, Slot, Spread, Storage, Transport, WaitLimit,
 };
 use kevy_node::internal::{ClientFitter, HangUpProbe, Host, Mesh, Message};
-use kevy_node::log::DiskOperation;
+use kevy_node::log::{DiskOperation, DiskTask};
 use kevy_proto::ids::ShardId;
 use kevy_proto::time::Now;
 use listener::Listener;
@@ -120,9 +121,9 @@ pub(crate) struct GlommioHost {
     clock: HostClock,
     outstanding: Outstanding,
     wakeups: Wakeups,
-    /// File I/O through `io_uring`, if the shard runs on glommio. On a plain thread, `disk_thread` is set instead.
+    /// File I/O through `io_uring`, if the shard runs on glommio. `disk_threads` do the rest.
     disk: Option<GlommioDisk>,
-    disk_thread: Option<DiskThread>,
+    disk_threads: Option<DiskThreads>,
     syncer: Option<Syncer>,
     segment: Arc<OpenSegment>,
     /// How long to busy-poll for client requests before sleeping.
@@ -165,10 +166,8 @@ impl GlommioHost {
         )?;
         network.idleness = parts.idleness;
         Ok(Self {
-            disk_thread: directory
-                .filter(|_| parts.runtime == Runtime::Threads)
-                .map(|path| DiskThread::start(path, Arc::clone(&parts.segment), parts.mesh.bell()))
-                .transpose()?,
+            disk_threads: directory
+                .map(|path| DiskThreads::new(path, Arc::clone(&parts.segment), parts.mesh.bell())),
             disk: directory
                 .filter(|_| parts.runtime == Runtime::Glommio)
                 .map(|directory| {
@@ -329,8 +328,9 @@ impl Storage for GlommioHost {
     fn close_log_files(&mut self) {
         if let Some(disk) = &self.disk {
             disk.close_all();
-        } else if let Some(thread) = &self.disk_thread {
-            thread.close_all();
+        }
+        if let Some(threads) = &mut self.disk_threads {
+            threads.close_all();
         }
     }
 
@@ -345,8 +345,9 @@ impl Storage for GlommioHost {
     fn poll_ended(&mut self, events: &mut Vec<Event>) {
         if let Some(disk) = &self.disk {
             disk.collect(events);
-        } else if let Some(thread) = &mut self.disk_thread {
-            thread.collect(events);
+        }
+        if let Some(threads) = &mut self.disk_threads {
+            threads.collect(events);
         }
         if let Some(event) = self.syncer.as_mut().and_then(Syncer::poll) {
             // Replies on all shards wait for this fsync result, so handle it first, before a possibly slow request.
@@ -357,8 +358,8 @@ impl Storage for GlommioHost {
     fn start_uncached(&mut self, operation: DiskOperation) {
         if let Some(disk) = &self.disk {
             disk.start_uncached(operation);
-        } else if let Some(thread) = &mut self.disk_thread {
-            thread.begin_uncached(operation);
+        } else if let Some(threads) = &mut self.disk_threads {
+            threads.begin_uncached(operation);
         }
     }
 
@@ -368,10 +369,16 @@ impl Storage for GlommioHost {
         {
             return syncer.sync(file);
         }
-        match (&self.disk, &mut self.disk_thread) {
-            (Some(disk), _) => disk.start(operation),
-            (None, Some(thread)) => thread.begin(operation),
-            (None, None) => debug_assert!(false, "a shard without files asks for {operation:?}"),
+        let Some(threads) = &mut self.disk_threads else {
+            return debug_assert!(false, "a shard without files asks for {operation:?}");
+        };
+        let Some(operation) = threads.write_short(operation) else {
+            return;
+        };
+        let is_bulk = operation.task == DiskTask::LogWrite || disk_thread::is_bulk(&operation);
+        match &self.disk {
+            Some(disk) if !is_bulk => disk.start(operation),
+            Some(_) | None => threads.begin(operation),
         }
     }
 }

@@ -2,67 +2,79 @@
 //! which costs more than the copy to the page cache, and may queue it after an fsync.
 
 use super::syncer::SyncThread;
-use kevy_node::log::{DiskAction, DiskOperation, DiskTask};
+use bytes::Bytes;
+use kevy_node::log::{DiskAction, DiskFault, DiskOperation, DiskResult, DiskTask};
 use std::fs::File;
-use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// The segment of the log that was written last. All shards share its descriptor.
+/// A shard leaves a longer write to another thread, and serves its clients meanwhile.
+const SHORT_WRITE_BYTES: usize = 1024 * 1024;
+
+/// The segments of the log that were written last. All shards share their descriptors.
 #[derive(Debug, Default)]
 pub(crate) struct OpenSegment {
-    open: Mutex<Option<Named>>,
+    /// The newest segment comes first. The one before it is still synced after the first write to the newest.
+    open: Mutex<[Option<Named>; 2]>,
     pub(super) sync_thread: SyncThread,
 }
 
 type Named = (Arc<str>, Arc<File>);
 
 impl OpenSegment {
-    /// Performs `operation` synchronously if it is a log write. Returns `None` for other operations, or if the file cannot be opened.
-    pub(crate) fn write(
+    /// As [`OpenSegment::write`], unless the write would hold up a shard.
+    pub(crate) fn write_if_short(
         &self,
         directory: &Path,
         operation: &DiskOperation,
-    ) -> Option<io::Result<()>> {
+    ) -> Option<DiskResult> {
+        let is_long = matches!(&operation.action, DiskAction::Write { bytes, .. } if bytes.len() > SHORT_WRITE_BYTES);
+        (!is_long).then(|| self.write(directory, operation))?
+    }
+
+    /// Performs `operation` synchronously if it is a log write. Returns `None` for other operations, or if the file cannot be opened.
+    pub(crate) fn write(&self, directory: &Path, operation: &DiskOperation) -> Option<DiskResult> {
         let (DiskTask::LogWrite, DiskAction::Write { offset, bytes }) =
             (operation.task, &operation.action)
         else {
             return None;
         };
-        let mut open = self.lock();
-        if open
-            .as_ref()
-            .is_none_or(|(name, _)| *name != operation.file)
-        {
-            let file = File::options()
-                .write(true)
-                .open(directory.join(&*operation.file));
-            *open = Some((Arc::clone(&operation.file), file.ok()?.into()));
-        }
-        // The file is cloned so that the write runs without the lock, which another shard may need to start a sync.
-        let file = Arc::clone(&open.as_ref()?.1);
-        drop(open);
-        Some(file.write_all_at(bytes, *offset))
+        // The write runs without the lock, which another shard may need to start a sync.
+        let file = self.find(&operation.file).or_else(|| {
+            let path = directory.join(&*operation.file);
+            let file = Arc::new(File::options().write(true).open(path).ok()?);
+            let mut open = self.lock();
+            open[1] = open[0].replace((Arc::clone(&operation.file), Arc::clone(&file)));
+            Some(file)
+        })?;
+        let written = file.write_all_at(bytes, *offset);
+        Some(written.map(|()| Bytes::new()).map_err(DiskFault::from))
     }
 
-    /// Returns the open segment's file if `operation` is a log sync of that file.
+    /// Returns the segment's file if `operation` is a log sync of an open one.
     pub(crate) fn to_sync(&self, operation: &DiskOperation) -> Option<Arc<File>> {
-        let open = (operation.task == DiskTask::LogSync).then(|| self.lock())?;
-        let (name, file) = open.as_ref()?;
-        (*name == operation.file).then(|| Arc::clone(file))
+        (operation.task == DiskTask::LogSync).then(|| self.find(&operation.file))?
     }
 
-    /// Closes the open segment if it has this name.
+    fn find(&self, name: &str) -> Option<Arc<File>> {
+        let open = self.lock();
+        let (_, file) = open.iter().flatten().find(|(open, _)| **open == *name)?;
+        Some(Arc::clone(file))
+    }
+
+    /// Closes the open segment that has this name, if there is one.
     pub(crate) fn close(&self, name: &str) {
-        self.lock().take_if(|(open, _)| **open == *name);
+        for open in &mut *self.lock() {
+            open.take_if(|(open, _)| **open == *name);
+        }
     }
 
     pub(crate) fn close_any(&self) {
-        self.lock().take();
+        *self.lock() = [None, None];
     }
 
-    fn lock(&self) -> MutexGuard<'_, Option<Named>> {
+    fn lock(&self) -> MutexGuard<'_, [Option<Named>; 2]> {
         self.open.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

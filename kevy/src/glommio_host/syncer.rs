@@ -5,6 +5,7 @@
 //! Any shard may take the result, because the requester may be in a slow command by then.
 
 use super::mesh::Bell;
+use super::page_cache;
 use bytes::Bytes;
 use kevy_node::host::Event;
 use kevy_node::log::{DiskFault, DiskTask};
@@ -15,7 +16,7 @@ use std::io;
 use std::sync::atomic::Ordering::SeqCst;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::mpsc::{Sender, channel};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::{Duration, Instant};
 
 /// The longest time, from the start of an fsync, for which a shard may block on it.
@@ -57,6 +58,28 @@ pub(crate) struct Syncer {
     began: Option<(Instant, u64)>,
 }
 
+/// The segment that was synced last, and the offset before which its pages have left the page cache.
+#[derive(Default)]
+struct Cached(Weak<File>, u64);
+
+impl Cached {
+    /// Releases the pages of earlier segments, and all but the latest of `file`, which replicas may still ask for.
+    fn release_synced(&mut self, file: &Arc<File>) {
+        if self.0.as_ptr() != Arc::as_ptr(file) {
+            self.0
+                .upgrade()
+                .iter()
+                .for_each(|old| page_cache::release(old));
+            *self = Self(Arc::downgrade(file), 0);
+        }
+        let length = file.metadata().map_or(0, |file| file.len());
+        if length >= self.1 + 2 * page_cache::KEPT_BYTES {
+            self.1 = length - page_cache::KEPT_BYTES;
+            page_cache::release_before(file, self.1);
+        }
+    }
+}
+
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     // Poisoning is ignored, because a panic ends the process.
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
@@ -72,6 +95,7 @@ impl SyncThread {
         let outcome = Arc::clone(&self.outcome);
         let work = move || {
             leave_core_of_shard();
+            let mut cached = Cached::default();
             for (file, bell) in requested {
                 let result = file.sync_data();
                 let mut slot = lock(&outcome.result);
@@ -84,6 +108,7 @@ impl SyncThread {
                 } else {
                     bell.ring();
                 }
+                cached.release_synced(&file);
             }
         };
         std::thread::Builder::new()

@@ -1,6 +1,6 @@
 //! How a shard waits for events: it busy-polls, pauses or sleeps, and keeps its file I/O progressing meanwhile.
 
-use super::disk_thread::DiskThread;
+use super::disk_thread::DiskThreads;
 use super::moderation::Moderation;
 use super::spin::Spin;
 use super::syncer::Syncer;
@@ -124,7 +124,7 @@ impl GlommioHost {
 
     fn awaits_disk(&self) -> bool {
         self.outstanding.any()
-            || self.disk_thread.as_ref().is_some_and(DiskThread::is_busy)
+            || self.disk_threads.as_ref().is_some_and(DiskThreads::is_busy)
             || self.syncer.as_ref().is_some_and(Syncer::is_busy)
     }
 

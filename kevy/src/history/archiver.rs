@@ -91,8 +91,10 @@ impl Work {
                 self.archive
                     .trim(&mut disk, size_of, free_bytes, time::now()),
             );
-            let is_idle = trimmed.is_ok() && self.archive.summary().bytes == 0;
+            let is_busy = self.archive.is_log_busy();
+            let is_idle = trimmed.is_ok() && self.archive.summary().bytes == 0 && !is_busy;
             match trimmed {
+                Ok(_) if is_busy => {}
                 Ok(segments) => self.begin_compressing(segments, journals, &mut tried),
                 Err(fault) if warns_from <= Instant::now() => {
                     warns_from = Instant::now() + RETRY_AFTER;

@@ -1,5 +1,6 @@
 //! Compresses the files of closed segments.
 
+use crate::glommio_host::page_cache;
 use kevy_log::fs::{original_length, sync_directory};
 use kevy_log::history::{Form, Name};
 use kevy_log::{TEMPORARY_SUFFIX, compressed};
@@ -63,6 +64,7 @@ pub(super) fn write_copy(
         }
     };
     let written = compressed::write(length, fill, &mut target).and_then(|()| target.sync_all());
+    [&source, &target].into_iter().for_each(page_cache::release);
     written
         .map(|()| true)
         .inspect_err(|_| _ = fs::remove_file(&copy))

@@ -24,6 +24,8 @@ struct Families(BTreeMap<&'static str, (&'static str, BTreeMap<Labels, Value>)>)
 enum Value {
     Number(f64),
     Durations(Histogram, Duration),
+    /// A histogram of `INFO`, with the fields `count`, `sum` and `le_<bound>`, in microseconds.
+    Buckets(Info),
 }
 
 pub(super) fn response(state: &State) -> Response {
@@ -70,6 +72,13 @@ impl Families {
         self.add_fields(fields::PROCESS, info, &Vec::new());
         if info.is_set("aof_enabled") {
             self.add_fields(fields::LOG, info, &Vec::new());
+        }
+        if let Some((_, row)) = info.named_rows("aof_fsync_usec").next() {
+            self.of(
+                "log_sync_duration_seconds",
+                "How long syncs of the log took.",
+            )
+            .insert(Vec::new(), Value::Buckets(row));
         }
         // Start the error series at zero, because Prometheus's `increase` misses the first value of a new series.
         let none = Info::parse("count:0");
@@ -129,7 +138,7 @@ impl Families {
     fn finish(self) -> Vec<MetricFamily> {
         let families = self.0.into_iter().map(|(name, (help, values))| {
             let kind = match values.values().next() {
-                Some(Value::Durations(..)) => MetricType::HISTOGRAM,
+                Some(Value::Durations(..) | Value::Buckets(_)) => MetricType::HISTOGRAM,
                 _ if name.ends_with("_total") => MetricType::COUNTER,
                 _ => MetricType::GAUGE,
             };
@@ -169,18 +178,40 @@ fn metric(kind: MetricType, labels: Labels, value: &Value) -> Metric {
             metric.set_gauge(gauge);
         }
         Value::Durations(durations, total) => {
-            let buckets = BUCKETS_MICROS.map(|micros| {
-                let mut bucket = proto::Bucket::default();
-                bucket.set_upper_bound(micros as f64 / 1e6);
-                bucket.set_cumulative_count(durations.count_up_to(micros * 1000));
-                bucket
-            });
-            let mut histogram = proto::Histogram::default();
-            histogram.set_bucket(buckets.into());
-            histogram.set_sample_count(durations.total());
-            histogram.set_sample_sum(total.as_secs_f64());
-            metric.set_histogram(histogram);
+            let buckets =
+                BUCKETS_MICROS.map(|micros| (micros, durations.count_up_to(micros * 1000)));
+            metric.set_histogram(histogram(buckets, durations.total(), total.as_secs_f64()));
+        }
+        Value::Buckets(row) => {
+            let number = |name: &str| row.number(name).unwrap_or(0.0);
+            let bounds = row.rows("le_").into_keys();
+            let buckets =
+                bounds.map(|micros| (micros.into(), number(&format!("le_{micros}")) as u64));
+            metric.set_histogram(histogram(
+                buckets,
+                number("count") as u64,
+                number("sum") / 1e6,
+            ));
         }
     }
     metric
+}
+
+/// `buckets` has the upper bounds in microseconds, each with its cumulative count.
+fn histogram(
+    buckets: impl IntoIterator<Item = (u64, u64)>,
+    count: u64,
+    total_seconds: f64,
+) -> proto::Histogram {
+    let buckets = buckets.into_iter().map(|(micros, count)| {
+        let mut bucket = proto::Bucket::default();
+        bucket.set_upper_bound(micros as f64 / 1e6);
+        bucket.set_cumulative_count(count);
+        bucket
+    });
+    let mut histogram = proto::Histogram::default();
+    histogram.set_bucket(buckets.collect());
+    histogram.set_sample_count(count);
+    histogram.set_sample_sum(total_seconds);
+    histogram
 }

@@ -59,6 +59,7 @@ pub(super) const PROCESS: &[Field] = &[
 #[rustfmt::skip]
 pub(super) const LOG: &[Field] = &[
     Field("aof_last_write_status", "log_write_ok", 1.0, "Whether the log can be written."),
+    Field("aof_delayed_fsync", "log_sync_delays_total", 1.0, "How often writes under everysec began to wait for a sync."),
     Field("aof_current_size", "log_size_bytes", 1.0, "Size of the snapshots and the log on disk."),
     Field("aof_rewrite_in_progress", "snapshot_in_progress", 1.0, "Whether a snapshot that shortens the log is being written."),
     Field("aof_last_bgrewrite_status", "snapshot_ok", 1.0, "Whether the last snapshot that shortens the log succeeded."),

@@ -84,6 +84,11 @@ pub(super) fn trouble(info: &Info) -> Option<(&'static str, &'static str)> {
             "out of memory",
             "Delete keys, raise maxmemory, or set maxmemory-policy",
         ),
+        (
+            is("aof_fsync_status", "slow"),
+            "slow disk",
+            "A sync takes more than 1 s, so writes wait. Check the disk's load and its I/O limits",
+        ),
     ];
     troubles
         .into_iter()

@@ -4,3 +4,4 @@ mod crashes;
 mod damage;
 mod durability;
 mod restarts;
+mod slow_disk;

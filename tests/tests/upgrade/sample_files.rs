@@ -225,6 +225,20 @@ fn times_of_consumers_in_format_3_are_read() {
     );
 }
 
+/// The server was killed after a write to an announced segment, before the manifest listed that segment.
+#[test]
+fn a_segment_that_a_manifest_of_format_2_announces_is_read() {
+    let directory = TempDir::new().expect("a temporary directory");
+    copy(
+        &samples(6).with_file_name("manifest-2"),
+        directory.path(),
+        |_| true,
+    );
+    let server = Spec::threads(1).durable().start_in(directory);
+    let values = ["before", "after"].map(|key| server.connect().ask(&["GET", key]).text());
+    assert_eq!(values, ["1", "2"]);
+}
+
 fn read(format: u32) {
     let expected = fs::read_to_string(samples(format).join(CONTENTS)).expect("the sample");
     assert!(expected.lines().count() > 20, "a sample of every type");

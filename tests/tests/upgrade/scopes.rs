@@ -69,8 +69,8 @@ fn open(fixture: &str, format: &str, handback: &str) -> Members {
 }
 
 fn format_line(members: &Members, index: usize) -> String {
-    let text = fs::read_to_string(members.directory(index).join("scopes.meta"));
-    let text = text.expect("a scopes.meta");
+    let file = fs::read(members.directory(index).join("scopes.meta")).expect("a scopes.meta");
+    let text = String::from_utf8_lossy(kevy_proto::slotted::content(&file));
     text.lines().next().expect("a line").to_owned()
 }
 

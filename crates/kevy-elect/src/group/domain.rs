@@ -94,6 +94,9 @@ pub struct Local {
     /// The term in which some thread of the server may still be acknowledging writes. While it is set, this member does not announce that
     /// it has resigned that term.
     pub lease_in_use: Option<u64>,
+    /// The host acknowledges no more writes of terms before this one, so its position is final even if that term is not stored yet.
+    /// The term and the vote can then be stored together.
+    pub sealed_term: u64,
     /// How many followers have each acknowledged write (`min_replicas_to_write`).
     pub min_replicas: usize,
     /// This member has no election state because the group has only just got its first scope. Its copy is intact.
@@ -176,6 +179,7 @@ impl Domain {
                 is_withdrawn: false,
                 is_finishing_sync: false,
                 lease_in_use: None,
+                sealed_term: 0,
                 min_replicas: 0,
                 is_converted: false,
             },
@@ -377,7 +381,7 @@ impl Domain {
             Role::Follower { .. } => self
                 .stands_at(peers)
                 .or(self.leader.map(|leader| leader.promise.end())),
-            Role::Candidate(candidate) => Some(candidate.until),
+            Role::Candidate(candidate) => candidate.until,
             Role::CatchingUp(_) | Role::Writer(_) | Role::HandingOver(..) => self.lease.end(),
         }
     }

@@ -17,7 +17,8 @@ use kevy_proto::time::Instant;
 #[derive(Clone, Debug, Hash)]
 pub(super) struct Candidate {
     /// When the candidacy times out. That must be before a voter that has lost its disk, and so forgotten its vote, could vote again.
-    pub(super) until: Instant,
+    /// The time counts from when the candidate's own ballot is stored, since nobody hears of it before.
+    pub(super) until: Option<Instant>,
 }
 
 impl Domain {
@@ -83,15 +84,16 @@ impl Domain {
             return;
         }
         // Without scopes, refuse a candidate that is behind this member: electing the newest data is quicker than fetching it. The local
-        // position can still grow until the term is stored, so the vote waits for that, unless the candidate is the old writer's chosen
-        // successor, which has every write.
+        // position can still grow until the host has stopped replicating, so the vote waits for that, unless the candidate is the old
+        // writer's chosen successor, which has every write.
+        let is_final = self.local.sealed_term >= self.term() || self.is_term_durable();
         let is_successor = self.successor().is_some_and(|successor| successor.id == id);
         // A member that will not stand itself has to vote, or nobody could be elected. The winner then fetches its writes.
         let will_stand = self.ballot.is_trusted && self.local.preferences.priority.is_some();
         let is_behind = will_stand && position < self.local.copies.outer().position;
         mutant!(peers, VoteForBehind | OpenBeforeCatchUp if !peers.has_in_sync_sets(),
             is_behind = false);
-        if peers.has_in_sync_sets() || (!is_behind && (is_successor || self.is_term_durable())) {
+        if peers.has_in_sync_sets() || (!is_behind && (is_successor || is_final)) {
             self.ballot.vote = Vote::For(id);
             self.report(Event::Voted(self.term(), id));
             // Give the candidate a full election timeout before competing with it.
@@ -241,17 +243,20 @@ impl Domain {
         if let Some(term) = known.max(self.local.written_in).checked_add(1) {
             self.adopt(term);
             self.ballot.vote = Vote::For(peers.own_id());
-            self.role = Role::Candidate(Candidate {
-                until: peers.now + peers.timing().election_timeout,
-            });
+            self.role = Role::Candidate(Candidate { until: None });
             self.report(Event::Stood(term));
         }
     }
 
     pub(super) fn count_votes(&mut self, peers: &Peers, random: u64) {
-        let Role::Candidate(Candidate { until }) = self.role else {
+        let is_announced = self.is_term_durable();
+        let Role::Candidate(Candidate { until }) = &mut self.role else {
             return;
         };
+        if is_announced {
+            until.get_or_insert(peers.now + peers.timing().election_timeout);
+        }
+        let is_over = until.is_some_and(|until| until <= peers.now);
         let (term, own) = (self.term(), Vote::For(peers.own_id()));
         let vote_of = |index: usize| {
             let ballot = &self
@@ -262,16 +267,16 @@ impl Domain {
             (ballot.term == term).then_some(ballot.vote)
         };
         let supporters = peers.others().filter(|index| vote_of(*index) == Some(own));
-        if until <= peers.now || self.resignation.term >= term {
+        if is_over || self.resignation.term >= term {
             let votes = supporters.count() + 1;
-            mark!(vote_on_a_scope_is_split if peers.has_in_sync_sets() && until <= peers.now
+            mark!(vote_on_a_scope_is_split if peers.has_in_sync_sets() && is_over
                 && peers.others().any(|index| vote_of(index) == Some(Vote::For(peers.id(index)))));
             // A random backoff keeps two candidates from splitting the vote again.
             let backoff = random % (peers.timing().election_timeout.as_nanos() as u64).max(1);
             (self.role, self.backoff_until) =
                 (Role::FOLLOWER, peers.now + Duration::from_nanos(backoff));
             self.report(Event::Lost(term, votes));
-        } else if self.is_term_durable() && peers.quorum().is_met(supporters) {
+        } else if is_announced && peers.quorum().is_met(supporters) {
             self.role = Role::CatchingUp(CatchingUp::new(peers.now));
             self.lease.reset();
             self.report(Event::Won(term));

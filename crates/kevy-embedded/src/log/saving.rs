@@ -126,12 +126,14 @@ impl Saver {
         let (config, now) = (&core.config, log.clock.monotonic());
         let mut state = log.lock();
         let journal = &state.journal;
-        let (is_running, may_begin) = (journal.has_snapshot(), journal.may_begin_snapshot());
+        let is_running = journal.has_snapshot();
+        let may_begin = journal.may_begin_snapshot() && journal.has_prepared_segment();
         let is_due = !is_running
             && journal.allows_automatic_snapshot(now)
             && journal.needs_rewrite(config.rewrite_percentage, config.rewrite_min_bytes);
         state.snapshots.is_wanted |= is_due;
         let is_wanted = state.snapshots.is_wanted && !log.is_stopping.load(Ordering::Relaxed);
+        state.journal.reserve_segment(is_wanted && !is_running);
         drop(state);
         if is_running {
             self.walk(core, log)

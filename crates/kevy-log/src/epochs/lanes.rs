@@ -111,8 +111,20 @@ impl<N: Default> Lanes<N> {
     pub fn commit(
         &self,
         store: usize,
-        (staged, first_barrier): (&mut Records, u64),
+        staged: (&mut Records, u64),
         choose: impl FnOnce(u64) -> u64,
+        note: impl FnOnce(&mut N),
+    ) -> (u64, usize) {
+        self.commit_with(store, staged, |open, _| choose(open), note)
+    }
+
+    /// As [`Lanes::commit`], but `choose` also sees the writes.
+    #[inline]
+    pub fn commit_with(
+        &self,
+        store: usize,
+        (staged, first_barrier): (&mut Records, u64),
+        choose: impl FnOnce(u64, &Records) -> u64,
         note: impl FnOnce(&mut N),
     ) -> (u64, usize) {
         let mut lane = self.lock(store);
@@ -124,7 +136,7 @@ impl<N: Default> Lanes<N> {
             order();
         }
         let open = self.open();
-        let epoch = choose(open);
+        let epoch = choose(open, staged);
         debug_assert!(epoch + 1 >= open, "only two epochs are live");
         let (records, noted) = &mut lane.epochs[parity(epoch)];
         let before = records.len_bytes();
@@ -212,17 +224,14 @@ impl Closed {
                 .sum::<usize>()
     }
 
-    /// Whether all writes are in one large buffer, which [`Closed::take_long`] can return without copying.
+    /// Whether all writes fit into one large buffer, which [`Closed::take_long`] can return without copying.
     pub fn is_long(&self) -> bool {
-        matches!(&self.stores[..self.used], [only] if only.is_long())
+        Records::find_long(&self.stores[..self.used]).is_some()
     }
 
-    /// Removes and returns the batch's writes if they are all in one large buffer, which can become a log frame without copying.
+    /// Removes and returns the batch's writes if they all fit into one large buffer, which can become a log frame without copying.
     pub fn take_long(&mut self) -> Option<RequestList> {
-        match &mut self.stores[..self.used] {
-            [only] => only.take_long(),
-            _ => None,
-        }
+        Records::take_long(&mut self.stores[..self.used])
     }
 
     /// Appends the batch's writes to `out` as one log entry, in an order in which a single thread could have made them.

@@ -16,8 +16,8 @@ pub struct Records {
     bytes: BytesMut,
     /// The number of buffered commands, including those in `long`.
     count: u64,
-    /// A large buffer of commands that was taken over whole, to avoid a copy. While it is set, `bytes` is empty. If more commands
-    /// are appended, its content is first copied to `bytes`.
+    /// A large buffer of commands that was taken over whole, to avoid a copy. While it is set, `bytes` and `marks` are empty.
+    /// Further commands go into its spare capacity. If they do not fit, its content is first copied to `bytes`.
     long: Option<RequestList>,
     marks: Vec<Mark>,
 }
@@ -37,6 +37,12 @@ impl Records {
     #[inline]
     pub fn is_empty(&self) -> bool {
         self.count == 0 && self.marks.is_empty()
+    }
+
+    /// Whether one of the commands concerns several stores.
+    #[inline]
+    pub fn has_barriers(&self) -> bool {
+        !self.marks.is_empty()
     }
 
     /// All buffered write commands.
@@ -64,7 +70,10 @@ impl Records {
     /// Appends write commands that are already encoded.
     #[inline]
     pub fn extend(&mut self, effects: Requests<'_>) {
-        self.buffer().extend_from_slice(effects.bytes());
+        match &mut self.long {
+            Some(long) if effects.bytes().len() <= long.spare_bytes() => long.append(effects),
+            Some(_) | None => self.buffer().extend_from_slice(effects.bytes()),
+        }
         self.count += effects.len();
     }
 
@@ -102,8 +111,15 @@ impl Records {
     /// cross-shard ordering marks, to make them unique in the process.
     #[inline]
     pub(super) fn append(&mut self, unit: &mut Self, first_barrier: u64) {
-        if unit.long.is_some() && self.is_empty() {
-            (self.count, self.long) = (unit.count, unit.long.take());
+        let has_room = |long: &mut RequestList| self.fits_into(long.spare_bytes());
+        if let Some(mut long) = unit.long.take_if(has_room) {
+            if !self.is_empty() {
+                long.prepend(self.requests());
+                self.bytes.clear();
+            }
+            (self.count, self.long) = (self.count + unit.count, Some(long));
+        } else if unit.marks.is_empty() {
+            self.extend(unit.requests());
         } else {
             let offset = self.buffer().len();
             self.extend(unit.requests());
@@ -134,14 +150,29 @@ impl Records {
         }
     }
 
-    pub(super) fn is_long(&self) -> bool {
-        self.long.is_some()
+    /// Whether the commands can join a large buffer that has `spare_bytes` left. Barriers cannot, since they need merging.
+    fn fits_into(&self, spare_bytes: usize) -> bool {
+        self.marks.is_empty() && self.len_bytes() <= spare_bytes
     }
 
-    /// Removes and returns the commands if they are in one large buffer, which can become a log frame without copying.
-    pub(super) fn take_long(&mut self) -> Option<RequestList> {
-        let long = self.long.take()?;
-        self.count = 0;
+    /// The index of a large buffer among `stores` that has room for the commands of all others.
+    pub(super) fn find_long(stores: &[Self]) -> Option<usize> {
+        let at = stores.iter().position(|store| store.long.is_some())?;
+        let all_bytes: usize = stores.iter().map(Self::len_bytes).sum();
+        let room_bytes = stores[at].len_bytes() + stores[at].long.as_ref()?.spare_bytes();
+        let has_barriers = stores.iter().any(Self::has_barriers);
+        (all_bytes <= room_bytes && !has_barriers).then_some(at)
+    }
+
+    /// Removes the commands of all `stores` and returns them in one large buffer, if [`Records::find_long`] finds one.
+    pub(super) fn take_long(stores: &mut [Self]) -> Option<RequestList> {
+        let at = Self::find_long(stores)?;
+        let mut long = stores[at].long.take()?;
+        stores[at].clear();
+        for store in stores {
+            long.append(store.requests());
+            store.clear();
+        }
         Some(long)
     }
 

@@ -69,7 +69,7 @@ fn appending_to_per_shard_log_buffers_keeps_writes_in_order_around_cross_shard_c
 }
 
 #[test]
-fn a_large_commit_is_logged_without_copying_only_if_nothing_else_is_buffered() {
+fn a_large_commit_takes_small_ones_into_its_buffer_unless_they_concern_several_stores() {
     let lane_with_long = |before| {
         let (mut effects, mut unit, mut lane) = (Effects::on(), records(""), records(before));
         effects.emit(&[b"L", &vec![0; 100_000]]);
@@ -77,11 +77,18 @@ fn a_large_commit_is_logged_without_copying_only_if_nothing_else_is_buffered() {
         lane.append(&mut unit, 0);
         lane
     };
-    assert!(lane_with_long("").take_long().is_some());
+    let mut lanes = [records("x"), lane_with_long("a")];
+    lanes[1].append(&mut records("b"), 0);
+    let mut names = Vec::new();
+    let long = Records::take_long(&mut lanes).unwrap();
+    long.requests()
+        .for_each(|effect| names.extend(effect.at(0)));
+    assert_eq!(String::from_utf8(names).unwrap(), "aLbx");
+    assert!(lanes.iter().all(Records::is_empty));
     for (before, expected) in [("", "L F b"), ("a", "a L F b")] {
-        let mut lane = lane_with_long(before);
-        lane.append(&mut records("0:F b"), 0);
-        assert!(lane.take_long().is_none());
-        assert_eq!(entry(&[lane]), expected);
+        let mut lanes = [lane_with_long(before)];
+        lanes[0].append(&mut records("0:F b"), 0);
+        assert!(Records::take_long(&mut lanes).is_none());
+        assert_eq!(entry(&lanes), expected);
     }
 }

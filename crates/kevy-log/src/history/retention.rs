@@ -57,6 +57,8 @@ struct Shared {
     needs_room: bool,
     summary: Summary,
     journals: u64,
+    /// The log grows so fast that compression would take the disk's bandwidth from it.
+    is_log_busy: bool,
     /// Compressed copies of segments that the journal has yet to rename over the originals; at most one per segment.
     copies: Vec<CompressedCopy>,
 }
@@ -117,6 +119,16 @@ impl Archive {
     /// How many journals have used this archive. `CONFIG SET appendonly yes` starts another one.
     pub fn journals(&self) -> u64 {
         self.lock().journals
+    }
+
+    /// Whether compression should wait, because the log needs the disk.
+    pub fn is_log_busy(&self) -> bool {
+        self.lock().is_log_busy
+    }
+
+    /// Sets the result of [`Archive::is_log_busy`].
+    pub fn set_log_busy(&self, is_busy: bool) {
+        self.lock().is_log_busy = is_busy;
     }
 
     pub(crate) fn count_journal(&self) {

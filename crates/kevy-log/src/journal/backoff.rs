@@ -13,8 +13,8 @@ const AUTOMATIC: (Duration, Duration) = (Duration::from_secs(5), Duration::from_
 /// The first and the longest retry delay for the snapshot of a full sync, without which a replica
 /// cannot serve.
 const FULL_SYNC: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(16));
-/// A snapshot is due above this many segments, whatever their size, because every startup adds a segment.
-const SEGMENTS_MAX: u64 = 32;
+/// A snapshot is due when the log has this many more segments than its size explains, because every startup adds a segment.
+const MOST_SHORT_SEGMENTS: u64 = 32;
 
 /// Consecutive failed snapshots.
 #[derive(Debug, Default)]
@@ -42,11 +42,12 @@ impl Journal {
     /// if `percentage` is 0.
     pub fn needs_rewrite(&self, percentage: u64, min_bytes: u64) -> bool {
         let (log_bytes, base_bytes) = self.sizes();
+        let is_fragmented = self.segments() > log_bytes / self.segment_bytes + MOST_SHORT_SEGMENTS;
         let log_bytes = log_bytes + self.derived_bytes / DERIVED_BYTES_PER_LOG_BYTE;
         let has_grown = log_bytes >= min_bytes / u64::from(self.config.manifest.shards.max(1))
             && log_bytes.saturating_mul(100)
                 >= (base_bytes + self.saved_bytes).saturating_mul(percentage);
-        percentage > 0 && (has_grown || self.segments() > SEGMENTS_MAX)
+        percentage > 0 && (has_grown || is_fragmented)
     }
 
     /// Brings the next log rewrite closer, because commands that read `bytes` of source keys were logged instead of their results

@@ -1,6 +1,7 @@
 //! Handles the completion of the journal's disk operations.
 
 use super::backoff::Backoff;
+use super::rolling::Spare;
 use super::{FileJob, Journal, JournalEvent};
 use crate::manifest::Manifest;
 use crate::operation::{DiskFault, DiskResult, DiskTask};
@@ -24,6 +25,9 @@ impl Journal {
             (self.file_job, self.is_file_job_busy) = (FileJob::Manifest(manifest), false);
             return JournalEvent::Nothing;
         }
+        if task == DiskTask::Files && self.end_preparing_step(result.is_ok(), now) {
+            return JournalEvent::Nothing;
+        }
         if task == DiskTask::Snapshot {
             return self.handle_snapshot_done(result, now);
         }
@@ -35,6 +39,7 @@ impl Journal {
             }
             DiskTask::LogSync => {
                 self.writer.handle_synced(succeeded, now);
+                self.end_switch_if_durable();
                 JournalEvent::Synced
             }
             DiskTask::Files => self.handle_file_job_done(succeeded, now),
@@ -56,6 +61,21 @@ impl Journal {
             Err(fault) => self.note_fault(fault),
         }
         news
+    }
+
+    /// Handles the end of a step that prepares the spare segment. Returns false if the file job is another.
+    fn end_preparing_step(&mut self, succeeded: bool, now: Instant) -> bool {
+        (self.file_job, self.spare) = match (&self.file_job, succeeded) {
+            (FileJob::Create, true) => (FileJob::CreateSync, Spare::None),
+            (FileJob::CreateSync, true) => (FileJob::Announce, Spare::None),
+            (FileJob::Announce, true) => (FileJob::None, Spare::Ready(now)),
+            (FileJob::Create | FileJob::CreateSync | FileJob::Announce, false) => {
+                (FileJob::None, Spare::Failed)
+            }
+            _ => return false,
+        };
+        self.is_file_job_busy = false;
+        true
     }
 
     fn note_fault(&mut self, fault: DiskFault) {
@@ -87,9 +107,19 @@ impl Journal {
         }
         self.file_job_retry_at = None;
         match std::mem::replace(&mut self.file_job, FileJob::None) {
-            FileJob::None | FileJob::Drain | FileJob::Backlog(..) | FileJob::Checkpoint(_) => {
+            FileJob::List => {
+                // The archive compresses only the segments that the stored manifest shows as closed.
+                self.archive.iter().for_each(|archive| archive.wake());
                 JournalEvent::Nothing
             }
+            FileJob::None
+            | FileJob::Drain
+            | FileJob::Create
+            | FileJob::CreateSync
+            | FileJob::Announce
+            | FileJob::Switch
+            | FileJob::Checkpoint(_)
+            | FileJob::Backlog(..) => JournalEvent::Nothing,
             FileJob::Header => {
                 self.file_job = FileJob::HeaderSync;
                 JournalEvent::Nothing
@@ -115,7 +145,6 @@ impl Journal {
             self.writer.begin_segment(last);
             let start = self.writer.segment_start();
             self.retention.index.note_segment(last, start);
-            self.segment_file = self.config.files.segment(manifest.shard, last).into();
             let was_open = std::mem::replace(&mut self.is_open, true);
             return if was_open {
                 JournalEvent::Nothing

@@ -1,14 +1,25 @@
 //! Appends large entries to the log without copying them.
 
 use super::Journal;
+use crate::LongFrame;
 use bytes::Bytes;
 use kevy_proto::log::RequestList;
 
+#[doc(hidden)]
 impl Journal {
     /// Appends the commands in `effects` as one entry with the timestamp `epoch`, reusing their buffer as the frame. Returns the encoded
-    /// entry, which shares the buffer.
-    #[doc(hidden)]
+    /// entry, which shares the buffer. The caller must poll [`Journal::take_long_frame`] afterwards.
     pub fn append_long(&mut self, epoch: u64, effects: RequestList) -> Bytes {
         self.writer.append_frame(epoch, effects.into_frame())
+    }
+
+    /// The next frame that lacks its checksum. The log is not written beyond it until it is summed and returned.
+    #[inline]
+    pub fn take_long_frame(&mut self) -> Option<LongFrame> {
+        self.writer.take_long_frame()
+    }
+
+    pub fn return_long_frame(&mut self, frame: LongFrame) {
+        self.writer.return_long_frame(frame);
     }
 }

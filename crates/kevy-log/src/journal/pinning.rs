@@ -61,7 +61,7 @@ impl Journal {
         ShardImage {
             manifest: self.config.manifest,
             last_segment_bytes: SEGMENT_HEADER_BYTES as u64 + self.writer.synced()
-                - self.writer.segment_start(),
+                - self.writer.durable_segment_start(),
         }
     }
 

@@ -68,14 +68,14 @@ impl Journal {
             return false;
         }
         if self.file_job != FileJob::None {
-            return self.file_job_retry_at.is_some() && !self.is_file_job_busy;
+            let has_failed = self.file_job_retry_at.is_some() || self.writer.is_failing();
+            return has_failed && !self.is_file_job_busy;
         }
         if self.end() == self.writer.segment_start() || self.closing_rolls == CLOSING_ROLLS {
             return true;
         }
         self.closing_rolls += 1;
-        self.writer.roll();
-        self.file_job = FileJob::Drain;
+        self.roll();
         false
     }
 

@@ -35,8 +35,7 @@ impl Journal {
     pub fn begin_snapshot(&mut self, replicated: Option<&Position>) {
         debug_assert!(self.may_begin_snapshot());
         (self.is_snapshot_settled, self.derived_bytes) = (false, 0);
-        let position = self.writer.roll();
-        self.file_job = FileJob::Drain;
+        let position = self.roll();
         let header = self.header(FileKind::Snapshot, position);
         let shard = self.config.manifest.shard;
         let file = self.config.files.snapshot(shard, header.segment).into();
@@ -77,6 +76,18 @@ impl Journal {
         self.snapshot
             .as_ref()
             .is_some_and(SnapshotWriter::wants_entries)
+    }
+
+    /// Takes the snapshot's writer out, so that the caller can fill it without holding a lock on the journal. Until
+    /// [`Journal::return_snapshot`], only entries may be appended, written and synced.
+    #[doc(hidden)]
+    pub fn lend_snapshot(&mut self) -> Option<SnapshotWriter> {
+        self.snapshot.take()
+    }
+
+    #[doc(hidden)]
+    pub fn return_snapshot(&mut self, snapshot: SnapshotWriter) {
+        assert!(self.snapshot.replace(snapshot).is_none());
     }
 
     /// Appends commands that rebuild keys to the snapshot.

@@ -113,6 +113,20 @@ fn a_log_segment_header_is_written_again_after_its_fsync_failed() {
 }
 
 #[test]
+fn many_segments_call_for_a_snapshot_only_if_they_are_short() {
+    for (entry_bytes, is_due) in [(1, true), (SHORTEST_SEGMENT_BYTES as usize, false)] {
+        let mut journal = journal();
+        journal.limit_files(0);
+        for _ in 0..40 {
+            run(&mut journal, BEGIN, |_| false);
+            journal.append(BEGIN, 1, |out| out.resize(out.len() + entry_bytes, 1));
+            journal.roll();
+        }
+        assert_eq!(journal.needs_rewrite(100, u64::MAX), is_due);
+    }
+}
+
+#[test]
 fn the_delay_after_failed_snapshots_doubles_until_one_succeeds() {
     let mut journal = journal();
     run(&mut journal, BEGIN, |_| false);

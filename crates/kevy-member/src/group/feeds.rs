@@ -58,8 +58,8 @@ struct Feed {
 struct Doubt {
     /// The offset of the last such write.
     offset: u64,
-    /// The keys that they changed, or `None` if that may be any key of the scope.
-    keys: Option<BTreeSet<Vec<u8>>>,
+    /// The hashes of the keys that they changed, and perhaps of others. `None` if that may be any key of the scope.
+    keys: Option<BTreeSet<u64>>,
 }
 
 /// A log entry, with its position in a scope's replication stream.
@@ -126,6 +126,13 @@ impl Changed {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Written(Vec<(ScopeIndex, Position)>);
 
+impl Written {
+    /// Leaves out the positions in `scopes`, so that their followers are not waited for.
+    pub fn forget(&mut self, scopes: &[ScopeIndex]) {
+        self.0.retain(|(scope, _)| !scopes.contains(scope));
+    }
+}
+
 impl Feeds {
     /// Creates a replication queue (feed) for each scope. It takes no writes until this member becomes that scope's writer.
     pub fn new(table: ScopeTable) -> Self {
@@ -142,6 +149,11 @@ impl Feeds {
             definitions: Definitions::default(),
             table,
         }
+    }
+
+    /// The configured scopes.
+    pub fn table(&self) -> &ScopeTable {
+        &self.table
     }
 
     /// The search definitions that this member shares with the others.
@@ -277,12 +289,12 @@ impl Feeds {
         })
     }
 
-    /// Hides the `abandoned` writes from reads until the in-sync sets of their scopes have them. `keys` includes all that they changed,
-    /// and is `None` if that is unknown. Other scopes are not affected, although they share the log.
+    /// Hides the `abandoned` writes from reads until the in-sync sets of their scopes have them. `keys` has the hashes of all keys that
+    /// they changed, and is `None` if that is unknown. Other scopes are not affected, although they share the log.
     pub fn hide<'a>(
         &self,
         abandoned: impl Iterator<Item = &'a Written>,
-        keys: Option<&BTreeSet<Vec<u8>>>,
+        keys: Option<&BTreeSet<u64>>,
     ) {
         let (feeds, mut last) = (&mut self.state.lock().by_scope, BTreeMap::new());
         last.extend(abandoned.flat_map(|written| written.0.iter().copied()));
@@ -291,16 +303,12 @@ impl Feeds {
             if !feed.is_open || feed.end.term != record.term || feed.acks.covers(record.offset) {
                 continue;
             }
-            let own = keys.map(|keys| {
-                keys.iter()
-                    .filter(|key| self.table.lookup(key) == Some(scope))
-            });
             let earlier = feed
                 .doubt
                 .take()
                 .map_or(Some(BTreeSet::new()), |doubt| doubt.keys);
-            let keys = earlier.zip(own).map(|(mut all, own)| {
-                all.extend(own.cloned());
+            let keys = earlier.zip(keys).map(|(mut all, keys)| {
+                all.extend(keys);
                 all
             });
             let offset = record.offset;
@@ -315,11 +323,11 @@ impl Feeds {
         self.has_doubts.load(Ordering::SeqCst)
     }
 
-    /// Whether the last write to `key` may be a [hidden](Feeds::hide) one.
-    pub fn is_hidden(&self, key: &[u8]) -> bool {
+    /// Whether the last write to `key`, which has this `hash`, may be a [hidden](Feeds::hide) one.
+    pub fn is_hidden(&self, key: &[u8], hash: u64) -> bool {
         let feeds = &self.state.lock().by_scope;
         let doubt = (self.table.lookup(key)).and_then(|scope| feeds[scope.index()].doubt.as_ref());
-        doubt.is_some_and(|doubt| doubt.keys.as_ref().is_none_or(|keys| keys.contains(key)))
+        doubt.is_some_and(|doubt| doubt.keys.as_ref().is_none_or(|keys| keys.contains(&hash)))
     }
 
     /// Shows the hidden writes that the in-sync set has by now. Those of a term that has ended are left to the resync.

@@ -191,8 +191,9 @@ impl Disk {
                 read = rest.take(length).copied().collect();
             }
             DiskAction::Write { offset, bytes } => {
-                file.resize(offset as usize, 0);
-                file.extend(bytes);
+                let range = offset as usize..offset as usize + bytes.len();
+                file.resize(file.len().max(range.end), 0);
+                file[range].copy_from_slice(&bytes);
             }
             DiskAction::Replace(bytes) => file = bytes.into(),
             DiskAction::Remove => return read,

@@ -61,7 +61,7 @@ impl GroupMemory {
         let length = MAX_GROUP_FILE_BYTES + 1;
         let read = disk.perform(GROUP_FILE, DiskAction::Read { offset, length });
         let group = GroupFile::decode(&read.await.unwrap_or_default());
-        let length = MAX_BALLOT_BYTES + 1;
+        let length = kevy_proto::slotted::most_bytes(MAX_BALLOT_BYTES) + 1;
         let read = disk.perform(BALLOT_FILE, DiskAction::Read { offset, length });
         let ballot = Ballot::decode(&read.await.unwrap_or_default());
         let read = disk.perform(

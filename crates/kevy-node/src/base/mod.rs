@@ -28,7 +28,7 @@ pub(crate) use signals::Kill;
 pub use signals::{ScriptSignals, SlowScript};
 pub use spread::{Load, Spread};
 pub use time::Clock;
-pub(crate) use time::Lease;
+pub(crate) use time::{Lease, is_long_wait};
 
 pub use memory::GroupMemory;
 pub(crate) use memory::{Followed, SharedGroup};

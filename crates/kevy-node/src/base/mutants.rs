@@ -108,6 +108,12 @@ pub enum Mutation {
     OvertakingMail,
     /// A reply to a client overtakes the messages that earlier batches produced for that client.
     UnfencedReply,
+    /// A read waits for the last write to any key of its store.
+    ReadAwaitsStore,
+    /// A read waits for no write.
+    ReadAwaitsNothing,
+    /// A member stores a new epoch first, and its vote with a second sync.
+    SplitBallot,
     /// A member is ready as soon as it runs, even if it is empty.
     ReadyWithoutCopy,
     /// A member with a whole copy is ready, however old that is.

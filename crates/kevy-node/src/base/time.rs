@@ -14,7 +14,7 @@ const NANOS_PER_MILLI: u64 = 1_000_000;
 const LONG_WAIT_NANOS: u64 = 100 * NANOS_PER_MILLI;
 
 #[inline]
-fn is_long(from: Instant, until: Instant) -> bool {
+pub(crate) fn is_long_wait(from: Instant, until: Instant) -> bool {
     from.nanos + LONG_WAIT_NANOS <= until.nanos
 }
 
@@ -123,7 +123,7 @@ impl Env {
     #[inline]
     pub(crate) fn end_turn(&mut self) -> Duration {
         let now = self.clock();
-        if is_long(self.time.turn_began, now) {
+        if is_long_wait(self.time.turn_began, now) {
             self.time.backlog_until = Instant::from_nanos(now.nanos + LONG_WAIT_NANOS);
         }
         now.saturating_since(self.time.working_since)
@@ -132,7 +132,7 @@ impl Env {
     /// Whether a request that was read at `read_at`, and runs now, may have waited long: in its socket, in its session or for a latch.
     pub(crate) fn was_held_up(&self, read_at: Instant) -> bool {
         let began = self.time.turn_began;
-        began < self.time.backlog_until || is_long(began.min(read_at), self.clock())
+        began < self.time.backlog_until || is_long_wait(began.min(read_at), self.clock())
     }
 
     /// How long the shard has worked since it last waited.

@@ -7,14 +7,15 @@ use super::Event;
 use super::log::{Appended, Log};
 use super::replicated::Replicated;
 use crate::base::{Caller, Env, NodeEvent, Reply};
-use crate::store::{Stores, UnstableKeys};
+use crate::store::Stores;
 use bytes::{Bytes, BytesMut};
 use kevy_config::AppendFsync;
+use kevy_log::DiskFault;
 use kevy_log::epochs::Closed;
 use kevy_member::group::{Changed, Written};
 use kevy_proto::domain::{Note, Position, Shape};
 use kevy_proto::ids::ShardId;
-use kevy_proto::log::{Entries, Entry, Requests, push_encoded_effects};
+use kevy_proto::log::{Requests, push_encoded_effects};
 use kevy_proto::mutant;
 use kevy_proto::time::Instant;
 use std::collections::VecDeque;
@@ -25,8 +26,6 @@ const POWER_LOSS_WINDOW: Duration = Duration::from_secs(2);
 /// To enforce `POWER_LOSS_WINDOW`, the log remembers when each unsynced commit was made. Commits
 /// within this interval share one timestamp.
 const AGE_RESOLUTION: Duration = Duration::from_millis(50);
-/// How many sets of commit buffers are kept for reuse by later group commits.
-const SPARE_EPOCHS: usize = 2;
 
 /// The group commits (epochs) that are in the log, but not yet durable or replicated enough for their replies to be sent.
 #[derive(Debug, Default)]
@@ -36,18 +35,16 @@ pub(super) struct Unsettled {
     /// The last group commit (epoch) during which an entry bypassed the stores' commit buffers. Replies wait for that group commit, so it
     /// must be completed even if the buffers are empty.
     forced: u64,
-    /// The changes that were appended directly to the log, bypassing the stores' commit buffers.
-    direct: Changes,
     /// The group commits whose replies still wait, oldest first. Backpressure from the log and from replicas bounds them.
     epochs: VecDeque<LoggedEpoch>,
     /// Under `everysec`: since when the log up to each position has waited to become durable.
     ages: VecDeque<(Instant, u64)>,
-    /// While the log is stalled, the keys with unacknowledged writes are published to all shards. This is the range of group
-    /// commits that was last published, so that the keys are not collected again needlessly.
-    told_keys: Option<(u64, u64)>,
     /// Callers to answer once the log is durable up to their position, in order.
     callers: VecDeque<(u64, Caller)>,
-    spare: Vec<Closed>,
+    /// The buffers of the last group commit, kept for the next one.
+    spare: Closed,
+    /// Acknowledgements are held because a sync is overdue.
+    is_overdue: bool,
 }
 
 #[derive(Debug)]
@@ -55,27 +52,6 @@ struct LoggedEpoch {
     epoch: u64,
     /// The log position after this group commit's entry.
     end: u64,
-    changes: Changes,
-}
-
-/// The writes of one group commit. If the log stalls, their keys are extracted, so that only reads of those keys have to wait.
-#[derive(Debug, Default)]
-struct Changes {
-    closed: Closed,
-    entries: Vec<Bytes>,
-    /// The effects may have changed any key.
-    is_all: bool,
-}
-
-impl Changes {
-    fn requests(&self) -> impl Iterator<Item = Requests<'_>> {
-        let entries = self.entries.iter().flat_map(|entry| Entries::of(entry));
-        let effects = entries.filter_map(|entry| match entry {
-            Ok(Entry::Effects(requests)) => Some(requests),
-            _ => None,
-        });
-        effects.chain(self.closed.stores())
-    }
 }
 
 impl Unsettled {
@@ -121,10 +97,10 @@ impl Log {
         while self.unsettled.logged < wanted
             && (stores.lanes().has_commits() || self.unsettled.logged < self.unsettled.forced)
         {
-            let mut closed = self.unsettled.spare.pop().unwrap_or_default();
+            let mut closed = std::mem::take(&mut self.unsettled.spare);
             let mut changed = Changed::default();
             if !stores.collect(&mut closed, &mut changed) {
-                self.unsettled.spare.push(closed);
+                self.unsettled.spare = closed;
                 return false;
             }
             self.log_closed(env, stores, closed, changed);
@@ -139,39 +115,29 @@ impl Log {
 
     fn log_closed(&mut self, env: &Env, stores: &Stores, mut closed: Closed, scopes: Changed) {
         let epoch = closed.epoch();
-        // Entries from the primary bypass the stores' commit buffers, and are in the log already. If any arrived during this group
-        // commit, count them among its changes, so that reads of their keys wait for it too.
-        let mut changes = if epoch == self.unsettled.forced {
-            std::mem::take(&mut self.unsettled.direct)
-        } else {
-            Changes::default()
-        };
         if let Some(feeds) = stores.feeds().filter(|_| !closed.is_empty()) {
             let mut entry = Bytes::new();
             let (written, wakes) = feeds.log(scopes, |note| {
                 self.append_note(env, note);
-                entry = self.append_closed(env, &mut closed, &mut changes);
+                entry = self.append_closed(env, &mut closed);
                 env.emit(NodeEvent::Logged(note, &entry));
                 (entry.clone(), self.backlog_offset())
             });
             self.wakes_member |= wakes;
             self.stream(env, entry, written);
         } else if (self.is_streamed || closed.is_long()) && !closed.is_empty() {
-            let entry = self.append_closed(env, &mut closed, &mut changes);
+            let entry = self.append_closed(env, &mut closed);
             self.stream(env, entry, Written::default());
         } else if !closed.is_empty() {
             // Replication does not need the entry, so it is encoded straight into the log's buffer.
             self.begin_entry(closed.entry_bytes());
             self.append(env, |out| closed.push_entry(out));
         }
-        changes.closed = closed;
+        closed.clear();
+        self.unsettled.spare = closed;
         let (end, now, unsettled) = (self.end(), env.now().monotonic, &mut self.unsettled);
         unsettled.logged = epoch;
-        unsettled.epochs.push_back(LoggedEpoch {
-            epoch,
-            end,
-            changes,
-        });
+        unsettled.epochs.push_back(LoggedEpoch { epoch, end });
         if self.fsync == AppendFsync::Everysec {
             // Commits that are close in time share one timestamp, which keeps this queue short.
             match unsettled.ages.back_mut() {
@@ -182,12 +148,10 @@ impl Log {
     }
 
     /// Appends the writes of a closed group commit to the log as one entry, and returns that entry.
-    fn append_closed(&mut self, env: &Env, closed: &mut Closed, changes: &mut Changes) -> Bytes {
+    fn append_closed(&mut self, env: &Env, closed: &mut Closed) -> Bytes {
         if let Some(long) = closed.take_long() {
             self.journal.count_entry();
-            let entry = self.journal.append_long(Self::time_of_frame(env), long);
-            changes.entries.push(entry.clone());
-            return entry;
+            return self.journal.append_long(Self::time_of_frame(env), long);
         }
         let mut entry = BytesMut::with_capacity(closed.entry_bytes());
         closed.push_entry(&mut entry);
@@ -228,7 +192,6 @@ impl Log {
         for (payload, requests) in entries {
             self.begin_entry(payload.len());
             self.append(env, |out| push_encoded_effects(out, &requests));
-            self.unsettled.direct.entries.push(payload.clone());
         }
         self.close_with_direct(env, stores)
     }
@@ -239,7 +202,6 @@ impl Log {
         push_encoded_effects(&mut entry, &Requests::none());
         self.append_entry(env, &entry);
         self.stream(env, entry.freeze(), Written::default());
-        self.unsettled.direct.is_all = true;
         self.close_with_direct(env, stores)
     }
 
@@ -256,7 +218,6 @@ impl Log {
             self.append_note(env, &Note::Records(vec![(shape, *position)]));
             self.append_entry(env, entry);
             self.stream(env, entry.clone(), Written::default());
-            self.unsettled.direct.entries.push(entry.clone());
         }
         let offset = self.backlog_offset();
         (self.close_with_direct(env, stores), offset)
@@ -315,26 +276,25 @@ impl Log {
             .pop_front_if(|logged| logged.end <= settled)
         {
             last = Some(logged.epoch);
-            if unsettled.spare.len() < SPARE_EPOCHS {
-                let mut closed = logged.changes.closed;
-                closed.clear();
-                unsettled.spare.push(closed);
-            }
         }
         if let Some(epoch) = last {
             stores.watermark().settle(epoch, |shard| env.wake(shard));
         }
-        if self.is_stalled() || self.unsettled.told_keys.is_some() {
-            self.handle_stall(env, stores);
+        if self.fault().is_some() {
+            self.give_up_if_full(env, stores);
         }
     }
 
     /// The log position up to which replies may be sent.
-    fn settled(&self, env: &Env) -> u64 {
+    fn settled(&mut self, env: &Env) -> u64 {
         let is_old =
             |(since, _): &(Instant, u64)| *since + POWER_LOSS_WINDOW <= env.now().monotonic;
         let is_overdue =
             self.fsync == AppendFsync::Everysec && self.unsettled.ages.front().is_some_and(is_old);
+        let is_holding = is_overdue && !self.unsettled.epochs.is_empty();
+        if !std::mem::replace(&mut self.unsettled.is_overdue, is_holding) && is_holding {
+            self.syncs.count_delay();
+        }
         let replicated = self.replicated.as_ref().map(Replicated::settled);
         // Once a sync is overdue, only durable writes are acknowledged. That bounds the loss from a power failure.
         let here = if is_overdue {
@@ -348,56 +308,16 @@ impl Log {
         replicated.map_or(here, |replicated| replicated.min(here))
     }
 
-    /// Whether replies may be held for long, because the log fails or replicas are missing.
-    #[inline]
-    fn is_stalled(&self) -> bool {
-        self.fault().is_some()
-            || self
-                .replicated
-                .as_ref()
-                .is_some_and(Replicated::has_abandoned)
-    }
-
+    /// A full disk may stay full for hours, so the pending writes are never acknowledged, which disconnects their clients. Only under
+    /// `appendfsync always` do clients keep waiting.
     #[cold]
-    fn handle_stall(&mut self, env: &mut Env, stores: &Stores) {
-        let (watermark, epochs) = (stores.watermark(), &self.unsettled.epochs);
-        let range = epochs
-            .front()
-            .zip(epochs.back())
-            .filter(|_| self.is_stalled());
-        let range = range.map(|(first, last)| (first.epoch, last.epoch));
-        if std::mem::replace(&mut self.unsettled.told_keys, range) != range {
-            watermark.set_unstable_keys(range.and_then(|_| self.unstable_keys()));
-        }
-        // A full disk may stay full for hours, so give up on acknowledging the pending writes, which disconnects their
-        // clients. Only under `appendfsync always` do clients keep waiting.
-        if let Some((_, last)) = range
-            && self
-                .fault()
-                .is_some_and(kevy_log::DiskFault::is_lack_of_room)
+    fn give_up_if_full(&self, env: &mut Env, stores: &Stores) {
+        if let Some(last) = self.unsettled.epochs.back()
+            && self.fault().is_some_and(DiskFault::is_lack_of_room)
             && !self.is_always()
-            && !watermark.is_given_up(last)
+            && !stores.watermark().is_given_up(last.epoch)
         {
-            watermark.give_up(last, |shard| env.wake(shard));
+            (stores.watermark()).give_up(last.epoch, |shard| env.wake(shard));
         }
-    }
-
-    /// The keys changed by writes that cannot be acknowledged yet. `None` if any key may have changed.
-    pub(super) fn unstable_keys(&self) -> Option<UnstableKeys> {
-        let mut unstable = UnstableKeys {
-            epoch: self.unsettled.logged,
-            ..UnstableKeys::default()
-        };
-        let mut is_all = false;
-        for changes in self.unsettled.epochs.iter().map(|logged| &logged.changes) {
-            is_all |= changes.is_all;
-            for requests in changes.requests() {
-                requests.for_each(|effect| match crate::store::key_of(effect) {
-                    Some(key) => _ = unstable.keys.insert(key.to_vec()),
-                    None => is_all = true,
-                });
-            }
-        }
-        (!is_all).then_some(unstable)
     }
 }

@@ -4,9 +4,11 @@
 use super::Durability;
 use crate::base::{Env, Lease, Slot};
 use crate::clients::{Clients, Session};
-use crate::store::{Dependencies, Stores};
+use crate::store::{Dependencies, ScopeSet, Stores};
 use kevy_proto::time::Instant;
+use kevy_scope::ScopeIndex;
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
 
 /// The client output that one shard is holding back. `client_output_buffer_limit` bounds it.
 #[derive(Debug, Default)]
@@ -27,13 +29,39 @@ struct Hold {
 }
 
 /// The node's current right to acknowledge writes. It is checked again just before a held reply is sent.
-#[derive(Clone, Copy, Debug)]
+#[derive(Debug)]
 pub(crate) struct Authority {
     pub(crate) lease: Lease,
-    /// Each change in who owns the scopes (key prefixes) gets a higher view number. Requests that ran under a view before this one are
-    /// not acknowledged.
-    pub(crate) oldest_view: u64,
+    pub(crate) oldest_views: OldestViews,
     pub(crate) is_replica: bool,
+}
+
+/// Each change in who owns the scopes (key prefixes) gets a higher view number. This has, for each scope, the view before which requests
+/// on it are not acknowledged.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct OldestViews {
+    of_any: u64,
+    /// The index is the scope's bit in a [`ScopeSet`]. It is unset until a scope is lost.
+    by_scope: Option<Arc<[u64; ScopeSet::BITS]>>,
+}
+
+impl OldestViews {
+    pub(crate) fn of_any(&self) -> u64 {
+        self.of_any
+    }
+
+    pub(crate) fn raise(&mut self, scope: ScopeIndex, view: u64) {
+        let views = Arc::make_mut(self.by_scope.get_or_insert_with(|| Arc::new([0; _])));
+        for bit in ScopeSet::of(scope).bits() {
+            views[bit] = views[bit].max(view);
+        }
+        self.of_any = self.of_any.max(view);
+    }
+
+    fn has_lost(&self, scopes: ScopeSet, view: u64) -> bool {
+        let is_lost = |views: &[u64; ScopeSet::BITS]| scopes.bits().any(|bit| view < views[bit]);
+        view < self.of_any && self.by_scope.as_deref().is_some_and(is_lost)
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -97,7 +125,7 @@ impl Durability {
         stores: &Stores,
         clients: &mut Clients,
         slot: Slot,
-        authority: Authority,
+        authority: &Authority,
     ) -> bool {
         let Some(session) = clients.session_mut(slot) else {
             return true;
@@ -133,7 +161,7 @@ impl Durability {
         env: &mut Env,
         stores: &Stores,
         clients: &mut Clients,
-        authority: Authority,
+        authority: &Authority,
     ) -> Vec<Slot> {
         if !std::mem::take(&mut self.gate.is_due) {
             return Vec::new();
@@ -149,7 +177,7 @@ impl Durability {
         stores: &Stores,
         clients: &mut Clients,
         slot: Slot,
-        authority: Authority,
+        authority: &Authority,
     ) -> bool {
         while let Some(hold) = self.gate.held.get(&slot).and_then(VecDeque::front) {
             let number = hold.number;
@@ -196,17 +224,17 @@ impl Durability {
 }
 
 impl Hold {
-    fn judge(&self, env: &Env, stores: &Stores, authority: Authority) -> Verdict {
-        let mut is_settled = true;
+    fn judge(&self, env: &Env, stores: &Stores, authority: &Authority) -> Verdict {
+        let (mut is_settled, scopes) = (true, self.dependencies.shown_scopes());
         if let Some((first, last)) = self.dependencies.epochs() {
             let watermark = stores.watermark();
             is_settled = watermark.poll(last, env.id());
-            if watermark.is_given_up(first) {
+            if watermark.is_given_up_for(first, scopes) {
                 return Verdict::Disconnect;
             }
         }
         match self.dependencies.view() {
-            Some(view) if view < authority.oldest_view => Verdict::Disconnect,
+            Some(view) if authority.oldest_views.has_lost(scopes, view) => Verdict::Disconnect,
             _ if !is_settled => Verdict::Wait,
             // Check again that this node may acknowledge writes. Its lease was valid when the writes became durable and replicated, but
             // this shard may have stalled since and a new primary been elected.

@@ -6,12 +6,17 @@ use kevy_config::AppendFsync;
 use kevy_log::history::{Archive, Limits, Name, Summary};
 use kevy_log::{DiskAction, DiskOperation, DiskResult, DiskTask};
 use kevy_proto::resp::ErrorReply;
+use kevy_proto::time::Instant;
 use std::collections::VecDeque;
 use std::io::ErrorKind;
 use std::sync::Arc;
 
 /// How many `BACKUP.READ` requests may be queued. A backup asks for one at a time.
 const MOST_READS: usize = 64;
+
+/// Closed segments are not compressed while the log grows by more than this in a second. Most of them would be deleted soon, and
+/// compressing them reads and writes them again.
+const BUSY_BYTES: u64 = 48 * 1024 * 1024;
 
 /// A byte range of a snapshot or a log segment.
 #[derive(Clone, Copy, Debug)]
@@ -27,6 +32,8 @@ pub(super) struct History {
     /// On shard 0: the queued file reads, each with its caller.
     reads: VecDeque<(Caller, FileRead)>,
     reader: Option<Caller>,
+    /// When the growth of the log was last measured, and where the log ended then.
+    measured: (Instant, u64),
 }
 
 impl History {
@@ -59,6 +66,20 @@ impl Durability {
     /// Whether the log's files are complete. They are not while the log is being switched on or off.
     fn has_files(&self) -> bool {
         self.has_log && !self.saves_dumps() && !self.is_closing()
+    }
+
+    /// On shard 0: tells the archive whether the log grows fast. Called by the cron.
+    pub(crate) fn measure_growth(&mut self, env: &Env) {
+        let ((since, before), now) = (self.history.measured, env.now().monotonic);
+        let elapsed = now.saturating_since(since).as_secs_f64();
+        if elapsed >= 1.0 && self.is_owner {
+            let end = self.own_log().map_or(0, |log| log.end());
+            self.history.measured = (now, end);
+            if let Some(archive) = &self.history.archive {
+                let grown = end.saturating_sub(before) as f64;
+                archive.set_log_busy(before > 0 && grown > BUSY_BYTES as f64 * elapsed);
+            }
+        }
     }
 
     /// Passes the retention settings to the archive. Called by the cron.

@@ -8,6 +8,7 @@ use super::frames::Unsettled;
 use super::reloading::Reloads;
 use super::replicated::Replicated;
 use super::snapshots::SnapshotControl;
+use super::syncs::Syncs;
 use crate::base::Env;
 use bytes::{Bytes, BytesMut};
 use kevy_config::AppendFsync;
@@ -19,7 +20,7 @@ use kevy_proto::mutant;
 use kevy_proto::time::Instant;
 use std::collections::VecDeque;
 
-/// Clients are no longer read once this many log bytes are waiting for the disk or for replication.
+/// Writes wait once this many log bytes are waiting for the disk or for replication.
 const HELD_BYTES: u64 = 256 * 1024 * 1024;
 
 /// The open log, with the state that replies and replication need.
@@ -50,6 +51,7 @@ pub(crate) struct Log {
     /// Whether the disk was last reported to the election as unhealthy.
     is_unhealthy: bool,
     disk_clock: DiskClock,
+    pub(super) syncs: Syncs,
     /// Whether the log's entries are replicated.
     pub(super) is_streamed: bool,
     /// A replica is waiting for new entries, so shard 0 is woken for every frame.
@@ -91,6 +93,7 @@ impl Log {
             failed_at: None,
             is_unhealthy: false,
             disk_clock: DiskClock::default(),
+            syncs: Syncs::default(),
             is_streamed: false,
             has_readers: false,
             wakes_member: false,
@@ -162,6 +165,9 @@ impl Log {
     pub(super) fn note_started(&mut self, env: &Env, task: DiskTask) {
         self.operations += 1;
         self.disk_clock.set_waiter(task, Some(env.id()));
+        if task == DiskTask::LogSync {
+            self.syncs.begin(env.clock());
+        }
     }
 
     /// Handles a completed disk operation of the journal.
@@ -173,6 +179,9 @@ impl Log {
     ) -> JournalEvent {
         self.operations -= 1;
         self.disk_clock.set_waiter(task, None);
+        if task == DiskTask::LogSync {
+            self.syncs.end(env.clock());
+        }
         if result.is_err() {
             self.failed_at = Some(env.now().monotonic);
         }
@@ -184,7 +193,7 @@ impl Log {
         self.journal.fault()
     }
 
-    /// Whether so many bytes are waiting for the disk or for replication that clients must wait.
+    /// Whether so many bytes are waiting for the disk or for replication that writes must wait.
     pub(super) fn is_congested(&self) -> bool {
         self.journal.held_bytes().max(self.appended_bytes as u64) > HELD_BYTES
     }

@@ -29,6 +29,7 @@ mod scrubbing;
 mod shared_log;
 mod snapshots;
 mod switching;
+mod syncs;
 mod walk;
 
 use crate::base::{Caller, Env, Reply, ShardConfig};
@@ -37,8 +38,8 @@ pub use crate::compat::{Commit, ProxySync};
 use crate::store::{Stores, Waiting};
 pub(crate) use dump::{Dump, DumpOptions};
 use full_disk::Startup;
-pub(crate) use gate::Authority;
 use gate::Gate;
+pub(crate) use gate::{Authority, OldestViews};
 pub(crate) use history::FileRead;
 use kevy_log::DiskOperation;
 use kevy_proto::ids::TransactionId;
@@ -50,6 +51,7 @@ pub(crate) use received::ReceivedSnapshot;
 pub(crate) use replica_inquiries::is_of_inquiry;
 use std::cell::Cell;
 use std::sync::Arc;
+pub(crate) use syncs::{SYNC_BOUNDS_MICROS, SyncStats};
 pub(crate) use walk::{Purpose, Walk, Walked};
 
 #[doc(hidden)]
@@ -75,6 +77,7 @@ pub(crate) enum Event {
 pub(crate) struct SharedLogs {
     log: shared_log::SharedLog,
     walk: Arc<walk::SharedWalk>,
+    syncs: parking_lot::Mutex<SyncStats>,
     startup: Startup,
     saving: saving::Saving,
     scrubs: scrubbing::SharedScrubs,
@@ -90,6 +93,7 @@ impl SharedLogs {
             scrubs: scrubbing::SharedScrubs::default(),
             failed_syncs: parking_lot::Mutex::default(),
             backup_permits: Arc::default(),
+            syncs: parking_lot::Mutex::default(),
             startup: Startup::default(),
             log: shared_log::SharedLog::default(),
             walk: Arc::default(),

@@ -7,10 +7,11 @@
 
 use super::log::Log;
 use crate::base::{Env, Lease};
-use crate::store::Stores;
+use crate::store::{ScopeSet, Stores};
 use kevy_member::group::{Feeds, Written};
 use kevy_proto::mutant;
 use kevy_proto::time::Instant;
+use kevy_scope::ScopeIndex;
 use std::collections::VecDeque;
 
 /// Tracks the logged entries that too few replicas have acknowledged.
@@ -38,7 +39,7 @@ impl Replicated {
         Some(self.waiting.get(self.abandoned)?.since)
     }
 
-    pub(super) fn has_abandoned(&self) -> bool {
+    fn has_abandoned(&self) -> bool {
         self.abandoned > 0
     }
 
@@ -174,14 +175,34 @@ impl Log {
     }
 
     /// Keeps reads from showing the writes that wait for the followers of their scopes.
-    pub(crate) fn hide_unreplicated(&self, feeds: &Feeds) {
-        if let Some(replicated) = &self.replicated {
+    /// The caller must hold the latches of all stores.
+    pub(crate) fn hide_unreplicated(&self, stores: &Stores) {
+        if let Some((replicated, feeds)) = self.replicated.as_ref().zip(stores.feeds()) {
             let written = replicated.waiting.iter().map(|waiting| &waiting.written);
-            feeds.hide(
-                written,
-                self.unstable_keys().map(|unstable| unstable.keys).as_ref(),
-            );
+            feeds.hide(written, stores.unsettled_keys().as_ref());
         }
+    }
+
+    /// Stops waiting for the followers of `scopes`, which this member has lost. Only the clients that have used them are disconnected.
+    pub(crate) fn give_up_on_scopes(
+        &mut self,
+        env: &mut Env,
+        stores: &Stores,
+        scopes: &[ScopeIndex],
+    ) {
+        let replicated = self.replicated.as_mut();
+        let Some(replicated) = replicated.filter(|replicated| !replicated.waiting.is_empty())
+        else {
+            return;
+        };
+        for waiting in &mut replicated.waiting {
+            waiting.written.forget(scopes);
+        }
+        let mut lost = ScopeSet::default();
+        for scope in scopes {
+            lost.add(ScopeSet::of(*scope));
+        }
+        (stores.watermark()).give_up_scopes(self.unsettled.logged(), lost, |shard| env.wake(shard));
     }
 
     /// Abandons the writes that wait for replicas. Their clients are disconnected.
@@ -193,7 +214,7 @@ impl Log {
         };
         replicated.abandoned = replicated.waiting.len();
         tracing::warn!(
-            "Disconnecting clients whose writes were not acknowledged within min_replicas_max_lag_ms. Check the replicas and the quorum"
+            "Disconnecting clients whose writes were not acknowledged within min_replicas_max_lag_ms, or before this server stopped writing. Check the replicas and the quorum"
         );
         stores.watermark().give_up(epoch, |shard| env.wake(shard));
     }

@@ -180,7 +180,7 @@ impl Durability {
         self.shared.log.has(IS_SAVING | IS_RELOADING)
     }
 
-    /// Whether the log or a snapshot has buffered so much that clients must wait.
+    /// Whether the log or a snapshot has buffered so much that writes must wait.
     #[inline]
     pub(crate) fn is_log_congested(&self) -> bool {
         self.shared.log.has(IS_CONGESTED) || self.is_walk_congested()
@@ -231,11 +231,20 @@ impl Durability {
         self.has_log_work = false;
         *self.lock_count.get_mut() += 1;
         let mut log = self.shared.log.lock().filter(|log| !log.is_stopped)?;
+        while let Some(mut frame) = log.journal.take_long_frame() {
+            // The checksum of a large value takes milliseconds, during which other shards go on logging. The log cannot be closed
+            // meanwhile, unless it fails.
+            drop(log);
+            frame.sum();
+            log = self.shared.log.lock()?;
+            log.journal.return_long_frame(frame);
+        }
         let operation = if self.has_torn_tail() {
             // Startup is still copying the log's half-written tail to a separate file, so no segment may be created yet. Only file
             // removals may run, since the copy may need their disk space.
             Some(log.journal.poll_removal()?)
         } else if self.is_owner {
+            log.reserve_segment();
             log.journal.poll_operation(now)
         } else {
             log.journal.poll_segment(now)

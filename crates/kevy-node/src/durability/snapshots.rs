@@ -2,12 +2,12 @@
 //!
 //! A snapshot begins with every store latched and all commits in the log, and gets its keys from a [`Walk`].
 
-use super::Event;
 use super::log::Log;
 use super::walk::{Walk, Walked};
+use super::{Durability, Event};
 use crate::base::{Caller, Env, NodeEvent, Reply};
 use kevy_elect::mark;
-use kevy_log::DiskFault;
+use kevy_log::{DiskFault, SnapshotWriter};
 use kevy_proto::replication::Position;
 use kevy_proto::resp::RequestBuffer;
 use kevy_proto::time::{Instant, Now};
@@ -138,7 +138,9 @@ impl Log {
 
     /// The kind of the requested snapshot, if it can begin now.
     pub(crate) fn due_snapshot(&self) -> Option<SaveKind> {
-        let may_begin = self.journal.may_begin_snapshot() && self.is_serving;
+        let may_begin = self.journal.may_begin_snapshot()
+            && self.journal.has_prepared_segment()
+            && self.is_serving;
         self.snapshots.wanted.filter(|_| may_begin)
     }
 
@@ -204,24 +206,19 @@ impl Log {
         self.events.extend(control.callers.drain(..).map(failure));
     }
 
-    /// Moves the keys that the shards have serialized into the snapshot file, for as long as it accepts more.
-    pub(crate) fn write_entries(&mut self) {
-        if let Some(walk) = &self.snapshots.walk {
-            walk.set_awaits_segment(self.journal.is_starting_segment());
-        }
-        while self.journal.wants_entries()
-            && let Some(walk) = &self.snapshots.walk
-        {
-            match walk.poll(|effects| self.journal.push_encoded_entries(&effects.encoded())) {
-                Walked::Step => {}
-                Walked::Nothing => return,
-                Walked::Complete(keys) => {
-                    self.journal.complete_snapshot(keys);
-                    self.snapshots.walk = None;
-                }
-                Walked::Gone => self.begin_snapshot_anew(),
-            }
-        }
+    /// Has the journal prepare a segment for the requested snapshot, so that writes need not wait when it begins.
+    pub(super) fn reserve_segment(&mut self) {
+        let is_due = self.snapshots.wanted.is_some() && self.snapshots.running.is_none();
+        self.journal.reserve_segment(is_due);
+    }
+
+    /// Takes the running snapshot out, if it has keys to add.
+    fn lend_snapshot(&mut self) -> Option<(SnapshotWriter, Walk)> {
+        let walk = self.snapshots.walk.as_ref()?;
+        walk.set_awaits_segment(self.journal.is_starting_segment());
+        let has_work = self.journal.wants_entries() && (walk.has_steps() || walk.is_over());
+        let walk = self.snapshots.walk.take_if(|_| has_work)?;
+        Some((self.journal.lend_snapshot()?, walk))
     }
 
     /// Restarts the running snapshot after a flush has removed all keys. A snapshot that is about to enter the manifest is kept instead,
@@ -373,5 +370,31 @@ impl Log {
             "the end of the log could not be written, so the latest writes may be lost: {fault}"
         ));
         true
+    }
+}
+
+impl Durability {
+    /// On shard 0: moves the keys that the shards have serialized into the snapshot file, for as long as it accepts more. They are copied
+    /// and summed without the log's lock.
+    pub(crate) fn write_snapshot_entries(&self) {
+        let Some((mut writer, walk)) = self.own_log().and_then(|mut log| log.lend_snapshot())
+        else {
+            return;
+        };
+        let mut walked = Walked::Step;
+        while matches!(walked, Walked::Step) && writer.wants_entries() {
+            walked = walk.poll(|effects| writer.push_encoded(&effects.encoded()));
+        }
+        if let Walked::Complete(keys) = walked {
+            writer.complete(keys);
+        }
+        writer.seal_if_due();
+        let mut log = self.own_log().expect("only this shard closes the log");
+        log.journal.return_snapshot(writer);
+        match walked {
+            Walked::Step | Walked::Nothing => log.snapshots.walk = Some(walk),
+            Walked::Complete(_) => {}
+            Walked::Gone => log.begin_snapshot_anew(),
+        }
     }
 }

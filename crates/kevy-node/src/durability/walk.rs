@@ -37,7 +37,7 @@ const FULL_REST: Duration = Duration::from_millis(1);
 /// The number of buffers that are kept for reuse, and the largest size of one. A new buffer would be reallocated many times as it grows.
 const SPARE: (usize, usize) = (16, 64 * 1024);
 /// A store saves the old value of a key that changes before the snapshot has reached it. Under `maxmemory` these values are limited to
-/// the keys' memory divided by the first number, but at least the second in bytes. At the limit, clients are no longer read.
+/// the keys' memory divided by the first number, but at least the second in bytes. At the limit, writes wait.
 const TIGHT_LIMIT: (usize, usize) = (256, 512 * 1024);
 /// The limit on old values kept for a snapshot when `maxmemory` is not set, in the form of `TIGHT_LIMIT`.
 const LOOSE_LIMIT: (usize, usize) = (8, 16 * 1024 * 1024);
@@ -256,7 +256,7 @@ impl Durability {
         self.walker.is_paused || self.walk_deadline().is_some_and(|at| at <= now)
     }
 
-    /// Whether the snapshot has buffered so much that clients must wait.
+    /// Whether the snapshot has buffered so much that writes must wait.
     #[inline]
     pub(crate) fn is_walk_congested(&self) -> bool {
         self.walker.is_full
@@ -299,7 +299,7 @@ impl Durability {
             return false;
         }
         // Pause the scan while its output cannot be written. The store still buffers the old values
-        // of keys that clients change, so `is_full` makes clients wait once that buffer reaches its
+        // of keys that clients change, so `is_full` makes writes wait once that buffer reaches its
         // limit.
         walker.is_paused = queue.awaits_segment || queue.bytes >= QUEUED_BYTES;
         walker.is_full =

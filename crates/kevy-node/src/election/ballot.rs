@@ -1,15 +1,17 @@
-//! The ballot file, which stores this node's election epoch and vote. It is read at startup, and replaced atomically on each change.
+//! The ballot file, which stores this node's election epoch and vote. It is read at startup, and overwritten with one sync on each change.
 
-use super::{Elector, WRITE_AGAIN_AFTER, Writing};
+use super::{Elector, Writing};
 use crate::base::Env;
-use bytes::Bytes;
 use kevy_elect::Memory;
-use kevy_log::{Disk, DiskAction, DiskFault, DiskOperation, DiskResult, DiskTask};
+use kevy_log::{Disk, DiskAction, DiskFault, DiskOperation, DiskResult, DiskTask, SmallFile};
 use kevy_proto::election::{BALLOT_FILE, Ballot, BallotFault, MAX_BALLOT_BYTES};
+use kevy_proto::slotted;
 use std::{fmt, io};
 
 /// The name under which a damaged ballot file is kept.
 const DAMAGED_FILE: &str = "elect.meta.damaged";
+
+const MOST_FILE_BYTES: usize = slotted::most_bytes(MAX_BALLOT_BYTES);
 
 /// Why a node must not start.
 #[derive(Debug)]
@@ -41,7 +43,7 @@ impl std::error::Error for BallotError {}
 pub async fn read_ballot(disk: &mut impl Disk) -> Result<Memory, BallotError> {
     let read = DiskAction::Read {
         offset: 0,
-        length: MAX_BALLOT_BYTES + 1,
+        length: MOST_FILE_BYTES + 1,
     };
     let bytes = match disk.perform(BALLOT_FILE, read).await {
         Ok(bytes) => bytes,
@@ -49,7 +51,10 @@ pub async fn read_ballot(disk: &mut impl Disk) -> Result<Memory, BallotError> {
         Err(fault) => return Err(BallotError::Disk(fault)),
     };
     match Ballot::decode(&bytes) {
-        Ok(ballot) => Ok(Memory::Ballot(ballot)),
+        Ok(ballot) => {
+            kevy_log::rewrite_slots(disk, BALLOT_FILE, &bytes).await;
+            Ok(Memory::Ballot(ballot))
+        }
         Err(BallotFault::Version(version)) => Err(BallotError::Newer(version)),
         Err(BallotFault::Checksum | BallotFault::Malformed) => {
             tracing::error!("{BALLOT_FILE} is damaged: it is kept as {DAMAGED_FILE}");
@@ -61,37 +66,34 @@ pub async fn read_ballot(disk: &mut impl Disk) -> Result<Memory, BallotError> {
     }
 }
 
-impl Elector {
-    /// Schedules the ballot to be written to disk.
-    pub(super) fn write_ballot(&mut self, ballot: Ballot, at: kevy_proto::time::Instant) {
-        self.ballot = Writing::Due(ballot, at);
-    }
+/// Begins to read the ballot file, so that it can be overwritten in place.
+pub(super) fn open_file() -> SmallFile {
+    let mut file = SmallFile::default();
+    file.read(BALLOT_FILE, MOST_FILE_BYTES);
+    file
+}
 
+impl Elector {
     /// The next disk operation on `group.meta`, or on the file that stores this node's vote. One runs at a time.
     pub(crate) fn poll_ballot(&mut self, env: &Env) -> Option<DiskOperation> {
         let now = env.now().monotonic;
-        if self.identity.is_busy() || matches!(self.ballot, Writing::UnderWay(_)) {
+        if self.identity.is_busy() || self.ballot_file.is_busy() {
             return None;
         }
         if let Some(operation) = self.identity.poll_disk(DiskTask::Ballot, now) {
             return Some(operation);
         }
-        let Writing::Due(ballot, at) = self.ballot else {
-            return None;
-        };
-        if at > now {
-            return None;
+        if let Writing::Due(ballot) = self.ballot
+            && self.ballot_file.is_idle()
+        {
+            self.ballot = Writing::UnderWay(ballot);
+            let needs_resync = self.unverified.map_or(ballot.needs_resync(), |unverified| {
+                unverified.needs_resync(ballot.needs_resync())
+            });
+            let text = Ballot::new(ballot.epoch, ballot.vote, needs_resync).encode();
+            self.ballot_file.overwrite(BALLOT_FILE, text);
         }
-        self.ballot = Writing::UnderWay(ballot);
-        let needs_resync = self.unverified.map_or(ballot.needs_resync(), |unverified| {
-            unverified.needs_resync(ballot.needs_resync())
-        });
-        let ballot = Ballot::new(ballot.epoch, ballot.vote, needs_resync);
-        Some(DiskOperation {
-            task: DiskTask::Ballot,
-            file: BALLOT_FILE.into(),
-            action: DiskAction::Replace(Bytes::from(ballot.encode())),
-        })
+        self.ballot_file.poll(DiskTask::Ballot, now)
     }
 
     /// Handles the result of a disk operation on `group.meta` or on the ballot.
@@ -100,21 +102,20 @@ impl Elector {
         if self.identity.is_busy() {
             self.identity.handle_disk(result, now);
             self.has_news = true;
-        } else if let Writing::UnderWay(ballot) = self.ballot {
-            match result {
-                Ok(_) => {
-                    self.ballot = Writing::Nothing;
-                    self.doing = None;
-                    self.domain_mut()
-                        .handle_stored(super::machine::from_file(&ballot));
-                }
-                Err(fault) => {
-                    tracing::error!(
-                        "{BALLOT_FILE} cannot be written, so this member takes no part in elections: {fault}"
-                    );
-                    self.ballot = Writing::Due(ballot, now + WRITE_AGAIN_AFTER);
-                }
-            }
+            return;
+        }
+        let event = self.ballot_file.handle(result, now);
+        let Writing::UnderWay(ballot) = self.ballot else {
+            return;
+        };
+        if event.is_some() {
+            (self.ballot, self.doing) = (Writing::Nothing, None);
+            self.domain_mut()
+                .handle_stored(super::machine::from_file(&ballot));
+        } else if let Err(fault) = result {
+            tracing::error!(
+                "{BALLOT_FILE} cannot be written, so this member takes no part in elections: {fault}"
+            );
         }
     }
 }

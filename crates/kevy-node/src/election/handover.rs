@@ -10,6 +10,7 @@ use crate::replication::{Replication, RoleRequest};
 use kevy_elect::{Effect, Member};
 use kevy_proto::domain::{RoleName, Successor};
 use kevy_proto::election::NodeId;
+use kevy_proto::replication::Epoch;
 use kevy_proto::resp::ErrorReply;
 use kevy_proto::time::Instant;
 use std::time::Duration;
@@ -42,6 +43,8 @@ pub(super) struct Handover {
     until: Instant,
     /// When to next ask the target for its replication position. `None` once this member has resigned.
     probe_at: Option<Instant>,
+    /// The epoch that is handed over, until an election for a later one has begun.
+    epoch: Option<Epoch>,
 }
 
 impl Handover {
@@ -259,6 +262,7 @@ impl Elector {
                     since: now,
                     until: now + timeout,
                     probe_at: Some(now),
+                    epoch: Some(self.epoch()),
                 });
                 return;
             }
@@ -297,7 +301,11 @@ impl Elector {
             self.domain().leader(self.members()),
             self.domain().handover().is_some(),
         );
-        // Resign only once the target has every write, and then allow it one election timeout to win.
+        // The target needs a sync to stand, and its voters another, so the timeout begins anew with its request for votes.
+        if (handover.epoch.take_if(|epoch| *epoch < self.epoch())).is_some() {
+            handover.until = now + self.members().config().timing.election_timeout;
+        }
+        // Resign only once the target has every write, and then allow it one election timeout to stand.
         if is_waiting && self.position_at(handover.target) >= Some(position_of(self.position)) {
             self.domain_mut().finish_handover();
             (handover.probe_at, handover.until) =

@@ -49,14 +49,11 @@ use kevy_proto::replication::{Epoch, History};
 use kevy_proto::time::Instant;
 use reachability::Reachability;
 use std::collections::{BTreeSet, VecDeque};
-use std::time::Duration;
 use steps::{Planned, Step};
 use unverified::Unverified;
 
 /// The limit, per member, on accepted connections that have not identified themselves yet.
 const SPARE_LINKS_PER_MEMBER: usize = 4;
-/// The delay before a failed write of the election epoch and vote to disk is retried.
-const WRITE_AGAIN_AFTER: Duration = Duration::from_secs(1);
 
 /// The lower-layer state that the election borrows for a call.
 #[derive(Debug)]
@@ -103,6 +100,7 @@ pub(crate) struct Elector {
     sealed: Epoch,
     /// The ballot that is being written, or is scheduled to be written.
     ballot: Writing,
+    ballot_file: kevy_log::SmallFile,
     /// The log position that this member must catch up to after winning an election. It stays even if the voter that had it is gone.
     target: Option<ShardPosition>,
     /// This member has begun to replicate from another in this run.
@@ -135,8 +133,7 @@ pub(crate) struct Elector {
 enum Writing {
     #[default]
     Nothing,
-    /// The ballot must be written, but not before this time.
-    Due(Ballot, Instant),
+    Due(Ballot),
     UnderWay(Ballot),
 }
 
@@ -195,6 +192,7 @@ impl Elector {
             doing: None,
             sealed: Epoch(0),
             ballot: Writing::Nothing,
+            ballot_file: ballot::open_file(),
             target: None,
             has_fetched: false,
             stranded_since: None,
@@ -260,10 +258,6 @@ impl Elector {
     }
 
     fn deadline(&self) -> Option<Instant> {
-        let ballot = match &self.ballot {
-            Writing::Due(_, at) => Some(*at).filter(|_| !self.identity.is_busy()),
-            Writing::Nothing | Writing::UnderWay(_) => None,
-        };
         let advance_at = if self.has_news {
             Instant::default()
         } else {
@@ -271,7 +265,6 @@ impl Elector {
         };
         Instant::earliest(&[
             Some(advance_at),
-            ballot,
             self.handover.as_ref().map(handover::Handover::deadline),
         ])
     }

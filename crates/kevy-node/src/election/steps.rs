@@ -10,7 +10,7 @@
 
 use super::machine::{position_of, to_file};
 use super::report::{effect_of, publish};
-use super::{Context, Elector};
+use super::{Context, Elector, Writing};
 use crate::replication::messages::ShardMessage;
 use crate::replication::{Next, Upstream};
 use kevy_elect::group::Duty;
@@ -18,6 +18,7 @@ use kevy_elect::{Effect, Missing};
 use kevy_proto::domain::{Placement, Position};
 use kevy_proto::election::{Ballot, NodeId, ShardPosition};
 use kevy_proto::ids::ShardId;
+use kevy_proto::mutant;
 use kevy_proto::replication::Epoch;
 use kevy_proto::time::Instant;
 
@@ -209,8 +210,7 @@ impl Elector {
 
     /// Begins the election's next queued action unless one is running. Returns whether it began one.
     pub(super) fn begin_next_step(&mut self, cx: &mut Context<'_>) -> bool {
-        let (is_changing, now) = (cx.replication.is_changing(), cx.env.now().monotonic);
-        if is_changing || self.doing.is_some() {
+        if cx.replication.is_changing() || self.doing.is_some() {
             return false;
         }
         let Some(step) = self.steps.pop_front() else {
@@ -223,7 +223,7 @@ impl Elector {
                 cx.replication.begin_decided_change(Next::Rest);
             }
             Step::Persist(ballot) => {
-                self.write_ballot(ballot, now);
+                self.ballot = Writing::Due(ballot);
             }
             Step::Lead(epoch) => {
                 cx.replication
@@ -254,13 +254,18 @@ impl Elector {
 
     /// Completes the running step, once the role change that it requested has ended.
     pub(super) fn decided_change_ended(&mut self, cx: &mut Context<'_>) {
-        let now = cx.env.now().monotonic;
         match self.doing.clone() {
             Some(Step::Persist(ballot)) => {
-                // The node has stopped writing and replicating, and the election knows its final log position. So the vote can now be
-                // stored.
+                // The node has stopped writing and replicating, and the election knows its final log position. The step is queued again,
+                // so that the election can vote first, and the epoch and the vote are stored with one sync.
                 self.sealed = ballot.epoch;
-                self.write_ballot(ballot, now);
+                let sealed_term = ballot.epoch.0;
+                mutant!(cx.env, SplitBallot, sealed_term = 0);
+                self.domain_mut().local_mut().sealed_term = sealed_term;
+                (self.doing, self.has_news) = (None, true);
+                if !(self.steps.iter()).any(|step| matches!(step, Step::Persist(_))) {
+                    self.steps.push_front(Step::Persist(ballot));
+                }
                 cx.replication.take_next(ShardMessage::Seal(ballot.epoch));
             }
             Some(Step::Lead(epoch) | Step::Follow(_, epoch)) => {

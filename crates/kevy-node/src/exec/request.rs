@@ -25,6 +25,10 @@ pub(super) const TIME_SLICE: Duration = Duration::from_micros(500);
 pub(super) const PERMIT_EXTENSION: Duration = Duration::from_micros(1500);
 /// A pipeline's time slice ends after this many bytes of replies, so that output limits are checked in time.
 const SLICE_BYTES: usize = 1024 * 1024;
+/// The size from which the memory for a request is prepared while it arrives.
+const LARGE_REQUEST_BYTES: usize = 512 * 1024;
+/// The announced length of an argument is reserved only once this part of it has arrived.
+const TRUSTED_FACTOR: usize = 128;
 /// The largest buffer that is kept for the next reply.
 const KEPT_REPLY_BYTES: usize = 1024;
 
@@ -263,6 +267,22 @@ impl Shard {
             self.settle_request(session, args);
         }
         next
+    }
+
+    /// Adds `bytes` to a session's buffered input. While a large argument arrives, the memory for it is obtained read by read, because
+    /// doing that at once would hold up the shard.
+    pub(crate) fn buffer_input(&mut self, session: &mut Session, bytes: &[u8]) {
+        let (before, after) = (session.input.len(), session.input.len() + bytes.len());
+        if after >= LARGE_REQUEST_BYTES
+            && let Some(total) = session.decoder.awaited_bytes(&session.input)
+            && (after..after * TRUSTED_FACTOR).contains(&total)
+        {
+            session.input.reserve(total + LARGE_REQUEST_BYTES - before);
+            if self.durability.has_log() {
+                self.stores.effects().prepare(total, before..after);
+            }
+        }
+        session.input.extend_from_slice(bytes);
     }
 
     /// Executes a session's buffered input.

@@ -43,6 +43,15 @@ pub struct Sample {
     pub millis: u64,
 }
 
+impl Sample {
+    /// The sample for an operation that has just ended, if its duration reaches `latency-monitor-threshold`.
+    pub(crate) fn reaching_threshold(env: &Env, took: Duration) -> Option<Self> {
+        let threshold = env.settings().monitoring.latency_monitor_threshold;
+        let (at, millis) = (env.now().unix.0.div_euclid(1000), took.as_millis() as u64);
+        (threshold > 0 && millis >= threshold).then_some(Self { at, millis })
+    }
+}
+
 /// The latest samples of one event.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Series {
@@ -53,7 +62,7 @@ pub struct Series {
 }
 
 impl Series {
-    fn add(&mut self, sample: Sample) {
+    pub(crate) fn add(&mut self, sample: Sample) {
         self.max_millis = self.max_millis.max(sample.millis);
         match self.samples.back_mut() {
             Some(last) if last.at == sample.at => last.millis = last.millis.max(sample.millis),
@@ -124,11 +133,8 @@ impl Latencies {
 impl Metrics {
     /// Records a latency sample if the duration reaches `latency-monitor-threshold`.
     pub(crate) fn note_latency(&mut self, env: &Env, event: Event, took: Duration) {
-        let threshold = env.settings().monitoring.latency_monitor_threshold;
-        let millis = took.as_millis() as u64;
-        if threshold > 0 && millis >= threshold {
-            let at = env.now().unix.0.div_euclid(1000);
-            self.latencies.add(event, Sample { at, millis });
+        if let Some(sample) = Sample::reaching_threshold(env, took) {
+            self.latencies.add(event, sample);
         }
     }
 }

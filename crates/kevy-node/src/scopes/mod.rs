@@ -29,6 +29,7 @@ pub use requests::ScopeRequest;
 
 use crate::base::{Caller, Env, Lease, Reply};
 use crate::durability::Log;
+use crate::durability::OldestViews;
 use crate::store::Stores;
 use kevy_engine::Command;
 use kevy_member::group::Recovered;
@@ -37,7 +38,6 @@ use kevy_proto::ids::ShardId;
 use kevy_proto::resp::{Args, ErrorReply};
 use kevy_proto::time::Instant;
 use kevy_scope::{Exit, ScopeIndex, ScopeRole, Touched, View};
-use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 pub(crate) const STARTING: ErrorReply = ErrorReply::text("LOADING this member is starting");
@@ -67,7 +67,7 @@ pub(crate) enum Event {
     /// This member has stopped writing a scope.
     Closed,
     /// Another member has taken over one of this member's scopes, and may lack the writes that still wait for replicas here.
-    Superseded,
+    Superseded(Vec<ScopeIndex>),
     /// The group stops using scopes.
     Exit(Exit),
     /// Restart the shards to add a member that is not in the current member list.
@@ -102,7 +102,7 @@ pub(crate) struct Scoping {
     closed_in: Vec<u64>,
     /// Writes that ran under an older version of the assignment are no longer acknowledged, because another
     /// member may own their scope by now.
-    oldest_valid_view: u64,
+    oldest_valid_views: OldestViews,
     /// The log flushes that shard 0 waits for, each with the log position that it must reach. There is at most one of each kind.
     flushing: Vec<(u64, Durability, u64)>,
     /// The member's state machine. Set on shard 0, once all shards have started.
@@ -128,7 +128,7 @@ impl Scoping {
             view: None,
             reads_all: false,
             view_number: 0,
-            oldest_valid_view: 0,
+            oldest_valid_views: OldestViews::default(),
             flushing: Vec::new(),
             control: None,
             started: 0,
@@ -308,7 +308,7 @@ impl Scoping {
             "events are taken in the turn that made them"
         );
         assert!(
-            self.oldest_valid_view <= self.view_number
+            self.oldest_valid_views.of_any() <= self.view_number
                 && self.closed_in.iter().all(|view| *view <= self.view_number)
         );
         self.forwarding.check();
@@ -365,7 +365,7 @@ impl Scoping {
         self.note_changes(&view, own, now);
         self.view_number += 1;
         let mut has_closed = false;
-        let mut was_superseded = false;
+        let mut superseded = Vec::new();
         let is_any_open = (self.router.table().iter())
             .any(|(scope, _)| view.scope_role(scope) == ScopeRole::Open);
         for (scope, _) in self.router.table().iter() {
@@ -389,9 +389,11 @@ impl Scoping {
                     // If this member was the writer, it has now lost the scope: by a planned move if the role was already `Moving` to the
                     // same other member, and otherwise by a takeover, which can lose unreplicated writes.
                     let is_moved = matches!(after, ScopeRole::Moving(to) if to != own);
-                    was_superseded |= *held && !(is_moved && before == Some(after));
+                    if *held && !(is_moved && before == Some(after)) {
+                        superseded.push(scope);
+                    }
                     *held = false;
-                    self.oldest_valid_view = self.oldest_valid_view.max(*closed_in);
+                    self.oldest_valid_views.raise(scope, *closed_in);
                 }
             }
         }
@@ -403,14 +405,18 @@ impl Scoping {
         if has_closed {
             self.events.push(Event::Closed);
         }
-        if was_superseded {
-            self.events.push(Event::Superseded);
+        if !superseded.is_empty() {
+            self.events.push(Event::Superseded(superseded));
         }
     }
 
-    /// The versions of the assignment of scopes to members under which a write must have run to still be acknowledged.
-    pub(crate) fn valid_views(&self) -> RangeInclusive<u64> {
-        self.oldest_valid_view..=self.view_number
+    /// The current version of the assignment of scopes to members.
+    pub(crate) fn view_number(&self) -> u64 {
+        self.view_number
+    }
+
+    pub(crate) fn oldest_valid_views(&self) -> OldestViews {
+        self.oldest_valid_views.clone()
     }
 }
 

@@ -230,7 +230,7 @@ impl Shard {
                 session.input.extend_from_slice(&bytes[consumed..]);
             }
         } else if session.state != State::Draining {
-            session.input.extend_from_slice(bytes);
+            self.buffer_input(&mut session, bytes);
             self.execute_buffered(&mut session);
         }
         self.check_query_buffer(&mut session);
@@ -363,7 +363,7 @@ impl Shard {
             &self.stores,
             &mut self.clients,
             slot,
-            authority,
+            &authority,
         ) {
             self.close(slot);
         }
@@ -480,13 +480,10 @@ impl Shard {
         }
     }
 
-    /// Whether the log or another shard lags so much that clients must wait. Always false during a slow script, which
+    /// Whether another shard lags so much that clients must wait. Always false during a slow script, which
     /// may be the cause and which only a client can kill.
     pub(super) fn is_congested(&self) -> bool {
-        let is_behind = self.durability.is_log_congested()
-            || self.stores.admission_elsewhere().is_congested
-            || self.stores.backpressure().is_on()
-            || self.outbox.is_congested();
+        let is_behind = self.stores.backpressure().is_on() || self.outbox.is_congested();
         is_behind && !self.env.config().process.scripts.is_busy()
     }
 }

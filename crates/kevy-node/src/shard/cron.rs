@@ -30,7 +30,9 @@ impl Shard {
             log.trim_unstreamed_backlog(env);
             log.settle(env, stores);
         });
+        self.durability.report_syncs(&self.env);
         self.durability.pace_scrub(&self.env, self.cron_interval());
+        self.durability.measure_growth(&self.env);
         self.durability.limit_history(&self.env);
         self.release_spare_batch();
         self.release_memory_if_due();
@@ -52,6 +54,8 @@ impl Shard {
         }
         self.expire();
         self.wake_claimers();
+        self.own_store();
+        self.stores.shrink_shown();
         self.look_after_databases();
         self.own_store().keyspace.end_abandoned_dumps();
         self.own_store().shrink_tables();

@@ -5,14 +5,11 @@
 
 use super::Shard;
 use super::mesh::Host;
+use crate::base::is_long_wait;
 use crate::clients::{Session, State};
 use kevy_proto::time::Instant;
 use std::cell::RefCell;
 use std::rc::Rc;
-use std::time::Duration;
-
-/// A client that closes its connection at least this long after its last request has given up waiting for the reply.
-const PATIENCE: Duration = Duration::from_millis(100);
 
 impl Shard {
     /// Lets blocking commands ask the host whether their client has gone.
@@ -34,7 +31,7 @@ impl Shard {
     pub(super) fn drop_abandoned_requests(&mut self, session: &mut Session) {
         // The shard may have been busy, so the time at which it reads the end of the input says nothing. The connection was certainly
         // still open at the last cron but one.
-        let has_given_up = session.heard_at + PATIENCE <= self.lifecycle.crons[0];
+        let has_given_up = is_long_wait(session.heard_at, self.lifecycle.crons[0]);
         if has_given_up && session.forwarded.pending.is_some() {
             self.cancel_forwarded_requests(session);
         } else if has_given_up && session.state == State::Parked && self.forget_parked(session.slot)

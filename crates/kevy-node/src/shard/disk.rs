@@ -8,6 +8,7 @@ use crate::scopes::Scoping;
 use kevy_log::{DiskOperation, DiskResult, DiskTask, JournalEvent};
 use kevy_proto::ids::ShardId;
 use kevy_proto::mutant;
+use kevy_scope::ScopeIndex;
 
 /// Commits cannot be logged while queued requests belong to the same group commit, so [`Shard::log_all`] runs the queues up to this many
 /// times: for the previous group, for the current one, and for requests that arrived meanwhile.
@@ -224,10 +225,11 @@ impl Shard {
         if hides {
             // The latches wait for the reads that have passed their check for hidden keys.
             self.latch_all();
+            self.stores.index_shown();
         }
         self.with_replication(|_, cx| {
-            if let Some(feeds) = cx.stores.feeds().filter(|_| hides) {
-                cx.log.hide_unreplicated(feeds);
+            if hides {
+                cx.log.hide_unreplicated(cx.stores);
             }
             cx.log.abandon_unreplicated(cx.env, cx.stores);
         });
@@ -241,6 +243,12 @@ impl Shard {
             log.give_up_on_replicas(env, stores);
             log.settle(env, stores);
         });
+    }
+
+    /// Gives up on the writes to `scopes`, which another member may write by now.
+    pub(super) fn give_up_on_scopes(&mut self, scopes: &[ScopeIndex]) {
+        self.log_all();
+        self.with_own_log(|log, env, stores| log.give_up_on_scopes(env, stores, scopes));
     }
 
     /// Advances backups, RDB saves and log switches. Called once per event-loop iteration.

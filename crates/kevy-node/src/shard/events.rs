@@ -254,7 +254,7 @@ impl Shard {
         if let Some(epoch) = self.with_log(|log, env, stores| log.log_opening(env, stores)) {
             self.env
                 .all_shards()
-                .for_each(|id| self.stores.get(id).log.show(epoch));
+                .for_each(|id| self.stores.get(id).log.shown.add_all(epoch));
         }
         self.stores.release();
         self.log_all();
@@ -292,7 +292,7 @@ impl Shard {
             Event::Closed => self
                 .clients
                 .unblock_writers(&mut self.env, &mut self.metrics),
-            Event::Superseded => self.give_up_on_replicas(),
+            Event::Superseded(scopes) => self.give_up_on_scopes(&scopes),
             Event::Exit(exit) => self.leave_scopes(exit),
             Event::ExtendTable => self.extend_table(),
         }

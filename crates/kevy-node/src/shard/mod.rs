@@ -285,7 +285,7 @@ impl Shard {
         let authority = self.authority();
         for slot in
             self.durability
-                .open_gate(&mut self.env, &self.stores, &mut self.clients, authority)
+                .open_gate(&mut self.env, &self.stores, &mut self.clients, &authority)
         {
             self.close(slot);
         }

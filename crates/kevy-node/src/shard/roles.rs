@@ -3,6 +3,7 @@
 use super::Shard;
 use crate::base::{Caller, Lease};
 use crate::durability::Authority;
+use crate::durability::OldestViews;
 use crate::election::ElectionState;
 use crate::exec::{Answer, Control, ControlMessage, Message};
 use crate::group::NOT_PRIMARY;
@@ -222,14 +223,14 @@ impl Shard {
 
     /// This node's role and its right to acknowledge writes (its lease). They are checked just before a delayed reply is sent.
     pub(super) fn authority(&self) -> Authority {
-        let (lease, oldest_view) = match (&self.scopes, &self.election) {
-            (Some(scoping), _) => (scoping.lease(), *scoping.valid_views().start()),
-            (None, Some(election)) => (election.lease(), 0),
-            (None, None) => (Lease::Unlimited, 0),
+        let (lease, oldest_views) = match (&self.scopes, &self.election) {
+            (Some(scoping), _) => (scoping.lease(), scoping.oldest_valid_views()),
+            (None, Some(election)) => (election.lease(), OldestViews::default()),
+            (None, None) => (Lease::Unlimited, OldestViews::default()),
         };
         Authority {
             lease,
-            oldest_view,
+            oldest_views,
             is_replica: self.is_replica(),
         }
     }

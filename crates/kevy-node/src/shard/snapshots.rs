@@ -64,10 +64,8 @@ impl Shard {
     #[inline(never)]
     pub(super) fn drive_files(&mut self) {
         self.drive_reload();
-        let due = self.with_own_log(|log, _, _| {
-            log.write_entries();
-            log.due_snapshot()
-        });
+        self.durability.write_snapshot_entries();
+        let due = self.with_own_log(|log, _, _| log.due_snapshot());
         if due.flatten().is_none()
             || self.replication_uses_snapshot()
             || !self.latch_at_frame_boundary()

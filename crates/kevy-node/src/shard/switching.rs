@@ -14,6 +14,7 @@ use kevy_proto::election::{BALLOT_FILE, Ballot, Vote};
 use kevy_proto::group::{GROUP_FILE, GroupFile, MAX_GROUP_FILE_BYTES};
 use kevy_proto::replication::Epoch;
 use kevy_proto::scope::{SCOPE_MEMORY_FILE, Term, WRITERS_FILE};
+use kevy_proto::slotted::most_bytes;
 use kevy_scope::{Exit, Memory};
 use std::io::ErrorKind;
 
@@ -134,7 +135,7 @@ async fn remove(disk: &mut impl Disk, file: &str) -> Result<(), HealingError> {
 
 /// Reads `scopes.meta`. `None` if it is missing or not in the current format.
 pub(super) async fn read_state(disk: &mut impl Disk) -> Result<Option<State>, DirectoryFault> {
-    let file = read(disk, SCOPE_MEMORY_FILE, MAX_STATE_BYTES + 1).await?;
+    let file = read(disk, SCOPE_MEMORY_FILE, most_bytes(MAX_STATE_BYTES) + 1).await?;
     Ok(file.and_then(|bytes| State::decode(&bytes)))
 }
 

@@ -16,7 +16,7 @@ pub(crate) struct Admission {
     pub(crate) reads: Option<ErrorReply>,
     /// Whether commands must wait, because the store is in a load or reload that takes several event-loop iterations.
     pub(crate) is_closed: bool,
-    /// Whether a running snapshot has fallen so far behind that the shards stop reading from clients.
+    /// Whether a running snapshot has fallen so far behind that writes wait.
     pub(crate) is_congested: bool,
 }
 

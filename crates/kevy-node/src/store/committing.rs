@@ -3,10 +3,10 @@
 use super::{BACKLOG_BYTES, Stores, key_of};
 use crate::base::Env;
 use crate::base::Sharing;
-use kevy_log::epochs::{Closed, Lanes};
+use kevy_log::epochs::{Closed, Lanes, Records};
 use kevy_member::group::Changed;
 use kevy_proto::ids::ShardId;
-use kevy_proto::log::key_of_effect;
+use kevy_proto::log::{Requests, key_of_effect};
 use kevy_proto::resp::Args;
 
 /// A store's commit buffer (lane) of this size is written to the log at once, not at the end of the event-loop iteration.
@@ -27,6 +27,8 @@ pub(super) struct Committing {
     owes_collection: bool,
     /// A commit has filled a store's commit buffer to [`EARLY_LOG_BYTES`].
     has_large_commits: bool,
+    /// The uncommitted writes change a function library.
+    changes_libraries: bool,
 }
 
 impl Stores {
@@ -76,9 +78,10 @@ impl Stores {
         self.committing.flush = is_flushing.then(|| self.next_barrier());
     }
 
-    /// Adds an effect that concerns every store to their uncommitted writes. The caller must hold the latches of all stores.
+    /// Adds a change of a function library to the uncommitted writes of every store. The caller must hold the latches of all stores.
     pub(crate) fn stage_everywhere(&mut self, env: &Env, effect: Args<'_>) {
         let barrier = self.next_barrier();
+        self.committing.changes_libraries = true;
         for id in env.all_shards() {
             self.get(id).log.staged.push_barrier(barrier, Some(effect));
         }
@@ -126,16 +129,27 @@ impl Stores {
         }
         let (committing, shared) = (&mut self.committing, &self.shared);
         let store = self.latches[id.index()].store();
-        let (staged, changed) = (&mut store.log.staged, &mut store.changed);
-        let added = staged.len_bytes();
+        let (log, changed) = (&mut store.log, &mut store.changed);
+        let (added, has_barriers) = (log.staged.len_bytes(), log.staged.has_barriers());
         let note = |noted: &mut Changed| {
             if !changed.is_empty() {
                 noted.merge(std::mem::take(changed));
             }
         };
-        let (epoch, before) =
-            (shared.lanes).commit(id.index(), (staged, committing.first_barrier), choose, note);
-        store.log.show(epoch);
+        let choose = |open, staged: &Records| {
+            let epoch = choose(open);
+            if has_barriers {
+                log.shown.add_all(epoch);
+            } else {
+                log.shown.add(staged.requests(), epoch, &shared.watermark);
+            }
+            epoch
+        };
+        let staged = (&mut log.staged, committing.first_barrier);
+        let (epoch, before) = shared.lanes.commit_with(id.index(), staged, choose, note);
+        if has_barriers && std::mem::take(&mut committing.changes_libraries) {
+            shared.watermark.note_library_change(epoch);
+        }
         let after = before + added;
         shared.backpressure.note(before, after, BACKLOG_BYTES);
         committing.has_large_commits |= before < EARLY_LOG_BYTES && after >= EARLY_LOG_BYTES;
@@ -146,6 +160,33 @@ impl Stores {
             self.count(Sharing::CounterWrites);
         }
         epoch
+    }
+
+    /// Makes reads of the keys of `effects`, or else of the uncommitted writes of store `id`, wait for group commit `epoch`. This is for
+    /// writes that are logged without a commit.
+    pub(crate) fn show(&mut self, id: ShardId, effects: Option<Requests<'_>>, epoch: u64) {
+        let (log, watermark) = (
+            &mut self.latches[id.index()].store().log,
+            &self.shared.watermark,
+        );
+        match effects {
+            Some(effects) => log.shown.add(effects, epoch, watermark),
+            None => log.show_staged(epoch, watermark),
+        }
+    }
+
+    /// Finds the keys of the unsettled writes in all latched stores.
+    pub(crate) fn index_shown(&mut self) {
+        let latched = self.latches.iter_mut();
+        for store in latched.filter_map(|latch| latch.guard.as_mut()) {
+            store.log.shown.index();
+        }
+    }
+
+    /// Frees the memory that this shard's store has needed to track unsettled writes. The caller must hold its latch.
+    pub(crate) fn shrink_shown(&mut self) {
+        let store = self.latches[self.own.index()].store();
+        store.log.shown.shrink(&self.shared.watermark);
     }
 
     /// Keeps the current group commit from being written to the log until [`Stores::unpin`]. Returns its number (epoch).
@@ -205,7 +246,6 @@ impl Stores {
             self.collect(&mut closed, &mut Changed::default());
             closed.clear();
         }
-        self.watermark().set_unstable_keys(None);
         // Mark all commits as safe to acknowledge. The wake-up callback does nothing, because every
         // shard rechecks its waiting replies when writes resume.
         self.watermark().settle(closed.epoch(), |_| {});

@@ -4,6 +4,7 @@ use super::Stores;
 use kevy_member::group::{Changed, Feeds};
 use kevy_proto::ids::ShardId;
 use kevy_scope::ScopeIndex;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// A set of scopes. With more than 64 scopes it may report false positives.
@@ -11,6 +12,18 @@ use std::sync::Arc;
 pub(crate) struct ScopeSet(u64);
 
 impl ScopeSet {
+    /// Scopes whose indexes are equal modulo this share a bit.
+    pub(crate) const BITS: usize = 64;
+    pub(crate) const ALL: Self = Self(u64::MAX);
+
+    pub(crate) fn is_empty(self) -> bool {
+        self.0 == 0
+    }
+
+    pub(crate) fn bits(self) -> impl Iterator<Item = usize> {
+        (0..Self::BITS).filter(move |bit| self.0 & (1 << bit) != 0)
+    }
+
     pub(crate) fn of(scope: ScopeIndex) -> Self {
         Self(1 << (scope.index() % 64))
     }
@@ -29,6 +42,22 @@ impl Stores {
     #[inline]
     pub(crate) fn feeds(&self) -> Option<&Arc<Feeds>> {
         self.shared.feeds.as_ref()
+    }
+
+    /// The scope of `key`. Without scopes, the result is meaningless.
+    #[inline]
+    pub(crate) fn scope_of(&self, key: &[u8]) -> ScopeSet {
+        let scope = self.feeds().and_then(|feeds| feeds.table().lookup(key));
+        scope.map_or(ScopeSet::ALL, ScopeSet::of)
+    }
+
+    /// The hashes of all keys with unsettled writes, or `None` if that may be any key. The caller must hold all latches.
+    pub(crate) fn unsettled_keys(&self) -> Option<BTreeSet<u64>> {
+        let mut keys = BTreeSet::new();
+        for id in (0..).map(ShardId).take(self.latches.len()) {
+            keys.extend(self.latched(id).log.shown.unsettled(self.watermark())?);
+        }
+        Some(keys)
     }
 
     /// The search definitions that are shared with other members. The server must have scopes.

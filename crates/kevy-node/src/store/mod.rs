@@ -42,6 +42,7 @@ pub use claims::Access;
 use crossbeam_utils::CachePadded;
 use kevy_proto::time::{Instant, UnixMillis};
 use latches::Latch;
+pub(crate) use log_buffer::hash_key;
 use ordered_keys::OrderedKeys;
 use parking_lot::{ArcMutexGuard, RawMutex};
 pub(crate) use readers::Listeners;
@@ -53,7 +54,7 @@ use std::fmt;
 use std::sync::Arc;
 pub(crate) use waiters::{BlockedRequest, Needs};
 use watermark::Watermark;
-pub(crate) use watermark::{Dependencies, StreamProgress, UnstableKeys};
+pub(crate) use watermark::{Dependencies, StreamProgress};
 
 /// One shard's access to the stores of the process.
 pub(crate) struct Stores {

@@ -352,7 +352,7 @@ impl Stores {
     /// Moves a store's buffered writes to the stream for Redis replicas. The caller must hold the store's latch, so no commit is missed.
     pub(crate) fn cut_for_redis(&mut self, env: &mut Env, id: ShardId) {
         let store = self.get(id);
-        let (commit, Some(tap)) = (store.log.shown(), &mut store.tap) else {
+        let (commit, Some(tap)) = (store.log.shown.last(), &mut store.tap) else {
             return;
         };
         let segment = &mut tap.segment;

@@ -3,10 +3,8 @@
 use super::ScopeSet;
 use crossbeam_utils::CachePadded;
 use kevy_proto::ids::ShardId;
-use parking_lot::Mutex;
-use std::collections::BTreeSet;
+use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
-use std::sync::atomic::{AtomicBool, AtomicU64};
 
 /// How far commits are durable and replicated. Written under the log's lock, and read by every shard that holds replies back.
 #[derive(Debug)]
@@ -17,20 +15,16 @@ pub(crate) struct Watermark {
     /// Commits are logged in numbered groups. Writes in the groups up to this one must never be acknowledged, for example because they
     /// timed out waiting for replicas.
     given_up: AtomicU64,
+    /// As `given_up`, for the replies that show a scope which this member has lost. The index is the scope's bit in a [`ScopeSet`].
+    given_up_by_scope: [AtomicU64; ScopeSet::BITS],
+    /// The highest of those.
+    given_up_of_any_scope: AtomicU64,
+    /// The epoch of the last change of a function library.
+    libraries: AtomicU64,
     /// A bit for each shard to wake when `settled` or `given_up` advances.
     waiting: Box<[CachePadded<AtomicU64>]>,
-    has_unstable_keys: AtomicBool,
-    unstable_keys: Mutex<UnstableKeys>,
     /// The two offsets of a [`StreamProgress`]. Updating them wakes no shard.
     stream: CachePadded<[AtomicU64; 2]>,
-}
-
-/// While the log is stalled: the keys whose last change a crash or a failover could undo. Reads of others need not wait.
-#[derive(Debug, Default)]
-pub(crate) struct UnstableKeys {
-    /// The last group commit (epoch) that this set covers. Later epochs may have changed any key.
-    pub(crate) epoch: u64,
-    pub(crate) keys: BTreeSet<Vec<u8>>,
 }
 
 /// Offsets in the replication stream, as of shard 0's last event-loop iteration.
@@ -46,18 +40,24 @@ impl Watermark {
         Self {
             settled: CachePadded::default(),
             given_up: AtomicU64::new(0),
+            given_up_by_scope: [const { AtomicU64::new(0) }; ScopeSet::BITS],
+            given_up_of_any_scope: AtomicU64::new(0),
+            libraries: AtomicU64::new(0),
             waiting: (0..shards.div_ceil(64))
                 .map(|_| CachePadded::default())
                 .collect(),
-            has_unstable_keys: AtomicBool::new(false),
-            unstable_keys: Mutex::default(),
             stream: CachePadded::default(),
         }
     }
 
     #[inline]
+    pub(crate) fn settled(&self) -> u64 {
+        self.settled.load(SeqCst)
+    }
+
+    #[inline]
     pub(crate) fn is_settled(&self, epoch: u64) -> bool {
-        epoch <= self.settled.load(SeqCst)
+        epoch <= self.settled()
     }
 
     /// Whether the writes of group commit `epoch` must never be acknowledged. Call it after
@@ -65,6 +65,14 @@ impl Watermark {
     #[inline]
     pub(crate) fn is_given_up(&self, epoch: u64) -> bool {
         epoch <= self.given_up.load(SeqCst)
+    }
+
+    /// As [`Watermark::is_given_up`], for the writes to any of `scopes`.
+    #[inline]
+    pub(crate) fn is_given_up_for(&self, epoch: u64, scopes: ScopeSet) -> bool {
+        let is_lost = |bit: usize| epoch <= self.given_up_by_scope[bit].load(SeqCst);
+        self.is_given_up(epoch)
+            || (epoch <= self.given_up_of_any_scope.load(SeqCst) && scopes.bits().any(is_lost))
     }
 
     /// Whether some write that will never be acknowledged could still be undone, and so must stay invisible to clients.
@@ -85,6 +93,16 @@ impl Watermark {
             word.fetch_or(bit, SeqCst);
         }
         self.is_settled(epoch)
+    }
+
+    pub(super) fn note_library_change(&self, epoch: u64) {
+        self.libraries.fetch_max(epoch, SeqCst);
+    }
+
+    /// The epoch that a reply which shows function libraries must wait for, if it is not settled.
+    #[inline]
+    pub(crate) fn unsettled_library_change(&self) -> Option<u64> {
+        Some(self.libraries.load(SeqCst)).filter(|epoch| !self.is_settled(*epoch))
     }
 
     pub(crate) fn publish_stream(&self, progress: StreamProgress) {
@@ -108,6 +126,14 @@ impl Watermark {
         self.wake_waiting(wake);
     }
 
+    pub(crate) fn give_up_scopes(&self, epoch: u64, scopes: ScopeSet, wake: impl FnMut(ShardId)) {
+        for bit in scopes.bits() {
+            self.given_up_by_scope[bit].fetch_max(epoch, SeqCst);
+        }
+        self.given_up_of_any_scope.fetch_max(epoch, SeqCst);
+        self.wake_waiting(wake);
+    }
+
     #[inline]
     fn wake_waiting(&self, mut wake: impl FnMut(ShardId)) {
         for (first, word) in (0_u16..).step_by(64).zip(&self.waiting) {
@@ -117,28 +143,6 @@ impl Watermark {
                 bits &= bits - 1;
             }
         }
-    }
-
-    pub(crate) fn set_unstable_keys(&self, unstable: Option<UnstableKeys>) {
-        let mut known = self.unstable_keys.lock();
-        self.has_unstable_keys.store(unstable.is_some(), SeqCst);
-        *known = unstable.unwrap_or_default();
-    }
-
-    #[inline]
-    pub(crate) fn has_unstable_keys(&self) -> bool {
-        self.has_unstable_keys.load(Relaxed)
-    }
-
-    /// Whether all changes of `keys` are durable and replicated enough to be read. `shown` is the group
-    /// commit with their store's last visible write.
-    pub(crate) fn are_stable<'a>(
-        &self,
-        shown: u64,
-        mut keys: impl Iterator<Item = &'a [u8]>,
-    ) -> bool {
-        let unstable = self.unstable_keys.lock();
-        shown <= unstable.epoch && keys.all(|key| !unstable.keys.contains(key))
     }
 }
 
@@ -153,6 +157,8 @@ pub(crate) struct Dependencies {
     view: Option<u64>,
     /// The scopes that were written.
     scopes: ScopeSet,
+    /// The scopes whose keys the output shows from these commits.
+    shown: ScopeSet,
 }
 
 impl Dependencies {
@@ -161,8 +167,16 @@ impl Dependencies {
         self.last == 0
     }
 
+    /// Adds a commit of which the output may show any key.
     #[inline]
     pub(crate) fn add(&mut self, epoch: u64, view: Option<u64>) {
+        self.add_of(ScopeSet::ALL, epoch, view);
+    }
+
+    /// Adds a commit of which the output shows only keys of `scopes`.
+    #[inline]
+    pub(crate) fn add_of(&mut self, scopes: ScopeSet, epoch: u64, view: Option<u64>) {
+        self.shown.add(scopes);
         self.add_range((epoch, epoch), view);
     }
 
@@ -189,6 +203,7 @@ impl Dependencies {
     #[inline]
     pub(crate) fn merge_commits(&mut self, other: &Self) {
         if let Some(epochs) = other.epochs() {
+            self.shown.add(other.shown);
             self.add_range(epochs, other.view);
         }
     }
@@ -207,7 +222,28 @@ impl Dependencies {
         self.scopes
     }
 
+    pub(crate) fn shown_scopes(&self) -> ScopeSet {
+        self.shown
+    }
+
     pub(crate) fn view(&self) -> Option<u64> {
         self.view
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use kevy_scope::ScopeTable;
+
+    #[test]
+    fn the_loss_of_a_scope_gives_up_only_the_earlier_replies_that_show_it() {
+        let table = ScopeTable::parse("lost:=a,kept:=a", &[]).unwrap().unwrap();
+        let [lost, kept] = [b"lost:", b"kept:"].map(|key| ScopeSet::of(table.lookup(key).unwrap()));
+        let watermark = Watermark::new(1);
+        watermark.give_up_scopes(5, lost, |_| {});
+        let replies = [(5, lost), (5, ScopeSet::ALL), (5, kept), (6, lost)];
+        let given_up = replies.map(|(epoch, scopes)| watermark.is_given_up_for(epoch, scopes));
+        assert_eq!(given_up, [true, true, false, false]);
     }
 }

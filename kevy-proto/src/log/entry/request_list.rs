@@ -9,8 +9,11 @@ use unsigned_varint::encode;
 
 /// The space reserved before the first request, for the frame header, the entry's kind byte and the longest request count.
 const ROOM_BYTES: usize = FRAME_HEADER_BYTES + 1 + 10;
-/// The spare capacity after a long argument, so that appending the options of a `SET` does not reallocate its value.
-const TAIL_BYTES: usize = 128;
+/// A long argument is followed by spare capacity of its length divided by this. The options of a `SET`, and the other clients' writes
+/// that are logged with it, then fit without a reallocation.
+const TAIL_PART: usize = 32;
+/// The smallest size of a page of memory.
+const PAGE_BYTES: usize = 4096;
 const LONG_WORD_BYTES: usize = 4096;
 
 /// Encoded requests that can become a frame without being copied.
@@ -41,7 +44,7 @@ impl RequestList {
         let length = word.len();
         push_number(&mut self.bytes, length as u64);
         if length >= LONG_WORD_BYTES {
-            self.bytes.reserve(length + TAIL_BYTES);
+            self.bytes.reserve(length + length / TAIL_PART);
         }
         let start = self.bytes.len();
         self.bytes.extend_from_slice(word);
@@ -79,6 +82,37 @@ impl RequestList {
     #[inline]
     pub fn requests(&self) -> Requests<'_> {
         Requests::encoded(self.count, self.bytes.get(ROOM_BYTES..).unwrap_or_default())
+    }
+
+    /// Makes room for a request of `total_bytes` that is still arriving, and touches the pages of the range that has just arrived.
+    /// Mapping them all when the request runs would take several times as long as copying it.
+    pub fn prepare(&mut self, total_bytes: usize, arrived: core::ops::Range<usize>) {
+        self.bytes
+            .reserve(total_bytes + total_bytes / TAIL_PART + PAGE_BYTES);
+        let spare = self.bytes.spare_capacity_mut();
+        for byte in spare[arrived].iter_mut().step_by(PAGE_BYTES) {
+            byte.write(0);
+        }
+    }
+
+    /// The capacity that is left for further requests.
+    pub fn spare_bytes(&self) -> usize {
+        self.bytes.capacity() - self.bytes.len()
+    }
+
+    /// Adds `requests` after the others. The list must not be empty.
+    pub fn append(&mut self, requests: Requests<'_>) {
+        debug_assert!(self.count > 0, "the room for the header exists");
+        self.bytes.extend_from_slice(requests.bytes());
+        self.count += requests.len();
+    }
+
+    /// Adds `requests` before the others. The list must not be empty.
+    pub fn prepend(&mut self, requests: Requests<'_>) {
+        let (end, length) = (self.bytes.len(), requests.bytes().len());
+        self.append(requests);
+        self.bytes.copy_within(ROOM_BYTES..end, ROOM_BYTES + length);
+        self.bytes[ROOM_BYTES..][..length].copy_from_slice(requests.bytes());
     }
 
     /// Whether more than half of its memory is unused.

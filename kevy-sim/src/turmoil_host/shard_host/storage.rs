@@ -26,7 +26,9 @@ impl Storage for ShardHost {
         });
         let process = Rc::clone(&self.process);
         spawn(async move {
-            let is_replaced = matches!(action, DiskAction::Replace(_));
+            // A ballot is overwritten in place, and is durable with its sync.
+            let is_replaced = matches!(action, DiskAction::Replace(_))
+                || (action == DiskAction::Sync && file.ends_with(".meta"));
             let result = disk.perform(&file, action).await;
             if let (true, true, Some(look)) =
                 (is_replaced, result.is_ok(), &process.hooks.on_replaced)

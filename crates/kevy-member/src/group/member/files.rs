@@ -8,6 +8,7 @@ use kevy_proto::domain::{
     Ballot, CHANGES_FILE, ChangeTime, MAX_CHANGES_BYTES, MAX_STATE_BYTES, State,
 };
 use kevy_proto::scope::SCOPE_MEMORY_FILE;
+use kevy_proto::slotted;
 use kevy_proto::time::Instant;
 
 #[derive(Debug)]
@@ -36,7 +37,7 @@ enum Operation {
 impl Files {
     pub(super) fn new() -> Self {
         let mut state_file = SmallFile::default();
-        state_file.read(SCOPE_MEMORY_FILE, MAX_STATE_BYTES);
+        state_file.read(SCOPE_MEMORY_FILE, slotted::most_bytes(MAX_STATE_BYTES));
         let mut changes_file = SmallFile::default();
         changes_file.read(CHANGES_FILE, MAX_CHANGES_BYTES);
         Self {
@@ -84,7 +85,7 @@ impl Member {
         {
             self.files
                 .state_file
-                .replace(SCOPE_MEMORY_FILE, state.encode());
+                .overwrite(SCOPE_MEMORY_FILE, state.encode());
             self.files.wanted = Some(state);
         }
     }
@@ -148,7 +149,7 @@ impl Member {
                 )
             } else if let Some(operation) = files.state_file.poll(DiskTask::Scopes, now) {
                 assert!(
-                    files.writing.is_none(),
+                    files.writing.is_none() || files.writing == files.wanted,
                     "one version of the state is written at a time"
                 );
                 files.writing.clone_from(&files.wanted);
@@ -181,7 +182,8 @@ impl Member {
             Some(Operation::Backlog) => self.cx.handle_backlog_read(result),
             Some(Operation::State) => match (
                 self.files.state_file.handle(result, now),
-                self.files.writing.take(),
+                (self.files.writing)
+                    .take_if(|_| result.is_err() || self.files.state_file.is_idle()),
             ) {
                 (Some(SmallFileEvent::Read(bytes)), _) => self.recall(&bytes),
                 (Some(_), Some(state)) => {

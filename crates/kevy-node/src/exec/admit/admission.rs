@@ -31,7 +31,7 @@ impl Shard {
     /// which finds the error to return.
     #[inline]
     pub(in crate::exec) fn allowed(&self) -> Allowed {
-        if !self.may_refuse() {
+        if !self.may_refuse() && !self.is_disk_behind() {
             return Allowed::Writes;
         }
         // While the log is stalled, each read is checked separately, so that reads of unchanged keys need not wait.
@@ -40,11 +40,17 @@ impl Shard {
             || (self.stores.feeds()).is_some_and(|feeds| feeds.has_hidden_writes());
         if is_stalled || self.durability.is_starting() || self.refusal(Intent::Read).is_some() {
             Allowed::Nothing
-        } else if self.refusal(Intent::Write).is_some() {
+        } else if self.refusal(Intent::Write).is_some() || self.is_disk_behind() {
             Allowed::Reads
         } else {
             Allowed::Writes
         }
+    }
+
+    /// Whether the log or a snapshot has buffered so much that writes must wait.
+    #[inline]
+    pub(in crate::exec) fn is_disk_behind(&self) -> bool {
+        self.durability.is_log_congested() || self.stores.admission_elsewhere().is_congested
     }
 
     /// Whether this member may read, or write, `key`. That depends on its role for the key's scope (a key prefix with its own writer).

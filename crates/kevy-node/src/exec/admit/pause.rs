@@ -8,6 +8,9 @@ use kevy_proto::command::{Flags, Kind};
 use kevy_proto::resp::Args;
 use kevy_proto::time::Instant;
 
+/// How often a write is retried while the disk is behind.
+const DISK_RETRY_INTERVAL: std::time::Duration = std::time::Duration::from_millis(2);
+
 impl Shard {
     /// Begins a pause. If one is active already, the later deadline and the stricter mode apply.
     pub(crate) fn pause(&mut self, mode: PauseMode, until: Instant) {
@@ -109,6 +112,29 @@ impl Shard {
         }
         self.clients.hold_for_pause(session);
         true
+    }
+
+    /// Makes the session retry later if its request writes, because the disk is behind. Returns whether it waits.
+    #[cold]
+    pub(in crate::exec) fn wait_for_disk(
+        &mut self,
+        session: &mut Session,
+        found: Found,
+        args: Args<'_>,
+    ) -> bool {
+        self.stores.refresh_admission();
+        self.scripts.sync_libraries();
+        let flags = found.handler.flags();
+        // While the disk is full or fails, writes are refused instead.
+        let waits = self.is_disk_behind()
+            && !self.durability.has_log_fault()
+            && !flags.contains(Flags::PUBSUB)
+            && (session.queue.is_none() || flags.kind() == Kind::Exec)
+            && writes(self, session, found, args);
+        if waits {
+            self.park_for(session, DISK_RETRY_INTERVAL);
+        }
+        waits
     }
 }
 

@@ -58,6 +58,9 @@ impl Shard {
         if self.exec.is_serving_while_busy || self.env.config().process.scripts.is_busy() {
             return Next::Busy;
         }
+        if self.is_disk_behind() && self.wait_for_disk(session, found, args) {
+            return Next::Wait;
+        }
         if self.may_forward(session)
             && let Some(next) = self.prepare_forwarding(session, found, args)
         {

@@ -7,7 +7,7 @@ use crate::exec::Intent;
 use crate::exec::control::message::Message;
 use crate::exec::parse::command_table::{Found, Handler};
 use crate::exec::route::forward::push_keys;
-use crate::exec::run::unit::UNREPLICATED;
+use crate::exec::run::depending::UNREPLICATED;
 use crate::exec::scripting::busy_error;
 use crate::replication::{LOADING, NOREPLICAS};
 use crate::scopes::messages::ScopeMessage;
@@ -111,7 +111,10 @@ impl Shard {
         let reads_any_key = (keys.is_empty() && is_read) || follows_patterns(command, args);
         // Each call of a script is checked by itself.
         !(command.flags.contains(Flags::RUNS_SCRIPT) || command.flags.contains(Flags::LOADING))
-            && (reads_any_key || keys.iter().any(|key| feeds.is_hidden(key)))
+            && (reads_any_key
+                || keys
+                    .iter()
+                    .any(|key| feeds.is_hidden(key, crate::store::hash_key(key))))
     }
 
     /// Checks that this primary accepts writes, apart from `maxmemory`. With scopes, only the keys under no scope count.

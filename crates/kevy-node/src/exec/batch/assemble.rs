@@ -89,7 +89,9 @@ impl Shard {
                 });
         }
         for replies in batch.replies(pipeline) {
-            session.dependencies.merge_commits(&replies.dependencies);
+            session
+                .dependencies
+                .merge_commits(replies.dependencies_of(number));
         }
         session.written_scopes.add(pipeline.scopes);
         if pipeline.has_written && self.may_forward(&session) {

@@ -140,9 +140,6 @@ impl Shard {
         self.env.set_unix(part.stamp.unix);
         self.exec.unit.is_admitted = true;
         self.exec.unit.admitted_view = part.stamp.view;
-        if self.durability.has_log() {
-            self.depend_on(id);
-        }
         self.metrics.start_stopwatch(&self.env);
         if part.stamp.sender != self.env.id() {
             fetch(&part.steps);
@@ -176,6 +173,9 @@ impl Shard {
         if !replies.is_abandoned {
             self.serve_after(part, part.steps.len());
             replies.dependencies = self.end_part(id, part.pinned());
+            if self.durability.has_log() && self.is_unsettled(id) {
+                self.find_dependencies(part, &mut replies);
+            }
             self.unpin_part(part);
         }
         part.replies = replies;

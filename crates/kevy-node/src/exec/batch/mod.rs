@@ -4,7 +4,7 @@
 //!   *batch*, which has one `part` for each store;
 //! * `submit` admits the batch, and adds its parts to the stores' `queues` in one step, which is its place in the order;
 //! * `long_work` keeps batches that pin an epoch from queueing behind slow commands;
-//! * `execute` runs the parts of a latched store, and `observed` gives their mail its positions;
+//! * `execute` runs the parts of a latched store, `observed` gives their mail its positions, and `depending` finds what they wait for;
 //! * `assemble` puts the replies back in the order of the requests;
 //! * `search` sends queries to all stores, and merges their hits;
 //! * `delegate` leaves scripts that need all stores to one shard, and `cut` marks a place of the order for replicas.
@@ -15,6 +15,7 @@ mod assemble;
 mod collect;
 mod cut;
 mod delegate;
+mod depending;
 mod execute;
 mod long_work;
 mod observed;

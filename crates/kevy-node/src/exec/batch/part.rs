@@ -176,7 +176,10 @@ pub(super) struct Replies {
     /// Where each reply ends in `bytes`. `MGET` makes one for each key.
     pub(super) ends: Vec<usize>,
     pub(super) attachments: Vec<Attachment>,
+    /// What all replies and notifications wait for.
     pub(super) dependencies: Dependencies,
+    /// What the replies of each pipeline wait for, in the order of the pipelines. Empty if they are not told apart.
+    pub(super) by_pipeline: Vec<(usize, Dependencies)>,
     /// The input offsets of the requests that were refused.
     pub(super) refused: Vec<u32>,
     /// The input offsets and durations of the requests for the slow log.
@@ -249,17 +252,26 @@ impl Part {
         let Replies {
             mut bytes,
             mut ends,
+            mut by_pipeline,
             ..
         } = std::mem::take(&mut self.replies);
         if bytes.capacity() <= KEPT_BYTES {
             bytes.clear();
             ends.clear();
+            by_pipeline.clear();
+            self.replies.by_pipeline = by_pipeline;
             (self.replies.bytes, self.replies.ends) = (bytes, ends);
         }
     }
 }
 
 impl Replies {
+    /// What the replies of pipeline `number` wait for.
+    pub(super) fn dependencies_of(&self, number: usize) -> &Dependencies {
+        let found = (self.by_pipeline).binary_search_by_key(&number, |(pipeline, _)| *pipeline);
+        found.map_or(&self.dependencies, |at| &self.by_pipeline[at].1)
+    }
+
     /// Prefetches the buffer space for the next few replies, since another core read it last.
     pub(super) fn prefetch_room(&mut self) {
         const AHEAD: usize = 2 * kevy_engine::Keyspace::PREFETCHED_KEYS;

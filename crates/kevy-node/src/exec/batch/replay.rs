@@ -297,7 +297,7 @@ impl Shard {
                 });
                 if let Target::Stream(epoch) = target {
                     for id in kevy_log::routing::lenders(map, effect) {
-                        self.stores.get(id).log.show(epoch);
+                        self.stores.get(id).log.shown.add_all(epoch);
                     }
                 }
                 if is_rename {
@@ -365,10 +365,10 @@ impl Shard {
         let is_lending = self.stores.is_exclusive() && self.shards() > 1;
         let (store, effects) = self.stores.with_effects(id);
         effects.want(store.is_observed() || is_lending);
-        // Make reads of this store wait until these writes are logged. Chunks of a large value that is being renamed are exempt, since
+        // Make reads of these keys wait until the writes are logged. Chunks of a large value that is being renamed are exempt, since
         // clients cannot see them before the `RENAME`.
         if !is_hidden_piece(*requests) {
-            store.log.show(epoch);
+            self.stores.show(id, Some(*requests), epoch);
         }
         let (mut prefetch, mut applied) = (prefetcher(*requests), Ok(()));
         let mut replayer = Replayer::default();

@@ -202,6 +202,7 @@ fn reset_stat(shard: &mut Shard, _: &mut Session, _: Args<'_>, _: &mut BytesMut)
     for id in (0..shard.shards()).map(ShardId) {
         shard.stores.get(id).keyspace.reset_stats();
     }
+    std::mem::take(&mut shard.durability.sync_stats().counts);
     Ok(Outcome::Ask(Query::ResetStats, Finish::ok()))
 }
 

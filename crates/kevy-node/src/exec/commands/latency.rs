@@ -8,7 +8,7 @@ use crate::clients::Session;
 use crate::exec::control::observation::{Observation, Observed};
 use crate::exec::control::query::{Finish, Query};
 use crate::exec::parse::command_table::CommandTable;
-use crate::metrics::{Histogram, Histograms, Latencies};
+use crate::metrics::{Histogram, Histograms, Latencies, Series};
 use crate::shard::Shard;
 use bytes::BytesMut;
 use kevy_proto::command::Tip;
@@ -108,8 +108,19 @@ pub(super) const COMMANDS: &[NodeSpec] = &[NodeSpec {
     ..ROW
 }];
 
+/// The event of a sync of the log, which belongs to no shard.
+const SYNC_EVENT: &str = "aof-fsync";
+
+/// The events that have samples, by name.
+type Events<'a> = [(&'static str, &'a Series)];
+
+fn named<'a>(events: &Events<'a>, name: &[u8]) -> Option<(&'static str, &'a Series)> {
+    let is_named = |(event, _): &(&str, _)| name.eq_ignore_ascii_case(event.as_bytes());
+    events.iter().copied().find(is_named)
+}
+
 /// Collects the latency events of all shards, merges them, and passes them to `finish`.
-fn ask(finish: impl FnOnce(&Shard, Latencies, &mut Encoder<'_>) + 'static) -> Answered {
+fn ask(finish: impl FnOnce(&Shard, &Events<'_>, &mut Encoder<'_>) + 'static) -> Answered {
     let finish = Finish::new(move |shard, _, answers, reply| {
         let all = observed(answers)
             .into_iter()
@@ -121,18 +132,22 @@ fn ask(finish: impl FnOnce(&Shard, Latencies, &mut Encoder<'_>) + 'static) -> An
                 | Observed::Histograms(_)
                 | Observed::Done => None,
             });
-        finish(shard, Latencies::merged(all), reply);
+        let merged = Latencies::merged(all);
+        let syncs = shard.durability.sync_stats().latencies.clone();
+        let events = merged.iter().map(|(event, series)| (event.name(), series));
+        let syncs = Some((SYNC_EVENT, &syncs)).filter(|_| !syncs.samples.is_empty());
+        finish(shard, &events.chain(syncs).collect::<Vec<_>>(), reply);
     });
     Ok(Outcome::Ask(Query::Observe(Observation::Latencies), finish))
 }
 
 fn latest(_: &mut Shard, _: &mut Session, _: Args<'_>, _: &mut BytesMut) -> Answered {
     ask(|_, latencies, reply| {
-        reply.array(latencies.iter().count());
-        for (event, series) in latencies.iter() {
+        reply.array(latencies.len());
+        for (event, series) in latencies {
             let last = series.samples.back();
             reply.array(4);
-            reply.bulk(event.name().as_bytes());
+            reply.bulk(event.as_bytes());
             reply.integer(last.map_or(0, |sample| sample.at));
             reply.integer(last.map_or(0, |sample| sample.millis as i64));
             reply.integer(series.max_millis as i64);
@@ -143,7 +158,7 @@ fn latest(_: &mut Shard, _: &mut Session, _: Args<'_>, _: &mut BytesMut) -> Answ
 fn history(_: &mut Shard, _: &mut Session, args: Args<'_>, _: &mut BytesMut) -> Answered {
     let name = args.at(2).to_vec();
     ask(move |_, latencies, reply| {
-        let Some((_, series)) = latencies.named(&name) else {
+        let Some((_, series)) = named(latencies, &name) else {
             return reply.array(0);
         };
         reply.array(series.samples.len());
@@ -158,7 +173,7 @@ fn history(_: &mut Shard, _: &mut Session, args: Args<'_>, _: &mut BytesMut) -> 
 fn graph(_: &mut Shard, _: &mut Session, args: Args<'_>, _: &mut BytesMut) -> Answered {
     let name = args.at(2).to_vec();
     ask(
-        move |shard, latencies, reply| match latencies.named(&name) {
+        move |shard, latencies, reply| match named(latencies, &name) {
             Some((event, series)) => {
                 let now = shard.env.now().unix.0.div_euclid(1000);
                 let text = graph::draw(event, series, now);
@@ -175,14 +190,17 @@ fn graph(_: &mut Shard, _: &mut Session, args: Args<'_>, _: &mut BytesMut) -> An
 
 fn doctor(_: &mut Shard, _: &mut Session, _: Args<'_>, _: &mut BytesMut) -> Answered {
     ask(|shard, latencies, reply| {
-        let text = report::write(&latencies, &shard.env.settings().monitoring);
+        let text = report::write(latencies, &shard.env.settings().monitoring);
         reply.verbatim(b"txt", text.as_bytes());
     })
 }
 
-fn reset(_: &mut Shard, _: &mut Session, args: Args<'_>, _: &mut BytesMut) -> Answered {
-    let names = args.skip(2).iter().map(<[u8]>::to_vec).collect();
-    let finish = Finish::new(|_, _, answers, reply| {
+fn reset(shard: &mut Shard, _: &mut Session, args: Args<'_>, _: &mut BytesMut) -> Answered {
+    let names: Vec<_> = args.skip(2).iter().map(<[u8]>::to_vec).collect();
+    let is_sync = |name: &Vec<u8>| name.eq_ignore_ascii_case(SYNC_EVENT.as_bytes());
+    let had_syncs = (names.is_empty() || names.iter().any(is_sync))
+        && std::mem::take(&mut shard.durability.sync_stats().latencies) != Series::default();
+    let finish = Finish::new(move |_, _, answers, reply| {
         let names = observed(answers)
             .into_iter()
             .flat_map(|answer| match answer {
@@ -193,7 +211,7 @@ fn reset(_: &mut Shard, _: &mut Session, args: Args<'_>, _: &mut BytesMut) -> An
                 | Observed::Histograms(_)
                 | Observed::Done => Vec::new(),
             });
-        reply.length(names.collect::<BTreeSet<_>>().len());
+        reply.length(names.collect::<BTreeSet<_>>().len() + usize::from(had_syncs));
     });
     let query = Query::Observe(Observation::ResetLatencies(names));
     Ok(Outcome::Ask(query, finish))

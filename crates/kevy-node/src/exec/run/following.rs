@@ -106,9 +106,9 @@ impl kevy_member::Stores for Lent<'_> {
         let is_piece = matches!(*stores.held(), [id] if stores.latched(id).log.has_staged_piece());
         if is_piece {
             stores.suspend_huge_pages();
-            let shown = self.0.held_store(0).log.shown();
+            let shown = self.0.held_store(0).log.shown.last();
             self.0.commit_staged();
-            self.0.held_store(0).log.hide_behind(shown);
+            self.0.held_store(0).log.shown.hide_behind(shown);
         }
         self.0.end_unit(&mut Dependencies::default());
     }
@@ -162,7 +162,7 @@ impl kevy_member::group::Host for Lent<'_> {
             if log.has_staged_piece() {
                 shard.stores.suspend_huge_pages();
             } else {
-                log.show(epoch);
+                shard.stores.show(id, None, epoch);
                 shard.depend_on(id);
             }
             shard.stores.drop_logged(id);

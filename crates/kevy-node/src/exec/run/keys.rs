@@ -127,7 +127,7 @@ impl Shard {
             .effects()
             .want(is_observed || self.durability.has_log());
         let ran = self.run_and_record(id, call, out);
-        self.depend_on_read(id, call.command, call.args);
+        self.depend_on_read(Some(id), call);
         ran
     }
 
@@ -201,7 +201,7 @@ impl Shard {
         for &(position, id) in keys {
             self.reply_strings(id, [call.args.at(position)].into_iter(), call, out, |_| {});
         }
-        self.depend_on_all_read(call);
+        self.depend_on_read(None, call);
         self.exec.plan = plan;
     }
 
@@ -237,15 +237,6 @@ impl Shard {
             let asker = std::mem::take(&mut self.exec.asker);
             self.record_effects(id);
             self.exec.asker = asker;
-        }
-    }
-
-    pub(super) fn depend_on_all_read(&mut self, call: Call<'_>) {
-        if !self.durability.has_log() {
-            return;
-        }
-        for at in 0..self.stores.held().len() {
-            self.depend_on_read(self.stores.held()[at], call.command, call.args);
         }
     }
 }

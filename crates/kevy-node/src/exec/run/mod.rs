@@ -1,6 +1,7 @@
 //! Runs commands on latched stores.
 
 pub(super) mod blocking;
+pub(super) mod depending;
 pub(super) mod expiry;
 pub(super) mod following;
 pub(super) mod indexing;

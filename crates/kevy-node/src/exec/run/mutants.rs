@@ -25,7 +25,7 @@ impl Shard {
     /// `EarlyEpoch`: commits to a group commit that later commands join, although it was chosen before they took their latches.
     pub(super) fn commit_to_pinned_epoch(&mut self) {
         let epoch = self.pin_for_a_while();
-        self.commit_held(epoch);
+        self.commit_held(epoch, crate::store::ScopeSet::ALL);
     }
 
     /// `SplitUnit`: logs the first store's writes in an earlier group commit than the others. Returns whether it could.

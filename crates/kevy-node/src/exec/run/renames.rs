@@ -366,13 +366,13 @@ impl Shard {
             is_ready &= self.stage_piece(rename, (source, destination), &mut effects);
             if !effects.is_empty() {
                 let log = &mut self.stores.get(destination).log;
-                let shown = log.shown();
+                let shown = log.shown.last();
                 log.staged.extend(effects.encoded());
                 let scopes = self.stores.note_changed_scopes(false);
                 // The chunk can join the current group commit. No queued write is tied to an earlier one, since the global lock is held
                 // and the stores' queues are empty.
                 let epoch = self.stores.commit(destination, |open| open);
-                self.stores.get(destination).log.hide_behind(shown);
+                self.stores.get(destination).log.shown.hide_behind(shown);
                 if waiter.pieces.len() == UNSETTLED_PIECES {
                     waiter.pieces.pop_front();
                 }

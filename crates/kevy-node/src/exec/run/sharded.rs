@@ -73,7 +73,7 @@ impl Shard {
         if is_flush && ran.is_ok() {
             self.clients.invalidate_all_caches(&self.env);
         } else if is_everywhere && command.group == kevy_engine::search::MODULE.group {
-            self.depend_on_all_read(call);
+            self.depend_on_read(None, call);
             if command.is_write() {
                 self.share_definitions();
             }
@@ -139,7 +139,7 @@ impl Shards for Latched<'_> {
     }
 
     fn record_by_key(&mut self, host: ShardId) {
-        self.shard.depend_on_all_read(self.call);
+        self.shard.depend_on_read(None, self.call);
         self.shard.record_effects_by_key(host);
         self.shard.exec.asker = self.asker;
     }

@@ -124,12 +124,16 @@ impl Shard {
         // Stop after each write if it may unblock clients or call for eviction. Both are handled outside of this loop.
         let ends_at_write = is_observed || self.env.settings().server.maxmemory > 0;
         effects.want(is_observed || self.durability.has_log());
-        if self.durability.has_log() {
-            self.depend_on(id);
-        }
+        let is_unsettled = self.durability.has_log() && self.is_unsettled(id);
         let takes_any_key = self.takes_any_key(id, allowed);
         loop {
             let (request, args) = (window.get(0), window.args(0, input));
+            // A write mostly waits for its own commit, so it is not worth a lookup unless the scope of its key matters.
+            if is_unsettled && request.traits.may_write && self.scopes.is_none() {
+                self.depend_on(id);
+            } else if is_unsettled {
+                self.depend_on_key(id, args.at(1));
+            }
             self.run_usual(session, id, request.found, args);
             let end = request.end;
             let is_done = (ends_at_write && request.traits.may_write)

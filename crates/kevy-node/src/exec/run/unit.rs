@@ -2,17 +2,10 @@
 
 use crate::clients::Selection;
 use crate::shard::Shard;
-use crate::store::{Dependencies, Store};
-use kevy_engine::Command;
-use kevy_proto::command::Flags;
+use crate::store::{Dependencies, ScopeSet, Store};
 use kevy_proto::ids::ShardId;
 use kevy_proto::mutant;
-use kevy_proto::resp::{Args, ErrorReply};
 use kevy_proto::time::{Instant, Now};
-
-pub(in crate::exec) const UNREPLICATED: ErrorReply = ErrorReply::text(
-    "NOREPLICAS The last write to these keys has not reached a majority; try again later.",
-);
 
 /// The state of the running command, transaction or script.
 #[derive(Debug, Default)]
@@ -27,6 +20,8 @@ pub(in crate::exec) struct Unit {
     /// The request has run a write command. If key prefixes have their own writers (scopes), its reply waits for the members that
     /// replicate them.
     pub(in crate::exec) has_written: bool,
+    /// A scratch buffer for the positions of a command's keys.
+    pub(super) key_positions: Vec<usize>,
     /// The database of the running command.
     pub(in crate::exec) selection: Selection,
     /// `CLIENT NO-TOUCH`.
@@ -184,7 +179,7 @@ impl Shard {
         self.durability.awaits_replicas().then(|| {
             self.scopes
                 .as_ref()
-                .map_or(0, |scoping| *scoping.valid_views().end())
+                .map_or(0, |scoping| scoping.view_number())
         })
     }
 
@@ -231,8 +226,8 @@ impl Shard {
         match pinned {
             Some(epoch) => {
                 let has_written = std::mem::take(&mut self.exec.unit.has_written);
-                self.note_changed_scopes(has_written);
-                self.commit_held(epoch);
+                let scopes = self.note_changed_scopes(has_written);
+                self.commit_held(epoch, scopes);
             }
             None => self.commit_staged(),
         }
@@ -240,13 +235,21 @@ impl Shard {
         std::mem::take(&mut self.exec.unit.dependencies)
     }
 
+    /// Returns the scopes that a reply to the uncommitted writes shows.
     #[inline]
-    fn note_changed_scopes(&mut self, has_written: bool) {
-        if self.env.has_scopes() {
-            let scopes = self.stores.note_changed_scopes(has_written);
-            if has_written {
-                self.exec.unit.dependencies.add_scopes(scopes);
-            }
+    fn note_changed_scopes(&mut self, has_written: bool) -> ScopeSet {
+        if !self.env.has_scopes() {
+            return ScopeSet::ALL;
+        }
+        let scopes = self.stores.note_changed_scopes(has_written);
+        if has_written {
+            self.exec.unit.dependencies.add_scopes(scopes);
+        }
+        // A write without a key, such as a change of a function library, names no scope.
+        if scopes.is_empty() {
+            ScopeSet::ALL
+        } else {
+            scopes
         }
     }
 
@@ -261,7 +264,7 @@ impl Shard {
         if !(0..count).any(|at| self.held_store(at).log.has_staged()) {
             return;
         }
-        self.note_changed_scopes(has_written);
+        let scopes = self.note_changed_scopes(has_written);
         mutant!(self.env, EarlyEpoch => return self.commit_to_pinned_epoch());
         mutant!(self.env, SplitUnit if self.split_commit() => return);
         // The current group commit is read before the queues, so a batch that is queued afterwards cannot join an earlier one.
@@ -275,7 +278,7 @@ impl Shard {
             };
             let epoch = self.stores.commit(id, before_queued);
             let view = self.leased_view();
-            return self.exec.unit.dependencies.add(epoch, view);
+            return self.exec.unit.dependencies.add_of(scopes, epoch, view);
         }
         let open = self.stores.pin();
         let pinned = self
@@ -283,19 +286,20 @@ impl Shard {
             .held()
             .iter()
             .filter_map(|id| queues.first_pinned(*id));
-        self.commit_held(pinned.fold(open, u64::min));
+        self.commit_held(pinned.fold(open, u64::min), scopes);
         self.stores.unpin(open);
     }
 
     /// Adds the uncommitted writes of the locked stores to group commit number `epoch`. The caller must have kept that group from being
     /// logged, with `Lanes::pin`.
-    pub(super) fn commit_held(&mut self, epoch: u64) {
+    pub(super) fn commit_held(&mut self, epoch: u64, scopes: ScopeSet) {
         self.stores.number_barriers();
         for at in 0..self.stores.held().len() {
             let id = self.stores.held()[at];
             if self.stores.get(id).log.has_staged() {
                 self.stores.commit(id, |_| epoch);
-                self.depend_on(id);
+                let view = self.leased_view();
+                self.exec.unit.dependencies.add_of(scopes, epoch, view);
             }
         }
     }
@@ -315,75 +319,6 @@ impl Shard {
 
         self.clients.discard_mail();
         self.stop_admitting_within_unit();
-    }
-
-    /// Makes the reply of `command` wait until the writes that it may have read from store `id` are safely logged.
-    #[inline]
-    pub(in crate::exec) fn depend_on_read(
-        &mut self,
-        id: ShardId,
-        command: &Command,
-        args: Args<'_>,
-    ) {
-        if self.durability.has_log() && !self.reads_stable_keys(id, command, args) {
-            self.depend_on(id);
-        }
-    }
-
-    /// Refuses a read if it would reveal an unacknowledged write that a failover or a restart may still undo.
-    pub(in crate::exec) fn refusal_of_abandoned(
-        &mut self,
-        command: &Command,
-        args: Args<'_>,
-    ) -> Option<ErrorReply> {
-        if !self.stores.watermark().hides_abandoned()
-            || !(self.env.elects() || self.full_disk().is_some())
-            || command.flags.contains(Flags::LOADING)
-        {
-            return None;
-        }
-        let reaches_all = self.stores.held().is_empty() && command.flags.contains(Flags::READONLY);
-        let count = if reaches_all {
-            usize::from(self.shards())
-        } else {
-            self.stores.held().len()
-        };
-        (0..count)
-            .any(|at| {
-                let id = if reaches_all {
-                    ShardId(at as u16)
-                } else {
-                    self.stores.held()[at]
-                };
-                if !self.stores.reaches(id) {
-                    return true;
-                }
-                let shown = self.stores.get(id).log.shown();
-                !self.stores.watermark().is_settled(shown)
-                    && !self.reads_stable_keys(id, command, args)
-            })
-            .then(|| self.full_disk().unwrap_or(UNREPLICATED))
-    }
-
-    #[inline]
-    fn reads_stable_keys(&mut self, id: ShardId, command: &Command, args: Args<'_>) -> bool {
-        if !self.stores.watermark().has_unstable_keys() {
-            return false;
-        }
-        let (mut positions, shown) = (Vec::new(), self.stores.get(id).log.shown());
-        command.keys.positions(args, &mut positions);
-        !positions.is_empty()
-            && !kevy_engine::executor::follows_patterns(command, args)
-            && (self.stores.watermark()).are_stable(shown, positions.iter().map(|at| args.at(*at)))
-    }
-
-    #[inline]
-    pub(in crate::exec) fn depend_on(&mut self, id: ShardId) {
-        let epoch = self.stores.get(id).log.shown();
-        if !self.stores.watermark().is_settled(epoch) {
-            let view = self.leased_view();
-            self.exec.unit.dependencies.add(epoch, view);
-        }
     }
 
     /// Whether `maxmemory` was exceeded when the request began, with nothing to evict.

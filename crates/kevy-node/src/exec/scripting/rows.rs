@@ -169,6 +169,8 @@ impl Shard {
         version: RespVersion,
         out: &mut BytesMut,
     ) -> Result<(), ErrorReply> {
+        let shown = self.library_dependencies();
+        self.exec.unit.dependencies.merge_commits(&shown);
         let mut functions = self.scripts.lock_functions(args.at(1));
         let (vm, code) = functions.find(&mut self.scripts, args)?;
         self.run_code(vm, &code, command, args, version, out)

@@ -224,7 +224,7 @@ fn huge_pages_are_off_during_a_snapshot_until_it_ends_or_the_dataset_grows() {
 }
 
 #[test]
-fn clients_are_not_read_while_a_stalled_snapshot_buffers_too_many_old_values() {
+fn writes_wait_while_a_stalled_snapshot_buffers_too_many_old_values() {
     let mut durable = Durable::start(1, AppendFsync::Everysec, MemoryDisk::default(), 2);
     let client = durable.process.connect(0, 0, ConnectionKind::Main);
     durable.ask(
@@ -233,22 +233,28 @@ fn clients_are_not_read_while_a_stalled_snapshot_buffers_too_many_old_values() {
     );
     let digest = durable.ask(client, "DEBUG DIGEST");
     durable.process.ask(client, "BGSAVE");
-    // Runs a request while the disk is stalled, and returns whether the client is still read.
-    let mut is_read = |request: &str| {
+    // Without a prepared segment the snapshot pauses until the disk has begun one, which it does not do here.
+    let shard = &mut durable.process.shards[0];
+    let prepare = shard.poll_disk().expect("a segment is prepared");
+    shard.handle_disk(prepare.task, Err(std::io::Error::other("simulated").into()));
+    // Sends a request while the disk is stalled, and returns whether it has run.
+    let mut has_run = |request: &str| {
         durable.process.ask(client, request);
         let now = durable.process.shards[0].env.now();
         (0..3).for_each(|_| durable.process.shards[0].handle_time(now));
         durable.process.settle();
-        durable.process.shards[0].wants_bytes(Slot(0))
+        let session = durable.process.shards[0].clients.session(Slot(0));
+        session.is_some_and(|session| session.input.is_empty())
     };
-    assert!(is_read("PING"));
-    let touched = (0..400).take_while(|n| is_read(&format!("SETRANGE key:{n} 0 v")));
-    // Reading stops after about half a megabyte of writes to keys that the snapshot has not reached.
+    assert!(has_run("PING"));
+    let touched = (0..400).take_while(|n| has_run(&format!("SETRANGE key:{n} 0 v")));
+    // Writes stop after about half a megabyte of writes to keys that the snapshot has not reached.
     let touched = touched.count();
     assert!((52..100).contains(&touched), "{touched}");
+    let reader = durable.process.connect(0, 1, ConnectionKind::Main);
+    assert_eq!(durable.process.ask(reader, "STRLEN key:799"), ":10000\r\n");
     durable.run();
-    assert!(durable.process.shards[0].wants_bytes(Slot(0)));
-    durable.received(client);
+    assert_eq!(durable.received(client), ":10000\r\n".repeat(touched + 1));
     assert_eq!(
         durable.ask(client, "DEBUG LOADAOF\r\nDEBUG DIGEST"),
         format!("+OK\r\n{digest}")

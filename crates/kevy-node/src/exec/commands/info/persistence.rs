@@ -1,8 +1,9 @@
 //! `INFO persistence`: loading, snapshots, the log.
 
 use super::{Total, section, zeros};
-use crate::durability::{SaveKind, SaveReport};
+use crate::durability::{SYNC_BOUNDS_MICROS, SaveKind, SaveReport, SyncStats};
 use crate::shard::Shard;
+use std::fmt::Write;
 use std::time::Duration;
 
 /// Redis's fields about forked children. kevy never forks, and reports them as 0.
@@ -14,6 +15,7 @@ pub(super) fn persistence(shard: &Shard, total: &Total) -> String {
     let mut fields = snapshot_fields(shard, total, &reports);
     fields.extend(log_fields(total, &reports));
     if !reports.is_empty() {
+        fields.extend(sync_fields(&shard.durability.sync_stats()));
         fields.extend(file_fields(shard));
     }
     section("Persistence", &fields) + &zeros(FORK_FIELDS)
@@ -113,11 +115,22 @@ fn log_fields(total: &Total, reports: &[SaveReport]) -> Fields {
                 "aof_pending_bio_fsync",
                 sum(reports, |r| u64::from(r.held_bytes > 0)),
             ),
-            // Redis counts the writes that it delays for a running fsync. kevy delays none.
-            ("aof_delayed_fsync", "0".to_owned()),
         ]);
     }
     fields
+}
+
+fn sync_fields(syncs: &SyncStats) -> Fields {
+    let (counts, status) = (&syncs.counts, if syncs.is_slow { "slow" } else { "ok" });
+    let mut histogram = format!("count={},sum={}", counts.count, counts.total.as_micros());
+    for (bound, count) in SYNC_BOUNDS_MICROS.iter().zip(counts.up_to) {
+        _ = write!(histogram, ",le_{bound}={count}");
+    }
+    vec![
+        ("aof_delayed_fsync", counts.delays.to_string()),
+        ("aof_fsync_status", status.to_owned()),
+        ("aof_fsync_usec", histogram),
+    ]
 }
 
 fn file_fields(shard: &Shard) -> Fields {

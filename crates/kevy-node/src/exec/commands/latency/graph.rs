@@ -1,6 +1,6 @@
 //! `LATENCY GRAPH`: the samples of an event as columns of characters, each with its age below.
 
-use crate::metrics::{Event, Series};
+use crate::metrics::Series;
 use std::cmp::Ordering;
 
 const WIDTH: usize = 80;
@@ -9,12 +9,12 @@ const ROWS: u64 = 4;
 const LEVELS: [char; 3] = ['_', 'o', '#'];
 
 /// Renders the graph. `now` is in Unix seconds.
-pub(super) fn draw(event: Event, series: &Series, now: i64) -> String {
+pub(super) fn draw(event: &str, series: &Series, now: i64) -> String {
     let millis = || series.samples.iter().map(|sample| sample.millis);
     let (low, high) = (millis().min().unwrap_or(0), millis().max().unwrap_or(0));
     let mut text = format!(
         "{} - high {high} ms, low {low} ms (all time high {} ms)\n{}\n",
-        event.name(),
+        event,
         series.max_millis,
         "-".repeat(WIDTH),
     );
@@ -58,7 +58,7 @@ fn age(seconds: i64) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::latency::{Latencies, Sample};
+    use crate::latency::{Event, Latencies, Sample};
 
     #[test]
     fn the_latency_graph_scales_its_columns_between_the_lowest_and_highest_sample() {
@@ -67,7 +67,7 @@ mod tests {
             latencies.add(Event::Command, Sample { at, millis });
         }
         let (event, series) = latencies.named(b"command").unwrap();
-        let text = draw(event, series, 100);
+        let text = draw(event.name(), series, 100);
         let lines: Vec<&str> = text.lines().collect();
         assert_eq!(
             lines[0],

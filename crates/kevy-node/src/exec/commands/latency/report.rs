@@ -1,20 +1,27 @@
 //! `LATENCY DOCTOR`: a human-readable summary of the latency events.
 
-use crate::metrics::{Latencies, Sample, Series};
+use super::{Events, SYNC_EVENT};
+use crate::metrics::{Sample, Series};
 use kevy_config::internal::Monitoring;
 use std::fmt::Write;
 
 const DISABLED: &str = "No delays are recorded, because latency-monitor-threshold is 0. Set it to a number of milliseconds.\n";
 const NOTHING: &str = "No delay has reached latency-monitor-threshold.\n";
 
-pub(super) fn write(latencies: &Latencies, monitoring: &Monitoring) -> String {
+pub(super) fn write(latencies: &Events<'_>, monitoring: &Monitoring) -> String {
     let threshold_ms = monitoring.latency_monitor_threshold;
-    if latencies.iter().next().is_none() {
+    if latencies.is_empty() {
         return if threshold_ms == 0 { DISABLED } else { NOTHING }.to_owned();
     }
     let mut text = "These delays have reached latency-monitor-threshold:\n\n".to_owned();
-    for (number, (event, series)) in (1..).zip(latencies.iter()) {
-        let _ = write!(text, "{number}. {}: {}", event.name(), figures(series));
+    for (number, (event, series)) in (1..).zip(latencies) {
+        let _ = write!(text, "{number}. {event}: {}", figures(series));
+    }
+    if latencies.iter().any(|(event, _)| *event == SYNC_EVENT) {
+        let _ = writeln!(
+            text,
+            "\n{SYNC_EVENT} is a sync of the log. Check the disk's load and its I/O limits."
+        );
     }
     text.push_str("\nSLOWLOG GET names the commands that took long.\n");
     let slow = monitoring.slowlog_log_slower_than;

@@ -1,0 +1,130 @@
+//! Finds the writes that a reply reveals, so that it waits for those and for no others.
+
+use super::keys::Call;
+use crate::shard::Shard;
+use crate::store::Dependencies;
+use kevy_engine::Command;
+use kevy_engine::executor::follows_patterns;
+use kevy_proto::command::Flags;
+use kevy_proto::ids::ShardId;
+use kevy_proto::mutant;
+use kevy_proto::resp::{Args, ErrorReply};
+
+pub(in crate::exec) const UNREPLICATED: ErrorReply = ErrorReply::text(
+    "NOREPLICAS The last write to these keys has not reached a majority; try again later.",
+);
+
+impl Shard {
+    /// Whether store `id` has a write that replies must still wait for.
+    #[inline]
+    pub(in crate::exec) fn is_unsettled(&self, id: ShardId) -> bool {
+        let last = self.stores.latched(id).log.shown.last();
+        !self.stores.watermark().is_settled(last)
+    }
+
+    /// Makes the reply wait for all writes to store `id`.
+    #[inline]
+    pub(in crate::exec) fn depend_on(&mut self, id: ShardId) {
+        let epoch = self.stores.get(id).log.shown.last();
+        if !self.stores.watermark().is_settled(epoch) {
+            let view = self.leased_view();
+            self.exec.unit.dependencies.add(epoch, view);
+        }
+    }
+
+    /// Makes the reply wait for the writes to `key`, which is in store `id`.
+    #[inline]
+    pub(in crate::exec) fn depend_on_key(&mut self, id: ShardId, key: &[u8]) {
+        let epoch = self.stores.get(id).log.shown.index().of_key(key);
+        mutant!(
+            self.env,
+            ReadAwaitsStore,
+            epoch = self.stores.get(id).log.shown.last()
+        );
+        mutant!(self.env, ReadAwaitsNothing => return);
+        if !self.stores.watermark().is_settled(epoch) {
+            let (scope, view) = (self.stores.scope_of(key), self.leased_view());
+            self.exec.unit.dependencies.add_of(scope, epoch, view);
+        }
+    }
+
+    /// What a reply that shows function libraries must wait for.
+    #[inline]
+    pub(in crate::exec) fn library_dependencies(&self) -> Dependencies {
+        let mut dependencies = Dependencies::default();
+        if let Some(epoch) = self.stores.watermark().unsettled_library_change() {
+            dependencies.add(epoch, self.leased_view());
+        }
+        dependencies
+    }
+
+    /// Makes the reply of `call` wait for the writes that it may have read from store `only`, or from all latched stores.
+    #[inline]
+    pub(in crate::exec) fn depend_on_read(&mut self, only: Option<ShardId>, call: Call<'_>) {
+        let is_unsettled = || match only {
+            Some(id) => self.is_unsettled(id),
+            None => self.stores.held().iter().any(|id| self.is_unsettled(*id)),
+        };
+        if self.durability.has_log() && is_unsettled() {
+            self.depend_on_keys(only, call.command, call.args);
+        }
+    }
+
+    #[inline(never)]
+    fn depend_on_keys(&mut self, only: Option<ShardId>, command: &Command, args: Args<'_>) {
+        let mut positions = std::mem::take(&mut self.exec.unit.key_positions);
+        if names_all_keys(command, args, &mut positions) {
+            for key in positions.iter().map(|at| args.at(*at)) {
+                let id = only.unwrap_or_else(|| self.env.map().owner_of_key(key));
+                if self.stores.reaches(id) {
+                    self.depend_on_key(id, key);
+                }
+            }
+        } else if let Some(id) = only {
+            self.depend_on(id);
+        } else {
+            for at in 0..self.stores.held().len() {
+                self.depend_on(self.stores.held()[at]);
+            }
+        }
+        self.exec.unit.key_positions = positions;
+    }
+
+    /// Refuses a read if it would reveal an unacknowledged write that a failover or a restart may still undo.
+    pub(in crate::exec) fn refusal_of_abandoned(
+        &mut self,
+        command: &Command,
+        args: Args<'_>,
+    ) -> Option<ErrorReply> {
+        if !self.stores.watermark().hides_abandoned()
+            || !(self.env.elects() || self.full_disk().is_some())
+            || command.flags.contains(Flags::LOADING)
+        {
+            return None;
+        }
+        self.stores.index_shown();
+        let (stores, mut positions) = (&self.stores, Vec::new());
+        let has_keys = names_all_keys(command, args, &mut positions);
+        let reveals = |id: ShardId| {
+            let is_hidden = |at: &usize| {
+                let epoch = stores.latched(id).log.shown.of_key(args.at(*at));
+                !stores.watermark().is_settled(epoch)
+            };
+            !stores.reaches(id)
+                || (self.is_unsettled(id) && (!has_keys || positions.iter().any(is_hidden)))
+        };
+        let is_refused = if stores.held().is_empty() && command.flags.contains(Flags::READONLY) {
+            self.env.all_shards().any(reveals)
+        } else {
+            stores.held().iter().copied().any(reveals)
+        };
+        is_refused.then(|| self.full_disk().unwrap_or(UNREPLICATED))
+    }
+}
+
+/// Finds the `positions` of a command's keys. Returns false if it may read other keys too.
+fn names_all_keys(command: &Command, args: Args<'_>, positions: &mut Vec<usize>) -> bool {
+    positions.clear();
+    command.keys.positions(args, positions);
+    !positions.is_empty() && !follows_patterns(command, args)
+}
