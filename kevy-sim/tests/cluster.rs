@@ -71,6 +71,9 @@ fn members_that_mishandle_their_data_are_found(tier: Tier) {
     let mutants = [
         "admitted-stranger",
         "ignored-sickness",
+        "read-awaits-store",
+        "read-awaits-nothing",
+        "split-ballot",
         "no-keep-alives",
         "forgotten-address",
         "no-checkpoint",

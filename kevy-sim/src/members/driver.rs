@@ -79,6 +79,7 @@ impl<P: Scene> Stage<P> {
         let members = options.cluster.map_or(0, |cluster| cluster.members);
         let shared = Shared {
             is_drilling: Cell::new(has_drill(&options)),
+            reads_on: Cell::default(),
             clock_steps: RefCell::default(),
             context: Context {
                 clock: NodeClock::new(0, 0),
@@ -288,6 +289,9 @@ async fn run_clients<P: Scene>(play: Rc<P>, neighbours: Neighbours) {
     if has_operator(&play.context().options) {
         spawn(keep_writing(Rc::clone(&play)));
         spawn(neighbours.mislead(Rc::clone(&play)));
+    }
+    if play.shared().is_drilling.get() {
+        spawn(super::slow_disks::read_unchanged_keys(Rc::clone(&play)));
     }
     let mut all = TaskSet::default();
     let clients = play.options().clients;

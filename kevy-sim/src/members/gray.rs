@@ -8,6 +8,7 @@
 //! | `slow_command_deposes_nobody` | the writer keeps its lease while it, its followers or all run slow commands |
 
 use super::operator::has_operator;
+use super::slow_disks::SlowDisks;
 use super::{Scene, Stage, Troubles, What};
 use crate::checks::Violation;
 use crate::swarm::{Options, pick};
@@ -19,14 +20,14 @@ use std::time::Duration;
 /// How many times `down_after` a shard may take for one turn.
 const STUCK_AFTER_DOWNS: u32 = 6;
 /// Longer than any drill.
-const FOR_GOOD: Duration = Duration::from_mins(10);
+pub(super) const FOR_GOOD: Duration = Duration::from_mins(10);
 /// How far a wall clock is set off its time at most, in milliseconds.
 const STEP_MAX: i64 = 120_000;
 
 const SICKNESSES: [Sickness; 3] = [Sickness::Full, Sickness::Failing, Sickness::Hung];
 const SLOW: [Slow; 3] = [Slow::First, Slow::Last, Slow::All];
 
-fn dice(options: &Options, purpose: u64) -> Option<Rng> {
+pub(super) fn dice(options: &Options, purpose: u64) -> Option<Rng> {
     let is_faulty = options.cluster.is_some_and(|cluster| cluster.troubles > 0);
     // Seeds that differ only in their high bits begin with similar numbers.
     let mut seeds = Rng::from_seed(options.seed ^ 0x64a7);
@@ -44,6 +45,7 @@ pub(super) fn has_drill(options: &Options) -> bool {
 pub(super) struct GrayFailures {
     rng: Rng,
     times: Vec<Duration>,
+    slow_disks: Option<SlowDisks>,
 }
 
 impl GrayFailures {
@@ -52,11 +54,19 @@ impl GrayFailures {
         let count = pick(&mut rng, &[0, 0, 0, 0, 2, 5]);
         let times = (0..count).map(|_| from + lasts.mul_f64(rng.unit_f64()));
         let times = times.collect();
-        Some(Self { rng, times })
+        let slow_disks = SlowDisks::of(options, from, lasts);
+        Some(Self {
+            rng,
+            times,
+            slow_disks,
+        })
     }
 
     /// Begins those that are due. Each ends by itself.
     pub(super) fn inject<P: Scene>(&mut self, troubles: &Troubles<P>, sim: &World) {
+        if let Some(slow_disks) = self.slow_disks.take_if(|slow| slow.is_due(sim)) {
+            slow_disks.inject(troubles, sim);
+        }
         let (play, rng) = (&troubles.play, &mut self.rng);
         for _ in self.times.extract_if(.., |at| *at <= sim.elapsed()) {
             let any = rng.below(troubles.nodes.len() as u64) as usize;
@@ -112,7 +122,7 @@ impl<P: Scene> Troubles<P> {
         self.record(sim, "clock step", member, &format!(" to {millis:+} ms"));
     }
 
-    fn record_until(
+    pub(super) fn record_until(
         &self,
         sim: &World,
         what: &'static str,
@@ -151,6 +161,7 @@ impl<P: Scene> Stage<P> {
             .position(|prefix| prefix == crate::scopes::OTHER_KEYS);
         let writer_now = || play.writer_of(prefix.unwrap_or(0));
         self.step_until(sim, play.recovery_limit(), |_| writer_now().is_some())?;
+        self.drill_slow_disks(sim, &mut troubles, prefix.unwrap_or(0))?;
         let (mut writer, members) = (writer_now().unwrap_or(0), 0..self.nodes.len());
         let mut limit = play.recovery_limit();
         match rng.below(8) {
@@ -219,7 +230,7 @@ impl<P: Scene> Stage<P> {
             })
     }
 
-    fn step_for(
+    pub(super) fn step_for(
         &self,
         sim: &mut World,
         span: Duration,

@@ -6,6 +6,7 @@ mod findings;
 mod gray;
 mod operator;
 mod restarts;
+mod slow_disks;
 mod timeline;
 mod troubles;
 mod visitor;
@@ -78,6 +79,8 @@ pub(crate) struct Shared {
     is_misled: Cell<bool>,
     /// The [drill](gray) is not over, so nobody is to move a scope.
     pub(crate) is_drilling: Cell<bool>,
+    /// The member and the prefix of which a drill reads unchanged keys.
+    reads_on: Cell<Option<(usize, usize)>>,
     /// By member: the least and the most that its wall clock was ever set off, in milliseconds.
     pub(crate) clock_steps: RefCell<[(i64, i64); MEMBERS_MAX]>,
     /// What clients have found.
