@@ -22,6 +22,8 @@ use crate::memory::{MemoryOptions, Shape};
 use crate::newcomer::NewcomerOptions;
 use crate::persistence::PersistenceOptions;
 use crate::persistence::lifecycle::LifecycleOptions;
+use crate::persistence::sustained::SustainedOptions;
+use crate::persistence::tail::TailOptions;
 use crate::plan::Accept;
 use crate::replication::ReplicationOptions;
 use crate::scaling::ScalingOptions;
@@ -243,6 +245,10 @@ pub(crate) struct CommandLine {
     pub(crate) newcomer: NewcomerOptions,
     #[command(flatten)]
     pub(crate) lifecycle: LifecycleOptions,
+    #[command(flatten)]
+    pub(crate) sustained: SustainedOptions,
+    #[command(flatten)]
+    pub(crate) tail: TailOptions,
 }
 
 fn at_least_one(text: &str) -> Result<usize, String> {
@@ -530,6 +536,8 @@ mod tests {
             "--scaling",
             "--scope-move",
             "--shard-costs",
+            "--sustained",
+            "--tail",
         ];
         for (at, mode) in modes.into_iter().enumerate() {
             assert!(

@@ -20,7 +20,33 @@ pub fn cpu_seconds(pid: u32) -> Result<f64, Error> {
     Ok(ticks as f64 / clock_ticks_per_second() as f64)
 }
 
-/// The same in nanoseconds, of the threads that are alive. It lags by up to a tick for those that are running.
+/// As [`cpu_seconds`], with the time of the child processes that have ended (cutime + cstime).
+pub(crate) fn cpu_seconds_with_children(pid: u32) -> Result<f64, Error> {
+    let path = format!("/proc/{pid}/stat");
+    let text = fs::read_to_string(&path).doing(|| path.clone())?;
+    let fields = text
+        .rsplit(')')
+        .next()
+        .unwrap_or_default()
+        .split_ascii_whitespace();
+    let ticks: u64 = fields
+        .skip(UTIME_FIELD)
+        .take(4)
+        .flat_map(str::parse::<u64>)
+        .sum();
+    Ok(ticks as f64 / clock_ticks_per_second() as f64)
+}
+
+/// The bytes that the process and its ended children have caused to be sent to the disk.
+pub(crate) fn written_bytes(pid: u32) -> Result<u64, Error> {
+    let path = format!("/proc/{pid}/io");
+    let text = fs::read_to_string(&path).doing(|| path.clone())?;
+    let mut fields = text.lines();
+    let bytes = fields.find_map(|line| line.strip_prefix("write_bytes: ")?.parse().ok());
+    bytes.ok_or_else(|| Error::Reply(format!("{path}: {text:?}")))
+}
+
+/// [`cpu_seconds`] in nanoseconds, of the threads that are alive. It lags by up to a tick for those that are running.
 pub(crate) fn cpu_nanos(pid: u32) -> Result<u64, Error> {
     let path = format!("/proc/{pid}/task");
     let threads = fs::read_dir(&path).doing(|| path.clone())?.flatten();

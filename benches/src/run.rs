@@ -5,7 +5,7 @@ use crate::harness::{Findings, Harness, Progress, turns};
 use crate::measure::{Setup, measure};
 use crate::memory::{churn, matrix};
 use crate::options::{CommandLine, Options};
-use crate::persistence::lifecycle;
+use crate::persistence::{lifecycle, sustained, tail};
 use crate::plan::Plan;
 use crate::report::{CellResult, Report};
 use crate::{
@@ -43,6 +43,10 @@ pub(crate) fn dispatch(mut line: CommandLine) -> Result<Findings, Error> {
         large_values::run(harness, &line.large_values)
     } else if line.lifecycle.is_on {
         lifecycle::run(harness, &line.lifecycle)
+    } else if line.sustained.is_on {
+        sustained::run(harness, &line.sustained)
+    } else if line.tail.is_on {
+        tail::run(harness, &line.tail)
     } else if line.many_cores.is_on {
         many_cores::run(harness, &line.many_cores)
     } else if line.newcomer.is_on {

@@ -8,16 +8,13 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use fastrand::Rng;
-use serde::Serialize;
 
+use super::comparison::{Row, compare};
 use crate::control::{Control, Value, encode};
 use crate::error::Error;
-use crate::harness::{Findings, Harness, interleaved};
+use crate::harness::{Findings, Harness};
 use crate::launch::{self, Running, Target};
-use crate::options::Options;
 use crate::reply::Reply;
-use crate::stats::{median, paired_ratio};
-use crate::table::aligned;
 use crate::{interrupt, loader, procfs};
 
 const RESIDENT: &str = "resident MB";
@@ -51,53 +48,11 @@ pub(crate) struct LifecycleOptions {
     lifecycle_ceiling: Option<f64>,
 }
 
-#[derive(Debug, Serialize)]
-pub(crate) struct Row {
-    name: &'static str,
-    kevy: f64,
-    baseline: f64,
-    ratio: f64,
-}
-
 pub(crate) fn run(harness: &Harness<'_>, selected: &LifecycleOptions) -> Result<Findings, Error> {
-    let rows = measure(harness.options, &harness.plan.baseline, selected)?;
-    harness.publish(&table(&rows), &rows)?;
-    Ok(findings(&rows, selected))
-}
-
-fn measure(
-    options: &Options,
-    baseline: &str,
-    selected: &LifecycleOptions,
-) -> Result<Vec<Row>, Error> {
-    let (kevy, peer) = options.kevy_and_peer(baseline, "--lifecycle")?;
-    let logged = ["--appendonly", "yes", "--repl-diskless-sync-delay", "0"];
-    let targets = [
-        Target::command(
-            "kevy",
-            &[kevy.path.display().to_string()],
-            &["--port", "{port}"],
-        ),
-        Target::command(baseline, &peer, &logged),
-    ];
-    let samples = interleaved(&targets, options.rounds(), |target| {
+    let rows = compare(harness, "--lifecycle", FIGURES, |target| {
         sample(target, selected.lifecycle_keys)
     })?;
-    let row = |(at, name): (usize, &'static str)| {
-        let [ours, theirs] = [0, 1].map(|server| {
-            samples[server]
-                .iter()
-                .map(|round| round[at])
-                .collect::<Vec<_>>()
-        });
-        Row {
-            name,
-            kevy: median(&ours).unwrap_or_default(),
-            baseline: median(&theirs).unwrap_or_default(),
-            ratio: paired_ratio(&ours, &theirs).unwrap_or(f64::INFINITY),
-        }
-    };
-    Ok(FIGURES.into_iter().enumerate().map(row).collect())
+    Ok(findings(&rows, selected))
 }
 
 /// Returns the [`FIGURES`] of one server.
@@ -170,7 +125,7 @@ fn command(id: u64, rng: &mut Rng) -> Vec<String> {
 }
 
 /// Sends a request, and returns the seconds until its work is done.
-fn timed(
+pub(super) fn timed(
     server: &Running,
     request: &[&str],
     is_done: impl Fn(&mut Control) -> Result<bool, Error>,
@@ -192,7 +147,7 @@ fn timed(
     Ok(begun.elapsed().as_secs_f64())
 }
 
-fn is_idle(control: &mut Control) -> Result<bool, Error> {
+pub(super) fn is_idle(control: &mut Control) -> Result<bool, Error> {
     let info = control.info("persistence")?;
     let is = |field: &str, value: &str| info.get(field).is_some_and(|found| found == value);
     if !is("aof_last_bgrewrite_status", "ok") {
@@ -215,15 +170,6 @@ fn bytes_under(path: &Path) -> u64 {
             .sum(),
         Err(_) => fs::metadata(path).map_or(0, |file| file.len()),
     }
-}
-
-fn table(rows: &[Row]) -> String {
-    let mut lines = vec![["", "kevy", "baseline", "ratio"].map(String::from).to_vec()];
-    lines.extend(rows.iter().map(|row| {
-        let figures = [row.kevy, row.baseline, row.ratio].map(|figure| format!("{figure:.2}"));
-        [row.name.to_owned()].into_iter().chain(figures).collect()
-    }));
-    aligned(&lines, 1)
 }
 
 fn findings(rows: &[Row], selected: &LifecycleOptions) -> Vec<String> {

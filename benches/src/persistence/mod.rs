@@ -4,10 +4,13 @@
 //! loads the log ([`loading`]); and how long a GET takes while a snapshot is written ([`saving`]). All in
 //! rounds that interleave the servers, ratios paired by round.
 
+mod comparison;
 pub(crate) mod lifecycle;
 pub mod loading;
 mod paced;
 pub mod saving;
+pub(crate) mod sustained;
+pub(crate) mod tail;
 
 use serde::{Deserialize, Serialize};
 

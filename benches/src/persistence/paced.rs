@@ -246,14 +246,14 @@ fn ended() -> Error {
 }
 
 /// A blocking connection.
-struct Line {
+pub(super) struct Line {
     stream: TcpStream,
     skipper: Skipper,
     buffer: Vec<u8>,
 }
 
 impl Line {
-    fn connect(addr: SocketAddr) -> Result<Self, Error> {
+    pub(super) fn connect(addr: SocketAddr) -> Result<Self, Error> {
         let doing = || format!("connect to {addr}");
         let stream = TcpStream::connect_timeout(&addr, ANSWER_TIMEOUT).doing(doing)?;
         stream.set_nodelay(true).doing(doing)?;
@@ -266,7 +266,12 @@ impl Line {
     }
 
     /// Sends the requests and waits for as many replies, all of which must be `wanted`.
-    fn ask(&mut self, requests: &[u8], count: u64, wanted: Reply<'_>) -> Result<(), Error> {
+    pub(super) fn ask(
+        &mut self,
+        requests: &[u8],
+        count: u64,
+        wanted: Reply<'_>,
+    ) -> Result<(), Error> {
         self.stream
             .write_all(requests)
             .doing(|| "send requests".to_owned())?;

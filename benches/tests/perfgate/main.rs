@@ -1,6 +1,8 @@
 //! perfgate end to end, against redis-server: as a server of its own, and behind a script that takes
 //! kevy's flags. What is checked is what is counted, reported and gated, never how fast it was.
 
+mod gates;
+
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
@@ -431,44 +433,6 @@ fn scaling_fails_on_error_replies() {
     let errors = text(&output.stderr);
     assert_eq!(output.status.code(), Some(1), "{errors}");
     assert!(errors.contains("error replies: errorstat_OOM"), "{errors}");
-}
-
-/// Runs perfgate on the stand-in with a gate that it must miss. Returns the table and the findings.
-fn missed_gate(server_flags: &str, args: &str) -> (String, String) {
-    let directory = tempfile::tempdir().expect("a directory");
-    let kevy = stand_in(directory.path(), server_flags);
-    let mut command = Command::new(env!("CARGO_BIN_EXE_perfgate"));
-    command.arg("--kevy").arg(kevy).args(args.split(' '));
-    let output = command.output().expect("perfgate starts");
-    assert_eq!(output.status.code(), Some(1), "{output:?}");
-    (text(&output.stdout), text(&output.stderr))
-}
-
-#[test]
-fn deployed_reports_every_workload_and_gates_by_pipeline() {
-    let args = "--deployed --deployments alone --no-pin --rounds 1 --keys 500 -c 4 --window-ms 10 --floor 1:1e9";
-    let (table, errors) = missed_gate("", args);
-    assert_eq!(errors.matches("P=1: ratio").count(), 2, "{errors}");
-    assert_eq!(table.matches("alone").count(), 5, "{table}");
-}
-
-#[test]
-fn newcomer_reports_every_workload_and_gates_both_ratios() {
-    let args =
-        "--newcomer --busy-core --rounds 1 --round-trips 100 --floor 16:1e9 --one-shard-floor 1e9";
-    let (table, errors) = missed_gate("", args);
-    let findings =
-        ["to the baseline is below", "to one shard is below"].map(|of| errors.matches(of).count());
-    assert_eq!(findings, [2, 6], "{errors}");
-    assert_eq!(cells(&table).len(), 7, "{table}");
-}
-
-#[test]
-fn lifecycle_reports_five_rows_and_gates_all_but_memory() {
-    let args = "--lifecycle --rounds 1 --lifecycle-keys 600 --lifecycle-ceiling 0";
-    let (table, errors) = missed_gate("--appendonly yes --repl-diskless-sync-delay 0", args);
-    assert_eq!(errors.matches("above 0").count(), 4, "{errors}");
-    assert_eq!(cells(&table).len(), 6, "{table}");
 }
 
 #[test]
