@@ -44,11 +44,6 @@ fn scopes(seed: u64) -> Options {
 }
 
 #[test]
-fn a_shutdown_retries_the_log_after_a_slow_command() {
-    pinned(&scopes(9_003_332), "shutdown_postpones_its_last_retry");
-}
-
-#[test]
 fn a_slow_command_on_the_shard_that_awaits_a_sync_is_not_taken_for_a_hung_disk() {
     // The slow command must begin while its shard has a write in flight, which busy clients and slow disks make likely.
     let mut options = cluster(9_726_859);
@@ -72,6 +67,14 @@ fn a_full_sync_ends_only_once_the_log_has_its_writes() {
 }
 
 #[test]
+fn a_primary_that_is_killed_during_a_full_sync_leaves_no_unlogged_write_on_its_replica() {
+    pinned(
+        &replication(12_005_786),
+        "primary_is_killed_while_a_full_sync_awaits_the_log",
+    );
+}
+
+#[test]
 fn a_member_that_is_finishing_a_full_sync_votes_with_its_new_position() {
     pinned(&cluster(7_801_070), "vote_awaits_end_of_full_sync");
 }
@@ -82,22 +85,8 @@ fn an_empty_winner_fetches_the_only_copy_from_a_member_that_lost_its_ballot() {
 }
 
 #[test]
-fn the_end_of_a_later_term_is_not_reported_as_a_second_primary() {
-    let mut options = cluster(7_504_654);
-    if let Some(cluster) = &mut options.cluster {
-        cluster.pause_max += Duration::from_millis(43);
-    }
-    pinned(&options, "leader_hears_that_a_later_term_has_ended");
-}
-
-#[test]
 fn every_scope_gets_a_writer_after_a_split_vote() {
     pinned(&scopes(257), "vote_on_a_scope_is_split");
-}
-
-#[test]
-fn epochs_rise_after_the_last_scope_although_all_ballots_are_lost() {
-    pinned(&cluster(1576), "only_the_log_knows_the_last_term");
 }
 
 #[test]

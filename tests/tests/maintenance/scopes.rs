@@ -346,6 +346,29 @@ fn a_takeover_is_refused_while_a_member_without_scopes_or_a_ballot_has_later_dat
 }
 
 #[test]
+fn epochs_rise_after_the_last_scope_although_all_ballots_are_lost() {
+    let mut members = Members::new(3, 1, "");
+    members.set_scopes("bill:=a", "");
+    let mut members = members.start_all();
+    set_everywhere(&members, "first");
+    restart_with(&mut members, "bill:=a", Vec::new());
+    set_everywhere(&members, "second");
+    let epoch = |members: &Members| -> u64 {
+        let text = members.info(members.primary(), "election_epoch");
+        text.expect("a field").parse().expect("a number")
+    };
+    restart_with(&mut members, "", Vec::new());
+    members.primary();
+    await_members(&members, "abc");
+    members.await_same();
+    let before = epoch(&members);
+    // Nothing is written in that epoch, so only the terms of the scopes in the log show how far the group has counted.
+    let images = images_without(&members, &[0, 1, 2], "elect.meta");
+    restart_with(&mut members, "", images);
+    assert!(before > 2 && epoch(&members) > 2);
+}
+
+#[test]
 fn a_takeover_that_empty_members_without_scopes_would_block_names_the_remedy() {
     let mut members = Members::new(3, 1, "");
     members.set_scopes("bill:=c", "");

@@ -37,6 +37,7 @@ mod rename_tests;
 mod replica_wait_tests;
 mod scan_tests;
 mod script_tests;
+mod shutdown_tests;
 mod time_tests;
 
 /// All shards of one process.

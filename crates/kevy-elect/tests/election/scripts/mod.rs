@@ -25,10 +25,22 @@ mod transcript;
 
 use group::Members;
 use kevy_elect::Mutation;
+use std::cell::RefCell;
 
 #[test]
 fn every_script_gives_its_expected_output() {
     transcript::check_all(|| Members::new(Mutation::None));
+}
+
+/// The simulator rarely reaches this situation.
+#[test]
+fn the_script_about_the_end_of_a_later_term_reaches_its_mark() {
+    thread_local!(static REACHED: RefCell<Vec<&'static str>> = RefCell::default());
+    kevy_elect::marks::listen(|mark| REACHED.with_borrow_mut(|all| all.push(mark)));
+    let script = "end_of_a_later_term_deposes_the_primary";
+    assert!(transcript::passes(script, Members::new(Mutation::None)));
+    let reached = REACHED.take();
+    assert!(reached.contains(&"leader_hears_that_a_later_term_has_ended"));
 }
 
 /// Each injected bug, and the script that explains the rule which it breaks.

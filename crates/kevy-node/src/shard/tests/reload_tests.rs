@@ -110,7 +110,12 @@ impl Durable {
 
     /// Advances the time and completes disk operations, but delivers no messages between shards.
     pub(super) fn turn_disks(&mut self) {
-        self.millis += 5;
+        self.turn_disks_after(5, true);
+    }
+
+    /// As [`Durable::turn_disks`], `millis` later. Unless the disk `works`, every operation fails.
+    pub(super) fn turn_disks_after(&mut self, millis: u64, works: bool) {
+        self.millis += millis;
         let now = Now {
             monotonic: Instant::from_nanos(self.millis * 1_000_000),
             unix: UnixMillis(1_700_000_000_000 + self.millis as i64),
@@ -118,8 +123,11 @@ impl Durable {
         for index in 0..self.process.shards.len() {
             self.process.shards[index].handle_time(now);
             while let Some(operation) = self.process.shards[index].poll_disk() {
-                let done = self.disk.perform(&operation.file, operation.action);
-                let result = at_once(done);
+                let result = if works {
+                    at_once(self.disk.perform(&operation.file, operation.action))
+                } else {
+                    Err(std::io::Error::other("broken").into())
+                };
                 self.process.shards[index].handle_disk(operation.task, result);
             }
         }
