@@ -36,9 +36,10 @@ pub use run::blocking::AWAITED_KEYS_PER_CONNECTION;
 pub use run::expiry::EXPIRED_PER_TURN;
 pub(crate) use run::indexing::IndexBuilds;
 pub(crate) use run::prefetch::BATCH_KEYS;
+use run::unit::Unit;
 
 use crate::base::Slot;
-use crate::clients::{Asker, Leftover, State};
+use crate::clients::{Leftover, State};
 use crate::shard::Shard;
 use bytes::BytesMut;
 use kevy_proto::ids::ShardId;
@@ -49,17 +50,14 @@ use kevy_proto::resp::Attachment;
 #[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 pub(crate) struct Exec {
     indexing: run::indexing::Indexing,
-    unit: run::unit::Unit,
-    reply_limit: reply::reply_limit::ReplyLimit,
+    /// The unit that the last pipeline has left, kept to reuse its allocations.
+    spare_unit: Option<Box<Unit>>,
     /// Whether the host can send attachments: large values that a reply shares with the keyspace instead of copying.
     allows_attachments: bool,
     /// The large values that the current reply shares with the keyspace instead of copying.
     attachments: Vec<Attachment>,
     /// For replies of the node's own commands; kept to reuse the allocation.
     reply: BytesMut,
-    plan: kevy_engine::executor::Plan,
-    /// The connection on whose behalf the current command runs.
-    asker: Asker,
     parking: admit::parking::Parking,
     batches: batch::Batches,
     barrier: admit::barrier::Barrier,
@@ -90,8 +88,6 @@ pub(crate) struct Exec {
     is_busy: bool,
     /// The shard is serving clients from within a slow script, or while it waits for one.
     is_serving_while_busy: bool,
-    /// The current command runs here even if it came to the port of another shard.
-    serves_all_slots: bool,
     busy_handler: scripting::busy::BusyHandler,
 }
 
@@ -104,10 +100,7 @@ impl Exec {
     /// Frees the buffers that a request with many keys has grown.
     pub(crate) fn release_buffers(&mut self) {
         if !self.is_busy && !self.is_serving_while_busy {
-            self.plan = kevy_engine::executor::Plan::default();
-            self.unit.wanted.sort_unstable();
-            self.unit.wanted.dedup();
-            self.unit.wanted.shrink_to_fit();
+            self.spare_unit = None;
             self.attachments.shrink_to_fit();
             self.prefetcher.release_buffers();
             self.batches.release_buffers();
@@ -126,7 +119,7 @@ impl Exec {
             "a script runs within one turn"
         );
         assert!(
-            self.unit.dependencies.is_empty() && !self.reply_limit.is_exceeded,
+            self.spare_unit.as_deref().is_none_or(Unit::is_ended),
             "no unit is at work"
         );
         assert!(self.attachments.is_empty(), "they go with their reply");

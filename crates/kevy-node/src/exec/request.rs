@@ -1,11 +1,12 @@
 //! Executes the requests of a session, in order, as far as they have arrived.
 
 use super::admit::prepare::Next;
-use super::commands::Outcome;
+use super::commands::{NodeCommand, Outcome};
 use super::parse::command_table::{Found, Handler};
 use super::parse::lookahead::Window;
 use super::run::keys::Call;
 use crate::clients::{ReplyMode, Session, State, WaitingRequest};
+use crate::exec::Unit;
 use crate::metrics::{Failure, UNKNOWN_COMMAND};
 use crate::shard::Shard;
 use bytes::{Buf, BytesMut};
@@ -101,6 +102,8 @@ impl Shard {
         self.begin_input(session);
         let mut decoder = std::mem::take(&mut session.decoder);
         let (mut window, mut position) = (self.exec.window.take().unwrap_or_default(), 0);
+        let mut owned = self.exec.spare_unit.take().unwrap_or_default();
+        let unit: &mut Unit = &mut owned;
         let slice = Slice {
             end: self.metrics.last_reading() + TIME_SLICE,
             output_end: session.replies.len_bytes() + SLICE_BYTES,
@@ -118,7 +121,7 @@ impl Shard {
                 position = end;
                 continue;
             }
-            if let Some(end) = self.run_single_keys(session, &mut window, input, slice) {
+            if let Some(end) = self.run_single_keys(unit, session, &mut window, input, slice) {
                 position = end;
                 continue;
             }
@@ -141,7 +144,7 @@ impl Shard {
                     Ok(Decoded::Incomplete) => break,
                 },
             };
-            match self.take_request(session, found, args, end == input.len()) {
+            match self.take_request(unit, session, found, args, end == input.len()) {
                 Next::Unit | Next::Unlatched | Next::Busy | Next::Forward(_) => {
                     window.advance();
                     position = end;
@@ -154,7 +157,7 @@ impl Shard {
             }
         }
         window.clear();
-        self.exec.window = Some(window);
+        (self.exec.window, self.exec.spare_unit) = (Some(window), Some(owned));
         self.end_input(session);
         session.decoder = decoder;
         position
@@ -237,13 +240,14 @@ impl Shard {
     #[inline]
     fn take_request(
         &mut self,
+        unit: &mut Unit,
         session: &mut Session,
         found: Result<Found, ErrorReply>,
         args: Args<'_>,
         is_last: bool,
     ) -> Next {
         let next = match found {
-            Ok(found) => self.prepare(session, found, args),
+            Ok(found) => self.prepare(unit, session, found, args),
             Err(_) => Next::Unlatched,
         };
         if matches!(next, Next::Wait | Next::Batch(_)) {
@@ -251,14 +255,14 @@ impl Shard {
         }
         let wants_reply = session.client.reply_mode == ReplyMode::On;
         if next == Next::Unit {
-            self.exec.reply_limit.bytes = self.longest_reply(session);
+            unit.reply_limit.bytes = self.longest_reply(session);
         }
-        self.execute(session, found, args, next);
+        self.execute(unit, session, found, args, next);
         if next == Next::Unit {
-            if std::mem::take(&mut self.exec.reply_limit).is_exceeded && wants_reply {
+            if std::mem::take(&mut unit.reply_limit).is_exceeded && wants_reply {
                 session.overflow();
             }
-            self.end_unit(&mut session.dependencies);
+            self.end_unit(unit, &mut session.dependencies);
         }
         if session.is_blocked() {
             // A blocked request goes into the slow log when it is served.
@@ -322,6 +326,7 @@ impl Shard {
     #[inline]
     fn execute(
         &mut self,
+        unit: &mut Unit,
         session: &mut Session,
         found: Result<Found, ErrorReply>,
         args: Args<'_>,
@@ -344,7 +349,7 @@ impl Shard {
             Ok(found) if let Next::Forward(member) = next => {
                 self.forward(session, member, found, args);
             }
-            Ok(found) => self.execute_found(session, found, args),
+            Ok(found) => self.execute_found(unit, session, found, args),
             Err(error) => {
                 let mut index = None;
                 if let ErrorReply::WrongArity(name) = &error {
@@ -355,8 +360,14 @@ impl Shard {
         }
     }
 
-    fn execute_found(&mut self, session: &mut Session, found: Found, args: Args<'_>) {
-        if self.queue(session, found, args) {
+    fn execute_found(
+        &mut self,
+        unit: &mut Unit,
+        session: &mut Session,
+        found: Found,
+        args: Args<'_>,
+    ) {
+        if self.queue(unit, session, found, args) {
             return;
         }
         self.metrics.stats().count_call(found.index);
@@ -365,11 +376,11 @@ impl Shard {
         self.show_before(session.sender(), found, args);
         match found.handler {
             Handler::Engine(command) => {
-                self.execute_on_keys(session, command, args);
+                self.execute_on_keys(unit, session, command, args);
                 session.forget_caching();
             }
             Handler::Node(command) => {
-                self.execute_on_node(session, command.run, args);
+                self.execute_on_node(unit, session, command, args);
                 // Any command but `CLIENT` resets the `CLIENT CACHING` flag.
                 if session.tracking.is_some() && !args.at(0).eq_ignore_ascii_case(b"client") {
                     session.forget_caching();
@@ -388,16 +399,17 @@ impl Shard {
     #[inline]
     fn execute_on_keys(
         &mut self,
+        unit: &mut Unit,
         session: &mut Session,
         command: &'static Command,
         args: Args<'_>,
     ) {
-        if self.is_redirected(session) {
-            return self.reply_error(session, &self.redirection(session, args));
+        if unit.is_redirected(session) {
+            return self.reply_error(session, &self.redirection(unit, session, args));
         }
-        if (self.may_refuse() || self.is_out_of_memory())
+        if (self.may_refuse() || unit.is_out_of_memory)
             && let Some(error) = self
-                .admit_access(command.flags, self.is_out_of_memory())
+                .admit_access(command.flags, unit.is_out_of_memory)
                 .err()
                 .or_else(|| self.refusal_of_abandoned(command, args))
         {
@@ -410,18 +422,22 @@ impl Shard {
             may_attach: false,
         };
         if may_block(command, args) {
-            self.run_or_block(session, call);
+            self.run_or_block(unit, session, call);
         } else if session.client.readonly && command.flags.contains(Flags::RUNS_SCRIPT) {
-            self.run_script_or_redirect(session, call);
+            self.run_script_or_redirect(unit, session, call);
         } else if session.replies_at_once() {
             // No earlier reply is outstanding, so this one is written straight to the output.
             let may_attach = self.exec.allows_attachments;
-            self.run_planned(Call { may_attach, ..call }, session.replies.output_mut());
+            self.run_planned(
+                unit,
+                Call { may_attach, ..call },
+                session.replies.output_mut(),
+            );
             session.replies.attach(&mut self.exec.attachments);
             session.replies.count_direct();
         } else {
             let mut reply = BytesMut::new();
-            self.run_planned(call, &mut reply);
+            self.run_planned(unit, call, &mut reply);
             session.finish_reply(reply);
         }
         self.metrics.note_run();
@@ -429,12 +445,13 @@ impl Shard {
 
     fn execute_on_node(
         &mut self,
+        unit: &mut Unit,
         session: &mut Session,
-        run: crate::exec::commands::Run,
+        command: &NodeCommand,
         args: Args<'_>,
     ) {
         let mut reply = std::mem::take(&mut self.exec.reply);
-        let outcome = run(self, session, args, &mut reply);
+        let outcome = self.run_node_command(unit, command, session, args, &mut reply);
         match outcome {
             Ok(Outcome::Replied)
                 if reply.capacity() <= KEPT_REPLY_BYTES && session.replies_at_once() =>

@@ -2,6 +2,7 @@
 
 use crate::clients::Asker;
 use crate::exec::Intent;
+use crate::exec::Unit;
 use crate::shard::Shard;
 use crate::store::{Dependencies, Store};
 use kevy_engine::keyspace::Policy;
@@ -58,7 +59,7 @@ impl Shard {
 
     /// Evicts keys from store `id` between the commands of a batch. Returns false if another store should evict instead.
     #[inline(never)]
-    pub(in crate::exec) fn make_room_in(&mut self, id: ShardId) -> bool {
+    pub(in crate::exec) fn make_room_in(&mut self, unit: &mut Unit, id: ShardId) -> bool {
         let mut evicted = 0;
         while evicted < self.most_evictions()
             && self.wanted_bytes(self.stores.own_bytes_with(id)) > 0
@@ -66,7 +67,7 @@ impl Shard {
             match self
                 .stores
                 .may_evict_from(id)
-                .then(|| self.evict_batch(id, false))
+                .then(|| self.evict_batch(unit, id, false))
             {
                 Some(count @ 1..) => evicted += count,
                 Some(0) | None => return false,
@@ -124,8 +125,9 @@ impl Shard {
                 self.stores.release();
                 break;
             }
-            let count = self.evict_batch(id, passes > 2 * u32::from(self.shards()));
-            self.end_unit(&mut Dependencies::default());
+            let unit = &mut Unit::default();
+            let count = self.evict_batch(unit, id, passes > 2 * u32::from(self.shards()));
+            self.end_unit(unit, &mut Dependencies::default());
             self.stores.release();
             evicted += count;
             passes = if count == 0 { passes + 1 } else { 0 };
@@ -135,7 +137,7 @@ impl Shard {
 
     /// Samples the keys of store `id` and evicts the best candidates, unless another store has better ones. `is_forced` evicts
     /// regardless. The caller must hold the store's latch.
-    fn evict_batch(&mut self, id: ShardId, is_forced: bool) -> usize {
+    fn evict_batch(&mut self, unit: &mut Unit, id: ShardId, is_forced: bool) -> usize {
         let policy = self.env.settings().server.maxmemory_policy;
         mutant!(self.env, EvictsAnyKey, policy = Policy::AllKeysRandom);
         let victims = self.stores.sample_victims(id, policy, self.env.now());
@@ -145,13 +147,13 @@ impl Shard {
         let Some(victims) = victims.filter(|_| is_due) else {
             return 0;
         };
-        self.exec.asker = Asker::default();
+        unit.asker = Asker::default();
         let (store, effects) = self.stores.with_effects(id);
         let is_logged = self.durability.has_log();
         mutant!(self.env, UnloggedEviction, is_logged = false);
         effects.want(store.is_observed() || is_logged);
         let count = store.keyspace.evict_victims(&victims, bytes, effects);
-        self.record_effects(id);
+        self.record_effects(unit, id);
         self.stores.note_evicted(id, count);
         count
     }

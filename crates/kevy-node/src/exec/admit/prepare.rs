@@ -1,6 +1,7 @@
 //! Decides whether a request runs now, later or in a batch, and takes the latches that it needs.
 
 use crate::clients::{Session, notifies};
+use crate::exec::Unit;
 use crate::exec::commands::NodeCommand;
 use crate::exec::parse::command_table::{Class, Found, Handler};
 use crate::exec::route::forward::may_write;
@@ -48,6 +49,7 @@ impl Shard {
     #[inline]
     pub(in crate::exec) fn prepare(
         &mut self,
+        unit: &mut Unit,
         session: &mut Session,
         found: Found,
         args: Args<'_>,
@@ -78,11 +80,11 @@ impl Shard {
         if self.clients.has_leftovers() {
             self.remove_leftovers();
         }
-        self.exec.unit.is_out_of_memory = !self.make_room();
-        self.exec.unit.unix_micros = None;
-        self.exec.unit.selection = session.selection;
+        unit.is_out_of_memory = !self.make_room();
+        unit.unix_micros = None;
+        unit.selection = session.selection;
 
-        let next = match self.take_place(session, found, args) {
+        let next = match self.take_place(unit, session, found, args) {
             Ok(next) => next,
             Err(Unavailable::Busy) => Next::Busy,
             Err(Unavailable::Stalled) => {
@@ -101,10 +103,10 @@ impl Shard {
             {
                 return Next::Wait;
             }
-            self.exec.asker = session.asker();
-            self.exec.unit.no_touch = session.client.no_touch;
-            self.exec.unit.scanned_store = self.scanned_store(session);
-            self.exec.unit.is_node_local = self.is_node_local(session);
+            unit.asker = session.asker();
+            unit.no_touch = session.client.no_touch;
+            unit.scanned_store = self.scanned_store(session);
+            unit.is_node_local = self.is_node_local(session);
         }
         let may_subscribe = next == Next::Unit && matches!(found.handler, Handler::Node(_));
         if session.is_listening() || may_subscribe {
@@ -138,39 +140,41 @@ impl Shard {
     #[inline]
     fn take_place(
         &mut self,
+        unit: &mut Unit,
         session: &Session,
         found: Found,
         args: Args<'_>,
     ) -> Result<Next, Unavailable> {
         loop {
-            self.exec.unit.wanted.clear();
+            unit.wanted.clear();
             let next = match found.handler {
                 Handler::Engine(_) if session.queue.is_some() => Next::Unlatched,
-                Handler::Engine(_) => self.latch_for_keys(session, found, args)?,
-                Handler::Node(command) => self.latch_for_node(session, command, args)?,
+                Handler::Engine(_) => self.latch_for_keys(unit, session, found, args)?,
+                Handler::Node(command) => self.latch_for_node(unit, session, command, args)?,
             };
             if next == Next::Unit && self.may_delay_pins(found.index) {
-                self.announce_if_long(session, found, args);
+                self.announce_if_long(unit, session, found, args);
             }
             if next != Next::Unit || self.begin_unit() {
                 return Ok(next);
             }
             // The request also needs the global lock, and taking it releases the latches. Clients may block and functions may change
             // meanwhile, so the loop determines the required locks again.
-            self.acquire_in_order()?;
+            self.acquire_in_order(&unit.wanted)?;
         }
     }
 
     #[inline]
     fn latch_for_keys(
         &mut self,
+        unit: &mut Unit,
         session: &Session,
         found: Found,
         args: Args<'_>,
     ) -> Result<Next, Unavailable> {
         let command = found.on_keys();
-        let reach = self.plan(command, args);
-        if self.decide_redirection(session) {
+        let reach = self.plan(unit, command, args);
+        if self.decide_redirection(unit, session) {
             return Ok(Next::Unlatched);
         }
         if self.shards() == 1
@@ -188,7 +192,7 @@ impl Shard {
             self.scripts.learn_ahead(command, args);
         }
         let version = self.scripts.version();
-        if !self.want_planned(reach, command, args) {
+        if !self.want_planned(unit, reach, command, args) {
             // A search query needs every store. Batching it lets all shards search in parallel, so `store` below is only a
             // placeholder. `CLIENT TRACKING` clients are excluded: a batched query is retried if its index changes, which would
             // reorder their replies and invalidations.
@@ -210,16 +214,16 @@ impl Shard {
             } else {
                 Exclusive::Command
             };
-            return self.acquire_all_for(why).map(|()| Next::Unit);
+            return self.acquire_all_for(unit, why).map(|()| Next::Unit);
         }
         let may_wait = command.flags.contains(Flags::BLOCKING);
         if let Reach::One(id) = reach
-            && self.exec.unit.wanted.iter().all(|other| *other == id)
+            && unit.wanted.iter().all(|other| *other == id)
             && self.commands.class(found.index) != Class::Other
             && self.may_batch(session)
         {
             let is_latched = self.try_latch_idle(id);
-            let may_take_long = is_latched && self.may_be_slow(id, found, args);
+            let may_take_long = is_latched && self.may_be_slow(unit, id, found, args);
             if !is_latched || may_take_long {
                 self.stores.release();
                 return Ok(Next::Batch(Handoff {
@@ -230,22 +234,24 @@ impl Shard {
         } else if may_wait && self.waits_in_order(session, command) {
             // The command may block. Serving it later must be ordered with events in other stores, so take the global lock to register
             // it.
-            self.acquire_in_order()?;
+            self.acquire_in_order(&unit.wanted)?;
         } else {
-            self.acquire(may_wait)?;
+            self.acquire(&unit.wanted, may_wait)?;
         }
         if self.stores.ordered_keys().any() {
-            self.acquire_for_waiters(|shard| shard.needs_of_waiters(session, command, args))?;
+            self.acquire_for_waiters(unit, |shard, unit| {
+                shard.needs_of_waiters(unit, session, command, args)
+            })?;
         }
         // Before the latches were taken, the function may have been replaced by one that can access undeclared keys.
         if command.kind() == Kind::Function && version != self.scripts.version() {
-            self.acquire_all_for(Exclusive::Script)?;
+            self.acquire_all_for(unit, Exclusive::Script)?;
         }
         Ok(Next::Unit)
     }
 
-    fn acquire_all_for(&mut self, why: Exclusive) -> Result<(), Unavailable> {
-        self.acquire_all()?;
+    fn acquire_all_for(&mut self, unit: &Unit, why: Exclusive) -> Result<(), Unavailable> {
+        self.acquire_all(&unit.wanted)?;
         self.metrics.stats().routing.count_exclusive(why);
         Ok(())
     }
@@ -253,49 +259,66 @@ impl Shard {
     /// Acquires the further locks needed to serve the clients that the command may unblock. The command's own stores are already latched.
     fn acquire_for_waiters(
         &mut self,
-        needs: impl Fn(&mut Self) -> Needs,
+        unit: &mut Unit,
+        needs: impl Fn(&Self, &mut Unit) -> Needs,
     ) -> Result<(), Unavailable> {
         loop {
-            match needs(self) {
+            match needs(self, unit) {
                 Needs::Store => return Ok(()),
                 // This briefly releases the latches, so more clients may block and the loop checks again.
-                Needs::Permit if !self.stores.try_permit() => self.acquire_in_order()?,
+                Needs::Permit if !self.stores.try_permit() => {
+                    self.acquire_in_order(&unit.wanted)?;
+                }
                 Needs::Permit if !self.stores.ordered_keys().has_wrong_type() => return Ok(()),
-                Needs::Permit | Needs::AllStores => return self.acquire_all_for(Exclusive::Waiter),
+                Needs::Permit | Needs::AllStores => {
+                    return self.acquire_all_for(unit, Exclusive::Waiter);
+                }
             }
         }
     }
 
     /// Whether the current command may be so slow that the shard that owns store `id` should run it.
-    fn may_be_slow(&mut self, id: ShardId, found: Found, args: Args<'_>) -> bool {
+    fn may_be_slow(&mut self, unit: &Unit, id: ShardId, found: Found, args: Args<'_>) -> bool {
         let command = found.on_keys();
         if command.flags.contains(Flags::RUNS_SCRIPT) {
             return self.spares_clients(id) && self.scripts.analysis(command, args).may_loop;
         }
-        (0..self.exec.plan.keys().len())
-            .any(|at| self.may_be_slow_on(id, found, args.at(self.exec.plan.keys()[at].0)))
+        (0..unit.plan.keys().len())
+            .any(|at| self.may_be_slow_on(unit, id, found, args.at(unit.plan.keys()[at].0)))
     }
 
     /// Adds the current command's stores to the list of stores to latch. Returns false if the command may access other stores too.
     #[inline]
-    fn want_planned(&mut self, reach: Reach, command: &Command, args: Args<'_>) -> bool {
+    fn want_planned(
+        &mut self,
+        unit: &mut Unit,
+        reach: Reach,
+        command: &Command,
+        args: Args<'_>,
+    ) -> bool {
         // A script needs only its keys' stores if analysis shows that it uses no other keys. Skip the analysis if this shard has locked
         // all stores anyway.
         let is_known = !command.flags.contains(Flags::RUNS_SCRIPT)
             || (self.shards() > 1
                 && !self.stores.is_exclusive()
                 && self.scripts.analysis(command, args).confinement != Confinement::None);
-        let wanted = &mut self.exec.unit.wanted;
+        let wanted = &mut unit.wanted;
         match reach {
             Reach::One(id) if is_known => wanted.push(id),
-            Reach::One(_) | Reach::Several => wanted.extend(self.exec.plan.stores()),
+            Reach::One(_) | Reach::Several => wanted.extend(unit.plan.stores()),
             Reach::Any => return false,
         }
         is_known
     }
 
     /// The locks needed to serve the clients that the current command may unblock.
-    fn needs_of_waiters(&self, session: &Session, command: &Command, args: Args<'_>) -> Needs {
+    fn needs_of_waiters(
+        &self,
+        unit: &Unit,
+        session: &Session,
+        command: &Command,
+        args: Args<'_>,
+    ) -> Needs {
         // These commands may write the key in another database, and unblock clients there. That
         // includes every script, since it may `COPY` a declared key.
         let reaches_databases = matches!(command.kind(), Kind::Move | Kind::Copy)
@@ -307,31 +330,27 @@ impl Shard {
             }
             self.stores.latched(id).waiters.needs(key)
         };
-        let written = self
-            .exec
-            .plan
-            .keys()
-            .iter()
-            .take_while(|_| may_write(command));
+        let written = unit.plan.keys().iter().take_while(|_| may_write(command));
         written.map(needs).max().unwrap_or(Needs::Store)
     }
 
     fn latch_for_node(
         &mut self,
+        unit: &mut Unit,
         session: &Session,
         command: &NodeCommand,
         args: Args<'_>,
     ) -> Result<Next, Unavailable> {
         match (command.kind(), &session.queue) {
-            (Kind::Exec, Some(_)) => self.latch_for_exec(session)?,
+            (Kind::Exec, Some(_)) => self.latch_for_exec(unit, session)?,
             (_, Some(_)) => return Ok(Next::Unlatched),
             (Kind::Watch, None) => {
                 let stores = args
                     .skip(1)
                     .iter()
                     .map(|key| self.env.map().owner_of_key(key));
-                self.exec.unit.wanted.extend(stores);
-                self.acquire(false)?;
+                unit.wanted.extend(stores);
+                self.acquire(&unit.wanted, false)?;
             }
             (Kind::Publish | Kind::ShardPublish, None) if self.clients.directory().is_empty() => {
                 return Ok(Next::Unlatched);
@@ -346,14 +365,14 @@ impl Shard {
             // Keyspace events of earlier writes must not reach this subscription. Locking all stores runs
             // their queued writes first.
             (Kind::Subscribe, None) if notifies(&self.env) => {
-                self.acquire_all_for(Exclusive::Command)?;
+                self.acquire_all_for(unit, Exclusive::Command)?;
             }
-            (Kind::Subscribe | Kind::Unsubscribe, None) => self.close_tickets()?,
+            (Kind::Subscribe | Kind::Unsubscribe, None) => self.close_tickets(unit)?,
             _ if session.is_listening()
                 && self.clients.has_open_tickets()
                 && matches!(command.name, "hello" | "quit" | "reset" | "tracking") =>
             {
-                self.close_tickets()?;
+                self.close_tickets(unit)?;
             }
             (Kind::Exclusive, None)
                 if command.name == "psync"
@@ -361,7 +380,7 @@ impl Shard {
             {
                 return Err(Unavailable::Stalled);
             }
-            (Kind::Exclusive, None) => self.acquire_all_for(Exclusive::Command)?,
+            (Kind::Exclusive, None) => self.acquire_all_for(unit, Exclusive::Command)?,
             // The global lock (the permit) serializes pub/sub commands with scripts and transactions.
             _ if command.flags.contains(Flags::PUBSUB) => self.acquire_permit()?,
             _ => return Ok(Next::Unlatched),
@@ -371,52 +390,52 @@ impl Shard {
 
     /// Takes the global lock and posts the notifications of all earlier batches. A command that changes a
     /// session's subscriptions needs that.
-    fn close_tickets(&mut self) -> Result<(), Unavailable> {
+    fn close_tickets(&mut self, unit: &Unit) -> Result<(), Unavailable> {
         self.acquire_permit()?;
         if self.clients.has_open_tickets() {
-            self.acquire_all_for(Exclusive::Command)?;
+            self.acquire_all_for(unit, Exclusive::Command)?;
         }
         Ok(())
     }
 
-    fn latch_for_exec(&mut self, session: &Session) -> Result<(), Unavailable> {
+    fn latch_for_exec(&mut self, unit: &mut Unit, session: &Session) -> Result<(), Unavailable> {
         let watched = session
             .watched
             .iter()
             .map(|key| self.env.map().owner_of_key(&key.key));
-        self.exec.unit.wanted.extend(watched);
+        unit.wanted.extend(watched);
         let (mut is_known, version) = (true, self.scripts.version());
         for queued in session.queue.iter().flat_map(|queue| queue.iter()) {
             is_known &= match self.commands.found(queued.index).handler {
                 Handler::Engine(command) => {
-                    let reach = self.plan(command, queued.request.args());
-                    self.want_planned(reach, command, queued.request.args())
+                    let reach = self.plan(unit, command, queued.request.args());
+                    self.want_planned(unit, reach, command, queued.request.args())
                 }
                 Handler::Node(_) => false,
             };
         }
         if is_known {
-            self.acquire(false)?;
+            self.acquire(&unit.wanted, false)?;
             if self.stores.ordered_keys().any() {
-                self.acquire_for_waiters(|shard| shard.needs_of_queue(session))?;
+                self.acquire_for_waiters(unit, |shard, unit| shard.needs_of_queue(unit, session))?;
             }
             if version == self.scripts.version() {
                 return Ok(());
             }
         }
-        self.acquire_all_for(Exclusive::Transaction)
+        self.acquire_all_for(unit, Exclusive::Transaction)
     }
 
     /// The locks needed to serve the clients that the session's queued transaction may unblock.
-    fn needs_of_queue(&mut self, session: &Session) -> Needs {
+    fn needs_of_queue(&self, unit: &mut Unit, session: &Session) -> Needs {
         let mut needs = Needs::Store;
         for queued in session.queue.iter().flat_map(|queue| queue.iter()) {
             let (command, args) = (
                 self.commands.found(queued.index).on_keys(),
                 queued.request.args(),
             );
-            self.plan(command, args);
-            needs = needs.max(self.needs_of_waiters(session, command, args));
+            self.plan(unit, command, args);
+            needs = needs.max(self.needs_of_waiters(unit, session, command, args));
         }
         needs
     }

@@ -1,6 +1,7 @@
 //! Queues or refuses the requests between `MULTI` and `EXEC`.
 
 use crate::clients::Session;
+use crate::exec::Unit;
 use crate::exec::parse::command_table::Found;
 use crate::metrics::Failure;
 use crate::shard::Shard;
@@ -16,6 +17,7 @@ impl Shard {
     /// Within `MULTI`, queues or refuses the command and returns true. Returns false if the command must run now.
     pub(in crate::exec) fn queue(
         &mut self,
+        unit: &Unit,
         session: &mut Session,
         found: Found,
         args: Args<'_>,
@@ -32,7 +34,7 @@ impl Shard {
         if found.handler.flags().contains(Flags::NO_MULTI) {
             let error = ErrorReply::text("ERR Command not allowed inside a transaction");
             self.refuse(session, Some(found.index), &error);
-        } else if self.is_out_of_memory() {
+        } else if unit.is_out_of_memory {
             self.refuse(session, Some(found.index), &ErrorReply::OutOfMemory);
         } else {
             if let Some(queue) = &mut session.queue {

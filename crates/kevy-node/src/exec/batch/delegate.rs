@@ -11,6 +11,7 @@ use super::{Batch, Pipelines};
 use crate::base::ConnectionKind;
 use crate::clients::Session;
 use crate::exec::Message;
+use crate::exec::Unit;
 use crate::exec::admit::admission::Allowed;
 use crate::exec::parse::command_table::Class;
 use crate::exec::parse::lookahead::Window;
@@ -113,6 +114,7 @@ impl Shard {
             bytes: caller.longest_reply_bytes,
             is_exceeded: false,
         };
+        let unit = &mut Unit::default();
         for step in &part.steps {
             spans.clear();
             spans.extend(
@@ -123,7 +125,6 @@ impl Shard {
             );
             let args = Args::new(&part.stamp.input, &spans);
             let command = self.commands.found(step.index.into()).on_keys();
-            self.exec.unit.wanted.clear();
             // The scripts that do not run here go back to their session.
             if !self.admit_script(caller.selection.database, command, args) || recall.load(SeqCst) {
                 break;
@@ -132,18 +133,20 @@ impl Shard {
                 .stats()
                 .routing
                 .count_exclusive(Exclusive::Script);
-            self.act_for(caller, limit);
+            unit.act_for(caller, limit);
+            unit.unix_micros = None;
             self.run_step(
+                unit,
                 (RUNNER, false),
                 *step,
                 (&part.stamp.input, &spans, caller.version),
                 replies,
             );
             replies.is_abandoned = self.exec.is_stopped;
-            if take(&mut self.exec.reply_limit).is_exceeded {
+            if take(&mut unit.reply_limit).is_exceeded {
                 replies.overflowed.push(caller.pipeline);
             }
-            self.end_unit(&mut replies.dependencies);
+            self.end_unit(unit, &mut replies.dependencies);
             if !replies.overflowed.is_empty() || self.metrics.last_reading() > end {
                 break;
             }
@@ -153,9 +156,8 @@ impl Shard {
     /// Locks all stores for a script that another shard has sent. Returns false if the script would be refused or have to wait, which is
     /// left to the sending shard.
     fn admit_script(&mut self, database: u32, command: &Command, args: Args<'_>) -> bool {
-        self.exec.unit.forget_client();
         self.make_room()
-            && self.acquire_all().is_ok()
+            && self.acquire_all(&[]).is_ok()
             && self.begin_unit()
             && self.admits_batches()
             && self.allowed() == Allowed::Writes

@@ -3,6 +3,7 @@
 use super::Pipelines;
 use super::part::{Caller, InternalWork, Part, Replies, Share, Step, fetch};
 use crate::clients::{Asker, notifies};
+use crate::exec::Unit;
 use crate::exec::parse::command_table::Class;
 use crate::exec::reply::reply_limit::ReplyLimit;
 use crate::exec::run::keys::Call;
@@ -30,6 +31,19 @@ struct Progress {
     span: usize,
 }
 
+impl Unit {
+    /// Makes the following commands run for the session that has sent them.
+    pub(super) fn act_for(&mut self, caller: &Caller, limit: ReplyLimit) {
+        self.no_touch = caller.no_touch;
+        self.selection = caller.selection;
+        self.asker = Asker {
+            connection: Some(caller.connection),
+            tracks: false,
+        };
+        self.reply_limit = limit;
+    }
+}
+
 impl Shard {
     /// Runs the requests that shards have queued for store `id`. Returns false if another shard has locked it. Must not be called during
     /// a command.
@@ -52,18 +66,12 @@ impl Shard {
         }
     }
 
-    /// Runs the first `count` groups of requests that are queued for store `id`. The state of the caller's own pending command is
-    /// preserved, except that its time advances to that of the latest group.
+    /// Runs the first `count` groups of requests that are queued for store `id`. The time of the caller's own pending command
+    /// advances to that of the latest group.
     #[inline(never)]
     pub(in crate::exec) fn run_first_parts(&mut self, id: ShardId, count: usize) {
-        let exec = &mut self.exec;
-        let prepared = (
-            take(&mut exec.unit),
-            take(&mut exec.plan),
-            take(&mut exec.reply_limit),
-            exec.asker,
-        );
-        let (held, mut unix) = (self.stores.narrow_to(id), self.env.now().unix);
+        let unit = &mut Unit::default();
+        let (held, mut latest) = (self.stores.narrow_to(id), self.env.now().unix);
         self.metrics.settle_stopwatch(&self.env);
         for _ in 0..count {
             let Some(mut part) = self.next_part(id) else {
@@ -81,12 +89,12 @@ impl Shard {
                     part.replies.dependencies = self.run_replay(id, replay);
                 }
                 Some(InternalWork::Search(queries)) => {
-                    unix = unix.max(part.stamp.unix);
-                    self.run_queries(&mut part, queries);
+                    latest = latest.max(part.stamp.unix);
+                    self.run_queries(unit, &mut part, queries);
                 }
                 None => {
-                    unix = unix.max(part.stamp.unix);
-                    self.run_part(&mut part);
+                    latest = latest.max(part.stamp.unix);
+                    self.run_part(unit, &mut part);
                 }
             }
             let dependencies = &part.replies.dependencies;
@@ -103,10 +111,8 @@ impl Shard {
                 self.return_queued_part(part);
             }
         }
-        self.env.set_unix(unix);
+        self.env.set_unix(latest);
         self.stores.widen_to(&held);
-        let exec = &mut self.exec;
-        (exec.unit, exec.plan, exec.reply_limit, exec.asker) = prepared;
     }
 
     /// Takes the oldest part of a batch from the queue of store `id`.
@@ -134,12 +140,12 @@ impl Shard {
         }
     }
 
-    fn run_part(&mut self, part: &mut Part) {
+    fn run_part(&mut self, unit: &mut Unit, part: &mut Part) {
         let (id, mut replies) = (part.store, take(&mut part.replies));
         replies.is_abandoned = self.stores.get(id).is_abandoned;
         self.env.set_unix(part.stamp.unix);
-        self.exec.unit.is_admitted = true;
-        self.exec.unit.admitted_view = part.stamp.view;
+        unit.is_admitted = true;
+        unit.admitted_view = part.stamp.view;
         self.metrics.start_stopwatch(&self.env);
         if part.stamp.sender != self.env.id() {
             fetch(&part.steps);
@@ -159,6 +165,7 @@ impl Shard {
                 .get(at + 1)
                 .map_or(part.steps.len(), |next| next.first_step);
             self.run_steps(
+                unit,
                 part,
                 (caller, caller.first_step..end),
                 &mut progress,
@@ -171,10 +178,10 @@ impl Shard {
         // If a shutdown interrupted these requests, never report them as committed. That keeps the batch's writes to other stores out of
         // the log too.
         if !replies.is_abandoned {
-            self.serve_after(part, part.steps.len());
-            replies.dependencies = self.end_part(id, part.pinned());
+            self.serve_after(unit, part, part.steps.len());
+            replies.dependencies = self.end_part(unit, id, part.pinned());
             if self.durability.has_log() && self.is_unsettled(id) {
-                self.find_dependencies(part, &mut replies);
+                self.find_dependencies(unit, part, &mut replies);
             }
             self.unpin_part(part);
         }
@@ -194,6 +201,7 @@ impl Shard {
     /// Runs one session's batched commands on the store of `part`, and appends their replies.
     fn run_steps(
         &mut self,
+        unit: &mut Unit,
         part: &Part,
         (caller, steps): (&Caller, Range<usize>),
         at: &mut Progress,
@@ -209,10 +217,10 @@ impl Shard {
                 .saturating_add(replies.bytes.len()),
             is_exceeded: false,
         };
-        self.act_for(caller, limit);
+        unit.act_for(caller, limit);
         self.want_effects(id);
         if part.is_slow && steps.start == 0 {
-            self.announce_part_if_long(part);
+            self.announce_part_if_long(unit, part);
         }
         // If no client has to be notified of changes, the writes of many commands are buffered for the log in one go.
         let store = self.stores.get(id);
@@ -227,26 +235,27 @@ impl Shard {
             // Serving blocked clients and evicting keys overwrite the current client's state, such as its database, so it is set again
             // afterwards.
             if is_short || (step.begins_unit && self.clients.has_ready_keys()) {
-                limit = take(&mut self.exec.reply_limit);
-                self.serve_after(part, number);
+                limit = take(&mut unit.reply_limit);
+                self.serve_after(unit, part, number);
                 self.clients.advance_position(step.start);
-                may_evict &= !is_short || self.make_room_in(id);
-                self.act_for(caller, limit);
+                may_evict &= !is_short || self.make_room_in(unit, id);
+                unit.act_for(caller, limit);
                 self.want_effects(id);
             }
             if number == at.step {
-                self.record_any_effects(id);
+                self.record_any_effects(unit, id);
                 if part.stamp.sender != self.env.id() {
                     replies.prefetch_room();
                 }
-                self.unpack_steps(part, at);
+                self.unpack_steps(unit, part, at);
             }
             let spans = &at.spans[at.span..][..step.arguments.into()];
             at.span += spans.len();
             if is_observed {
-                self.run_observed_step((part, caller), (*step, spans), replies);
+                self.run_observed_step(unit, (part, caller), (*step, spans), replies);
             } else {
                 self.run_step(
+                    unit,
                     (id, defers_effects),
                     *step,
                     (input, spans, caller.version),
@@ -255,15 +264,15 @@ impl Shard {
             }
         }
 
-        self.record_any_effects(id);
-        if take(&mut self.exec.reply_limit).is_exceeded {
+        self.record_any_effects(unit, id);
+        if take(&mut unit.reply_limit).is_exceeded {
             replies.overflowed.push(caller.pipeline);
         }
     }
 
     /// Finds the arguments of the next few batched commands, and prefetches their keys.
     #[inline(never)]
-    fn unpack_steps(&mut self, part: &Part, at: &mut Progress) {
+    fn unpack_steps(&mut self, unit: &Unit, part: &Part, at: &mut Progress) {
         let mut keys = SmallVec::<[&[u8]; 2 * BATCH_KEYS]>::new();
         at.spans.clear();
         at.span = 0;
@@ -280,17 +289,7 @@ impl Shard {
             at.argument += usize::from(step.arguments);
             at.step += 1;
         }
-        self.prefetch_in(part.store, &keys);
-    }
-
-    pub(super) fn act_for(&mut self, caller: &Caller, limit: ReplyLimit) {
-        self.exec.unit.no_touch = caller.no_touch;
-        self.exec.unit.selection = caller.selection;
-        self.exec.asker = Asker {
-            connection: Some(caller.connection),
-            tracks: false,
-        };
-        self.exec.reply_limit = limit;
+        self.prefetch_in(unit, part.store, &keys);
     }
 
     fn want_effects(&mut self, id: ShardId) {
@@ -302,6 +301,7 @@ impl Shard {
     #[inline(always)]
     pub(super) fn run_step(
         &mut self,
+        unit: &mut Unit,
         (id, defers_effects): (ShardId, bool),
         step: Step,
         (input, spans, version): (&[u8], &[Span], RespVersion),
@@ -324,6 +324,7 @@ impl Shard {
         self.metrics.measure(&self.env, index, spans.len());
         if class == Class::Split(Join::ByPosition) {
             self.reply_strings(
+                unit,
                 id,
                 args().skip(1).iter(),
                 call(),
@@ -336,20 +337,19 @@ impl Shard {
             if class == Class::Script {
                 // Check memory before each script, since a batch's size does not bound what scripts allocate. Within a
                 // transaction, which is admitted as a whole, there is no check.
-                self.exec.unit.is_out_of_memory = step.share == Share::All
-                    && self.exec.unit.is_admitted
-                    && self.has_run_out_of_memory(id);
-                self.run_script(command, args(), version, &mut replies.bytes);
+                unit.is_out_of_memory =
+                    step.share == Share::All && unit.is_admitted && self.has_run_out_of_memory(id);
+                self.run_script(unit, command, args(), version, &mut replies.bytes);
                 replies.is_abandoned = self.stores.latched(id).is_abandoned;
-                if self.exec.unit.is_admitted && self.may_run_out_of_memory() {
+                if unit.is_admitted && self.may_run_out_of_memory() {
                     self.stores.report(id);
                 }
             } else {
                 let out = &mut replies.bytes;
                 let ran = if defers_effects {
-                    self.call_engine(id, call(), out)
+                    self.call_engine(unit, id, call(), out)
                 } else {
-                    self.run_and_record(id, call(), out)
+                    self.run_and_record(unit, id, call(), out)
                 };
                 if let Err(error) = ran {
                     self.metrics.count_failed(&error);

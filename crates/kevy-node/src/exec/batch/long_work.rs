@@ -5,6 +5,7 @@
 
 use super::part::Part;
 use crate::clients::Session;
+use crate::exec::Unit;
 use crate::exec::parse::command_table::{Found, Handler};
 use crate::shard::Shard;
 use kevy_proto::command::Flags;
@@ -27,13 +28,14 @@ impl Shard {
     #[inline(never)]
     pub(in crate::exec) fn announce_if_long(
         &mut self,
+        unit: &Unit,
         session: &Session,
         found: Found,
         args: Args<'_>,
     ) {
         // A busy store makes other pipelines fall back to running request by request. Such a fallback request must not flag its stores in
         // turn, or two pipelines could keep each other from being batched forever.
-        if session.handed_back.is_none() && self.may_take_long(found, args) {
+        if session.handed_back.is_none() && self.may_take_long(unit, found, args) {
             self.stores.hold_for_long();
         }
     }
@@ -41,34 +43,34 @@ impl Shard {
     /// Flags a store as busy if the queued requests in `part` may run long. The shard that queued them could not check the sizes of their
     /// values if the store was locked then.
     #[inline(never)]
-    pub(super) fn announce_part_if_long(&mut self, part: &Part) {
+    pub(super) fn announce_part_if_long(&mut self, unit: &Unit, part: &Part) {
         let (mut steps, mut keys) = (part.steps.iter(), part.keys(&part.stamp.input));
         if !(part.needs_pin || part.may_take_long)
             && steps.any(|step| self.may_delay_pins(step.index.into()))
-            && keys.any(|key| self.is_large(part.store, key))
+            && keys.any(|key| self.is_large(unit, part.store, key))
         {
             self.stores.hold_for_long();
         }
     }
 
-    fn may_take_long(&mut self, found: Found, args: Args<'_>) -> bool {
+    fn may_take_long(&mut self, unit: &Unit, found: Found, args: Args<'_>) -> bool {
         // Assume that a transaction is slow, since it can hold any commands.
         let Handler::Engine(command) = found.handler else {
             return true;
         };
-        let keys = self.exec.plan.keys().len();
+        let keys = unit.plan.keys().len();
         keys == 0
             || (command.flags.contains(Flags::RUNS_SCRIPT)
                 && self.scripts.analysis(command, args).may_loop)
             || (0..keys).any(|at| {
-                let (position, id) = self.exec.plan.keys()[at];
-                self.is_large(id, args.at(position))
+                let (position, id) = unit.plan.keys()[at];
+                self.is_large(unit, id, args.at(position))
             })
     }
 
     /// Whether a key of a latched store has a large value.
-    pub(in crate::exec) fn is_large(&mut self, id: ShardId, key: &[u8]) -> bool {
-        let database = self.exec.unit.selection.database;
+    pub(in crate::exec) fn is_large(&mut self, unit: &Unit, id: ShardId, key: &[u8]) -> bool {
+        let database = unit.selection.database;
         self.stores.get(id).database(database).has_pieces(key)
     }
 }

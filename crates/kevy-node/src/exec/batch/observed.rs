@@ -3,6 +3,7 @@
 
 use super::part::{Caller, Part, Replies, Step};
 use crate::clients::notifies;
+use crate::exec::Unit;
 use crate::exec::parse::command_table::Class;
 use crate::exec::run::keys::Call;
 use crate::shard::Shard;
@@ -17,6 +18,7 @@ impl Shard {
     #[inline]
     pub(super) fn run_observed_step(
         &mut self,
+        unit: &mut Unit,
         (part, caller): (&Part, &Caller),
         (step, spans): (Step, &[Span]),
         replies: &mut Replies,
@@ -37,10 +39,11 @@ impl Shard {
                 may_attach: self.exec.allows_attachments,
             };
             self.metrics.measure(&self.env, index, args.len());
-            self.run_key_by_key(id, (call, how), (input, spans), replies);
+            self.run_key_by_key(unit, id, (call, how), (input, spans), replies);
             self.end_step(step, replies);
         } else {
             self.run_step(
+                unit,
                 (id, false),
                 step,
                 (&part.stamp.input, spans, caller.version),
@@ -62,6 +65,7 @@ impl Shard {
     /// of other stores in argument order.
     fn run_key_by_key(
         &mut self,
+        unit: &mut Unit,
         id: ShardId,
         (call, how): (Call<'_>, Join),
         (input, spans): (&[u8], &[Span]),
@@ -76,13 +80,21 @@ impl Shard {
             let own: SmallVec<[Span; 3]> = spans[..1].iter().chain(key).copied().collect();
             let args = Args::new(input, &own);
             if how == Join::ByPosition {
-                self.reply_strings(id, args.skip(1).iter(), call, &mut replies.bytes, |end| {
-                    replies.ends.push(end);
-                });
+                self.reply_strings(
+                    unit,
+                    id,
+                    args.skip(1).iter(),
+                    call,
+                    &mut replies.bytes,
+                    |end| {
+                        replies.ends.push(end);
+                    },
+                );
                 continue;
             }
             reply.clear();
             match self.run_and_record(
+                unit,
                 id,
                 Call {
                     args,
@@ -106,7 +118,7 @@ impl Shard {
 
     /// Serves the blocked clients whose keys were changed by the first `steps` commands of `part`. Their replies are ordered after all
     /// notifications of the command or transaction that unblocked them, in all stores.
-    pub(super) fn serve_after(&mut self, part: &Part, steps: usize) {
+    pub(super) fn serve_after(&mut self, unit: &mut Unit, part: &Part, steps: usize) {
         if let Some(last) = part.steps[..steps]
             .last()
             .filter(|_| self.clients.has_ready_keys())
@@ -118,6 +130,6 @@ impl Shard {
                 self.clients.advance_position(transaction.end);
             }
         }
-        self.serve_waiters();
+        self.serve_waiters(unit);
     }
 }

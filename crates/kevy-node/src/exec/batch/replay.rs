@@ -5,7 +5,7 @@
 
 use super::part::{InternalWork, Part};
 use super::submit::OWNER_COST;
-use crate::clients::Asker;
+use crate::exec::Unit;
 use crate::shard::Shard;
 use crate::store::{Dependencies, Replacement, Store, Stores};
 use kevy_engine::Keyspace;
@@ -254,8 +254,6 @@ impl Shard {
             return self.start_replays(&shares, keeps_up);
         }
         self.begin_unit();
-        self.exec.unit.forget_client();
-        self.exec.asker = Asker::default();
         let (map, target) = (self.env.map(), sorter.target);
         for requests in entries.iter().map(Incoming::requests) {
             if map.shards() == 1 {
@@ -267,7 +265,7 @@ impl Shard {
             }
         }
         self.announce_routed(target);
-        self.end_unit(&mut Dependencies::default());
+        self.end_unit(&mut Unit::default(), &mut Dependencies::default());
         self.stores.release();
     }
 
@@ -322,9 +320,8 @@ impl Shard {
     pub(super) fn run_replay(&mut self, id: ShardId, replay: &Replay) -> Dependencies {
         // Keyspace events are ordered by store number, as the writes within a log entry are.
         self.clients.advance_position(id.0.into());
-        self.exec.asker = Asker::default();
         self.apply_effects(id, replay.target, &replay.effects.requests());
-        self.end_part(id, None)
+        self.end_part(&mut Unit::default(), id, None)
     }
 
     /// Replays writes on store `id`, which the caller must have locked. For writes from the primary, it also notifies clients.

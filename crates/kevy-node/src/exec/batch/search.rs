@@ -7,6 +7,7 @@ use super::collect::Kind;
 use super::part::{InternalWork, Part, Share};
 use super::{Batch, FULL_COST, Reply, Request};
 use crate::clients::{Session, State};
+use crate::exec::Unit;
 use crate::exec::parse::lookahead::Window;
 use crate::shard::Shard;
 use kevy_engine::search::Query;
@@ -124,8 +125,7 @@ impl Shard {
     /// Collects from all stores the term statistics that relevance scores need. The stores stay locked until the queries are queued, so
     /// no write comes in between.
     fn count_words(&mut self, batch: &mut Batch) -> bool {
-        self.exec.unit.wanted.clear();
-        if self.acquire_all().is_err() || !self.begin_unit() {
+        if self.acquire_all(&[]).is_err() || !self.begin_unit() {
             return false;
         }
         let mut scored = batch
@@ -143,11 +143,11 @@ impl Shard {
 
     /// Runs search queries on one store, whose latch the caller must hold. Stops at a query whose index has changed since it was parsed,
     /// or is not built yet in this store.
-    pub(super) fn run_queries(&mut self, part: &mut Part, queries: &[Arc<Query>]) {
+    pub(super) fn run_queries(&mut self, unit: &mut Unit, part: &mut Part, queries: &[Arc<Query>]) {
         let (id, replies) = (part.store, &mut part.replies);
-        (self.exec.unit.is_admitted, self.exec.unit.admitted_view) = (true, part.stamp.view);
+        (unit.is_admitted, unit.admitted_view) = (true, part.stamp.view);
         if self.durability.has_log() {
-            self.depend_on(id);
+            self.depend_on(unit, id);
         }
         self.metrics.start_stopwatch(&self.env);
         let began = self.metrics.last_reading();
@@ -164,7 +164,7 @@ impl Shard {
             self.end_step(*step, replies);
         }
         replies.search_time = self.metrics.last_reading().saturating_since(began);
-        replies.dependencies = self.end_part(id, None);
+        replies.dependencies = self.end_part(unit, id, None);
     }
 
     /// Turns the hits of all stores into replies. If a store has not run every query, the requests go back to their sessions.

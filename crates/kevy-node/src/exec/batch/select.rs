@@ -5,6 +5,7 @@ use crate::base::ConnectionKind;
 use crate::clients::ReplyMode;
 use crate::clients::Session;
 use crate::exec::BATCH_KEYS;
+use crate::exec::Unit;
 use crate::exec::admit::admission::Allowed;
 use crate::exec::parse::command_table::{Class, Found};
 use crate::exec::parse::lookahead::{Decoded, Window};
@@ -291,13 +292,14 @@ impl Shard {
     #[inline]
     pub(in crate::exec) fn may_be_slow_on(
         &mut self,
+        unit: &Unit,
         id: ShardId,
         found: Found,
         key: &[u8],
     ) -> bool {
         self.metrics.grows_with_values(found.index)
             && self.spares_clients(id)
-            && self.is_large(id, key)
+            && self.is_large(unit, id, key)
     }
 
     /// Locks store `id` so that a request can run on this shard at once. Returns false if it is locked already, or other shards' requests

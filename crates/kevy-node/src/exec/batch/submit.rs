@@ -116,7 +116,7 @@ impl Shard {
     fn enqueue(&mut self, batch: &mut Batch) -> bool {
         let pins = batch.parts().filter(|part| part.needs_pin).count()
             * usize::from(self.durability.has_log());
-        let (view, place) = (self.leased_view(), self.exec.batches.next_place());
+        let (view, place) = (self.current_view(), self.exec.batches.next_place());
         let Batch {
             parts,
             stores,

@@ -1,6 +1,6 @@
 //! `REPLCONF`, the subset of `SYNC` that backups by `redis-cli` and `kevy backup` use, and `PSYNC` for Redis replicas.
 
-mod psync;
+pub(super) mod psync;
 mod stream;
 
 use super::{Answered, NodeSpec, Outcome, ROW, integer, is, ok, text};
@@ -8,6 +8,7 @@ use crate::base::ConnectionKind;
 use crate::clients::Session;
 use crate::durability::{Dump, DumpOptions};
 use crate::exec::Intent;
+use crate::exec::Unit;
 use crate::group::Group;
 use crate::shard::Shard;
 use bytes::BytesMut;
@@ -47,7 +48,7 @@ pub(super) const COMMANDS: &[NodeSpec] = &[
         group: "server",
         complexity: "O(N) for a server with N keys",
         summary: "Sends an RDB file of this moment and closes the connection; only for backups.",
-        run: sync,
+        run: super::needs_unit,
         ..ROW
     }
     .of(Kind::Exclusive),
@@ -63,7 +64,7 @@ pub(super) const COMMANDS: &[NodeSpec] = &[
         complexity: "O(N) for a server with N keys",
         summary: "Lets a Redis or a Valkey follow this server.",
         syntax: "replicationid #offset",
-        run: psync::psync,
+        run: super::needs_unit,
         ..ROW
     }
     .of(Kind::Exclusive),
@@ -143,7 +144,7 @@ fn announced_host(value: &[u8]) -> Result<Box<str>, ErrorReply> {
 }
 
 /// `SYNC`. It runs with all stores locked, so the dump contains no partial transaction, even on a replica.
-fn sync(shard: &mut Shard, session: &mut Session, _: Args<'_>, _: &mut BytesMut) -> Answered {
+pub(super) fn sync(shard: &mut Shard, unit: &mut Unit, session: &mut Session) -> Answered {
     let role_request = session.sync.clone();
     // A client that did a replica handshake expects a replication stream after the file, which `SYNC` does not provide.
     if !role_request.is_for_backup && (role_request.knows_mark || role_request.port != 0) {
@@ -172,6 +173,7 @@ fn sync(shard: &mut Shard, session: &mut Session, _: Args<'_>, _: &mut BytesMut)
         .all_shards()
         .find(|id| !role_request.is_for_backup && session.peer.door == ConnectionKind::Shard(*id));
     let mut dump = shard.begin_dump_for(
+        unit,
         session,
         DumpOptions {
             only_shard,
@@ -191,7 +193,7 @@ fn refusal_of_listener(session: &Session) -> Option<ErrorReply> {
 }
 
 impl Shard {
-    fn begin_dump_for(&mut self, session: &Session, options: DumpOptions) -> Dump {
+    fn begin_dump_for(&mut self, unit: &mut Unit, session: &Session, options: DumpOptions) -> Dump {
         let limits = self.env.settings().server.client_output_buffer_limit;
         let options = DumpOptions {
             omits_keys: session.sync.omits_keys,
@@ -201,7 +203,7 @@ impl Shard {
         };
         // Like any read, the dump waits until no crash or failover can undo what it shows.
         for id in self.env.all_shards() {
-            self.depend_on(id);
+            self.depend_on(unit, id);
         }
         Dump::begin(&self.env, &mut self.stores, &mut self.scripts, options)
     }

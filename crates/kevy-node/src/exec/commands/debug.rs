@@ -187,6 +187,7 @@ fn populate(
     shard.durability.note_unlogged_keys();
     shard.populate(
         (None, session.selection.database),
+        session.asker().connection,
         count,
         prefix,
         value_bytes,

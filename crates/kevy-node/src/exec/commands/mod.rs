@@ -37,10 +37,11 @@ mod transaction;
 use super::observation::Observed;
 use super::query::{Answer, Finish, Query};
 use crate::clients::Session;
+use crate::exec::Unit;
 use crate::shard::Shard;
 use bytes::BytesMut;
 use kevy_engine::number::integer;
-use kevy_proto::command::{Flags, Keys, Placement, Row, Spec};
+use kevy_proto::command::{Flags, Keys, Kind, Placement, Row, Spec};
 use kevy_proto::resp::{Args, Encoder, ErrorReply};
 use std::sync::LazyLock;
 
@@ -131,6 +132,35 @@ pub(crate) const HELP: NodeSpec = NodeSpec {
 
 fn without_subcommand(_: &mut Shard, _: &mut Session, _: Args<'_>, _: &mut BytesMut) -> Answered {
     Err(ErrorReply::Syntax)
+}
+
+/// The handler in the rows of the commands that [`Shard::run_node_command`] calls with the unit.
+fn needs_unit(_: &mut Shard, _: &mut Session, _: Args<'_>, _: &mut BytesMut) -> Answered {
+    Err(ErrorReply::text(
+        "ERR this command runs only within a request",
+    ))
+}
+
+impl Shard {
+    /// Calls the handler of a node command. The few that need the unit are named here, because the public [`Run`] cannot pass it.
+    #[inline]
+    pub(in crate::exec) fn run_node_command(
+        &mut self,
+        unit: &mut Unit,
+        command: &NodeCommand,
+        session: &mut Session,
+        args: Args<'_>,
+        reply: &mut BytesMut,
+    ) -> Answered {
+        match (command.kind(), command.name) {
+            (Kind::Exec, _) => transaction::exec(self, unit, session, reply),
+            (Kind::Time, _) => server::time(unit.unix_micros(&self.env), session, reply),
+            (Kind::Exclusive, "sync") => backup::sync(self, unit, session),
+            (Kind::Exclusive, "psync") => backup::psync::psync(self, unit, session, args),
+            (Kind::Exclusive, "library") => scope::library(self, unit, session, args, reply),
+            _ => (command.run)(self, session, args, reply),
+        }
+    }
 }
 
 /// The flags of commands that are allowed while the data is loading or stale.

@@ -2,6 +2,7 @@
 
 use super::{ADMIN, ALWAYS, Answered, HELP, NodeSpec, Outcome, ROW, help, is};
 use crate::clients::{Session, State};
+use crate::exec::Unit;
 use crate::exec::control::query::{Answer, Finish, Query};
 use crate::scopes::ScopeRequest;
 use crate::shard::Shard;
@@ -50,7 +51,7 @@ pub(super) const COMMANDS: &[NodeSpec] = &[
                 flags: CHANGES.with(Flags::NO_MULTI),
                 summary: "An internal command with which a member passes a function library or search index on.",
                 syntax: "name #changed-at [code]",
-                run: library,
+                run: super::needs_unit,
                 ..SCOPES
             }
             .of(Kind::Exclusive),
@@ -170,8 +171,9 @@ fn publish(
 }
 
 /// `SCOPE LIBRARY name changed-at [code]`. A missing `code` means that the library was deleted.
-fn library(
+pub(super) fn library(
     shard: &mut Shard,
+    unit: &mut Unit,
     session: &mut Session,
     args: Args<'_>,
     reply: &mut BytesMut,
@@ -185,7 +187,7 @@ fn library(
         at: changed_at.ok_or(ErrorReply::NotInteger)?,
         code: args.get(4).map(Bytes::copy_from_slice),
     };
-    shard.adopt_library(&change)?;
+    shard.adopt_library(unit, &change)?;
     super::ok(session, reply)
 }
 

@@ -45,7 +45,7 @@ pub(super) const COMMANDS: &[NodeSpec] = &[
         since: "2.6.0",
         summary: "Reads the server's clock, in seconds and microseconds.",
         tips: &[Tip::RandomOutput],
-        run: time,
+        run: super::needs_unit,
         ..SERVER
     }
     .of(Kind::Time),
@@ -129,8 +129,7 @@ pub(super) const COMMANDS: &[NodeSpec] = &[
     },
 ];
 
-fn time(shard: &mut Shard, session: &mut Session, _: Args<'_>, reply: &mut BytesMut) -> Answered {
-    let micros = shard.unix_micros();
+pub(super) fn time(micros: i64, session: &Session, reply: &mut BytesMut) -> Answered {
     let mut reply = Encoder::new(reply, session.client.version);
     reply.array(2);
     reply.bulk_integer(micros.div_euclid(1_000_000));

@@ -2,6 +2,7 @@
 
 use super::{ALWAYS, Answered, NodeSpec, ROW, ok};
 use crate::clients::{Queue, Session};
+use crate::exec::Unit;
 use crate::exec::admit::queue::EXEC_ABORTED;
 use crate::shard::Shard;
 use bytes::BytesMut;
@@ -34,7 +35,7 @@ pub(super) const COMMANDS: &[NodeSpec] = &[
         since: "1.2.0",
         complexity: "That of the queued commands",
         summary: "Runs the queued commands atomically.",
-        run: exec,
+        run: super::needs_unit,
         ..TRANSACTION
     }
     .of(Kind::Exec),
@@ -77,7 +78,12 @@ fn multi(_: &mut Shard, session: &mut Session, _: Args<'_>, reply: &mut BytesMut
     ok(session, reply)
 }
 
-fn exec(shard: &mut Shard, session: &mut Session, _: Args<'_>, reply: &mut BytesMut) -> Answered {
+pub(super) fn exec(
+    shard: &mut Shard,
+    unit: &mut Unit,
+    session: &mut Session,
+    reply: &mut BytesMut,
+) -> Answered {
     let Some(queue) = session.queue.take() else {
         return Err(ErrorReply::text("ERR EXEC without MULTI"));
     };
@@ -85,7 +91,7 @@ fn exec(shard: &mut Shard, session: &mut Session, _: Args<'_>, reply: &mut Bytes
         shard.clients.unwatch_all(&shard.env, session);
         return Err(EXEC_ABORTED);
     }
-    shard.exec(session, &queue, reply)
+    shard.exec(unit, session, &queue, reply)
 }
 
 fn discard(

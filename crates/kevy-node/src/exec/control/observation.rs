@@ -3,7 +3,7 @@
 use crate::metrics::{Event, Histograms, Latencies, SlowRequest};
 use crate::shard::Shard;
 use kevy_engine::keyspace::Expiry;
-use kevy_proto::ids::ShardId;
+use kevy_proto::ids::{ConnectionId, ShardId};
 use kevy_proto::slot::slot_of;
 use std::time::Duration;
 
@@ -82,7 +82,7 @@ impl Shard {
                 value_bytes,
             } => {
                 self.own_store();
-                self.populate((Some(self.env.id()), 0), count, &prefix, value_bytes);
+                self.populate((Some(self.env.id()), 0), None, count, &prefix, value_bytes);
                 Observed::Done
             }
         }
@@ -93,6 +93,7 @@ impl Shard {
     pub(in crate::exec) fn populate(
         &mut self,
         (only, database): (Option<ShardId>, u32),
+        by: Option<ConnectionId>,
         count: u64,
         prefix: &[u8],
         value_bytes: Option<usize>,
@@ -113,12 +114,8 @@ impl Shard {
                 value.resize(length, 0);
             }
             keyspace.set_string(&key, &value, Expiry::Never, self.env.now(), effects);
-            self.clients.announce_effects(
-                &self.env,
-                &mut self.stores,
-                id,
-                self.exec.asker.connection,
-            );
+            self.clients
+                .announce_effects(&self.env, &mut self.stores, id, by);
         }
     }
 }

@@ -9,6 +9,7 @@ use super::query::{Answer, Finish, Query};
 use super::summary::StoreFigures;
 use crate::base::Slot;
 use crate::clients::{Session, State, UNBLOCKED};
+use crate::exec::Unit;
 use crate::exec::control::{ControlMessage, ControlRequest};
 use crate::replication::FollowerWait;
 use crate::shard::Shard;
@@ -260,6 +261,7 @@ impl Shard {
     /// query with the reply so far.
     pub(in crate::exec) fn ask_within_exec(
         &mut self,
+        unit: &mut Unit,
         session: &Session,
         query: Query,
         mut finish: Finish,
@@ -288,7 +290,7 @@ impl Shard {
                 finish.call(shard, slot, answers, reply);
             });
         }
-        self.exec.reply_limit.spend(reply.len());
+        unit.reply_limit.spend(reply.len());
         Some(Asking {
             before: reply.split(),
             question: Question::Query(query),

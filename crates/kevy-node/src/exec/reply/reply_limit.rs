@@ -3,6 +3,7 @@
 //! As in Redis, the command, script or transaction runs to its end, the rest of its reply is dropped, and the client is closed.
 
 use crate::clients::{ReplyOrder, Session};
+use crate::exec::Unit;
 use crate::shard::Shard;
 
 /// No reply is truncated below this size, whatever the output limit. Merging the partial replies of several stores needs their RESP
@@ -56,11 +57,11 @@ impl Shard {
 
     /// The reply size limit for the running command. Replies to `redis.call` are unlimited, since they are not client output.
     #[inline]
-    pub(in crate::exec) fn command_reply_limit(&self) -> usize {
+    pub(in crate::exec) fn command_reply_limit(&self, unit: &Unit) -> usize {
         if self.scripts.is_running() {
             usize::MAX
         } else {
-            self.exec.reply_limit.bytes.max(UNCUT_BYTES)
+            unit.reply_limit.bytes.max(UNCUT_BYTES)
         }
     }
 }

@@ -2,44 +2,56 @@
 
 use crate::base::ConnectionKind;
 use crate::clients::Session;
+use crate::exec::Unit;
 use crate::shard::Shard;
 use kevy_engine::Command;
 use kevy_engine::executor::Reach;
 use kevy_proto::resp::{Args, ErrorReply};
 
-impl Shard {
-    /// Finds the stores of a command's keys.
-    #[inline]
-    pub(in crate::exec) fn plan(&mut self, command: &Command, args: Args<'_>) -> Reach {
-        self.exec
-            .plan
-            .locate(command, args, self.env.map(), self.env.id())
-    }
-
+impl Unit {
     /// Whether the current command has one key, and came to the port of a shard that does not own it.
     #[inline]
     fn is_at_other_port(&self, session: &Session) -> bool {
-        matches!((session.peer.door, self.exec.plan.keys()), (ConnectionKind::Shard(door), [(_, owner)]) if door != *owner)
-    }
-
-    /// Decides whether the current command gets `-MOVED`. The answer is kept, because the master may change before the command runs.
-    #[inline]
-    pub(in crate::exec) fn decide_redirection(&mut self, session: &Session) -> bool {
-        if !self.is_at_other_port(session) {
-            return false;
-        }
-        self.exec.serves_all_slots = self.has_other_slots_than_master();
-        !self.exec.serves_all_slots
+        matches!((session.peer.door, self.plan.keys()), (ConnectionKind::Shard(door), [(_, owner)]) if door != *owner)
     }
 
     /// Whether the current command gets `-MOVED`, as [`Shard::decide_redirection`] has decided.
     #[inline]
     pub(in crate::exec) fn is_redirected(&self, session: &Session) -> bool {
-        self.is_at_other_port(session) && !self.exec.serves_all_slots
+        self.is_at_other_port(session) && !self.serves_all_slots
+    }
+}
+
+impl Shard {
+    /// Finds the stores of a command's keys.
+    #[inline]
+    pub(in crate::exec) fn plan(
+        &self,
+        unit: &mut Unit,
+        command: &Command,
+        args: Args<'_>,
+    ) -> Reach {
+        unit.plan
+            .locate(command, args, self.env.map(), self.env.id())
     }
 
-    /// The `MOVED` error for a command for which [`Shard::is_redirected`] is true.
-    pub(in crate::exec) fn redirection(&self, session: &Session, args: Args<'_>) -> ErrorReply {
-        self.moved(session, args.at(self.exec.plan.keys()[0].0))
+    /// Decides whether the current command gets `-MOVED`. The answer is kept, because the master may change before the command runs.
+    #[inline]
+    pub(in crate::exec) fn decide_redirection(&self, unit: &mut Unit, session: &Session) -> bool {
+        if !unit.is_at_other_port(session) {
+            return false;
+        }
+        unit.serves_all_slots = self.has_other_slots_than_master();
+        !unit.serves_all_slots
+    }
+
+    /// The `MOVED` error for a command for which [`Unit::is_redirected`] is true.
+    pub(in crate::exec) fn redirection(
+        &self,
+        unit: &Unit,
+        session: &Session,
+        args: Args<'_>,
+    ) -> ErrorReply {
+        self.moved(session, args.at(unit.plan.keys()[0].0))
     }
 }

@@ -3,6 +3,7 @@
 use super::forward::{may_write, push_keys};
 use crate::base::ConnectionKind;
 use crate::clients::Session;
+use crate::exec::Unit;
 use crate::exec::parse::command_table::{Found, Handler};
 use crate::exec::run::keys::Call;
 use crate::group::GroupView;
@@ -113,11 +114,12 @@ impl Shard {
     /// Runs a script of a `READONLY` connection. On a follower, one that turns out to write is sent to the primary.
     pub(in crate::exec) fn run_script_or_redirect(
         &mut self,
+        unit: &mut Unit,
         session: &mut Session,
         call: Call<'_>,
     ) {
         let mut reply = BytesMut::new();
-        self.run_planned(call, &mut reply);
+        self.run_planned(unit, call, &mut reply);
         let is_refused = self.is_follower_port(session) && reply.starts_with(b"-READONLY ");
         let key = key_for_primary(
             Handler::Engine(call.command),

@@ -6,6 +6,7 @@
 use super::keys::Call;
 use crate::base::HangUpProbe;
 use crate::clients::{Asker, Mail, Selection, Session};
+use crate::exec::Unit;
 use crate::shard::Shard;
 use crate::store::Needs;
 use crate::store::{BlockedRequest, Dependencies, KeyRef};
@@ -29,7 +30,12 @@ const HUNG_UP: ErrorReply = ErrorReply::text(
 impl Shard {
     /// Runs a blocking command such as `BLPOP`, and blocks the session if there is no data for it. The caller must have found the stores
     /// of its keys.
-    pub(in crate::exec) fn run_or_block(&mut self, session: &mut Session, call: Call<'_>) {
+    pub(in crate::exec) fn run_or_block(
+        &mut self,
+        unit: &mut Unit,
+        session: &mut Session,
+        call: Call<'_>,
+    ) {
         if call.args.len() > AWAITED_KEYS_PER_CONNECTION {
             return self.reply_error(session, &ErrorReply::text("ERR too many keys to wait for"));
         }
@@ -40,7 +46,7 @@ impl Shard {
             return self.reply_error(session, &HUNG_UP);
         }
         let mut reply = BytesMut::new();
-        let Some(wait) = self.run_planned(call, &mut reply) else {
+        let Some(wait) = self.run_planned(unit, call, &mut reply) else {
             return session.finish_reply(reply);
         };
         reply.clear();
@@ -112,17 +118,17 @@ impl Shard {
     /// Serves the clients blocked on the keys that have just changed. A client's write already holds the locks for that
     /// ([`Needs`]). Expiry and eviction may not, and leave such clients to [`Shard::serve_postponed`].
     #[inline]
-    pub(in crate::exec) fn serve_waiters(&mut self) {
+    pub(in crate::exec) fn serve_waiters(&mut self, unit: &mut Unit) {
         if self.clients.has_ready_keys() {
-            self.serve_ready();
+            self.serve_ready(unit);
         }
     }
 
     #[inline(never)]
-    fn serve_ready(&mut self) {
+    fn serve_ready(&mut self, unit: &mut Unit) {
         let mut postponed = Vec::new();
         while let Some((id, key)) = self.clients.poll_ready_key() {
-            if !self.stores.reaches(id) || !self.serve_key(id, key.borrowed()) {
+            if !self.stores.reaches(id) || !self.serve_key(unit, id, key.borrowed()) {
                 postponed.push((id, key));
             }
         }
@@ -139,7 +145,7 @@ impl Shard {
         if self.is_closed() {
             self.await_opening();
         } else {
-            self.end_unit(&mut Dependencies::default());
+            self.end_unit(&mut Unit::default(), &mut Dependencies::default());
         }
         self.stores.release();
         true
@@ -155,7 +161,7 @@ impl Shard {
     }
 
     /// Serves the clients blocked on one key. Returns false if one of them needs locks that this shard does not hold.
-    fn serve_key(&mut self, id: ShardId, key: KeyRef<'_>) -> bool {
+    fn serve_key(&mut self, unit: &mut Unit, id: ShardId, key: KeyRef<'_>) -> bool {
         let (store, now) = (self.stores.get(id), self.env.now());
         store.keyspace.select(key.database);
         let mut suited = store.waiters.suited(key, store.keyspace.held(key.key), now);
@@ -172,7 +178,7 @@ impl Shard {
             if waiter.needs > self.serving_reach() {
                 return false;
             }
-            self.serve(id, &waiter);
+            self.serve(unit, id, &waiter);
         }
     }
 
@@ -209,7 +215,7 @@ impl Shard {
         Some(RequestBuffer::from_slices(words))
     }
 
-    fn serve(&mut self, id: ShardId, waiter: &BlockedRequest) {
+    fn serve(&mut self, unit: &mut Unit, id: ShardId, waiter: &BlockedRequest) {
         let mut is_waiting = waiter.is_waiting.lock();
         // A client that has hung up stays marked as waiting, so that its own shard cancels the wait when it reads the end of the input.
         if !*is_waiting || (waiter.hang_up.as_ref()).is_some_and(HangUpProbe::has_hung_up) {
@@ -222,12 +228,12 @@ impl Shard {
         let reached = narrowed.as_ref().unwrap_or(&waiter.request).args();
         let (args, began) = (waiter.request.args(), self.env.clock());
         let mut reply = BytesMut::new();
-        self.exec.asker = Asker {
+        unit.asker = Asker {
             connection: Some(waiter.connection),
             tracks: false,
         };
-        self.exec.unit.no_touch = waiter.no_touch;
-        self.exec.unit.selection = Selection {
+        unit.no_touch = waiter.no_touch;
+        unit.selection = Selection {
             database: waiter.database,
             is_refused: false,
         };
@@ -240,7 +246,7 @@ impl Shard {
             self.metrics.stats().count_error(&error);
             Encoder::new(&mut reply, waiter.version).error(&error);
         } else if self
-            .run_command(waiter.command, reached, waiter.version, &mut reply)
+            .run_command(unit, waiter.command, reached, waiter.version, &mut reply)
             .is_some()
         {
             return;

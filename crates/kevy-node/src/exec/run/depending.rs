@@ -1,6 +1,7 @@
 //! Finds the writes that a reply reveals, so that it waits for those and for no others.
 
 use super::keys::Call;
+use crate::exec::Unit;
 use crate::shard::Shard;
 use crate::store::Dependencies;
 use kevy_engine::Command;
@@ -24,17 +25,17 @@ impl Shard {
 
     /// Makes the reply wait for all writes to store `id`.
     #[inline]
-    pub(in crate::exec) fn depend_on(&mut self, id: ShardId) {
+    pub(in crate::exec) fn depend_on(&mut self, unit: &mut Unit, id: ShardId) {
         let epoch = self.stores.get(id).log.shown.last();
         if !self.stores.watermark().is_settled(epoch) {
-            let view = self.leased_view();
-            self.exec.unit.dependencies.add(epoch, view);
+            let view = self.leased_view(unit);
+            unit.dependencies.add(epoch, view);
         }
     }
 
     /// Makes the reply wait for the writes to `key`, which is in store `id`.
     #[inline]
-    pub(in crate::exec) fn depend_on_key(&mut self, id: ShardId, key: &[u8]) {
+    pub(in crate::exec) fn depend_on_key(&mut self, unit: &mut Unit, id: ShardId, key: &[u8]) {
         let epoch = self.stores.get(id).log.shown.index().of_key(key);
         mutant!(
             self.env,
@@ -43,51 +44,62 @@ impl Shard {
         );
         mutant!(self.env, ReadAwaitsNothing => return);
         if !self.stores.watermark().is_settled(epoch) {
-            let (scope, view) = (self.stores.scope_of(key), self.leased_view());
-            self.exec.unit.dependencies.add_of(scope, epoch, view);
+            let (scope, view) = (self.stores.scope_of(key), self.leased_view(unit));
+            unit.dependencies.add_of(scope, epoch, view);
         }
     }
 
     /// What a reply that shows function libraries must wait for.
     #[inline]
-    pub(in crate::exec) fn library_dependencies(&self) -> Dependencies {
+    pub(in crate::exec) fn library_dependencies(&self, view: Option<u64>) -> Dependencies {
         let mut dependencies = Dependencies::default();
         if let Some(epoch) = self.stores.watermark().unsettled_library_change() {
-            dependencies.add(epoch, self.leased_view());
+            dependencies.add(epoch, view);
         }
         dependencies
     }
 
     /// Makes the reply of `call` wait for the writes that it may have read from store `only`, or from all latched stores.
     #[inline]
-    pub(in crate::exec) fn depend_on_read(&mut self, only: Option<ShardId>, call: Call<'_>) {
+    pub(in crate::exec) fn depend_on_read(
+        &mut self,
+        unit: &mut Unit,
+        only: Option<ShardId>,
+        call: Call<'_>,
+    ) {
         let is_unsettled = || match only {
             Some(id) => self.is_unsettled(id),
             None => self.stores.held().iter().any(|id| self.is_unsettled(*id)),
         };
         if self.durability.has_log() && is_unsettled() {
-            self.depend_on_keys(only, call.command, call.args);
+            self.depend_on_keys(unit, only, call.command, call.args);
         }
     }
 
     #[inline(never)]
-    fn depend_on_keys(&mut self, only: Option<ShardId>, command: &Command, args: Args<'_>) {
-        let mut positions = std::mem::take(&mut self.exec.unit.key_positions);
+    fn depend_on_keys(
+        &mut self,
+        unit: &mut Unit,
+        only: Option<ShardId>,
+        command: &Command,
+        args: Args<'_>,
+    ) {
+        let mut positions = std::mem::take(&mut unit.key_positions);
         if names_all_keys(command, args, &mut positions) {
             for key in positions.iter().map(|at| args.at(*at)) {
                 let id = only.unwrap_or_else(|| self.env.map().owner_of_key(key));
                 if self.stores.reaches(id) {
-                    self.depend_on_key(id, key);
+                    self.depend_on_key(unit, id, key);
                 }
             }
         } else if let Some(id) = only {
-            self.depend_on(id);
+            self.depend_on(unit, id);
         } else {
             for at in 0..self.stores.held().len() {
-                self.depend_on(self.stores.held()[at]);
+                self.depend_on(unit, self.stores.held()[at]);
             }
         }
-        self.exec.unit.key_positions = positions;
+        unit.key_positions = positions;
     }
 
     /// Refuses a read if it would reveal an unacknowledged write that a failover or a restart may still undo.

@@ -1,6 +1,5 @@
 //! Active expiry: the owner of a store removes the keys that have expired.
 
-use crate::clients::Asker;
 use crate::metrics::latency::Event;
 use crate::shard::Shard;
 use kevy_engine::keyspace::ExpiryMode;
@@ -27,7 +26,6 @@ impl Shard {
         if self.own_store().keyspace.expiry_mode() == ExpiryMode::Hide {
             self.restore_expiry_mode();
         }
-        self.exec.asker = Asker::default();
         let expiring = self.own_store().keyspace.expires_len();
         let added = self
             .exec

@@ -1,8 +1,8 @@
 //! Gives the `kevy-member` state machine access to the stores. It reads scopes for followers and applies other writers'
 //! changes, in atomic steps.
 
-use crate::clients::Asker;
 use crate::exec::Intent;
+use crate::exec::Unit;
 use crate::scopes::Scoping;
 use crate::shard::Shard;
 use crate::store::Dependencies;
@@ -17,8 +17,8 @@ use std::time::Duration;
 /// write in the iteration would trigger another step.
 const TIME_PER_TURN: Duration = Duration::from_millis(1);
 
-/// A shard that has latched all stores.
-struct Lent<'a>(&'a mut Shard);
+/// A shard that has latched all stores, and the unit in which it works.
+struct Lent<'a>(&'a mut Shard, &'a mut Unit);
 
 impl Shard {
     /// Whether this node can currently apply and log other members' writes.
@@ -47,12 +47,12 @@ impl Shard {
             && !self.is_closed()
             && let Some(mut control) = self.scopes.as_deref_mut().and_then(Scoping::take_control)
         {
-            self.exec.asker = Asker::default();
+            let unit = &mut Unit::default();
             self.stores.effects().want(true);
             let (may_write, now) = (self.may_follow(), self.env.now());
-            control.member().work(&mut Lent(self), may_write, now);
+            control.member().work(&mut Lent(self, unit), may_write, now);
             // The changes applied in this step may unblock clients and cause notifications.
-            self.end_unit(&mut Dependencies::default());
+            self.end_unit(unit, &mut Dependencies::default());
             if let Some(scoping) = &mut self.scopes {
                 scoping.put_control(control);
             }
@@ -82,7 +82,7 @@ impl kevy_member::Stores for Lent<'_> {
     }
 
     fn record(&mut self, index: usize) {
-        self.0.record_effects(ShardId(index as u16));
+        self.0.record_effects(self.1, ShardId(index as u16));
     }
 
     fn set_flushing(&mut self, is_flushing: bool) {
@@ -107,10 +107,10 @@ impl kevy_member::Stores for Lent<'_> {
         if is_piece {
             stores.suspend_huge_pages();
             let shown = self.0.held_store(0).log.shown.last();
-            self.0.commit_staged();
+            self.0.commit_staged(self.1);
             self.0.held_store(0).log.shown.hide_behind(shown);
         }
-        self.0.end_unit(&mut Dependencies::default());
+        self.0.end_unit(self.1, &mut Dependencies::default());
     }
 
     fn has_room(&mut self) -> bool {
@@ -136,7 +136,7 @@ impl kevy_member::group::Host for Lent<'_> {
     }
 
     fn adopt_definition(&mut self, change: &NamedChange) -> bool {
-        self.0.adopt_library(change).is_ok()
+        self.0.adopt_library(self.1, change).is_ok()
     }
 
     fn log_note(&mut self, note: &Note) {
@@ -163,7 +163,7 @@ impl kevy_member::group::Host for Lent<'_> {
                 shard.stores.suspend_huge_pages();
             } else {
                 shard.stores.show(id, None, epoch);
-                shard.depend_on(id);
+                shard.depend_on(self.1, id);
             }
             shard.stores.drop_logged(id);
         }

@@ -1,5 +1,6 @@
 //! Runs an engine command on the latched stores of its keys.
 
+use crate::exec::Unit;
 use crate::shard::Shard;
 use bytes::BytesMut;
 use kevy_engine::executor::{Ran, Reach};
@@ -31,19 +32,20 @@ impl Shard {
     /// Runs a command of an `EXEC`, a script or a blocked client, and appends its reply. Returns the wait condition if it would block.
     pub(in crate::exec) fn run_command(
         &mut self,
+        unit: &mut Unit,
         command: &'static Command,
         args: Args<'_>,
         version: RespVersion,
         out: &mut BytesMut,
     ) -> Option<Box<Wait>> {
-        self.plan(command, args);
+        self.plan(unit, command, args);
         // If static analysis wrongly found that a script uses only its declared keys, fail the script instead of
         // panicking on an unlatched store.
         let is_confined = !self.stores.is_exclusive();
         mutant!(self.env, HalfRunScript if !self.stores.held().is_empty(), is_confined = true);
         if is_confined
             && self.scripts.is_running()
-            && self.exec.plan.stores().any(|id| !self.stores.holds(id))
+            && unit.plan.stores().any(|id| !self.stores.holds(id))
         {
             Encoder::new(out, version).error(&ErrorReply::text(
                 "ERR the script used a key that is not in KEYS",
@@ -51,6 +53,7 @@ impl Shard {
             return None;
         }
         self.run_planned(
+            unit,
             Call {
                 command,
                 args,
@@ -61,10 +64,11 @@ impl Shard {
         )
     }
 
-    /// As [`Shard::run_command`], for a command whose keys were already mapped to their stores in `exec.plan`.
+    /// As [`Shard::run_command`], for a command whose keys were already mapped to their stores in the unit's plan.
     #[inline]
     pub(in crate::exec) fn run_planned(
         &mut self,
+        unit: &mut Unit,
         call: Call<'_>,
         out: &mut BytesMut,
     ) -> Option<Box<Wait>> {
@@ -75,37 +79,37 @@ impl Shard {
             ..
         } = call;
         if command.flags.contains(Flags::RUNS_SCRIPT) {
-            self.run_script(command, args, version, out);
+            self.run_script(unit, command, args, version, out);
             return None;
         }
-        let ran = match (self.exec.plan.reach(), command.placement) {
+        let ran = match (unit.plan.reach(), command.placement) {
             (_, Placement::EveryShard(_))
-                if let Some(id) = self.exec.unit.scanned_store
+                if let Some(id) = unit.scanned_store
                     && command.kind() == Kind::Enumerate =>
             {
-                self.run_on(id, call, out)
+                self.run_on(unit, id, call, out)
             }
-            (_, Placement::EveryShard(_)) => self.run_sharded(call, out),
+            (_, Placement::EveryShard(_)) => self.run_sharded(unit, call, out),
             (Reach::One(id), placement) => {
                 if matches!(placement, Placement::Split(_)) {
-                    self.prefetch_keys_in(id, command, args);
+                    self.prefetch_keys_in(unit, id, command, args);
                 }
-                self.run_on(id, call, out)
+                self.run_on(unit, id, call, out)
             }
-            (_, Placement::Cursor(_)) => self.run_scan(call.for_part(), out),
+            (_, Placement::Cursor(_)) => self.run_scan(unit, call.for_part(), out),
             _ if command.kind() == Kind::MultiGet => {
-                self.run_mget(call, out);
+                self.run_mget(unit, call, out);
                 Ok(None)
             }
-            (Reach::Several | Reach::Any, _) => self.run_sharded(call, out),
+            (Reach::Several | Reach::Any, _) => self.run_sharded(unit, call, out),
         };
-        if self.exec.asker.tracks {
+        if unit.asker.tracks {
             self.clients.remember_reads(
                 &self.env,
                 &mut self.stores,
                 command,
                 args,
-                self.exec.asker.connection,
+                unit.asker.connection,
             );
         }
         ran.unwrap_or_else(|error| {
@@ -118,6 +122,7 @@ impl Shard {
     #[inline]
     pub(in crate::exec) fn run_on(
         &mut self,
+        unit: &mut Unit,
         id: ShardId,
         call: Call<'_>,
         out: &mut BytesMut,
@@ -126,8 +131,8 @@ impl Shard {
         self.stores
             .effects()
             .want(is_observed || self.durability.has_log());
-        let ran = self.run_and_record(id, call, out);
-        self.depend_on_read(Some(id), call);
+        let ran = self.run_and_record(unit, id, call, out);
+        self.depend_on_read(unit, Some(id), call);
         ran
     }
 
@@ -136,42 +141,44 @@ impl Shard {
     #[inline]
     pub(in crate::exec) fn run_and_record(
         &mut self,
+        unit: &mut Unit,
         id: ShardId,
         call: Call<'_>,
         out: &mut BytesMut,
     ) -> Ran {
-        let asker = self.exec.asker;
-        let ran = self.call_engine(id, call, out);
-        self.record_any_effects(id);
-        self.exec.asker = asker;
+        let asker = unit.asker;
+        let ran = self.call_engine(unit, id, call, out);
+        self.record_any_effects(unit, id);
+        unit.asker = asker;
         ran
     }
 
     #[inline]
-    pub(in crate::exec) fn record_any_effects(&mut self, id: ShardId) {
+    pub(in crate::exec) fn record_any_effects(&mut self, unit: &Unit, id: ShardId) {
         let (store, effects) = self.stores.with_effects(id);
         if effects.changes() > 0 || !effects.is_empty() || store.keyspace.has_events() {
-            self.record_effects(id);
+            self.record_effects(unit, id);
         }
     }
 
-    /// Runs a command, but leaves it to the caller to log its writes and to notify clients. Afterwards `exec.asker` names the connection
+    /// Runs a command, but leaves it to the caller to log its writes and to notify clients. Afterwards `unit.asker` names the connection
     /// that caused them.
     #[expect(clippy::inline_always, reason = "the call costs as much as the body")]
     #[inline(always)]
     pub(in crate::exec) fn call_engine(
         &mut self,
+        unit: &mut Unit,
         id: ShardId,
         call: Call<'_>,
         out: &mut BytesMut,
     ) -> Ran {
-        let limit = self.command_reply_limit();
-        self.exec.unit.has_written |= call.command.is_write();
+        let limit = self.command_reply_limit(unit);
+        unit.has_written |= call.command.is_write();
         let (store, effects) = self.stores.with_effects(id);
-        let keyspace = store.database(self.exec.unit.selection.database);
+        let keyspace = store.database(unit.selection.database);
         keyspace.set_database_count(self.env.databases());
         let expired_before = keyspace.stats().expired;
-        keyspace.set_touching(!self.exec.unit.no_touch);
+        keyspace.set_touching(!unit.no_touch);
         let mut context = Context {
             keyspace,
             reply: Encoder::new(out, call.version)
@@ -182,43 +189,51 @@ impl Shard {
             wait: None,
         };
         let ran = context.run(call.command, call.args);
-        self.exec.reply_limit.is_exceeded |= context.reply.is_over_limit();
+        unit.reply_limit.is_exceeded |= context.reply.is_over_limit();
         if context.keyspace.stats().expired != expired_before || !call.command.is_write() {
             // Expiry is not caused by the connection, which therefore gets the invalidation even
             // under `NOLOOP`.
-            self.exec.asker.connection = None;
+            unit.asker.connection = None;
         }
         ran.map(|()| context.wait)
     }
 
     /// Runs a multi-store `MGET`. It is frequent enough for a dedicated loop that writes straight to the reply.
-    fn run_mget(&mut self, call: Call<'_>, out: &mut BytesMut) {
-        let plan = std::mem::take(&mut self.exec.plan);
+    fn run_mget(&mut self, unit: &mut Unit, call: Call<'_>, out: &mut BytesMut) {
+        let plan = std::mem::take(&mut unit.plan);
         let keys = plan.keys();
-        self.prefetch_keys(call.args, keys.iter().copied());
+        self.prefetch_keys(unit, call.args, keys.iter().copied());
         Encoder::new(out, call.version).array(keys.len());
         self.stores.effects().want(true);
         for &(position, id) in keys {
-            self.reply_strings(id, [call.args.at(position)].into_iter(), call, out, |_| {});
+            self.reply_strings(
+                unit,
+                id,
+                [call.args.at(position)].into_iter(),
+                call,
+                out,
+                |_| {},
+            );
         }
-        self.depend_on_read(None, call);
-        self.exec.plan = plan;
+        self.depend_on_read(unit, None, call);
+        unit.plan = plan;
     }
 
     /// Appends the `MGET` elements for keys of one store, and calls `end` with the end offset of each.
     #[inline]
     pub(in crate::exec) fn reply_strings<'a>(
         &mut self,
+        unit: &mut Unit,
         id: ShardId,
         keys: impl ExactSizeIterator<Item = &'a [u8]>,
         call: Call<'_>,
         out: &mut BytesMut,
         mut end: impl FnMut(usize),
     ) {
-        let (limit, now) = (self.command_reply_limit(), self.env.now());
+        let (limit, now) = (self.command_reply_limit(unit), self.env.now());
         let (store, effects) = self.stores.with_effects(id);
-        let keyspace = store.database(self.exec.unit.selection.database);
-        keyspace.set_touching(!self.exec.unit.no_touch);
+        let keyspace = store.database(unit.selection.database);
+        keyspace.set_touching(!unit.no_touch);
         let mut hints = self.exec.prefetcher.take_hints(keys.len()).iter();
         for key in keys {
             let mut reply = Encoder::new(out, call.version)
@@ -228,15 +243,15 @@ impl Shard {
             if entry.is_none_or(|entry| entry.reply_string(&mut reply).is_err()) {
                 reply.null();
             }
-            self.exec.reply_limit.is_exceeded |= reply.is_over_limit();
+            unit.reply_limit.is_exceeded |= reply.is_over_limit();
             end(out.len());
         }
         if keyspace.has_events() || !effects.is_empty() {
             // The only effects of `MGET` are expirations. The client did not cause them, so `asker` is cleared and
             // `NOLOOP` does not hide their invalidations.
-            let asker = std::mem::take(&mut self.exec.asker);
-            self.record_effects(id);
-            self.exec.asker = asker;
+            let asker = std::mem::take(&mut unit.asker);
+            self.record_effects(unit, id);
+            unit.asker = asker;
         }
     }
 }

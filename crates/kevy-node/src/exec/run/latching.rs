@@ -16,10 +16,9 @@ pub(in crate::exec) enum Unavailable {
 }
 
 impl Shard {
-    /// Latches the stores that the request needs, unless another shard holds one of them.
+    /// Latches the `wanted` stores, unless another shard holds one of them.
     #[inline]
-    pub(in crate::exec) fn try_acquire(&mut self) -> bool {
-        let wanted = &self.exec.unit.wanted;
+    pub(in crate::exec) fn try_acquire(&mut self, wanted: &[ShardId]) -> bool {
         if !self.env.is_contended(wanted) && wanted.iter().all(|id| self.stores.try_latch(*id)) {
             return true;
         }
@@ -28,37 +27,43 @@ impl Shard {
         false
     }
 
-    /// Latches the stores that the request needs. A command that may block on keys of several stores also takes the global lock.
+    /// Latches the `wanted` stores. A command that may block on keys of several stores also takes the global lock.
     #[inline]
-    pub(in crate::exec) fn acquire(&mut self, may_wait: bool) -> Result<(), Unavailable> {
-        let wanted = &self.exec.unit.wanted;
+    pub(in crate::exec) fn acquire(
+        &mut self,
+        wanted: &[ShardId],
+        may_wait: bool,
+    ) -> Result<(), Unavailable> {
         let is_wide = wanted.iter().any(|id| *id != wanted[0]);
-        if self.try_acquire() && (!(is_wide && may_wait) || self.stores.try_permit()) {
+        if self.try_acquire(wanted) && (!(is_wide && may_wait) || self.stores.try_permit()) {
             return Ok(());
         }
-        if let (false, Some(&id)) = (is_wide, self.exec.unit.wanted.first()) {
+        if let (false, Some(&id)) = (is_wide, wanted.first()) {
             return self.wait_for_store(id);
         }
         self.metrics.stats().transactions_in_order += 1;
-        self.acquire_in_order()
+        self.acquire_in_order(wanted)
     }
 
-    /// Takes the global lock, and then latches the stores that the request needs. Only that lock's holder may wait for several latches.
-    pub(in crate::exec) fn acquire_in_order(&mut self) -> Result<(), Unavailable> {
+    /// Takes the global lock, and then latches the `wanted` stores. Only that lock's holder may wait for several latches.
+    pub(in crate::exec) fn acquire_in_order(
+        &mut self,
+        wanted: &[ShardId],
+    ) -> Result<(), Unavailable> {
         self.acquire_permit()?;
-        for at in 0..self.exec.unit.wanted.len() {
-            self.wait_for_store(self.exec.unit.wanted[at])?;
+        for id in wanted {
+            self.wait_for_store(*id)?;
         }
         Ok(())
     }
 
     /// Takes the global lock and latches every store, for a request whose stores are not all known in advance.
-    pub(in crate::exec) fn acquire_all(&mut self) -> Result<(), Unavailable> {
+    pub(in crate::exec) fn acquire_all(&mut self, wanted: &[ShardId]) -> Result<(), Unavailable> {
         self.acquire_permit()?;
         if !self.stores.is_exclusive() {
             self.latch_every_store(Self::wait_for_store)?;
         }
-        for id in &self.exec.unit.wanted {
+        for id in wanted {
             self.stores.get(*id);
         }
         Ok(())

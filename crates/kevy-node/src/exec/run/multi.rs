@@ -1,6 +1,7 @@
 //! `WATCH` and `EXEC`. The queued commands run one after the other, atomically.
 
 use crate::clients::{Queue, Queued, ReplyMode, Session, State};
+use crate::exec::Unit;
 use crate::exec::admit::queue::aborted_because;
 use crate::exec::admit::refusal::STOPPING;
 use crate::exec::commands::{Answered, NodeCommand, Outcome};
@@ -65,6 +66,7 @@ impl Shard {
     /// Runs the queued commands.
     pub(in crate::exec) fn exec(
         &mut self,
+        unit: &mut Unit,
         session: &mut Session,
         queue: &Queue,
         reply: &mut BytesMut,
@@ -74,7 +76,7 @@ impl Shard {
             .iter()
             .map(|queued| self.commands.found(queued.index).handler);
         let flags = handlers.map(Handler::flags).fold(Flags::NONE, Flags::with);
-        if let Err(error) = self.admit_access(flags, self.is_out_of_memory()) {
+        if let Err(error) = self.admit_access(flags, unit.is_out_of_memory) {
             return Err(aborted_because(&error.to_string()));
         }
         if is_hit {
@@ -87,7 +89,7 @@ impl Shard {
         session.state = State::Blocked;
         let mut questions = VecDeque::new();
         for queued in queue.iter() {
-            questions.extend(self.run_queued(session, queued, reply));
+            questions.extend(self.run_queued(unit, session, queued, reply));
             if self.exec.is_stopped {
                 // A shutdown has abandoned a script, which discards the whole transaction.
                 questions.clear();
@@ -114,6 +116,7 @@ impl Shard {
     /// Runs one queued command and appends its reply, or returns the query that other shards must answer first.
     fn run_queued(
         &mut self,
+        unit: &mut Unit,
         session: &mut Session,
         queued: &Queued,
         reply: &mut BytesMut,
@@ -129,19 +132,19 @@ impl Shard {
         let mut asking = None;
         match found.handler {
             Handler::Engine(command) => {
-                _ = self.run_command(command, args, session.client.version, reply);
+                _ = self.run_command(unit, command, args, session.client.version, reply);
             }
             Handler::Node(command) => {
-                asking = self.run_queued_on_node(session, command, args, reply);
-                self.exec.asker = session.asker();
-                self.exec.unit.selection = session.selection;
+                asking = self.run_queued_on_node(unit, session, command, args, reply);
+                unit.asker = session.asker();
+                unit.selection = session.selection;
             }
         }
         self.show(session.sender(), found, args);
         if session.client.reply_mode == ReplyMode::Off {
             reply.truncate(mark);
         }
-        let limit = &mut self.exec.reply_limit;
+        let limit = &mut unit.reply_limit;
         limit.is_exceeded |= reply.len() > limit.bytes;
         if limit.is_exceeded {
             limit.bytes = 0;
@@ -156,6 +159,7 @@ impl Shard {
 
     fn run_queued_on_node(
         &mut self,
+        unit: &mut Unit,
         session: &mut Session,
         command: &NodeCommand,
         args: Args<'_>,
@@ -168,14 +172,14 @@ impl Shard {
         let answered = if command.kind() == Kind::Monitor {
             Err(NO_MONITOR)
         } else {
-            (command.run)(self, session, args, &mut own)
+            self.run_node_command(unit, command, session, args, &mut own)
         };
         let version = session.client.version;
         match answered {
             Ok(Outcome::Replied) => reply.extend_from_slice(&own),
             Ok(Outcome::Silent | Outcome::Later) => {}
             Ok(Outcome::Ask(query, finish)) => {
-                return self.ask_within_exec(session, query, finish, reply);
+                return self.ask_within_exec(unit, session, query, finish, reply);
             }
             Err(error) => {
                 self.metrics.count_failed(&error);

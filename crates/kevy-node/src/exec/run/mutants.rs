@@ -1,6 +1,7 @@
 //! Bugs (mutants) that the simulator injects into command execution. Without the feature `mutations` none of this runs.
 
 use super::keys::Call;
+use crate::exec::Unit;
 use crate::shard::Shard;
 use bytes::BytesMut;
 use kevy_log::epochs::Records;
@@ -23,13 +24,13 @@ pub(in crate::exec) struct Mutants {
 
 impl Shard {
     /// `EarlyEpoch`: commits to a group commit that later commands join, although it was chosen before they took their latches.
-    pub(super) fn commit_to_pinned_epoch(&mut self) {
+    pub(super) fn commit_to_pinned_epoch(&mut self, unit: &mut Unit) {
         let epoch = self.pin_for_a_while();
-        self.commit_held(epoch, crate::store::ScopeSet::ALL);
+        self.commit_held(unit, epoch, crate::store::ScopeSet::ALL);
     }
 
     /// `SplitUnit`: logs the first store's writes in an earlier group commit than the others. Returns whether it could.
-    pub(super) fn split_commit(&mut self) -> bool {
+    pub(super) fn split_commit(&mut self, unit: &mut Unit) -> bool {
         let (None, &[first, _, ..]) = (self.exec.mutants.pinned, self.stores.held()) else {
             return false;
         };
@@ -38,7 +39,7 @@ impl Shard {
         if let Some(mut log) = self.durability.log() {
             log.collect(&self.env, &self.stores);
         }
-        self.commit_to_pinned_epoch();
+        self.commit_to_pinned_epoch(unit);
         true
     }
 

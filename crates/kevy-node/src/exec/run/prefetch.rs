@@ -3,6 +3,7 @@
 use crate::base::ConnectionKind;
 use crate::base::Slot;
 use crate::clients::Session;
+use crate::exec::Unit;
 use crate::exec::parse::command_table::Class;
 use crate::exec::parse::lookahead::Window;
 use crate::shard::Shard;
@@ -146,6 +147,7 @@ impl Shard {
     #[inline]
     pub(in crate::exec) fn prefetch_keys(
         &mut self,
+        unit: &Unit,
         args: Args<'_>,
         keys: impl Iterator<Item = (usize, ShardId)>,
     ) {
@@ -157,7 +159,7 @@ impl Shard {
             prefetcher.covered_commands -= 1;
             return;
         }
-        let database = self.exec.unit.selection.database;
+        let database = unit.selection.database;
         for (position, id) in keys.take(COMMAND_KEYS) {
             if prefetcher.keys.len() == BATCH_KEYS {
                 prefetcher.finish(&self.stores);
@@ -173,6 +175,7 @@ impl Shard {
     #[inline(never)]
     pub(in crate::exec) fn prefetch_keys_in(
         &mut self,
+        unit: &Unit,
         id: ShardId,
         command: &Command,
         args: Args<'_>,
@@ -182,19 +185,16 @@ impl Shard {
             && args.len() > first + step
         {
             let positions = (first..args.len()).step_by(step);
-            self.prefetch_keys(args, positions.map(|position| (position, id)));
+            self.prefetch_keys(unit, args, positions.map(|position| (position, id)));
         }
     }
 
     /// Prefetches keys of store `id`, the only store in use.
     #[inline]
-    pub(in crate::exec) fn prefetch_in(&mut self, id: ShardId, keys: &[&[u8]]) {
+    pub(in crate::exec) fn prefetch_in(&mut self, unit: &Unit, id: ShardId, keys: &[&[u8]]) {
         let prefetcher = &mut self.exec.prefetcher;
         if prefetcher.is_worthwhile {
-            let keyspace = self
-                .stores
-                .get(id)
-                .database(self.exec.unit.selection.database);
+            let keyspace = self.stores.get(id).database(unit.selection.database);
             let keys = keys
                 .iter()
                 .take(COMMAND_KEYS)

@@ -397,10 +397,8 @@ impl Shard {
 
     fn latch_for_staging(&mut self, source: ShardId, destination: ShardId) -> bool {
         self.stores.release();
-        self.exec.unit.wanted.clear();
-        self.exec.unit.wanted.extend([source, destination]);
         let is_latched = !self.env.config().process.scripts.is_busy()
-            && self.acquire_in_order().is_ok()
+            && self.acquire_in_order(&[source, destination]).is_ok()
             && self.begin_unit();
         is_latched && !self.is_closed() && self.may_stage()
     }

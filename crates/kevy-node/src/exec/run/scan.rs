@@ -4,6 +4,7 @@
 use super::keys::Call;
 use crate::base::ConnectionKind;
 use crate::clients::Session;
+use crate::exec::Unit;
 use crate::shard::Shard;
 use bytes::BytesMut;
 use kevy_engine::commands::scan_count;
@@ -23,7 +24,13 @@ impl Shard {
     }
 
     /// Runs one `SCAN` step that covers a single store.
-    fn scan_store(&mut self, id: ShardId, call: Call<'_>, out: &mut BytesMut) -> Ran {
+    fn scan_store(
+        &mut self,
+        unit: &mut Unit,
+        id: ShardId,
+        call: Call<'_>,
+        out: &mut BytesMut,
+    ) -> Ran {
         let mut request = RequestBuffer::from_slices([call.args.at(0)]);
         match read_cursor(call.args.at(1)) {
             Some(Cursor { position, .. }) => {
@@ -38,7 +45,7 @@ impl Shard {
         }
         call.args.skip(2).iter().for_each(|arg| request.push(arg));
         let (args, mut reply) = (request.args(), BytesMut::new());
-        self.run_on(id, Call { args, ..call }, &mut reply)
+        self.run_on(unit, id, Call { args, ..call }, &mut reply)
             .inspect_err(|_| out.extend_from_slice(&reply))?;
         let (cursor, keys) = cursor_and_keys(&reply);
         let goes_on = read_cursor(cursor).is_some_and(|next| next.partition == id.0);
@@ -49,9 +56,14 @@ impl Shard {
         Ok(None)
     }
 
-    pub(in crate::exec) fn run_scan(&mut self, call: Call<'_>, out: &mut BytesMut) -> Ran {
-        if let Some(id) = self.exec.unit.scanned_store {
-            return self.scan_store(id, call, out);
+    pub(in crate::exec) fn run_scan(
+        &mut self,
+        unit: &mut Unit,
+        call: Call<'_>,
+        out: &mut BytesMut,
+    ) -> Ran {
+        if let Some(id) = unit.scanned_store {
+            return self.scan_store(unit, id, call, out);
         }
         let count = scan_count(call.args).unwrap_or_default();
         let mut id = by_cursor(call.args.at(1), self.env.map(), self.env.id());
@@ -63,7 +75,7 @@ impl Shard {
                 args: request.args(),
                 ..call
             };
-            self.run_on(id, step, &mut reply)
+            self.run_on(unit, id, step, &mut reply)
                 .inspect_err(|_| out.extend_from_slice(&reply))?;
             let (cursor, keys) = cursor_and_keys(&reply);
             found += number(keys) as usize;

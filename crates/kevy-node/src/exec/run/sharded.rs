@@ -2,6 +2,7 @@
 
 use super::keys::Call;
 use crate::clients::Asker;
+use crate::exec::Unit;
 use crate::shard::Shard;
 use bytes::BytesMut;
 use kevy_engine::Keyspace;
@@ -19,6 +20,7 @@ const FLUSH_OF_OTHER_DATABASE: ErrorReply = ErrorReply::text(
 
 struct Latched<'a> {
     shard: &'a mut Shard,
+    unit: &'a mut Unit,
     call: Call<'a>,
     asker: Asker,
     /// The command changes whole databases.
@@ -26,15 +28,20 @@ struct Latched<'a> {
 }
 
 impl Shard {
-    /// Runs a command on the stores that `exec.plan` lists, and appends its reply. The caller must have latched them.
-    pub(super) fn run_sharded(&mut self, call: Call<'_>, out: &mut BytesMut) -> Ran {
+    /// Runs a command on the stores that the unit's plan lists, and appends its reply. The caller must have latched them.
+    pub(super) fn run_sharded(
+        &mut self,
+        unit: &mut Unit,
+        call: Call<'_>,
+        out: &mut BytesMut,
+    ) -> Ran {
         let Call {
             command,
             args,
             version,
             ..
         } = call;
-        if self.exec.unit.selection.is_refused && command.kind() == Kind::FlushDatabase {
+        if unit.selection.is_refused && command.kind() == Kind::FlushDatabase {
             Encoder::new(out, version).error(&FLUSH_OF_OTHER_DATABASE);
             return Err(FLUSH_OF_OTHER_DATABASE);
         }
@@ -45,15 +52,15 @@ impl Shard {
             self.admit_definition(args)
                 .inspect_err(|error| Encoder::new(out, version).error(error))?;
         }
-        let mut plan = std::mem::take(&mut self.exec.plan);
+        let mut plan = std::mem::take(&mut unit.plan);
         if matches!(command.placement, Placement::Split(_)) {
-            self.prefetch_keys(args, plan.keys().iter().copied());
+            self.prefetch_keys(unit, args, plan.keys().iter().copied());
         }
         let request = Request {
             command,
             args,
             version,
-            database: self.exec.unit.selection.database,
+            database: unit.selection.database,
             map: self.env.map(),
             now: self.env.now(),
         };
@@ -62,20 +69,21 @@ impl Shard {
         self.stores
             .set_flushing(&self.env, is_everywhere && command.is_write());
         let mut latched = Latched {
-            asker: self.exec.asker,
+            asker: unit.asker,
             shard: self,
+            unit,
             call,
             is_flush,
         };
         let ran = executor::execute(&mut latched, &mut plan, request, out);
         self.stores.set_flushing(&self.env, false);
-        self.exec.plan = plan;
+        unit.plan = plan;
         if is_flush && ran.is_ok() {
             self.clients.invalidate_all_caches(&self.env);
         } else if is_everywhere && command.group == kevy_engine::search::MODULE.group {
-            self.depend_on_read(None, call);
+            self.depend_on_read(unit, None, call);
             if command.is_write() {
-                self.share_definitions();
+                self.share_definitions(unit);
             }
         }
         ran
@@ -104,7 +112,7 @@ impl Shards for Latched<'_> {
         }
         mutant!(shard.env, PartialWrite if !self.is_flush && shard.skip_write(id, call, out)
             => return Ok(None));
-        shard.run_on(id, Call { args, ..call }, out)
+        shard.run_on(self.unit, id, Call { args, ..call }, out)
     }
 
     fn run_with_loans(
@@ -130,7 +138,7 @@ impl Shards for Latched<'_> {
         if !has_log {
             keyspace.set_rename_by_name(RenameByName::Always);
         }
-        let ran = shard.call_engine(host, self.call, out);
+        let ran = shard.call_engine(self.unit, host, self.call, out);
         let keyspace = &mut shard.stores.get(host).keyspace;
         keyspace.set_expiry_mode(mode);
         keyspace.set_rename_by_name(by_name);
@@ -139,8 +147,8 @@ impl Shards for Latched<'_> {
     }
 
     fn record_by_key(&mut self, host: ShardId) {
-        self.shard.depend_on_read(None, self.call);
-        self.shard.record_effects_by_key(host);
-        self.shard.exec.asker = self.asker;
+        self.shard.depend_on_read(self.unit, None, self.call);
+        self.shard.record_effects_by_key(self.unit, host);
+        self.unit.asker = self.asker;
     }
 }

@@ -1,6 +1,8 @@
 //! Search on a member whose key prefixes have their own writers (scopes). Index definitions are sent to the other members as function
 //! libraries are, and a query needs a local copy of every scope that its index covers.
 
+use crate::clients::Selection;
+use crate::exec::Unit;
 use crate::exec::control::ControlMessage;
 use crate::shard::Shard;
 use bytes::BytesMut;
@@ -51,9 +53,9 @@ impl Shard {
 
     /// Passes a change of the search index definitions on to the other members. All stores must be
     /// latched.
-    pub(super) fn share_definitions(&mut self) {
+    pub(super) fn share_definitions(&mut self, unit: &mut Unit) {
         if self.env.has_scopes() {
-            let at = (!self.exec.unit.is_adopting).then(|| self.unix_micros().unsigned_abs());
+            let at = (!unit.is_adopting).then(|| unit.unix_micros(&self.env).unsigned_abs());
             self.mirror_definitions(at);
             if at.is_some() {
                 self.send_control(ShardId(0), ControlMessage::LibrariesChanged);
@@ -65,25 +67,31 @@ impl Shard {
     /// false if neither has a timestamp. All stores must be latched.
     pub(in crate::exec) fn adopt_definition(
         &mut self,
+        unit: &mut Unit,
         theirs: &NamedChange,
     ) -> Result<bool, ErrorReply> {
         let feeds = Arc::clone(self.stores.feeds().ok_or(ErrorReply::Syntax)?);
-        self.exec.unit.is_adopting = true;
+        unit.is_adopting = true;
         let adopted = feeds
             .definitions()
-            .adopt(theirs, &mut |request| self.define_index(request));
-        self.exec.unit.is_adopting = false;
+            .adopt(theirs, &mut |request| self.define_index(unit, request));
+        unit.is_adopting = false;
         adopted
     }
 
     /// Runs a command such as `FT.CREATE` that came from another server instead of a client. The caller must hold the latches of all
     /// stores.
-    pub(super) fn define_index(&mut self, request: &RequestBuffer) -> Result<(), ErrorReply> {
+    pub(super) fn define_index(
+        &mut self,
+        unit: &mut Unit,
+        request: &RequestBuffer,
+    ) -> Result<(), ErrorReply> {
         let (args, version) = (request.args(), RespVersion::V2);
         let command = kevy_log::COMMANDS.find(args)?;
-        self.exec.unit.forget_client();
-        self.plan(command, args);
+        unit.selection = Selection::default();
+        self.plan(unit, command, args);
         self.run_sharded(
+            unit,
             super::keys::Call {
                 command,
                 args,

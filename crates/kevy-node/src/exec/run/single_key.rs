@@ -7,6 +7,7 @@
 use super::keys::Call;
 use crate::base::ConnectionKind;
 use crate::clients::{Session, State};
+use crate::exec::Unit;
 use crate::exec::admit::admission::Allowed;
 use crate::exec::parse::command_table::Found;
 use crate::exec::parse::lookahead::Window;
@@ -21,6 +22,7 @@ impl Shard {
     #[inline]
     pub(in crate::exec) fn run_single_keys(
         &mut self,
+        unit: &mut Unit,
         session: &mut Session,
         window: &mut Window,
         input: &[u8],
@@ -28,15 +30,15 @@ impl Shard {
     ) -> Option<usize> {
         let mut id = window.single_store(0).filter(|_| self.is_usual(session))?;
         let mut end = None;
-        while let Some(allowed) = self.begin_usual_unit(session, id) {
+        while let Some(allowed) = self.begin_usual_unit(unit, session, id) {
             let is_quick = !self.may_delay_pins(window.get(0).found.index);
             if !((self.takes_any_key(id, allowed) && is_quick)
-                || self.is_quick_and_admitted((id, allowed), window, 0, input))
+                || self.is_quick_and_admitted(unit, (id, allowed), window, 0, input))
             {
                 self.stores.release_stores();
                 break;
             }
-            end = Some(self.run_usual_unit(session, (id, allowed), window, (input, slice)));
+            end = Some(self.run_usual_unit(unit, session, (id, allowed), window, (input, slice)));
             match window.single_store(0) {
                 Some(next) if session.state == State::Open && !self.is_over(slice, session) => {
                     id = next;
@@ -60,6 +62,7 @@ impl Shard {
     #[inline(never)]
     fn is_quick_and_admitted(
         &mut self,
+        unit: &Unit,
         (id, allowed): (ShardId, Allowed),
         window: &Window,
         at: usize,
@@ -69,8 +72,8 @@ impl Shard {
         allowed.includes(request.traits.may_write)
             && self.scope_admits(key, request.traits.may_write)
             && !(request.traits.may_write && self.stores.ordered_keys().has_key(key))
-            && !self.may_be_slow_on(id, request.found, key)
-            && !(self.may_delay_pins(request.found.index) && self.is_large(id, key))
+            && !self.may_be_slow_on(unit, id, request.found, key)
+            && !(self.may_delay_pins(request.found.index) && self.is_large(unit, id, key))
     }
 
     /// Whether the session may use the fast path: its commands are not queued, forwarded, paused or monitored. No
@@ -88,7 +91,12 @@ impl Shard {
 
     /// Latches a store for the fast path. Returns `None` if that would need waiting, eviction or a redirection.
     #[inline]
-    fn begin_usual_unit(&mut self, session: &Session, id: ShardId) -> Option<Allowed> {
+    fn begin_usual_unit(
+        &mut self,
+        unit: &mut Unit,
+        session: &Session,
+        id: ShardId,
+    ) -> Option<Allowed> {
         if matches!(session.peer.door, ConnectionKind::Shard(door) if door != id)
             || self.clients.has_leftovers()
             || self.exceeds_maxmemory()
@@ -100,10 +108,10 @@ impl Shard {
             self.stores.release_stores();
             return None;
         }
-        self.exec.unit.is_out_of_memory = false;
-        self.exec.unit.no_touch = session.client.no_touch;
-        self.exec.unit.selection = session.selection;
-        self.exec.asker = session.asker();
+        unit.is_out_of_memory = false;
+        unit.no_touch = session.client.no_touch;
+        unit.selection = session.selection;
+        unit.asker = session.asker();
         Some(self.allowed())
     }
 
@@ -112,12 +120,13 @@ impl Shard {
     #[inline]
     fn run_usual_unit(
         &mut self,
+        unit: &mut Unit,
         session: &mut Session,
         (id, allowed): (ShardId, Allowed),
         window: &mut Window,
         (input, slice): (&[u8], Slice),
     ) -> usize {
-        self.exec.reply_limit.bytes = self.longest_reply(session);
+        unit.reply_limit.bytes = self.longest_reply(session);
         let (store, effects) = self.stores.with_effects(id);
         let is_observed = store.is_observed();
         mutant!(self.env, UnobservedWrite, is_observed = false);
@@ -130,28 +139,28 @@ impl Shard {
             let (request, args) = (window.get(0), window.args(0, input));
             // A write mostly waits for its own commit, so it is not worth a lookup unless the scope of its key matters.
             if is_unsettled && request.traits.may_write && self.scopes.is_none() {
-                self.depend_on(id);
+                self.depend_on(unit, id);
             } else if is_unsettled {
-                self.depend_on_key(id, args.at(1));
+                self.depend_on_key(unit, id, args.at(1));
             }
-            self.run_usual(session, id, request.found, args);
+            self.run_usual(unit, session, id, request.found, args);
             let end = request.end;
             let is_done = (ends_at_write && request.traits.may_write)
-                || self.exec.reply_limit.is_exceeded
+                || unit.reply_limit.is_exceeded
                 || self.metrics.is_measurement_due()
                 || self.is_over(slice, session);
             if !is_done
                 && window.single_store(1) == Some(id)
                 && ((takes_any_key && !self.may_delay_pins(window.get(1).found.index))
-                    || self.is_quick_and_admitted((id, allowed), window, 1, input))
+                    || self.is_quick_and_admitted(unit, (id, allowed), window, 1, input))
             {
                 window.advance();
                 continue;
             }
-            if std::mem::take(&mut self.exec.reply_limit).is_exceeded {
+            if std::mem::take(&mut unit.reply_limit).is_exceeded {
                 session.overflow();
             }
-            self.end_unit(&mut session.dependencies);
+            self.end_unit(unit, &mut session.dependencies);
             if self.metrics.is_measurement_due() || end == input.len() {
                 self.settle_request(session, args);
             }
@@ -161,7 +170,14 @@ impl Shard {
     }
 
     #[inline]
-    fn run_usual(&mut self, session: &mut Session, id: ShardId, found: Found, args: Args<'_>) {
+    fn run_usual(
+        &mut self,
+        unit: &mut Unit,
+        session: &mut Session,
+        id: ShardId,
+        found: Found,
+        args: Args<'_>,
+    ) {
         let (command, index) = (found.on_keys(), found.index);
         session.client.last_request = self.env.now().monotonic;
         session.client.requests += 1;
@@ -174,7 +190,7 @@ impl Shard {
             version: session.client.version,
             may_attach: self.exec.allows_attachments,
         };
-        if let Err(error) = self.run_and_record(id, call, session.replies.output_mut()) {
+        if let Err(error) = self.run_and_record(unit, id, call, session.replies.output_mut()) {
             self.metrics.count_failed(&error);
         }
         session.replies.attach(&mut self.exec.attachments);

@@ -1,16 +1,27 @@
 //! The state of the running unit (a command, transaction or script). Ending a unit commits its effects and releases its latches.
 
-use crate::clients::Selection;
+use crate::base::Env;
+use crate::clients::{Asker, Selection};
+use crate::exec::reply::reply_limit::ReplyLimit;
 use crate::shard::Shard;
 use crate::store::{Dependencies, ScopeSet, Store};
+use kevy_engine::executor::Plan;
 use kevy_proto::ids::ShardId;
 use kevy_proto::mutant;
 use kevy_proto::time::{Instant, Now};
 
-/// The state of the running command, transaction or script.
+/// The state of a command, transaction or script. Whoever starts one owns this value and passes it down, so work that runs in between,
+/// such as a queued batch, cannot disturb it. The default suits work that no client has requested.
 #[derive(Debug, Default)]
 #[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 pub(in crate::exec) struct Unit {
+    /// The connection on whose behalf the running command works.
+    pub(in crate::exec) asker: Asker,
+    pub(in crate::exec) reply_limit: ReplyLimit,
+    /// The stores of the running command's keys.
+    pub(in crate::exec) plan: Plan,
+    /// The running command is served here even if it came to the port of another shard.
+    pub(in crate::exec) serves_all_slots: bool,
     /// The stores that the request is known to need, in any order and perhaps repeated.
     pub(in crate::exec) wanted: Vec<ShardId>,
     /// The writes that must be durable and replicated before the replies are sent.
@@ -41,11 +52,16 @@ pub(in crate::exec) struct Unit {
 }
 
 impl Unit {
-    /// Resets the per-client state, before work that no session of this shard has requested.
-    pub(in crate::exec) fn forget_client(&mut self) {
-        (self.selection, self.no_touch) = (Selection::default(), false);
-        (self.scanned_store, self.is_node_local) = (None, false);
-        (self.is_out_of_memory, self.unix_micros) = (false, None);
+    /// Whether everything that the last request has left for its reply was taken.
+    pub(in crate::exec) fn is_ended(&self) -> bool {
+        self.dependencies.is_empty() && !self.reply_limit.is_exceeded
+    }
+
+    /// The time for `TIME`, in microseconds since 1970.
+    pub(in crate::exec) fn unix_micros(&mut self, env: &Env) -> i64 {
+        *self
+            .unix_micros
+            .get_or_insert_with(|| env.read_unix_micros())
     }
 }
 
@@ -110,12 +126,10 @@ impl Shard {
     /// Posts the messages and invalidations that were produced outside of commands.
     #[inline]
     pub(crate) fn flush_mail(&mut self) {
-        if self.exec.unit.dependencies.is_empty() && !self.clients.has_unposted_mail() {
-            return;
+        if self.clients.has_unposted_mail() {
+            self.clients.mail_broadcasts();
+            self.post_mail(&Dependencies::default());
         }
-        let dependencies = std::mem::take(&mut self.exec.unit.dependencies);
-        self.clients.mail_broadcasts();
-        self.post_mail(&dependencies);
     }
 
     /// Sends the running command's publications and invalidations to other sessions. They go before those of the requests that are still
@@ -138,7 +152,7 @@ impl Shard {
 
     /// Buffers the command's changes to store `id` for the log, and notifies the affected clients.
     #[inline]
-    pub(in crate::exec) fn record_effects(&mut self, id: ShardId) {
+    pub(in crate::exec) fn record_effects(&mut self, unit: &Unit, id: ShardId) {
         if !self.stores.effects().is_empty() && self.durability.has_log() {
             self.stores.stage_effects(&self.env, id);
             if self.stores.get(id).keyspace.has_stagings() {
@@ -146,11 +160,11 @@ impl Shard {
             }
         }
         self.clients
-            .announce_effects(&self.env, &mut self.stores, id, self.exec.asker.connection);
+            .announce_effects(&self.env, &mut self.stores, id, unit.asker.connection);
     }
 
     /// Like [`Shard::record_effects`], for a multi-store command that ran on store `host`. Each effect goes to its key's store.
-    pub(in crate::exec) fn record_effects_by_key(&mut self, host: ShardId) {
+    pub(in crate::exec) fn record_effects_by_key(&mut self, unit: &Unit, host: ShardId) {
         if self.durability.has_log() {
             let effects = std::mem::take(self.stores.effects());
             for effect in effects.iter() {
@@ -166,16 +180,21 @@ impl Shard {
             &self.env,
             &mut self.stores,
             host,
-            self.exec.asker.connection,
+            unit.asker.connection,
         );
     }
 
     /// The current version of the assignment of scopes (key prefixes) to members, so that a delayed reply can be checked against later
     /// changes. `None` unless replies wait for replicas or a lease.
-    pub(in crate::exec) fn leased_view(&self) -> Option<u64> {
-        if self.exec.unit.is_admitted {
-            return self.exec.unit.admitted_view;
+    pub(in crate::exec) fn leased_view(&self, unit: &Unit) -> Option<u64> {
+        if unit.is_admitted {
+            return unit.admitted_view;
         }
+        self.current_view()
+    }
+
+    /// Like [`Shard::leased_view`], for a request that this shard admits now.
+    pub(in crate::exec) fn current_view(&self) -> Option<u64> {
         self.durability.awaits_replicas().then(|| {
             self.scopes
                 .as_ref()
@@ -195,24 +214,26 @@ impl Shard {
 
     /// Commits and announces this shard's background changes to its own store, such as expiry.
     pub(crate) fn commit_own_effects(&mut self) {
-        self.record_effects(self.env.id());
-        self.commit_staged();
-        self.flush_mail();
+        let unit = &mut Unit::default();
+        self.record_effects(unit, self.env.id());
+        self.commit_staged(unit);
+        self.clients.mail_broadcasts();
+        self.post_mail(&unit.dependencies);
     }
 
     /// Ends a command, transaction or script: serves the clients that it has unblocked, commits, and releases the
     /// stores. Adds the commits that its replies must wait for to `output`.
     #[inline]
-    pub(in crate::exec) fn end_unit(&mut self, output: &mut Dependencies) {
-        self.serve_waiters();
+    pub(in crate::exec) fn end_unit(&mut self, unit: &mut Unit, output: &mut Dependencies) {
+        self.serve_waiters(unit);
         self.metrics.stats().transactions += u64::from(self.stores.held().len() > 1);
         if self.durability.has_log() {
-            self.commit_staged();
-            output.merge(&self.exec.unit.dependencies);
+            self.commit_staged(unit);
+            output.merge(&unit.dependencies);
         }
         self.post_mail(output);
-        if !self.exec.unit.dependencies.is_empty() {
-            self.exec.unit.dependencies = Dependencies::default();
+        if !unit.dependencies.is_empty() {
+            unit.dependencies = Dependencies::default();
         }
         // Release only the stores. If the pipeline holds the global lock, it keeps it for its time slice, since handing it to a sleeping
         // shard costs more than running a script.
@@ -221,29 +242,34 @@ impl Shard {
 
     /// Finishes the queued requests that have just run on store `id`: serves the clients that they unblocked, and commits their writes,
     /// to group commit number `pinned` if given. Unlike [`Shard::end_unit`], it keeps the latch and sends no messages.
-    pub(in crate::exec) fn end_part(&mut self, id: ShardId, pinned: Option<u64>) -> Dependencies {
-        self.serve_waiters();
+    pub(in crate::exec) fn end_part(
+        &mut self,
+        unit: &mut Unit,
+        id: ShardId,
+        pinned: Option<u64>,
+    ) -> Dependencies {
+        self.serve_waiters(unit);
         match pinned {
             Some(epoch) => {
-                let has_written = std::mem::take(&mut self.exec.unit.has_written);
-                let scopes = self.note_changed_scopes(has_written);
-                self.commit_held(epoch, scopes);
+                let has_written = std::mem::take(&mut unit.has_written);
+                let scopes = self.note_changed_scopes(unit, has_written);
+                self.commit_held(unit, epoch, scopes);
             }
-            None => self.commit_staged(),
+            None => self.commit_staged(unit),
         }
         debug_assert_eq!(self.stores.held(), [id]);
-        std::mem::take(&mut self.exec.unit.dependencies)
+        std::mem::take(&mut unit.dependencies)
     }
 
     /// Returns the scopes that a reply to the uncommitted writes shows.
     #[inline]
-    fn note_changed_scopes(&mut self, has_written: bool) -> ScopeSet {
+    fn note_changed_scopes(&mut self, unit: &mut Unit, has_written: bool) -> ScopeSet {
         if !self.env.has_scopes() {
             return ScopeSet::ALL;
         }
         let scopes = self.stores.note_changed_scopes(has_written);
         if has_written {
-            self.exec.unit.dependencies.add_scopes(scopes);
+            unit.dependencies.add_scopes(scopes);
         }
         // A write without a key, such as a change of a function library, names no scope.
         if scopes.is_empty() {
@@ -258,15 +284,15 @@ impl Shard {
     /// That is normally the epoch open at commit time, so a slow command does not delay log writes. But a batch queued at these stores
     /// runs later, and may hold an earlier epoch open. That epoch is then used, to keep the log in execution order.
     #[inline]
-    pub(in crate::exec) fn commit_staged(&mut self) {
+    pub(in crate::exec) fn commit_staged(&mut self, unit: &mut Unit) {
         let count = self.stores.held().len();
-        let has_written = std::mem::take(&mut self.exec.unit.has_written);
+        let has_written = std::mem::take(&mut unit.has_written);
         if !(0..count).any(|at| self.held_store(at).log.has_staged()) {
             return;
         }
-        let scopes = self.note_changed_scopes(has_written);
-        mutant!(self.env, EarlyEpoch => return self.commit_to_pinned_epoch());
-        mutant!(self.env, SplitUnit if self.split_commit() => return);
+        let scopes = self.note_changed_scopes(unit, has_written);
+        mutant!(self.env, EarlyEpoch => return self.commit_to_pinned_epoch(unit, ));
+        mutant!(self.env, SplitUnit if self.split_commit(unit, ) => return);
         // The current group commit is read before the queues, so a batch that is queued afterwards cannot join an earlier one.
         let queues = &self.shared.queues;
         if let &[id] = self.stores.held() {
@@ -277,8 +303,8 @@ impl Shard {
                     .map_or(open, |pinned| pinned.min(open))
             };
             let epoch = self.stores.commit(id, before_queued);
-            let view = self.leased_view();
-            return self.exec.unit.dependencies.add_of(scopes, epoch, view);
+            let view = self.leased_view(unit);
+            return unit.dependencies.add_of(scopes, epoch, view);
         }
         let open = self.stores.pin();
         let pinned = self
@@ -286,20 +312,20 @@ impl Shard {
             .held()
             .iter()
             .filter_map(|id| queues.first_pinned(*id));
-        self.commit_held(pinned.fold(open, u64::min), scopes);
+        self.commit_held(unit, pinned.fold(open, u64::min), scopes);
         self.stores.unpin(open);
     }
 
     /// Adds the uncommitted writes of the locked stores to group commit number `epoch`. The caller must have kept that group from being
     /// logged, with `Lanes::pin`.
-    pub(super) fn commit_held(&mut self, epoch: u64, scopes: ScopeSet) {
+    pub(super) fn commit_held(&mut self, unit: &mut Unit, epoch: u64, scopes: ScopeSet) {
         self.stores.number_barriers();
         for at in 0..self.stores.held().len() {
             let id = self.stores.held()[at];
             if self.stores.get(id).log.has_staged() {
                 self.stores.commit(id, |_| epoch);
-                let view = self.leased_view();
-                self.exec.unit.dependencies.add_of(scopes, epoch, view);
+                let view = self.leased_view(unit);
+                unit.dependencies.add_of(scopes, epoch, view);
             }
         }
     }
@@ -319,20 +345,5 @@ impl Shard {
 
         self.clients.discard_mail();
         self.stop_admitting_within_unit();
-    }
-
-    /// Whether `maxmemory` was exceeded when the request began, with nothing to evict.
-    pub(in crate::exec) fn is_out_of_memory(&self) -> bool {
-        self.exec.unit.is_out_of_memory
-    }
-
-    /// The time for `TIME`, in microseconds since 1970.
-    pub(in crate::exec) fn unix_micros(&mut self) -> i64 {
-        let micros = self
-            .exec
-            .unit
-            .unix_micros
-            .unwrap_or_else(|| self.env.read_unix_micros());
-        *self.exec.unit.unix_micros.insert(micros)
     }
 }

@@ -5,7 +5,8 @@ mod documents;
 mod expired_hashes;
 mod late_fields;
 
-use crate::clients::{Asker, Selection};
+use crate::clients::Selection;
+use crate::exec::Unit;
 use crate::exec::parse::command_table::{Found, Handler};
 use crate::replication::Replication;
 use crate::replication::spool::{known_database, quoted, unreadable, unsupported};
@@ -80,19 +81,18 @@ impl Shard {
     /// Applies a bounded amount of the primary's stream. During a slow script it applies nothing.
     pub(crate) fn apply_from_redis(&mut self) {
         if self.try_latch_all() && self.begin_unit() && self.has_work_from_redis() {
-            self.exec.asker = Asker::default();
-            self.exec.unit.forget_client();
+            let unit = &mut Unit::default();
             self.exec.upstream.is_at_work = true;
             // Expiry is off meanwhile: a key that existed on the primary must exist here too.
             self.set_expiry_modes(ExpiryMode::Ignore);
             let was_loading = self.exec.upstream.snapshot.is_some();
-            self.apply_share();
+            self.apply_share(unit);
             if was_loading || self.exec.upstream.snapshot.is_some() {
-                self.label_load();
+                self.label_load(unit);
             }
             self.set_expiry_modes(ExpiryMode::Hide);
             let mut commits = Dependencies::default();
-            self.end_unit(&mut commits);
+            self.end_unit(unit, &mut commits);
             if let Some(replication) = &mut self.replication {
                 replication.end_redis_unit(commits, self.exec.upstream.late.is_pending());
             }
@@ -107,26 +107,26 @@ impl Shard {
         }
     }
 
-    fn apply_share(&mut self) {
-        let mut spent_bytes = self.settle_late_fields();
+    fn apply_share(&mut self, unit: &mut Unit) {
+        let mut spent_bytes = self.settle_late_fields(unit);
         while spent_bytes < self.env.large_value_bytes().unwrap_or(BYTES_PER_TURN)
             && let Some(replication) = &mut self.replication
             && let Some(work) = replication.poll_redis_work(&self.env)
         {
             let result = match work {
-                Work::SnapshotBegin => self.begin_loading_snapshot(),
+                Work::SnapshotBegin => self.begin_loading_snapshot(unit),
                 Work::Chunk(chunk) => {
                     spent_bytes += chunk.len();
-                    self.load_snapshot(Some(&chunk))
+                    self.load_snapshot(unit, Some(&chunk))
                 }
-                Work::SnapshotEnd => self.load_snapshot(None),
+                Work::SnapshotEnd => self.load_snapshot(unit, None),
                 Work::Requests(requests) => {
                     spent_bytes += requests.iter().map(RequestBuffer::len_bytes).sum::<usize>();
                     // A JSON document that was fetched from the primary must be stored at a certain stream
                     // offset. Polling may have reached that offset by skipping heartbeats, so store such
                     // documents before the requests run.
-                    self.store_fetched_documents()
-                        .and_then(|()| self.apply_requests(&requests))
+                    self.store_fetched_documents(unit)
+                        .and_then(|()| self.apply_requests(unit, &requests))
                 }
             };
             if let Some(replication) = &mut self.replication {
@@ -134,7 +134,7 @@ impl Shard {
             }
         }
         if let (Err(reason), Some(replication)) =
-            (self.store_fetched_documents(), &mut self.replication)
+            (self.store_fetched_documents(unit), &mut self.replication)
         {
             replication.end_redis_work(&self.env, Err(reason));
         }
@@ -146,7 +146,7 @@ impl Shard {
         store.database(self.exec.upstream.database)
     }
 
-    fn begin_loading_snapshot(&mut self) -> Result<(), String> {
+    fn begin_loading_snapshot(&mut self, unit: &mut Unit) -> Result<(), String> {
         let limits = self.stores.own().keyspace.encoding_limits();
         self.exec.upstream.database = 0;
         self.exec.upstream.late = Lookups::default();
@@ -157,20 +157,25 @@ impl Shard {
             keys: 0,
         }));
         let flushes = [[&b"FLUSHALL"[..], b"ASYNC"], [b"FUNCTION", b"FLUSH"]];
-        self.apply_requests(&flushes.map(RequestBuffer::from_slices))
+        self.apply_requests(unit, &flushes.map(RequestBuffer::from_slices))
     }
 
     /// Loads the next chunk of the primary's RDB snapshot. `None` marks its end.
-    fn load_snapshot(&mut self, chunk: Option<&[u8]>) -> Result<(), String> {
+    fn load_snapshot(&mut self, unit: &mut Unit, chunk: Option<&[u8]>) -> Result<(), String> {
         let snapshot = self.exec.upstream.snapshot.take();
         let mut snapshot = snapshot.ok_or("its snapshot has no beginning")?;
-        let result = self.load_chunk(&mut snapshot, chunk);
+        let result = self.load_chunk(unit, &mut snapshot, chunk);
         // A failed load stays unfinished, so that the log goes on labelling the keys as incomplete.
         self.exec.upstream.snapshot = (chunk.is_some() || result.is_err()).then_some(snapshot);
         result
     }
 
-    fn load_chunk(&mut self, snapshot: &mut Snapshot, chunk: Option<&[u8]>) -> Result<(), String> {
+    fn load_chunk(
+        &mut self,
+        unit: &mut Unit,
+        snapshot: &mut Snapshot,
+        chunk: Option<&[u8]>,
+    ) -> Result<(), String> {
         let Snapshot {
             reader,
             database,
@@ -180,16 +185,16 @@ impl Shard {
         loop {
             match reader.next_of_any_type().map_err(unreadable)? {
                 KeyStep::Key(key) => {
-                    self.put_key(*database, key);
+                    self.put_key(unit, *database, key);
                     *keys += 1;
                 }
                 KeyStep::Indexes(requests) => requests
                     .iter()
-                    .for_each(|request| self.define_index_of_primary(request)),
+                    .for_each(|request| self.define_index_of_primary(unit, request)),
                 KeyStep::Other(Step::Item(Item::Database(number))) => {
                     *database = self.database_of(number)?;
                 }
-                KeyStep::Other(Step::Item(item)) => self.take_item(item)?,
+                KeyStep::Other(Step::Item(item)) => self.take_item(unit, item)?,
                 KeyStep::Other(Step::NeedsMore | Step::Ended) => break,
             }
         }
@@ -208,7 +213,7 @@ impl Shard {
     }
 
     /// Logs whether the keys are only a part of the primary's snapshot, so that `kevy restore` skips such states.
-    fn label_load(&mut self) {
+    fn label_load(&mut self, unit: &Unit) {
         let [loading, loaded] = LOAD_LABELS;
         let name = if self.exec.upstream.snapshot.is_some() {
             loading
@@ -220,10 +225,10 @@ impl Shard {
         effects.set_database(0);
         effects.want(true);
         effects.emit_unnoticed(&[LABEL, b"", b"0", name]);
-        self.record_effects(id);
+        self.record_effects(unit, id);
     }
 
-    fn take_item(&mut self, item: Item<'_>) -> Result<(), String> {
+    fn take_item(&mut self, unit: &mut Unit, item: Item<'_>) -> Result<(), String> {
         match item {
             // This field names the database in which the command stream starts. A primary that is itself a
             // replica relays its stream without an initial `SELECT`.
@@ -240,7 +245,7 @@ impl Shard {
             }
             Item::Function(code) => {
                 let load = RequestBuffer::from_slices([&b"FUNCTION"[..], b"LOAD", &code]);
-                self.apply_requests(&[load])?;
+                self.apply_requests(unit, &[load])?;
             }
             Item::ModuleAux(module) if search::is_redis_module(module) => {
                 tracing::warn!(
@@ -264,8 +269,8 @@ impl Shard {
     }
 
     /// Defines a search index that the Redis primary has. A failure does not stop replication, since no key depends on the index.
-    fn define_index_of_primary(&mut self, request: &RequestBuffer) {
-        if let Err(error) = self.define_index(request) {
+    fn define_index_of_primary(&mut self, unit: &mut Unit, request: &RequestBuffer) {
+        if let Err(error) = self.define_index(unit, request) {
             let [command, name] = [0, 1].map(|at| quoted(request.args().at(at)));
             tracing::warn!("Skipping the primary's {command} \"{name}\": {error}");
         }
@@ -290,7 +295,7 @@ impl Shard {
         }
     }
 
-    fn put_key(&mut self, database: u32, item: LoadedKey<'_>) {
+    fn put_key(&mut self, unit: &Unit, database: u32, item: LoadedKey<'_>) {
         let id = self.env.map().owner_of_key(&item.key);
         let (store, effects) = self.stores.with_effects(id);
         effects.set_database(database);
@@ -304,12 +309,16 @@ impl Shard {
         }
         // Discard the recorded events: as in Redis, loading sends no keyspace notifications.
         keyspace.take_events();
-        self.record_effects(id);
+        self.record_effects(unit, id);
     }
 
     /// Applies one request, or a transaction. Nothing is applied if one of its commands is unknown. One that fails as it runs
     /// does not keep the others from running, as in any `EXEC`.
-    fn apply_requests(&mut self, requests: &[RequestBuffer]) -> Result<(), String> {
+    fn apply_requests(
+        &mut self,
+        unit: &mut Unit,
+        requests: &[RequestBuffer],
+    ) -> Result<(), String> {
         let refused = |args: Args<'_>, why: String| {
             let name = quoted(args.at(0)).to_ascii_uppercase();
             format!("kevy cannot apply {name}: {why}")
@@ -320,7 +329,7 @@ impl Shard {
         }
         let mut result = Ok(());
         for (action, args) in actions.iter().zip(requests.iter().map(RequestBuffer::args)) {
-            let applied = self.carry_out(action, args);
+            let applied = self.carry_out(unit, action, args);
             result = result.and(applied.map_err(|why| refused(args, why)));
         }
         result
@@ -364,9 +373,14 @@ impl Shard {
         }
     }
 
-    fn carry_out(&mut self, action: &Action, args: Args<'_>) -> Result<(), String> {
+    fn carry_out(
+        &mut self,
+        unit: &mut Unit,
+        action: &Action,
+        args: Args<'_>,
+    ) -> Result<(), String> {
         let database = self.exec.upstream.database;
-        self.exec.unit.selection = Selection {
+        unit.selection = Selection {
             database,
             is_refused: false,
         };
@@ -377,17 +391,21 @@ impl Shard {
                 self.clients.relay(args.at(1), args.at(2), *sharded, false);
             }
             Action::Nothing => {}
-            Action::DefineIndex(request) => self.define_index_of_primary(request),
+            Action::DefineIndex(request) => self.define_index_of_primary(unit, request),
             Action::Nack => self
-                .edit_key(args, newer::xnack)
+                .edit_key(unit, args, newer::xnack)
                 .map_err(|error| error.to_string())?,
             Action::Run(found) => {
                 if newer::is_delivery(args) {
-                    self.edit_key(args, newer::count_delivery);
+                    self.edit_key(unit, args, newer::count_delivery);
                 }
                 let plain =
                     newer::without_producer(args).or_else(|| self.with_entries_read_limited(args));
-                self.run_of_primary(*found, plain.as_ref().map_or(args, RequestBuffer::args))?;
+                self.run_of_primary(
+                    unit,
+                    *found,
+                    plain.as_ref().map_or(args, RequestBuffer::args),
+                )?;
             }
         }
         Ok(())
@@ -403,6 +421,7 @@ impl Shard {
     /// Calls `edit` on the keyspace of the key at argument 1, bypassing the command table, and records the effects.
     fn edit_key<R>(
         &mut self,
+        unit: &Unit,
         args: Args<'_>,
         edit: fn(&mut Keyspace, Now, Args<'_>, &mut Effects) -> R,
     ) -> R {
@@ -414,17 +433,22 @@ impl Shard {
         effects.set_database(database);
         effects.want(true);
         let result = edit(store.database(database), self.env.now(), args, effects);
-        self.record_effects(id);
+        self.record_effects(unit, id);
         result
     }
 
-    fn run_of_primary(&mut self, found: Found, args: Args<'_>) -> Result<(), String> {
+    fn run_of_primary(
+        &mut self,
+        unit: &mut Unit,
+        found: Found,
+        args: Args<'_>,
+    ) -> Result<(), String> {
         // Check the arity again: an `XADD` may be too short once its producer option is removed.
         let (Handler::Engine(command), Ok(_)) = (found.handler, self.commands.find(args)) else {
             return Err("wrong number of arguments".into());
         };
-        if self.apply_without_late_fields(command.name, args)
-            || self.apply_to_expired_hash(command.name, args)?
+        if self.apply_without_late_fields(unit, command.name, args)
+            || self.apply_to_expired_hash(unit, command.name, args)?
         {
             return Ok(());
         }
@@ -432,7 +456,7 @@ impl Shard {
         self.metrics.stats().count_call(found.index);
         let mut reply = BytesMut::new();
         self.stores.effects().take_ambiguity();
-        self.run_command(command, args, RespVersion::V2, &mut reply);
+        self.run_command(unit, command, args, RespVersion::V2, &mut reply);
         let (is_ambiguous, error) = (
             self.stores.effects().take_ambiguity(),
             reply.strip_prefix(b"-"),

@@ -47,7 +47,7 @@ impl Active<'_, '_> {
         shard.serve_while_busy();
         // Drop the cached reply of `TIME`. As in Redis, time stands still in a script only until it
         // exceeds `busy-reply-threshold`.
-        shard.exec.unit.unix_micros = None;
+        self.unit.unix_micros = None;
         signals.report(shard.env.id(), script)
     }
 }

@@ -3,7 +3,8 @@
 use super::run::Run;
 use crate::clients::NO_SLOT;
 use crate::clients::Session;
-use crate::exec::commands::Outcome;
+use crate::exec::Unit;
+use crate::exec::commands::{NodeCommand, Outcome};
 use crate::exec::parse::command_table::{Found, Handler};
 use crate::metrics::Failure;
 use crate::shard::Shard;
@@ -18,13 +19,14 @@ pub(super) const NOT_ALLOWED: ErrorReply =
 /// A running script on its shard.
 pub(super) struct Active<'a, 'b> {
     pub(super) shard: &'a mut Shard,
+    pub(super) unit: &'a mut Unit,
     pub(super) run: Run<'b>,
 }
 
 impl kevy_lua::Host for Active<'_, '_> {
     fn call(&mut self, args: Args<'_>, version: RespVersion, out: &mut BytesMut) {
         self.shard
-            .call_from_script(&mut self.run, args, version, out);
+            .call_from_script(self.unit, &mut self.run, args, version, out);
     }
 
     fn has_command(&mut self, args: Args<'_>) -> bool {
@@ -46,12 +48,13 @@ impl Shard {
     /// Carries out a command of a script; its reply, which may be an error, is appended to `out`.
     fn call_from_script(
         &mut self,
+        unit: &mut Unit,
         run: &mut Run<'_>,
         args: Args<'_>,
         version: RespVersion,
         out: &mut BytesMut,
     ) {
-        let found = self.find_for_script(run.is_read_only, args);
+        let found = self.find_for_script(unit, run.is_read_only, args);
         let found = found.map_err(|error| after_writes(run.has_written, error));
         let found = match found.and_then(|found| Self::has_room(run, found)) {
             Ok(found) => found,
@@ -70,19 +73,19 @@ impl Shard {
             Handler::Engine(command) if command.kind() == Kind::Sort => {
                 let id = self.env.map().owner_of_key(args.at(1));
                 self.stores.get(id).keyspace.set_sorts_sets(true);
-                self.run_command(command, args, version, out);
+                self.run_command(unit, command, args, version, out);
                 self.stores.get(id).keyspace.set_sorts_sets(false);
                 Ok(())
             }
             Handler::Engine(command) => {
-                self.run_command(command, args, version, out);
+                self.run_command(unit, command, args, version, out);
                 Ok(())
             }
-            Handler::Node(command) => self.call_node(command.run, args, version, out),
+            Handler::Node(command) => self.call_node(unit, command, args, version, out),
         };
         self.metrics.note_run();
         if self.clients.has_monitors() {
-            self.show((self.exec.unit.selection.database, "lua"), found, args);
+            self.show((unit.selection.database, "lua"), found, args);
         }
         let flags = found.handler.flags();
 
@@ -103,7 +106,12 @@ impl Shard {
     }
 
     /// Finds a command that the script may call now.
-    fn find_for_script(&mut self, is_read_only: bool, args: Args<'_>) -> Result<Found, ErrorReply> {
+    fn find_for_script(
+        &mut self,
+        unit: &Unit,
+        is_read_only: bool,
+        args: Args<'_>,
+    ) -> Result<Found, ErrorReply> {
         let found = self.commands.find(args).map_err(|error| {
             ErrorReply::text(if matches!(error, ErrorReply::WrongArity(_)) {
                 "ERR Wrong number of args calling Redis command from script"
@@ -124,7 +132,7 @@ impl Shard {
                 "ERR Write commands are not allowed from read-only scripts.",
             ));
         }
-        if !self.exec.unit.is_admitted {
+        if !unit.is_admitted {
             if writes {
                 self.admit_access(flags, false)?;
             }
@@ -147,15 +155,16 @@ impl Shard {
     /// Runs a command of the node, in an anonymous session.
     fn call_node(
         &mut self,
-        run: crate::exec::commands::Run,
+        unit: &mut Unit,
+        command: &NodeCommand,
         args: Args<'_>,
         version: RespVersion,
         out: &mut BytesMut,
     ) -> Result<(), ErrorReply> {
         let mut session = Session::anonymous(&self.env, version);
-        session.selection = self.exec.unit.selection;
-        let outcome = run(self, &mut session, args, out);
-        self.exec.unit.selection = session.selection;
+        session.selection = unit.selection;
+        let outcome = self.run_node_command(unit, command, &mut session, args, out);
+        unit.selection = session.selection;
         match outcome {
             Ok(Outcome::Replied) => Ok(()),
             Ok(Outcome::Ask(query, finish)) => {

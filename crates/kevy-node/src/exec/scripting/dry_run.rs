@@ -8,7 +8,7 @@ use crate::exec::run::renames::RENAMES_PER_REQUEST;
 use crate::scripting::check_keys;
 use crate::shard::Shard;
 use bytes::BytesMut;
-use kevy_engine::executor::Reach;
+use kevy_engine::executor::{Plan, Reach};
 use kevy_engine::number::database_below;
 use kevy_engine::{Command, Context, Effects};
 use kevy_lua::{Code, Vm};
@@ -88,8 +88,6 @@ impl Shard {
         args: Args<'_>,
         guess: i64,
     ) -> Vec<ForeseenCall> {
-        // Save the key-to-store mapping of the pending request, since the dry run's commands overwrite it.
-        let plan = std::mem::take(&mut self.exec.plan);
         let mut host = DryRun {
             shard: self,
             database,
@@ -100,9 +98,7 @@ impl Shard {
         let mut result = BytesMut::new();
         let reply = &mut Encoder::new(&mut result, RespVersion::V2).with_limit(DRY_RUN_REPLY_BYTES);
         vm.execute(code, split_arguments(args), DRY_RUN_TIME, &mut host, reply);
-        let renames = host.renames;
-        self.exec.plan = plan;
-        renames
+        host.renames
     }
 }
 
@@ -142,7 +138,7 @@ impl DryRun<'_> {
                     && !command.flags.contains(Flags::RUNS_SCRIPT)
 // The dry run skips search commands: they could take long, or consume the rows of a cursor.
 && command.group != kevy_engine::search::MODULE.group
-                    && let Reach::One(id) = shard.plan(command, args) =>
+                    && let Reach::One(id) = Plan::default().locate(command, args, shard.env.map(), shard.env.id()) =>
             {
                 // Reads of one store really run, so that the script takes the branches of the real run.
                 let keyspace = shard.stores.get(id).database(self.database);

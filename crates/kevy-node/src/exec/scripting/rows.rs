@@ -5,6 +5,7 @@
 
 use crate::exec::ControlMessage;
 use crate::exec::Intent;
+use crate::exec::Unit;
 use crate::scripting::{NO_SCRIPT, check_keys, digest_of};
 use crate::shard::Shard;
 use bytes::BytesMut;
@@ -164,16 +165,17 @@ impl Shard {
     /// `FCALL` and `FCALL_RO`.
     fn call_function(
         &mut self,
+        unit: &mut Unit,
         command: &Command,
         args: Args<'_>,
         version: RespVersion,
         out: &mut BytesMut,
     ) -> Result<(), ErrorReply> {
-        let shown = self.library_dependencies();
-        self.exec.unit.dependencies.merge_commits(&shown);
+        let shown = self.library_dependencies(self.leased_view(unit));
+        unit.dependencies.merge_commits(&shown);
         let mut functions = self.scripts.lock_functions(args.at(1));
         let (vm, code) = functions.find(&mut self.scripts, args)?;
-        self.run_code(vm, &code, command, args, version, out)
+        self.run_code(unit, (vm, &code), command, args, version, out)
     }
 
     /// Carries out a command of this file; its reply is appended to `out`.
@@ -182,6 +184,7 @@ impl Shard {
     /// The error reply, which the caller must count in the statistics.
     pub(super) fn run_script_command(
         &mut self,
+        unit: &mut Unit,
         command: &'static Command,
         args: Args<'_>,
         version: RespVersion,
@@ -195,22 +198,23 @@ impl Shard {
             Kind::Eval => {
                 check_keys(args, ErrorReply::NotInteger)?;
                 let code = self.scripts.learn_script(args.at(1))?;
-                self.run_with_vm(&code, command, args, version, out)
+                self.run_with_vm(unit, &code, command, args, version, out)
             }
             Kind::EvalSha => {
                 let digest = digest_of(args.at(1)).ok_or(NO_SCRIPT)?;
                 check_keys(args, ErrorReply::NotInteger)?;
                 let code = self.scripts.cached_code(&digest)?.ok_or(NO_SCRIPT)?;
-                self.run_with_vm(&code, command, args, version, out)
+                self.run_with_vm(unit, &code, command, args, version, out)
             }
-            Kind::Function => self.call_function(command, args, version, out),
+            Kind::Function => self.call_function(unit, command, args, version, out),
             _ => {
                 let mut logged = Vec::new();
                 // With scopes, any member may change a library, and the latest change wins. The
                 // timestamp is in microseconds, since a client can change one library on two
                 // members within a millisecond.
-                let at = (self.env.has_scopes()).then(|| self.unix_micros().unsigned_abs());
-                let may_repeat = self.exec.unit.is_node_local || at.is_some();
+                let at =
+                    (self.env.has_scopes()).then(|| unit.unix_micros(&self.env).unsigned_abs());
+                let may_repeat = unit.is_node_local || at.is_some();
                 let changed = self.scripts.change_libraries(
                     (command.name, may_repeat, at),
                     args,
@@ -230,6 +234,7 @@ impl Shard {
     /// Applies another member's change of a function library or search index. The caller must hold the latches of all stores.
     pub(in crate::exec) fn adopt_library(
         &mut self,
+        unit: &mut Unit,
         change: &NamedChange,
     ) -> Result<(), ErrorReply> {
         self.refusal(Intent::Write).map_or(Ok(()), Err)?;
@@ -237,7 +242,7 @@ impl Shard {
         (self.scripts).restore_change_times(stored.ok_or(crate::scopes::STARTING)?);
         let mut logged = Vec::new();
         let adopted = if change.is_definition() {
-            self.adopt_definition(change)
+            self.adopt_definition(unit, change)
         } else {
             self.scripts.adopt_library(change, &mut logged)
         };
@@ -263,6 +268,7 @@ impl Shard {
 
     fn run_with_vm(
         &mut self,
+        unit: &mut Unit,
         code: &Code,
         command: &Command,
         args: Args<'_>,
@@ -270,7 +276,7 @@ impl Shard {
         out: &mut BytesMut,
     ) -> Result<(), ErrorReply> {
         let mut vm = self.scripts.take_vm()?;
-        let result = self.run_code(&mut vm, code, command, args, version, out);
+        let result = self.run_code(unit, (&mut vm, code), command, args, version, out);
         self.scripts.put_vm(vm);
         result
     }

@@ -4,6 +4,7 @@
 
 use super::call::Active;
 use crate::exec::Intent;
+use crate::exec::Unit;
 use crate::metrics::Failure;
 use crate::shard::Shard;
 use bytes::BytesMut;
@@ -33,8 +34,9 @@ pub(super) struct Run<'a> {
 
 impl Shard {
     /// Runs a script, or changes libraries.
-    pub(crate) fn run_script(
+    pub(in crate::exec) fn run_script(
         &mut self,
+        unit: &mut Unit,
         command: &'static Command,
         args: Args<'_>,
         version: RespVersion,
@@ -42,9 +44,9 @@ impl Shard {
     ) {
         let (index, mark) = (self.metrics.current_command(), out.len());
         // A `SELECT` inside a script must not outlast the script.
-        let selection = self.exec.unit.selection;
-        let ran = self.run_script_command(command, args, version, out);
-        self.exec.unit.selection = selection;
+        let selection = unit.selection;
+        let ran = self.run_script_command(unit, command, args, version, out);
+        unit.selection = selection;
 
         if let Err(error) = ran {
             out.truncate(mark);
@@ -58,15 +60,15 @@ impl Shard {
     /// Runs `code` with the keys and arguments that follow `numkeys` in `args`, and appends its reply.
     pub(super) fn run_code(
         &mut self,
-        vm: &mut Vm,
-        code: &Code,
+        unit: &mut Unit,
+        (vm, code): (&mut Vm, &Code),
         command: &Command,
         args: Args<'_>,
         version: RespVersion,
         out: &mut BytesMut,
     ) -> Result<(), ErrorReply> {
-        let is_read_only = self.check_code(code, command)?;
-        let is_out_of_memory = self.is_out_of_memory();
+        let is_read_only = self.check_code(unit, code, command)?;
+        let is_out_of_memory = unit.is_out_of_memory;
         let has = |flag| code.flags().is_some_and(|flags| flags.contains(flag));
         let run = Run {
             code,
@@ -78,9 +80,13 @@ impl Shard {
         };
         let index = self.metrics.current_command();
         let patience = Duration::from_millis(self.env.settings().server.busy_reply_threshold);
-        let mut reply = Encoder::new(out, version).with_limit(self.exec.reply_limit.bytes);
+        let mut reply = Encoder::new(out, version).with_limit(unit.reply_limit.bytes);
         self.scripts.set_running(true);
-        let mut host = Active { shard: self, run };
+        let mut host = Active {
+            shard: self,
+            unit,
+            run,
+        };
         let ending = vm.execute(code, split_arguments(args), patience, &mut host, &mut reply);
         // Only a shutdown kills a script that has written. Its partial writes must not be logged.
         if host.run.has_written && ending.was_killed {
@@ -106,12 +112,17 @@ impl Shard {
                 }
             }
         }
-        self.exec.reply_limit.is_exceeded |= reply.is_over_limit();
+        unit.reply_limit.is_exceeded |= reply.is_over_limit();
         Ok(())
     }
 
     /// Checks that the script's flags allow it to run now. Returns whether it is read-only.
-    fn check_code(&mut self, code: &Code, command: &Command) -> Result<bool, ErrorReply> {
+    fn check_code(
+        &mut self,
+        unit: &Unit,
+        code: &Code,
+        command: &Command,
+    ) -> Result<bool, ErrorReply> {
         let is_read_only = command.flags.contains(Flags::READONLY);
         // A script without a shebang declares nothing, so its commands are checked one by one.
         let Some(flags) = code.flags() else {
@@ -132,12 +143,12 @@ impl Shard {
         }
         // Refuse the script if the node refuses writes. For a batched script (`is_admitted`), the
         // shard that queued it has checked that already.
-        if !self.exec.unit.is_admitted
+        if !unit.is_admitted
             && let Some(refusal) = self.refusal(Intent::Write)
         {
             return Err(refusal);
         }
-        if !flags.contains(ScriptFlags::ALLOW_OOM) && self.is_out_of_memory() {
+        if !flags.contains(ScriptFlags::ALLOW_OOM) && unit.is_out_of_memory {
             return Err(ErrorReply::OutOfMemory);
         }
         Ok(false)

@@ -264,7 +264,7 @@ fn function_list(
     }
     let suits = |name: &str| pattern.is_none_or(|pattern| glob::matches(pattern, name.as_bytes()));
     shard.scripts.sync_libraries();
-    (session.dependencies).merge_commits(&shard.library_dependencies());
+    (session.dependencies).merge_commits(&shard.library_dependencies(shard.current_view()));
     let libraries = shard.scripts.libraries().iter();
     let chosen: Vec<(&str, &Library)> = libraries.filter(|(name, _)| suits(name)).collect();
     let mut reply = Encoder::new(reply, session.client.version);
@@ -349,7 +349,7 @@ fn function_dump(
     reply: &mut BytesMut,
 ) -> Answered {
     shard.scripts.sync_libraries();
-    (session.dependencies).merge_commits(&shard.library_dependencies());
+    (session.dependencies).merge_commits(&shard.library_dependencies(shard.current_view()));
     let payload = shard.scripts.dump_libraries();
     Encoder::new(reply, session.client.version).bulk(&payload);
     Ok(Outcome::Replied)

@@ -3,6 +3,7 @@
 use super::refusal_of_listener;
 use crate::clients::{RedisVersion, Session};
 use crate::durability::DumpOptions;
+use crate::exec::Unit;
 use crate::exec::commands::{Answered, Outcome, integer};
 use crate::shard::Shard;
 use bytes::BytesMut;
@@ -24,11 +25,11 @@ const PAUSING: ErrorReply = ErrorReply::text(
 const FAILURES_TO_DOUBT: u32 = 2;
 
 /// `PSYNC`. It runs with all stores locked, so the stream starts exactly at the state of the dump.
-pub(super) fn psync(
+pub(in crate::exec::commands) fn psync(
     shard: &mut Shard,
+    unit: &mut Unit,
     session: &mut Session,
     args: Args<'_>,
-    _: &mut BytesMut,
 ) -> Answered {
     let next = integer(args.at(2))?;
     refusal_of_listener(session).map_or(Ok(()), Err)?;
@@ -40,7 +41,7 @@ pub(super) fn psync(
             .knowing_field_deadlines(session.sync.knows_field_deadlines)
             .with_modules(session.sync.modules.unwrap_or(0));
     if !shard.continue_for(session, &replica_hello) {
-        let begun = shard.begin_full_sync_for(session, replica_hello);
+        let begun = shard.begin_full_sync_for(unit, session, replica_hello);
         begun.map_err(|error| shard.refuse_replica(session, &error))?;
     }
     Ok(Outcome::Later)
@@ -162,6 +163,7 @@ impl Shard {
 
     fn begin_full_sync_for(
         &mut self,
+        unit: &mut Unit,
         session: &mut Session,
         replica_hello: ReplicaHello,
     ) -> Result<(), ErrorReply> {
@@ -184,11 +186,12 @@ impl Shard {
             let (store, effects) = self.stores.with_effects(id);
             effects.want(true);
             store.keyspace.cancel_stagings(|_| true, effects);
-            self.record_effects(id);
+            self.record_effects(unit, id);
         }
         tracing::info!(client = %session.id, address = session.peer.address, "A replica of Redis gets a full sync");
         self.metrics.stats().full_syncs += 1;
         let dump = self.begin_dump_for(
+            unit,
             session,
             DumpOptions {
                 allows_field_deadlines: has_deadlines,

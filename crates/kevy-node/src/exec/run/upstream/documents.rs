@@ -1,6 +1,7 @@
 //! Marks the JSON documents that a replicated command may have changed differently than on the primary, and stores the values that the
 //! link then fetches (`replication/redis/refetch.rs`).
 
+use crate::exec::Unit;
 use crate::replication::Replication;
 use crate::shard::Shard;
 use kevy_engine::keyspace::Entry;
@@ -31,7 +32,7 @@ impl Shard {
 
     /// Overwrites local JSON documents with the values fetched from the primary, once replication has caught up with those
     /// values. Each key keeps its local expiry time, which was replicated correctly.
-    pub(super) fn store_fetched_documents(&mut self) -> Result<(), String> {
+    pub(super) fn store_fetched_documents(&mut self, unit: &mut Unit) -> Result<(), String> {
         let Some(replication) = &mut self.replication else {
             return Ok(());
         };
@@ -48,7 +49,8 @@ impl Shard {
                     b"REPLACE",
                     b"ABSTTL",
                 ];
-                result = result.and(self.apply_requests(&[RequestBuffer::from_slices(restore)]));
+                result =
+                    result.and(self.apply_requests(unit, &[RequestBuffer::from_slices(restore)]));
             }
         }
         self.exec.upstream.database = selected;

@@ -1,5 +1,6 @@
 //! Valkey keeps a hash whose fields have all expired until it has removed them, and accepts it as the source of `RENAME` and `COPY`.
 
+use crate::exec::Unit;
 use crate::shard::Shard;
 use kevy_engine::commands::copy_database;
 use kevy_engine::keyspace::Entry;
@@ -13,6 +14,7 @@ impl Shard {
     /// is a hash with no live fields, and the request's only visible result is that its destination is deleted.
     pub(super) fn apply_to_expired_hash(
         &mut self,
+        unit: &mut Unit,
         name: &str,
         args: Args<'_>,
     ) -> Result<bool, String> {
@@ -41,7 +43,8 @@ impl Shard {
         let selected = self.exec.upstream.database;
         let destination = (name == "copy").then(|| copy_database(args)).flatten();
         self.exec.upstream.database = destination.unwrap_or(selected);
-        let applied = self.apply_requests(&[RequestBuffer::from_slices([b"DEL", args.at(2)])]);
+        let applied =
+            self.apply_requests(unit, &[RequestBuffer::from_slices([b"DEL", args.at(2)])]);
         self.exec.upstream.database = selected;
         applied.map(|()| true)
     }

@@ -1,6 +1,7 @@
 //! A replicated TTL change for a hash field that may have expired is deferred in [`LateFields`]. This module asks the
 //! primary whether those fields still exist, and applies its answers.
 
+use crate::exec::Unit;
 use crate::replication::Replication;
 use crate::shard::Shard;
 use kevy_engine::redis_aof::late_fields::{FieldId, LateFields, Screened};
@@ -42,7 +43,12 @@ impl Lookups {
 impl Shard {
     /// Applies an `HPERSIST` or `HPEXPIREAT`, deferring the changes that could revive an expired field. Returns false,
     /// and applies nothing, if none is deferred.
-    pub(super) fn apply_without_late_fields(&mut self, name: &str, args: Args<'_>) -> bool {
+    pub(super) fn apply_without_late_fields(
+        &mut self,
+        unit: &mut Unit,
+        name: &str,
+        args: Args<'_>,
+    ) -> bool {
         if !matches!(name, "hpersist" | "hpexpireat") || self.exec.upstream.late.is_applying {
             return false;
         }
@@ -62,7 +68,7 @@ impl Shard {
                 if !was_pending {
                     late.next_at = Some(now.monotonic + LOOKUP_DELAY);
                 }
-                self.apply_deadlines(database, &requests);
+                self.apply_deadlines(unit, database, &requests);
                 true
             }
         }
@@ -104,7 +110,7 @@ impl Shard {
 
     /// Applies the primary's answer on whether hash fields with deferred TTL changes still exist, or asks about the next ones. Returns
     /// the number of bytes processed.
-    pub(super) fn settle_late_fields(&mut self) -> usize {
+    pub(super) fn settle_late_fields(&mut self, unit: &mut Unit) -> usize {
         if !self.has_due_late_fields() {
             return 0;
         }
@@ -122,7 +128,7 @@ impl Shard {
             )
         } else {
             let bytes = asked.iter().map(FieldId::bytes).sum();
-            let delay = self.apply_field_lookup(&asked, bytes >= LOOKUP_BYTES);
+            let delay = self.apply_field_lookup(unit, &asked, bytes >= LOOKUP_BYTES);
             (bytes, delay)
         };
         let late = &mut self.exec.upstream.late;
@@ -170,7 +176,12 @@ impl Shard {
     }
 
     /// Applies the primary's answer on which fields exist. Returns the delay until the next lookup.
-    fn apply_field_lookup(&mut self, asked: &[FieldId], was_full: bool) -> Duration {
+    fn apply_field_lookup(
+        &mut self,
+        unit: &mut Unit,
+        asked: &[FieldId],
+        was_full: bool,
+    ) -> Duration {
         let replication = self.replication.as_deref_mut();
         match replication.and_then(Replication::take_field_lookup) {
             Some(Ok(answers)) => {
@@ -179,7 +190,7 @@ impl Shard {
                         continue;
                     }
                     if exists {
-                        self.confirm_late_field(field);
+                        self.confirm_late_field(unit, field);
                     } else {
                         self.exec.upstream.late.fields.deny(field);
                     }
@@ -191,7 +202,7 @@ impl Shard {
                 }
             }
             Some(Err(reason)) => {
-                self.keep_unanswered_fields(&reason);
+                self.keep_unanswered_fields(unit, &reason);
                 RETRY_DELAY
             }
             None => RETRY_DELAY,
@@ -200,14 +211,14 @@ impl Shard {
 
     /// Keeps the hash fields about which the primary could not be asked, once it has had time to delete them or this node is promoted.
     /// Reviving an expired field does less harm than losing a live one.
-    fn keep_unanswered_fields(&mut self, reason: &str) {
+    fn keep_unanswered_fields(&mut self, unit: &mut Unit, reason: &str) {
         let is_last =
             (self.replication.as_deref()).is_some_and(Replication::has_drained_redis_stream);
         let now = self.env.now().unix;
         let all = self.exec.upstream.late.fields.unconfirmed();
         let overdue = all.filter(|(_, arrival)| is_last || now.0 - arrival.0 > REMOVAL_MS);
         let mut kept: Vec<FieldId> = overdue.map(|(field, _)| field.clone()).collect();
-        kept.retain(|field| self.confirm_late_field(field));
+        kept.retain(|field| self.confirm_late_field(unit, field));
         for field in &kept {
             self.report_ambiguity("hpersist/hexpire", &field.key);
         }
@@ -220,18 +231,18 @@ impl Shard {
     }
 
     /// Applies the deferred TTL change of a field that counts as alive. Returns whether its deadline was changed.
-    fn confirm_late_field(&mut self, field: &FieldId) -> bool {
+    fn confirm_late_field(&mut self, unit: &mut Unit, field: &FieldId) -> bool {
         let store = self.stores.get(self.env.map().owner_of_key(&field.key));
         let request =
             (self.exec.upstream.late.fields).confirm(store.database(field.database), field);
-        self.apply_deadlines(field.database, request.as_slice());
+        self.apply_deadlines(unit, field.database, request.as_slice());
         request.is_some()
     }
 
-    fn apply_deadlines(&mut self, database: u32, requests: &[RequestBuffer]) {
+    fn apply_deadlines(&mut self, unit: &mut Unit, database: u32, requests: &[RequestBuffer]) {
         let selected = std::mem::replace(&mut self.exec.upstream.database, database);
         self.exec.upstream.late.is_applying = true;
-        let applied = self.apply_requests(requests);
+        let applied = self.apply_requests(unit, requests);
         debug_assert_eq!(applied, Ok(()), "the key holds a hash");
         self.exec.upstream.late.is_applying = false;
         self.exec.upstream.database = selected;
