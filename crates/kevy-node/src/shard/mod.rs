@@ -408,6 +408,7 @@ impl Shard {
         self.durability.check(&self.env);
         self.peers.check();
         self.exec.check();
+        self.check_admission();
         if let Some(replication) = &self.replication {
             replication.check(&self.env);
         }

@@ -11,3 +11,4 @@ pub(super) mod queue;
 pub(super) mod readiness;
 pub(super) mod refusal;
 mod request;
+pub(super) mod restrictions;

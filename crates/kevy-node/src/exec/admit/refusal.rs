@@ -94,6 +94,15 @@ impl Shard {
             || others.writes.is_some()
     }
 
+    /// Panics if [`Shard::may_refuse`] misses a reason to refuse.
+    pub(crate) fn check_admission(&self) {
+        // The cheap test runs on both sides, since another shard may add or remove a reason in between.
+        assert!(
+            self.may_refuse() || self.refusal(Intent::Write).is_none() || self.may_refuse(),
+            "every reason to refuse closes the shortcuts"
+        );
+    }
+
     /// The error for clients, if the log has no room.
     pub(in crate::exec) fn full_disk(&self) -> Option<ErrorReply> {
         self.durability

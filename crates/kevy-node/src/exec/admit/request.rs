@@ -6,6 +6,7 @@ use crate::clients::Session;
 use crate::exec::Intent;
 use crate::exec::control::message::Message;
 use crate::exec::parse::command_table::{Found, Handler};
+use crate::exec::parse::lookahead::{Decoded, Window};
 use crate::exec::route::forward::push_keys;
 use crate::exec::run::depending::UNREPLICATED;
 use crate::exec::scripting::busy_error;
@@ -13,6 +14,7 @@ use crate::replication::{LOADING, NOREPLICAS};
 use crate::scopes::messages::ScopeMessage;
 use crate::shard::Shard;
 use core::net::SocketAddr;
+use core::ops::Range;
 use kevy_config::Permission;
 use kevy_engine::Command;
 use kevy_engine::executor::follows_patterns;
@@ -74,6 +76,37 @@ impl Shard {
             return Err(ErrorReply::OutOfMemory);
         }
         Ok(())
+    }
+
+    /// Whether the general route would admit these decoded requests, which a shortcut has admitted. Only debug builds ask.
+    #[inline]
+    pub(in crate::exec) fn general_route_admits(
+        &mut self,
+        window: &Window,
+        mut requests: Range<usize>,
+        input: &[u8],
+    ) -> bool {
+        // `Shard::check_admission` proves that nothing is refused in the first case.
+        !(self.may_refuse() || self.scopes.is_some())
+            || requests.all(|at| self.agrees_with_shortcut(window.get(at), window.args(at, input)))
+    }
+
+    #[inline(never)]
+    fn agrees_with_shortcut(&mut self, request: &Decoded, args: Args<'_>) -> bool {
+        let Handler::Engine(command) = request.found.handler else {
+            return true;
+        };
+        let admitted = self.admit_access(command.flags, false);
+        if admitted
+            .and_then(|()| self.admit_keys(command, args))
+            .is_ok()
+        {
+            return true;
+        }
+        // Another shard may have changed the node's state meanwhile. The shortcut must then refuse the request now too.
+        let (writes, mut keys) = (request.traits.may_write, Vec::new());
+        push_keys(command, args, &mut keys);
+        !(self.allowed().includes(writes) && keys.iter().all(|key| self.scope_admits(key, writes)))
     }
 
     /// Refuses a command if this member does not serve its keys' scopes, or if a written scope has too few replicas.

@@ -8,7 +8,6 @@ use super::collect::Kind;
 use super::part::{Part, Replies};
 use super::select::{FEWEST_REQUESTS, LONGEST_REQUEST_BYTES};
 use super::{Batch, Pipelines};
-use crate::base::ConnectionKind;
 use crate::clients::Session;
 use crate::exec::Message;
 use crate::exec::Unit;
@@ -47,14 +46,9 @@ impl Shard {
         window: &mut Window,
         input: &[u8],
     ) -> Option<usize> {
-        let is_redirectable =
-            session.client.readonly || matches!(session.peer.door, ConnectionKind::Shard(_));
         if self.env.id() == RUNNER
-            || is_redirectable
             || self.stores.has_permit()
-            || !self.may_batch(session)
-            || session.tracking.is_some()
-            || self.may_forward(session)
+            || !self.restrictions(session).allows_delegation()
         {
             return None;
         }

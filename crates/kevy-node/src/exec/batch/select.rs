@@ -2,7 +2,6 @@
 
 use super::collect::Kind;
 use crate::base::ConnectionKind;
-use crate::clients::ReplyMode;
 use crate::clients::Session;
 use crate::exec::BATCH_KEYS;
 use crate::exec::Unit;
@@ -28,40 +27,7 @@ impl Shard {
     /// Whether the session's requests may go into a batch.
     #[inline]
     pub(in crate::exec) fn may_batch(&self, session: &Session) -> bool {
-        self.shards() > 1 && self.obstacle(session).is_none()
-    }
-
-    /// Why none of the session's requests may go into a batch now.
-    fn obstacle(&self, session: &Session) -> Option<Route> {
-        let forwarded = &session.forwarded;
-        let is_special = session.queue.is_some()
-            || session.is_sentinel
-            || session.has_own_mail
-            || session.subscribed.any()
-            || session.client.reply_mode != ReplyMode::On
-            || !(session.replies.is_direct() || session.replies.has_fences())
-            || session
-                .tracking
-                .as_ref()
-                .is_some_and(|tracking| tracking.caching)
-            || self.redirects_reads(session)
-            || forwarded.pending.is_some()
-            || forwarded.watch.is_some()
-            || (forwarded.is_link && self.may_forward(session));
-        if self.clients.has_monitors() || session.is_monitor {
-            // A batch runs on several stores concurrently, so `MONITOR` would show its commands out of order.
-            Some(Route::Monitor)
-        } else if is_special {
-            Some(Route::Session)
-        } else if !session.may_batch
-            || self.clients.has_pause()
-            || self.exec.is_serving_while_busy
-            || self.env.config().process.scripts.is_busy()
-        {
-            Some(session.handed_back.unwrap_or(Route::Refused))
-        } else {
-            None
-        }
+        self.shards() > 1 && self.restrictions(session).allows_batch()
     }
 
     /// Batches the leading decoded requests of `window`, if that is worthwhile. Returns the offset in `input` where they end.
@@ -118,8 +84,9 @@ impl Shard {
         if window.len() < fewest || is_own_port {
             return 0;
         }
-        if let Some(obstacle) = self.obstacle(session) {
-            self.exec.batches.route = obstacle;
+        let restrictions = self.restrictions(session);
+        if !restrictions.allows_batch() {
+            self.exec.batches.route = restrictions.reason(session);
             return 0;
         }
         let count = self.select_requests(session, window, input);
@@ -212,6 +179,7 @@ impl Shard {
                 count = at + 1;
             }
         }
+        debug_assert!(self.general_route_admits(window, 0..count, input));
         count
     }
 

@@ -98,10 +98,7 @@ impl Shard {
 
     /// Whether batching is possible: there is no reload, pause, monitor or slow script.
     pub(super) fn admits_batches(&self) -> bool {
-        !(self.is_closed()
-            || self.clients.has_pause()
-            || self.clients.has_monitors()
-            || self.env.config().process.scripts.is_busy())
+        !self.is_closed() && self.node_restrictions().is_empty()
     }
 
     fn admits_part(&self, part: &Part, input: &[u8]) -> bool {

@@ -28,7 +28,9 @@ impl Shard {
         input: &[u8],
         slice: Slice,
     ) -> Option<usize> {
-        let mut id = window.single_store(0).filter(|_| self.is_usual(session))?;
+        let mut id = window
+            .single_store(0)
+            .filter(|_| self.restrictions(session).allows_one_key())?;
         let mut end = None;
         while let Some(allowed) = self.begin_usual_unit(unit, session, id) {
             let is_quick = !self.may_delay_pins(window.get(0).found.index);
@@ -74,19 +76,6 @@ impl Shard {
             && !(request.traits.may_write && self.stores.ordered_keys().has_key(key))
             && !self.may_be_slow_on(unit, id, request.found, key)
             && !(self.may_delay_pins(request.found.index) && self.is_large(unit, id, key))
-    }
-
-    /// Whether the session may use the fast path: its commands are not queued, forwarded, paused or monitored. No
-    /// single-key command changes that.
-    #[inline]
-    fn is_usual(&self, session: &Session) -> bool {
-        let is_plain_session = session.queue.is_none()
-            && !self.redirects_reads(session)
-            && session.replies_at_once()
-            && !(session.is_sentinel || session.is_listening() || self.may_forward(session));
-        is_plain_session
-            && !(self.clients.has_pause() || self.clients.has_monitors())
-            && !(self.exec.is_serving_while_busy || self.env.config().process.scripts.is_busy())
     }
 
     /// Latches a store for the fast path. Returns `None` if that would need waiting, eviction or a redirection.
@@ -136,6 +125,7 @@ impl Shard {
         let is_unsettled = self.durability.has_log() && self.is_unsettled(id);
         let takes_any_key = self.takes_any_key(id, allowed);
         loop {
+            debug_assert!(self.general_route_admits(window, 0..1, input));
             let (request, args) = (window.get(0), window.args(0, input));
             // A write mostly waits for its own commit, so it is not worth a lookup unless the scope of its key matters.
             if is_unsettled && request.traits.may_write && self.scopes.is_none() {
