@@ -172,7 +172,7 @@ impl Replication {
         );
         if let Some(sink) = self.sink_mut() {
             sink.doubt(cx.env.now().monotonic);
-            self.is_diverged = true;
+            self.integrity.note_divergence();
         }
     }
 }

@@ -13,7 +13,7 @@ impl Replication {
         let is_syncing = link.as_ref().is_some_and(|link| link.syncing);
         let state = if is_syncing || !self.is_consistent() || self.has_partial_snapshot() {
             CopyState::Syncing
-        } else if self.is_incomplete || self.is_diverged {
+        } else if self.is_incomplete || self.integrity.has_diverged() {
             CopyState::Missing
         } else {
             CopyState::Intact

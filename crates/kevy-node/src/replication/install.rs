@@ -4,6 +4,7 @@
 //! Reads are refused while the snapshot arrives. The old keys stay until the new ones are complete.
 //! On disk they stay until the new ones are durable (`visibility`).
 
+use super::dataset::Integrity;
 use super::{Context, Replication};
 use crate::base::{Env, NodeEvent};
 use crate::durability::{ReceivedSnapshot, SaveKind};
@@ -97,7 +98,7 @@ impl Replication {
 
     /// Whether the snapshot arrives faster than it is written to disk.
     pub(super) fn is_install_congested(&self) -> bool {
-        self.is_hidden_everywhere
+        self.reads.allows_replacement()
             && matches!(self.install.as_deref(), Some(Install::Loading(incoming)) if incoming.copy.is_congested())
     }
 
@@ -110,7 +111,7 @@ impl Replication {
 
     /// Writes what has arrived of the snapshot to disk.
     pub(crate) fn write_received(&mut self, cx: &mut Context<'_>) {
-        if self.is_hidden_everywhere
+        if self.reads.allows_replacement()
             && let Some(copy) = self.received_snapshot()
         {
             copy.write(cx.env, cx.log);
@@ -143,14 +144,14 @@ impl Replication {
     }
 
     fn end_sync(&mut self) {
-        if !self.is_partially_synced {
+        if !self.integrity.is_partially_synced() {
             self.node.end_sync();
         }
     }
 
     /// Refuses reads of a partially synced state until a full sync replaces it.
     pub(super) fn hide_partial_sync(&mut self) {
-        self.is_partially_synced = true;
+        self.integrity.note_partial_sync();
         self.node.begin_sync();
     }
 
@@ -183,7 +184,8 @@ impl Replication {
 
     /// Whether a complete snapshot may take the place of the keys.
     pub(crate) fn is_install_due(&self) -> bool {
-        self.is_hidden_everywhere && matches!(self.install.as_deref(), Some(Install::Complete(..)))
+        self.reads.allows_replacement()
+            && matches!(self.install.as_deref(), Some(Install::Complete(..)))
     }
 
     /// Replaces the keys with the complete snapshot. The caller must hold the latches of all stores. `changes` is their total change
@@ -255,7 +257,7 @@ impl Replication {
         }
         self.install = None;
         self.source.adopt(position.history, position.offset, true);
-        (self.is_partially_synced, self.is_diverged) = (false, false);
+        self.integrity = Integrity::Intact;
         if let Some(sink) = self.sink_mut() {
             // Report the snapshot as installed, but not yet as durable. It is usable after a crash only together with its replication
             // position, which is logged later, before reads resume.

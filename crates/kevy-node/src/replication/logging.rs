@@ -1,6 +1,7 @@
 //! Maps the log to the replication stream. Each log entry is one stream entry, and a logged position gives the starting offset.
 
 use super::backlog::tail_bytes;
+use super::dataset::Reads;
 use super::messages::NodeMessage;
 use super::pacing::SEND_BYTES;
 use super::{Context, Replication, Role};
@@ -19,6 +20,8 @@ pub(crate) struct Marks {
     /// The log marks its replication position as unknown, so no entry may be acknowledged as durable: its offset would be lost in a
     /// crash.
     is_void: bool,
+    /// An entry was logged in this event-loop iteration, so later ones can share its element of `waiting`.
+    has_entry_of_turn: bool,
 }
 
 impl Marks {
@@ -84,7 +87,7 @@ impl Replication {
                 "a replica of a kevy writes nothing itself"
             );
             let offset = self.source.append(entry);
-            let is_new_turn = !std::mem::replace(&mut self.has_marked, true);
+            let is_new_turn = !std::mem::replace(&mut self.marks.has_entry_of_turn, true);
             self.marks.note(end, offset, is_new_turn);
         }
         log.set_stream_offset(self.source.last_offset());
@@ -93,13 +96,13 @@ impl Replication {
     /// Notes that the log now ends with entry `offset` of the primary's stream.
     pub(super) fn mark_applied(&mut self, log: &Log, offset: u64) {
         let end = log.end();
-        let is_new_turn = !std::mem::replace(&mut self.has_marked, true);
+        let is_new_turn = !std::mem::replace(&mut self.marks.has_entry_of_turn, true);
         self.marks.note(end, offset, is_new_turn);
     }
 
     /// Tells the replication state machines which offsets have become durable.
     pub(super) fn note_durable_offsets(&mut self, cx: &mut Context<'_>, has_waits: bool) {
-        self.has_marked = false;
+        self.marks.has_entry_of_turn = false;
         let (log, now) = (&mut *cx.log, cx.env.now().monotonic);
         let news = self.marks.settle(log.stable());
         let awaits_replicas = cx.env.settings().replication.min_replicas_to_write > 0;
@@ -138,7 +141,6 @@ impl Replication {
         self.stream_appended(log);
         let known = self.position();
         let offset = known.as_ref().map(|position| position.offset);
-        self.is_position_unknown = known.is_none();
         let position = known.unwrap_or_else(Position::doubtful);
 
         log.append_position(env, &position);
@@ -150,7 +152,7 @@ impl Replication {
 
     /// Marks the replication position as unknown in the log, until the data is consistent again.
     pub(super) fn log_unknown_position(&mut self, cx: &mut Context<'_>) {
-        if !self.is_position_unknown {
+        if !self.marks.is_void {
             self.log_position(cx.env, cx.log);
         }
     }
@@ -158,7 +160,9 @@ impl Replication {
     /// Makes the replica's current data durable: logs its replication position and syncs the log. `NodeMessage::Settled` reports when
     /// that is done. No snapshot may replace the keys meanwhile.
     pub(super) fn settle_state(&mut self, cx: &mut Context<'_>) {
-        self.is_hidden_everywhere = false;
+        if self.reads.allows_replacement() {
+            self.reads = Reads::Refused;
+        }
         self.log_position(cx.env, cx.log);
 
         self.settling_at = Some(cx.log.end());

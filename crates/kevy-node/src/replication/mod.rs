@@ -16,6 +16,7 @@ mod change;
 mod client_port;
 mod config;
 mod cut_over;
+mod dataset;
 mod discarding;
 mod discovery;
 mod events;
@@ -77,6 +78,7 @@ use crate::store::{Stores, StreamProgress};
 pub(crate) use apply::Taken;
 use asking::Question;
 use config::new_source;
+use dataset::{Integrity, Reads};
 use discarding::SharedDiscards;
 use discovery::Discovery;
 pub(crate) use events::Event;
@@ -105,7 +107,6 @@ use target::Target;
 const REPLICA_SILENCE: Duration = Duration::from_secs(5);
 
 /// The replication state of the node.
-#[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 #[derive(Debug)]
 pub(crate) struct Replication {
     shared: Arc<SharedStreams>,
@@ -131,25 +132,17 @@ pub(crate) struct Replication {
     /// Received entries that cannot be applied yet, because the stores are busy or the disk fails.
     pending: VecDeque<Incoming>,
     budget: apply::Budget,
-    /// Whether reads are served. They are not while the keys may be inconsistent.
-    serves_reads: bool,
-    /// The keys may mix two states, until a complete snapshot replaces them.
-    is_partially_synced: bool,
-    /// The keys match no replication position until a full sync: the log marked it unknown, or an entry could not be applied.
-    is_diverged: bool,
+    reads: Reads,
+    integrity: Integrity,
     /// The node is a member that started empty or with repaired files, and has not caught up since.
     is_incomplete: bool,
     /// The node is not ready until it has all that its primary had at this time: that of its start, or of the last `REPLICAOF`.
     must_reach: Option<Instant>,
-    /// Whether a snapshot may replace the keys: the node serves no reads, and a crash would roll back to the old data.
-    is_hidden_everywhere: bool,
     node: Node,
     /// The data files that are protected from deletion, so that a full sync can be rolled back to them.
     image: Option<kevy_log::ShardImage>,
     /// When the entries that could not be applied are tried again.
     apply_at: Option<Instant>,
-    /// The last position record in the log marks the position as unknown.
-    is_position_unknown: bool,
     /// The log position that must be durable before the node takes the next step of a full sync.
     settling_at: Option<u64>,
     /// Why writes are refused during a role change. `None` at other times.
@@ -162,8 +155,6 @@ pub(crate) struct Replication {
     is_stopping: bool,
     /// The pending queries to other servers, at most one per subject.
     questions: Vec<Question>,
-    /// An entry for the replication stream was logged in this event-loop iteration, so later ones can share its element of `marks`.
-    has_marked: bool,
     /// The state of relaying pub/sub messages from a primary to its replicas.
     relaying: Relaying,
     /// The state with which non-member replicas find a group's primary.
@@ -241,7 +232,6 @@ impl Replication {
         cx.log.set_stream_offset(offset);
         Self {
             shared,
-            has_marked: false,
             relaying: Relaying::default(),
             discovery: Discovery::default(),
             events: Vec::new(),
@@ -259,16 +249,13 @@ impl Replication {
             aside: None,
             pending: VecDeque::new(),
             budget: apply::Budget::default(),
-            serves_reads: true,
-            is_partially_synced: false,
-            is_diverged: false,
+            reads: Reads::Served,
+            integrity: Integrity::Intact,
             is_incomplete: false,
             must_reach: Some(Instant::default()),
-            is_hidden_everywhere: false,
             node: Node::default(),
             image: None,
             apply_at: None,
-            is_position_unknown: false,
             settling_at: None,
             fence: None,
             hold: None,
@@ -305,7 +292,11 @@ impl Replication {
         };
         match &self.role {
             Role::Primary => Some(applied()),
-            Role::Replica(_) if self.is_hidden_everywhere || self.is_diverged => None,
+            Role::Replica(_)
+                if self.reads.allows_replacement() || self.integrity.has_diverged() =>
+            {
+                None
+            }
             // The sink has no position while it asks for a full sync. The old keys are intact until the snapshot replaces them, so report
             // their position.
             Role::Replica(following) => following.sink.position().cloned().or_else(|| {
@@ -428,9 +419,5 @@ impl Replication {
                 "a primary applies nothing"
             );
         }
-        assert!(
-            !(self.serves_reads && self.is_hidden_everywhere),
-            "keys are replaced only while nobody reads"
-        );
     }
 }

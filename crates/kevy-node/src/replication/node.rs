@@ -3,6 +3,7 @@
 //! No reads are served while the keys are being replaced.
 
 use super::change::Change;
+use super::dataset::Reads;
 use super::events::{Event, Notice};
 use super::messages::{NodeMessage, ShardMessage};
 use super::visibility::Visibility;
@@ -71,7 +72,11 @@ impl Replication {
 
     /// Stops or resumes serving reads. Nothing is acknowledged to the primary in between.
     fn set_serves_reads(&mut self, serves_reads: bool) {
-        self.serves_reads = serves_reads;
+        if serves_reads {
+            self.reads = Reads::Served;
+        } else if self.reads.are_served() {
+            self.reads = Reads::Refused;
+        }
         if let Some(sink) = self.sink_mut() {
             sink.withhold_acks(!serves_reads);
         }
@@ -89,7 +94,11 @@ impl Replication {
                 self.tell_node(NodeMessage::Hidden);
             }
             ShardMessage::AllHidden => {
-                self.is_hidden_everywhere = true;
+                debug_assert!(
+                    !self.reads.are_served(),
+                    "keys are replaced only while nobody reads"
+                );
+                self.reads = Reads::RefusedForReplacement;
                 self.log_unknown_position(cx);
             }
             ShardMessage::Settle => self.settle_state(cx),

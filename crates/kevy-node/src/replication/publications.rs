@@ -54,7 +54,7 @@ impl Replication {
         let shown = following
             .sink
             .applied_in_branch()
-            .filter(|_| self.serves_reads);
+            .filter(|_| self.reads.are_served());
         mutant!(
             cx.env,
             EarlyPublication,

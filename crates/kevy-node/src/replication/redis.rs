@@ -17,6 +17,7 @@ use super::backlog::tail_bytes;
 use super::change::Next;
 use super::config::new_sink;
 use super::cut_over;
+use super::dataset::Integrity;
 use super::events::Event;
 use super::messages::NodeMessage;
 use super::upstream::Upstream;
@@ -355,7 +356,7 @@ impl Replication {
         };
         let mut sink = new_sink(env, position);
         sink.stop();
-        sink.withhold_acks(!self.serves_reads);
+        sink.withhold_acks(!self.reads.are_served());
         self.role = Role::Replica(Following::of_kevy(sink, Some(upstream.clone())));
     }
 
@@ -369,7 +370,7 @@ impl Replication {
             *sink = new_sink(env, None);
             sink.stop();
         }
-        (self.is_partially_synced, self.is_diverged) = (false, false);
+        self.integrity = Integrity::Intact;
         self.node.end_sync();
     }
 
@@ -420,12 +421,12 @@ impl Replication {
             .as_ref()
             .map(|it| it.status(env.now().monotonic));
         let state = match status.as_ref().map_or("connected", |status| status.state) {
-            "connected" if !self.serves_reads && status.is_some() => "sync",
+            "connected" if !self.reads.are_served() && status.is_some() => "sync",
             state => state,
         };
         let mut link = SinkStatus {
             state,
-            up: state == "connected" && self.serves_reads,
+            up: state == "connected" && self.reads.are_served(),
             syncing: state == "sync",
             ..SinkStatus::default()
         };

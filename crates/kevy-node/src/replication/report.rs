@@ -107,7 +107,7 @@ impl Replication {
                     upstream: following.upstream.clone(),
                     link,
                     staleness: self.staleness(now),
-                    is_shown: self.serves_reads,
+                    is_shown: self.reads.are_served(),
                 };
                 (role, offset)
             }

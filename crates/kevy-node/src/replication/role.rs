@@ -151,7 +151,7 @@ impl Replication {
             (self.is_replica(), NodeRole::IS_REPLICA),
             (self.follows_redis(), NodeRole::FOLLOWS_REDIS),
             (self.fence.is_some(), NodeRole::IS_FENCED),
-            (!self.serves_reads, NodeRole::IS_HIDDEN),
+            (!self.reads.are_served(), NodeRole::IS_HIDDEN),
             (
                 self.is_incomplete
                     || self.has_partial_snapshot() && (env.elects() || self.is_replica()),

@@ -2,6 +2,7 @@
 
 use super::config::new_sink;
 use super::cut_over;
+use super::dataset::{Integrity, Reads};
 use super::events::Event;
 use super::redis::by_client_port;
 use super::upstream::Upstream;
@@ -196,8 +197,12 @@ impl Replication {
         replica.restart_discovery(cx.env, upstream.as_ref());
         replica.recall_members(cx.env);
         replica.role = Role::Replica(Following::of_kevy(sink, upstream));
-        replica.serves_reads = is_known;
-        replica.is_diverged = is_doubtful;
+        if !is_known {
+            replica.reads = Reads::Refused;
+        }
+        if is_doubtful {
+            replica.integrity = Integrity::Diverged;
+        }
         replica.events.push(Event::AdmissionChanged);
         replica.log_position(cx.env, cx.log);
         if !is_known {

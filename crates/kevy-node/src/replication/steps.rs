@@ -2,6 +2,7 @@
 
 use super::change::Fence;
 use super::config::new_sink;
+use super::dataset::{Integrity, Reads};
 use super::events::{Event, Notice};
 use super::holding::Hold;
 use super::messages::NodeMessage;
@@ -191,10 +192,7 @@ impl Replication {
         self.role = Role::Primary;
         self.fence = None;
         self.hold_for_replicas(cx.env);
-        self.serves_reads = true;
-        self.is_partially_synced = false;
-        self.is_diverged = false;
-        self.is_hidden_everywhere = false;
+        (self.reads, self.integrity) = (Reads::Served, Integrity::Intact);
         let linked = cx
             .env
             .elects()

@@ -323,6 +323,6 @@ impl Replication {
         let at = branches.iter().position(|known| known.id == branch)?;
         // Entries after the point where the next branch forked off were lost in a failover.
         let end = branches.get(at + 1).map_or(u64::MAX, |next| next.start);
-        (offset <= end).then_some(position.offset >= offset && self.serves_reads)
+        (offset <= end).then_some(position.offset >= offset && self.reads.are_served())
     }
 }

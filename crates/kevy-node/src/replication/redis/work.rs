@@ -36,7 +36,7 @@ impl Replication {
         };
         psync.handle_time(now);
         self.spool_snapshot(cx.env);
-        if self.spool.is_whole() && self.is_replica() && !self.is_partially_synced {
+        if self.spool.is_whole() && self.is_replica() && !self.integrity.is_partially_synced() {
             self.hide_partial_sync();
         }
         while let Some(effect) = self.psync_mut().and_then(Psync::poll_effect) {
@@ -121,7 +121,7 @@ impl Replication {
             return false;
         };
         let may_load = if self.is_replica() {
-            self.is_hidden_everywhere && self.is_partially_synced
+            self.reads.allows_replacement() && self.integrity.is_partially_synced()
         } else {
             self.load() == Some(Load::Partial)
         };
