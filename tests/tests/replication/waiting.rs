@@ -6,6 +6,7 @@ use kevy_tests::load::Stopped;
 use kevy_tests::process::poll;
 use kevy_tests::replicas::{Node, await_same};
 use kevy_tests::reply::Reply;
+use kevy_tests::slots::key_on_each_shard;
 
 const SHARDS: [u16; 3] = [1, 2, 4];
 
@@ -92,6 +93,30 @@ fn bug_33_a_replica_that_stands_still_confirms_nothing() {
     let taken = poll(|| tries_to_write(&primary).filter(|reply| reply == "+OK\r\n"));
     assert!(taken.is_some(), "{:?}", tries_to_write(&primary));
     await_same(&primary, &replica);
+}
+
+#[test]
+fn a_script_that_has_written_finishes_although_its_replica_fails_meanwhile() {
+    let primary = Node::primary(
+        2,
+        "min_replicas_max_lag_ms = 1500\n[cluster]\nenabled = true\n",
+    );
+    let mut replica = Node::replica_of(&primary, "");
+    await_same(&primary, &replica);
+    run(
+        &mut primary.connect(),
+        "CONFIG SET min-replicas-to-write 1 busy-reply-threshold 10",
+    );
+    // Shard 0 notices the silence, so the script runs on the other shard. Its clock advances once it counts as slow.
+    let script = "redis.call('INCR', KEYS[1]) local began = redis.call('TIME')[1] \
+        while redis.call('TIME')[1] - began < 4 do end return redis.call('INCR', KEYS[1])";
+    let stopped = Stopped::now(&mut replica);
+    let mut writer = Connection::connect(primary.port() + 2).unwrap();
+    let key = &key_on_each_shard("count", 2)[1];
+    _ = writer.try_ask(&["EVAL", script, "1", key]);
+    drop(stopped);
+    let count = poll(|| primary.connect().try_ask(&["GET", key]).ok());
+    assert!([Reply::Null, Reply::bulk("2")].contains(&count.unwrap()));
 }
 
 /// A new connection that has sent these commands, separated by semicolons, at once.

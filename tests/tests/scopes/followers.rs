@@ -1,6 +1,7 @@
 //! The replication of scopes, as real processes: fallbacks and readers follow, and only a member with the keys takes over.
 
 mod limits;
+mod scripts;
 
 use kevy_tests::connection::request;
 use kevy_tests::members::Members;

@@ -323,11 +323,14 @@ impl Feeds {
         self.has_doubts.load(Ordering::SeqCst)
     }
 
-    /// Whether the last write to `key`, which has this `hash`, may be a [hidden](Feeds::hide) one.
-    pub fn is_hidden(&self, key: &[u8], hash: u64) -> bool {
+    /// Whether the last write to `key`, which has this `hash`, may be a [hidden](Feeds::hide) one. Without a hash, any key of its scope
+    /// counts.
+    pub fn is_hidden(&self, key: &[u8], hash: Option<u64>) -> bool {
         let feeds = &self.state.lock().by_scope;
         let doubt = (self.table.lookup(key)).and_then(|scope| feeds[scope.index()].doubt.as_ref());
-        doubt.is_some_and(|doubt| doubt.keys.as_ref().is_none_or(|keys| keys.contains(&hash)))
+        doubt.is_some_and(|doubt| {
+            (doubt.keys.as_ref().zip(hash)).is_none_or(|(keys, hash)| keys.contains(&hash))
+        })
     }
 
     /// Shows the hidden writes that the in-sync set has by now. Those of a term that has ended are left to the resync.

@@ -13,6 +13,7 @@ use crate::exec::scripting::busy_error;
 use crate::replication::{LOADING, NOREPLICAS};
 use crate::scopes::messages::ScopeMessage;
 use crate::shard::Shard;
+use crate::store::{ScopeSet, hash_key};
 use core::net::SocketAddr;
 use core::ops::Range;
 use kevy_config::Permission;
@@ -111,6 +112,17 @@ impl Shard {
 
     /// Refuses a command if this member does not serve its keys' scopes, or if a written scope has too few replicas.
     pub(in crate::exec) fn admit_keys(&mut self, command: &Command, args: Args<'_>) -> Admitted {
+        self.admit_further_keys(command, args, &mut ScopeSet::default())
+    }
+
+    /// Like [`Shard::admit_keys`], for a call of a script. `written` collects the scopes that the script writes. Their replicas are
+    /// counted only once, so that a replica that fails meanwhile cannot stop the script halfway.
+    pub(in crate::exec) fn admit_further_keys(
+        &mut self,
+        command: &Command,
+        args: Args<'_>,
+        written: &mut ScopeSet,
+    ) -> Admitted {
         let Some(scoping) = &self.scopes else {
             return Ok(());
         };
@@ -119,9 +131,11 @@ impl Shard {
             let message = ScopeMessage::FirstWrite(scope);
             self.send(ShardId(0), Message::Scope(Box::new(message)));
         }
-        let mut scopes = touched?.scopes.into_iter();
-        if command.is_write() && scopes.any(|scope| self.lacks_followers(scope)) {
-            return Err(NOREPLICAS);
+        for scope in touched?.scopes.into_iter().filter(|_| command.is_write()) {
+            if !written.contains(scope) && self.lacks_followers(scope) {
+                return Err(NOREPLICAS);
+            }
+            written.add(ScopeSet::of(scope));
         }
         if self.shows_hidden_write(command, args) {
             return Err(UNREPLICATED);
@@ -140,14 +154,13 @@ impl Shard {
         };
         let mut keys = Vec::new();
         push_keys(command, args, &mut keys);
-        let is_read = command.flags.contains(Flags::READONLY);
+        // A script may derive other keys from those that it declares. It must be refused before it or its transaction has written, so
+        // any hidden write in their scopes counts.
+        let is_script = command.kind().is_script();
+        let is_read = is_script || command.flags.contains(Flags::READONLY);
         let reads_any_key = (keys.is_empty() && is_read) || follows_patterns(command, args);
-        // Each call of a script is checked by itself.
-        !(command.flags.contains(Flags::RUNS_SCRIPT) || command.flags.contains(Flags::LOADING))
-            && (reads_any_key
-                || keys
-                    .iter()
-                    .any(|key| feeds.is_hidden(key, crate::store::hash_key(key))))
+        let is_hidden = |key: &&[u8]| feeds.is_hidden(key, (!is_script).then(|| hash_key(key)));
+        !command.flags.contains(Flags::LOADING) && (reads_any_key || keys.iter().any(is_hidden))
     }
 
     /// Checks that this primary accepts writes, apart from `maxmemory`. With scopes, only the keys under no scope count.

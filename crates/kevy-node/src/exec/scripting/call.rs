@@ -54,7 +54,7 @@ impl Shard {
         version: RespVersion,
         out: &mut BytesMut,
     ) {
-        let found = self.find_for_script(unit, run.is_read_only, args);
+        let found = self.find_for_script(unit, run, args);
         let found = found.map_err(|error| after_writes(run.has_written, error));
         let found = match found.and_then(|found| Self::has_room(run, found)) {
             Ok(found) => found,
@@ -109,7 +109,7 @@ impl Shard {
     fn find_for_script(
         &mut self,
         unit: &Unit,
-        is_read_only: bool,
+        run: &mut Run<'_>,
         args: Args<'_>,
     ) -> Result<Found, ErrorReply> {
         let found = self.commands.find(args).map_err(|error| {
@@ -127,17 +127,19 @@ impl Shard {
             return Err(NOT_ALLOWED);
         }
         let writes = flags.contains(Flags::WRITE);
-        if is_read_only && (writes || flags.contains(Flags::MAY_REPLICATE)) {
+        if run.is_read_only && (writes || flags.contains(Flags::MAY_REPLICATE)) {
             return Err(ErrorReply::text(
                 "ERR Write commands are not allowed from read-only scripts.",
             ));
         }
         if !unit.is_admitted {
-            if writes {
+            // As in Redis, a script that has begun to write may finish, and so may its transaction. Its reply still waits for the log
+            // and the replicas, and a change of role waits for its latches.
+            if writes && !unit.has_written {
                 self.admit_access(flags, false)?;
             }
             if let Handler::Engine(command) = found.handler {
-                self.admit_keys(command, args)?;
+                self.admit_further_keys(command, args, &mut run.written_scopes)?;
             }
         }
         Ok(found)
@@ -184,7 +186,7 @@ impl Shard {
 /// Turns a retryable error about a key's owner, such as `MISDIRECTED`, into a plain `ERR` if the script has already written. Otherwise
 /// the client would assume that nothing happened, and send the script again.
 pub(super) fn after_writes(has_written: bool, error: ErrorReply) -> ErrorReply {
-    if !has_written || !matches!(error.code(), "MISDIRECTED" | "QUIESCED") {
+    if !has_written || !matches!(error.code(), "MISDIRECTED" | "QUIESCED" | "NOREPLICAS") {
         return error;
     }
     let text = format!("ERR the script was refused a command after it had written: {error}");

@@ -7,6 +7,7 @@ use crate::exec::Intent;
 use crate::exec::Unit;
 use crate::metrics::Failure;
 use crate::shard::Shard;
+use crate::store::ScopeSet;
 use bytes::BytesMut;
 use kevy_engine::Command;
 use kevy_engine::number::integer;
@@ -28,6 +29,7 @@ pub(super) struct Run<'a> {
     pub(super) is_out_of_memory: bool,
     /// The script has carried out a command that writes.
     pub(super) has_written: bool,
+    pub(super) written_scopes: ScopeSet,
     /// The request, for reporting a slow script.
     pub(super) request: Args<'a>,
 }
@@ -76,6 +78,7 @@ impl Shard {
             allows_oom: has(ScriptFlags::ALLOW_OOM),
             is_out_of_memory,
             has_written: false,
+            written_scopes: ScopeSet::default(),
             request: args,
         };
         let index = self.metrics.current_command();
@@ -142,8 +145,8 @@ impl Shard {
             ));
         }
         // Refuse the script if the node refuses writes. For a batched script (`is_admitted`), the
-        // shard that queued it has checked that already.
-        if !unit.is_admitted
+        // shard that queued it has checked that already. A transaction that has written must finish.
+        if !(unit.is_admitted || unit.has_written)
             && let Some(refusal) = self.refusal(Intent::Write)
         {
             return Err(refusal);
