@@ -99,7 +99,9 @@ impl Stores {
             let staged = &mut self.get(owner).log.staged;
             staged.push_barrier(barrier, Some(effect));
             for id in lenders {
-                self.get(id).log.staged.push_barrier(barrier, None);
+                let log = &mut self.get(id).log;
+                log.staged.push_barrier(barrier, None);
+                log.shown.note_lent(effect);
             }
         }
         owner
@@ -138,11 +140,7 @@ impl Stores {
         };
         let choose = |open, staged: &Records| {
             let epoch = choose(open);
-            if has_barriers {
-                log.shown.add_all(epoch);
-            } else {
-                log.shown.add(staged.requests(), epoch, &shared.watermark);
-            }
+            log.shown.add(staged.requests(), epoch, &shared.watermark);
             epoch
         };
         let staged = (&mut log.staged, committing.first_barrier);

@@ -3,9 +3,13 @@
 use super::watermark::Watermark;
 use foldhash::fast::FixedState;
 use hashbrown::HashTable;
+use kevy_engine::index_requests::deletes_documents;
 use kevy_engine::keyspace::is_hidden_piece;
+use kevy_log::changes_libraries;
 use kevy_log::epochs::Records;
-use kevy_proto::log::{Requests, key_of_effect, split_effect};
+use kevy_proto::log::{DERIVE, Requests, Scoped, changes_indexes, key_of_effect, split_effect};
+use kevy_proto::number::parse_i64;
+use kevy_proto::resp::{Args, RequestBuffer};
 use std::hash::{BuildHasher, Hasher};
 use std::mem::take;
 
@@ -13,6 +17,8 @@ use std::mem::take;
 const MOST_KEYS: usize = 100_000;
 /// Settled writes are not looked for while fewer keys than this are listed.
 const FEW_KEYS: usize = 100;
+/// How many unsettled flushes and swaps a store tells apart. Beyond that, reads of all its keys wait for them.
+const MOST_FLUSHES: usize = 16;
 /// The most bytes of effects that are kept unparsed, and their largest average size. Copying larger ones costs more than parsing them.
 const RECENT_BYTES: usize = 32 * 1024;
 const SHORT_EFFECT_BYTES: usize = 256;
@@ -30,16 +36,41 @@ pub(crate) struct LogBuffer {
 pub(crate) struct Shown {
     /// The epoch of the last write to any key.
     last: u64,
-    /// The epoch of the last write that may have changed every key, such as a flush.
+    /// The epoch of the last write that may have changed every key, such as the start of a primary's epoch.
     of_all: u64,
-    /// The [`hash_key`] and the epoch of the last write to each key. Settled writes are removed from time to time.
-    by_key: HashTable<(u64, u64)>,
+    /// The last write to each key. Settled writes are removed from time to time.
+    by_key: HashTable<KeyWrite>,
+    /// The recent flushes and swaps, with their epochs.
+    flushes: Vec<(u64, RequestBuffer)>,
+    /// The hashes of the keys that an uncommitted `RENAME` in another store has replaced.
+    renamed_to: Vec<u64>,
     /// The size of `by_key` after settled writes were last removed.
     kept: usize,
     /// The effects that are not in `by_key` yet. Most are settled before any read asks about them, and so are never parsed.
     recent: Vec<u8>,
     /// For each commit in `recent`: where it ends, how many effects it has, and its epoch.
     commits: Vec<(usize, u64, u64)>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct KeyWrite {
+    hash: u64,
+    epoch: u64,
+    /// `None` if keys of this name may have been written in several databases.
+    database: Option<u32>,
+}
+
+/// Whether the flush or swap `effect` may have changed `key` in `database`, or in any database if that is `None`.
+fn is_flushed(effect: Args<'_>, database: Option<u32>, key: &[u8]) -> bool {
+    let (selected, request) = split_effect(effect);
+    let scoped = Scoped::parse(effect);
+    let request = scoped.map_or(request, Scoped::request);
+    let has_database = |database: u32| match request.at(0) {
+        b"FLUSHDB" => database == selected,
+        b"SWAPDB" => (1..=2).any(|at| parse_i64(request.at(at)) == Some(database.into())),
+        _ => true,
+    };
+    database.is_none_or(has_database) && scoped.is_none_or(|scoped| scoped.selects(key))
 }
 
 /// Identifies a key in all stores and databases. A collision only makes a read wait needlessly.
@@ -64,11 +95,7 @@ impl LogBuffer {
     /// Makes reads of the keys of the uncommitted writes wait for group commit `epoch`.
     #[inline]
     pub(crate) fn show_staged(&mut self, epoch: u64, watermark: &Watermark) {
-        if self.staged.has_barriers() {
-            self.shown.add_all(epoch);
-        } else {
-            self.shown.add(self.staged.requests(), epoch, watermark);
-        }
+        self.shown.add(self.staged.requests(), epoch, watermark);
     }
 }
 
@@ -79,15 +106,29 @@ impl Shown {
         self.last
     }
 
-    /// The epoch that a read of `key` waits for. Without a preceding [`Shown::index`], that may be a later one than necessary.
+    /// The epoch that a read of `key` in `database` waits for, or in any database if that is `None`. Without a preceding [`Shown::index`],
+    /// that may be a later one than necessary.
     #[inline]
-    pub(crate) fn of_key(&self, key: &[u8]) -> u64 {
+    pub(crate) fn of_key(&self, database: Option<u32>, key: &[u8]) -> u64 {
         if !self.commits.is_empty() {
             return self.last;
         }
         let hash = hash_key(key);
-        let found = self.by_key.find(hash, |(other, _)| *other == hash);
-        found.map_or(0, |(_, epoch)| *epoch).max(self.of_all)
+        let found = self.by_key.find(hash, |write| write.hash == hash);
+        let found = found.filter(|write| write.database.zip(database).is_none_or(|(a, b)| a == b));
+        let epoch = found.map_or(0, |write| write.epoch).max(self.of_all);
+        if self.flushes.is_empty() {
+            epoch
+        } else {
+            epoch.max(self.last_flush_of(database, key))
+        }
+    }
+
+    #[cold]
+    fn last_flush_of(&self, database: Option<u32>, key: &[u8]) -> u64 {
+        let flushes = self.flushes.iter();
+        let flushes = flushes.filter(|(_, effect)| is_flushed(effect.args(), database, key));
+        flushes.map(|(epoch, _)| *epoch).max().unwrap_or(0)
     }
 
     /// The hashes of the keys with unsettled writes. `None` if that may be any key, or if [`Shown::index`] was not called.
@@ -95,15 +136,30 @@ impl Shown {
         &'a self,
         watermark: &'a Watermark,
     ) -> Option<impl Iterator<Item = u64> + 'a> {
-        let keys = self.by_key.iter();
-        let keys =
-            keys.filter_map(|(hash, epoch)| (!watermark.is_settled(*epoch)).then_some(*hash));
-        (self.commits.is_empty() && watermark.is_settled(self.of_all)).then_some(keys)
+        let writes = self
+            .by_key
+            .iter()
+            .filter(|write| !watermark.is_settled(write.epoch));
+        let of_many = self
+            .flushes
+            .iter()
+            .map(|(epoch, _)| *epoch)
+            .fold(self.of_all, u64::max);
+        (self.commits.is_empty() && watermark.is_settled(of_many))
+            .then(|| writes.map(|write| write.hash))
     }
 
     /// Records that group commit `epoch` may have changed every key.
     pub(crate) fn add_all(&mut self, epoch: u64) {
         (self.last, self.of_all) = (self.last.max(epoch), self.of_all.max(epoch));
+    }
+
+    /// Records that the next commit includes `effect`, which another store holds and which uses keys of this one.
+    pub(crate) fn note_lent(&mut self, effect: Args<'_>) {
+        let (_, request) = split_effect(effect);
+        if request.at(0) == b"RENAME" {
+            self.renamed_to.push(hash_key(request.at(2)));
+        }
     }
 
     /// Records that group commit `epoch` has `effects`.
@@ -112,11 +168,17 @@ impl Shown {
         if watermark.is_settled(self.last) {
             self.recent.clear();
             self.commits.clear();
+            if !self.flushes.is_empty() {
+                self.flushes = Vec::new();
+            }
         }
         if self.by_key.len() >= FEW_KEYS.max(2 * self.kept) {
             self.forget_settled(watermark);
         }
         self.last = self.last.max(epoch);
+        while let Some(hash) = self.renamed_to.pop() {
+            self.add_key(hash, None, epoch);
+        }
         let bytes = effects.bytes();
         if self.recent.len() + bytes.len() > RECENT_BYTES {
             self.index_after(watermark.settled());
@@ -158,25 +220,53 @@ impl Shown {
             self.by_key.clear();
             return self.add_all(self.last);
         }
+        let mut has_flush = false;
         effects.for_each_head(|effect| {
-            let (_, request) = split_effect(effect);
+            let (database, request) = split_effect(effect);
             match (key_of_effect(effect), request.at(0)) {
-                (None, _) | (_, b"BLOCK") => self.add_all(epoch),
+                (_, b"BLOCK") => self.add_all(epoch),
+                (None, _) => has_flush = true,
                 (Some(key), b"RENAME") => {
-                    self.add_key(key, epoch);
-                    self.add_key(request.get(2).unwrap_or_default(), epoch);
+                    for key in [key, request.get(2).unwrap_or_default()] {
+                        self.add_key(hash_key(key), Some(database), epoch);
+                    }
                 }
-                (Some(key), _) => self.add_key(key, epoch),
+                (Some(key), b"MOVE" | DERIVE) => self.add_key(hash_key(key), None, epoch),
+                (Some(key), _) => self.add_key(hash_key(key), Some(database), epoch),
             }
         });
+        if has_flush {
+            effects.for_each(|effect| self.add_if_flush(effect, epoch));
+        }
+    }
+
+    #[cold]
+    fn add_if_flush(&mut self, effect: Args<'_>, epoch: u64) {
+        // Scripts wait for a change of a library, and queries for all writes, by themselves.
+        let keeps_keys =
+            changes_libraries(effect) || (changes_indexes(effect) && !deletes_documents(effect));
+        if key_of_effect(effect).is_some() || keeps_keys {
+            return;
+        }
+        if self.flushes.len() == MOST_FLUSHES {
+            let (oldest, _) = self.flushes.remove(0);
+            self.add_all(oldest);
+        }
+        self.flushes.push((epoch, RequestBuffer::from_args(effect)));
     }
 
     #[inline]
-    fn add_key(&mut self, key: &[u8], epoch: u64) {
-        let hash = hash_key(key);
-        let entry = (self.by_key).entry(hash, |(other, _)| *other == hash, |(other, _)| *other);
-        let (_, last) = entry.or_insert((hash, epoch)).into_mut();
-        *last = epoch.max(*last);
+    fn add_key(&mut self, hash: u64, database: Option<u32>, epoch: u64) {
+        let entry = (self.by_key).entry(hash, |write| write.hash == hash, |write| write.hash);
+        let last = entry
+            .or_insert(KeyWrite {
+                hash,
+                epoch,
+                database,
+            })
+            .into_mut();
+        last.epoch = epoch.max(last.epoch);
+        last.database = database.filter(|_| last.database == database);
     }
 
     #[inline(never)]
@@ -185,12 +275,13 @@ impl Shown {
         if self.last <= settled {
             self.by_key.clear();
         } else {
-            self.by_key.retain(|(_, epoch)| *epoch > settled);
+            self.by_key.retain(|write| write.epoch > settled);
         }
+        self.flushes.retain(|(epoch, _)| *epoch > settled);
         self.kept = self.by_key.len();
         // A table that a stall has grown would make every later pass slow.
         if self.by_key.num_buckets() > 64 * FEW_KEYS.max(self.kept) {
-            self.by_key.shrink_to(FEW_KEYS, |(hash, _)| *hash);
+            self.by_key.shrink_to(FEW_KEYS, |write| write.hash);
         }
     }
 
@@ -230,10 +321,34 @@ mod tests {
         for (epoch, line) in (1..).zip(lines) {
             add(&mut shown, line, epoch, &watermark);
         }
-        assert_eq!(shown.of_key(b"e"), 4);
+        assert_eq!(shown.of_key(None, b"e"), 4);
         shown.index();
-        let epochs = [b"a", b"b", b"c", b"d", b"e"].map(|key| shown.of_key(key));
+        let epochs = [b"a", b"b", b"c", b"d", b"e"].map(|key| shown.of_key(None, key));
         assert_eq!((epochs, shown.last()), ([2, 3, 3, 4, 1], 4));
+    }
+
+    #[test]
+    fn a_read_waits_for_no_write_or_flush_in_another_database_or_scope() {
+        let (mut shown, watermark) = (Shown::default(), Watermark::new(1));
+        let lines = [
+            "@1 FLUSHDB",
+            "SWAPDB 2 3",
+            "SCOPED +a: - FLUSHALL",
+            "@4 SET k 1",
+            "FUNCTION FLUSH",
+            "@5 MOVE m 6",
+        ];
+        for (epoch, line) in (1..).zip(lines) {
+            add(&mut shown, line, epoch, &watermark);
+        }
+        shown.index();
+        let of = |key: &str| {
+            [0, 1, 2, 3, 4].map(|database| shown.of_key(Some(database), key.as_bytes()))
+        };
+        assert_eq!(of("k"), [0, 1, 2, 2, 4]);
+        assert_eq!(of("a:k"), [3; 5]);
+        assert_eq!(shown.of_key(Some(6), b"m"), 6);
+        assert!(shown.unsettled(&watermark).is_none());
     }
 
     #[test]
@@ -244,13 +359,13 @@ mod tests {
             let unsettled = epoch.saturating_sub(300) + 1;
             watermark.settle(unsettled - 1, |_| {});
             let key = unsettled.to_string();
-            assert_eq!(shown.index().of_key(key.as_bytes()), unsettled);
+            assert_eq!(shown.index().of_key(None, key.as_bytes()), unsettled);
         }
-        assert!(shown.by_key.len() < 1000 && shown.of_key(b"other") == 0);
+        assert!(shown.by_key.len() < 1000 && shown.of_key(None, b"other") == 0);
         for number in 0..MOST_KEYS {
             add(&mut shown, &format!("DEL k{number}"), 10_001, &watermark);
         }
         shown.index();
-        assert!(shown.by_key.len() < MOST_KEYS && shown.of_key(b"k0") == 10_001);
+        assert!(shown.by_key.len() < MOST_KEYS && shown.of_key(None, b"k0") == 10_001);
     }
 }

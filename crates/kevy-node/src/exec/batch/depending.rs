@@ -30,6 +30,8 @@ impl Shard {
                 let skipped = part.steps[counted..caller.first_step].iter();
                 arguments = &arguments[skipped.map(|step| usize::from(step.arguments)).sum()..];
                 for step in steps {
+                    let database = (!self.commands.found(step.index.into()).on_keys().is_write())
+                        .then_some(caller.selection.database);
                     let own;
                     (own, arguments) = arguments.split_at(step.arguments.into());
                     for key in own.iter().filter(|argument| argument.is_key()) {
@@ -37,6 +39,7 @@ impl Shard {
                         self.depend_on_key(
                             unit,
                             id,
+                            database,
                             &part.stamp.input[span.start..][..span.length],
                         );
                     }

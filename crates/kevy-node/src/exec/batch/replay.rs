@@ -295,7 +295,7 @@ impl Shard {
                 });
                 if let Target::Stream(epoch) = target {
                     for id in kevy_log::routing::lenders(map, effect) {
-                        self.stores.get(id).log.shown.add_all(epoch);
+                        self.stores.show(id, Some(requests), epoch);
                     }
                 }
                 if is_rename {

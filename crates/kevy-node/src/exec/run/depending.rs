@@ -33,10 +33,16 @@ impl Shard {
         }
     }
 
-    /// Makes the reply wait for the writes to `key`, which is in store `id`.
+    /// Makes the reply wait for the writes to `key`, which is in store `id`. A write passes no `database`, since it may use another one.
     #[inline]
-    pub(in crate::exec) fn depend_on_key(&mut self, unit: &mut Unit, id: ShardId, key: &[u8]) {
-        let epoch = self.stores.get(id).log.shown.index().of_key(key);
+    pub(in crate::exec) fn depend_on_key(
+        &mut self,
+        unit: &mut Unit,
+        id: ShardId,
+        database: Option<u32>,
+        key: &[u8],
+    ) {
+        let epoch = self.stores.get(id).log.shown.index().of_key(database, key);
         mutant!(
             self.env,
             ReadAwaitsStore,
@@ -85,11 +91,12 @@ impl Shard {
         args: Args<'_>,
     ) {
         let mut positions = std::mem::take(&mut unit.key_positions);
+        let database = (!command.is_write()).then_some(unit.selection.database);
         if names_all_keys(command, args, &mut positions) {
             for key in positions.iter().map(|at| args.at(*at)) {
                 let id = only.unwrap_or_else(|| self.env.map().owner_of_key(key));
                 if self.stores.reaches(id) {
-                    self.depend_on_key(unit, id, key);
+                    self.depend_on_key(unit, id, database, key);
                 }
             }
         } else if let Some(id) = only {
@@ -119,7 +126,7 @@ impl Shard {
         let has_keys = names_all_keys(command, args, &mut positions);
         let reveals = |id: ShardId| {
             let is_hidden = |at: &usize| {
-                let epoch = stores.latched(id).log.shown.of_key(args.at(*at));
+                let epoch = stores.latched(id).log.shown.of_key(None, args.at(*at));
                 !stores.watermark().is_settled(epoch)
             };
             !stores.reaches(id)

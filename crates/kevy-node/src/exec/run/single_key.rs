@@ -131,7 +131,7 @@ impl Shard {
             if is_unsettled && request.traits.may_write && self.scopes.is_none() {
                 self.depend_on(unit, id);
             } else if is_unsettled {
-                self.depend_on_key(unit, id, args.at(1));
+                self.depend_on_key(unit, id, Some(session.selection.database), args.at(1));
             }
             self.run_usual(unit, session, id, request.found, args);
             let end = request.end;
