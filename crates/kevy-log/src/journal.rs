@@ -232,6 +232,12 @@ impl Journal {
         self.fault.as_ref()
     }
 
+    /// Whether a write or a sync of the log is in flight.
+    #[doc(hidden)]
+    pub fn awaits_disk(&self) -> bool {
+        self.writer.awaits_disk()
+    }
+
     /// Keeps segments well below the file size limit `largest_bytes`, because a full segment keeps growing while it is synced.
     #[doc(hidden)]
     pub fn limit_files(&mut self, largest_bytes: u64) {

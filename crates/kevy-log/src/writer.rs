@@ -162,6 +162,11 @@ impl LogWriter {
         self.retry_at.is_some() || self.has_failed_sync
     }
 
+    /// Whether a write or a sync is in flight.
+    pub(super) fn awaits_disk(&self) -> bool {
+        self.writing.is_some() || self.syncing.is_some()
+    }
+
     pub(super) fn is_rolling(&self) -> bool {
         self.roll_at.is_some()
     }
