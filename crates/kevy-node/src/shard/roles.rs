@@ -63,7 +63,21 @@ impl Shard {
     /// the offset cannot be compared with those of other members. The member that has gathered all keys has made itself the only voter.
     fn has_unmerged_scopes(&self, position: Option<&Position>) -> bool {
         let tip = position.and_then(|position| position.history.tip());
-        !self.env.was_only_voter() && self.last_scope_term() > tip.map_or(0, |tip| tip.epoch.0)
+        !self.env.was_only_voter()
+            && (self.last_scope_term() > tip.map_or(0, |tip| tip.epoch.0)
+                || self.was_replacing_scope())
+    }
+
+    /// Whether the log ends in the middle of a scope's full sync, when the copy has no term.
+    fn was_replacing_scope(&self) -> bool {
+        let log = self.durability.own_log();
+        let copies = log.as_ref().and_then(|log| log.journal().copies());
+        let scopes = copies.into_iter().flat_map(|copies| &copies.0);
+        let all: Vec<_> = scopes.flat_map(|(_, regions)| regions.values()).collect();
+        let is_partial =
+            |copy: &&Contents| copy.is_partial() || matches!(copy, Contents::Installing(_));
+        all.iter().any(is_partial)
+            || (!all.is_empty() && all.iter().all(|copy| **copy == Contents::Empty))
     }
 
     /// The newest term of any scope in the log. It is 0 if the keys were last written without scopes.
