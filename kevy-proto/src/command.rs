@@ -9,7 +9,7 @@ mod spec;
 
 pub use kind::Kind;
 #[doc(hidden)]
-pub use spec::{Spec, Tip};
+pub use spec::{Cost, Spec, Tip};
 
 use crate::resp::Args;
 use alloc::vec::Vec;

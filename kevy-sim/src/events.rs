@@ -36,6 +36,9 @@ pub(crate) fn subscribe(
         if let Some(mark) = mark_of(event) {
             marks.meet(mark);
         }
+        if let Some(name) = name_of(event) {
+            marks.reach(name);
+        }
         if let NodeEvent::Refused(client) = event {
             marks.note_refused(client);
         } else if let NodeEvent::ShutdownExtended = event {
@@ -81,6 +84,17 @@ fn mark_of(event: NodeEvent<'_>) -> Option<Mark> {
         NodeEvent::Source(SourceEvent::FellOut { .. }) => Mark::FellOut,
         NodeEvent::Source(SourceEvent::SnapshotOutrun { .. }) => Mark::SnapshotOutrun,
         NodeEvent::Source(SourceEvent::Forked { .. }) => Mark::Forked,
+        _ => return None,
+    })
+}
+
+#[expect(clippy::wildcard_enum_match_arm, reason = "most events are no mark")]
+fn name_of(event: NodeEvent<'_>) -> Option<&'static str> {
+    Some(match event {
+        NodeEvent::JobCommitted => "job_commits",
+        NodeEvent::JobConflicted => "job_meets_a_write",
+        NodeEvent::JobMetSnapshot => "job_meets_a_snapshot",
+        NodeEvent::JobReplayed => "replica_uses_a_job",
         _ => return None,
     })
 }

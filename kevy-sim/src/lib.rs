@@ -27,6 +27,7 @@ mod compat;
 mod events;
 mod faults;
 pub mod history;
+pub mod jobs;
 pub mod marks;
 pub mod members;
 pub mod migration;

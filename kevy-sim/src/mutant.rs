@@ -84,6 +84,12 @@ pub enum Mutant {
     ReadAwaitsNothing,
     /// A voter needs one sync for the epoch, and another for its vote.
     SplitBallot,
+    /// A transaction's long read sees the later writes of that transaction.
+    LateJob,
+    /// The result of a job is committed although its keys have changed.
+    UnvalidatedJob,
+    /// The reply of a job does not wait until the writes that it shows are settled.
+    UnsettledJob,
 }
 
 /// Gives `mutant` to the nodes that `simulate` starts on this thread.
@@ -133,6 +139,9 @@ pub(crate) fn injected() -> Option<Mutation> {
         Mutant::ReadAwaitsStore => Mutation::ReadAwaitsStore,
         Mutant::ReadAwaitsNothing => Mutation::ReadAwaitsNothing,
         Mutant::SplitBallot => Mutation::SplitBallot,
+        Mutant::LateJob => Mutation::LateJob,
+        Mutant::UnvalidatedJob => Mutation::UnvalidatedJob,
+        Mutant::UnsettledJob => Mutation::UnsettledJob,
         Mutant::NoKeepAlives | Mutant::ForgottenAddress => return None,
     })
 }

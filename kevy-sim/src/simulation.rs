@@ -93,7 +93,9 @@ pub struct Run {
 
 /// Runs one simulation of kevy's own shards.
 pub fn simulate(options: Options, run: &Run) -> Report {
-    moving::with_moves(moving::is_chosen(&options), || simulate_kind(options, run))
+    crate::jobs::with_jobs(crate::jobs::is_chosen(&options), || {
+        moving::with_moves(moving::is_chosen(&options), || simulate_kind(options, run))
+    })
 }
 
 fn simulate_kind(options: Options, run: &Run) -> Report {

@@ -5,6 +5,7 @@ mod cache;
 mod cluster;
 mod connection_moves;
 mod fresh;
+mod jobs;
 mod mishaps;
 mod mutants;
 mod operator;

@@ -27,7 +27,7 @@ fn setting(name: &str, default: u64) -> u64 {
     }
 }
 
-/// Runs a quarter of all commands: there are four combinations of shards and protocol.
+/// Runs a quarter of all commands: there are four combinations of shards and protocol. One of them is repeated with jobs.
 ///
 /// Each sequence has a seed of its own, one more than the one before: the one that fails can be run alone.
 fn same_replies(test: &str, shards: u16, protocol: u8) {
@@ -35,6 +35,9 @@ fn same_replies(test: &str, shards: u16, protocol: u8) {
     let sequences = setting("KEVY_ORACLE_COMMANDS", COMMANDS).div_ceil(4 * SEQUENCE);
     println!("KEVY_ORACLE_SEED={seed} shards={shards} protocol={protocol} sequences={sequences}");
     let pair = Pair::start(shards, protocol);
+    if test.ends_with("jobs") {
+        pair.use_jobs();
+    }
     let grammar = pair.grammar();
     let (mut found, mut kinds) = (Vec::new(), BTreeSet::new());
     for own_seed in (0..sequences).map(|index| seed.wrapping_add(index)) {
@@ -84,4 +87,9 @@ fn four_shards_resp2() {
 #[test]
 fn four_shards_resp3() {
     same_replies("four_shards_resp3", 4, 3);
+}
+
+#[test]
+fn four_shards_with_jobs() {
+    same_replies("four_shards_with_jobs", 4, 3);
 }

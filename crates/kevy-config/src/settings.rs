@@ -129,6 +129,8 @@ pub struct Server {
     /// `assumed-cores`, for tests: requests are routed between shards as if the machine were loaded and had this many cores. 0 uses the
     /// real number of cores.
     pub assumed_cores: u16,
+    /// In microseconds. A negative value turns jobs off.
+    pub job_slower_than: i64,
 }
 
 impl Default for Server {
@@ -162,6 +164,7 @@ impl Default for Server {
             adaptive_shards: true,
             pin_shards: true,
             assumed_cores: 0,
+            job_slower_than: 1000,
         }
     }
 }

@@ -149,6 +149,42 @@ impl Effects {
         other.clear();
     }
 
+    /// A collector for the effects of a command that runs elsewhere, and that [`Effects::adopt`] brings here later.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn detached(&self) -> Self {
+        Self {
+            wants_labels: self.wants_labels,
+            ..Self::on()
+        }
+    }
+
+    /// Whether `other`, which comes from [`Effects::detached`], holds all that would be collected here now.
+    #[doc(hidden)]
+    pub fn may_adopt(&self, other: &Self) -> bool {
+        self.wants_labels == other.wants_labels
+    }
+
+    /// Moves the effects and the count of changes of `other` here.
+    #[doc(hidden)]
+    pub fn adopt(&mut self, other: &mut Self) {
+        self.changes += other.take_changes();
+        if !self.wanted {
+            return;
+        }
+        if self.is_empty() {
+            core::mem::swap(&mut self.list, &mut other.list);
+            core::mem::swap(&mut self.spans, &mut other.spans);
+            core::mem::swap(&mut self.starts, &mut other.starts);
+            core::mem::swap(&mut self.unnoticed, &mut other.unnoticed);
+        } else {
+            let first = self.len();
+            self.unnoticed
+                .extend(other.unnoticed.iter().map(|at| first + at));
+            self.in_database(0, |effects| effects.append(other));
+        }
+    }
+
     fn keep<'a>(&mut self, request: impl Iterator<Item = &'a [u8]>) {
         if !self.wanted {
             return;

@@ -227,6 +227,23 @@ impl Events {
         self.wanted = classes.to_note();
     }
 
+    pub(crate) fn wanted(&self) -> EventClasses {
+        self.wanted
+    }
+
+    /// An empty queue that records the same classes.
+    pub(crate) fn empty_like(&self) -> Self {
+        Self {
+            wanted: self.wanted,
+            ..Self::default()
+        }
+    }
+
+    pub(crate) fn extend(&mut self, events: impl Iterator<Item = (u32, Event)>) {
+        self.end_emptied();
+        self.noted.extend(events);
+    }
+
     #[inline]
     pub(crate) fn note(&mut self, class: EventClasses, name: &'static str, key: &[u8]) {
         if self.wanted != EventClasses::NONE {

@@ -24,6 +24,7 @@ pub mod durability;
 pub mod election;
 mod exec;
 mod group;
+mod jobs;
 pub mod log;
 mod metrics;
 mod peers;
@@ -53,6 +54,7 @@ pub use shard::{drive, healing, host, switching};
 pub mod internal {
     pub use crate::base::{ClientFitter, HangUpProbe, ShardConfig, Tuning};
     pub use crate::exec::Message;
+    pub use crate::jobs::{Task, Worker, worker_count};
     pub use crate::shard::mesh::{Host, Mesh};
 }
 

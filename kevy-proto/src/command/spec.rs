@@ -1,6 +1,7 @@
 //! The form in which a command is declared next to its handler. These items may change in any release.
 
 use super::{Flags, Keys, Kind, Placement, Row};
+use crate::resp::Args;
 use alloc::boxed::Box;
 
 /// The full description of one command. Dispatch uses the [`Row`] derived from it, which is public API and so cannot gain fields.
@@ -22,6 +23,8 @@ pub struct Spec<H: 'static> {
     pub since: &'static str,
     /// Its time complexity.
     pub complexity: &'static str,
+    /// How a server can predict its running time.
+    pub cost: Cost,
     /// What it does, in one line.
     pub summary: &'static str,
     /// The arguments after the name, for `COMMAND DOCS`. CONTRIBUTING.md has the notation.
@@ -46,6 +49,13 @@ impl<H: Copy> Spec<H> {
     #[must_use]
     pub const fn with(mut self, flags: Flags) -> Self {
         self.flags = self.flags.with(flags);
+        self
+    }
+
+    /// Sets the cost.
+    #[must_use]
+    pub const fn cost(mut self, cost: Cost) -> Self {
+        self.cost = cost;
         self
     }
 
@@ -88,6 +98,32 @@ impl<H: Copy> Spec<H> {
         });
         Box::leak(rows.collect())
     }
+}
+
+/// What the running time of a command depends on. The server runs the long requests of most kinds as jobs, away from its shards.
+#[derive(Clone, Copy, Debug)]
+pub enum Cost {
+    /// Only a command that is O(1) or has the flag [`Flags::FAST`] may leave its cost unstated.
+    Unstated,
+    /// The size of the request bounds the time, apart from a logarithm.
+    Request,
+    /// The time grows with the data, but the command never runs as a job. The manual must list it.
+    InPlace,
+    /// The command goes through all values that it reads.
+    Values,
+    /// The command goes through the smallest value that it reads, and looks into the others.
+    Smallest,
+    /// The time is the product of the lengths of the values.
+    Product,
+    /// The command goes through a part of the first value that it reads. The function gives the number of these elements from the
+    /// arguments and the length of the value, if that is possible.
+    Part(fn(Args<'_>, usize) -> Option<usize>),
+    /// The command goes through the names of the keys.
+    Keyspace,
+    /// The command runs a script, whose time is known only from its earlier runs.
+    Script,
+    /// The command searches an index.
+    Query,
 }
 
 /// Tells cluster clients how to route a command and join its replies (<https://redis.io/docs/latest/develop/reference/command-tips/>).

@@ -5,7 +5,7 @@ use kevy_node::host::{
     Clock, Event, KeepAlive, Load, Peer, Received, Sent, Slot, Spread, Storage, Transport,
     WaitLimit,
 };
-use kevy_node::internal::{ClientFitter, Host, Mesh, Message};
+use kevy_node::internal::{ClientFitter, Host, Mesh, Message, Task};
 use kevy_node::log::DiskOperation;
 use kevy_node::shard::Injection;
 use kevy_proto::ids::ShardId;
@@ -18,6 +18,14 @@ pub(super) struct KevyHost(pub(super) ShardHost);
 impl Host for KevyHost {
     fn fitter(&self) -> Option<ClientFitter> {
         None
+    }
+
+    fn has_workers(&self) -> bool {
+        true
+    }
+
+    fn start_task(&mut self, task: Task) {
+        self.0.workers.start(task);
     }
 }
 

@@ -95,6 +95,9 @@ impl Seat {
         if self.host.is_scrubbed() {
             settings.persistence.scrub_rate = FAST_SCRUB_RATE;
         }
+        if crate::jobs::has_jobs() {
+            settings.server.job_slower_than = 0;
+        }
         let mut config = ShardConfig {
             id: self.shard,
             settings: Arc::new(settings),

@@ -9,6 +9,7 @@ use super::connecting;
 use super::connection::Connection;
 use super::ending::Ending;
 use super::table::{Entry, Table};
+use crate::jobs::Workers;
 use crate::marks::Mark;
 use crate::moving::Mover;
 use crate::trace;
@@ -40,6 +41,7 @@ pub struct ShardHost {
     rng: Rng,
     /// Set if connections move in this simulation.
     mover: Option<Mover>,
+    pub(super) workers: Workers,
     turns_in_a_row: u32,
     /// A queue of the mesh was full in this turn.
     was_refused: bool,
@@ -71,6 +73,7 @@ impl ShardHost {
             process,
             shard,
             mover: Mover::new(rng.clone().next_u64()),
+            workers: Workers::new(rng.clone().next_u64()),
             rng,
             turns_in_a_row: 0,
             was_refused: false,
@@ -191,11 +194,12 @@ impl ShardHost {
         next.is_some_and(|at| at <= simulated_time())
     }
 
-    /// Sleeps until the bell rings, the next message is ready, or `patience` is over.
+    /// Sleeps until the bell rings, the next message is ready, a job ends, or `patience` is over.
     async fn sleep(&self, patience: WaitLimit) {
         let clock = &self.process.clock;
         let until_deadline = clock.true_time_until(patience.deadline, self.process.now());
         let next = self.process.queues.next_delivery(self.shard);
+        let next = next.into_iter().chain(self.workers.next_end()).min();
         let until_message = next.map(|at| at.saturating_sub(simulated_time()));
         let longest = until_deadline
             .min(until_message.unwrap_or(SLEEP_MAX))
@@ -247,7 +251,7 @@ impl Transport for ShardHost {
             // Whatever rang so far is seen now.
             self.process.inboxes[self.shard.index()].bell.silence();
             self.collect(events);
-            let over = is_over(self);
+            let over = self.workers.finish() || is_over(self);
             if !events.is_empty() || over || self.message_is_ready() {
                 break;
             }

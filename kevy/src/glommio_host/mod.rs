@@ -5,6 +5,7 @@
 //! * [`mesh`]: messages between shards; [`park`]: sleeping without losing a wake-up;
 //! * [`spin`]: busy-polling before a sleep; [`contention`]: detecting a shared core; [`moderation`]: pausing to batch requests;
 //!   [`executor`], [`wakeups`]: cooperating with glommio;
+//! * [`workers`]: the threads that run jobs; [`priority`]: their scheduling class;
 //! * [`disk`], [`syncer`], [`clock`], [`entropy`]: files, fsync, time and randomness; [`probe`]: startup checks of the system.
 //!
 //! [`GlommioHost`] combines these for one shard. [`waiting`] has its wait loop, and [`spreading`] applies changes of the active shards.
@@ -29,6 +30,7 @@ pub(crate) mod network;
 pub(crate) mod page_cache;
 pub(crate) mod park;
 mod pinning;
+pub(crate) mod priority;
 pub(crate) mod probe;
 mod read_ahead;
 pub(crate) mod runtime;
@@ -40,6 +42,7 @@ mod syncer;
 mod uncached;
 mod waiting;
 mod wakeups;
+pub(crate) mod workers;
 
 use adaptation::Gauge;
 use balance::Balancer;
@@ -52,7 +55,7 @@ use executor::Outstanding;
 use kevy_node::host::{
     Clock, Event, Load, Peer, Received, Sent, Slot, Spread, Storage, Transport, WaitLimit,
 };
-use kevy_node::internal::{ClientFitter, HangUpProbe, Host, Mesh, Message};
+use kevy_node::internal::{ClientFitter, HangUpProbe, Host, Mesh, Message, Task};
 use kevy_node::log::{DiskOperation, DiskTask};
 use kevy_proto::ids::ShardId;
 use kevy_proto::time::Now;
@@ -72,6 +75,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use syncer::Syncer;
 use wakeups::Wakeups;
+use workers::Workers;
 
 /// The longest time for which an idle shard sleeps. New work normally wakes it, so this only bounds the delay if a wake-up is
 /// lost.
@@ -112,6 +116,7 @@ pub(crate) struct HostParts {
     pub(crate) directory: Option<PathBuf>,
     /// The open log segment, which all shards append to.
     pub(crate) segment: Arc<OpenSegment>,
+    pub(crate) workers: Arc<Workers>,
 }
 
 /// One shard's access to sockets, files, clocks and the other shards.
@@ -126,6 +131,7 @@ pub(crate) struct GlommioHost {
     disk_threads: Option<DiskThreads>,
     syncer: Option<Syncer>,
     segment: Arc<OpenSegment>,
+    workers: Arc<Workers>,
     /// How long to busy-poll for client requests before sleeping.
     client_spin: Spin,
     /// How long to busy-poll for other shards' answers before sleeping.
@@ -177,6 +183,7 @@ impl GlommioHost {
                 .map(|_| Syncer::start(parts.mesh.bell(), &parts.segment.sync_thread))
                 .transpose()?,
             segment: parts.segment,
+            workers: parts.workers,
             network,
             mesh: parts.mesh,
             clock: parts.clock,
@@ -299,6 +306,14 @@ impl Host for GlommioHost {
         Some(HangUpProbe::new(move || {
             (socket.upgrade()).is_none_or(|socket| socket::has_hung_up(&socket))
         }))
+    }
+
+    fn has_workers(&self) -> bool {
+        true
+    }
+
+    fn start_task(&mut self, task: Task) {
+        self.workers.start(task, self.mesh.bell());
     }
 }
 

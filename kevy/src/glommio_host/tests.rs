@@ -41,6 +41,7 @@ fn parts(listeners: Vec<Vec<Listener>>) -> (Vec<HostParts>, Arc<[Doorbell]>, Con
             runtime: Runtime::Glommio,
             directory: None,
             segment: Arc::default(),
+            workers: Workers::new(1),
             poll,
             listeners,
             count: count.clone(),

@@ -2,7 +2,8 @@
 //! priority, so deletion has its own thread.
 
 use super::compress::{compress, replace, write_copy};
-use super::{priority, time};
+use super::time;
+use crate::glommio_host::priority;
 use kevy_log::fs::FileDisk;
 use kevy_log::history::{Archive, CompressedCopy, Form, Name};
 use kevy_log::{TEMPORARY_SUFFIX, at_once};

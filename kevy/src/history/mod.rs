@@ -6,7 +6,6 @@ mod compress;
 mod follow;
 mod locate;
 mod log;
-mod priority;
 mod rebuild;
 mod remote;
 mod restore;

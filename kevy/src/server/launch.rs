@@ -11,6 +11,7 @@ use crate::glommio_host::listener::share_with_first;
 use crate::glommio_host::mesh::{Doorbell, MeshPort};
 use crate::glommio_host::network::ConnectionCount;
 use crate::glommio_host::runtime::Running;
+use crate::glommio_host::workers::Workers;
 use crate::glommio_host::{GlommioHost, HostParts};
 use crate::import::Preload;
 use crate::memory::BackgroundReclaimer;
@@ -21,6 +22,7 @@ use crate::startup::server_directory::ServerDirectory;
 use crate::startup::{StartError, signals};
 use kevy_node::drive::drive;
 use kevy_node::host::{Clock, Entropy};
+use kevy_node::internal::worker_count;
 use kevy_node::internal::{Message, ShardConfig, Tuning};
 use kevy_node::replication::ReplicationConfig;
 use kevy_node::restart::Restart;
@@ -65,6 +67,7 @@ pub(super) fn launches(
     let mut balancers = Balancer::for_shards(bells).into_iter();
     let links = Balancer::for_shards(ports.iter().map(MeshPort::bell));
     let segment = Arc::default();
+    let workers = Workers::new(worker_count(settings.server.threads));
     let mut launches = Vec::with_capacity(ports.len());
     let replication = ReplicationConfig {
         replica_id: format!("{:016x}", HostEntropy.next_u64()),
@@ -94,6 +97,7 @@ pub(super) fn launches(
                 idleness,
                 directory: Some(PathBuf::from(&settings.server.dir)),
                 segment: Arc::clone(&segment),
+                workers: Arc::clone(&workers),
             },
             config: ShardConfig {
                 id: ShardId(id),

@@ -56,6 +56,11 @@ impl Pair {
         }
     }
 
+    /// Makes kevy run every command as a job that can be one.
+    pub fn use_jobs(&self) {
+        crate::contents::run(&mut self.kevy.connect(), "CONFIG SET job-slower-than 0");
+    }
+
     /// The commands of `grammar` that never did anything but fail.
     pub fn never_succeeded(&self, grammar: &Grammar) -> Vec<String> {
         let succeeded = self.succeeded.borrow();

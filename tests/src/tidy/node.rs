@@ -9,7 +9,7 @@ const SOURCES: &str = "crates/kevy-node/src/";
 const LAYERS: &[&[&str]] = &[
     &["base"],
     &["group", "metrics", "scripting", "store"],
-    &["clients"],
+    &["clients", "jobs"],
     &["durability"],
     &["peers", "replication"],
     &["election", "scopes"],

@@ -45,6 +45,12 @@ fn connections_that_move_are_strictly_serializable() {
 }
 
 #[test]
+fn jobs_are_strictly_serializable() {
+    let spec = Spec::spread(4).arg("--job-slower-than").arg("0");
+    hold(&spec.durable().start(), 4 << 32);
+}
+
+#[test]
 fn a_read_of_a_later_write_of_the_same_connection_is_caught() {
     let mut history = round(&Spec::spread(2).start(), 3);
     assert_eq!(check(&history), Ok(()));

@@ -9,6 +9,7 @@ mod connections;
 mod databases;
 mod dump;
 mod eviction;
+mod jobs;
 mod module_types;
 mod monitor;
 mod notifications;

@@ -45,6 +45,19 @@ pub(super) static ROWS: &[Directive<Settings>] = &[
     },
     Directive {
         section: "server",
+        key: "job_slower_than",
+        name: "job-slower-than",
+        kind: Kind::Integer {
+            min: -1,
+            max: i64::MAX,
+            unit: "microseconds",
+            field: number!(server.job_slower_than: i64),
+        },
+        about: "A command that is expected to take this long runs as a job, while other clients are served. 0: every command that can. -1: none.",
+        ..ROW
+    },
+    Directive {
+        section: "server",
         key: "databases",
         name: "databases",
         kind: Kind::Integer {

@@ -9,7 +9,7 @@ use crate::keyspace::StringMut;
 use crate::{CommandSpec, Context, EventClasses, number};
 use alloc::vec::Vec;
 use field::{Field, Overflow};
-use kevy_proto::command::{Flags, Kind};
+use kevy_proto::command::{Cost, Flags, Kind};
 use kevy_proto::resp::{Args, Encoder, ErrorReply};
 
 const BAD_TYPE: ErrorReply = ErrorReply::text(
@@ -24,6 +24,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         flags: Flags::WRITE.with(Flags::DENYOOM),
         since: "3.2.0",
         complexity: "O(N) for N operations",
+        cost: Cost::Request,
         summary: "Reads, writes and adds to integers that are packed into a string.",
         syntax: "@key [GET=(encoding #offset) | [OVERFLOW=(WRAP | SAT | FAIL)] (SET=(encoding #offset #value) | INCRBY=(encoding #offset #increment))]+",
         run: bitfield,

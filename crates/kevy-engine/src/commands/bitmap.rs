@@ -4,12 +4,13 @@ mod bits;
 
 use super::columns::in_group;
 use super::string::{clamped_range, is_backwards, is_raw};
+use crate::commands::cost;
 use crate::keyspace::{Derivation, Reads};
 use crate::keyspace::{Encoding, Expiry};
 use crate::{CommandSpec, Context, EventClasses, number};
 use alloc::vec::Vec;
 use bits::Operation;
-use kevy_proto::command::{Flags, Keys, Kind};
+use kevy_proto::command::{Cost, Flags, Keys, Kind};
 use kevy_proto::resp::{Args, ErrorReply};
 
 const BAD_OFFSET: ErrorReply = ErrorReply::text("ERR bit offset is not an integer or out of range");
@@ -45,6 +46,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         flags: Flags::READONLY,
         since: "2.6.0",
         complexity: "O(N)",
+        cost: Cost::Part(cost::ranks_or_all),
         summary: "Tells how many bits of a string are 1.",
         syntax: "@key [#start #end [BYTE | BIT]]",
         run: bitcount,
@@ -56,6 +58,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         flags: Flags::READONLY,
         since: "2.8.7",
         complexity: "O(N)",
+        cost: Cost::Part(cost::unknown),
         summary: "Tells where a string first has a 0 bit or a 1 bit.",
         syntax: "@key #bit [#start [#end [BYTE | BIT]]]",
         run: bitpos,
@@ -72,6 +75,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         },
         since: "2.6.0",
         complexity: "O(N)",
+        cost: Cost::Values,
         summary: "Combines strings bit by bit, and stores the result.",
         syntax: "(AND | OR | XOR | NOT | DIFF | DIFF1 | ANDOR | ONE) @destkey @key+",
         run: bitop,

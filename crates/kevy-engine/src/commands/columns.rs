@@ -1,7 +1,7 @@
 //! Values that the metadata of many commands share.
 
 use crate::CommandSpec;
-use kevy_proto::command::{Flags, Keys, ONE_KEY, Placement, Spec};
+use kevy_proto::command::{Cost, Flags, Keys, ONE_KEY, Placement, Spec};
 use kevy_proto::resp::ErrorReply;
 
 /// The key positions of a command whose arguments are `subcommand key`.
@@ -41,6 +41,7 @@ pub(crate) const fn in_group(group: &'static str) -> CommandSpec {
         flags: Flags::NONE,
         since: "",
         complexity: "",
+        cost: Cost::Unstated,
         summary: "",
         syntax: "",
         tips: &[],

@@ -6,7 +6,7 @@ use crate::keyspace::ExpiryMode;
 use crate::number::integer;
 use crate::rdb::payload;
 use crate::{CommandSpec, Context, Effects, EventClasses};
-use kevy_proto::command::{Flags, Kind, Tip};
+use kevy_proto::command::{Cost, Flags, Kind, Tip};
 use kevy_proto::resp::{Args, ErrorReply};
 use kevy_proto::time::UnixMillis;
 
@@ -18,6 +18,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         flags: Flags::READONLY,
         since: "2.6.0",
         complexity: "O(N) for N bytes of value",
+        cost: Cost::Values,
         summary: "Returns a serialized form of the value that a key holds.",
         syntax: "@key",
         tips: &[Tip::RandomOutput],
@@ -32,6 +33,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         flags: RESTORE.flags.with(Flags::ASKING),
         group: "server",
         since: "3.0.0",
+        cost: Cost::InPlace,
         summary: "Creates a key from the serialized form of a value while its slot moves.",
         syntax: "@key #ttl serialized-value [REPLACE] [ABSTTL] [IDLETIME=#seconds] [FREQ=#frequency]",
         ..RESTORE
@@ -44,6 +46,7 @@ const RESTORE: CommandSpec = CommandSpec {
     flags: Flags::WRITE.with(Flags::DENYOOM),
     since: "2.6.0",
     complexity: "O(N) for N bytes of value; O(M log M) for a sorted set of M members",
+    cost: Cost::InPlace,
     summary: "Writes a key from the output of DUMP.",
     run: restore,
     ..in_group("generic")

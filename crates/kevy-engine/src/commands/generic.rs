@@ -5,7 +5,7 @@ use super::is_option;
 use crate::keyspace::{Derivation, Detached, Reads, RenameByName};
 use crate::number::database_below;
 use crate::{CommandSpec, Context, EventClasses};
-use kevy_proto::command::{ALL_KEYS, Flags, Join, Kind, Placement, TWO_KEYS, Tip};
+use kevy_proto::command::{ALL_KEYS, Cost, Flags, Join, Kind, Placement, TWO_KEYS, Tip};
 use kevy_proto::log::MAX_DATABASES;
 use kevy_proto::resp::{Args, ErrorReply};
 
@@ -21,6 +21,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         placement: Placement::Split(Join::Sum),
         since: "1.0.0",
         complexity: "O(N) for N keys, plus the elements that they hold",
+        cost: Cost::Request,
         summary: "Removes keys.",
         syntax: "@key+",
         tips: &[Tip::MultiShard, Tip::Sum],
@@ -118,6 +119,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         keys: TWO_KEYS,
         since: "6.2.0",
         complexity: "O(N) for N bytes of value",
+        cost: Cost::Values,
         summary: "Duplicates a value under another key.",
         syntax: "@source @destination [DB=#destination-db] [REPLACE]",
         run: copy,

@@ -15,7 +15,7 @@ use crate::{CommandSpec, Context, double};
 use alloc::format;
 use alloc::vec::Vec;
 use cell::Cell;
-use kevy_proto::command::{Flags, Kind};
+use kevy_proto::command::{Cost, Flags, Kind};
 use kevy_proto::resp::{Args, Encoder, ErrorReply};
 use sphere::{Point, Shape};
 
@@ -27,6 +27,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         flags: Flags::WRITE.with(Flags::DENYOOM),
         since: "3.2.0",
         complexity: "O(M log N) for M of N members",
+        cost: Cost::Request,
         summary: "Stores named places by their coordinates.",
         syntax: "@key [NX | XX] [CH] (%longitude %latitude member)+",
         run: geoadd,
@@ -39,6 +40,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         flags: Flags::READONLY,
         since: "3.2.0",
         complexity: "O(log(N))",
+        cost: Cost::Request,
         summary: "Tells how far apart two places are.",
         syntax: "@key member1 member2 [M | KM | FT | MI]",
         run: geodist,
@@ -50,6 +52,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         flags: Flags::READONLY,
         since: "3.2.0",
         complexity: "O(N) for N members named",
+        cost: Cost::Request,
         summary: "Encodes places as geohashes.",
         syntax: "@key [member]+",
         run: geohash,
@@ -61,6 +64,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         flags: Flags::READONLY,
         since: "3.2.0",
         complexity: "O(N) for N members named",
+        cost: Cost::Request,
         summary: "Reads the coordinates of places.",
         syntax: "@key [member]+",
         run: geopos,

@@ -11,9 +11,11 @@ mod random;
 mod read;
 
 use super::columns::in_group;
+use crate::commands::cost;
 use crate::value::{Collection, EncodingLimits, Hash};
 use crate::{CommandSpec, Context};
 use alloc::vec::Vec;
+use kevy_proto::command::Cost;
 use kevy_proto::command::{Flags, Kind, Tip};
 use kevy_proto::resp::ErrorReply;
 
@@ -48,11 +50,11 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
     row("hlen", 2, READ, "2.0.0", "O(1)", "Counts the fields of a hash.", read::hlen).of(Kind::Inspect).syntax("@key"),
     row("hstrlen", 3, READ, "3.2.0", "O(1)", "Counts the bytes in one field of a hash.", read::hstrlen).of(Kind::Inspect).syntax("@key field"),
     row("hexists", 3, READ, "2.0.0", "O(1)", "Tells whether a hash has a field.", read::hexists).of(Kind::Inspect).syntax("@key field"),
-    row("hkeys", 2, READ_ALL, "2.0.0", OF_HASH, "Returns the names of all fields of a hash.", read::hkeys).syntax("@key").tips(&[Tip::RandomOrder]),
-    row("hvals", 2, READ_ALL, "2.0.0", OF_HASH, "Returns the values of all fields of a hash.", read::hvals).syntax("@key").tips(&[Tip::RandomOrder]),
-    row("hgetall", 2, READ_ALL, "2.0.0", OF_HASH, "Returns all fields of a hash with their values.", read::hgetall).syntax("@key").tips(&[Tip::RandomOrder]),
-    row("hrandfield", -2, READ_ALL, "6.2.0", "O(N) for N results", "Returns random fields of a hash.", random::hrandfield).syntax("@key [#count [WITHVALUES]]").tips(&[Tip::RandomOutput]),
-    row("hscan", -3, READ_ALL, "2.8.0", "O(1) per call, O(N) to scan all N", "Iterates over the fields of a hash, some at each call.", read::hscan).syntax("@key #cursor [MATCH=~pattern] [COUNT=#count] [NOVALUES]").tips(&[Tip::RandomOutput]),
+    row("hkeys", 2, READ_ALL, "2.0.0", OF_HASH, "Returns the names of all fields of a hash.", read::hkeys).cost(Cost::Values).syntax("@key").tips(&[Tip::RandomOrder]),
+    row("hvals", 2, READ_ALL, "2.0.0", OF_HASH, "Returns the values of all fields of a hash.", read::hvals).cost(Cost::Values).syntax("@key").tips(&[Tip::RandomOrder]),
+    row("hgetall", 2, READ_ALL, "2.0.0", OF_HASH, "Returns all fields of a hash with their values.", read::hgetall).cost(Cost::Values).syntax("@key").tips(&[Tip::RandomOrder]),
+    row("hrandfield", -2, READ_ALL, "6.2.0", "O(N) for N results", "Returns random fields of a hash.", random::hrandfield).cost(Cost::Part(cost::drawn)).syntax("@key [#count [WITHVALUES]]").tips(&[Tip::RandomOutput]),
+    row("hscan", -3, READ_ALL, "2.8.0", "O(1) per call, O(N) to scan all N", "Iterates over the fields of a hash, some at each call.", read::hscan).cost(Cost::Part(cost::scanned)).syntax("@key #cursor [MATCH=~pattern] [COUNT=#count] [NOVALUES]").tips(&[Tip::RandomOutput]),
 ];
 
 const fn row(

@@ -11,7 +11,7 @@ use alloc::string::String;
 use alloc::vec;
 use alloc::vec::Vec;
 use core::fmt::Write as _;
-use kevy_proto::command::{ALL_KEYS, Flags, Keys, Kind};
+use kevy_proto::command::{ALL_KEYS, Cost, Flags, Keys, Kind};
 use kevy_proto::resp::{Args, ErrorReply};
 
 /// The commands of this family.
@@ -35,6 +35,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         keys: ALL_KEYS,
         since: "2.8.9",
         complexity: "O(N) for N keys, of up to 16,384 registers each",
+        cost: Cost::Request,
         summary: "Estimates how many different elements HyperLogLogs hold together.",
         syntax: "@key+",
         run: pfcount,
@@ -48,6 +49,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         keys: ALL_KEYS,
         since: "2.8.9",
         complexity: "O(N) for N keys, of up to 16,384 registers each",
+        cost: Cost::Request,
         summary: "Adds the elements of HyperLogLogs to the first of them.",
         syntax: "@destkey [@sourcekey]+",
         run: pfmerge,
@@ -61,6 +63,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         keys: KEY_OF_SUBCOMMAND,
         since: "2.8.9",
         complexity: "N/A",
+        cost: Cost::Request,
         summary: "Shows the inside of a HyperLogLog: ENCODING, GETREG, DECODE; or makes it dense: TODENSE.",
         syntax: "subcommand @key",
         run: pfdebug,

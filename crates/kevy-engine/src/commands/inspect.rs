@@ -9,7 +9,7 @@ use crate::rdb::payload;
 use crate::{CommandSpec, Context};
 use alloc::format;
 use alloc::string::{String, ToString};
-use kevy_proto::command::{Flags, Join, Keys, Kind, Placement};
+use kevy_proto::command::{Cost, Flags, Join, Keys, Kind, Placement};
 use kevy_proto::resp::{Args, ErrorReply};
 
 /// The overhead of a `DUMP` payload: the type byte, the RDB version and the checksum.
@@ -36,6 +36,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
             flags: Flags::READONLY,
             since: "4.0.0",
             complexity: "O(N) for N samples",
+            cost: Cost::InPlace,
             summary: "Tells how many bytes a key takes with its value.",
             syntax: "@key [SAMPLES=#count]",
             run: usage,
@@ -82,6 +83,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
                 placement: Placement::EveryShard(Join::Xor),
                 complexity: "O(N) where N is what all keys hold",
                 summary: "Returns a digest of all keys and what they hold.",
+                cost: Cost::InPlace,
                 run: digest,
                 ..KEYED
             },

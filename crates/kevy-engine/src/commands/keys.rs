@@ -7,7 +7,7 @@ use crate::keyspace::{Cursor, Entry, ExpiryMode, ForeignKeys, HIDDEN_AT, Keyspac
 use crate::number::{database_below, integer};
 use crate::{CommandSpec, Context};
 use alloc::vec::Vec;
-use kevy_proto::command::{Flags, Join, Keys, Kind, Placement, Tip};
+use kevy_proto::command::{Cost, Flags, Join, Keys, Kind, Placement, Tip};
 use kevy_proto::log::{MAX_DATABASES, Scoped};
 use kevy_proto::resp::{Args, Encoder, ErrorReply};
 use kevy_proto::time::Now;
@@ -27,6 +27,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         placement: Placement::EveryShard(Join::Concat),
         since: "1.0.0",
         complexity: "O(N) for a database of N keys",
+        cost: Cost::Keyspace,
         summary: "Lists every key whose name fits a glob.",
         syntax: "~pattern",
         tips: &[Tip::AllShards, Tip::RandomOrder],
@@ -43,6 +44,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         placement: Placement::Cursor(1),
         since: "2.8.0",
         complexity: "O(1) per call, O(N) to scan all N",
+        cost: Cost::Keyspace,
         summary: "Iterates over the key names, some at each call.",
         syntax: "#cursor [MATCH=~pattern] [COUNT=#count] [TYPE=type]",
         tips: &[Tip::RandomOutput, Tip::SpecialRequest, Tip::SpecialResponse],
@@ -84,6 +86,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         placement: Placement::EveryShard(Join::Same),
         since: "1.0.0",
         complexity: "O(N) for a server with N keys",
+        cost: Cost::Request,
         summary: "Empties every database.",
         syntax: "[ASYNC | SYNC]",
         tips: &[Tip::AllShards, Tip::AllSucceeded],
@@ -100,6 +103,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         placement: Placement::EveryShard(Join::Same),
         since: "1.0.0",
         complexity: "O(N) for a database of N keys",
+        cost: Cost::Request,
         summary: "Removes all keys of the selected database.",
         syntax: "[ASYNC | SYNC]",
         tips: &[Tip::AllShards, Tip::AllSucceeded],
@@ -116,6 +120,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         placement: Placement::EveryShard(Join::Same),
         since: "4.0.0",
         complexity: "O(N) for N keys that clients watch or wait for",
+        cost: Cost::InPlace,
         summary: "Exchanges the contents of two databases.",
         syntax: "#index1 #index2",
         run: swapdb,
@@ -197,6 +202,45 @@ impl Filter<'_> {
         // `*` alone matches the empty key too, as in Redis.
         (self.pattern == b"*" || glob::matches(self.pattern, entry.key()))
             && self.type_name.is_none_or(wanted)
+    }
+}
+
+/// A [`Filter`] that outlives its request.
+#[derive(Debug)]
+pub(crate) struct NameFilter {
+    pattern: Vec<u8>,
+    type_name: Option<Vec<u8>>,
+}
+
+impl NameFilter {
+    /// Reads the filter, the cursor and the count of a `KEYS` or `SCAN` request.
+    pub(crate) fn parse(args: Args<'_>) -> Option<(Self, Cursor, usize)> {
+        let (filter, cursor, count) = if is_option(args, 0, "scan") {
+            let (filter, count) = scan_options(args).ok()?;
+            (filter, parse_cursor(args.at(1))?, count)
+        } else {
+            (
+                Filter {
+                    pattern: args.at(1),
+                    type_name: None,
+                },
+                0,
+                usize::MAX,
+            )
+        };
+        let owned = Self {
+            pattern: filter.pattern.to_vec(),
+            type_name: filter.type_name.map(<[u8]>::to_vec),
+        };
+        Some((owned, Cursor::from_external(cursor), count))
+    }
+
+    pub(crate) fn accepts(&self, entry: &Entry) -> bool {
+        Filter {
+            pattern: &self.pattern,
+            type_name: self.type_name.as_deref(),
+        }
+        .accepts(entry)
     }
 }
 

@@ -4,7 +4,7 @@ mod subsequence;
 
 use super::columns::in_group;
 use crate::{CommandSpec, Context, number};
-use kevy_proto::command::{Flags, Spec, TWO_KEYS};
+use kevy_proto::command::{Cost, Flags, Spec, TWO_KEYS};
 use kevy_proto::resp::{Args, ErrorReply};
 use subsequence::Run;
 
@@ -16,6 +16,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[Spec {
     keys: TWO_KEYS,
     since: "7.0.0",
     complexity: "O(N M) for strings of N and M bytes",
+    cost: Cost::Product,
     summary: "Compares two strings for the longest subsequence that they share.",
     syntax: "@key1 @key2 [LEN] [IDX] [MINMATCHLEN=#min-match-len] [WITHMATCHLEN]",
     run: lcs,

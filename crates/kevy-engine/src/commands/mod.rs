@@ -8,6 +8,8 @@
 mod bitfield;
 mod bitmap;
 pub(crate) mod columns;
+#[doc(hidden)]
+pub mod cost;
 mod dump;
 mod element_scan;
 mod expiry;
@@ -31,6 +33,7 @@ mod string;
 pub use generic::copy_database;
 pub(crate) use hash::field_expiry::DeadlineChange;
 pub use index::CommandIndex;
+pub(crate) use keys::NameFilter;
 pub use keys::{SCOPED_EFFECT, scan_count};
 pub use sort::{sort_follows_patterns, sort_prefixes, sort_reach};
 pub(crate) use stream::{awaited_group, group_has_news, stream_blocks};

@@ -13,13 +13,14 @@ pub use reach::{sort_follows_patterns, sort_prefixes, sort_reach};
 
 use super::columns::in_group;
 use super::is_option;
+use crate::commands::cost;
 use crate::keyspace::{Derivation, Reads};
 use crate::number::integer;
 use crate::value::{Collection, End, List};
 use crate::{CommandSpec, Context, EventClasses};
 use alloc::vec::Vec;
 use core::ops::Range;
-use kevy_proto::command::{Flags, Keys, Kind};
+use kevy_proto::command::{Cost, Flags, Keys, Kind};
 use kevy_proto::resp::{Args, ErrorReply};
 
 /// The commands of this family.
@@ -34,6 +35,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         },
         since: "1.0.0",
         complexity: COMPLEXITY,
+        cost: Cost::Part(cost::sorted),
         summary: "Orders a collection by its elements or by other keys, and can store the result.",
         syntax: "@key [BY=~pattern] [LIMIT=(#offset #count)] [GET=~pattern]++ [ASC | DESC] [ALPHA] [STORE=@destination]",
         run: |cx, args| sort(cx, args, true),
@@ -47,6 +49,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         flags: Flags::READONLY.with(Flags::MOVABLEKEYS),
         since: "7.0.0",
         complexity: COMPLEXITY,
+        cost: Cost::Part(cost::sorted),
         summary: "As SORT, without STORE.",
         syntax: "@key [BY=~pattern] [LIMIT=(#offset #count)] [GET=~pattern]++ [ASC | DESC] [ALPHA]",
         run: |cx, args| sort(cx, args, false),

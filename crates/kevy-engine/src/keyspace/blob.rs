@@ -133,6 +133,19 @@ impl Blob {
         Self(TaggedBox::of_value(long, Parts { encoding, ..parts }.tag()))
     }
 
+    /// A copy that shares the bytes of a long string.
+    pub(super) fn share(&self) -> Self {
+        let Content::Value(long) = self.0.get() else {
+            return self.clone();
+        };
+        let long = Long {
+            key: long.key.clone(),
+            deadline: long.deadline,
+            value: long.value.second_reference(),
+        };
+        Self(TaggedBox::of_value(long, self.0.tag()))
+    }
+
     /// Overwrites everything but the key in place, if the size is unchanged and no reply or
     /// snapshot needs the old bytes. Returns whether it did.
     #[inline]

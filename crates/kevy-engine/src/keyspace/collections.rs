@@ -209,6 +209,11 @@ impl Keyspace {
         let Entry::Object(object) = entry else {
             return Err(ErrorReply::WrongType);
         };
+        if object.is_shared() {
+            // A write of the wrong type must leave the counted size as it is.
+            object.collection::<T>().ok_or(ErrorReply::WrongType)?;
+            object.unshare();
+        }
         let collection = object.collection_mut::<T>().ok_or(ErrorReply::WrongType)?;
         let part_before = collection.next_deadline();
         let result = change(collection, &limits);

@@ -17,10 +17,10 @@ const LEAST_RESULT_BYTES: usize = 512;
 /// A keyspace's state for logging a command such as `SUNIONSTORE` itself, instead of the large value that it stores.
 #[derive(Debug, Default)]
 pub(super) struct Deriving {
-    is_allowed: bool,
+    pub(super) is_allowed: bool,
     /// The input bytes that a log replay must read to rerun commands such as `SUNIONSTORE`, which were logged instead of their results.
     /// `take_derived_bytes` resets it.
-    read_bytes: u64,
+    pub(super) read_bytes: u64,
 }
 
 #[cfg(feature = "search")]

@@ -10,7 +10,7 @@ use kevy_proto::time::UnixMillis;
 #[derive(Clone, Debug)]
 pub struct Detached {
     database: u32,
-    entry: Entry,
+    pub(super) entry: Entry,
     /// The key's idle time or access frequency, in a form independent of the eviction policy. It overrides the LRU or LFU bits in
     /// `entry`, since the target keyspace may use another policy.
     access: Option<(Access, UnixMillis)>,

@@ -4,6 +4,9 @@
 //! A flushed table stays in memory while a dump needs it.
 
 mod large;
+mod listing;
+
+pub use listing::{Listing, Names};
 
 use super::frontier::Frontier;
 use super::tables::Table;
@@ -106,6 +109,8 @@ struct Backlog {
     records: Vec<Records>,
     bytes: usize,
     largest_bytes: usize,
+    /// Set if the dump is a [listing](listing), which then has no records.
+    lister: Option<Box<listing::Lister>>,
 }
 
 impl Keyspace {
@@ -126,25 +131,34 @@ impl Keyspace {
         self.dumps.push(Dump {
             reader: Arc::downgrade(&reader.0),
             walks: walks.collect(),
-            backlog: Backlog {
-                terms: *reader.0,
-                access: self.access_reader(reader.0.now),
-                piece_bytes: self.piece_bytes(),
-                records: Vec::new(),
-                bytes: 0,
-                largest_bytes: 0,
-            },
+            backlog: self.empty_backlog(reader),
         });
+    }
+
+    fn empty_backlog(&self, reader: &DumpReader) -> Backlog {
+        Backlog {
+            terms: *reader.0,
+            access: self.access_reader(reader.0.now),
+            piece_bytes: self.piece_bytes(),
+            records: Vec::new(),
+            bytes: 0,
+            largest_bytes: 0,
+            lister: None,
+        }
+    }
+
+    fn take_dump(&mut self, reader: &DumpReader) -> Option<Dump> {
+        let is_meant = |dump: &Dump| dump.reader.as_ptr() == Arc::as_ptr(&reader.0);
+        let at = self.dumps.iter().position(is_meant)?;
+        Some(self.dumps.swap_remove(at))
     }
 
     /// Returns the next RDB records, including those of keys that changed before the dump reached
     /// them.
     pub fn advance_dump(&mut self, reader: &DumpReader) -> (Vec<Records>, DumpProgress) {
-        let is_meant = |dump: &Dump| dump.reader.as_ptr() == Arc::as_ptr(&reader.0);
-        let Some(at) = self.dumps.iter().position(is_meant) else {
+        let Some(mut dump) = self.take_dump(reader) else {
             return (Vec::new(), DumpProgress::Outrun);
         };
-        let mut dump = self.dumps.swap_remove(at);
         let (records, progress) = dump.advance(self);
         if matches!(progress, DumpProgress::Running | DumpProgress::InRecord) {
             self.dumps.push(dump);
@@ -294,6 +308,9 @@ impl Walk {
 
     /// Encodes an entry, or queues it for incremental encoding if it is large.
     fn write(&mut self, entry: &mut Entry, backlog: &mut Backlog) {
+        if let Some(lister) = &mut backlog.lister {
+            return lister.write(entry);
+        }
         match Large::begin(self.database, entry, backlog) {
             Some(large) => self.large.push_back(large),
             None => backlog.write(self.database, entry),

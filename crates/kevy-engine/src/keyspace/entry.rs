@@ -434,7 +434,11 @@ impl Entry {
 
     /// Whether the value is larger than `piece_bytes` and can be serialized incrementally.
     pub(super) fn has_pieces(&mut self, piece_bytes: usize) -> bool {
-        self.memory_bytes() > piece_bytes && self.capturable().is_some()
+        self.memory_bytes() > piece_bytes
+            && match self {
+                Self::Object(object) => object.value_mut().is_some_and(StoredValue::is_capturable),
+                Self::String(blob) => blob.as_long().is_some(),
+            }
     }
 }
 

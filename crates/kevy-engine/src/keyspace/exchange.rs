@@ -7,11 +7,18 @@ impl Keyspace {
     /// [`Keyspace::exchange_keys`].
     #[must_use]
     pub fn empty_twin(&self) -> Self {
+        Self {
+            tracker: self.tracker.clone(),
+            ..self.empty_like()
+        }
+    }
+
+    /// An empty keyspace that stores values as this one does.
+    pub(super) fn empty_like(&self) -> Self {
         let mut twin = Self::with_partition(self.seed, self.partition);
         twin.encoding_limits = self.encoding_limits;
         twin.bloom_defaults = self.bloom_defaults;
         twin.foreign = self.foreign.clone();
-        twin.tracker = self.tracker.clone();
         twin.longest_string_bytes = self.longest_string_bytes;
         twin.large_value_bytes = self.large_value_bytes;
         twin

@@ -10,7 +10,7 @@
 //! changes to keys that were already visited.
 
 use super::{Entry, Keyspace};
-use crate::segmented::{POSITIONS, SegmentedTable, position};
+use crate::segmented::{Keyed, POSITIONS, SegmentedTable, position};
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 use core::ops::{ControlFlow, Range};
@@ -20,6 +20,8 @@ use core::ops::{ControlFlow, Range};
 pub(super) struct Frontier {
     /// The next scan position to visit.
     next: u64,
+    /// The scan position at which the walk ends.
+    end: u64,
     /// Keys that the scan has not reached and must skip, because they were serialized early or created after it began. All are still in
     /// the table.
     skipped: SegmentedTable<Box<[u8]>>,
@@ -27,8 +29,14 @@ pub(super) struct Frontier {
 
 impl Frontier {
     pub(super) fn new(table: &SegmentedTable<Entry>) -> Self {
+        Self::over(table, 0..POSITIONS)
+    }
+
+    /// A walk over only some scan positions. It must be advanced by [`Frontier::advance_unsorted`].
+    pub(super) fn over(table: &SegmentedTable<Entry>, positions: Range<u64>) -> Self {
         Self {
-            next: 0,
+            next: positions.start,
+            end: positions.end,
             // Seed the table of skipped keys differently from the main table; the hashed text is arbitrary. All skipped
             // keys lie ahead of the cursor, so under the same seed they would cluster in the high hashes.
             skipped: SegmentedTable::new(table.hash(b"left out")),
@@ -37,13 +45,13 @@ impl Frontier {
 
     /// Whether all keys have been visited.
     pub(super) fn is_at_end(&self) -> bool {
-        self.next == POSITIONS
+        self.next >= self.end
     }
 
     /// Makes the scan skip a key that is about to be changed or added. Returns whether the scan would otherwise still have visited it.
     #[cold]
     pub(super) fn skip(&mut self, hash: u64, key: &[u8]) -> bool {
-        if position(hash) >= self.next
+        if (self.next..self.end).contains(&position(hash))
             && let (hash, None) = self.skipped.place_of(key)
         {
             self.skipped.insert(hash, key.into());
@@ -55,7 +63,7 @@ impl Frontier {
     /// Handles the removal of a key from the table. Returns whether the caller must still serialize
     /// its entry.
     pub(super) fn remove(&mut self, hash: u64, key: &[u8]) -> bool {
-        position(hash) >= self.next && self.skipped.remove_by_key(key).is_none()
+        (self.next..self.end).contains(&position(hash)) && self.skipped.remove_by_key(key).is_none()
     }
 
     /// Advances over about `count` entries, and calls `write` for each that is not in `skipped`.
@@ -110,6 +118,35 @@ impl Frontier {
         }
         self.next = next;
         true
+    }
+
+    /// Advances to the end of the current hash table segment, in no order, and returns how many entries it has passed.
+    pub(super) fn advance_unsorted(
+        &mut self,
+        table: &SegmentedTable<Entry>,
+        mut write: impl FnMut(&Entry),
+    ) -> usize {
+        let mut visit = |entry: &Entry| {
+            if self.skipped.len() == 0 || self.skipped.remove_by_key(entry.key()).is_none() {
+                write(entry);
+            }
+        };
+        let whole = table.segment_beginning_at(self.next);
+        let (count, next) =
+            if let Some((entries, next)) = whole.filter(|(_, next)| *next <= self.end) {
+                entries.iter().for_each(Keyed::prefetch_key);
+                entries.iter().for_each(visit);
+                (entries.len(), next)
+            } else {
+                let (entries, next) = table.segment_from(self.next);
+                let within = entries
+                    .iter()
+                    .take_while(|(position, _)| *position < self.end);
+                within.for_each(|(_, entry)| visit(entry));
+                (entries.len(), next)
+            };
+        self.next = next;
+        count
     }
 
     /// Calls `write` for `entries` and moves the cursor past them. They must be all unvisited entries before scan position `next`.

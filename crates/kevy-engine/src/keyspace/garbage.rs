@@ -26,6 +26,12 @@ enum Content {
 }
 
 impl Garbage {
+    pub(super) fn of(part: impl Portable + 'static) -> Self {
+        Self(Content::Part {
+            _part: Box::new(part),
+        })
+    }
+
     /// How many values it holds.
     pub fn values(&self) -> usize {
         match &self.0 {

@@ -45,6 +45,7 @@ mod policy;
 mod prefetch;
 mod rename;
 mod scoped;
+mod scratch;
 mod search;
 mod snapshot;
 mod staging;
@@ -66,6 +67,8 @@ pub use databases::DatabaseSize;
 pub(crate) use derived::{Derivation, Reads};
 pub use detached::Detached;
 pub use dump::{DumpProgress, DumpReader};
+#[doc(hidden)]
+pub use dump::{Listing, Names};
 pub(crate) use entry::ValueRef;
 pub use entry::{EMBSTR_LIMIT_BYTES, Encoding, Entry, Value};
 pub use expiry::{Expiry, ExpiryMode};
@@ -82,6 +85,8 @@ pub use object::Object;
 pub use policy::Policy;
 pub use prefetch::Prefetch;
 pub use rename::RenameByName;
+#[doc(hidden)]
+pub use scratch::Scratch;
 pub use snapshot::SnapshotProgress;
 pub use staging::Staging;
 pub use staging_name::{is_staging_key, key_of_staged_rename};

@@ -134,9 +134,9 @@ impl Object {
     #[deprecated(note = "use `collection`, or `Entry::string`, which copy nothing")]
     pub fn value(&self) -> &Value {
         static EMPTY: Value = Value::String(Vec::new());
-        match body!(&self.0) {
+        match body!(&self.0).map(StoredValue::plain) {
             Ok(Core(value)) => value,
-            Ok(StoredValue::Module(_)) => &EMPTY,
+            Ok(StoredValue::Module(_) | StoredValue::Shared(_)) => &EMPTY,
             Err(tiny) => (tiny.lent).get_or_init(|| Box::new(tiny.list.clone().into_value())),
         }
     }
@@ -172,6 +172,34 @@ impl Object {
         body!(&mut self.0).ok()
     }
 
+    /// An object with the same key, deadline and value. The value is shared, unless it is a short string or list.
+    pub(super) fn share(&mut self) -> Self {
+        match self.value_mut() {
+            Some(Core(Value::String(_))) | None => self.clone(),
+            Some(value) => {
+                let value = value.share();
+                Self::new(self.key(), value, self.deadline(), self.clock())
+            }
+        }
+    }
+
+    #[inline]
+    pub(super) fn is_shared(&self) -> bool {
+        matches!(body!(&self.0), Ok(StoredValue::Shared(_)))
+    }
+
+    pub(super) fn is_shared_with(&self, other: &Self) -> bool {
+        matches!((body!(&self.0), body!(&other.0)), (Ok(one), Ok(other)) if one.is_shared_with(other))
+    }
+
+    /// Prepares the value for a change, by copying it if it is shared. That may alter [`Object::heap_bytes`].
+    #[cold]
+    pub(super) fn unshare(&mut self) {
+        if let Some(value) = self.value_mut() {
+            value.unshare();
+        }
+    }
+
     /// Switches between the inline and boxed layouts if a list has crossed the size limit of
     /// [`TinyList`].
     #[inline]
@@ -190,7 +218,7 @@ impl Object {
     /// Rebuilds the object in the layout that now fits, optionally under a new key.
     fn rebuild(&mut self, key: Option<&[u8]>, deadline: Option<i64>) {
         let value = match body!(&mut self.0) {
-            Ok(value) => core::mem::replace(value, Core(Value::String(Vec::new()))),
+            Ok(value) => value.take(),
             Err(tiny) => Core(core::mem::take(&mut tiny.list).into_value()),
         };
         *self = Self::new(key.unwrap_or(self.key()), value, deadline, self.clock());

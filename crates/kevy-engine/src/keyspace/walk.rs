@@ -1,8 +1,9 @@
 //! Walking over all keys: `SCAN`, `KEYS`, `RANDOMKEY`, slots.
 
-use super::{Entry, Keyspace};
+use super::{Entry, Keyspace, TableId};
 use crate::segmented::{POSITIONS, SegmentedTable, position};
 use alloc::vec::Vec;
+use core::ops::Range;
 use kevy_proto::slot::slot_of;
 
 /// Identifies one shard of a sharded keyspace.
@@ -157,6 +158,46 @@ impl Keyspace {
             entries,
             next: Cursor::after(self.partition, next),
         }
+    }
+
+    /// The tables and their positions that hold about `count` entries from the cursor position `from` on, and the cursor after them.
+    /// Reduces `count` by the number of these entries. Hashes are uniform, so it needs only the sizes of the tables.
+    pub(super) fn scan_spans(
+        &self,
+        from: u64,
+        count: &mut usize,
+    ) -> (Vec<(TableId, Range<u64>)>, Cursor) {
+        let layout = self.scan_layout();
+        let (prefix, from) = layout.split(from);
+        let (mut spans, mut next) = (Vec::new(), None);
+        for table in self
+            .tables_of(self.database)
+            .filter(|table| table.id.prefix >= prefix)
+        {
+            let start = if table.id.prefix == prefix { from } else { 0 };
+            let (len, all) = (table.entries.len() as u128, u128::from(POSITIONS));
+            let left = (len * u128::from(POSITIONS - start) / all) as usize;
+            if left <= *count {
+                *count -= left;
+                spans.push((table.id, start..POSITIONS));
+                continue;
+            }
+            // The end is rounded up to a position that a cursor can hold, so that the scan advances.
+            let end = start + (core::mem::take(count) as u128 * all / len) as u64;
+            let cursor = layout.join(table.id.prefix, end) + 1;
+            let (end_prefix, end) = layout.split(cursor);
+            spans.push((
+                table.id,
+                start..if end_prefix == table.id.prefix {
+                    end
+                } else {
+                    POSITIONS
+                },
+            ));
+            next = Some(cursor).filter(|cursor| *cursor < POSITIONS);
+            break;
+        }
+        (spans, Cursor::after(self.partition, next))
     }
 
     /// The position of `key` in scan order. A scan from any cursor at or before this position

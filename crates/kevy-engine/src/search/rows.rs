@@ -3,7 +3,7 @@
 use super::{MODULE, define, read};
 use crate::CommandSpec;
 use crate::commands::columns::{KEY_OF_SUBCOMMAND, in_group};
-use kevy_proto::command::{Flags, Join, Keys, Kind, Placement};
+use kevy_proto::command::{Cost, Flags, Join, Keys, Kind, Placement};
 
 const READS: CommandSpec = CommandSpec {
     flags: Flags::READONLY,
@@ -30,6 +30,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         name: "ft.create",
         arity: -5,
         complexity: "O(N) in the background, for N keys",
+        cost: Cost::Request,
         summary: "Creates an index over hashes or JSON documents.",
         syntax: "index [option]+ SCHEMA (field type [attribute]+)+",
         run: define::create,
@@ -40,6 +41,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         name: "ft.alter",
         arity: -6,
         complexity: "O(N) in the background, for N keys",
+        cost: Cost::Request,
         summary: "Adds fields to an index.",
         syntax: "index SCHEMA ADD (field type [attribute]+)+",
         run: define::alter,
@@ -51,6 +53,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         arity: -2,
         since: "2.0.0",
         complexity: "O(1), or O(N) to delete N documents",
+        cost: Cost::InPlace,
         summary: "Removes an index, and with DD its documents.",
         syntax: "index [DD]",
         run: define::drop_index,
@@ -60,6 +63,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         name: "ft.drop",
         arity: -2,
         complexity: "O(1), or O(N) to delete N documents",
+        cost: Cost::InPlace,
         summary: "Removes an index, and without KEEPDOCS its documents.",
         syntax: "index [KEEPDOCS]",
         run: define::drop_index,
@@ -96,6 +100,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         arity: -4,
         since: "1.2.0",
         complexity: "O(N) for N synonyms",
+        cost: Cost::Request,
         summary: "Adds words to a group of synonyms.",
         syntax: "index group [SKIPINITIALSCAN] word+",
         run: define::update_synonyms,
@@ -107,6 +112,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         arity: 2,
         since: "1.2.0",
         complexity: "O(N) for N synonyms",
+        cost: Cost::InPlace,
         summary: "Lists the synonyms of an index.",
         syntax: "index",
         ..READS
@@ -116,6 +122,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         arity: 1,
         since: "2.0.0",
         complexity: "O(N) for N indexes",
+        cost: Cost::Request,
         summary: "Lists the indexes.",
         syntax: "",
         ..READS
@@ -124,6 +131,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         name: "ft.info",
         arity: 2,
         complexity: "O(N) for N fields",
+        cost: Cost::Request,
         summary: "Describes an index, and the progress of its build.",
         syntax: "index",
         ..READS
@@ -132,6 +140,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "ft.search",
         arity: -3,
+        cost: Cost::Query,
         summary: "Finds the documents that match a query.",
         syntax: "index query [option]+",
         ..QUERIES
@@ -140,6 +149,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         name: "ft.aggregate",
         arity: -3,
         since: "1.1.0",
+        cost: Cost::Query,
         summary: "Filters, groups and sorts the matches of a query.",
         syntax: "index query [step]+",
         ..QUERIES
@@ -149,6 +159,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         arity: -4,
         since: "1.1.0",
         complexity: "O(N) for N rows",
+        cost: Cost::InPlace,
         summary: "Reads or closes a cursor of FT.AGGREGATE.",
         syntax: "(READ | DEL) index #cursor [COUNT=#count]",
         ..READS
@@ -158,6 +169,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         name: "ft.explain",
         arity: -3,
         complexity: "O(N) for a query of N bytes",
+        cost: Cost::Request,
         summary: "Shows how a query is parsed.",
         syntax: "index query [option]+",
         ..QUERIES
@@ -166,6 +178,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         name: "ft.tagvals",
         arity: 3,
         complexity: "O(N) for N tags",
+        cost: Cost::Query,
         summary: "Lists the distinct tags of a field.",
         syntax: "index field",
         ..QUERIES
@@ -175,6 +188,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         arity: -3,
         since: "1.4.0",
         complexity: "O(N) for N indexed words",
+        cost: Cost::Query,
         summary: "Suggests indexed words for the unknown words of a query.",
         syntax: "index query [option]+",
         ..QUERIES
@@ -184,6 +198,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         arity: -3,
         since: "1.4.0",
         complexity: "O(N) for N words",
+        cost: Cost::Request,
         summary: "Adds words to a dictionary of FT.SPELLCHECK.",
         syntax: "dictionary word+",
         run: define::add_words,
@@ -195,6 +210,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         arity: -3,
         since: "1.4.0",
         complexity: "O(N) for N words",
+        cost: Cost::Request,
         summary: "Removes words from a dictionary.",
         syntax: "dictionary word+",
         run: define::delete_words,
@@ -205,6 +221,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         arity: 2,
         since: "1.4.0",
         complexity: "O(N) for N words",
+        cost: Cost::InPlace,
         summary: "Lists the words of a dictionary.",
         syntax: "dictionary",
         ..READS
@@ -213,6 +230,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         name: "ft.get",
         arity: 3,
         complexity: "O(N) for N fields",
+        cost: Cost::Request,
         summary: "Reads an indexed document.",
         syntax: "index document",
         ..QUERIES
@@ -221,6 +239,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         name: "ft.mget",
         arity: -3,
         complexity: "O(N) for N fields",
+        cost: Cost::Request,
         summary: "Reads indexed documents.",
         syntax: "index document+",
         ..QUERIES
@@ -232,6 +251,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         keys: KEY_OF_SUBCOMMAND,
         since: "1.0.0",
         complexity: "O(N) for N fields",
+        cost: Cost::Request,
         summary: "Deletes a key, as DEL does, if the index exists.",
         syntax: "index @key [DD]",
         run: define::delete_document,

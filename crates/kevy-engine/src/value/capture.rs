@@ -61,6 +61,9 @@ pub(crate) trait AnyCapture {
 
     /// Discards the copy-on-write state of `reader`.
     fn end(&mut self, reader: &Reader);
+
+    /// Whether any snapshot or transfer is reading the value.
+    fn is_in_use(&mut self) -> bool;
 }
 
 /// The copy-on-write state that a collection keeps for one snapshot or transfer.
@@ -187,6 +190,10 @@ impl<T: CaptureState> AnyCapture for Capture<T> {
 
     fn end(&mut self, reader: &Reader) {
         self.retain(|owner| !reader.is(owner));
+    }
+
+    fn is_in_use(&mut self) -> bool {
+        self.is_active()
     }
 }
 

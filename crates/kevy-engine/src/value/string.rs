@@ -67,6 +67,19 @@ impl LongString {
         Bytes::from_owner(Shared(Arc::clone(&self.bytes)))
     }
 
+    /// The same bytes, which are copied when either string changes.
+    pub(crate) fn second_reference(&self) -> Self {
+        Self {
+            bytes: Arc::clone(&self.bytes),
+            captures: StringCaptures::default(),
+        }
+    }
+
+    /// Whether a snapshot or transfer is in the middle of the string.
+    pub(crate) fn is_captured(&mut self) -> bool {
+        self.captures.0.is_active()
+    }
+
     /// Overwrites the bytes in place, if the length is the same and no reply or snapshot is using
     /// them. Returns whether it did.
     pub(crate) fn overwrite(&mut self, value: &[u8]) -> bool {

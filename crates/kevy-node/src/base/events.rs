@@ -55,4 +55,14 @@ pub enum NodeEvent<'a> {
     ShutdownExtended,
     /// A replica has stopped serving reads, because its keys are to be replaced.
     Hidden,
+    /// A long request has begun to run as a job.
+    JobStarted,
+    /// A long request runs on its shard, because a snapshot is in the middle of one of its values.
+    JobMetSnapshot,
+    /// The result of a long write or script was dropped, because its keys had changed.
+    JobConflicted,
+    /// The result of a long write or script was used.
+    JobCommitted,
+    /// A replica has used the result of a job for a command of its primary.
+    JobReplayed,
 }

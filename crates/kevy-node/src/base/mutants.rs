@@ -120,6 +120,12 @@ pub enum Mutation {
     ReadyBeforeCatchUp,
     /// A replica dates its primary's position by the moment at which it arrives.
     StalenessByArrival,
+    /// A transaction's long read sees the later writes of that transaction.
+    LateJob,
+    /// The result of a job is committed although its keys have changed.
+    UnvalidatedJob,
+    /// The reply of a job does not wait until the writes that it shows are settled.
+    UnsettledJob,
 }
 
 impl Env {

@@ -64,6 +64,7 @@ impl Clients {
             };
             session.is_leaving &= session.is_movable();
             let is_between_requests = session.replies.outstanding() == 0
+                && !session.has_job
                 && (session.state == State::Open
                     || (session.state == State::Parked && has_yielded(slot)));
             if session.is_leaving && is_between_requests {

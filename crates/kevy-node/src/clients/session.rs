@@ -53,6 +53,8 @@ pub struct Session {
     pub(crate) routed_requests: u64,
     /// Set if the session's requests were submitted as a parallel batch but came back unexecuted. Holds the reason, for `INFO`.
     pub(crate) handed_back: Option<crate::metrics::Route>,
+    /// The session waits for a job, or has the result of one that its next request will use.
+    pub(crate) has_job: bool,
     /// The host has asked to move the session to another shard.
     pub(crate) is_leaving: bool,
     /// Whether the next `EXEC` must fail as if a watched key had changed.
@@ -255,6 +257,7 @@ impl Session {
             may_batch: false,
             routed_requests: 0,
             handed_back: None,
+            has_job: false,
             is_leaving: false,
             has_failed_watch: false,
             is_throttled: false,
@@ -364,6 +367,12 @@ impl Session {
     #[inline]
     pub(crate) fn is_listening(&self) -> bool {
         self.tracking.is_some() || self.is_monitor || self.has_own_mail || self.subscribed.any()
+    }
+
+    /// Whether the session's requests may run as jobs. Messages and `MONITOR` lines would overtake their replies.
+    #[inline]
+    pub(crate) fn may_use_jobs(&self) -> bool {
+        !(self.is_monitor || self.has_own_mail || self.subscribed.any())
     }
 
     /// Whether the session waits in a blocking command.

@@ -11,6 +11,7 @@ mod admit;
 mod batch;
 pub mod commands;
 mod control;
+mod jobs;
 mod parse;
 mod reply;
 mod request;
@@ -63,7 +64,9 @@ pub(crate) struct Exec {
     barrier: admit::barrier::Barrier,
     verdict: admit::readiness::Verdict,
     renames: run::renames::Renames,
-    dry_runs: crate::scripting::DryRunVm,
+    dry_runs: crate::scripting::SideVm,
+    /// When a listing tries again, after a slow command has held its store.
+    listing_at: Option<kevy_proto::time::Instant>,
     upstream: run::upstream::Applier,
     /// The time spent in this event-loop iteration on replicating scopes to and from other members.
     member_time: std::time::Duration,

@@ -2,6 +2,7 @@
 
 use super::admit::prepare::Next;
 use super::commands::{NodeCommand, Outcome};
+use super::jobs::JobKind;
 use super::parse::command_table::{Found, Handler};
 use super::parse::lookahead::Window;
 use super::run::keys::Call;
@@ -10,7 +11,7 @@ use crate::exec::Unit;
 use crate::metrics::{Failure, UNKNOWN_COMMAND};
 use crate::shard::Shard;
 use bytes::{Buf, BytesMut};
-use kevy_engine::{Command, may_block};
+use kevy_engine::may_block;
 use kevy_proto::command::Flags;
 use kevy_proto::resp::{
     Args, Decoded, Decoder, Encoder, ErrorReply, ProtocolError, is_cross_protocol,
@@ -264,6 +265,9 @@ impl Shard {
             }
             self.end_unit(unit, &mut session.dependencies);
         }
+        if session.has_job {
+            self.end_job_of(session);
+        }
         if session.is_blocked() {
             // A blocked request goes into the slow log when it is served.
             self.metrics.settle_stopwatch(&self.env);
@@ -375,8 +379,8 @@ impl Shard {
         self.metrics.measure(&self.env, found.index, args.len());
         self.show_before(session.sender(), found, args);
         match found.handler {
-            Handler::Engine(command) => {
-                self.execute_on_keys(unit, session, command, args);
+            Handler::Engine(_) => {
+                self.execute_on_keys(unit, session, found, args);
                 session.forget_caching();
             }
             Handler::Node(command) => {
@@ -390,7 +394,7 @@ impl Shard {
         if self.clients.has_monitors() {
             self.show(session.sender(), found, args);
         }
-        if session.waits_for_shards() {
+        if session.waits_for_shards() && !session.has_job {
             self.measure_waiting(found, session, args);
         }
     }
@@ -401,9 +405,10 @@ impl Shard {
         &mut self,
         unit: &mut Unit,
         session: &mut Session,
-        command: &'static Command,
+        found: Found,
         args: Args<'_>,
     ) {
+        let command = found.on_keys();
         if unit.is_redirected(session) {
             return self.reply_error(session, &self.redirection(unit, session, args));
         }
@@ -421,7 +426,18 @@ impl Shard {
             version: session.client.version,
             may_attach: false,
         };
-        if may_block(command, args) {
+        if self.commands.traits(found.index).job == JobKind::Never {
+            self.run_for(unit, session, call);
+        } else {
+            self.run_or_use_job(unit, session, found, call);
+        }
+    }
+
+    /// Runs an admitted command on this shard, and adds its reply to the session's.
+    #[inline]
+    pub(super) fn run_for(&mut self, unit: &mut Unit, session: &mut Session, call: Call<'_>) {
+        let command = call.command;
+        if may_block(command, call.args) {
             self.run_or_block(unit, session, call);
         } else if session.client.readonly && command.flags.contains(Flags::RUNS_SCRIPT) {
             self.run_script_or_redirect(unit, session, call);
@@ -474,7 +490,7 @@ impl Shard {
                 self.reply_error(session, &error);
             }
         }
-        if !session.waits_for_shards() {
+        if !session.waits_for_shards() || session.has_job {
             self.metrics.note_run();
         }
     }

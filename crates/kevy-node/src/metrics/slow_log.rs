@@ -34,14 +34,31 @@ pub struct SlowRequest {
 #[derive(Debug, Default)]
 pub(crate) struct SlowLog {
     /// Newest first.
-    entries: VecDeque<SlowRequest>,
+    entries: VecDeque<(Ran, SlowRequest)>,
     next_id: u64,
+    /// How many slow requests have run on a shard, and how many as jobs, since the statistics were reset.
+    pub(crate) counts: [u64; 2],
+}
+
+/// Where a slow request has run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Ran {
+    /// Other clients had to wait for it.
+    OnShard,
+    AsJob,
 }
 
 impl SlowLog {
-    /// The newest entries, at most `count`.
-    pub(crate) fn newest(&self, count: usize) -> Vec<SlowRequest> {
-        self.entries.iter().take(count).cloned().collect()
+    /// The newest entries, at most `count`, of all requests or `only` of one kind.
+    pub(crate) fn newest(&self, count: usize, only: Option<Ran>) -> Vec<SlowRequest> {
+        let entries = self
+            .entries
+            .iter()
+            .filter(|(ran, _)| only.is_none_or(|only| only == *ran));
+        entries
+            .take(count)
+            .map(|(_, request)| request.clone())
+            .collect()
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -52,10 +69,11 @@ impl SlowLog {
         self.entries.clear();
     }
 
-    fn add(&mut self, mut request: SlowRequest, max_len: u64) {
+    fn add(&mut self, ran: Ran, mut request: SlowRequest, max_len: u64) {
         request.id = self.next_id;
         self.next_id += 1;
-        self.entries.push_front(request);
+        self.counts[ran as usize] += 1;
+        self.entries.push_front((ran, request));
         self.entries.truncate(max_len.min(MAX_ENTRIES) as usize);
     }
 }
@@ -77,6 +95,29 @@ impl Metrics {
         args: Args<'_>,
         took: Duration,
     ) {
+        self.log_if_slow(env, Ran::OnShard, (address, client_name), args, took);
+    }
+
+    /// As [`Metrics::log_slow`], for a command that has run as a job. `client` is its address and its name.
+    pub(crate) fn log_slow_job(
+        &self,
+        env: &Env,
+        client: (&str, &[u8]),
+        args: Args<'_>,
+        took: Duration,
+    ) {
+        self.log_if_slow(env, Ran::AsJob, client, args, took);
+    }
+
+    #[inline]
+    fn log_if_slow(
+        &self,
+        env: &Env,
+        ran: Ran,
+        (address, client_name): (&str, &[u8]),
+        args: Args<'_>,
+        took: Duration,
+    ) {
         if !is_slow(env, took) || args.at(0).eq_ignore_ascii_case(b"exec") {
             return;
         }
@@ -89,7 +130,7 @@ impl Metrics {
             client_name: client_name.to_vec(),
         };
         self.slow_log()
-            .add(request, env.settings().monitoring.slowlog_max_len);
+            .add(ran, request, env.settings().monitoring.slowlog_max_len);
     }
 }
 
@@ -141,14 +182,14 @@ mod tests {
     fn slowlog_drops_its_oldest_entries_and_its_ids_continue_after_a_reset() {
         let mut log = SlowLog::default();
         for micros in 0..5 {
-            log.add(request(micros), 3);
+            log.add(Ran::OnShard, request(micros), 3);
         }
-        let ids = |log: &SlowLog| log.newest(9).iter().map(|e| e.id).collect::<Vec<_>>();
+        let ids = |log: &SlowLog| log.newest(9, None).iter().map(|e| e.id).collect::<Vec<_>>();
         assert_eq!(ids(&log), [4, 3, 2]);
         log.clear();
-        log.add(request(9), 3);
+        log.add(Ran::OnShard, request(9), 3);
         assert_eq!((ids(&log), log.len()), (vec![5], 1));
-        log.add(request(9), 0);
+        log.add(Ran::OnShard, request(9), 0);
         assert_eq!(log.len(), 0);
     }
 

@@ -147,13 +147,19 @@ impl Metrics {
         (count == 1).then_some(elapsed)
     }
 
-    /// Records `times` calls of a command that took `share` each.
-    pub(crate) fn count_duration(&mut self, env: &Env, index: usize, share: Duration, times: u64) {
+    /// Records `times` calls of a command that took `share` each, wherever they ran.
+    #[inline]
+    pub(crate) fn count_time_of(&mut self, env: &Env, index: usize, share: Duration, times: u64) {
         let nanos = share.as_nanos() as u64;
         self.stats.count_time(index, nanos * times);
         if env.settings().monitoring.latency_tracking {
             self.histograms.record(index, nanos, times);
         }
+    }
+
+    /// As [`Metrics::count_time_of`], for calls that have held up the shard, and so may be latency events.
+    pub(crate) fn count_duration(&mut self, env: &Env, index: usize, share: Duration, times: u64) {
+        self.count_time_of(env, index, share, times);
         if env.settings().monitoring.latency_monitor_threshold > 0 {
             let event = if self.speeds[index] == Speed::Fast {
                 Event::FastCommand

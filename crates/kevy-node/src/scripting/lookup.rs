@@ -194,3 +194,10 @@ pub(crate) fn check_keys(args: Args<'_>, no_number: ErrorReply) -> Result<(), Er
     }
     Ok(())
 }
+
+/// The keys and the other arguments of a request whose argument 2 counts the keys.
+pub(crate) fn split_arguments(args: Args<'_>) -> (Args<'_>, Args<'_>) {
+    let count = integer(args.at(2)).unwrap_or_default().max(0) as usize;
+    let behind = args.skip(3);
+    (behind.first(count), behind.skip(count))
+}

@@ -5,20 +5,20 @@
 
 mod cache;
 mod confinement;
-mod dry_run_vm;
 mod function_vm;
 mod libraries;
 mod library_set;
 mod lookup;
 mod payload;
 mod sharing;
+mod side_vm;
 
 pub use crate::base::{ScriptSignals, SlowScript};
 pub(crate) use cache::digest_of;
 pub(crate) use confinement::Confinement;
-pub(crate) use dry_run_vm::DryRunVm;
 pub use library_set::LibrarySet;
-pub(crate) use lookup::{NO_SCRIPT, check_keys};
+pub(crate) use lookup::{NO_SCRIPT, check_keys, split_arguments};
+pub(crate) use side_vm::{SideVm, Source, names_rename};
 
 use crate::base::ShardConfig;
 use bytes::Bytes;

@@ -37,6 +37,9 @@ impl Shard {
         } else if has_given_up && session.state == State::Parked && self.forget_parked(session.slot)
         {
             session.drain();
+        } else if has_given_up && session.state == State::Parked && session.has_job {
+            self.cancel_job(session.id);
+            session.drain();
         }
     }
 }

@@ -53,6 +53,7 @@ pub async fn drive<H: Host + 'static>(
     let host = Rc::new(RefCell::new(host));
     while_busy::serve_while_busy(&mut shard, &host, &driver.pending);
     shard.exec.allow_attachments();
+    shard.jobs.enable(host.borrow().has_workers());
     shard.set_shares_cores(host.borrow().shares_cores());
     shard.env.set_clock(host.clone());
     shard.watch_hang_ups(Rc::clone(&host));
@@ -195,6 +196,9 @@ impl Driver {
 
         let blocked = send_messages(shard, host);
         send_replies(shard, host);
+        while let Some(task) = shard.jobs.poll_task() {
+            host.borrow_mut().start_task(task);
+        }
         shard.end_turn();
         self.has_work_left = messages_left
             || writes_left

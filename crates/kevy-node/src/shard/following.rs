@@ -49,29 +49,46 @@ impl Shard {
 
     /// Applies the pending entries of the primary. Returns whether none is left.
     fn apply_pending(&mut self) -> bool {
+        loop {
+            if let Some(is_done) = self.apply_next_pending() {
+                return is_done;
+            }
+        }
+    }
+
+    /// Applies the pending entries up to the next that may need a job. Returns `None` if more can follow at once, and otherwise whether
+    /// none is left.
+    fn apply_next_pending(&mut self) -> Option<bool> {
         let Some(replication) = self.replication.as_deref_mut() else {
-            return true;
+            return Some(true);
         };
-        let entries = replication.lend_pending();
+        let mut entries = replication.lend_pending();
         if entries.is_empty() || self.durability.has_log_fault() {
             let is_empty = entries.is_empty();
             replication.return_pending(entries, None);
-            return is_empty;
+            self.end_replay();
+            return Some(is_empty);
         }
-        let mut sorter = Sorter::new(Target::Stream(0));
-        let is_ready = self.prepare_for_entries(&mut sorter, &entries);
+        let (mut sorter, count) = (
+            Sorter::new(Target::Stream(0)),
+            self.count_ready_entries(&entries),
+        );
+        let is_ready = count > 0 && self.prepare_for_entries(&mut sorter, &entries[..count]);
+        let is_last = count == entries.len();
         let logged = self.with_replication(|replication, cx| {
-            if is_ready {
-                return Some((replication.log_entries(cx, &entries), entries));
+            let rest = entries.split_off(if is_ready { count } else { 0 });
+            let epoch = is_ready.then(|| replication.log_entries(cx, &entries));
+            if !rest.is_empty() {
+                replication.return_pending(rest, Some(cx.env));
             }
-            replication.return_pending(entries, Some(cx.env));
-            None
+            epoch
         });
-        if let Some(Some((epoch, entries))) = logged {
+        if let Some(Some(epoch)) = logged {
             self.apply_entries(sorter, &entries, epoch);
+            self.end_replay();
         }
         self.stores.release();
-        is_ready
+        (is_last || !is_ready).then_some(is_ready)
     }
 
     fn sort_chunk(&mut self, sorter: &mut Sorter, chunk: &[u8]) {

@@ -2,6 +2,7 @@
 
 use crate::base::{ClientFitter, HangUpProbe, Injection, Slot};
 use crate::exec::Message;
+use crate::jobs::Task;
 use crate::shard::host::{Clock, Storage, Transport};
 use kevy_proto::ids::ShardId;
 
@@ -14,6 +15,15 @@ pub trait Host: Transport + Mesh + Clock + Storage {
     fn hang_up_probe(&self, _slot: Slot) -> Option<HangUpProbe> {
         None
     }
+
+    /// Whether the host implements [`Host::start_task`]. Otherwise all commands run on the shards. Called once.
+    fn has_workers(&self) -> bool {
+        false
+    }
+
+    /// Runs `task` on a worker thread, and then wakes this shard. Up to [`worker_count`](crate::jobs::worker_count) tasks of the process
+    /// must be able to run at once.
+    fn start_task(&mut self, _task: Task) {}
 }
 
 /// Messages between the shards of one process: bounded queues, first in first out per ordered pair of shards, never lost.

@@ -43,6 +43,7 @@ use crate::durability::Durability;
 use crate::election::ElectionState;
 use crate::exec::{CommandTable, Exec, Message, Outbox, Shared};
 use crate::group::Status;
+use crate::jobs::Jobs;
 use crate::metrics::Metrics;
 use crate::peers::{KeepAliveLinks, Peers};
 use crate::replication::Replication;
@@ -78,6 +79,7 @@ pub struct Shard {
     pub(crate) stores: Stores,
     pub(crate) scripts: Scripts,
     pub(crate) clients: Clients,
+    pub(crate) jobs: Jobs,
     pub(crate) durability: Durability,
     /// Set on shard 0 once the log is open, unless the node is standalone.
     pub(crate) replication: Option<Box<Replication>>,
@@ -144,6 +146,7 @@ impl Shard {
             stores: Stores::new(config),
             scripts: Scripts::new(config),
             clients: Clients::new(env.id()),
+            jobs: Jobs::default(),
             durability: Durability::new(config, env.shards()),
             replication: None,
             peers: Peers::default(),
@@ -188,6 +191,7 @@ impl Shard {
         self.stores.join(Arc::clone(&shared.stores));
         self.scripts.join(Arc::clone(&shared.scripts));
         self.clients.join(Arc::clone(&shared.clients));
+        self.jobs.join(Arc::clone(&shared.jobs));
         self.durability.join(Arc::clone(&shared.logs));
     }
 
@@ -214,6 +218,7 @@ impl Shard {
         }
         self.retry_stalled();
         self.drive_renames();
+        self.drive_jobs();
         if self.stores.has_joined() {
             self.drive_snapshots();
         }
@@ -353,6 +358,7 @@ impl Shard {
             self.lifecycle.waits.deadline(),
             self.renames_deadline(),
             self.stalled_deadline(),
+            self.jobs_deadline(),
             self.durability.backups_deadline(&self.clients),
             self.durability
                 .redis_replicas_deadline(&self.env, &self.stores, &self.clients),
@@ -405,6 +411,7 @@ impl Shard {
         self.stores.check();
         self.scripts.check();
         self.clients.check();
+        self.jobs.check();
         self.durability.check(&self.env);
         self.peers.check();
         self.exec.check();

@@ -126,6 +126,20 @@ impl Stores {
         &self.shared.lazy_free
     }
 
+    /// Lazily frees what a job has left. It counts as no value.
+    pub(crate) fn free(&self, garbage: keyspace::Garbage) {
+        if let Some(reclaimer) = self.reclaimer() {
+            let counters = Arc::clone(&self.shared.lazy_free);
+            reclaimer.free(Garbage {
+                _values: garbage,
+                _receipt: Receipt {
+                    values: 0,
+                    counters,
+                },
+            });
+        }
+    }
+
     /// Lazily frees a keyspace that belongs to no store.
     pub(crate) fn free_keyspace(&self, mut keyspace: Keyspace) {
         keyspace.want_garbage(true);

@@ -6,6 +6,7 @@ use super::polygon::Polygon;
 use super::sphere::{Point, Region, Shape};
 use super::{circle, point, rectangle};
 use crate::commands::columns::in_group;
+use crate::commands::cost;
 use crate::commands::is_option;
 use crate::number::integer;
 use crate::value::SortedSet;
@@ -13,7 +14,7 @@ use crate::{CommandSpec, Context};
 use alloc::format;
 use alloc::vec::Vec;
 use core::cmp::Ordering;
-use kevy_proto::command::{Flags, Keys, Kind, TWO_KEYS};
+use kevy_proto::command::{Cost, Flags, Keys, Kind, TWO_KEYS};
 use kevy_proto::resp::{Args, ErrorReply};
 
 /// The commands of this file.
@@ -24,6 +25,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         flags: Flags::READONLY,
         since: "6.2.0",
         complexity: "O(log N + M) for N members, M of them near the shape; O(M log M) to sort them",
+        cost: Cost::Part(cost::unknown),
         summary: "Finds the places in a circle, a box or a polygon.",
         syntax: "@key [FROMMEMBER=member | FROMLONLAT=(%longitude %latitude)] (BYRADIUS=%radius (M | KM | FT | MI) | BYBOX=%width %height (M | KM | FT | MI) | BYPOLYGON=#num-vertices (%longitude %latitude)+) [ASC | DESC] [COUNT=#count [ANY]] [WITHCOORD] [WITHDIST] [WITHHASH]",
         run: geosearch,
@@ -36,6 +38,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         keys: TWO_KEYS,
         since: "6.2.0",
         complexity: "O(log N + M) for N members, M of them near the shape; O(M log M) to sort them",
+        cost: Cost::Part(cost::unknown),
         summary: "As GEOSEARCH, writing the result to a key.",
         syntax: "@destination @source [FROMMEMBER=member | FROMLONLAT=(%longitude %latitude)] (BYRADIUS=%radius (M | KM | FT | MI) | BYBOX=%width %height (M | KM | FT | MI) | BYPOLYGON=#num-vertices (%longitude %latitude)+) [ASC | DESC] [COUNT=#count [ANY]] [STOREDIST]",
         run: geosearchstore,
@@ -52,6 +55,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         },
         since: "3.2.0",
         complexity: "O(log N + M) for N members, M of them near the shape; O(M log M) to sort them",
+        cost: Cost::Part(cost::unknown),
         summary: "Finds the places around a point, and can store them.",
         syntax: "@key %longitude %latitude %radius (M | KM | FT | MI) [WITHCOORD] [WITHDIST] [WITHHASH] [COUNT=#count [ANY]] [ASC | DESC] [STORE=@key | STOREDIST=@key]",
         run: georadius,
@@ -64,6 +68,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         flags: Flags::READONLY,
         since: "3.2.10",
         complexity: "O(log N + M) for N members, M of them near the shape; O(M log M) to sort them",
+        cost: Cost::Part(cost::unknown),
         summary: "As GEORADIUS, without STORE.",
         syntax: "@key %longitude %latitude %radius (M | KM | FT | MI) [WITHCOORD] [WITHDIST] [WITHHASH] [COUNT=#count [ANY]] [ASC | DESC]",
         run: georadius_ro,
@@ -79,6 +84,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         },
         since: "3.2.0",
         complexity: "O(log N + M) for N members, M of them near the shape; O(M log M) to sort them",
+        cost: Cost::Part(cost::unknown),
         summary: "Finds the places around a stored one, and can store them.",
         syntax: "@key member %radius (M | KM | FT | MI) [WITHCOORD] [WITHDIST] [WITHHASH] [COUNT=#count [ANY]] [ASC | DESC] [STORE=@key | STOREDIST=@key]",
         run: georadiusbymember,
@@ -91,6 +97,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         flags: Flags::READONLY,
         since: "3.2.10",
         complexity: "O(log N + M) for N members, M of them near the shape; O(M log M) to sort them",
+        cost: Cost::Part(cost::unknown),
         summary: "As GEORADIUSBYMEMBER, without STORE.",
         syntax: "@key member %radius (M | KM | FT | MI) [WITHCOORD] [WITHDIST] [WITHHASH] [COUNT=#count [ANY]] [ASC | DESC]",
         run: georadiusbymember_ro,

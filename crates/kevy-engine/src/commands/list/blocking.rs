@@ -9,7 +9,7 @@ use crate::commands::picking::BatchPop;
 use crate::value::End;
 use crate::wait::{Awaited, KEYS_BEFORE_TIMEOUT, timeout};
 use crate::{CommandSpec, Context};
-use kevy_proto::command::{Flags, Kind, TWO_KEYS};
+use kevy_proto::command::{Cost, Flags, Kind, TWO_KEYS};
 use kevy_proto::resp::{Args, ErrorReply};
 
 const POP: Flags = Flags::WRITE.with(Flags::NOSCRIPT).with(Flags::BLOCKING);
@@ -19,6 +19,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
     BLPOP.of(Kind::Pop).syntax("@key+ %timeout"),
     CommandSpec {
         name: "brpop",
+        cost: Cost::Request,
         summary: "As RPOP on the first of several lists, waiting while all are empty.",
         syntax: "@key+ %timeout",
         run: |cx, args| pop_first(cx, args, End::Right),
@@ -32,6 +33,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         keys: COUNTED_AFTER_TIMEOUT,
         since: "7.0.0",
         complexity: "O(K + M) for K keys and M results",
+        cost: Cost::InPlace,
         summary: "As LMPOP, waiting while all lists are empty.",
         syntax: "%timeout #numkeys @key+ (LEFT | RIGHT) [COUNT=#count]",
         run: blmpop,
@@ -73,6 +75,7 @@ const BLPOP: CommandSpec = CommandSpec {
     keys: KEYS_BEFORE_TIMEOUT,
     since: "2.0.0",
     complexity: "O(N) for N keys",
+    cost: Cost::Request,
     summary: "As LPOP on the first of several lists, waiting while all are empty.",
     run: |cx, args| pop_first(cx, args, End::Left),
     ..in_group("list")

@@ -6,7 +6,7 @@ use crate::commands::is_option;
 use crate::number::integer;
 use crate::value::{End, List};
 use crate::{CommandSpec, Context, EventClasses};
-use kevy_proto::command::{Flags, Kind};
+use kevy_proto::command::{Cost, Flags, Kind};
 use kevy_proto::resp::{Args, ErrorReply};
 
 /// The commands of this family.
@@ -17,6 +17,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         flags: Flags::WRITE.with(Flags::DENYOOM),
         since: "1.0.0",
         complexity: "O(N) for a list of N elements; O(1) at its ends",
+        cost: Cost::InPlace,
         summary: "Overwrites one position of a list.",
         syntax: "@key #index element",
         run: lset,
@@ -29,6 +30,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         flags: Flags::WRITE.with(Flags::DENYOOM),
         since: "2.2.0",
         complexity: "O(N) for a list of N elements",
+        cost: Cost::InPlace,
         summary: "Adds to a list beside a given element.",
         syntax: "@key (BEFORE | AFTER) pivot element",
         run: linsert,
@@ -41,6 +43,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         flags: Flags::WRITE,
         since: "1.0.0",
         complexity: "O(N) for a list of N elements",
+        cost: Cost::InPlace,
         summary: "Drops occurrences of a value from a list.",
         syntax: "@key #count element",
         run: lrem,
@@ -53,6 +56,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         flags: Flags::WRITE,
         since: "1.0.0",
         complexity: "O(N) for N elements dropped",
+        cost: Cost::InPlace,
         summary: "Removes all elements of a list outside of a range.",
         syntax: "@key #start #stop",
         run: ltrim,

@@ -6,7 +6,7 @@ use crate::commands::picking::{BatchPop, pop_count};
 use crate::value::{End, List};
 use crate::{CommandSpec, Context, Effects, EventClasses, Keyspace};
 use alloc::string::String;
-use kevy_proto::command::{Flags, Kind};
+use kevy_proto::command::{Cost, Flags, Kind};
 use kevy_proto::resp::{Args, ErrorReply};
 use kevy_proto::time::Now;
 
@@ -43,6 +43,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         keys: COUNTED_KEYS,
         since: "7.0.0",
         complexity: "O(K + M) for K keys and M results",
+        cost: Cost::InPlace,
         summary: "Removes and returns elements of the first list that has any.",
         syntax: "#numkeys @key+ (LEFT | RIGHT) [COUNT=#count]",
         run: lmpop,

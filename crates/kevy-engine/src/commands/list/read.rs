@@ -2,12 +2,13 @@
 
 use super::{position_of, range_of};
 use crate::commands::columns::in_group;
+use crate::commands::cost;
 use crate::commands::is_option;
 use crate::number::{integer, parse_i64};
 use crate::value::{End, List};
 use crate::{CommandSpec, Context};
 use alloc::vec::Vec;
-use kevy_proto::command::{Flags, Kind};
+use kevy_proto::command::{Cost, Flags, Kind};
 use kevy_proto::resp::{Args, ErrorReply};
 
 /// The commands of this family.
@@ -30,6 +31,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         flags: Flags::READONLY,
         since: "1.0.0",
         complexity: "O(N) for a list of N elements; O(1) at its ends",
+        cost: Cost::Part(cost::unknown),
         summary: "Reads one position of a list.",
         syntax: "@key #index",
         run: lindex,
@@ -41,6 +43,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         flags: Flags::READONLY,
         since: "1.0.0",
         complexity: "O(N + M) to skip N elements and return M",
+        cost: Cost::Part(cost::ranks),
         summary: "Reads a list between two positions.",
         syntax: "@key #start #stop",
         run: lrange,
@@ -52,6 +55,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         flags: Flags::READONLY,
         since: "6.0.6",
         complexity: "O(N) for a list of N elements",
+        cost: Cost::Part(cost::unknown),
         summary: "Returns the indices of equal elements of a list.",
         syntax: "@key element [RANK=#rank] [COUNT=#num-matches] [MAXLEN=#len]",
         run: lpos,

@@ -2,13 +2,14 @@
 
 use super::row;
 use crate::commands::columns::COUNTED_KEYS;
+use crate::commands::cost;
 use crate::commands::is_option;
 use crate::keyspace::{Derivation, Entry, Reads};
 use crate::number::parse_i64;
 use crate::value::{Collection, EncodingLimits, Member, Set};
 use crate::{CommandSpec, Context, Effects, EventClasses, Keyspace};
 use alloc::vec::Vec;
-use kevy_proto::command::{ALL_KEYS, Flags, Kind, Tip};
+use kevy_proto::command::{ALL_KEYS, Cost, Flags, Kind, Tip};
 use kevy_proto::resp::{Args, ErrorReply};
 use kevy_proto::time::Now;
 
@@ -16,6 +17,7 @@ use kevy_proto::time::Now;
 pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         complexity: INTERSECTION_COMPLEXITY,
+        cost: Cost::Smallest,
         summary: "Returns the intersection of sets.",
         syntax: "@key+",
         tips: &[Tip::RandomOrder],
@@ -25,6 +27,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
     },
     CommandSpec {
         complexity: INTERSECTION_COMPLEXITY,
+        cost: Cost::Smallest,
         summary: "As SINTER, writing the result to a key.",
         syntax: "@destination @key+",
         ..row("sinterstore", -3, STORE, ALL_KEYS, |cx, args| {
@@ -35,6 +38,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         since: "7.0.0",
         complexity: INTERSECTION_COMPLEXITY,
+        cost: Cost::Smallest,
         summary: "Counts the members that several sets share.",
         syntax: "#numkeys @key+ [LIMIT=#limit]",
         ..row(
@@ -47,6 +51,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
     },
     CommandSpec {
         complexity: TOTAL_COMPLEXITY,
+        cost: Cost::Values,
         summary: "Lists the members that are in any of several sets.",
         syntax: "@key+",
         tips: &[Tip::RandomOrder],
@@ -56,6 +61,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
     },
     CommandSpec {
         complexity: TOTAL_COMPLEXITY,
+        cost: Cost::Values,
         summary: "As SUNION, writing the result to a key.",
         syntax: "@destination @key+",
         ..row("sunionstore", -3, STORE, ALL_KEYS, |cx, args| {
@@ -65,6 +71,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
     .of(Kind::Store),
     CommandSpec {
         complexity: TOTAL_COMPLEXITY,
+        cost: Cost::Part(cost::all),
         summary: "Returns what a set has and others have not.",
         syntax: "@key+",
         tips: &[Tip::RandomOrder],
@@ -74,6 +81,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
     },
     CommandSpec {
         complexity: TOTAL_COMPLEXITY,
+        cost: Cost::Part(cost::all),
         summary: "Stores what a set has and others have not in a key.",
         syntax: "@destination @key+",
         ..row("sdiffstore", -3, STORE, ALL_KEYS, |cx, args| {

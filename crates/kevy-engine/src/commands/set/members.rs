@@ -1,11 +1,12 @@
 //! Members of sets: `SADD SREM SMOVE SISMEMBER SMISMEMBER SCARD SMEMBERS SSCAN`.
 
 use super::row;
+use crate::commands::cost;
 use crate::commands::element_scan::{self, ElementScan};
 use crate::value::{Member, Set};
 use crate::{CommandSpec, Context, EventClasses};
 use alloc::vec::Vec;
-use kevy_proto::command::{Flags, Kind, ONE_KEY, TWO_KEYS, Tip};
+use kevy_proto::command::{Cost, Flags, Kind, ONE_KEY, TWO_KEYS, Tip};
 use kevy_proto::resp::{Args, ErrorReply};
 
 /// The commands of this family.
@@ -75,6 +76,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
     .of(Kind::Inspect),
     CommandSpec {
         complexity: "O(N) for a set of N members",
+        cost: Cost::Values,
         summary: "Reads a whole set.",
         syntax: "@key",
         tips: &[Tip::RandomOrder],
@@ -83,6 +85,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         since: "2.8.0",
         complexity: "O(1) per call, O(N) to scan all N",
+        cost: Cost::Part(cost::scanned),
         summary: "Iterates over the members of a set, some at each call.",
         syntax: "@key #cursor [MATCH=~pattern] [COUNT=#count]",
         tips: &[Tip::RandomOutput],

@@ -1,11 +1,12 @@
 //! Random members of sets: `SPOP SRANDMEMBER`.
 
 use super::row;
+use crate::commands::cost;
 use crate::commands::picking::{TOO_MANY_DRAWS, draw_count, pop_count};
 use crate::value::{Set, emit_in_batches};
 use crate::{CommandSpec, Context, EventClasses};
 use alloc::vec::Vec;
-use kevy_proto::command::{Flags, Kind, ONE_KEY, Tip};
+use kevy_proto::command::{Cost, Flags, Kind, ONE_KEY, Tip};
 use kevy_proto::resp::{Args, ErrorReply};
 use kevy_proto::rng::Rng;
 
@@ -16,6 +17,7 @@ const MOST_REPEATED: u64 = 1 << 24;
 pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         complexity: "O(N) for N results",
+        cost: Cost::InPlace,
         summary: "Removes and returns random members of a set.",
         syntax: "@key [#count]",
         tips: &[Tip::RandomOutput],
@@ -24,6 +26,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
     .of(Kind::Pop),
     CommandSpec {
         complexity: "O(N) for N results",
+        cost: Cost::Part(cost::drawn),
         summary: "Returns random members of a set.",
         syntax: "@key [#count]",
         tips: &[Tip::RandomOutput],

@@ -5,7 +5,7 @@ use crate::commands::columns::{COUNTED_AFTER_TIMEOUT, in_group};
 use crate::commands::picking::BatchPop;
 use crate::wait::{Awaited, KEYS_BEFORE_TIMEOUT, timeout};
 use crate::{CommandSpec, Context};
-use kevy_proto::command::{Flags, Kind};
+use kevy_proto::command::{Cost, Flags, Kind};
 use kevy_proto::resp::{Args, ErrorReply};
 
 const POP: Flags = Flags::WRITE
@@ -31,6 +31,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         keys: COUNTED_AFTER_TIMEOUT,
         since: "7.0.0",
         complexity: "O(K + M log N) for K keys, and M of N members",
+        cost: Cost::InPlace,
         summary: "As ZMPOP, waiting while all keys are empty.",
         syntax: "%timeout #numkeys @key+ (MIN | MAX) [COUNT=#count]",
         run: bzmpop,

@@ -3,6 +3,7 @@
 use super::source::Source;
 use super::{reply_elements, store};
 use crate::commands::columns::{COUNTED_KEYS, DESTINATION_AND_COUNTED, in_group};
+use crate::commands::cost;
 use crate::commands::is_option;
 use crate::keyspace::{Derivation, Reads};
 use crate::number::integer;
@@ -12,7 +13,7 @@ use crate::{CommandSpec, Context, double};
 use alloc::format;
 use alloc::vec;
 use alloc::vec::Vec;
-use kevy_proto::command::{Flags, Kind};
+use kevy_proto::command::{Cost, Flags, Kind};
 use kevy_proto::resp::{Args, ErrorReply};
 
 /// The commands of this file.
@@ -26,6 +27,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         complexity: "O(N + M log M) for N members in all inputs and M results",
         summary: "Lists the members that are in any of several sorted sets, with combined scores.",
         syntax: "#numkeys @key+ [WEIGHTS=%weight]+ [AGGREGATE=(SUM | MIN | MAX | COUNT)] [WITHSCORES]",
+        cost: Cost::Values,
         run: zunion,
         ..in_group("sorted-set")
     },
@@ -38,6 +40,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         complexity: "O(K N + M log M) for K sets, the smallest with N members, and M results",
         summary: "Lists the members that several sorted sets share, with combined scores.",
         syntax: "#numkeys @key+ [WEIGHTS=%weight]+ [AGGREGATE=(SUM | MIN | MAX | COUNT)] [WITHSCORES]",
+        cost: Cost::Smallest,
         run: zinter,
         ..in_group("sorted-set")
     },
@@ -50,6 +53,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         complexity: "O(N + M log M) for N members in all inputs and M results",
         summary: "Lists the members that only the first of several sorted sets has.",
         syntax: "#numkeys @key+ [WITHSCORES]",
+        cost: Cost::Part(cost::all),
         run: zdiff,
         ..in_group("sorted-set")
     },
@@ -60,6 +64,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         keys: DESTINATION_AND_COUNTED,
         since: "2.0.0",
         complexity: "O(N + M log M) for N members in all inputs and M results",
+        cost: Cost::Values,
         summary: "As ZUNION, writing the result to a key.",
         syntax: "@destination #numkeys @key+ [WEIGHTS=%weight]+ [AGGREGATE=(SUM | MIN | MAX | COUNT)]",
         run: zunionstore,
@@ -73,6 +78,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         keys: DESTINATION_AND_COUNTED,
         since: "2.0.0",
         complexity: "O(K N + M log M) for K sets, the smallest with N members, and M results",
+        cost: Cost::Smallest,
         summary: "As ZINTER, writing the result to a key.",
         syntax: "@destination #numkeys @key+ [WEIGHTS=%weight]+ [AGGREGATE=(SUM | MIN | MAX | COUNT)]",
         run: zinterstore,
@@ -86,6 +92,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         keys: DESTINATION_AND_COUNTED,
         since: "6.2.0",
         complexity: "O(N + M log M) for N members in all inputs and M results",
+        cost: Cost::Part(cost::all),
         summary: "As ZDIFF, writing the result to a key.",
         syntax: "@destination #numkeys @key+",
         run: zdiffstore,
@@ -101,6 +108,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         complexity: "O(K N) for K sets, the smallest with N members",
         summary: "Counts the members that several sorted sets share.",
         syntax: "#numkeys @key+ [LIMIT=#limit]",
+        cost: Cost::Smallest,
         run: zintercard,
         ..in_group("sorted-set")
     },

@@ -170,6 +170,22 @@ fn zlexcount(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
     count(cx, args.at(1), &bounds)
 }
 
+/// The number of members between two scores or names, which may come in either order. Returns `None` if they are neither.
+pub(in crate::commands) fn count_between(
+    set: &SortedSet,
+    one: &[u8],
+    other: &[u8],
+) -> Option<usize> {
+    let count = |min, max| {
+        let scores = ScoreBounds::parse(min, max).map(Bounds::Scores);
+        let bounds = scores.or_else(|_| MemberBounds::parse(min, max).map(Bounds::Members));
+        bounds.ok().map(|bounds| bounds.ranks(set, false).len())
+    };
+    count(one, other)
+        .filter(|count| *count > 0)
+        .or_else(|| count(other, one))
+}
+
 fn count(cx: &mut Context<'_>, key: &[u8], bounds: &Bounds<'_>) -> Result<(), ErrorReply> {
     let set: Option<&SortedSet> = cx.keyspace.collection(key, cx.now, cx.effects)?;
     cx.reply

@@ -9,7 +9,7 @@ use crate::value::SortedSet;
 use crate::value::sorted_set::emit_removals;
 use crate::{CommandSpec, Context, EventClasses};
 use alloc::vec::Vec;
-use kevy_proto::command::{Flags, Kind};
+use kevy_proto::command::{Cost, Flags, Kind};
 use kevy_proto::resp::{Args, ErrorReply};
 
 /// The commands of this file.
@@ -45,6 +45,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         keys: COUNTED_KEYS,
         since: "7.0.0",
         complexity: "O(K + M log N) for K keys, and M of N members",
+        cost: Cost::InPlace,
         summary: "Takes members from one end of the first sorted set that has any.",
         syntax: "#numkeys @key+ (MIN | MAX) [COUNT=#count]",
         run: zmpop,

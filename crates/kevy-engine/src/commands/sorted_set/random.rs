@@ -2,12 +2,13 @@
 
 use super::reply_elements;
 use crate::commands::columns::in_group;
+use crate::commands::cost;
 use crate::commands::picking::{TOO_MANY_DRAWS, draw_options};
 use crate::value::SortedSet;
 use crate::{CommandSpec, Context};
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
-use kevy_proto::command::{Flags, Spec, Tip};
+use kevy_proto::command::{Cost, Flags, Spec, Tip};
 use kevy_proto::resp::{Args, ErrorReply};
 use kevy_proto::rng::Rng;
 
@@ -21,6 +22,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[Spec {
     flags: Flags::READONLY,
     since: "6.2.0",
     complexity: "O(N) for N results",
+    cost: Cost::Part(cost::drawn),
     summary: "Samples a sorted set.",
     syntax: "@key [#count [WITHSCORES]]",
     tips: &[Tip::RandomOutput],

@@ -3,13 +3,14 @@
 use super::bounds::{Bounds, MemberBounds, RankBounds, ScoreBounds};
 use super::{reply_elements, store};
 use crate::commands::columns::in_group;
+use crate::commands::cost;
 use crate::commands::is_option;
 use crate::keyspace::{Derivation, Reads};
 use crate::number::integer;
 use crate::value::SortedSet;
 use crate::{CommandSpec, Context};
 use core::ops::Range;
-use kevy_proto::command::{Flags, Kind, TWO_KEYS};
+use kevy_proto::command::{Cost, Flags, Kind, TWO_KEYS};
 use kevy_proto::resp::{Args, ErrorReply};
 
 /// The commands of this file.
@@ -20,6 +21,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         flags: Flags::READONLY,
         since: "1.2.0",
         complexity: "O(log N + M) for M of N members",
+        cost: Cost::Part(cost::zrange),
         summary: "Reads a sorted set between two positions, scores or names.",
         syntax: "@key start stop [BYSCORE | BYLEX] [REV] [LIMIT=(#offset #count)] [WITHSCORES]",
         run: zrange,
@@ -32,6 +34,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         keys: TWO_KEYS,
         since: "6.2.0",
         complexity: "O(log N + M) for M of N members",
+        cost: Cost::Part(cost::zrangestore),
         summary: "As ZRANGE, writing the result to a key.",
         syntax: "@dst @src min max [BYSCORE | BYLEX] [REV] [LIMIT=(#offset #count)]",
         run: zrangestore,
@@ -44,6 +47,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         flags: Flags::READONLY,
         since: "1.0.5",
         complexity: "O(log N + M) for M of N members",
+        cost: Cost::Part(cost::bounds),
         summary: "As ZRANGE with BYSCORE.",
         syntax: "@key %min %max [WITHSCORES] [LIMIT=(#offset #count)]",
         run: zrangebyscore,
@@ -55,6 +59,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         flags: Flags::READONLY,
         since: "2.2.0",
         complexity: "O(log N + M) for M of N members",
+        cost: Cost::Part(cost::bounds),
         summary: "As ZRANGE with BYSCORE and REV.",
         syntax: "@key %max %min [WITHSCORES] [LIMIT=(#offset #count)]",
         run: zrevrangebyscore,
@@ -66,6 +71,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         flags: Flags::READONLY,
         since: "2.8.9",
         complexity: "O(log N + M) for M of N members",
+        cost: Cost::Part(cost::bounds),
         summary: "As ZRANGE with BYLEX.",
         syntax: "@key min max [LIMIT=(#offset #count)]",
         run: zrangebylex,
@@ -77,6 +83,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         flags: Flags::READONLY,
         since: "2.8.9",
         complexity: "O(log N + M) for M of N members",
+        cost: Cost::Part(cost::bounds),
         summary: "As ZRANGE with BYLEX and REV.",
         syntax: "@key max min [LIMIT=(#offset #count)]",
         run: zrevrangebylex,
@@ -88,6 +95,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         flags: Flags::READONLY,
         since: "1.2.0",
         complexity: "O(log N + M) for M of N members",
+        cost: Cost::Part(cost::ranks),
         summary: "As ZRANGE with REV.",
         syntax: "@key #start #stop [WITHSCORES]",
         run: zrevrange,

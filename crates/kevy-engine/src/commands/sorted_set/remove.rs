@@ -6,7 +6,7 @@ use crate::value::SortedSet;
 use crate::value::sorted_set::emit_removals;
 use crate::{CommandSpec, Context, EventClasses};
 use alloc::vec::Vec;
-use kevy_proto::command::{Flags, Kind};
+use kevy_proto::command::{Cost, Flags, Kind};
 use kevy_proto::resp::{Args, ErrorReply};
 
 /// The commands of this file.
@@ -29,6 +29,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         flags: Flags::WRITE,
         since: "2.0.0",
         complexity: "O(log N + M) for M of N members",
+        cost: Cost::InPlace,
         summary: "Drops the members between two positions.",
         syntax: "@key #start #stop",
         run: zremrangebyrank,
@@ -41,6 +42,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         flags: Flags::WRITE,
         since: "1.2.0",
         complexity: "O(log N + M) for M of N members",
+        cost: Cost::InPlace,
         summary: "Drops the members between two scores.",
         syntax: "@key %min %max",
         run: zremrangebyscore,
@@ -53,6 +55,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         flags: Flags::WRITE,
         since: "2.8.9",
         complexity: "O(log N + M) for M of N members",
+        cost: Cost::InPlace,
         summary: "Drops the members between two names.",
         syntax: "@key min max",
         run: zremrangebylex,

@@ -1,13 +1,14 @@
 //! Sorted sets step by step: `ZSCAN`.
 
 use crate::commands::columns::in_group;
+use crate::commands::cost;
 use crate::commands::element_scan::{ElementScan, cursor, reply_head, reply_missing};
 use crate::keyspace::Encoding;
 use crate::value::sorted_set::Cursor;
 use crate::value::{Collection, SortedSet};
 use crate::{CommandSpec, Context};
 use alloc::vec::Vec;
-use kevy_proto::command::{Flags, Spec, Tip};
+use kevy_proto::command::{Cost, Flags, Spec, Tip};
 use kevy_proto::resp::{Args, DoubleBuffer, Encoder, ErrorReply};
 
 /// The commands of this file.
@@ -17,6 +18,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[Spec {
     flags: Flags::READONLY,
     since: "2.8.0",
     complexity: "O(1) per call, O(N) to scan all N",
+    cost: Cost::Part(cost::scanned),
     summary: "Reads a sorted set page by page.",
     syntax: "@key #cursor [MATCH=~pattern] [COUNT=#count]",
     tips: &[Tip::RandomOutput],

@@ -8,7 +8,7 @@ use crate::value::EncodingLimits;
 use crate::value::stream::{ConsumerNumber, Entries, Group, Pending, Stream, StreamId};
 use crate::{CommandSpec, Context};
 use alloc::vec::Vec;
-use kevy_proto::command::{Flags, Kind, Tip};
+use kevy_proto::command::{Cost, Flags, Kind, Tip};
 use kevy_proto::resp::{Args, Encoder, ErrorReply};
 
 /// The commands of this file.
@@ -32,6 +32,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         flags: Flags::WRITE.with(Flags::FAST),
         since: "6.2.0",
         complexity: "O(M log N) for M of N pending entries",
+        cost: Cost::InPlace,
         summary: "Hands entries that have been pending for long to another consumer.",
         syntax: "@key group consumer min-idle-time start [COUNT=#count] [JUSTID]",
         tips: &[Tip::RandomOutput],

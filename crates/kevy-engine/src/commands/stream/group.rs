@@ -13,7 +13,7 @@ use crate::value::EncodingLimits;
 use crate::value::stream::{Group, Stream, StreamId};
 use crate::{CommandSpec, Context, EventClasses};
 use alloc::vec::Vec;
-use kevy_proto::command::{Flags, Keys, Kind};
+use kevy_proto::command::{Cost, Flags, Keys, Kind};
 use kevy_proto::resp::{Args, ErrorReply};
 
 /// The commands of this file.
@@ -75,6 +75,7 @@ const SUBCOMMANDS: &[CommandSpec] = &[
         arity: 4,
         complexity: "O(N) for N pending entries",
         syntax: "@key group",
+        cost: Cost::InPlace,
         ..row("destroy", "Drops a group with all of its state.", destroy)
     },
     CommandSpec {

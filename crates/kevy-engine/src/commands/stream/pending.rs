@@ -2,12 +2,13 @@
 
 use super::{id, no_group, reply_id};
 use crate::commands::columns::in_group;
+use crate::commands::cost;
 use crate::commands::is_option;
 use crate::number::integer;
 use crate::value::stream::{Group, Pending, Stream, StreamId};
 use crate::{CommandSpec, Context};
 use alloc::vec::Vec;
-use kevy_proto::command::{Flags, Spec, Tip};
+use kevy_proto::command::{Cost, Flags, Spec, Tip};
 use kevy_proto::resp::{Args, Encoder, ErrorReply};
 
 /// The commands of this file.
@@ -17,6 +18,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[Spec {
     flags: Flags::READONLY,
     since: "5.0.0",
     complexity: "O(N) for N pending entries visited; the summary visits each consumer",
+    cost: Cost::Part(cost::unknown),
     summary: "Shows which deliveries of a group are unconfirmed.",
     syntax: "@key group [[IDLE=#min-idle-time] start end #count [consumer]]",
     tips: &[Tip::RandomOutput],

@@ -2,11 +2,12 @@
 
 use super::{id, limit, reply_entry, reply_range};
 use crate::commands::columns::in_group;
+use crate::commands::cost;
 use crate::commands::is_option;
 use crate::number::integer;
 use crate::value::stream::{Stream, StreamId};
 use crate::{CommandSpec, Context};
-use kevy_proto::command::{Flags, Kind};
+use kevy_proto::command::{Cost, Flags, Kind};
 use kevy_proto::resp::{Args, ErrorReply};
 
 /// The commands of this file.
@@ -29,6 +30,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         flags: Flags::READONLY,
         since: "5.0.0",
         complexity: RANGE_COMPLEXITY,
+        cost: Cost::Part(cost::bounds),
         summary: "Reads a stream between two IDs, oldest first.",
         syntax: "@key start end [COUNT=#count]",
         run: xrange,
@@ -40,6 +42,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         flags: Flags::READONLY,
         since: "5.0.0",
         complexity: REVERSE_COMPLEXITY,
+        cost: Cost::Part(cost::bounds),
         summary: "Reads a stream between two IDs, newest first.",
         syntax: "@key end start [COUNT=#count]",
         run: xrevrange,

@@ -5,6 +5,7 @@ use super::{
     reply_range,
 };
 use crate::commands::columns::in_group;
+use crate::commands::cost;
 use crate::commands::is_option;
 use crate::number::{integer, parse_i64};
 use crate::value::EncodingLimits;
@@ -12,7 +13,7 @@ use crate::value::stream::{ConsumerNumber, Entries, Entry, Group, Pending, Strea
 use crate::{CommandSpec, Context};
 use alloc::vec::Vec;
 use bytes::BytesMut;
-use kevy_proto::command::{Flags, Keys, Kind};
+use kevy_proto::command::{Cost, Flags, Keys, Kind};
 use kevy_proto::resp::{Args, Encoder, ErrorReply, RespVersion};
 
 /// The commands of this file.
@@ -26,6 +27,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         keys: Keys::AfterOption { option: "STREAMS" },
         since: "5.0.0",
         complexity: "O(log N + M) per stream, for M of N entries",
+        cost: Cost::Part(cost::unknown),
         summary: "Reads what follows given IDs in streams, and can wait for it.",
         syntax: "[COUNT=#count] [BLOCK=#milliseconds] STREAMS=(@key+ id+)",
         run: xread,
@@ -38,6 +40,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         keys: Keys::AfterOption { option: "STREAMS" },
         since: "5.0.0",
         complexity: "O(log N + M) per stream, for M of N entries",
+        cost: Cost::InPlace,
         summary: "Delivers new or pending entries to a consumer, and can wait for them.",
         syntax: "GROUP=(group consumer) [COUNT=#count] [BLOCK=#milliseconds] [CLAIM=#min-idle-time] [NOACK] STREAMS=(@key+ id+)",
         run: xreadgroup,

@@ -11,7 +11,7 @@ use crate::value::stream::{Entries, Keep, Stream, StreamId, Trim};
 use crate::{CommandSpec, Context, EventClasses};
 use alloc::string::String;
 use alloc::vec::Vec;
-use kevy_proto::command::{Flags, Kind, Tip};
+use kevy_proto::command::{Cost, Flags, Kind, Tip};
 use kevy_proto::resp::{Args, ErrorReply};
 
 /// The commands of this file.
@@ -22,6 +22,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         flags: Flags::WRITE.with(Flags::DENYOOM).with(Flags::FAST),
         since: "5.0.0",
         complexity: "O(1), plus the entries trimmed",
+        cost: Cost::InPlace,
         summary: "Writes an entry at the end of a stream.",
         syntax: "@key [NOMKSTREAM] [KEEPREF | DELREF | ACKED] [(MAXLEN | MINID) ['=' | '~'] threshold [LIMIT=#count]] ('*' | id) (field value)+",
         tips: &[Tip::RandomOutput],
@@ -35,6 +36,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         flags: Flags::WRITE,
         since: "5.0.0",
         complexity: "O(N) for N entries trimmed",
+        cost: Cost::InPlace,
         summary: "Drops the oldest entries of a stream.",
         syntax: "@key ((MAXLEN | MINID) ['=' | '~'] threshold [LIMIT=#count] [KEEPREF | DELREF | ACKED])",
         tips: &[Tip::RandomOutput],

@@ -4,7 +4,7 @@ use super::{check_length, is_raw};
 use crate::commands::columns::in_group;
 use crate::keyspace::{Expiry, ExpiryMode};
 use crate::{CommandSpec, Context, EventClasses, number};
-use kevy_proto::command::{Flags, Kind};
+use kevy_proto::command::{Cost, Flags, Kind};
 use kevy_proto::resp::{Args, ErrorReply};
 
 /// The commands of this file.
@@ -27,6 +27,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         flags: Flags::WRITE.with(Flags::DENYOOM),
         since: "2.2.0",
         complexity: "O(N) amortized for N bytes written",
+        cost: Cost::Request,
         summary: "Writes bytes into a string at an offset.",
         syntax: "@key #offset value",
         run: setrange,

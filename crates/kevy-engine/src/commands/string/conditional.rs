@@ -4,7 +4,7 @@ use crate::commands::columns::in_group;
 use crate::{CommandSpec, Context, EventClasses};
 use alloc::format;
 use alloc::string::String;
-use kevy_proto::command::{Flags, Kind};
+use kevy_proto::command::{Cost, Flags, Kind};
 use kevy_proto::resp::{Args, ErrorReply};
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -16,6 +16,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         flags: Flags::WRITE.with(Flags::FAST),
         since: "8.4.0",
         complexity: "O(N) for N bytes of value",
+        cost: Cost::InPlace,
         summary: "Delete a key if its value or digest is, or is not, the one given",
         syntax: "@key [IFEQ=value | IFNE=value | IFDEQ=digest | IFDNE=digest]",
         run: delex,
@@ -28,6 +29,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         flags: Flags::WRITE.with(Flags::FAST),
         since: "9.0.0",
         complexity: "O(N) for N bytes of value",
+        cost: Cost::InPlace,
         summary: "Delete a key if its value is the one given",
         syntax: "@key value",
         run: delifeq,
@@ -40,6 +42,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         flags: Flags::READONLY.with(Flags::FAST),
         since: "8.4.0",
         complexity: "O(N) for N bytes of value",
+        cost: Cost::Values,
         summary: "Computes a checksum of a string, for conditional writes.",
         syntax: "@key",
         run: digest,

@@ -4,8 +4,9 @@
 use super::expiry_option::TimeUnit;
 use super::{clamped_range, is_backwards, is_past};
 use crate::commands::columns::in_group;
+use crate::commands::cost;
 use crate::{CommandSpec, Context, EventClasses, number};
-use kevy_proto::command::{ALL_KEYS, Flags, Join, Kind, Placement, Tip};
+use kevy_proto::command::{ALL_KEYS, Cost, Flags, Join, Kind, Placement, Tip};
 use kevy_proto::resp::{Args, ErrorReply};
 
 /// The complexity text that `GETRANGE` and `SUBSTR` share.
@@ -80,6 +81,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         flags: Flags::READONLY,
         since: "2.4.0",
         complexity: RANGE_COMPLEXITY,
+        cost: Cost::Part(cost::ranks),
         summary: "Reads the bytes of a string between two offsets.",
         syntax: "@key #start #end",
         run: getrange,
@@ -91,6 +93,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         flags: Flags::READONLY,
         since: "1.0.0",
         complexity: RANGE_COMPLEXITY,
+        cost: Cost::Part(cost::ranks),
         summary: "Reads the bytes of a string between two offsets.",
         syntax: "@key #start #end",
         run: getrange,

@@ -7,7 +7,7 @@ use crate::commands::columns::in_group;
 use crate::keyspace::{Expiry, ExpiryMode, KeyAccess};
 use crate::number::parse_i64;
 use crate::{CommandSpec, Context, Effects, EventClasses};
-use kevy_proto::command::{Flags, Join, Keys, Kind, Placement, Tip};
+use kevy_proto::command::{Cost, Flags, Join, Keys, Kind, Placement, Tip};
 use kevy_proto::resp::{Args, ErrorReply};
 use kevy_proto::time::Now;
 
@@ -87,6 +87,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         placement: Placement::Split(Join::Same),
         since: "1.0.1",
         complexity: "O(N) for N keys",
+        cost: Cost::Request,
         summary: "Writes several strings at once.",
         syntax: "(@key value)+",
         tips: &[Tip::MultiShard, Tip::AllSucceeded],
@@ -101,6 +102,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         keys: KEYS_AND_VALUES,
         since: "1.0.1",
         complexity: "O(N) for N keys",
+        cost: Cost::Request,
         summary: "Writes several strings, or none if any key is taken.",
         syntax: "(@key value)+",
         run: msetnx,
@@ -114,6 +116,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         keys: Keys::CountedPairs { count_at: 1 },
         since: "8.4.0",
         complexity: "O(N) for N keys",
+        cost: Cost::Request,
         summary: "Set multiple keys to multiple values, with one condition and one expiration",
         syntax: "#numkeys (@key value)+ [NX | XX] [EX=#seconds | PX=#milliseconds | EXAT=^unix-time-seconds | PXAT=^unix-time-milliseconds | KEEPTTL]",
         tips: &[Tip::MultiShard, Tip::AllSucceeded],

@@ -35,6 +35,13 @@ impl KeyAccess<'_> {
             return Ok(None);
         };
         if let Entry::Object(object) = entry
+            && object.is_shared()
+        {
+            let before = object.heap_bytes();
+            object.unshare();
+            keyspace.used_bytes = keyspace.used_bytes - before + object.heap_bytes();
+        }
+        if let Entry::Object(object) = entry
             && let Some(StoredValue::Module(stored)) = object.value_mut()
             && let Some(value) = stored.downcast_mut::<T>()
         {

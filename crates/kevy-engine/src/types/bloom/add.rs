@@ -15,7 +15,7 @@ use crate::types::BloomDefaults;
 use crate::{CommandSpec, Context, Effects, EventClasses, double};
 use alloc::format;
 use alloc::vec::Vec;
-use kevy_proto::command::Flags;
+use kevy_proto::command::{Cost, Flags};
 use kevy_proto::resp::{Args, ErrorReply};
 
 pub(super) const COMMANDS: &[CommandSpec] = &[
@@ -33,6 +33,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         name: "bf.add",
         arity: 3,
         complexity: "O(K) for K hashes in all layers",
+        cost: Cost::Request,
         summary: "Adds an item to a Bloom filter, which is created if needed.",
         syntax: "@key item",
         run: add,
@@ -42,6 +43,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         name: "bf.madd",
         arity: -3,
         complexity: "O(N * K) for N items, and K hashes in all layers",
+        cost: Cost::Request,
         summary: "Adds items to a Bloom filter, which is created if needed.",
         syntax: "@key item+",
         run: |cx, args| add_each(cx, args, args.skip(2), Some(Parameters::configured(cx))),
@@ -51,6 +53,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         name: "bf.insert",
         arity: -4,
         complexity: "O(N * K) for N items, and K hashes in all layers",
+        cost: Cost::Request,
         summary: "Adds items to a Bloom filter, with options for its creation.",
         syntax: "@key [CAPACITY=#capacity] [ERROR=%error] [EXPANSION=#expansion] [NOCREATE] [NONSCALING] ITEMS item+",
         run: insert,
@@ -60,6 +63,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         name: "bf.loadchunk",
         arity: 4,
         complexity: "O(N) for N bytes of the chunk",
+        cost: Cost::Request,
         summary: "Restores one chunk of a Bloom filter from BF.SCANDUMP.",
         syntax: "@key #iterator data",
         run: load_chunk,

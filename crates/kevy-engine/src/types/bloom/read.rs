@@ -9,7 +9,7 @@ use crate::{CommandSpec, Context};
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
-use kevy_proto::command::Flags;
+use kevy_proto::command::{Cost, Flags};
 use kevy_proto::resp::{Args, Encoder, ErrorReply, RespVersion};
 
 /// `BF.SCANDUMP` must come first, because kevy asks whether a replica knows the first command to decide if it can load
@@ -20,6 +20,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         arity: 3,
         flags: Flags::READONLY,
         complexity: "O(N) for N bytes of the chunk",
+        cost: Cost::Request,
         summary: "Returns one chunk of a Bloom filter, for BF.LOADCHUNK.",
         syntax: "@key #iterator",
         run: scan_dump,

@@ -6,11 +6,13 @@ use super::{CHANGES, ENLARGES, no_match, no_match_as_given, parse_index, path_at
 use crate::{CommandSpec, Context};
 use alloc::vec::Vec;
 use kevy_json::{Kind, Path, Value};
+use kevy_proto::command::Cost;
 use kevy_proto::resp::{Args, Encoder, ErrorReply, RespVersion};
 
 pub(super) const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "json.arrappend",
+        cost: Cost::InPlace,
         summary: "Appends values to arrays.",
         syntax: "@key path value+",
         run: arrappend,
@@ -19,6 +21,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "json.arrinsert",
         arity: -5,
+        cost: Cost::InPlace,
         summary: "Inserts values into arrays, before an index.",
         syntax: "@key path #index value+",
         run: arrinsert,
@@ -26,6 +29,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
     },
     CommandSpec {
         name: "json.arrpop",
+        cost: Cost::InPlace,
         summary: "Removes and returns an element of arrays, by default the last.",
         syntax: "@key [path [#index]]",
         run: arrpop,
@@ -34,6 +38,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "json.arrtrim",
         arity: -5,
+        cost: Cost::InPlace,
         summary: "Keeps only a range of the elements of arrays.",
         syntax: "@key path #start #stop",
         run: arrtrim,

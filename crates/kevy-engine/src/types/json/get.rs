@@ -1,12 +1,13 @@
 //! `JSON.GET`, `JSON.MGET` and `JSON.RESP`, and the forms in which values are replied.
 
 use super::{READS, ROOT, no_match, no_match_as_given, path_at, read, wrong_arity};
+use crate::commands::cost;
 use crate::keyspace::LARGE_VALUE_BYTES;
 use crate::{CommandSpec, Context};
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use kevy_json::{Budget, Document, Kind, Layout, Matches, Number, Path, Printer, Value};
-use kevy_proto::command::Keys;
+use kevy_proto::command::{Cost, Keys};
 use kevy_proto::resp::{Args, Encoder, ErrorReply, RespVersion};
 
 const RETURNS: CommandSpec = CommandSpec {
@@ -17,6 +18,7 @@ const RETURNS: CommandSpec = CommandSpec {
 pub(super) const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "json.get",
+        cost: Cost::Part(cost::document),
         summary: "Reads values as JSON text.",
         syntax: "@key [INDENT=indent] [NEWLINE=newline] [SPACE=space] [path+]",
         run: get,
@@ -30,6 +32,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
             last: -2,
             step: 1,
         },
+        cost: Cost::InPlace,
         summary: "Reads one path in several documents.",
         syntax: "@key+ path",
         run: mget,
@@ -37,6 +40,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
     },
     CommandSpec {
         name: "json.resp",
+        cost: Cost::Part(cost::document),
         summary: "Reads values as nested replies.",
         run: resp,
         ..RETURNS

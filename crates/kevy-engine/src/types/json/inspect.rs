@@ -8,31 +8,37 @@ use super::{
     wrong_arity, wrong_kind,
 };
 use crate::commands::columns::KEY_OF_SUBCOMMAND;
+use crate::commands::cost;
 use crate::{CommandSpec, Context};
 use kevy_json::{Budget, Kind, Path, Strictness, Value};
+use kevy_proto::command::Cost;
 use kevy_proto::resp::{Args, Encoder, ErrorReply, RespVersion};
 
 pub(super) const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "json.type",
+        cost: Cost::Part(cost::unknown),
         summary: "Names the types of values.",
         run: type_of,
         ..READS
     },
     CommandSpec {
         name: "json.strlen",
+        cost: Cost::Part(cost::unknown),
         summary: "Counts the bytes of strings.",
         run: strlen,
         ..READS
     },
     CommandSpec {
         name: "json.arrlen",
+        cost: Cost::Part(cost::unknown),
         summary: "Counts the elements of arrays.",
         run: arrlen,
         ..READS
     },
     CommandSpec {
         name: "json.objlen",
+        cost: Cost::Part(cost::unknown),
         summary: "Counts the members of objects.",
         run: objlen,
         ..READS
@@ -40,6 +46,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "json.objkeys",
         complexity: "O(N + M) for N values that the path visits and M members",
+        cost: Cost::Part(cost::unknown),
         summary: "Lists the names in objects.",
         run: objkeys,
         ..READS
@@ -48,6 +55,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         name: "json.arrindex",
         arity: -4,
         complexity: "O(N + M) for N values that the path visits and M elements",
+        cost: Cost::Part(cost::unknown),
         summary: "Finds the first index of a value in arrays.",
         syntax: "@key path value [#start [#stop]]",
         run: arrindex,
@@ -56,6 +64,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "json.debug",
         keys: KEY_OF_SUBCOMMAND,
+        cost: Cost::Part(cost::unknown),
         summary: "Reports the memory that values take.",
         syntax: "(HELP | (MEMORY @key [path]))",
         run: debug,

@@ -6,7 +6,7 @@ use super::{CHANGES, ENLARGES, ROOT, no_match, parse_operand, wrong_kind};
 use crate::{CommandSpec, Context};
 use alloc::vec;
 use kevy_json::{Budget, Document, Kind, Layout, Number, Path, Printer, Strictness};
-use kevy_proto::command::Flags;
+use kevy_proto::command::{Cost, Flags};
 use kevy_proto::resp::{Args, Encoder, ErrorReply, RespVersion};
 
 const COMPUTES: CommandSpec = CommandSpec {
@@ -18,18 +18,21 @@ const COMPUTES: CommandSpec = CommandSpec {
 pub(super) const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "json.numincrby",
+        cost: Cost::InPlace,
         summary: "Adds to numbers.",
         run: |cx, args| compute(cx, args, &ADD),
         ..COMPUTES
     },
     CommandSpec {
         name: "json.nummultby",
+        cost: Cost::InPlace,
         summary: "Multiplies numbers.",
         run: |cx, args| compute(cx, args, &MULTIPLY),
         ..COMPUTES
     },
     CommandSpec {
         name: "json.numpowby",
+        cost: Cost::InPlace,
         summary: "Raises numbers to a power.",
         run: |cx, args| compute(cx, args, &RAISE),
         ..COMPUTES
@@ -37,6 +40,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "json.strappend",
         arity: -3,
+        cost: Cost::InPlace,
         summary: "Appends to strings.",
         syntax: "@key [path] value",
         run: strappend,
@@ -46,6 +50,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         name: "json.toggle",
         arity: -3,
         since: "2.0.0",
+        cost: Cost::InPlace,
         summary: "Negates booleans.",
         syntax: "@key path",
         run: toggle,

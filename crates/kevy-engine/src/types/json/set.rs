@@ -11,12 +11,13 @@ use kevy_json::{
     Budget, Document, Ending, Kind, Number, Parsed, Path, Precision, Removed, Target, Targets,
     Value,
 };
-use kevy_proto::command::Keys;
+use kevy_proto::command::{Cost, Keys};
 use kevy_proto::resp::{Args, ErrorReply};
 
 pub(super) const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "json.set",
+        cost: Cost::InPlace,
         summary: "Stores a document, or replaces or adds values in one.",
         syntax: "@key path value [(NX | XX)] [FPHA=type]",
         run: |cx, args| set(cx, args, false),
@@ -30,6 +31,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
             step: 3,
         },
         since: "2.6.0",
+        cost: Cost::InPlace,
         summary: "Sets values in several documents at once.",
         syntax: "(@key path value)+",
         run: mset,
@@ -38,6 +40,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "json.merge",
         since: "2.6.0",
+        cost: Cost::InPlace,
         summary: "Applies a merge patch, in which a null deletes a member.",
         syntax: "@key path value",
         run: |cx, args| set(cx, args, true),
@@ -45,12 +48,14 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
     },
     CommandSpec {
         name: "json.del",
+        cost: Cost::InPlace,
         summary: "Removes values, or the key if the path is the root.",
         run: del,
         ..CHANGES
     },
     CommandSpec {
         name: "json.forget",
+        cost: Cost::InPlace,
         summary: "Another name for JSON.DEL.",
         run: del,
         ..CHANGES
@@ -58,6 +63,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "json.clear",
         since: "2.0.0",
+        cost: Cost::InPlace,
         summary: "Empties arrays and objects, and sets numbers to 0.",
         run: clear,
         ..CHANGES

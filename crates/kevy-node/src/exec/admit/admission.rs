@@ -34,13 +34,22 @@ impl Shard {
         if !self.may_refuse() && !self.is_disk_behind() {
             return Allowed::Writes;
         }
+        match self.allowed_apart_from_disk() {
+            Allowed::Writes if self.is_disk_behind() => Allowed::Reads,
+            allowed @ (Allowed::Nothing | Allowed::Reads | Allowed::Writes) => allowed,
+        }
+    }
+
+    /// Like [`Shard::allowed`], for a request that has waited for the disk already if it had to.
+    #[inline]
+    pub(in crate::exec) fn allowed_apart_from_disk(&self) -> Allowed {
         // While the log is stalled, each read is checked separately, so that reads of unchanged keys need not wait.
         let is_stalled = self.durability.has_log_fault()
             || self.stores.watermark().hides_abandoned()
             || (self.stores.feeds()).is_some_and(|feeds| feeds.has_hidden_writes());
         if is_stalled || self.durability.is_starting() || self.refusal(Intent::Read).is_some() {
             Allowed::Nothing
-        } else if self.refusal(Intent::Write).is_some() || self.is_disk_behind() {
+        } else if self.refusal(Intent::Write).is_some() {
             Allowed::Reads
         } else {
             Allowed::Writes

@@ -107,6 +107,9 @@ impl Shard {
             unit.no_touch = session.client.no_touch;
             unit.scanned_store = self.scanned_store(session);
             unit.is_node_local = self.is_node_local(session);
+            if self.wait_for_job(unit, session, found, args) {
+                return Next::Wait;
+            }
         }
         let may_subscribe = next == Next::Unit && matches!(found.handler, Handler::Node(_));
         if session.is_listening() || may_subscribe {

@@ -19,7 +19,7 @@ impl Restrictions {
     const SLOW_SCRIPT: u16 = 1 << 1;
     /// `MONITOR` must show all commands in their order.
     const MONITOR: u16 = 1 << 2;
-    /// The session's commands are queued, refused or redirected, or their replies dropped or mixed with messages.
+    /// The session's commands are queued, refused, redirected or jobs, or their replies dropped or mixed with messages.
     const MODE: u16 = 1 << 3;
     /// The session has `CLIENT TRACKING` on.
     const TRACKING: u16 = 1 << 4;
@@ -102,6 +102,7 @@ impl Shard {
     pub(in crate::exec) fn restrictions(&self, session: &Session) -> Restrictions {
         let (forwarded, may_forward) = (&session.forwarded, self.may_forward(session));
         let has_mode = session.queue.is_some()
+            || session.has_job
             || session.is_sentinel
             || session.has_own_mail
             || session.subscribed.any()

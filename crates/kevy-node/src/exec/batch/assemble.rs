@@ -4,6 +4,7 @@ use super::part::{Part, Replies, fetch};
 use super::{Batch, Pipeline, Reply, Request};
 use crate::clients::WrittenAt;
 use crate::clients::{Session, State};
+use crate::jobs::reading::Read;
 use crate::metrics::Route;
 use crate::shard::Shard;
 use bytes::BytesMut;
@@ -52,7 +53,8 @@ impl Shard {
             let pipeline = batch.part(store).callers[at].pipeline;
             batch.pipelines[pipeline].missing -= 1;
             if batch.pipelines[pipeline].missing == 0 {
-                self.answer_pipeline(&batch, pipeline);
+                let reads = batch.take_reads(pipeline);
+                self.answer_pipeline(&batch, pipeline, reads);
             }
         }
         let batches = &mut self.exec.batches;
@@ -63,7 +65,7 @@ impl Shard {
         }
     }
 
-    fn answer_pipeline(&mut self, batch: &Batch, number: usize) {
+    fn answer_pipeline(&mut self, batch: &Batch, number: usize, reads: Vec<(u32, Read)>) {
         let pipeline = &batch.pipelines[number];
         self.count_calls(batch, pipeline);
         let slot = self
@@ -81,11 +83,13 @@ impl Shard {
             .any(|replies| replies.overflowed.contains(&number))
         {
             session.overflow();
+        } else if !reads.is_empty() {
+            self.answer_with_reads(&mut session, (batch, pipeline), reads);
         } else {
             session
                 .replies
                 .complete_with(pipeline.reply_number, |out, attached| {
-                    batch.write_replies(pipeline, out, attached);
+                    batch.write_replies(pipeline, (out, attached), |_, _| {});
                 });
         }
         for replies in batch.replies(pipeline) {
@@ -107,7 +111,7 @@ impl Shard {
         {
             self.log_slow_requests(&session, batch, pipeline);
         }
-        if session.waits_for_shards() {
+        if session.waits_for_shards() && !session.has_job {
             session.state = State::Open;
             // Pause a session that should move to another shard. It can move only between requests, and a busy pipeline would otherwise
             // always have some in flight.
@@ -117,6 +121,30 @@ impl Shard {
         }
         self.exec.batches.released.push_back(session.slot);
         self.clients.put_session(session);
+    }
+
+    /// Starts the job that completes the replies of a pipeline with long reads.
+    #[cold]
+    fn answer_with_reads(
+        &mut self,
+        session: &mut Session,
+        (batch, pipeline): (&Batch, &Pipeline),
+        mut reads: Vec<(u32, Read)>,
+    ) {
+        reads.sort_unstable_by_key(|(start, _)| *start);
+        let (mut bytes, mut attachments, mut gaps) =
+            (BytesMut::new(), Vec::new(), reads.iter_mut().peekable());
+        batch.write_replies(pipeline, (&mut bytes, &mut attachments), |start, offset| {
+            if let Some((_, read)) = gaps.next_if(|(other, _)| *other == start) {
+                read.offset = offset;
+            }
+        });
+        debug_assert!(
+            gaps.next().is_none(),
+            "each read is a request of the pipeline"
+        );
+        let reads = reads.into_iter().map(|(_, read)| read).collect();
+        self.start_reading(session, pipeline.reply_number, (bytes, attachments), reads);
     }
 
     fn count_calls(&mut self, batch: &Batch, pipeline: &Pipeline) {
@@ -189,11 +217,30 @@ impl Batch {
             .map(|(store, _)| &self.part(*store).replies)
     }
 
+    /// Takes the long reads of a pipeline whose stores have all replied.
+    #[inline]
+    fn take_reads(&mut self, pipeline: usize) -> Vec<(u32, Read)> {
+        let (pipeline, mut reads) = (&self.pipelines[pipeline], Vec::new());
+        for (store, _) in &pipeline.cursors {
+            if let Some(part) = self.parts[store.index()]
+                .as_mut()
+                .filter(|part| !part.replies.reads.is_empty())
+            {
+                let is_own =
+                    |(start, _): &mut (u32, Read)| pipeline.input.contains(&(*start as usize));
+                reads.extend(part.replies.reads.extract_if(.., is_own));
+            }
+        }
+        reads
+    }
+
+    /// Appends a pipeline's replies. Before the reply of a request that has run in one store, `note` gets the offset of that request in
+    /// the input, and that of its reply in `out`.
     fn write_replies(
         &self,
         pipeline: &Pipeline,
-        out: &mut BytesMut,
-        attached: &mut Vec<Attachment>,
+        (out, attached): (&mut BytesMut, &mut Vec<Attachment>),
+        mut note: impl FnMut(u32, usize),
     ) {
         /// The integers, status replies and array headers encoded here are the same in all RESP versions.
         const VERSION: RespVersion = RespVersion::V2;
@@ -212,7 +259,10 @@ impl Batch {
         let (cursors, mut sources) = (&mut cursors[..], &self.sources[pipeline.first_source..]);
         for request in &self.requests[pipeline.requests.clone()] {
             match request.reply {
-                Reply::Whole(store) => cursors[store.index()].copy_next(out, attached),
+                Reply::Whole(store) => {
+                    note(request.start, out.len());
+                    cursors[store.index()].copy_next(out, attached);
+                }
                 Reply::Joined(how, count) => {
                     let own: &[ShardId];
                     (own, sources) = sources.split_at(count.into());

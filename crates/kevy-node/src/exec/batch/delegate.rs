@@ -59,7 +59,11 @@ impl Shard {
         } else {
             return None;
         };
-        let count = select_scripts(window, input);
+        let mut selected = 0..select_scripts(window, input);
+        let end = selected.end;
+        let count = (selected
+            .find(|at| self.is_slow_script(window.get(*at).command(), window.args(*at, input))))
+        .unwrap_or(end);
         if count < fewest {
             return None;
         }

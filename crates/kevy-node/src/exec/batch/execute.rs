@@ -4,6 +4,7 @@ use super::Pipelines;
 use super::part::{Caller, InternalWork, Part, Replies, Share, Step, fetch};
 use crate::clients::{Asker, notifies};
 use crate::exec::Unit;
+use crate::exec::jobs::JobKind;
 use crate::exec::parse::command_table::Class;
 use crate::exec::reply::reply_limit::ReplyLimit;
 use crate::exec::run::keys::Call;
@@ -344,6 +345,10 @@ impl Shard {
                 if unit.is_admitted && self.may_run_out_of_memory() {
                     self.stores.report(id);
                 }
+            } else if self.commands.traits(index).job == JobKind::Read {
+                if self.run_read_step(unit, (id, step), call(), replies) {
+                    return replies.end();
+                }
             } else {
                 let out = &mut replies.bytes;
                 let ran = if defers_effects {
@@ -358,6 +363,30 @@ impl Shard {
             replies.end();
         }
         self.end_step(step, replies);
+    }
+
+    /// Runs a batched read whose cost grows with its values. Returns true if it is long, and leaves its reply to a job.
+    #[inline(never)]
+    fn run_read_step(
+        &mut self,
+        unit: &mut Unit,
+        (id, step): (ShardId, Step),
+        call: Call<'_>,
+        replies: &mut Replies,
+    ) -> bool {
+        let found = self.commands.found(step.index.into());
+        let length = self.assess(unit, found, call.args, Some(id));
+        if let Some(read) = self.defer_read(unit, (found, length), call, (Some(id), 0)) {
+            replies.reads.push((step.start, read));
+            return true;
+        }
+        let ran = self.run_timed(length, |shard| {
+            shard.run_and_record(unit, id, call, &mut replies.bytes)
+        });
+        if let Err(error) = ran {
+            self.metrics.count_failed(&error);
+        }
+        false
     }
 
     #[inline]

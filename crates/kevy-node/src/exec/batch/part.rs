@@ -3,6 +3,7 @@
 use super::replay::Replay;
 use super::select::LONGEST_REQUEST_BYTES;
 use crate::clients::{Selection, Ticket};
+use crate::jobs::reading::Read;
 use crate::store::Dependencies;
 use bytes::{Bytes, BytesMut};
 use std::ops::Range;
@@ -186,6 +187,8 @@ pub(super) struct Replies {
     pub(super) slow: Vec<(u32, Duration)>,
     /// The pipelines whose replies were truncated at their output limit.
     pub(super) overflowed: Vec<usize>,
+    /// The long reads, whose replies are empty here, with the input offsets of their requests.
+    pub(super) reads: Vec<(u32, Read)>,
     /// What each search query has found in the store, and how long they took together.
     pub(super) hits: Vec<Result<Hits, ErrorReply>>,
     pub(super) search_time: Duration,

@@ -210,7 +210,7 @@ impl Shard {
         entries: &[Incoming],
     ) -> bool {
         let map = self.env.map();
-        let mut needs_all = map.shards() == 1;
+        let mut needs_all = map.shards() == 1 || self.has_replayed();
         // Sort the effects by store. One that is long or needs several stores makes the whole batch run under all latches.
         for entry in entries {
             if needs_all {
@@ -368,10 +368,13 @@ impl Shard {
             self.stores.show(id, Some(*requests), epoch);
         }
         let (mut prefetch, mut applied) = (prefetcher(*requests), Ok(()));
-        let mut replayer = Replayer::default();
+        let (mut replayer, has_replayed) = (Replayer::default(), self.has_replayed());
         requests.for_each(|effect| {
             prefetch(&self.stores.latched(id).keyspace);
             if key_of_effect(effect).is_none() && !self.prepare_for_keyless(id, epoch, effect) {
+                return;
+            }
+            if has_replayed && self.apply_replayed(id, effect) {
                 return;
             }
             if !apply_received(

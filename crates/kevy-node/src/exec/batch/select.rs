@@ -6,6 +6,7 @@ use crate::clients::Session;
 use crate::exec::BATCH_KEYS;
 use crate::exec::Unit;
 use crate::exec::admit::admission::Allowed;
+use crate::exec::jobs::JobKind;
 use crate::exec::parse::command_table::{Class, Found};
 use crate::exec::parse::lookahead::{Decoded, Window};
 use crate::metrics::Route;
@@ -102,6 +103,12 @@ impl Shard {
         store.is_some_and(|store| store.0 >= self.env.settings().accepting_shards())
     }
 
+    /// A batch cannot wait for room for a job, nor hold invalidations back until the job is done.
+    #[inline]
+    fn excludes_jobs(&self, tracks: bool) -> bool {
+        self.jobs.is_full() || (tracks && self.jobs.threshold(&self.env).is_some())
+    }
+
     /// Counts the leading decoded requests that can run in a batch, and records the store of each single-store request.
     pub(in crate::exec) fn select_requests(
         &mut self,
@@ -122,13 +129,16 @@ impl Shard {
             && !self.stores.ordered_keys().any();
         // Under `maxmemory`, a batch's growth is estimated from its size in bytes. So requests that may allocate far more are excluded.
         let is_limited = self.env.settings().server.maxmemory > 0;
-        let is_long = |request: &Decoded| request.end - request.start > LONGEST_REQUEST_BYTES;
+        let excludes_jobs = self.excludes_jobs(tracks);
+        let is_excluded = |request: &Decoded| excludes_jobs && request.traits.job == JobKind::Read;
         let takes_any_key =
             |request: &Decoded| takes_any_write || (takes_any_read && !request.traits.may_write);
         let is_plain = |request: &Decoded| {
             request.traits.class == Class::OneKey
                 && takes_any_key(request)
-                && !(is_long(request) || (is_limited && request.traits.may_amplify))
+                && !(is_long(request)
+                    || is_excluded(request)
+                    || (is_limited && request.traits.may_amplify))
         };
         let mut plain = (0..window.len())
             .take_while(|at| is_plain(window.get(*at)))
@@ -143,10 +153,9 @@ impl Shard {
             let obstacle = match request.traits.class {
                 _ if is_plain(&request) && !has_scopes => None,
                 _ if is_long(&request) => Some(Route::Cheaper),
+                _ if is_excluded(&request) => Some(Route::Command),
                 _ if is_limited && amplifies(&request, args) => Some(Route::Memory),
-                Class::Multi if !session.watched.is_empty() || session.has_failed_watch => {
-                    Some(Route::Session)
-                }
+                Class::Multi if is_watching(session) => Some(Route::Session),
                 Class::Multi if !is_in_multi => {
                     is_in_multi = true;
                     None
@@ -167,9 +176,8 @@ impl Shard {
                     Some(Route::Key)
                 }
                 Class::OneKey | Class::Split(_) => None,
-                Class::Together => {
-                    (!self.locate_request(window, at, input)).then_some(Route::Command)
-                }
+                Class::Together if self.locate_request(window, at, input) => None,
+                Class::Together => Some(Route::Command),
                 Class::Script => self.obstacle_of_script(window, (at, is_in_multi), input),
             };
             if let Some(obstacle) = obstacle {
@@ -205,6 +213,9 @@ impl Shard {
             .scripts
             .analysis(window.get(at).command(), window.args(at, input));
         if analysis.confinement != Confinement::Keys || !self.locate_request(window, at, input) {
+            return Some(Route::Script);
+        }
+        if !is_in_multi && self.is_slow_script(window.get(at).command(), window.args(at, input)) {
             return Some(Route::Script);
         }
         // Do not batch a script that may hit `maxmemory`. The stores run a batch in parallel, so they could not return `OOM` for exactly
@@ -284,4 +295,13 @@ impl Shard {
 fn amplifies(request: &Decoded, args: Args<'_>) -> bool {
     request.traits.may_amplify
         && !(request.traits.class == Class::OneKey && ModuleType::has_bounded_growth(args))
+}
+
+#[inline]
+fn is_long(request: &Decoded) -> bool {
+    request.end - request.start > LONGEST_REQUEST_BYTES
+}
+
+fn is_watching(session: &Session) -> bool {
+    !session.watched.is_empty() || session.has_failed_watch
 }

@@ -41,7 +41,7 @@ use crate::exec::Unit;
 use crate::shard::Shard;
 use bytes::BytesMut;
 use kevy_engine::number::integer;
-use kevy_proto::command::{Flags, Keys, Kind, Placement, Row, Spec};
+use kevy_proto::command::{Cost, Flags, Keys, Kind, Placement, Row, Spec};
 use kevy_proto::resp::{Args, Encoder, ErrorReply};
 use std::sync::LazyLock;
 
@@ -114,6 +114,7 @@ pub(crate) const ROW: NodeSpec = NodeSpec {
     group: "connection",
     since: "1.0.0",
     complexity: "O(1)",
+    cost: Cost::Unstated,
     summary: "",
     syntax: "",
     tips: &[],

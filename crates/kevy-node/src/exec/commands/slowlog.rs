@@ -1,8 +1,9 @@
 //! `SLOWLOG`: requests that took long.
 
-use super::{ALWAYS, Answered, HELP, NodeSpec, Outcome, ROW, help, integer};
+use super::{ALWAYS, Answered, HELP, NodeSpec, Outcome, ROW, help, integer, is};
 use crate::clients::Session;
 use crate::metrics::SlowRequest;
+use crate::metrics::slow_log::Ran;
 use crate::shard::Shard;
 use bytes::BytesMut;
 use kevy_proto::command::{Flags, Tip};
@@ -27,7 +28,7 @@ pub(super) const COMMANDS: &[NodeSpec] = &[NodeSpec {
             since: "2.2.12",
             complexity: "O(N) for N results",
             summary: "Lists the newest slow commands: 10 by default, all with -1.",
-            syntax: "[#count]",
+            syntax: "[#count [BLOCKING | JOBS]]",
             tips: &[Tip::AllNodes, Tip::RandomOutput],
             run: get,
             ..ROW
@@ -66,7 +67,12 @@ pub(super) const COMMANDS: &[NodeSpec] = &[NodeSpec {
 }];
 
 fn get(shard: &mut Shard, session: &mut Session, args: Args<'_>, reply: &mut BytesMut) -> Answered {
-    if args.len() > 3 {
+    let only = match args.get(3) {
+        Some(word) if is(word, "blocking") => Some(Ran::OnShard),
+        Some(word) if is(word, "jobs") => Some(Ran::AsJob),
+        Some(_) | None => None,
+    };
+    if args.len() > 3 + usize::from(only.is_some()) {
         return Err(ErrorReply::quoting(
             "ERR unknown subcommand or wrong number of arguments for '",
             args.at(1),
@@ -81,7 +87,7 @@ fn get(shard: &mut Shard, session: &mut Session, args: Args<'_>, reply: &mut Byt
         ))?;
         count = usize::try_from(wanted).unwrap_or(usize::MAX);
     }
-    let entries = shard.metrics.slow_log().newest(count);
+    let entries = shard.metrics.slow_log().newest(count, only);
     let mut reply = Encoder::new(reply, session.client.version);
     reply.array(entries.len());
     entries.iter().for_each(|entry| put(entry, &mut reply));
@@ -114,8 +120,9 @@ fn reset(shard: &mut Shard, session: &mut Session, _: Args<'_>, reply: &mut Byte
 
 const SLOWLOG_HELP: &[&str] = &[
     "SLOWLOG <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
-    "GET [<count>]",
+    "GET [<count> [BLOCKING|JOBS]]",
     "    Lists the newest slow commands: 10 by default, all with -1.",
+    "    BLOCKING selects those that other clients had to wait for, and JOBS the others.",
     "LEN",
     "    Counts the slow commands on record.",
     "RESET",

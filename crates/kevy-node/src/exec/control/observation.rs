@@ -57,7 +57,7 @@ impl Shard {
     pub(crate) fn observe(&mut self, observation: Observation) -> Observed {
         match observation {
             Observation::SlowRequests(count) => {
-                Observed::SlowRequests(self.metrics.slow_log().newest(count))
+                Observed::SlowRequests(self.metrics.slow_log().newest(count, None))
             }
             Observation::SlowLogLength => Observed::Count(self.metrics.slow_log().len()),
             Observation::ResetSlowLog => {

@@ -10,6 +10,7 @@ use crate::durability::SharedLogs;
 use crate::exec::IndexBuilds;
 use crate::exec::batch::{Queues, ReplayFaults};
 use crate::group::Group;
+use crate::jobs::SharedJobs;
 use crate::metrics::SlowLog;
 use crate::replication::SharedStreams;
 use crate::scripting::SharedScripts;
@@ -30,6 +31,7 @@ pub struct Shared {
     pub(in crate::exec) replay_faults: ReplayFaults,
     pub(crate) slow_log: Arc<Mutex<SlowLog>>,
     pub(crate) scripts: Arc<SharedScripts>,
+    pub(crate) jobs: Arc<SharedJobs>,
     pub(crate) clients: Arc<SharedClients>,
     pub(crate) logs: Arc<SharedLogs>,
     pub(crate) streams: Arc<SharedStreams>,
@@ -55,6 +57,7 @@ impl Shared {
             replay_faults: ReplayFaults::default(),
             slow_log: Arc::default(),
             scripts: Arc::default(),
+            jobs: Arc::default(),
             clients: Arc::new(SharedClients::new(shards)),
             logs: Arc::new(SharedLogs::new(config)),
             streams: Arc::default(),

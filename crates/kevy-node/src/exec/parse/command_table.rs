@@ -1,11 +1,12 @@
 //! Looks up a command's metadata and handler by name.
 
 use crate::exec::commands::NodeCommand;
+use crate::exec::jobs::JobKind;
 use crate::exec::scripting::ENGINE_COMMANDS;
 use crate::metrics::Speed;
 use hashbrown::HashMap;
 use kevy_engine::Command;
-use kevy_proto::command::{Flags, Join, Keys, Kind, Placement, Row, Spec, Tip};
+use kevy_proto::command::{Cost, Flags, Join, Keys, Kind, Placement, Row, Spec, Tip};
 use kevy_proto::resp::{Args, ErrorReply};
 use std::sync::LazyLock;
 
@@ -55,13 +56,25 @@ pub(in crate::exec) struct Traits {
     pub(in crate::exec) may_grow: bool,
     /// Whether the command may allocate far more memory than the size of its request.
     pub(in crate::exec) may_amplify: bool,
+    pub(in crate::exec) job: JobKind,
 }
 
 impl Traits {
-    fn of(named: &Named) -> Self {
-        let (class, flags) = (Class::of(named), named.handler.flags());
+    fn of((named, cost): (&Named, &Cost)) -> Self {
+        let job = match named.handler {
+            Handler::Engine(command) => JobKind::of(*cost, command),
+            Handler::Node(_) => JobKind::Never,
+        };
+        // A batch cannot wait for the job of a write.
+        let class = if job == JobKind::Write {
+            Class::Other
+        } else {
+            Class::of(named)
+        };
+        let flags = named.handler.flags();
         Self {
             class,
+            job,
             may_write: flags.contains(Flags::WRITE) || class == Class::Script,
             may_grow: flags.contains(Flags::DENYOOM)
                 || matches!(class, Class::Script | Class::Multi),
@@ -130,6 +143,7 @@ struct Rows {
     all: Vec<Named>,
     /// The routing traits of each command in `all`.
     traits: Vec<Traits>,
+    costs: Vec<Cost>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -173,28 +187,35 @@ impl Named {
     /// The syntax and the tips that the command declares. Only `COMMAND` needs them, so a linear search suffices.
     pub(in crate::exec) fn usage(&self) -> (&'static str, &'static [Tip]) {
         let usage = match self.handler {
-            Handler::Engine(_) => {
-                self.usage_in(kevy_engine::commands::specs().chain([ENGINE_COMMANDS]))
-            }
-            Handler::Node(_) => self.usage_in(crate::exec::commands::specs()),
+            Handler::Engine(_) => self.engine_spec().map(|spec| (spec.syntax, spec.tips)),
+            Handler::Node(_) => self
+                .spec_in(crate::exec::commands::specs())
+                .map(|spec| (spec.syntax, spec.tips)),
         };
         usage.expect("each row is derived from a spec")
     }
 
-    fn usage_in<H: 'static>(
+    fn cost(&self) -> Cost {
+        self.engine_spec().map_or(Cost::Unstated, |spec| spec.cost)
+    }
+
+    fn engine_spec(&self) -> Option<&'static kevy_engine::CommandSpec> {
+        self.spec_in(kevy_engine::commands::specs().chain([ENGINE_COMMANDS]))
+    }
+
+    fn spec_in<H: 'static>(
         &self,
         families: impl Iterator<Item = &'static [Spec<H>]>,
-    ) -> Option<(&'static str, &'static [Tip])> {
+    ) -> Option<&'static Spec<H>> {
         let mut names = self.full_name.split('|');
         let top_level = names.next()?;
         let mut specs = families.flatten().filter(|spec| spec.name == top_level);
-        let spec = match names.next() {
+        match names.next() {
             Some(name) => specs
                 .flat_map(|spec| spec.subcommands)
-                .find(|spec| spec.name == name)?,
-            None => specs.next()?,
-        };
-        Some((spec.syntax, spec.tips))
+                .find(|spec| spec.name == name),
+            None => specs.next(),
+        }
     }
 }
 
@@ -210,6 +231,7 @@ impl Rows {
             by_name: HashMap::default(),
             all: Vec::new(),
             traits: Vec::new(),
+            costs: Vec::new(),
         };
         for row in kevy_engine::commands::families().flatten() {
             table.add(row, Handler::Engine);
@@ -220,7 +242,8 @@ impl Rows {
         for row in crate::exec::commands::families().flatten() {
             table.add(row, Handler::Node);
         }
-        table.traits = table.all.iter().map(Traits::of).collect();
+        table.costs = table.all.iter().map(Named::cost).collect();
+        table.traits = table.all.iter().zip(&table.costs).map(Traits::of).collect();
         table
     }
 
@@ -277,6 +300,11 @@ impl CommandTable {
     #[inline]
     pub(in crate::exec) fn traits(&self, index: usize) -> Traits {
         self.rows.traits[index]
+    }
+
+    #[inline]
+    pub(in crate::exec) fn cost(&self, index: usize) -> Cost {
+        self.rows.costs[index]
     }
 
     /// The command at this table index.

@@ -55,6 +55,11 @@ impl Shard {
         }
     }
 
+    /// How long a reply to `session` that a job produces may be.
+    pub(in crate::exec) fn longest_job_reply(&self, session: &Session) -> usize {
+        self.longest_reply(session).max(UNCUT_BYTES)
+    }
+
     /// The reply size limit for the running command. Replies to `redis.call` are unlimited, since they are not client output.
     #[inline]
     pub(in crate::exec) fn command_reply_limit(&self, unit: &Unit) -> usize {

@@ -69,6 +69,9 @@ impl Shard {
         }
         if session.state == State::Draining {
             self.clients.unsubscribe_all(&self.env, &mut session);
+            if session.has_job {
+                self.end_job_of(&mut session);
+            }
         }
         if session.is_output_closed {
             self.discard_output(&mut session);
@@ -108,6 +111,7 @@ impl Shard {
                 .remove_session(&self.env, &mut self.metrics, &mut session);
             self.durability.forget_output(slot);
             self.stop_asking(session.id);
+            self.cancel_job(session.id);
             self.cancel_forwarded_wait(&mut session);
             self.close_links_of(session.id);
             if let Some(to) = session.sync.stream.filter(|_| session.is_drained()) {

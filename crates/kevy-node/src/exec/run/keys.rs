@@ -103,19 +103,21 @@ impl Shard {
             }
             (Reach::Several | Reach::Any, _) => self.run_sharded(unit, call, out),
         };
-        if unit.asker.tracks {
-            self.clients.remember_reads(
-                &self.env,
-                &mut self.stores,
-                command,
-                args,
-                unit.asker.connection,
-            );
-        }
+        self.remember_reads(unit, call);
         ran.unwrap_or_else(|error| {
             self.metrics.count_failed(&error);
             None
         })
+    }
+
+    /// Notes the keys that a command has read, if its client has `CLIENT TRACKING` on.
+    #[inline]
+    pub(in crate::exec) fn remember_reads(&mut self, unit: &Unit, call: Call<'_>) {
+        if unit.asker.tracks {
+            let (stores, connection) = (&mut self.stores, unit.asker.connection);
+            self.clients
+                .remember_reads(&self.env, stores, call.command, call.args, connection);
+        }
     }
 
     /// Runs a command whose keys are all in one store.

@@ -1,16 +1,20 @@
 //! `WATCH` and `EXEC`. The queued commands run one after the other, atomically.
 
+use super::keys::Call;
 use crate::clients::{Queue, Queued, ReplyMode, Session, State};
 use crate::exec::Unit;
 use crate::exec::admit::queue::aborted_because;
 use crate::exec::admit::refusal::STOPPING;
 use crate::exec::commands::{Answered, NodeCommand, Outcome};
 use crate::exec::control::questions::Asking;
+use crate::exec::jobs::{JobKind, Length};
 use crate::exec::parse::command_table::Handler;
+use crate::jobs::reading::Read;
 use crate::shard::Shard;
 use crate::store::KeyRef;
 use bytes::BytesMut;
 use kevy_proto::command::{Flags, Kind};
+use kevy_proto::mutant;
 use kevy_proto::resp::{Args, Encoder, ErrorReply};
 use std::collections::VecDeque;
 
@@ -88,8 +92,16 @@ impl Shard {
         // This state tells the queued commands that they must not block.
         session.state = State::Blocked;
         let mut questions = VecDeque::new();
+        // A reply waits either for jobs or for other shards, which only a command of the node asks.
+        let mut handlers = queue
+            .iter()
+            .map(|queued| self.commands.found(queued.index).handler);
+        let mut reads = Vec::new();
+        let may_defer =
+            session.may_use_jobs() && handlers.all(|handler| matches!(handler, Handler::Engine(_)));
         for queued in queue.iter() {
-            questions.extend(self.run_queued(unit, session, queued, reply));
+            let reads = may_defer.then_some(&mut reads);
+            questions.extend(self.run_queued(unit, session, queued, (reply, reads)));
             if self.exec.is_stopped {
                 // A shutdown has abandoned a script, which discards the whole transaction.
                 questions.clear();
@@ -99,7 +111,15 @@ impl Shard {
             }
         }
         self.metrics.measure(&self.env, index, 0);
-        if questions.is_empty() {
+        if !(reads.is_empty() || self.exec.is_stopped || unit.reply_limit.is_exceeded) {
+            mutant!(self.env, LateJob => self.share_again(&mut reads));
+            self.start_reading(
+                session,
+                reply_number,
+                (std::mem::take(reply), Vec::new()),
+                reads,
+            );
+        } else if questions.is_empty() {
             session
                 .replies
                 .complete(reply_number, std::mem::take(reply));
@@ -113,13 +133,14 @@ impl Shard {
         Ok(Outcome::Later)
     }
 
-    /// Runs one queued command and appends its reply, or returns the query that other shards must answer first.
+    /// Runs one queued command and appends its reply, or returns the query that other shards must answer first. A long read is added to
+    /// `reads` instead, if that is given.
     fn run_queued(
         &mut self,
         unit: &mut Unit,
         session: &mut Session,
         queued: &Queued,
-        reply: &mut BytesMut,
+        (reply, reads): (&mut BytesMut, Option<&mut Vec<Read>>),
     ) -> Option<Asking> {
         let (found, args, mark) = (
             self.commands.found(queued.index),
@@ -132,7 +153,31 @@ impl Shard {
         let mut asking = None;
         match found.handler {
             Handler::Engine(command) => {
-                _ = self.run_command(unit, command, args, session.client.version, reply);
+                let version = session.client.version;
+                let is_read = self.commands.traits(found.index).job == JobKind::Read
+                    && session.client.reply_mode != ReplyMode::Off;
+                let reads = reads.filter(|_| is_read);
+                let length = if reads.is_some() {
+                    self.assess(unit, found, args, None)
+                } else {
+                    Length::Short
+                };
+                let call = Call {
+                    command,
+                    args,
+                    version,
+                    may_attach: false,
+                };
+                if let Some(reads) = reads
+                    && let Some(read) = self.defer_read(unit, (found, length), call, (None, mark))
+                {
+                    reads.push(read);
+                    self.show(session.sender(), found, args);
+                    return None;
+                }
+                self.run_timed(length, |shard| {
+                    shard.run_command(unit, command, args, version, reply)
+                });
             }
             Handler::Node(command) => {
                 asking = self.run_queued_on_node(unit, session, command, args, reply);

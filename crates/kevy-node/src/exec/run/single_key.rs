@@ -9,8 +9,9 @@ use crate::base::ConnectionKind;
 use crate::clients::{Session, State};
 use crate::exec::Unit;
 use crate::exec::admit::admission::Allowed;
+use crate::exec::jobs::{JobKind, Length};
 use crate::exec::parse::command_table::Found;
-use crate::exec::parse::lookahead::Window;
+use crate::exec::parse::lookahead::{Decoded, Window};
 use crate::exec::request::Slice;
 use crate::shard::Shard;
 use kevy_proto::ids::ShardId;
@@ -33,7 +34,7 @@ impl Shard {
             .filter(|_| self.restrictions(session).allows_one_key())?;
         let mut end = None;
         while let Some(allowed) = self.begin_usual_unit(unit, session, id) {
-            let is_quick = !self.may_delay_pins(window.get(0).found.index);
+            let is_quick = self.is_always_quick(window.get(0));
             if !((self.takes_any_key(id, allowed) && is_quick)
                 || self.is_quick_and_admitted(unit, (id, allowed), window, 0, input))
             {
@@ -51,6 +52,12 @@ impl Shard {
         end
     }
 
+    /// Whether a request needs no look at its value before it takes the fast path.
+    #[inline]
+    fn is_always_quick(&self, request: &Decoded) -> bool {
+        request.traits.job == JobKind::Never && !self.may_delay_pins(request.found.index)
+    }
+
     #[inline]
     fn takes_any_key(&self, id: ShardId, allowed: Allowed) -> bool {
         allowed == Allowed::Writes
@@ -60,11 +67,11 @@ impl Shard {
     }
 
     /// Whether a request can take the fast path: it is not refused, not better run by the store's owner, and
-    /// not slow enough to stall the log.
+    /// not slow enough to stall the log or to be a job.
     #[inline(never)]
     fn is_quick_and_admitted(
         &mut self,
-        unit: &Unit,
+        unit: &mut Unit,
         (id, allowed): (ShardId, Allowed),
         window: &Window,
         at: usize,
@@ -76,6 +83,9 @@ impl Shard {
             && !(request.traits.may_write && self.stores.ordered_keys().has_key(key))
             && !self.may_be_slow_on(unit, id, request.found, key)
             && !(self.may_delay_pins(request.found.index) && self.is_large(unit, id, key))
+            && (request.traits.job == JobKind::Never
+                || self.assess(unit, request.found, window.args(at, input), Some(id))
+                    == Length::Short)
     }
 
     /// Latches a store for the fast path. Returns `None` if that would need waiting, eviction or a redirection.
@@ -141,7 +151,7 @@ impl Shard {
                 || self.is_over(slice, session);
             if !is_done
                 && window.single_store(1) == Some(id)
-                && ((takes_any_key && !self.may_delay_pins(window.get(1).found.index))
+                && ((takes_any_key && self.is_always_quick(window.get(1)))
                     || self.is_quick_and_admitted(unit, (id, allowed), window, 1, input))
             {
                 window.advance();

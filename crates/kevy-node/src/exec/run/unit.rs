@@ -32,7 +32,7 @@ pub(in crate::exec) struct Unit {
     /// replicate them.
     pub(in crate::exec) has_written: bool,
     /// A scratch buffer for the positions of a command's keys.
-    pub(super) key_positions: Vec<usize>,
+    pub(in crate::exec) key_positions: Vec<usize>,
     /// The database of the running command.
     pub(in crate::exec) selection: Selection,
     /// `CLIENT NO-TOUCH`.

@@ -2,10 +2,9 @@
 //!
 //! A dry run reads the keys as they are and skips every write. It changes nothing, so a wrong guess only costs time.
 
-use super::run::split_arguments;
 use crate::exec::parse::command_table::Handler;
 use crate::exec::run::renames::RENAMES_PER_REQUEST;
-use crate::scripting::check_keys;
+use crate::scripting::{check_keys, names_rename, split_arguments};
 use crate::shard::Shard;
 use bytes::BytesMut;
 use kevy_engine::executor::{Plan, Reach};
@@ -60,7 +59,9 @@ impl Shard {
         }
         let mut dry_runs = std::mem::take(&mut self.exec.dry_runs);
         let mut renames = Vec::new();
-        if let Some((vm, code)) = dry_runs.find(&mut self.scripts, command.kind(), args) {
+        if let Some(source) = self.scripts.source_of(command.kind(), args)
+            && let Some((vm, code)) = dry_runs.find(&source, names_rename)
+        {
             renames = self.dry_run((vm, &code), database, args, 1);
             if !renames.is_empty() {
                 // The dry run skips writes and guesses their replies. Run it again with another guess, and keep only the renames that

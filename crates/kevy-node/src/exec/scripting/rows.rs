@@ -12,7 +12,7 @@ use bytes::BytesMut;
 use kevy_engine::CommandSpec;
 use kevy_engine::{Command, Context};
 use kevy_lua::Code;
-use kevy_proto::command::{Flags, Join, Keys, Kind, Placement, Spec, Tip};
+use kevy_proto::command::{Cost, Flags, Join, Keys, Kind, Placement, Spec, Tip};
 use kevy_proto::domain::NamedChange;
 use kevy_proto::ids::ShardId;
 use kevy_proto::resp::{Args, ErrorReply, RequestBuffer, RespVersion};
@@ -37,6 +37,7 @@ const SCRIPT: CommandSpec = Spec {
     group: "scripting",
     since: "7.0.0",
     complexity: "That of the script",
+    cost: Cost::Script,
     summary: "",
     syntax: "",
     tips: &[],
@@ -50,6 +51,7 @@ const CHANGE: CommandSpec = Spec {
         .with(Flags::DENYOOM)
         .with(Flags::NOSCRIPT)
         .with(Flags::RUNS_SCRIPT),
+    cost: Cost::Request,
     keys: Keys::None,
     placement: Placement::EveryShard(Join::Same),
     ..SCRIPT

@@ -6,11 +6,11 @@ use super::call::Active;
 use crate::exec::Intent;
 use crate::exec::Unit;
 use crate::metrics::Failure;
+use crate::scripting::split_arguments;
 use crate::shard::Shard;
 use crate::store::ScopeSet;
 use bytes::BytesMut;
 use kevy_engine::Command;
-use kevy_engine::number::integer;
 use kevy_lua::{Code, Outcome, ScriptFlags, Vm};
 use kevy_proto::command::Flags;
 use kevy_proto::resp::{Args, Encoder, ErrorReply, RespVersion};
@@ -46,9 +46,12 @@ impl Shard {
     ) {
         let (index, mark) = (self.metrics.current_command(), out.len());
         // A `SELECT` inside a script must not outlast the script.
-        let selection = unit.selection;
+        let (selection, began) = (unit.selection, self.metrics.last_reading());
         let ran = self.run_script_command(unit, command, args, version, out);
         unit.selection = selection;
+        if command.kind().is_script() {
+            self.note_script_time(args, began);
+        }
 
         if let Err(error) = ran {
             out.truncate(mark);
@@ -98,7 +101,19 @@ impl Shard {
         self.scripts.set_running(false);
         self.end_being_busy();
         self.metrics.set_current_command(index);
-        match ending.outcome {
+        self.count_script_outcome(index, ending.outcome, &mut reply)?;
+        unit.reply_limit.is_exceeded |= reply.is_over_limit();
+        Ok(())
+    }
+
+    /// Counts how a script has ended, and writes its error unless that is returned.
+    pub(in crate::exec) fn count_script_outcome(
+        &mut self,
+        index: usize,
+        outcome: Outcome,
+        reply: &mut Encoder<'_>,
+    ) -> Result<(), ErrorReply> {
+        match outcome {
             Outcome::Replied => {}
             Outcome::Failed {
                 error,
@@ -115,7 +130,6 @@ impl Shard {
                 }
             }
         }
-        unit.reply_limit.is_exceeded |= reply.is_over_limit();
         Ok(())
     }
 
@@ -156,11 +170,4 @@ impl Shard {
         }
         Ok(false)
     }
-}
-
-/// The keys and the other arguments of a request whose argument 2 counts the keys.
-pub(super) fn split_arguments(args: Args<'_>) -> (Args<'_>, Args<'_>) {
-    let count = integer(args.at(2)).unwrap_or_default().max(0) as usize;
-    let behind = args.skip(3);
-    (behind.first(count), behind.skip(count))
 }

@@ -222,6 +222,7 @@ impl Shard {
     fn kill_slow(&self, session: &Session, functions: bool, reply: &mut BytesMut) -> Answered {
         match self.env.config().process.scripts.kill(functions) {
             Kill::Done => ok(session, reply),
+            Kill::NotBusy if self.jobs.kill_script(functions) => ok(session, reply),
             Kill::NotBusy => Err(ErrorReply::text(
                 "NOTBUSY No scripts in execution right now.",
             )),

@@ -86,6 +86,19 @@ pub(super) fn stats(shard: &Shard, total: &Total) -> String {
     ) + &further_stats(shard, total)
 }
 
+fn stats_of_jobs(shard: &Shard) -> String {
+    let (jobs, [blocking, as_jobs]) = (shard.jobs.report(), shard.metrics.slow_log().counts);
+    lines(&[
+        ("jobs_running", jobs.running.to_string()),
+        ("jobs_waiting", jobs.waiting.to_string()),
+        ("jobs_shared_bytes", jobs.shared_bytes.to_string()),
+        ("total_jobs", jobs.started.to_string()),
+        ("total_job_conflicts", jobs.conflicts.to_string()),
+        ("slow_commands_blocking", blocking.to_string()),
+        ("slow_commands_as_jobs", as_jobs.to_string()),
+    ])
+}
+
 fn further_stats(shard: &Shard, total: &Total) -> String {
     let sum = |number: fn(&Summary) -> u64| total.sum(number).to_string();
     let work = lines(&[
@@ -122,6 +135,7 @@ fn further_stats(shard: &Shard, total: &Total) -> String {
         .map(|(name, count)| (*name, count.to_string()))
         .collect();
     lines(&routing)
+        + &stats_of_jobs(shard)
         + &stats_of_replication(total)
         + &work
         + &stats_of_load(total)

@@ -1,0 +1,301 @@
+//! Runs long writes and scripts as [speculations](crate::jobs::speculation), and commits their results.
+
+use super::assess::hash_in_history;
+use super::{JobKind, Length};
+use crate::base::NodeEvent;
+use crate::clients::Session;
+use crate::exec::Unit;
+use crate::exec::parse::command_table::Found;
+use crate::exec::run::keys::Call;
+use crate::jobs::speculation::{Outcome, ScriptTerms, Speculation, Terms};
+use crate::jobs::{Owner, Stage};
+use crate::metrics::Failure;
+use crate::shard::Shard;
+use crate::store::hash_key;
+use bytes::BytesMut;
+use kevy_proto::command::Kind;
+use kevy_proto::ids::ShardId;
+use kevy_proto::mutant;
+use kevy_proto::resp::{Args, Encoder, RequestBuffer};
+use std::time::Duration;
+
+/// After this many results whose keys had changed, a request runs on its shard, where it cannot be overtaken.
+const MOST_CONFLICTS: u8 = 2;
+
+impl Shard {
+    /// Returns whether the session must wait for a speculation of its request. If it has a result afterwards, that is valid.
+    #[inline]
+    pub(super) fn wait_for_speculation(
+        &mut self,
+        unit: &mut Unit,
+        session: &mut Session,
+        found: Found,
+        args: Args<'_>,
+    ) -> bool {
+        let is_script = self.commands.traits(found.index).job == JobKind::Script;
+        (session.has_job || !is_script || self.is_slow_script(found.on_keys(), args))
+            && self.speculate(unit, session, found, args)
+    }
+
+    #[inline(never)]
+    fn speculate(
+        &mut self,
+        unit: &mut Unit,
+        session: &mut Session,
+        found: Found,
+        args: Args<'_>,
+    ) -> bool {
+        let (owner, mut conflicts) = (Owner::Client(session.id), 0);
+        match self.jobs.stage(owner) {
+            Some(Stage::Waiting | Stage::Speculating(_) | Stage::Reading) => return true,
+            Some(Stage::Computed(result)) => {
+                let has_outcome = result.outcome().is_some();
+                conflicts = result.terms().conflicts + 1;
+                if has_outcome && self.is_valid(unit, owner, args) {
+                    return false;
+                }
+                let result = self.jobs.take_result(owner);
+                self.discard_result(result);
+                if has_outcome {
+                    self.jobs.count_conflict();
+                    self.env.emit(NodeEvent::JobConflicted);
+                }
+                if !has_outcome || conflicts == MOST_CONFLICTS {
+                    return false;
+                }
+            }
+            Some(Stage::Admitted) | None => {}
+        }
+        if !self.is_worth_speculating(unit, session, found, args) {
+            return false;
+        }
+        session.has_job = true;
+        if self.jobs.stage(owner).is_none() {
+            let keys = unit
+                .plan
+                .keys()
+                .iter()
+                .map(|(at, _)| hash_key(args.at(*at)));
+            let mut written: Vec<_> = keys.filter(|_| self.may_write(found, args)).collect();
+            written.sort_unstable();
+            if !self.jobs.enter(&self.env, owner, written) {
+                return true;
+            }
+        }
+        let Some(speculation) = self.prepare_speculation(unit, session, (found, conflicts), args)
+        else {
+            return false;
+        };
+        // A result without changes is not validated, so its reply waits for the writes that it has read.
+        let call = Call {
+            command: found.on_keys(),
+            args,
+            version: session.client.version,
+            may_attach: false,
+        };
+        self.depend_on_read(unit, None, call);
+        if found.handler.kind() == Kind::Function {
+            unit.dependencies
+                .merge_commits(&self.library_dependencies(self.current_view()));
+        }
+        session
+            .dependencies
+            .merge_commits(&std::mem::take(&mut unit.dependencies));
+        self.jobs.start_speculation(&self.env, owner, speculation);
+        self.env.emit(NodeEvent::JobStarted);
+        true
+    }
+
+    fn may_write(&self, found: Found, args: Args<'_>) -> bool {
+        let flags = found.handler.flags();
+        !flags.kind().is_script() || self.scripts.may_script_write(flags, args)
+    }
+
+    /// Whether the request is long, and would be admitted now.
+    fn is_worth_speculating(
+        &mut self,
+        unit: &mut Unit,
+        session: &Session,
+        found: Found,
+        args: Args<'_>,
+    ) -> bool {
+        let command = found.on_keys();
+        // Only a shard can show a script's calls to `MONITOR`, and track the keys that they read.
+        let is_watched = self.clients.has_monitors() || session.tracking.is_some();
+        let is_script = command.kind().is_script();
+        session.may_use_jobs()
+            && !(is_script && (is_watched || !self.is_slow_script(command, args)))
+            && matches!(self.assess(unit, found, args, None), Length::Long(_))
+            && self.admits_speculation(unit, args, !is_script)
+    }
+
+    fn admits_speculation(&self, unit: &Unit, args: Args<'_>, writes: bool) -> bool {
+        self.allowed_apart_from_disk().includes(writes)
+            && !(writes && unit.is_out_of_memory)
+            && (unit.plan.keys().iter()).all(|(at, _)| self.scope_admits(args.at(*at), writes))
+    }
+
+    fn prepare_speculation(
+        &mut self,
+        unit: &mut Unit,
+        session: &Session,
+        (found, conflicts): (Found, u8),
+        args: Args<'_>,
+    ) -> Option<Box<Speculation>> {
+        let (command, mut script) = (found.on_keys(), None);
+        if command.kind().is_script() {
+            let source = self.scripts.source_of(command.kind(), args)?;
+            script = Some(ScriptTerms {
+                source: source.with_seed(self.env.rng().next_u64()),
+                version: self.scripts.version(),
+                unix_micros: unit.unix_micros(&self.env),
+                busy_after: Duration::from_millis(self.env.settings().server.busy_reply_threshold),
+                is_cluster: self.env.settings().cluster.enabled,
+            });
+        }
+        let terms = Terms {
+            command,
+            request: RequestBuffer::from_args(args),
+            version: session.client.version,
+            now: self.env.now(),
+            limit_bytes: self.longest_job_reply(session),
+            script,
+            conflicts,
+        };
+        let scratch = self.share_values(unit.selection.database, command, args)?;
+        Some(Speculation::new(
+            terms,
+            scratch,
+            self.stores.effects().detached(),
+        ))
+    }
+
+    /// Whether the owner's result is one that the request could have if it ran now.
+    fn is_valid(&mut self, unit: &Unit, owner: Owner, args: Args<'_>) -> bool {
+        let result = self.jobs.result(owner).expect("the job is done");
+        debug_assert!(result.is_for(args), "the request has stayed in the input");
+        let writes = result.outcome().is_some_and(|outcome| outcome.writes);
+        let is_unchanged = result.terms().script.as_ref().is_none_or(|script| {
+            !result.has_changes()
+                || (script.version == self.scripts.version() && !self.clients.has_monitors())
+        });
+        if !is_unchanged || (writes && !self.admits_speculation(unit, args, true)) {
+            return false;
+        }
+        mutant!(self.env, UnvalidatedJob => return true);
+        let (map, now, inputs) = (self.env.map(), self.env.now(), result.inputs());
+        !result.has_changes()
+            || (self.stores.effects().may_adopt(result.effects())
+                && inputs.keys().all(|(database, key)| {
+                    inputs.is_current(
+                        self.stores.get(map.owner_of_key(key)).database(database),
+                        key,
+                        now,
+                    )
+                }))
+    }
+
+    /// Commits the session's result, if it has one, and returns the reply. [`Shard::wait_for_job`] must have run in the same unit.
+    #[cold]
+    pub(in crate::exec) fn commit_speculation(
+        &mut self,
+        unit: &mut Unit,
+        session: &Session,
+        found: Found,
+        call: Call<'_>,
+    ) -> Option<BytesMut> {
+        let mut result = self.jobs.take_result(Owner::Client(session.id))?;
+        let outcome = self.carry_over(unit, &mut result);
+        self.discard_result(Some(result));
+        self.depend_on_read(unit, None, call);
+        unit.has_written |= outcome.writes;
+        unit.reply_limit.is_exceeded |= outcome.is_over_limit;
+        self.note_time(Some(hash_in_history(found, call.args)), outcome.took);
+        self.count_job(session, found.index, call.args, outcome.took);
+        self.env.emit(NodeEvent::JobCommitted);
+        Some(self.count_outcome(found.index, call, outcome))
+    }
+
+    /// Moves the values that a result has changed to their stores, and passes its effects on to the log and to clients.
+    fn carry_over(&mut self, unit: &mut Unit, result: &mut Speculation) -> Outcome {
+        let (map, now, has_changes) = (self.env.map(), self.env.now(), result.has_changes());
+        let keys: Vec<_> = result
+            .inputs()
+            .keys()
+            .map(|(database, key)| (database, key.to_vec()))
+            .collect();
+        let is_observed =
+            |(_, key): &(u32, Vec<u8>)| self.stores.get(map.owner_of_key(key)).is_observed();
+        let is_wanted = keys.iter().any(is_observed) || self.durability.has_log();
+        // Keys that had expired are removed first, so that the log has that before the effects that assume it.
+        let connection = unit.asker.connection.take();
+        for (database, key) in &keys {
+            let id = map.owner_of_key(key);
+            let (store, effects) = self.stores.with_effects(id);
+            effects.want(is_wanted);
+            let keyspace = store.database(*database);
+            keyspace.set_touching(!unit.no_touch);
+            keyspace.is_alive(key, now, effects);
+            self.record_any_effects(unit, id);
+        }
+        unit.asker.connection = connection;
+        for (database, key) in &keys {
+            let keyspace = self.stores.get(map.owner_of_key(key)).database(*database);
+            if has_changes {
+                result.scratch().carry_over(keyspace, key, now);
+            } else {
+                keyspace.touch_key(key, now);
+            }
+        }
+        let host: ShardId = map.owner_of_key(&keys[0].1);
+        result
+            .scratch()
+            .report_to(&mut self.stores.get(host).keyspace, has_changes);
+        let outcome = result.conclude(self.stores.effects());
+        if keys.iter().all(|(_, key)| map.owner_of_key(key) == host) {
+            self.record_any_effects(unit, host);
+        } else {
+            self.record_effects_by_key(unit, host);
+        }
+        outcome
+    }
+
+    /// Counts the calls and errors of a result, and returns its reply.
+    fn count_outcome(&mut self, index: usize, call: Call<'_>, outcome: Outcome) -> BytesMut {
+        let Outcome {
+            mut reply,
+            error,
+            script,
+            ..
+        } = outcome;
+        if let Some(error) = error {
+            self.metrics
+                .stats()
+                .count_command_error(index, Failure::Failed, &error);
+        }
+        let Some(script) = script else {
+            return reply;
+        };
+        let index_of = |name: &str| {
+            self.commands
+                .position(name.as_bytes())
+                .expect("the script has found it")
+        };
+        for (name, count) in script.calls {
+            self.metrics.stats().count_calls(index_of(name), count);
+        }
+        for (name, error) in script.errors {
+            self.metrics
+                .stats()
+                .count_command_error(index_of(name), Failure::Failed, &error);
+        }
+        let encoder = &mut Encoder::new(&mut reply, call.version);
+        if let Err(error) = self.count_script_outcome(index, script.outcome, encoder) {
+            self.metrics
+                .stats()
+                .count_command_error(index, Failure::Failed, &error);
+            encoder.error(&error);
+        }
+        reply
+    }
+}

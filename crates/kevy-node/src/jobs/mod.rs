@@ -1,0 +1,332 @@
+//! Jobs: long commands that run on worker threads, on [scratch keyspaces](kevy_engine::keyspace::Scratch), and hold no latch meanwhile.
+//!
+//! A [read](reading) takes its place in the order of requests when it shares its values, and only its reply comes later. A write or a
+//! script is a [speculation]: its request stays in the session's input, and is admitted as usual when the result is ready. The result is
+//! used if the keys are unchanged by then. The [queue] bounds all jobs of the process.
+
+mod history;
+mod queue;
+pub(crate) mod reading;
+mod script;
+pub(crate) mod speculation;
+mod task;
+
+pub(crate) use queue::{JobReport, Owner};
+pub use task::{Task, Worker};
+
+use crate::base::Env;
+use history::History;
+use queue::{Entry, Limits, Queue};
+use reading::{Completed, Reading};
+use speculation::Speculation;
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+use task::{Inbox, News, Signals, Work};
+
+/// The fewest jobs that may run at once, so that a few endless scripts do not hold up all others.
+const FEWEST_WORKERS: usize = 4;
+/// No further job starts while the running ones share this many bytes, or a quarter of `maxmemory`. A write to a shared value copies it.
+const MOST_SHARED_BYTES: u64 = 1 << 30;
+
+/// How many jobs run at once in a process with this many shards.
+pub fn worker_count(shards: u16) -> usize {
+    FEWEST_WORKERS.max(shards.into())
+}
+
+/// The state of jobs that all shards share.
+#[derive(Debug, Default)]
+pub(crate) struct SharedJobs {
+    queue: Queue,
+    history: History,
+}
+
+/// The jobs of one shard's sessions, and of its replication stream. Each owner has at most one.
+#[derive(Debug, Default)]
+pub(crate) struct Jobs {
+    shared: Arc<SharedJobs>,
+    has_workers: bool,
+    inbox: Arc<Inbox>,
+    stages: BTreeMap<Owner, Stage>,
+    /// The replies whose keys are still being listed, which the shard does itself. They take turns.
+    listings: VecDeque<(Owner, Reading)>,
+    /// The tasks that the host has not taken yet.
+    tasks: VecDeque<Task>,
+}
+
+#[derive(Debug)]
+pub(crate) enum Stage {
+    /// The request waits for room in the queue, or for an earlier job that writes its keys.
+    Waiting,
+    /// The request may start its job.
+    Admitted,
+    Reading,
+    Speculating(Arc<Signals>),
+    Computed(Box<Speculation>),
+}
+
+/// Something that the shard must act on.
+#[derive(Debug)]
+pub(crate) enum Event {
+    /// The owner must present its request again, because it is admitted or its result is computed.
+    Resume(Owner),
+    /// The reply to a read is complete.
+    Read(Owner, Completed),
+    /// This result is not wanted any more.
+    Abandoned(Box<Speculation>),
+}
+
+impl Jobs {
+    pub(crate) fn join(&mut self, shared: Arc<SharedJobs>) {
+        self.shared = shared;
+    }
+
+    /// Notes whether the host runs [`Task`]s. Without that, no command becomes a job.
+    pub(crate) fn enable(&mut self, has_workers: bool) {
+        self.has_workers = has_workers;
+    }
+
+    /// The expected time from which a command runs as a job, unless jobs are off.
+    #[inline]
+    pub(crate) fn threshold(&self, env: &Env) -> Option<Duration> {
+        let micros = u64::try_from(env.settings().server.job_slower_than).ok();
+        micros
+            .filter(|_| self.has_workers)
+            .map(Duration::from_micros)
+    }
+
+    #[inline]
+    pub(crate) fn history(&self) -> &History {
+        &self.shared.history
+    }
+
+    /// Whether a further job would have to wait.
+    #[inline]
+    pub(crate) fn is_full(&self) -> bool {
+        self.shared.queue.is_full()
+    }
+
+    #[inline]
+    pub(crate) fn is_idle(&self) -> bool {
+        self.stages.is_empty()
+    }
+
+    pub(crate) fn stage(&self, owner: Owner) -> Option<&Stage> {
+        self.stages.get(&owner)
+    }
+
+    /// Queues a request that may write the keys with these hashes. Returns whether it may start now; otherwise [`Event::Resume`] follows.
+    pub(crate) fn enter(&mut self, env: &Env, owner: Owner, written: Vec<u64>) -> bool {
+        let is_admitted = self
+            .shared
+            .queue
+            .enter(self.entry(env, owner, written), limits(env));
+        let stage = if is_admitted {
+            Stage::Admitted
+        } else {
+            Stage::Waiting
+        };
+        let before = self.stages.insert(owner, stage);
+        debug_assert!(before.is_none(), "an owner has one job at a time");
+        is_admitted
+    }
+
+    fn entry(&self, env: &Env, owner: Owner, written: Vec<u64>) -> Entry {
+        Entry::new(owner, env.id(), Arc::clone(&self.inbox), written)
+    }
+
+    /// Counts a job as running, even if the queue is full: a read in a batch has shared its values already.
+    fn begin(&mut self, env: &Env, owner: Owner, bytes: usize, signals: Option<Arc<Signals>>) {
+        let entry = self.entry(env, owner, Vec::new());
+        self.shared
+            .queue
+            .begin(entry, bytes as u64, signals, limits(env));
+    }
+
+    pub(crate) fn start_reading(&mut self, env: &Env, owner: Owner, reading: Reading) {
+        self.begin(env, owner, reading.shared_bytes(), None);
+        self.stages.insert(owner, Stage::Reading);
+        self.continue_reading(env, owner, reading);
+    }
+
+    /// Takes the reply whose listing is next to advance. The caller must pass it on to [`Jobs::continue_reading`].
+    pub(crate) fn poll_listing(&mut self) -> Option<(Owner, Reading)> {
+        self.listings.pop_front()
+    }
+
+    pub(crate) fn has_listings(&self) -> bool {
+        !self.listings.is_empty()
+    }
+
+    pub(crate) fn continue_reading(&mut self, env: &Env, owner: Owner, mut reading: Reading) {
+        if reading.open_listing().is_some() {
+            self.listings.push_back((owner, reading));
+        } else {
+            self.hand_over(env, owner, Work::Read(reading));
+        }
+    }
+
+    pub(crate) fn start_speculation(
+        &mut self,
+        env: &Env,
+        owner: Owner,
+        mut speculation: Box<Speculation>,
+    ) {
+        let signals = speculation.signals();
+        self.begin(
+            env,
+            owner,
+            speculation.scratch().shared_bytes(),
+            Some(Arc::clone(&signals)),
+        );
+        self.stages.insert(owner, Stage::Speculating(signals));
+        self.hand_over(env, owner, Work::Speculate(speculation));
+    }
+
+    fn hand_over(&mut self, env: &Env, owner: Owner, work: Work) {
+        let clock = env.config().process.fine_clock;
+        self.tasks
+            .push_back(Task::new(owner, work, clock, Arc::clone(&self.inbox)));
+    }
+
+    /// The next task that the host must run.
+    #[inline]
+    pub(crate) fn poll_task(&mut self) -> Option<Task> {
+        self.tasks.pop_front()
+    }
+
+    #[inline]
+    pub(crate) fn has_work(&self) -> bool {
+        !self.is_idle() && (self.inbox.has_news() || !self.tasks.is_empty())
+    }
+
+    pub(crate) fn poll_event(&mut self, env: &mut Env) -> Option<Event> {
+        loop {
+            let (owner, news) = self.inbox.pop()?;
+            match (news, self.stages.get_mut(&owner)) {
+                (News::Admitted, Some(stage @ Stage::Waiting)) => {
+                    *stage = Stage::Admitted;
+                    return Some(Event::Resume(owner));
+                }
+                // The request was withdrawn after another shard had admitted it.
+                (News::Admitted, _) => {}
+                (News::Read(completed), _) => {
+                    self.end(env, owner);
+                    return Some(Event::Read(owner, completed));
+                }
+                (News::Computed(speculation), Some(stage)) if !speculation.is_cancelled() => {
+                    *stage = Stage::Computed(speculation);
+                    return Some(Event::Resume(owner));
+                }
+                (News::Computed(speculation), _) => {
+                    self.end(env, owner);
+                    return Some(Event::Abandoned(speculation));
+                }
+            }
+        }
+    }
+
+    /// Takes a computed result. The owner keeps its place in the queue, so that it can start again.
+    pub(crate) fn take_result(&mut self, owner: Owner) -> Option<Box<Speculation>> {
+        let stage = self.stages.get_mut(&owner)?;
+        match std::mem::replace(stage, Stage::Admitted) {
+            Stage::Computed(speculation) => Some(speculation),
+            other @ (Stage::Waiting | Stage::Admitted | Stage::Reading | Stage::Speculating(_)) => {
+                *stage = other;
+                None
+            }
+        }
+    }
+
+    pub(crate) fn result(&self, owner: Owner) -> Option<&Speculation> {
+        let Stage::Computed(speculation) = self.stages.get(&owner)? else {
+            return None;
+        };
+        Some(speculation)
+    }
+
+    /// Gives up the owner's place in the queue, so that others do not wait while its request is held for another reason.
+    pub(crate) fn leave_queue(&self, env: &mut Env, owner: Owner) {
+        for shard in self.shared.queue.leave(owner, limits(env)) {
+            env.wake(shard);
+        }
+    }
+
+    fn end(&mut self, env: &mut Env, owner: Owner) -> Option<Stage> {
+        self.leave_queue(env, owner);
+        self.stages.remove(&owner)
+    }
+
+    /// Ends the owner's job, and returns its result if it has one. A job that is with a worker ends when that returns it.
+    pub(crate) fn cancel(&mut self, env: &mut Env, owner: Owner) -> Option<Box<Speculation>> {
+        let listed = self.listings.iter().position(|(other, _)| *other == owner);
+        match self.stages.get(&owner)? {
+            Stage::Speculating(signals) => signals.cancel(),
+            Stage::Reading => {
+                // A worker frees what the reply holds.
+                if let Some((_, reading)) = listed.and_then(|at| self.listings.remove(at)) {
+                    self.hand_over(env, owner, Work::Read(reading.abandoned()));
+                }
+            }
+            Stage::Waiting | Stage::Admitted | Stage::Computed(_) => {
+                let result = self.take_result(owner);
+                self.end(env, owner);
+                return result;
+            }
+        }
+        None
+    }
+
+    /// Stops a script, or else a function, that has run as a job for longer than `busy-reply-threshold`. Returns whether there was one.
+    pub(crate) fn kill_script(&self, is_function: bool) -> bool {
+        self.shared.queue.kill_script(is_function)
+    }
+
+    pub(crate) fn count_conflict(&self) {
+        self.shared.queue.count_conflict();
+    }
+
+    pub(crate) fn report(&self) -> JobReport {
+        self.shared.queue.report()
+    }
+
+    pub(crate) fn reset_stats(&self) {
+        self.shared.queue.reset_stats();
+    }
+
+    /// Panics if an invariant is broken.
+    pub(crate) fn check(&self) {
+        assert!(
+            !self
+                .stages
+                .values()
+                .any(|stage| matches!(stage, Stage::Admitted)),
+            "an admitted request starts or leaves in the same turn"
+        );
+        assert!(
+            (self.listings.iter())
+                .all(|(owner, _)| matches!(self.stage(*owner), Some(Stage::Reading)))
+        );
+    }
+}
+
+impl Drop for Jobs {
+    /// Stops the scripts of a shard that ends, since its process may go on with new shards.
+    fn drop(&mut self) {
+        for stage in self.stages.values() {
+            if let Stage::Speculating(signals) = stage {
+                signals.cancel();
+            }
+        }
+    }
+}
+
+fn limits(env: &Env) -> Limits {
+    Limits {
+        jobs: worker_count(env.shards()),
+        shared_bytes: match env.settings().server.maxmemory {
+            0 => MOST_SHARED_BYTES,
+            limit => MOST_SHARED_BYTES.min(limit.div_ceil(4)),
+        },
+    }
+}

@@ -1,0 +1,94 @@
+//! The threads that run jobs. They start when they are needed and end when they are idle, so a server without jobs has none.
+
+use super::mesh::Bell;
+use super::priority::give_way_to_shards;
+use super::syncer::leave_core_of_shard;
+use kevy_node::internal::{Task, Worker};
+use std::collections::VecDeque;
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+/// How long a thread waits for another task. It frees its Lua interpreter when it ends.
+const LONGEST_IDLE: Duration = Duration::from_secs(30);
+
+/// The process's pool of worker threads.
+#[derive(Debug)]
+pub(crate) struct Workers {
+    most_threads: usize,
+    state: Mutex<State>,
+    has_task: Condvar,
+}
+
+#[derive(Default)]
+struct State {
+    /// Each task comes with the bell of its shard. A connection has at most one task.
+    tasks: VecDeque<(Task, Bell)>,
+    threads: usize,
+    idle_threads: usize,
+}
+
+impl std::fmt::Debug for State {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{} tasks, {} threads", self.tasks.len(), self.threads)
+    }
+}
+
+impl Workers {
+    pub(crate) fn new(most_threads: usize) -> Arc<Self> {
+        Arc::new(Self {
+            most_threads,
+            state: Mutex::default(),
+            has_task: Condvar::new(),
+        })
+    }
+
+    fn lock(&self) -> MutexGuard<'_, State> {
+        // Poisoning is ignored, because a panic ends the process.
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Runs `task` on a thread of the pool, and then rings `bell`.
+    pub(super) fn start(self: &Arc<Self>, task: Task, bell: Bell) {
+        let mut state = self.lock();
+        state.tasks.push_back((task, bell));
+        if state.tasks.len() <= state.idle_threads || state.threads == self.most_threads {
+            drop(state);
+            return self.has_task.notify_one();
+        }
+        let pool = Arc::clone(self);
+        let builder = std::thread::Builder::new().name("job".into());
+        if builder.spawn(move || pool.work()).is_ok() {
+            state.threads += 1;
+        } else if state.threads == 0 {
+            // The system refuses another thread, so the shard must do the work itself.
+            let (task, bell) = state.tasks.pop_back().expect("it was just added");
+            drop(state);
+            task.run(&mut Worker::default());
+            bell.ring();
+        }
+    }
+
+    fn work(&self) {
+        leave_core_of_shard();
+        give_way_to_shards();
+        let mut worker = Worker::default();
+        while let Some((task, bell)) = self.next_task() {
+            task.run(&mut worker);
+            bell.ring();
+        }
+    }
+
+    /// Waits for a task. The thread must end if there is none.
+    fn next_task(&self) -> Option<(Task, Bell)> {
+        let mut state = self.lock();
+        state.idle_threads += 1;
+        let is_empty = |state: &mut State| state.tasks.is_empty();
+        (state, _) = (self.has_task)
+            .wait_timeout_while(state, LONGEST_IDLE, is_empty)
+            .unwrap_or_else(PoisonError::into_inner);
+        state.idle_threads -= 1;
+        let next = state.tasks.pop_front();
+        state.threads -= usize::from(next.is_none());
+        next
+    }
+}
