@@ -26,6 +26,12 @@ fn on_disk(number: u64) -> Options {
     nth(number, |seed| Options::from_seed(seed, None).with_disk())
 }
 
+fn registers(number: u64) -> Options {
+    nth(number, |seed| {
+        Options::from_seed(seed, Some(Workload::Registers)).with_disk()
+    })
+}
+
 fn replication(number: u64) -> Options {
     nth(number, |seed| {
         Options::from_seed(seed, None).with_replication()
@@ -74,7 +80,7 @@ fn each_mistake_in_a_job_is_caught() {
     let cases: [(Mutant, seeds::Kind); 3] = [
         (Mutant::LateJob, serializable),
         (Mutant::UnvalidatedJob, serializable),
-        (Mutant::UnsettledJob, on_disk),
+        (Mutant::UnsettledJob, registers),
     ];
     for (mutant, kind) in cases {
         let run = |number| with_mutant(Some(mutant), || simulate(kind(number), &Run::default()));

@@ -276,6 +276,7 @@ mod tests {
             ("adaptive-shards", "no"),
             ("pin-shards", "no"),
             ("assumed-cores", "16"),
+            ("job-slower-than", "-1"),
             ("bf-error-rate", "1e-7"),
             ("bf-initial-size", "9"),
             ("bf-expansion-factor", "0"),

@@ -6,7 +6,7 @@
 use super::Violation;
 use super::linearizable::{self, Leaves, Model, Timed, Verdict};
 use crate::history::Operation;
-use crate::reply::{Reply, number};
+use crate::reply::{Reply, bulk, number};
 use std::collections::BTreeMap;
 
 /// How many lines of a history a violation shows.
@@ -166,6 +166,9 @@ fn observe(operation: &Operation) -> Result<Action, String> {
     let width = keys(operation) as i64;
     let observed = match operation.reply() {
         None => None,
+        Some(reply) if operation.name() == "GETRANGE" && *reply == bulk("") => {
+            Some(Observed::Value(None))
+        }
         Some(reply) => Some(observed(what, width, reply)?),
     };
     Ok(Action { what, observed })
@@ -177,7 +180,7 @@ fn what(operation: &Operation) -> Result<What, String> {
         parsed.map_err(|_| "a request this check does not know".to_owned())
     };
     Ok(match operation.name() {
-        "GET" | "MGET" => What::Get,
+        "GET" | "MGET" | "GETRANGE" => What::Get,
         "EXISTS" => What::Exists,
         "SET" | "MSET" => What::Set(number(2)?),
         "SETNX" | "MSETNX" => What::SetIfAbsent(number(2)?),

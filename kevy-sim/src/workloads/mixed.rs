@@ -14,6 +14,8 @@ fn register_request(player: &mut Player) -> Request {
     let value = value(player);
     match player.rng.below(12) {
         0..=2 => request(["SET", &key, &value]),
+        // Unlike `GET`, this command can be a job.
+        3 | 4 if crate::jobs::has_jobs() => request(["GETRANGE", &key, "0", "-1"]),
         3..=5 => request(["GET", &key]),
         6 | 7 => request(["INCR", &key]),
         8 => request(["SETNX", &key, &value]),

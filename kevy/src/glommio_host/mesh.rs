@@ -38,6 +38,8 @@ pub(crate) struct Doorbell {
     signal: AtomicBool,
     /// A signal has started a shutdown, which has not been aborted.
     is_signalled: AtomicBool,
+    /// A worker has left a result for the shard.
+    has_ended_task: AtomicBool,
     waker: Waker,
 }
 
@@ -50,6 +52,7 @@ impl Doorbell {
             stop: AtomicBool::new(false),
             signal: AtomicBool::new(false),
             is_signalled: AtomicBool::new(false),
+            has_ended_task: AtomicBool::new(false),
             waker,
         }
     }
@@ -91,6 +94,15 @@ impl Doorbell {
         self.is_signalled.store(false, Ordering::SeqCst);
     }
 
+    pub(super) fn has_ended_task(&self) -> bool {
+        self.has_ended_task.load(Ordering::SeqCst)
+    }
+
+    /// Whether a task has ended since the last call.
+    pub(super) fn take_ended_task(&self) -> bool {
+        self.has_ended_task() && self.has_ended_task.swap(false, Ordering::SeqCst)
+    }
+
     /// The flag that tells senders whether the shard sleeps and must be woken.
     pub(crate) fn flag(&self) -> &ParkFlag {
         &self.flag
@@ -121,6 +133,13 @@ impl Bell {
     pub(crate) fn ring(&self) {
         // This fails only if the eventfd's counter is full, and then the shard wakes anyway.
         let _ = self.doorbells[self.own.index()].waker.wake();
+    }
+
+    /// Makes the shard take a turn, in which it finds the result of a task.
+    pub(super) fn end_task(&self) {
+        let doorbell = &self.doorbells[self.own.index()];
+        doorbell.has_ended_task.store(true, Ordering::SeqCst);
+        doorbell.ring_if_parked();
     }
 }
 

@@ -37,7 +37,8 @@ impl GlommioHost {
         if self.mesh.doorbell().take_signal() {
             events.push(Event::ShutdownRequested);
         }
-        Ok(!events.is_empty() || self.mesh.has_messages())
+        let has_result = self.mesh.doorbell().take_ended_task();
+        Ok(has_result || !events.is_empty() || self.mesh.has_messages())
     }
 
     /// Advances operations on files, which a shard that never sleeps would starve.
@@ -190,8 +191,8 @@ impl GlommioHost {
     async fn park(&mut self, timeout: Duration, events: &mut Vec<Event>) -> io::Result<bool> {
         let timeout = timeout.min(LONGEST_PARK);
         self.mesh.doorbell().flag().announce();
-        let woken = if self.mesh.has_messages() {
-            // Another shard's message has arrived, so do not sleep. Still poll the sockets, since the caller expects every wait
+        let woken = if self.mesh.has_messages() || self.mesh.doorbell().has_ended_task() {
+            // A message or a result has arrived, so do not sleep. Still poll the sockets, since the caller expects every wait
             // to report their events.
             self.collect(Duration::ZERO, events)
         } else if self.outstanding.any() {

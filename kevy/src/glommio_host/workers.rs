@@ -64,7 +64,7 @@ impl Workers {
             let (task, bell) = state.tasks.pop_back().expect("it was just added");
             drop(state);
             task.run(&mut Worker::default());
-            bell.ring();
+            bell.end_task();
         }
     }
 
@@ -74,7 +74,7 @@ impl Workers {
         let mut worker = Worker::default();
         while let Some((task, bell)) = self.next_task() {
             task.run(&mut worker);
-            bell.ring();
+            bell.end_task();
         }
     }
 

@@ -51,6 +51,10 @@ fn an_endless_script_delays_nobody_and_ends_with_its_client() {
     node.await_info("jobs_running", "1");
     assert_eq!(client.run("GET key"), Reply::Null);
     run(&mut client, "SET key other");
+    // A client that closes its side at once may still want the reply. One that has waited has given up.
+    let began = node.count("uptime_in_seconds");
+    let has_waited = || (node.count("uptime_in_seconds") >= began + 2).then_some(());
+    assert!(kevy_tests::process::poll(has_waited).is_some());
     drop(endless);
     node.await_info("jobs_running", "0");
     assert_eq!(client.run("GET key").text(), "other");
@@ -70,14 +74,23 @@ fn script_kill_ends_a_job_that_has_written_and_drops_its_writes() {
 #[test]
 fn a_flood_of_jobs_makes_only_further_jobs_wait() {
     let (node, mut client) = eager();
-    let start = |number: usize| send(&node, &["EVAL", ENDLESS, "1", &format!("key:{number}")]);
-    let mut flood: Vec<_> = (0..WORKERS).map(start).collect();
+    let start = |number: usize| {
+        let mut client = node.connect();
+        let id = client.run("CLIENT ID").integer();
+        let words = ["EVAL", ENDLESS, "1", &format!("key:{number}")];
+        client.send(&request(&words)).unwrap();
+        (id, client)
+    };
+    let flood: Vec<_> = (0..WORKERS).map(start).collect();
     node.await_info("jobs_running", &WORKERS.to_string());
     let mut reader = send(&node, &["HGETALL", "hash"]);
     node.await_info("jobs_waiting", "1");
     assert_eq!(client.run("HSET hash field value").integer(), 1);
-    flood.pop();
+    for (id, _) in &flood {
+        assert_eq!(client.run(&format!("CLIENT KILL ID {id}")).integer(), 1);
+    }
     assert_eq!(reader.read().unwrap().items().len(), 2);
+    node.await_info("jobs_running", "0");
 }
 
 #[test]

@@ -134,6 +134,10 @@ pub(crate) fn unknown(_: Args<'_>, _: usize) -> Option<usize> {
 
 /// For `key start stop`, where a negative index counts from the end.
 pub(crate) fn ranks(args: Args<'_>, len: usize) -> Option<usize> {
+    // Most requests ask for a first page, whose length need not be parsed.
+    if let Some([b'0'..=b'9'] | [b'0'..=b'9', _]) = args.get(3) {
+        return Some(len.min(100));
+    }
     let index = |at| {
         let index = parse_i64(args.get(at)?)?;
         Some(if index < 0 { index + len as i64 } else { index })

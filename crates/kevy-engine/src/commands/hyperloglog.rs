@@ -76,6 +76,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         keys: Keys::None,
         since: "2.8.9",
         complexity: "N/A",
+        cost: Cost::Request,
         summary: "Counts known numbers of elements and says whether the estimates are near.",
         run: pfselftest,
         ..in_group("hyperloglog")

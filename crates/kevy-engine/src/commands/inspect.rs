@@ -98,6 +98,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
                 },
                 placement: Placement::Split(Join::ByPosition),
                 complexity: "O(N) where N is what the keys hold",
+                cost: Cost::InPlace,
                 summary: "Returns a digest of what each key holds.",
                 syntax: "[@key]+",
                 run: digest_value,

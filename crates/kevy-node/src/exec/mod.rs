@@ -12,6 +12,7 @@ mod batch;
 pub mod commands;
 mod control;
 mod jobs;
+mod measuring;
 mod parse;
 mod reply;
 mod request;

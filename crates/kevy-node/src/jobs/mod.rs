@@ -295,7 +295,11 @@ impl Jobs {
     }
 
     /// Panics if an invariant is broken.
+    #[inline]
     pub(crate) fn check(&self) {
+        if self.is_idle() && self.listings.is_empty() {
+            return;
+        }
         assert!(
             !self
                 .stages

@@ -3,10 +3,11 @@
 //! Each iteration (a *turn*) waits for events and passes them to the shard, which makes all decisions. The loop then
 //! drains the shard's output: first messages, so that other shards start early, then disk writes, then replies.
 
+mod sending;
 mod while_busy;
 
 use super::Shard;
-use super::host::{Event, Received, Sent, WaitLimit};
+use super::host::{Event, Received, WaitLimit};
 use super::memory::RELEASE_INTERVAL;
 use super::shutdown::SHUTDOWN_GRACE;
 use crate::base::Slot;
@@ -14,10 +15,10 @@ use crate::exec::{BATCH_KEYS, Shared};
 use crate::shard::mesh::Host;
 use kevy_log::{DiskOperation, DiskTask};
 use kevy_proto::time::Instant;
-use smallvec::SmallVec;
+use sending::{send, send_replies};
 use std::cell::RefCell;
 use std::collections::VecDeque;
-use std::io::{self, IoSlice};
+use std::io;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
@@ -32,8 +33,6 @@ pub const MESSAGES_PER_TURN: usize = 1024;
 const LONG_READ_BYTES: usize = 4096;
 /// The most log writes before replies are sent: one for this shard's commits, and one for those that other shards made meanwhile.
 const WRITES_PER_TURN: usize = 2;
-/// How many slices of a client's output one send takes.
-const SLICES_PER_SEND: usize = 64;
 
 /// Runs `shard` on `host` until it has shut down. Any [`host::Host`](crate::host::Host) will do. Calls `on_open` once it serves clients.
 ///
@@ -451,54 +450,4 @@ fn send_messages<H: Host>(shard: &mut Shard, host: &RefCell<H>) -> bool {
         }
     }
     blocked
-}
-
-fn send_replies<H: Host>(shard: &mut Shard, host: &RefCell<H>) {
-    while let Some(slot) = shard.poll_output() {
-        send(shard, host, slot);
-    }
-    while let Some(slot) = shard.poll_close() {
-        let links = shard.lifecycle.keep_alive_links.as_mut();
-        if let Some(link) = links.and_then(|links| links.release(slot)) {
-            host.borrow_mut().keep_alive(slot, link);
-        } else if let Some((to, peer)) = shard.env.sockets().take_passed(slot) {
-            host.borrow_mut().pass_on(slot, to, peer);
-        } else if shard.env.sockets().take_stopper(slot) && shard.is_shutting_down() {
-            // The sender of `SHUTDOWN` may use the server's files once its connection closes, so it stays open until
-            // the process exits.
-            host.borrow_mut().close_at_exit(slot);
-        } else {
-            host.borrow_mut().close(slot);
-        }
-    }
-}
-
-fn send<H: Host>(shard: &mut Shard, host: &RefCell<H>, slot: Slot) {
-    while let Some((sent, offered)) = send_scattered(shard, host, slot) {
-        let Sent::Bytes(count) = sent else {
-            return shard.handle_send_failed(slot);
-        };
-        shard.handle_sent(slot, count);
-        if count < offered {
-            return;
-        }
-    }
-    let output = shard.output(slot);
-    if output.is_empty() {
-        return;
-    }
-    let sent = host.borrow_mut().send_bytes(slot, output);
-    match sent {
-        Sent::Bytes(count) => shard.handle_sent(slot, count),
-        Sent::Closed => shard.handle_send_failed(slot),
-    }
-}
-
-/// Sends output of several slices with one vectored write. Returns the result and the number of bytes offered.
-#[inline]
-fn send_scattered<H: Host>(shard: &Shard, host: &RefCell<H>, slot: Slot) -> Option<(Sent, usize)> {
-    let slices = shard.scattered_output(slot)?.take(SLICES_PER_SEND);
-    let slices: SmallVec<[IoSlice<'_>; 4]> = slices.map(IoSlice::new).collect();
-    let offered = slices.iter().map(|slice| slice.len()).sum();
-    Some((host.borrow_mut().send_slices(slot, &slices), offered))
 }

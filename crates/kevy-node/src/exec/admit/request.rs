@@ -84,15 +84,24 @@ impl Shard {
     pub(in crate::exec) fn general_route_admits(
         &mut self,
         window: &Window,
-        mut requests: Range<usize>,
+        requests: Range<usize>,
         input: &[u8],
     ) -> bool {
         // `Shard::check_admission` proves that nothing is refused in the first case.
         !(self.may_refuse() || self.scopes.is_some())
-            || requests.all(|at| self.agrees_with_shortcut(window.get(at), window.args(at, input)))
+            || self.agrees_with_all(window, requests, input)
     }
 
-    #[inline(never)]
+    #[cold]
+    fn agrees_with_all(
+        &mut self,
+        window: &Window,
+        mut requests: Range<usize>,
+        input: &[u8],
+    ) -> bool {
+        requests.all(|at| self.agrees_with_shortcut(window.get(at), window.args(at, input)))
+    }
+
     fn agrees_with_shortcut(&mut self, request: &Decoded, args: Args<'_>) -> bool {
         let Handler::Engine(command) = request.found.handler else {
             return true;

@@ -143,9 +143,25 @@ fn needs_unit(_: &mut Shard, _: &mut Session, _: Args<'_>, _: &mut BytesMut) -> 
 }
 
 impl Shard {
-    /// Calls the handler of a node command. The few that need the unit are named here, because the public [`Run`] cannot pass it.
+    /// Calls the handler of a node command. The few that need the unit are named below, because the public [`Run`] cannot pass it.
     #[inline]
     pub(in crate::exec) fn run_node_command(
+        &mut self,
+        unit: &mut Unit,
+        command: &NodeCommand,
+        session: &mut Session,
+        args: Args<'_>,
+        reply: &mut BytesMut,
+    ) -> Answered {
+        if matches!(command.kind(), Kind::Exec | Kind::Time | Kind::Exclusive) {
+            self.run_with_unit(unit, command, session, args, reply)
+        } else {
+            (command.run)(self, session, args, reply)
+        }
+    }
+
+    #[inline(never)]
+    fn run_with_unit(
         &mut self,
         unit: &mut Unit,
         command: &NodeCommand,
