@@ -134,7 +134,7 @@ pub(crate) fn unknown(_: Args<'_>, _: usize) -> Option<usize> {
 
 /// For `key start stop`, where a negative index counts from the end.
 pub(crate) fn ranks(args: Args<'_>, len: usize) -> Option<usize> {
-    // Most requests ask for a first page, whose length need not be parsed.
+    // Most requests ask for a first page. An upper bound is enough for them, and saves the parsing.
     if let Some([b'0'..=b'9'] | [b'0'..=b'9', _]) = args.get(3) {
         return Some(len.min(100));
     }
@@ -238,7 +238,7 @@ mod tests {
     #[test]
     fn the_arguments_give_the_number_of_visited_elements() {
         type Visited = fn(Args<'_>, usize) -> Option<usize>;
-        let cases: [(Visited, &str, Option<usize>); 13] = [
+        let cases: [(Visited, &str, Option<usize>); 14] = [
             (ranks, "LRANGE k 0 -1", Some(1000)),
             (ranks, "LRANGE k -10 9223372036854775807", Some(10)),
             (
@@ -248,7 +248,8 @@ mod tests {
             ),
             (zrange, "ZRANGE k +inf -inf BYSCORE REV", Some(1000)),
             (zrange, "ZRANGE k 1 2 BYSCORE", None),
-            (zrangestore, "ZRANGESTORE to k 5 9", Some(5)),
+            (zrangestore, "ZRANGESTORE to k 105 109", Some(5)),
+            (ranks, "LRANGE k 0 9", Some(100)),
             (bounds, "ZRANGEBYSCORE k 0 5 LIMIT 0 10", Some(10)),
             (bounds, "XRANGE k - + COUNT 500", Some(500)),
             (drawn, "SRANDMEMBER k -5000", Some(5000)),

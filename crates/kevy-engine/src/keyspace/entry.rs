@@ -416,12 +416,9 @@ impl Entry {
     /// The value, if it is of a module type.
     #[inline]
     pub(crate) fn module(&self) -> Option<&Stored> {
-        if let Self::Object(object) = self
-            && let ValueRef::Module(stored) = object.contents()
-        {
-            Some(stored)
-        } else {
-            None
+        match self {
+            Self::Object(object) => object.module(),
+            Self::String(_) => None,
         }
     }
 

@@ -166,6 +166,14 @@ impl Object {
         body!(&self.0).map_or_else(|tiny| ValueRef::List(&tiny.list), StoredValue::contents)
     }
 
+    #[inline]
+    pub(super) fn module(&self) -> Option<&crate::types::Stored> {
+        match body!(&self.0).ok()?.plain() {
+            StoredValue::Module(stored) => Some(stored),
+            Core(_) | StoredValue::Shared(_) => None,
+        }
+    }
+
     /// Mutable access to the value, or `None` for a short list that is stored inline as a [`TinyList`].
     #[inline]
     pub(super) fn value_mut(&mut self) -> Option<&mut StoredValue> {
@@ -264,7 +272,8 @@ impl Object {
     }
 
     /// The estimated heap usage of the key and the value.
-    #[inline]
+    #[expect(clippy::inline_always, reason = "every write measures its value twice")]
+    #[inline(always)]
     pub(super) fn heap_bytes(&self) -> usize {
         let key_bytes = match &self.0 {
             Layout::Inline { .. } | Layout::InlineList { .. } => 0,

@@ -40,15 +40,26 @@ impl Clients {
         is_from_member: bool,
     ) {
         if self.shared.is_relaying.load(Ordering::Acquire) {
-            let publication = Publication {
-                origin: None,
-                is_from_member,
-                channel: Bytes::copy_from_slice(channel),
-                message: Bytes::copy_from_slice(message),
-                sharded,
-            };
-            self.mail(Address::Shard(ShardId(0)), Mail::Relay(publication));
+            self.mail_to_relay(channel, message, sharded, is_from_member);
         }
+    }
+
+    #[inline(never)]
+    fn mail_to_relay(
+        &mut self,
+        channel: &[u8],
+        message: &[u8],
+        sharded: bool,
+        is_from_member: bool,
+    ) {
+        let publication = Publication {
+            origin: None,
+            is_from_member,
+            channel: Bytes::copy_from_slice(channel),
+            message: Bytes::copy_from_slice(message),
+            sharded,
+        };
+        self.mail(Address::Shard(ShardId(0)), Mail::Relay(publication));
     }
 
     /// On shard 0: sets whether published messages are relayed to replicas.

@@ -59,7 +59,7 @@ pub(crate) struct Exec {
     /// The large values that the current reply shares with the keyspace instead of copying.
     attachments: Vec<Attachment>,
     /// For replies of the node's own commands; kept to reuse the allocation.
-    reply: BytesMut,
+    reply: Option<BytesMut>,
     parking: admit::parking::Parking,
     batches: batch::Batches,
     barrier: admit::barrier::Barrier,

@@ -413,7 +413,7 @@ impl Shard {
         command: &NodeCommand,
         args: Args<'_>,
     ) {
-        let mut reply = std::mem::take(&mut self.exec.reply);
+        let mut reply = self.exec.reply.take().unwrap_or_default();
         let outcome = self.run_node_command(unit, command, session, args, &mut reply);
         match outcome {
             Ok(Outcome::Replied)
@@ -422,7 +422,7 @@ impl Shard {
                 session.replies.output_mut().extend_from_slice(&reply);
                 session.replies.count_direct();
                 reply.clear();
-                self.exec.reply = reply;
+                self.exec.reply = Some(reply);
             }
             Ok(Outcome::Replied) => session.finish_reply(reply),
             Ok(Outcome::Silent) => session.replies.push(BytesMut::new()),
