@@ -49,6 +49,7 @@ fn an_endless_script_delays_nobody_and_ends_with_its_client() {
     let (node, mut client) = eager();
     let endless = send(&node, &["EVAL", ENDLESS, "1", "key"]);
     node.await_info("jobs_running", "1");
+    assert!(client.run("CLIENT LIST").text().contains("cmd=eval"));
     assert_eq!(client.run("GET key"), Reply::Null);
     run(&mut client, "SET key other");
     // A client that closes its side at once may still want the reply. One that has waited has given up.
@@ -127,7 +128,7 @@ fn slowlog_and_info_tell_jobs_from_commands_that_block() {
     let (node, mut client) = eager();
     run(&mut client, "CONFIG SET slowlog-log-slower-than 0");
     client.ask(&["EVAL", "return redis.call('incr', KEYS[1])", "1", "a"]);
-    client.ask(&["EVAL_RO", "return 1", "0"]);
+    client.ask(&["EVAL_RO", "return redis.call('get', 'a')", "0"]);
     let mut names = |kind: &str| {
         let entries = client.run(&format!("SLOWLOG GET -1 {kind}"));
         let name = |entry: &Reply| entry.items()[3].items()[0].text();

@@ -44,6 +44,8 @@ pub(crate) struct Stopwatch {
     mark: Instant,
     /// The commands that have run since the last clock reading.
     unsettled: Vec<usize>,
+    /// Set if the last of them is a script: when that began.
+    script_began: Option<Instant>,
 }
 
 impl Metrics {
@@ -121,18 +123,34 @@ impl Metrics {
         self.stopwatch.alone = alone;
     }
 
+    /// Notes that the current command is a script that has run since `began`. As in Redis, its time includes that of its calls.
+    #[inline]
+    pub(crate) fn end_script(&mut self, began: Instant) {
+        (self.stopwatch.alone, self.stopwatch.script_began) = (true, Some(began));
+    }
+
     /// Attributes the time since the last clock reading to the commands that have run. Returns the duration if there
-    /// was only one.
+    /// was only one, or if they are a script and its calls.
     pub(crate) fn settle_stopwatch(&mut self, env: &Env) -> Option<Duration> {
         let now = env.clock();
         let elapsed = now.saturating_since(self.stopwatch.mark);
         self.stopwatch.mark = now;
-        let count = self.stopwatch.unsettled.len();
+        let (count, script_began) = (
+            self.stopwatch.unsettled.len(),
+            self.stopwatch.script_began.take(),
+        );
         if count == 0 {
             return None;
         }
         let share = elapsed / count as u32;
         let mut unsettled = std::mem::take(&mut self.stopwatch.unsettled);
+        let mut took = (count == 1).then_some(elapsed);
+        if let Some(began) = script_began
+            && let Some(script) = unsettled.pop_if(|last| *last == self.stopwatch.current)
+        {
+            let whole = *took.insert(now.saturating_since(began));
+            self.count_duration(env, script, whole, 1);
+        }
         for alike in unsettled.chunk_by(|one, other| one == other) {
             let (index, times) = (alike[0] & !FURTHER_SHARE, alike.len() as u64);
             if index == alike[0] {
@@ -144,7 +162,7 @@ impl Metrics {
         }
         unsettled.clear();
         self.stopwatch.unsettled = unsettled;
-        (count == 1).then_some(elapsed)
+        took
     }
 
     /// Records `times` calls of a command that took `share` each, wherever they ran.

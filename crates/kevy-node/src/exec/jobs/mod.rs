@@ -44,6 +44,7 @@ impl Shard {
         if waits {
             self.stores.release();
             session.state = State::Parked;
+            session.client.last_command = self.commands.all()[found.index].full_name;
         }
         waits
     }

@@ -51,6 +51,7 @@ impl Shard {
         unit.selection = selection;
         if command.kind().is_script() {
             self.note_script_time(args, began);
+            self.metrics.end_script(began);
         }
 
         if let Err(error) = ran {
