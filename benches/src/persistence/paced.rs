@@ -284,6 +284,29 @@ impl Line {
         Ok(())
     }
 
+    /// Sends a request, and skips its reply without parsing it, which leaves the cores to the server.
+    pub(super) fn ask_and_skip(&mut self, words: &[&str]) -> Result<(), Error> {
+        const END: &[u8] = b"the end\r\n";
+        let mut requests = encode(words.iter().map(|word| word.as_bytes()));
+        requests.extend(encode([&b"ECHO"[..], b"the end"].into_iter()));
+        self.stream
+            .write_all(&requests)
+            .doing(|| "send requests".to_owned())?;
+        let mut last = Vec::new();
+        while !last.ends_with(END) {
+            let read = self.stream.read(&mut self.buffer);
+            let bytes = &self.buffer[..read.doing(|| "wait for replies".to_owned())?];
+            if bytes.is_empty() {
+                return Err(ended());
+            } else if last.is_empty() && bytes[0] == b'-' {
+                return Err(Error::Reply(String::from_utf8_lossy(bytes).into()));
+            }
+            last.drain(..last.len().saturating_sub(END.len()));
+            last.extend(&bytes[bytes.len().saturating_sub(END.len())..]);
+        }
+        Ok(())
+    }
+
     /// Waits for replies, all of which must be `wanted`, and calls `each` for each of them; false at the end.
     fn receive(&mut self, wanted: Reply<'_>, mut each: impl FnMut()) -> Result<bool, Error> {
         let length = self

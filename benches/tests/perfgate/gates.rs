@@ -51,8 +51,8 @@ fn sustained_reports_four_rows_for_each_size_and_gates_the_rates() {
 
 #[test]
 fn tail_reports_and_gates_a_row_for_each_job() {
-    let args = "--tail --rounds 1 --tail-keys 100 --tail-ms 100 --tail-ceiling 0";
+    let args = "--tail --rounds 1 --tail-keys 100 --tail-elements 100 --tail-ms 100 --tail-ceiling 0 --tail-slow-ceiling 0";
     let (table, errors) = missed_gate("--appendonly yes --repl-diskless-sync-delay 0", args);
-    assert_eq!(errors.matches("above 0").count(), 3, "{errors}");
-    assert_eq!(cells(&table).len(), 4, "{table}");
+    assert_eq!(errors.matches("above 0").count(), 11, "{errors}");
+    assert_eq!(cells(&table).len(), 14, "{table}");
 }
