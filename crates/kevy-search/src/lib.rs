@@ -10,6 +10,8 @@
 //! 4. Each index [loads](Index::load) the fields of its part. The shard must not change between steps 2 and 4.
 //! 5. [`Request::merge`] combines the parts into an [`Answer`].
 //!
+//! Only [`Index::read_step`] needs the documents if step 2 is [`Index::find`], so that the rest can run on a clone of the index.
+//!
 //! Scores use the statistics of all shards, and ties are ordered by key. So an answer does not depend on how
 //! the keys are divided, except for the neighbours that an HNSW graph misses.
 #![forbid(unsafe_code)]
@@ -38,7 +40,8 @@ pub use answer::Answer;
 pub use content::{Content, Env, Hash, Source};
 pub use cursors::Cursors;
 pub use definition::{Definition, INDEX_EXISTS, KeyType, Summary, unknown_index};
-pub use index::{GraphCursor, Index, Scorer, Statistics};
+pub use index::{Compaction, GraphCursor, Index, Scorer, Statistics};
+pub use limits::TIMEOUT;
 pub use request::{Defaults, Part, Request};
 
 type Result<T, E = kevy_proto::resp::ErrorReply> = std::result::Result<T, E>;

@@ -31,6 +31,8 @@ pub(crate) const MAX_ROW_BYTES: usize = 512 << 20;
 pub(crate) const MAX_CURSORS: usize = 1024;
 pub(crate) const MAX_CURSOR_IDLE_MS: u64 = 300_000;
 
+pub const TIMEOUT: ErrorReply = ErrorReply::text("Timeout limit was reached");
+
 /// The steps between two readings of the clock. A step is about one document or term visited.
 const STEPS_PER_READING: usize = 4096;
 
@@ -60,6 +62,16 @@ impl<'a> Meter<'a> {
         }
     }
 
+    /// Continues the count of an earlier step, which has allocated `bytes`.
+    pub(crate) fn after(self, bytes: usize) -> Self {
+        self.bytes.set(bytes);
+        self
+    }
+
+    pub(crate) fn bytes(&self) -> usize {
+        self.bytes.get()
+    }
+
     pub(crate) fn without_timeout() -> Self {
         Self::new(&|| false)
     }
@@ -70,7 +82,7 @@ impl<'a> Meter<'a> {
         if self.steps.get() >= STEPS_PER_READING {
             self.steps.set(0);
             if (self.is_late)() {
-                return Err(ErrorReply::text("Timeout limit was reached"));
+                return Err(TIMEOUT);
             }
         }
         Ok(())

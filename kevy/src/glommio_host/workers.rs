@@ -3,6 +3,7 @@
 use super::mesh::Bell;
 use super::priority::give_way_to_shards;
 use super::syncer::leave_core_of_shard;
+use kevy_engine::search::Chore;
 use kevy_node::internal::{Task, Worker};
 use std::collections::VecDeque;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
@@ -71,7 +72,7 @@ impl Workers {
     fn work(&self) {
         leave_core_of_shard();
         give_way_to_shards();
-        let mut worker = Worker::default();
+        let mut worker = Worker::with_threads(run_in_parallel);
         while let Some((task, bell)) = self.next_task() {
             task.run(&mut worker);
             bell.end_task();
@@ -91,4 +92,19 @@ impl Workers {
         state.threads -= usize::from(next.is_none());
         next
     }
+}
+
+/// Runs all chores on the calling worker and up to `threads - 1` further threads, which inherit its priority.
+fn run_in_parallel(threads: usize, chores: Vec<Chore<'_>>) {
+    let (threads, chores) = (threads.min(chores.len()), Mutex::new(chores.into_iter()));
+    let next = || chores.lock().unwrap_or_else(PoisonError::into_inner).next();
+    let work = || std::iter::from_fn(next).for_each(|chore| chore());
+    std::thread::scope(|scope| {
+        for _ in 1..threads {
+            // If the system refuses a thread, the others do its share.
+            let builder = std::thread::Builder::new().name("job".into());
+            _ = builder.spawn_scoped(scope, work);
+        }
+        work();
+    });
 }

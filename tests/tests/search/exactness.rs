@@ -1,12 +1,25 @@
 //! Queries among transactions, scripts and other clients.
 
 use super::{found, info_number, keys_in, pipeline, run_all};
+use kevy_tests::connection::{Connection, request};
+use kevy_tests::process::poll;
 use kevy_tests::reply::Reply;
 use kevy_tests::server::Spec;
 
 #[test]
 fn a_query_sees_all_of_a_transaction_or_none_and_scores_that_state() {
+    query_among_transactions(1000);
+}
+
+#[test]
+fn a_query_that_is_a_job_sees_all_of_a_transaction_or_none() {
+    query_among_transactions(0);
+}
+
+fn query_among_transactions(job_slower_than: u32) {
     let server = Spec::spread(4).durable().start();
+    let setting = format!("CONFIG SET job-slower-than {job_slower_than}");
+    run_all(&mut server.connect(), &[setting]);
     // A transaction makes all documents short or all long, which changes the mean length that their scores depend on.
     let transaction = |round: usize| {
         let text = ["tea", "tea~tea~pot~cup~lid"][round % 2];
@@ -52,10 +65,14 @@ fn a_query_sees_all_of_a_transaction_or_none_and_scores_that_state() {
 }
 
 #[test]
-fn replies_do_not_depend_on_the_shard_count() {
-    let replies = [1, 4].map(|shards| {
+fn replies_depend_neither_on_the_shard_count_nor_on_jobs() {
+    let replies = [(1, -1), (4, -1), (1, 0), (4, 0), (4, 1)].map(|(shards, micros)| {
         let server = Spec::threads(shards).start();
         let mut client = server.connect();
+        run_all(
+            &mut client,
+            &[format!("CONFIG SET job-slower-than {micros}")],
+        );
         let write = |key: usize| {
             format!(
                 "HSET d:{key} kind k{} text {}{}",
@@ -72,11 +89,53 @@ fn replies_do_not_depend_on_the_shard_count() {
             "FT.AGGREGATE i tea GROUPBY 1 @kind REDUCE COUNT 0 SORTBY 1 @kind",
             "FT.AGGREGATE i * LOAD 1 @kind APPLY @kind+1 AS failure",
             "FT.TAGVALS i kind",
+            "FT.SEARCH i * SORTBY text LIMIT 40 3",
+            "FT.AGGREGATE i * LOAD 1 @__key SORTBY 1 @__key MAX 50 WITHCURSOR",
+            "MULTI",
+            "FT.SEARCH i @kind:{k1} LIMIT 0 100",
+            "HSET d:1 kind k2",
+            "FT.SEARCH i @kind:{k1} LIMIT 0 100",
+            "FLUSHALL",
+            "EXEC",
         ];
-        pipeline(&mut client, &lines)
+        let replies = pipeline(&mut client, &lines);
+        assert_eq!(info_number(&mut client, "total_jobs") > 0, micros >= 0);
+        replies
     });
     assert_eq!(replies[0][1].items()[0], Reply::Integer(96));
-    assert_eq!(replies[0], replies[1]);
+    for other in &replies[1..] {
+        assert_eq!(&replies[0], other);
+    }
+}
+
+#[test]
+fn a_long_query_delays_neither_writes_nor_short_queries_and_ends_with_its_client() {
+    for shards in [1, 2] {
+        let server = Spec::threads(shards).start();
+        let (client, slow) = (&mut server.connect(), &mut server.connect());
+        run_all(
+            client,
+            &[
+                "FT.CREATE i SCHEMA text TEXT",
+                "EVAL for~n=1,20000~do~redis.call('HSET',n,'text','word'..n)~end 0",
+            ],
+        );
+        let id = slow.run("CLIENT ID").integer();
+        // Each of these words is compared with every term, which takes minutes in all.
+        let words: Vec<_> = (0..40_000).map(|n| format!("%%%term{n}%%%")).collect();
+        let query = ["FT.SEARCH", "i", &words.join("|"), "TIMEOUT", "0"];
+        slow.send(&request(&query)).expect("the server reads");
+        let await_jobs = |client: &mut Connection, count| {
+            poll(|| (info_number(client, "jobs_running") == count).then_some(()))
+                .expect("the job starts, and later ends");
+        };
+        await_jobs(client, 1);
+        run_all(client, &["HSET 7 text changed", "DEL 8"]);
+        assert_eq!(found(client, "i changed|word7|word8|word9"), ["7", "9"]);
+        run_all(client, &[format!("CLIENT KILL ID {id}")]);
+        await_jobs(client, 0);
+        assert_eq!(found(client, "i changed|word7|word8|word9"), ["7", "9"]);
+    }
 }
 
 #[test]
@@ -271,7 +330,6 @@ fn vectors_that_expire_together_leave_their_graph_in_several_steps() {
             "EVAL for~n=1000,1099~do~redis.call('HSET',n,'v',n);redis.call('PEXPIRE',n,1)~end 0",
         ],
     );
-    kevy_tests::process::poll(|| (info_number(client, "expired_keys") == 100).then_some(()))
-        .expect("the keys expire");
+    poll(|| (info_number(client, "expired_keys") == 100).then_some(())).expect("the keys expire");
     assert!(info_number(client, "expired_time_cap_reached_count") >= 10);
 }

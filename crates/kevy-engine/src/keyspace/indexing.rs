@@ -7,13 +7,15 @@ use super::{Entry, Keyspace};
 use crate::search::{Catalog, needed_index};
 use crate::{Command, Effects};
 use alloc::boxed::Box;
-use alloc::collections::BTreeSet;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::ToString;
+use alloc::sync::{Arc, Weak};
 use alloc::vec::Vec;
 use core::cell::RefCell;
 use core::mem::take;
 use kevy_proto::log::GRAPH;
 use kevy_proto::resp::{Args, RequestBuffer};
+use kevy_search::Index;
 
 /// Converts microseconds spent updating vector indexes (HNSW graphs) into bytes of estimated replay cost. A restart
 /// must repeat the updates made since the last snapshot, so they make the next snapshot due sooner. At this rate, one
@@ -23,6 +25,8 @@ const READ_BYTES_PER_GRAPH_WORK: u64 = 512;
 const EXPIRY_GRAPH_WORK: usize = 1000;
 /// How many keys active expiry removes between two checks of the `EXPIRY_GRAPH_WORK` limit.
 const EXPIRED_PER_CHECK: usize = 8;
+/// The assumed size of a document that was kept for a query. It only decides whether they are freed in the background.
+const ORIGINAL_BYTES: usize = 1024;
 
 #[derive(Debug, Default)]
 pub(super) struct Indexing {
@@ -30,6 +34,16 @@ pub(super) struct Indexing {
     catalog: Option<Box<Catalog>>,
     bytes: usize,
     graph_work: usize,
+    readers: Vec<Reader>,
+}
+
+/// A [running query](crate::search::Search), which must see the documents as they were when it cloned its index.
+#[derive(Debug)]
+struct Reader {
+    /// The query has ended once its clone is gone.
+    index: Weak<Index>,
+    /// What the indexed keys held, for those that have changed since.
+    originals: BTreeMap<Vec<u8>, Arc<Entry>>,
 }
 
 #[doc(hidden)]
@@ -63,9 +77,19 @@ impl Keyspace {
         }
     }
 
-    /// Takes one bounded step of building an index. Returns false if all were built.
+    /// Takes one bounded step of building an index, or of merging its layers. Returns false if nothing was left to do.
     pub fn continue_indexing(&mut self) -> bool {
-        self.has_indexes() && self.with_catalog(Catalog::advance_any)
+        self.forget_ended_readers();
+        self.has_indexes()
+            && self.with_catalog(|catalog, keyspace| {
+                catalog.advance_any(keyspace) || catalog.compact_any(keyspace)
+            })
+    }
+
+    /// Whether a long query of this index should wait until running ones have ended, because they keep too many versions of it.
+    pub fn is_index_crowded(&mut self, name: &[u8]) -> bool {
+        self.has_indexes()
+            && self.with_catalog(|catalog, keyspace| catalog.is_crowded(name, keyspace))
     }
 
     /// Whether a request would fail because its index is still being built.
@@ -155,22 +179,75 @@ impl Keyspace {
     }
 
     fn put_catalog(&mut self, mut catalog: Option<Box<Catalog>>) {
-        catalog.take_if(|catalog| catalog.is_empty());
+        if catalog.take_if(|catalog| catalog.is_empty()).is_some() {
+            self.keep_all_originals();
+        }
         let work = catalog.as_deref_mut().map_or(0, Catalog::take_graph_work);
         self.deriving
             .add_read_bytes(work as u64 * READ_BYTES_PER_GRAPH_WORK);
-        self.indexing = Indexing {
-            bytes: catalog.as_deref().map_or(0, Catalog::bytes),
-            graph_work: self.indexing.graph_work.saturating_add(work),
-            catalog,
-        };
+        let indexing = &mut self.indexing;
+        indexing.bytes = catalog.as_deref().map_or(0, Catalog::bytes);
+        indexing.graph_work = indexing.graph_work.saturating_add(work);
+        indexing.catalog = catalog;
     }
 
     fn replace_catalog(&mut self, catalog: Option<Box<Catalog>>) {
         if let Some(former) = self.indexing.catalog.take() {
+            self.keep_all_originals();
             self.free_lazily(former, self.indexing.bytes);
         }
         self.put_catalog(catalog);
+    }
+
+    /// Keeps each document of `index` as it is now, until that clone is dropped.
+    pub(crate) fn keep_originals_for(&mut self, index: &Arc<Index>) {
+        self.forget_ended_readers();
+        self.indexing.readers.push(Reader {
+            index: Arc::downgrade(index),
+            originals: BTreeMap::new(),
+        });
+    }
+
+    /// What the documents of `index` held when it was cloned, for those that have changed since.
+    pub(crate) fn originals_for(
+        &self,
+        index: &Arc<Index>,
+    ) -> Option<&BTreeMap<Vec<u8>, Arc<Entry>>> {
+        let mut readers = self.indexing.readers.iter();
+        let reader = readers.find(|reader| reader.index.as_ptr() == Arc::as_ptr(index));
+        reader.map(|reader| &reader.originals)
+    }
+
+    fn forget_ended_readers(&mut self) {
+        let has_ended = |reader: &Reader| reader.index.strong_count() == 0;
+        while let Some(at) = self.indexing.readers.iter().position(has_ended) {
+            let originals = self.indexing.readers.swap_remove(at).originals;
+            let bytes = originals.len() * ORIGINAL_BYTES;
+            self.free_lazily(originals, bytes);
+        }
+    }
+
+    /// Gives running queries all their documents, because keys are about to change without notice: by a flush, or with no index left.
+    pub(super) fn keep_all_originals(&mut self) {
+        let mut readers = take(&mut self.indexing.readers);
+        for Reader { index, originals } in &mut readers {
+            let Some(index) = index.upgrade() else {
+                continue;
+            };
+            if originals.len() == index.len() {
+                continue;
+            }
+            self.in_database(0, |keyspace| {
+                for key in index.keys() {
+                    if !originals.contains_key(key)
+                        && let Some(entry) = keyspace.held_mut(key)
+                    {
+                        originals.insert(key.to_vec(), Arc::new(entry.share_or_copy()));
+                    }
+                }
+            });
+        }
+        self.indexing.readers = readers;
     }
 
     /// Builds all indexes anew, because all keys of database 0 were replaced.
@@ -226,6 +303,23 @@ impl Indexing {
     pub(super) fn note_change(&mut self, database: u32, entry: &Entry) {
         if let Some(catalog) = self.catalog.as_mut().filter(|_| database == 0) {
             catalog.note_change(entry);
+            if !self.readers.is_empty() {
+                self.keep_original(entry);
+            }
+        }
+    }
+
+    /// Copies `entry` for the running queries that have not seen its key change yet.
+    #[inline(never)]
+    fn keep_original(&mut self, entry: &Entry) {
+        let (key, mut copy) = (entry.key(), None);
+        for Reader { index, originals } in &mut self.readers {
+            if index.upgrade().is_some_and(|index| index.contains(key))
+                && !originals.contains_key(key)
+            {
+                let copy = copy.get_or_insert_with(|| Arc::new(entry.clone()));
+                originals.insert(key.to_vec(), Arc::clone(copy));
+            }
         }
     }
 }

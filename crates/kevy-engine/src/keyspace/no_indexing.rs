@@ -47,6 +47,8 @@ impl Keyspace {
 
     pub fn restore_graphs(&mut self, _: Args<'_>) {}
 
+    pub(super) fn keep_all_originals(&mut self) {}
+
     pub(super) fn reset_indexes(&mut self) {}
 
     pub(super) fn adopt_indexes(&mut self, _: &mut Self) {}

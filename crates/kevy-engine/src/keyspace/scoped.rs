@@ -203,6 +203,8 @@ impl Keyspace {
         if self.tables_of(0).all(|table| whole.contains(&table.id)) {
             return self.reset_indexes();
         }
+        // A key that enters must not be taken for the original of one with the same name.
+        self.keep_all_originals();
         for id in whole {
             self.in_table(
                 id,

@@ -2,7 +2,7 @@
 
 use super::dictionaries::Dictionaries;
 use super::documents::{Documents, is_document};
-use super::maintained::Maintained;
+use super::maintained::{MOVE_WORK, Maintained, STEP_WORK};
 use crate::Keyspace;
 use crate::keyspace::Entry;
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -187,6 +187,19 @@ impl Catalog {
         for index in self.indexes.values_mut().filter(|index| index.follows(key)) {
             index.update(key, documents);
         }
+    }
+
+    /// Takes one step of merging the layers of an index. Returns false if none has any to merge.
+    pub(crate) fn compact_any(&mut self, keyspace: &Keyspace) -> bool {
+        (self.indexes.values_mut()).any(|index| index.compact(keyspace, STEP_WORK / 4))
+    }
+
+    /// Whether the index `name` has too many layers for a further long query. It merges a little of them first.
+    pub(crate) fn is_crowded(&mut self, name: &[u8], keyspace: &Keyspace) -> bool {
+        self.get_mut(name).is_some_and(|index| {
+            index.compact(keyspace, 4 * MOVE_WORK);
+            index.index().is_crowded()
+        })
     }
 
     pub(crate) fn is_building(&self, name: &[u8]) -> bool {

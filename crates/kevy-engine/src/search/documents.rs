@@ -4,6 +4,9 @@ use crate::Keyspace;
 use crate::keyspace::{Entry, HIDDEN_AT};
 use crate::value::Hash;
 use alloc::borrow::Cow;
+use alloc::collections::BTreeMap;
+use alloc::sync::Arc;
+use alloc::vec::Vec;
 use kevy_json::Document;
 use kevy_search::{Content, Source};
 
@@ -13,6 +16,13 @@ pub(super) struct Documents<'a> {
     pub(super) keyspace: &'a Keyspace,
     /// Hash fields whose deadline lies before this time are left out.
     pub(super) now_ms: i64,
+}
+
+/// The documents as they were when an index was cloned.
+pub(super) struct Originals<'a> {
+    /// What the keys that have changed since then held.
+    pub(super) changed: &'a BTreeMap<Vec<u8>, Arc<Entry>>,
+    pub(super) documents: Documents<'a>,
 }
 
 struct Fields<'a> {
@@ -60,6 +70,15 @@ impl Source for Documents<'_> {
     fn read(&self, key: &[u8], visit: &mut dyn FnMut(Content<'_>)) {
         if let Some(entry) = self.keyspace.held(key) {
             self.visit(entry, visit);
+        }
+    }
+}
+
+impl Source for Originals<'_> {
+    fn read(&self, key: &[u8], visit: &mut dyn FnMut(Content<'_>)) {
+        match self.changed.get(key) {
+            Some(entry) => _ = self.documents.visit(entry, visit),
+            None => self.documents.read(key, visit),
         }
     }
 }

@@ -7,10 +7,12 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::mem::{replace, take};
 use core::ops::ControlFlow;
-use kevy_search::{Definition, GraphCursor, Index};
+use kevy_search::{Compaction, Definition, GraphCursor, Index};
 
 /// One step of building an index ends after this many microseconds, as `Index::put` estimates them.
-const STEP_WORK: usize = 1000;
+pub(super) const STEP_WORK: usize = 1000;
+/// About how many microseconds it takes to move a document between layers, apart from its vectors.
+pub(super) const MOVE_WORK: usize = 10;
 /// The most keys that one step looks at.
 const STEP_KEYS: usize = 256;
 /// About how much of its graphs an index writes in one step of a snapshot.
@@ -119,6 +121,21 @@ impl Maintained {
 
     pub(super) fn take_graph_work(&mut self) -> usize {
         take(&mut self.graph_work)
+    }
+
+    /// Merges the layers that running queries have caused, for about `most_work` microseconds. Returns whether there may be more to do.
+    pub(super) fn compact(&mut self, keyspace: &Keyspace, most_work: usize) -> bool {
+        let mut work = 0;
+        while work < most_work {
+            let before = self.graph_work;
+            match self.index.compact() {
+                Compaction::Finished => return false,
+                Compaction::Advanced => self.update_counters(),
+                Compaction::Needs(key) => self.update(&key, Documents::timeless(keyspace)),
+            }
+            work += MOVE_WORK + (self.graph_work - before);
+        }
+        true
     }
 
     /// Takes one step of the build, if it is not done.

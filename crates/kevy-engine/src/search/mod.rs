@@ -5,6 +5,7 @@
 //! * `rows` declares the commands, `define` has those that change definitions, and `read` the others;
 //! * `catalog` holds one keyspace's indexes and `dictionaries`, and `maintained` builds one index and keeps it current;
 //! * `documents` shows keys to an index, and `query` runs a query in phases that the server can spread over cores;
+//! * `running` runs a query on clones of the indexes, while their keyspaces go on changing;
 //! * `redis_rdb` reads the index definitions in Redis's RDB files.
 
 mod catalog;
@@ -16,6 +17,7 @@ mod query;
 mod read;
 mod redis_rdb;
 mod rows;
+mod running;
 
 pub use crate::index_requests::{RDB_FIELD, decode, encode, from_redis, is_redis_module, merge};
 pub(crate) use catalog::Catalog;
@@ -24,6 +26,7 @@ pub use query::Query;
 pub(crate) use read::{execute, needed_index};
 pub(crate) use redis_rdb::definitions_in;
 pub(crate) use rows::COMMANDS;
+pub use running::{Chore, Search, run_in_turn};
 
 /// The Redis module whose behaviour kevy follows, as `MODULE LIST` shows it.
 pub const MODULE: crate::types::Module = crate::types::Module {

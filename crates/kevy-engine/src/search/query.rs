@@ -9,9 +9,7 @@ use alloc::vec::Vec;
 use core::time::Duration;
 use kevy_proto::resp::{Args, Encoder, ErrorReply};
 use kevy_proto::time::{Instant, UnixMillis};
-use kevy_search::{
-    Answer, Defaults, Definition, Env, Index, Request, Scorer, Statistics, unknown_index,
-};
+use kevy_search::{Defaults, Definition, Env, Index, Request, Scorer, Statistics, unknown_index};
 
 /// The largest offset of `LIMIT` at which the shards search in parallel. Each then also reads the documents that the offset skips,
 /// since it cannot know which of its hits are on the page.
@@ -21,9 +19,9 @@ const MOST_SKIPPED_IN_PARALLEL: usize = 256;
 #[derive(Debug)]
 pub struct Query {
     /// The name or alias that the request gives.
-    name: Vec<u8>,
+    pub(super) name: Vec<u8>,
     definition: Arc<Definition>,
-    request: Request,
+    pub(super) request: Request,
     /// The counts of words over all shards, which make scores independent of the number of shards.
     statistics: Statistics,
     /// When `statistics` were counted. The search uses the same time, so that the same keys count as expired.
@@ -77,14 +75,9 @@ impl Query {
         })
     }
 
-    /// Whether the query may use [`Query::search`] and [`Query::reply`]. Otherwise it must run with all shards locked.
+    /// Whether the query may use [`Query::search`] and [`Query::reply`]. Otherwise it must be a [`Search`](super::Search).
     pub fn runs_in_parallel(&self) -> bool {
-        !self.wants_cursor() && self.request.offset() <= MOST_SKIPPED_IN_PARALLEL
-    }
-
-    /// Whether the reply opens a cursor, which [`Query::reply`] cannot do.
-    pub(super) fn wants_cursor(&self) -> bool {
-        self.request.wants_cursor()
+        !self.request.wants_cursor() && self.request.offset() <= MOST_SKIPPED_IN_PARALLEL
     }
 
     /// Whether the query computes scores. The caller must then call [`Query::add_statistics`] for every shard, and allow no write until
@@ -96,14 +89,15 @@ impl Query {
     /// Counts the query's words in one shard.
     ///
     /// # Errors
-    /// If the query exceeds a limit.
+    /// If the query exceeds a limit, or `must_stop` returns true.
     pub fn add_statistics(
         &mut self,
         keyspace: &mut Keyspace,
         now: UnixMillis,
+        must_stop: &dyn Fn() -> bool,
     ) -> Result<(), ErrorReply> {
         let mut statistics = core::mem::take(&mut self.statistics);
-        self.with_index(keyspace, now, |index, env| {
+        self.with_index(keyspace, now, must_stop, |index, env| {
             index.add_statistics(&self.request, env, &mut statistics)
         })?;
         (self.statistics, self.counted_at) = (statistics, Some(now));
@@ -113,39 +107,17 @@ impl Query {
     /// Finds one shard's hits, with the fields that the reply needs.
     ///
     /// # Errors
-    /// If the query exceeds a limit.
-    pub fn search(&self, keyspace: &mut Keyspace, now: UnixMillis) -> Result<Hits, ErrorReply> {
-        self.with_index(keyspace, self.counted_at.unwrap_or(now), |index, env| {
+    /// If the query exceeds a limit, or `must_stop` returns true.
+    pub fn search(
+        &self,
+        keyspace: &mut Keyspace,
+        now: UnixMillis,
+        must_stop: &dyn Fn() -> bool,
+    ) -> Result<Hits, ErrorReply> {
+        let now = self.counted_at.unwrap_or(now);
+        self.with_index(keyspace, now, must_stop, |index, env| {
             let mut hits = index.search(&self.request, &self.statistics, env)?;
             index.load(&self.request, &mut hits, env).map(|()| hits)
-        })
-    }
-
-    /// Finds one shard's hits, without their fields. The shard must stay locked until [`Query::load`].
-    pub(super) fn find(
-        &self,
-        keyspace: &mut Keyspace,
-        now: UnixMillis,
-    ) -> Result<Hits, ErrorReply> {
-        self.with_index(keyspace, now, |index, env| {
-            index.search(&self.request, &self.statistics, env)
-        })
-    }
-
-    /// Drops the hits of all shards that are not on the requested page.
-    pub(super) fn trim(&self, hits: &mut [Hits]) {
-        self.request.trim(hits);
-    }
-
-    /// Reads the fields that the reply needs for one shard's hits.
-    pub(super) fn load(
-        &self,
-        keyspace: &mut Keyspace,
-        hits: &mut Hits,
-        now: UnixMillis,
-    ) -> Result<(), ErrorReply> {
-        self.with_index(keyspace, now, |index, env| {
-            index.load(&self.request, hits, env)
         })
     }
 
@@ -154,15 +126,12 @@ impl Query {
     /// # Errors
     /// If the query exceeds a limit, or an expression fails. Nothing is written then.
     pub fn reply(&self, hits: Vec<Hits>, reply: &mut Encoder<'_>) -> Result<(), ErrorReply> {
-        debug_assert!(!self.wants_cursor());
-        self.merge(hits).map(|answer| answer.write(reply))
+        debug_assert!(!self.request.wants_cursor());
+        let answer = self.request.merge(hits, &|| self.is_late());
+        answer.map(|answer| answer.write(reply))
     }
 
-    pub(super) fn merge(&self, hits: Vec<Hits>) -> Result<Answer, ErrorReply> {
-        self.request.merge(hits, &|| self.is_late())
-    }
-
-    fn is_late(&self) -> bool {
+    pub(super) fn is_late(&self) -> bool {
         let limit = Duration::from_millis(self.request.timeout_ms());
         !limit.is_zero()
             && self
@@ -174,6 +143,7 @@ impl Query {
         &self,
         keyspace: &mut Keyspace,
         now: UnixMillis,
+        must_stop: &dyn Fn() -> bool,
         read: impl FnOnce(&Index, &Env<'_>) -> R,
     ) -> R {
         debug_assert!(self.suits(keyspace));
@@ -185,7 +155,7 @@ impl Query {
                     keyspace,
                     now_ms: now.0,
                 },
-                is_late: &|| self.is_late(),
+                is_late: &|| self.is_late() || must_stop(),
             };
             read(
                 catalog

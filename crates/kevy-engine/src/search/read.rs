@@ -3,6 +3,7 @@
 use super::catalog::Catalog;
 use super::define::{UNKNOWN_INDEX, check_database};
 use super::query::Query;
+use super::running::{Search, run_in_turn};
 use crate::commands::is_option;
 use crate::executor::{QueryOptions, Ran, Request, Shards, run_everywhere};
 use crate::index_requests::deletes_documents;
@@ -125,26 +126,22 @@ impl Locked<'_> {
 
     fn answer(
         &mut self,
-        mut query: Query,
+        query: Query,
         now: UnixMillis,
         reply: &mut Encoder<'_>,
     ) -> Result<(), ErrorReply> {
-        if query.needs_statistics() {
-            (0..self.count())
-                .try_for_each(|shard| query.add_statistics(self.keyspace(shard), now))?;
+        let mut search = Search::new(query, now, reply.version());
+        let suits = (0..self.count()).all(|shard| search.add_shard(self.keyspace(shard)));
+        if !suits {
+            return Err(UNKNOWN_INDEX);
         }
-        let hits = (0..self.count()).map(|shard| query.find(self.keyspace(shard), now));
-        let mut hits = hits.collect::<Result<Vec<_>, _>>()?;
-        query.trim(&mut hits);
-        for (shard, hits) in (0..self.count()).zip(&mut hits) {
-            query.load(self.keyspace(shard), hits, now)?;
+        loop {
+            search.compute(&run_in_turn, &|| false);
+            let Some(shard) = search.shard_to_read() else {
+                return search.reply(reply);
+            };
+            search.read(self.keyspace(shard.0));
         }
-        if !query.wants_cursor() {
-            return query.reply(hits, reply);
-        }
-        let answer = query.merge(hits)?;
-        self.keyspace(0)
-            .with_catalog(|catalog, _| catalog.cursors().open(answer, now.0.unsigned_abs(), reply))
     }
 
     /// Fails if the index is still being built. It first advances the build once in each shard, which completes a small index.

@@ -66,8 +66,8 @@ pub(crate) struct Exec {
     verdict: admit::readiness::Verdict,
     renames: run::renames::Renames,
     dry_runs: crate::scripting::SideVm,
-    /// When a listing tries again, after a slow command has held its store.
-    listing_at: Option<kevy_proto::time::Instant>,
+    /// When the step of a job is tried again, after a slow command has held its store.
+    job_step_at: Option<kevy_proto::time::Instant>,
     upstream: run::upstream::Applier,
     /// The time spent in this event-loop iteration on replicating scopes to and from other members.
     member_time: std::time::Duration,

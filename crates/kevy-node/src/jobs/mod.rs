@@ -48,8 +48,8 @@ pub(crate) struct Jobs {
     has_workers: bool,
     inbox: Arc<Inbox>,
     stages: BTreeMap<Owner, Stage>,
-    /// The replies whose keys are still being listed, which the shard does itself. They take turns.
-    listings: VecDeque<(Owner, Reading)>,
+    /// The replies that need a store to go on: to list its keys, or to read its documents. The shard does that itself, in turns.
+    in_steps: VecDeque<(Owner, Reading)>,
     /// The tasks that the host has not taken yet.
     tasks: VecDeque<Task>,
 }
@@ -60,7 +60,7 @@ pub(crate) enum Stage {
     Waiting,
     /// The request may start its job.
     Admitted,
-    Reading,
+    Reading(Arc<Signals>),
     Speculating(Arc<Signals>),
     Computed(Box<Speculation>),
 }
@@ -145,22 +145,23 @@ impl Jobs {
 
     pub(crate) fn start_reading(&mut self, env: &Env, owner: Owner, reading: Reading) {
         self.begin(env, owner, reading.shared_bytes(), None);
-        self.stages.insert(owner, Stage::Reading);
+        let signals = Arc::clone(&reading.signals);
+        self.stages.insert(owner, Stage::Reading(signals));
         self.continue_reading(env, owner, reading);
     }
 
-    /// Takes the reply whose listing is next to advance. The caller must pass it on to [`Jobs::continue_reading`].
-    pub(crate) fn poll_listing(&mut self) -> Option<(Owner, Reading)> {
-        self.listings.pop_front()
+    /// Takes the reply whose step is next. The caller must pass it on to [`Jobs::continue_reading`].
+    pub(crate) fn poll_step(&mut self) -> Option<(Owner, Reading)> {
+        self.in_steps.pop_front()
     }
 
-    pub(crate) fn has_listings(&self) -> bool {
-        !self.listings.is_empty()
+    pub(crate) fn has_steps(&self) -> bool {
+        !self.in_steps.is_empty()
     }
 
     pub(crate) fn continue_reading(&mut self, env: &Env, owner: Owner, mut reading: Reading) {
-        if reading.open_listing().is_some() {
-            self.listings.push_back((owner, reading));
+        if reading.next_step().is_some() {
+            self.in_steps.push_back((owner, reading));
         } else {
             self.hand_over(env, owner, Work::Read(reading));
         }
@@ -210,6 +211,7 @@ impl Jobs {
                 }
                 // The request was withdrawn after another shard had admitted it.
                 (News::Admitted, _) => {}
+                (News::NeedsStore(reading), _) => self.continue_reading(env, owner, reading),
                 (News::Read(completed), _) => {
                     self.end(env, owner);
                     return Some(Event::Read(owner, completed));
@@ -231,7 +233,10 @@ impl Jobs {
         let stage = self.stages.get_mut(&owner)?;
         match std::mem::replace(stage, Stage::Admitted) {
             Stage::Computed(speculation) => Some(speculation),
-            other @ (Stage::Waiting | Stage::Admitted | Stage::Reading | Stage::Speculating(_)) => {
+            other @ (Stage::Waiting
+            | Stage::Admitted
+            | Stage::Reading(_)
+            | Stage::Speculating(_)) => {
                 *stage = other;
                 None
             }
@@ -259,15 +264,8 @@ impl Jobs {
 
     /// Ends the owner's job, and returns its result if it has one. A job that is with a worker ends when that returns it.
     pub(crate) fn cancel(&mut self, env: &mut Env, owner: Owner) -> Option<Box<Speculation>> {
-        let listed = self.listings.iter().position(|(other, _)| *other == owner);
         match self.stages.get(&owner)? {
-            Stage::Speculating(signals) => signals.cancel(),
-            Stage::Reading => {
-                // A worker frees what the reply holds.
-                if let Some((_, reading)) = listed.and_then(|at| self.listings.remove(at)) {
-                    self.hand_over(env, owner, Work::Read(reading.abandoned()));
-                }
-            }
+            Stage::Reading(signals) | Stage::Speculating(signals) => signals.cancel(),
             Stage::Waiting | Stage::Admitted | Stage::Computed(_) => {
                 let result = self.take_result(owner);
                 self.end(env, owner);
@@ -297,7 +295,7 @@ impl Jobs {
     /// Panics if an invariant is broken.
     #[inline]
     pub(crate) fn check(&self) {
-        if self.is_idle() && self.listings.is_empty() {
+        if self.is_idle() && self.in_steps.is_empty() {
             return;
         }
         assert!(
@@ -308,17 +306,17 @@ impl Jobs {
             "an admitted request starts or leaves in the same turn"
         );
         assert!(
-            (self.listings.iter())
-                .all(|(owner, _)| matches!(self.stage(*owner), Some(Stage::Reading)))
+            (self.in_steps.iter())
+                .all(|(owner, _)| matches!(self.stage(*owner), Some(Stage::Reading(_))))
         );
     }
 }
 
 impl Drop for Jobs {
-    /// Stops the scripts of a shard that ends, since its process may go on with new shards.
+    /// Stops the scripts and queries of a shard that ends, since its process may go on with new shards.
     fn drop(&mut self) {
         for stage in self.stages.values() {
-            if let Stage::Speculating(signals) = stage {
+            if let Stage::Reading(signals) | Stage::Speculating(signals) = stage {
                 signals.cancel();
             }
         }

@@ -1,12 +1,14 @@
 //! Replies with gaps. Each gap belongs to a long read that has its place in the order of requests already, and that a worker fills in.
 
-use super::task::Clock;
+use super::task::{Clock, Signals, Worker};
 use bytes::BytesMut;
 use kevy_engine::keyspace::{Listing, Names, Scratch};
+use kevy_engine::search::Search;
 use kevy_engine::{Command, Context, Effects};
 use kevy_proto::ids::ShardId;
 use kevy_proto::resp::{Attachment, Encoder, ErrorReply, RequestBuffer, RespVersion};
 use kevy_proto::time::Now;
+use std::sync::Arc;
 use std::time::Duration;
 
 const REPLACED: ErrorReply =
@@ -38,6 +40,8 @@ pub(crate) struct Call {
 pub(crate) enum Source {
     Values(&'static Command, Box<Scratch>, Now),
     Names(NameList),
+    /// A query, with the number of threads that it may use.
+    Search(Box<Search>, usize),
 }
 
 /// The keys that `KEYS` or `SCAN` has found so far.
@@ -64,6 +68,7 @@ pub(crate) struct Reading {
     pub(crate) reads: Vec<Read>,
     /// The client's output limit.
     pub(crate) limit_bytes: usize,
+    pub(crate) signals: Arc<Signals>,
 }
 
 /// A [`Reading`] without gaps.
@@ -79,26 +84,36 @@ impl Reading {
     pub(super) fn shared_bytes(&self) -> usize {
         let of_read = |read: &Read| match &read.source {
             Source::Values(_, scratch, _) => scratch.shared_bytes(),
-            Source::Names(_) => 0,
+            Source::Names(_) | Source::Search(..) => 0,
         };
         self.reads.iter().map(of_read).sum()
     }
 
-    /// The first listing that is not finished, with the time that it has taken so far.
-    pub(crate) fn open_listing(&mut self) -> Option<(&mut NameList, &mut Duration)> {
-        self.reads
-            .iter_mut()
-            .find_map(|read| match &mut read.source {
-                Source::Names(list) if !list.stores.is_empty() => Some((list, &mut read.call.took)),
-                Source::Names(_) | Source::Values(..) => None,
-            })
+    /// The first read that cannot go on without a store, and that store. Its shard must then take a step of it.
+    pub(crate) fn next_step(&mut self) -> Option<(&mut Read, ShardId)> {
+        if self.signals.is_cancelled() {
+            return None;
+        }
+        self.reads.iter_mut().find_map(|read| {
+            let id = match &read.source {
+                Source::Names(list) => list.stores.last().copied(),
+                Source::Search(search, _) => search.shard_to_read(),
+                Source::Values(..) => None,
+            };
+            Some((read, id?))
+        })
     }
 
-    /// The same replies for a client that has gone. Nothing more is computed for them.
-    pub(super) fn abandoned(self) -> Self {
-        Self {
-            limit_bytes: 0,
-            ..self
+    /// Advances the queries until each has ended or needs a store.
+    pub(super) fn compute_searches(&mut self, worker: &Worker, clock: Clock) {
+        let is_cancelled = || self.signals.is_cancelled();
+        for read in &mut self.reads {
+            if let Source::Search(search, threads) = &mut read.source {
+                let compute = || {
+                    search.compute(&|chores| worker.run_chores(*threads, chores), &is_cancelled);
+                };
+                read.call.took += clock.time(compute).1;
+            }
         }
     }
 
@@ -114,7 +129,7 @@ impl Reading {
             out.extend_from_slice(&self.bytes[copied..end]);
             copied = end;
         };
-        let mut fits = self.limit_bytes > 0;
+        let mut fits = !self.signals.is_cancelled();
         for Read {
             offset,
             version,
@@ -157,6 +172,11 @@ impl Source {
                     context.run(command, request.args()),
                     context.reply.is_over_limit(),
                 )
+            }
+            Self::Search(search, _) => {
+                let result = search.reply(&mut reply);
+                let result = result.inspect_err(|error| reply.error(error));
+                (result, reply.is_over_limit())
             }
             Self::Names(NameList { parts: None, .. }) => {
                 reply.error(&REPLACED);
@@ -219,6 +239,7 @@ mod tests {
                 read(6, "BITCOUNT k"),
             ],
             limit_bytes,
+            signals: Arc::default(),
         }
     }
 

@@ -4,6 +4,7 @@ use super::Owner;
 use super::reading::{Completed, Reading};
 use super::speculation::Speculation;
 use crate::scripting::SideVm;
+use kevy_engine::search::{Chore, run_in_turn};
 use kevy_proto::time::Instant;
 use parking_lot::Mutex;
 use std::collections::VecDeque;
@@ -25,6 +26,24 @@ pub struct Task {
 #[derive(Debug, Default)]
 pub struct Worker {
     vm: SideVm,
+    run_in_parallel: Option<fn(usize, Vec<Chore<'_>>)>,
+}
+
+impl Worker {
+    /// A worker that spreads a query over several cores. The function runs all chores, on at most the given number of threads.
+    pub fn with_threads(run_in_parallel: fn(usize, Vec<Chore<'_>>)) -> Self {
+        Self {
+            vm: SideVm::default(),
+            run_in_parallel: Some(run_in_parallel),
+        }
+    }
+
+    pub(super) fn run_chores(&self, threads: usize, chores: Vec<Chore<'_>>) {
+        match self.run_in_parallel {
+            Some(run_in_parallel) => run_in_parallel(threads, chores),
+            None => run_in_turn(chores),
+        }
+    }
 }
 
 #[derive(Debug)]
@@ -64,7 +83,14 @@ impl Task {
     /// Does the work, and leaves the result for the shard.
     pub fn run(self, worker: &mut Worker) {
         let news = match self.work {
-            Work::Read(reading) => News::Read(reading.complete(self.clock)),
+            Work::Read(mut reading) => {
+                reading.compute_searches(worker, self.clock);
+                if reading.next_step().is_some() {
+                    News::NeedsStore(reading)
+                } else {
+                    News::Read(reading.complete(self.clock))
+                }
+            }
             Work::Speculate(mut speculation) => {
                 speculation.compute(&mut worker.vm, self.clock);
                 News::Computed(speculation)
@@ -77,6 +103,7 @@ impl Task {
 #[derive(Debug)]
 pub(super) enum News {
     Admitted,
+    NeedsStore(Reading),
     Read(Completed),
     Computed(Box<Speculation>),
 }
@@ -107,7 +134,7 @@ impl Inbox {
     }
 }
 
-/// The flags through which shards stop a script that a worker runs.
+/// The flags through which shards stop a script or a query that a worker runs.
 #[derive(Debug, Default)]
 pub(crate) struct Signals {
     of_function: bool,

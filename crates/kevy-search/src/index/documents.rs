@@ -88,8 +88,12 @@ impl Documents {
     }
 
     /// The documents whose deadline has passed, but which the shard has not removed yet.
-    pub(super) fn expired(&self, now_ms: u64) -> impl Iterator<Item = u32> {
+    fn expired(&self, now_ms: u64) -> impl Iterator<Item = u32> {
         self.deadlines.range(..(now_ms, 0)).map(|(_, id)| *id)
+    }
+
+    pub(super) fn all(&self) -> &RoaringBitmap {
+        &self.all
     }
 
     pub(super) fn live(&self, now_ms: u64) -> Cow<'_, RoaringBitmap> {

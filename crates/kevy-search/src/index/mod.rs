@@ -4,6 +4,7 @@ mod documents;
 mod extract;
 mod field;
 mod inverted;
+mod layer;
 mod ordered;
 mod proximity;
 mod score;
@@ -11,51 +12,104 @@ mod search;
 mod select;
 mod statistics;
 
+pub use layer::GraphCursor;
 pub use score::Scorer;
+pub(crate) use search::Unranked;
 pub use statistics::Statistics;
 
 use crate::Result;
 use crate::content::Content;
 use crate::definition::{Definition, Summary};
-use crate::vector::Vectors;
-use documents::Documents;
-use field::FieldIndex;
-use kevy_proto::resp::ErrorReply;
+use layer::Layer;
+use roaring::RoaringBitmap;
+use std::borrow::Cow;
 use std::sync::Arc;
 
-/// The format version, which starts each chunk of saved HNSW links. The field's position in the schema (2 bytes) and the records of
-/// `vector::saved` follow.
-const GRAPH_FORMAT: u8 = 1;
-/// How much of a key that could not be indexed is kept for `FT.INFO`.
-const FAILED_KEY_BYTES: usize = 256;
+/// An index is crowded from this number of layers on, since a query searches each of them.
+const MOST_LAYERS: usize = 8;
+/// An index is also crowded once this many documents, and a quarter of all, are stale.
+const MANY_STALE: u64 = 1024;
 
-#[derive(Debug)]
+/// The documents of one shard. A clone is cheap, and stays as it is while the original changes.
+///
+/// An index usually has one layer. A clone shares all layers, which then cannot change. A document that changes meanwhile is marked as
+/// stale in its layer, and is put into a new layer on top. Once the clone is gone, [`Index::compact`] merges the layers again.
+#[derive(Clone, Debug)]
 pub struct Index {
     definition: Arc<Definition>,
-    documents: Documents,
-    /// The index of each field, in the order of the schema.
-    fields: Vec<FieldIndex>,
-    failures: usize,
-    last_failure: Option<(&'static str, Vec<u8>)>,
+    /// Never empty. A key is current in at most one layer.
+    layers: Vec<Slot>,
 }
 
-/// How far [`Index::save_graphs`] has come.
-#[derive(Clone, Debug, Default)]
-pub struct GraphCursor {
-    field: usize,
-    /// The lowest node of that field that has been saved.
-    node: Option<u32>,
+#[derive(Clone, Debug)]
+struct Slot {
+    layer: Arc<Layer>,
+    /// The documents that were changed or removed while the layer was shared.
+    stale: RoaringBitmap,
+}
+
+/// The result of [`Index::compact`].
+#[derive(Debug, PartialEq, Eq)]
+pub enum Compaction {
+    /// Nothing more can be done, at least until a clone is dropped.
+    Finished,
+    Advanced,
+    /// The caller must put this key again, or remove it.
+    Needs(Arc<[u8]>),
+}
+
+impl Slot {
+    fn new(definition: &Arc<Definition>) -> Self {
+        Self {
+            layer: Arc::new(Layer::new(Arc::clone(definition))),
+            stale: RoaringBitmap::new(),
+        }
+    }
+
+    fn is_shared(&self) -> bool {
+        Arc::strong_count(&self.layer) > 1
+    }
+
+    fn unshared(&mut self) -> Option<&mut Layer> {
+        Arc::get_mut(&mut self.layer)
+    }
+
+    fn id(&self, key: &[u8]) -> Option<u32> {
+        let id = self.layer.documents.id(key);
+        id.filter(|id| !self.stale.contains(*id))
+    }
+
+    /// Prepares for a change of `key` in the layer itself. Returns whether the key was stale.
+    fn forget_stale(&mut self, key: &[u8]) -> bool {
+        !self.stale.is_empty()
+            && (self.layer.documents.id(key)).is_some_and(|id| self.stale.remove(id))
+    }
+
+    /// Returns whether the key was current here.
+    fn remove(&mut self, key: &[u8]) -> bool {
+        let was_stale = self.forget_stale(key);
+        let was_there = match self.unshared() {
+            Some(layer) => layer.remove(key),
+            None => (self.layer.documents.id(key)).is_some_and(|id| self.stale.insert(id)),
+        };
+        was_there && !was_stale
+    }
+
+    /// The documents that are neither stale nor expired.
+    fn live(&self, now_ms: u64) -> Cow<'_, RoaringBitmap> {
+        let mut live = self.layer.documents.live(now_ms);
+        if !self.stale.is_empty() {
+            *live.to_mut() -= &self.stale;
+        }
+        live
+    }
 }
 
 impl Index {
     pub fn new(definition: Arc<Definition>) -> Self {
-        let fields = definition.fields().iter().map(FieldIndex::new).collect();
         Self {
+            layers: vec![Slot::new(&definition)],
             definition,
-            documents: Documents::default(),
-            fields,
-            failures: 0,
-            last_failure: None,
         }
     }
 
@@ -63,62 +117,78 @@ impl Index {
         &self.definition
     }
 
-    /// Adopts a changed definition. New or changed fields are empty until the keys are put again.
+    /// Adopts a changed definition. If its fields differ, the caller must put all keys again.
     pub fn redefine(&mut self, definition: Arc<Definition>) {
-        let kept = definition
-            .fields()
-            .iter()
-            .zip(self.definition.fields())
-            .take_while(|(new, old)| new == old)
-            .count();
-        self.fields.truncate(kept);
-        self.fields
-            .extend(definition.fields()[kept..].iter().map(FieldIndex::new));
+        if self.layers.iter().any(Slot::is_shared)
+            && definition.fields() != self.definition.fields()
+        {
+            *self = Self::new(definition);
+            return;
+        }
+        // A shared layer can keep its definition, because only the parser of queries reads the synonyms.
+        for layer in self.layers.iter_mut().filter_map(Slot::unshared) {
+            layer.redefine(Arc::clone(&definition));
+        }
         self.definition = definition;
     }
 
     /// Adds or updates a key. As in Redis, a key with an invalid value in any field is left out altogether.
     /// Returns the work done, in units of roughly a microsecond.
     pub fn put(&mut self, key: &[u8], content: Content<'_>, deadline_ms: Option<u64>) -> usize {
-        let mut work = 1;
-        if !self.definition.admits(key, content) {
-            self.remove(key);
-            return work;
+        let open = self.layers.iter().position(|slot| !slot.is_shared());
+        let open = open.unwrap_or_else(|| {
+            self.layers.push(Slot::new(&self.definition));
+            self.layers.len() - 1
+        });
+        for at in (0..self.layers.len()).filter(|at| *at != open) {
+            self.layers[at].remove(key);
         }
-        let id = self
-            .documents
-            .put(key, self.definition.score_of(content), deadline_ms);
-        let outcome = self
-            .fields
-            .iter_mut()
-            .zip(self.definition.fields())
-            .try_for_each(|(index, field)| {
-                work += index.put(id, content, field, &self.definition)?;
-                Ok(())
-            });
-        if let Err(reason) = outcome {
-            self.failures += 1;
-            self.last_failure = Some((reason, key[..key.len().min(FAILED_KEY_BYTES)].to_vec()));
-            self.remove(key);
-        }
-        work
+        let slot = &mut self.layers[open];
+        slot.forget_stale(key);
+        let layer = slot.unshared().expect("only a clone of `self` shares it");
+        layer.put(key, content, deadline_ms)
     }
 
     /// Returns whether the key was indexed.
     pub fn remove(&mut self, key: &[u8]) -> bool {
-        let Some(id) = self.documents.remove(key) else {
-            return false;
+        (self.layers.iter_mut()).fold(false, |found, slot| slot.remove(key) | found)
+    }
+
+    /// Takes one step towards a single layer without stale documents.
+    pub fn compact(&mut self) -> Compaction {
+        let (top, below) = self.layers.split_last_mut().expect("there is a layer");
+        if top.is_shared() {
+            return Compaction::Finished;
+        }
+        if let Some(id) = top.stale.min() {
+            let key = Arc::clone(top.layer.documents.key(id));
+            top.remove(&key);
+            return Compaction::Advanced;
+        }
+        let Some(next) = below.last_mut().and_then(Slot::unshared) else {
+            return Compaction::Finished;
         };
-        self.fields.iter_mut().for_each(|field| field.remove(id));
-        true
+        if let Some((_, id)) = top.layer.documents.in_key_order().next() {
+            return Compaction::Needs(Arc::clone(top.layer.documents.key(id)));
+        }
+        next.add_failures_of(&top.layer);
+        self.layers.pop();
+        Compaction::Advanced
+    }
+
+    /// Whether no further long-lived clone should be made until the index is compacted.
+    pub fn is_crowded(&self) -> bool {
+        let stale: u64 = self.layers.iter().map(|slot| slot.stale.len()).sum();
+        self.layers.len() >= MOST_LAYERS || stale >= MANY_STALE.max(self.len() as u64 / 4)
     }
 
     pub fn contains(&self, key: &[u8]) -> bool {
-        self.documents.id(key).is_some()
+        self.layers.iter().any(|slot| slot.id(key).is_some())
     }
 
     pub fn len(&self) -> usize {
-        self.documents.len()
+        let current = |slot: &Slot| slot.layer.len() - slot.stale.len() as usize;
+        self.layers.iter().map(current).sum()
     }
 
     pub fn is_empty(&self) -> bool {
@@ -126,81 +196,54 @@ impl Index {
     }
 
     pub fn keys(&self) -> impl Iterator<Item = &[u8]> {
-        self.documents.in_key_order().map(|(key, _)| key)
+        self.layers.iter().flat_map(|slot| {
+            let all = slot.layer.documents.in_key_order();
+            all.filter_map(|(key, id)| (!slot.stale.contains(id)).then_some(key))
+        })
     }
 
     /// The estimated memory of the index. It comes from counters, so the call's cost does not depend on the number of keys.
     pub fn heap_bytes(&self) -> usize {
-        self.sizes().total_bytes()
+        let bytes = |slot: &Slot| slot.layer.sizes().total_bytes();
+        self.layers.iter().map(bytes).sum()
     }
 
     pub fn summary(&self, now_ms: u64) -> Summary {
-        Summary {
-            documents: self.len() - self.documents.expired(now_ms).count(),
-            failures: self.failures,
-            last_failure: self.last_failure.clone(),
-            ..self.sizes()
-        }
-    }
-
-    fn sizes(&self) -> Summary {
         let mut summary = Summary::default();
-        self.documents.summarize(&mut summary);
-        self.fields
-            .iter()
-            .for_each(|field| field.summarize(&mut summary));
+        for slot in &self.layers {
+            summary.add(&Summary {
+                documents: slot.live(now_ms).len() as usize,
+                ..slot.layer.summary()
+            });
+        }
         summary
     }
 
     /// Returns and resets the estimated microseconds spent on inserting into HNSW graphs and removing from them.
     pub fn take_graph_work(&mut self) -> usize {
-        let vectors = self.fields.iter_mut().filter_map(FieldIndex::vectors_mut);
-        vectors.map(Vectors::take_comparisons).sum::<usize>() / field::COMPARISONS_PER_MICROSECOND
+        let layers = self.layers.iter_mut().filter_map(Slot::unshared);
+        layers.map(Layer::take_graph_work).sum()
     }
 
     /// Appends one piece of about `bytes` with links of the HNSW graphs. Keys may change between calls.
-    /// Returns true, and appends nothing, when all have been saved.
+    /// Returns true, and appends nothing, when all have been saved. The links are only a hint, so those of the first layer suffice.
     pub fn save_graphs(&self, cursor: &mut GraphCursor, bytes: usize, out: &mut Vec<u8>) -> bool {
-        while let Some(field) = self.fields.get(cursor.field) {
-            let mut records = Vec::new();
-            cursor.node = field
-                .vectors()
-                .map(|vectors| vectors.save(cursor.node.unwrap_or(u32::MAX), bytes, &mut records));
-            if !records.is_empty() {
-                out.push(GRAPH_FORMAT);
-                out.extend((cursor.field as u16).to_le_bytes());
-                out.extend(records);
-                return false;
-            }
-            *cursor = GraphCursor {
-                field: cursor.field + 1,
-                node: None,
-            };
-        }
-        true
+        self.layers[0].layer.save_graphs(cursor, bytes, out)
     }
 
     /// Loads a chunk that [`Self::save_graphs`] wrote. Until [`Self::finish_loading`] returns true, new vectors stay unlinked, and
-    /// queries compare all vectors.
+    /// queries compare all vectors. The index must have no clone until then.
     pub fn load_graphs(&mut self, piece: &[u8]) -> Result<()> {
-        let loaded = match piece {
-            [] => Some(()),
-            [GRAPH_FORMAT, low, high, records @ ..] => {
-                let field = self
-                    .fields
-                    .get_mut(usize::from(u16::from_le_bytes([*low, *high])));
-                field.and_then(|field| field.vectors_mut()?.load(records))
-            }
-            _ => None,
-        };
-        loaded.ok_or(ErrorReply::text("ERR invalid piece of a saved graph"))
+        self.loading_layer().load_graphs(piece)
     }
 
     /// Links some more vectors into the loaded HNSW graphs. Call it after all keys have been added, until it returns true.
     pub fn finish_loading(&mut self) -> bool {
-        self.fields
-            .iter_mut()
-            .filter_map(FieldIndex::vectors_mut)
-            .all(Vectors::finish_loading)
+        self.loading_layer().finish_loading()
+    }
+
+    fn loading_layer(&mut self) -> &mut Layer {
+        let layer = self.layers[0].unshared();
+        layer.expect("an index has no clone while it is loaded")
     }
 }

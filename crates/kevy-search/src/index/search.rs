@@ -1,5 +1,6 @@
 //! The steps of a request that run on each shard.
 
+use super::layer::Layer;
 use super::ordered::number_of;
 use super::select::Selector;
 use super::{Index, Scorer, Statistics};
@@ -20,6 +21,20 @@ use std::sync::Arc;
 const ORDERED_WALK_GAIN: usize = 2;
 /// How many keys ahead the ranking loop prefetches. Without scores, it spends its time on comparing keys.
 const KEYS_AHEAD: usize = 4;
+/// How many documents one step of [`Index::read_step`] ranks, and about how many bytes of rows it loads.
+const RANKED_PER_STEP: usize = 512;
+const LOADED_BYTES_PER_STEP: usize = 64 * 1024;
+
+/// The matches of one layer whose order depends on fields that must be read from the documents.
+#[derive(Debug)]
+pub(crate) struct Unranked {
+    layer: usize,
+    ids: RoaringBitmap,
+    /// Each has an item for every id, or is empty.
+    scores: Vec<f64>,
+    distances: Vec<f64>,
+    wanted: usize,
+}
 
 impl Index {
     pub fn add_statistics(
@@ -28,11 +43,11 @@ impl Index {
         env: &Env<'_>,
         statistics: &mut Statistics,
     ) -> Result<()> {
-        statistics.add(
-            &self
-                .selector(request, &Meter::new(env.is_late))?
-                .statistics(env.now_ms)?,
-        );
+        let meter = Meter::new(env.is_late);
+        for slot in &self.layers {
+            let selector = slot.layer.selector(request, &meter)?;
+            statistics.add(&selector.statistics(&slot.live(env.now_ms))?);
+        }
         Ok(())
     }
 
@@ -43,65 +58,101 @@ impl Index {
         statistics: &Statistics,
         env: &Env<'_>,
     ) -> Result<Part> {
-        let meter = Meter::new(env.is_late);
-        let selector = self.selector(request, &meter)?;
-        if request.is_about_terms() {
-            return Ok(Part {
-                statistics: selector.statistics(env.now_ms)?,
-                ..Part::default()
-            });
+        let mut part = self.find(request, statistics, env)?;
+        while !part.is_ranked() {
+            self.rank(request, &mut part, env, usize::MAX)?;
         }
-        let query = request.query();
-        let mut matches = self.documents.live(env.now_ms);
-        if let Some(keys) = request.keys() {
-            let ids = keys.iter().filter_map(|key| self.documents.id(key));
-            matches = Cow::Owned(ids.filter(|id| matches.contains(*id)).collect());
-        }
-        let ranker = Ranker {
-            selector: &selector,
-            request,
-            statistics,
-            env,
-        };
-        if let Some((count, clause)) = query.neighbours.zip(query.vectors.last()) {
-            let mut nearest = selector.nearest(clause, count, &matches)?;
-            if nearest.len() > count {
-                nearest.select_nth_unstable_by(count, |a, b| {
-                    a.0.total_cmp(&b.0)
-                        .then_with(|| self.documents.key(a.1).cmp(self.documents.key(b.1)))
-                });
-                nearest.truncate(count);
-            }
-            nearest.sort_unstable_by_key(|(_, id)| *id);
-            let (distances, ids): (Vec<_>, RoaringBitmap) = nearest.into_iter().unzip();
-            return Ok(Part {
-                total: distances.len(),
-                hits: ranker.best(&ids, &distances, count)?,
-                ..Part::default()
-            });
-        }
-        let matches = selector.matches(&matches)?;
-        let hits = ranker.best(
-            ranker.shortlist(&matches).as_ref().unwrap_or(&matches),
-            &[],
-            request.wanted(),
-        )?;
-        Ok(Part {
-            total: matches.len() as usize,
-            hits,
-            ..Part::default()
-        })
+        Ok(part)
     }
 
-    /// Reads the requested fields of the documents that [`Index::search`] has found.
+    /// Like [`Index::search`], but reads no document. The part may therefore not be [ranked](Part::is_ranked) yet.
+    pub fn find(&self, request: &Request, statistics: &Statistics, env: &Env<'_>) -> Result<Part> {
+        let (meter, mut part) = (Meter::new(env.is_late), Part::default());
+        for (layer, slot) in self.layers.iter().enumerate() {
+            let selector = slot.layer.selector(request, &meter)?;
+            let mut live = slot.live(env.now_ms);
+            if request.is_about_terms() {
+                part.statistics.add(&selector.statistics(&live)?);
+                continue;
+            }
+            if let Some(keys) = request.keys() {
+                let ids = keys.iter().filter_map(|key| slot.id(key));
+                live = Cow::Owned(ids.filter(|id| live.contains(*id)).collect());
+            }
+            let ranker = Ranker {
+                selector: &selector,
+                layer,
+                request,
+                env,
+            };
+            ranker.find(&live, statistics, &mut part)?;
+        }
+        Ok(part)
+    }
+
+    /// Ranks up to `most` of the part's unranked matches.
+    fn rank(&self, request: &Request, part: &mut Part, env: &Env<'_>, most: usize) -> Result<()> {
+        let rest = part.unranked.last_mut().expect("the part is not ranked");
+        // The last matches are taken, so that the vectors need not be shifted.
+        let kept = (rest.ids.len() as usize).saturating_sub(most);
+        let ids = if kept == 0 {
+            std::mem::take(&mut rest.ids)
+        } else {
+            let ids = rest.ids.iter().rev().take(most).collect();
+            rest.ids -= &ids;
+            ids
+        };
+        let [scores, distances] = [&mut rest.scores, &mut rest.distances]
+            .map(|numbers| numbers.split_off(kept.min(numbers.len())));
+        let (meter, wanted) = (Meter::new(env.is_late), rest.wanted);
+        let ranker = Ranker {
+            selector: &self.layers[rest.layer].layer.selector(request, &meter)?,
+            layer: rest.layer,
+            request,
+            env,
+        };
+        part.hits
+            .append(&mut ranker.best(&ids, (&scores, &distances), wanted)?);
+        part.unranked.pop_if(|_| kept == 0);
+        if part.hits.len() / 2 >= wanted && request.query().neighbours.is_none() {
+            part.hits.select_nth_unstable_by(wanted - 1, |a, b| {
+                request.compare((&a.rank, &a.key), (&b.rank, &b.key))
+            });
+            part.hits.truncate(wanted);
+        }
+        Ok(())
+    }
+
+    /// Takes one short step of the work that reads documents: it ranks matches, or else loads the rows of hits.
+    pub fn read_step(&self, request: &Request, part: &mut Part, env: &Env<'_>) -> Result<()> {
+        if part.is_ranked() {
+            self.load_rows(request, part, env, LOADED_BYTES_PER_STEP)
+        } else {
+            self.rank(request, part, env, RANKED_PER_STEP)
+        }
+    }
+
+    /// Reads the requested fields of the documents that [`Index::search`] has found, as far as [`Index::read_step`] has not.
     pub fn load(&self, request: &Request, part: &mut Part, env: &Env<'_>) -> Result<()> {
-        let meter = Meter::new(env.is_late);
+        self.load_rows(request, part, env, usize::MAX)?;
+        request.process_part(part, &Meter::new(env.is_late).after(part.loaded_bytes))
+    }
+
+    fn load_rows(
+        &self,
+        request: &Request,
+        part: &mut Part,
+        env: &Env<'_>,
+        most_bytes: usize,
+    ) -> Result<()> {
+        let meter = Meter::new(env.is_late).after(part.loaded_bytes);
         let projection = request.projection();
-        for hit in &mut part.hits {
+        for hit in &mut part.hits[part.loaded..] {
+            let layer = &self.layers[hit.layer as usize].layer;
             hit.row = projection.row(&hit.key, &|measure| match measure {
                 Measure::Score => Some(hit.rank.score),
                 Measure::Distance(clause) => {
-                    self.distance(request, clause, hit.id, hit.rank.distance)
+                    layer.distance(request, clause, hit.id, hit.rank.distance)
                 }
             });
             meter.allocate(size_of::<Hit>() + hit.row.heap_bytes())?;
@@ -112,10 +163,17 @@ impl Index {
                 });
                 outcome?;
             }
+            part.loaded += 1;
+            if meter.bytes() - part.loaded_bytes >= most_bytes {
+                break;
+            }
         }
-        request.process_part(part, &meter)
+        part.loaded_bytes = meter.bytes();
+        Ok(())
     }
+}
 
+impl Layer {
     fn selector<'a>(&'a self, request: &'a Request, meter: &'a Meter<'a>) -> Result<Selector<'a>> {
         if self.definition.fields() != request.definition().fields() {
             return Err(ErrorReply::text(
@@ -148,15 +206,71 @@ impl Index {
     }
 }
 
-/// Chooses the best of one shard's matches.
+/// Chooses the best of one layer's matches.
 struct Ranker<'a> {
     selector: &'a Selector<'a>,
+    /// The position of the layer in its index.
+    layer: usize,
     request: &'a Request,
-    statistics: &'a Statistics,
     env: &'a Env<'a>,
 }
 
 impl Ranker<'_> {
+    /// Adds the matches among `candidates` to `part`.
+    fn find(
+        &self,
+        candidates: &RoaringBitmap,
+        statistics: &Statistics,
+        part: &mut Part,
+    ) -> Result<()> {
+        let (selector, query) = (self.selector, self.request.query());
+        let (ids, distances, wanted);
+        if let Some((count, clause)) = query.neighbours.zip(query.vectors.last()) {
+            let mut nearest = selector.nearest(clause, count, candidates)?;
+            if nearest.len() > count {
+                let key = |id| selector.index.documents.key(id);
+                nearest.select_nth_unstable_by(count, |a, b| {
+                    a.0.total_cmp(&b.0).then_with(|| key(a.1).cmp(key(b.1)))
+                });
+                nearest.truncate(count);
+            }
+            nearest.sort_unstable_by_key(|(_, id)| *id);
+            part.total += nearest.len();
+            let found: (Vec<_>, RoaringBitmap) = nearest.into_iter().unzip();
+            (distances, ids, wanted) = (found.0, Cow::Owned(found.1), count);
+        } else {
+            let matches = selector.matches(candidates)?;
+            part.total += matches.len() as usize;
+            ids = self.shortlist(&matches).map_or(matches, Cow::Owned);
+            (distances, wanted) = (Vec::new(), self.request.wanted());
+        }
+        let scores = match self.request.scorer() {
+            None | Some(Scorer::Hamming) => Vec::new(),
+            Some(scorer) => selector.score(&ids, scorer, statistics)?,
+        };
+        if self.reads_documents() && !ids.is_empty() {
+            part.unranked.push(Unranked {
+                layer: self.layer,
+                ids: ids.into_owned(),
+                scores,
+                distances,
+                wanted,
+            });
+        } else if part.hits.is_empty() {
+            part.hits = self.best(&ids, (&scores, &distances), wanted)?;
+        } else {
+            part.hits
+                .append(&mut self.best(&ids, (&scores, &distances), wanted)?);
+        }
+        Ok(())
+    }
+
+    /// Whether the rank of a match is not in the index.
+    fn reads_documents(&self) -> bool {
+        self.request.scorer() == Some(Scorer::Hamming)
+            || matches!(self.request.order().key, Some(SortKey::Field(field)) if !self.is_indexed_number(field))
+    }
+
     /// Narrows `matches` to a few that include the requested page, by walking the keys or a numeric field in sorted order. Returns
     /// `None` if the order is another one, or matches are too rare for that to pay.
     fn shortlist(&self, matches: &RoaringBitmap) -> Option<RoaringBitmap> {
@@ -205,17 +319,15 @@ impl Ranker<'_> {
         }
     }
 
-    /// The `wanted` best matches, in no order. After `KNN`, `distances` has an item for each match.
-    fn best(&self, matches: &RoaringBitmap, distances: &[f64], wanted: usize) -> Result<Vec<Hit>> {
+    /// The `wanted` best matches, in no order. `scores` and `distances` each have an item for every match, or are empty.
+    fn best(
+        &self,
+        matches: &RoaringBitmap,
+        (scores, distances): (&[f64], &[f64]),
+        wanted: usize,
+    ) -> Result<Vec<Hit>> {
         type Ranked<'k> = (Rank, &'k Arc<[u8]>, u32);
-        let scores = match self.request.scorer() {
-            None => Vec::new(),
-            Some(Scorer::Hamming) => matches
-                .iter()
-                .map(|id| self.hamming_score(id))
-                .collect::<Result<_>>()?,
-            Some(scorer) => self.selector.score(matches, scorer, self.statistics)?,
-        };
+        let is_hamming = self.request.scorer() == Some(Scorer::Hamming);
         let compare =
             |a: &Ranked<'_>, b: &Ranked<'_>| self.request.compare((&a.0, a.1), (&b.0, b.1));
         let prune = |best: &mut Vec<Ranked<'_>>| {
@@ -230,8 +342,11 @@ impl Ranker<'_> {
             if let Some(later) = ahead.next().filter(|_| scores.is_empty()) {
                 prefetch_index::prefetch_index(self.selector.index.documents.key(later), 0);
             }
-            let [score, distance] = [&scores[..], distances]
+            let [mut score, distance] = [scores, distances]
                 .map(|numbers| numbers.get(position).copied().unwrap_or_default());
+            if is_hamming {
+                score = self.hamming_score(id)?;
+            }
             let ranked = (
                 Rank {
                     value: self.sort_value(id, distance)?,
@@ -262,6 +377,7 @@ impl Ranker<'_> {
                 rank,
                 key: key.clone(),
                 id,
+                layer: self.layer as u32,
                 row: Row::default(),
             })
             .collect())

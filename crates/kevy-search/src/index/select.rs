@@ -3,8 +3,8 @@
 //! Each node is evaluated among *candidates*. An intersection starts with its rarest child and hands the matches
 //! on as candidates, so its time follows that child and not the size of the index.
 
-use super::Index;
 use super::inverted::Inverted;
+use super::layer::Layer;
 use super::ordered::range_of;
 use super::proximity::Placement;
 use crate::Result;
@@ -24,9 +24,9 @@ const MAX_OVERSAMPLING: usize = 10;
 /// `KNN` filters after the search only if the index has this many documents per wanted neighbour. Otherwise filtering first is cheap.
 const OVERSAMPLED_DOCUMENTS_PER_NEIGHBOUR: usize = 200;
 
-/// One query on one index.
+/// One query on one layer of an index.
 pub(super) struct Selector<'a> {
-    pub(super) index: &'a Index,
+    pub(super) index: &'a Layer,
     pub(super) query: &'a Query,
     pub(super) meter: &'a Meter<'a>,
 }

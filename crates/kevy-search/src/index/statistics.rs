@@ -65,9 +65,12 @@ fn key_of(leaf: &Terms, term: &Arc<[u8]>) -> TermKey {
 }
 
 impl Selector<'_> {
-    pub(super) fn statistics(&self, now_ms: u64) -> Result<Statistics> {
-        let documents = &self.index.documents;
-        let live = documents.live(now_ms);
+    pub(super) fn statistics(&self, live: &RoaringBitmap) -> Result<Statistics> {
+        let hidden = if live.len() == self.index.len() as u64 {
+            RoaringBitmap::new()
+        } else {
+            self.index.documents.all() - live
+        };
         let mut statistics = Statistics {
             documents: live.len() as usize,
             ..Statistics::default()
@@ -75,12 +78,12 @@ impl Selector<'_> {
         let text_fields: Vec<_> = self.index.definition.text_fields().collect();
         for &field in &text_fields {
             let inverted = self.inverted(field);
-            let expired = documents
-                .expired(now_ms)
+            let hidden = hidden
+                .iter()
                 .filter_map(|id| Some(inverted.entry(id)?.words() as usize));
             statistics
                 .words
-                .insert(field, inverted.words() - expired.sum::<usize>());
+                .insert(field, inverted.words() - hidden.sum::<usize>());
         }
         for leaf in self.query.root.positive_terms() {
             // A word is counted in all text fields, even if the query searches only some.
@@ -95,7 +98,7 @@ impl Selector<'_> {
                     self.meter.spend(1 + inverted.postings(term).len() / 64)?;
                     inverted
                         .postings(term)
-                        .select(&live, holders.entry(inverted.text(term)).or_default());
+                        .select(live, holders.entry(inverted.text(term)).or_default());
                 }
             }
             statistics.frequencies.extend(

@@ -3,7 +3,7 @@
 use super::{Command, Request};
 use crate::Result;
 use crate::answer::{Answer, Body};
-use crate::index::Statistics;
+use crate::index::{Statistics, Unranked};
 use crate::limits::Meter;
 use crate::row::Row;
 use crate::value::Value;
@@ -20,13 +20,30 @@ pub struct Part {
     pub(crate) statistics: Statistics,
     /// Whether `hits` has been reduced to those on the page.
     pub(crate) is_trimmed: bool,
+    pub(crate) unranked: Vec<Unranked>,
+    /// How many of the first hits have their rows, and the size of those.
+    pub(crate) loaded: usize,
+    pub(crate) loaded_bytes: usize,
+}
+
+impl Part {
+    /// Whether the hits are known. Otherwise documents must be read to choose them.
+    pub fn is_ranked(&self) -> bool {
+        self.unranked.is_empty()
+    }
+
+    /// The number of rows and terms that the merge has to go through.
+    pub fn size(&self) -> usize {
+        self.hits.len() + self.statistics.terms().count()
+    }
 }
 
 #[derive(Debug)]
 pub(crate) struct Hit {
     pub(crate) key: Arc<[u8]>,
-    /// The document's id in its own shard.
+    /// The document's id in its layer, and the position of that layer in the shard's index.
     pub(crate) id: u32,
+    pub(crate) layer: u32,
     pub(crate) rank: Rank,
     pub(crate) row: Row,
 }
@@ -63,6 +80,11 @@ impl Request {
                 a_key.cmp(b_key)
             }
         })
+    }
+
+    /// Whether some hits of `part` still need fields of their documents.
+    pub fn lacks_rows(&self, part: &Part) -> bool {
+        self.projection.reads_content() && part.loaded < part.hits.len()
     }
 
     /// Drops the hits that are outside of `LIMIT`, so that they need not be loaded. `parts` must have the results of all shards.

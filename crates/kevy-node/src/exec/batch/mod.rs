@@ -36,7 +36,6 @@ use crate::metrics::Route;
 use crate::shard::Shard;
 use crate::store::ScopeSet;
 use bytes::{Bytes, BytesMut};
-use kevy_engine::search::Query;
 use kevy_proto::command::Join;
 use kevy_proto::ids::{ConnectionId, ShardId};
 use kevy_proto::resp::Span;
@@ -137,7 +136,7 @@ struct Batch {
     /// For scripts that were sent to shard 0: setting this flag cancels those that have not begun.
     recall: Option<Arc<AtomicBool>>,
     /// The parsed requests of a batch of search queries, which has no other requests.
-    queries: Vec<Arc<Query>>,
+    queries: Vec<Arc<search::Parsed>>,
 }
 
 /// The requests of one session in a batch.

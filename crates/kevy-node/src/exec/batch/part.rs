@@ -8,7 +8,7 @@ use crate::store::Dependencies;
 use bytes::{Bytes, BytesMut};
 use std::ops::Range;
 
-use kevy_engine::search::{Hits, Query};
+use kevy_engine::search::Hits;
 use kevy_proto::ids::{ConnectionId, ShardId};
 use kevy_proto::resp::{Attachment, ErrorReply, RespVersion, Span};
 use kevy_proto::time::UnixMillis;
@@ -57,7 +57,7 @@ pub(super) enum InternalWork {
     Cut,
     Replay(Box<Replay>),
     /// Runs these search queries on the store. Unlike the other kinds of work, this returns a result to the shard that queued it.
-    Search(Vec<Arc<Query>>),
+    Search(Vec<Arc<super::search::Parsed>>),
 }
 
 /// The data of a batch that each store needs to run its share of the requests.

@@ -1,16 +1,17 @@
 //! Runs search queries on all cores (decision 0032).
 //!
 //! A batch of queries has a part for every store, so they see one point in the order of all writes. Each store finds its hits,
-//! and the sending shard merges them. A query that cannot run this way runs under all latches instead.
+//! and the sending shard merges them. A query that cannot run this way runs under all latches instead, or as a job if it is long.
 
 use super::collect::Kind;
 use super::part::{InternalWork, Part, Share};
 use super::{Batch, FULL_COST, Reply, Request};
 use crate::clients::{Session, State};
 use crate::exec::Unit;
+use crate::exec::jobs::{JobKind, hash_of_query};
 use crate::exec::parse::lookahead::Window;
 use crate::shard::Shard;
-use kevy_engine::search::Query;
+use kevy_engine::search::{Hits, Query};
 use kevy_proto::command;
 use kevy_proto::ids::ShardId;
 use kevy_proto::resp::Encoder;
@@ -29,6 +30,16 @@ const SLOW: Duration = Duration::from_micros(40);
 const LONG: Duration = Duration::from_millis(2);
 /// The time of one key lookup. The cost of queued requests is measured in lookups, so this converts a query's duration to a cost.
 const LOOKUP: Duration = Duration::from_nanos(125);
+/// About how long the merge takes for one row.
+const MERGED_ROW: Duration = Duration::from_nanos(400);
+
+/// A query of a batch.
+#[derive(Debug)]
+pub(super) struct Parsed {
+    query: Query,
+    /// The hash under which the history knows the query, if it can be a job.
+    hash: Option<u64>,
+}
 
 impl Shard {
     /// Adds the search queries at the front of the decoded requests to a batch that runs on all stores in parallel. Returns the offset in
@@ -77,7 +88,7 @@ impl Shard {
 
     /// Parses the search queries at the front of the decoded requests, using this shard's index definitions. Stops at the first request
     /// that is not a query, or cannot run on the stores in parallel.
-    fn parse_queries(&mut self, window: &Window, input: &[u8]) -> Vec<Query> {
+    fn parse_queries(&mut self, window: &Window, input: &[u8]) -> Vec<Parsed> {
         self.stores.release();
         if !self.allowed().includes(false) || self.wait_for_store(self.env.id()).is_err() {
             return Vec::new();
@@ -90,9 +101,14 @@ impl Shard {
             let args = (window.get(at).found.handler.kind() == command::Kind::Query)
                 .then(|| window.args(at, input))?;
             self.admit_query(args).ok()?;
-            Query::parse(keyspace, args, options)
-                .ok()
-                .filter(|query| query.suits(keyspace) && query.runs_in_parallel())
+            let request = window.get(at);
+            let hash = (request.traits.job == JobKind::Query)
+                .then(|| hash_of_query(request.found.index, args));
+            if hash.is_some_and(|hash| self.was_long_query(hash)) {
+                return None;
+            }
+            let query = Query::parse(keyspace, args, options).ok()?;
+            (query.suits(keyspace) && query.runs_in_parallel()).then_some(Parsed { query, hash })
         };
         // If key prefixes have their own writers (scopes), take one query at a time, since each may have to be forwarded to another
         // member.
@@ -108,7 +124,7 @@ impl Shard {
     /// be queued.
     #[inline(never)]
     pub(super) fn prepare_queries(&mut self, batch: &mut Batch) -> bool {
-        let is_ready = if batch.queries.iter().any(|query| query.needs_statistics()) {
+        let is_ready = if (batch.queries.iter()).any(|parsed| parsed.query.needs_statistics()) {
             self.count_words(batch)
         } else {
             self.share_permit().is_ok()
@@ -131,19 +147,30 @@ impl Shard {
         let mut scored = batch
             .queries
             .iter_mut()
-            .filter(|query| query.needs_statistics());
-        scored.all(|query| {
-            let query = Arc::get_mut(query).expect("no part has the query yet");
-            self.env.all_shards().all(|id| {
+            .filter(|parsed| parsed.query.needs_statistics());
+        scored.all(|parsed| {
+            let Parsed { query, hash } = Arc::get_mut(parsed).expect("no part has the query yet");
+            let (now, allowance) = (self.env.now().unix, self.allowance());
+            let is_counted = self.env.all_shards().all(|id| {
                 let keyspace = &mut self.stores.get(id).keyspace;
-                query.suits(keyspace) && query.add_statistics(keyspace, self.env.now().unix).is_ok()
-            })
+                query.suits(keyspace)
+                    && (query.add_statistics(keyspace, now, &|| allowance.is_spent())).is_ok()
+            });
+            if let Some(hash) = hash.filter(|_| !is_counted && allowance.is_spent()) {
+                self.note_long_query(hash);
+            }
+            is_counted
         })
     }
 
     /// Runs search queries on one store, whose latch the caller must hold. Stops at a query whose index has changed since it was parsed,
-    /// or is not built yet in this store.
-    pub(super) fn run_queries(&mut self, unit: &mut Unit, part: &mut Part, queries: &[Arc<Query>]) {
+    /// or is not built yet in this store, and at one that turns out to be long.
+    pub(super) fn run_queries(
+        &mut self,
+        unit: &mut Unit,
+        part: &mut Part,
+        queries: &[Arc<Parsed>],
+    ) {
         let (id, replies) = (part.store, &mut part.replies);
         (unit.is_admitted, unit.admitted_view) = (true, part.stamp.view);
         if self.durability.has_log() {
@@ -151,15 +178,20 @@ impl Shard {
         }
         self.metrics.start_stopwatch(&self.env);
         let began = self.metrics.last_reading();
-        for (step, query) in part.steps.iter().zip(queries) {
+        for (step, parsed) in part.steps.iter().zip(queries) {
+            let (Parsed { query, hash }, allowance) = (&**parsed, self.allowance());
             let store = self.stores.get(id);
             if store.is_abandoned || !query.suits(&store.keyspace) {
                 break;
             }
             self.metrics.measure(&self.env, step.index.into(), 0);
-            replies
-                .hits
-                .push(query.search(&mut store.keyspace, part.stamp.unix));
+            let is_long = || hash.is_some() && allowance.is_spent();
+            let hits = query.search(&mut store.keyspace, part.stamp.unix, &is_long);
+            if let Some(hash) = hash.filter(|_| hits.is_err() && is_long()) {
+                self.note_long_query(hash);
+                break;
+            }
+            replies.hits.push(hits);
             replies.end();
             self.end_step(*step, replies);
         }
@@ -167,12 +199,28 @@ impl Shard {
         replies.dependencies = self.end_part(unit, id, None);
     }
 
-    /// Turns the hits of all stores into replies. If a store has not run every query, the requests go back to their sessions.
+    /// Whether the merge of some query would take long enough for a job. The history then notes it.
+    fn has_long_merge(&self, batch: &Batch) -> bool {
+        let Some(threshold) = self.jobs.threshold(&self.env) else {
+            return false;
+        };
+        let long = batch.queries.iter().enumerate().find_map(|(at, parsed)| {
+            let hits = batch.parts().flat_map(|part| &part.replies.hits[at]);
+            let rows = hits.map(Hits::size).sum::<usize>();
+            let time = MERGED_ROW * u32::try_from(rows).unwrap_or(u32::MAX);
+            parsed.hash.filter(|_| time >= threshold)
+        });
+        long.inspect(|hash| self.note_long_query(*hash)).is_some()
+    }
+
+    /// Turns the hits of all stores into replies. The requests go back to their sessions if a store has not run every query, or if one
+    /// is long.
     #[inline(never)]
     pub(super) fn merge_hits(&mut self, mut batch: Batch) -> Option<Batch> {
         if batch
             .parts()
             .any(|part| part.replies.hits.len() < batch.queries.len())
+            || self.has_long_merge(&batch)
         {
             self.hand_back(batch);
             return None;
@@ -204,7 +252,8 @@ impl Shard {
                 let mut reply = Encoder::new(&mut replies.bytes, caller.version).with_limit(limit);
                 self.metrics
                     .measure(&self.env, batch.requests[at].index.into(), 0);
-                if let Err(error) = hits.and_then(|hits| batch.queries[at].reply(hits, &mut reply))
+                if let Err(error) =
+                    hits.and_then(|hits| batch.queries[at].query.reply(hits, &mut reply))
                 {
                     self.metrics.count_failed(&error);
                     reply.error(&error);

@@ -31,6 +31,7 @@ const HASHED_BYTES: usize = 96;
 pub(in crate::exec) enum JobKind {
     Never,
     Read,
+    Query,
     Write,
     Script,
 }
@@ -39,9 +40,8 @@ impl JobKind {
     pub(in crate::exec) fn of(cost: Cost, command: &Command) -> Self {
         match cost {
             Cost::Script if command.kind().is_script() => Self::Script,
-            Cost::Unstated | Cost::Request | Cost::InPlace | Cost::Query | Cost::Script => {
-                Self::Never
-            }
+            Cost::Query => Self::Query,
+            Cost::Unstated | Cost::Request | Cost::InPlace | Cost::Script => Self::Never,
             _ if command.is_write() => Self::Write,
             Cost::Values | Cost::Smallest | Cost::Product | Cost::Part(_) | Cost::Keyspace => {
                 Self::Read
@@ -60,7 +60,7 @@ pub(in crate::exec) enum Length {
 }
 
 /// Identifies a request of the command with this table index by some of its arguments.
-fn hash_of(index: usize, args: Args<'_>) -> u64 {
+pub(super) fn hash_of(index: usize, args: Args<'_>) -> u64 {
     let mut hasher = FixedState::default().build_hasher();
     hasher.write_usize(index);
     for arg in args.iter() {

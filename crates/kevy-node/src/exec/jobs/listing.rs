@@ -8,11 +8,6 @@ use crate::store::Dependencies;
 use kevy_engine::keyspace::{Cursor, Listing, Names};
 use kevy_proto::command::Placement;
 use kevy_proto::ids::ShardId;
-use kevy_proto::time::Instant;
-use std::time::Duration;
-
-/// How soon a listing tries again when a slow command holds its store.
-const RETRY_INTERVAL: Duration = Duration::from_millis(1);
 
 impl Shard {
     /// The stores that the request's `KEYS` or `SCAN` covers.
@@ -53,31 +48,18 @@ impl Shard {
         })
     }
 
-    /// Takes one step of one listing. Strangers wait for no more than that in each event-loop iteration, however many are under way.
-    pub(super) fn advance_listing(&mut self) {
-        self.exec.listing_at = None;
-        let Some((owner, mut reading)) = self.jobs.poll_listing() else {
+    /// Lists some more keys of store `id`, which the caller must have latched.
+    pub(super) fn advance_listing(&mut self, list: &mut NameList, id: ShardId) {
+        let keyspace = &mut self.stores.get(id).keyspace;
+        let Some((names, is_done)) = keyspace.advance_listing(&list.listing) else {
+            (list.stores, list.parts) = (Vec::new(), None);
             return;
         };
-        let (list, took) = reading.open_listing().expect("it has waited for a listing");
-        let (id, began) = (list.stores[list.stores.len() - 1], self.env.clock());
-        self.stores.release();
-        if !self.stores.try_latch(id) {
-            self.exec.listing_at = Some(self.env.now().monotonic + RETRY_INTERVAL);
-        } else if let Some((names, is_done)) =
-            self.stores.get(id).keyspace.advance_listing(&list.listing)
-        {
-            self.expire_listed(id, list.database, &names);
-            if let Some(parts) = list.parts.as_mut().filter(|_| names.count > 0) {
-                parts.push(names);
-            }
-            list.stores.pop_if(|_| is_done);
-        } else {
-            (list.stores, list.parts) = (Vec::new(), None);
+        self.expire_listed(id, list.database, &names);
+        if let Some(parts) = list.parts.as_mut().filter(|_| names.count > 0) {
+            parts.push(names);
         }
-        self.stores.release();
-        *took += self.env.clock().saturating_since(began);
-        self.jobs.continue_reading(&self.env, owner, reading);
+        list.stores.pop_if(|_| is_done);
     }
 
     fn expire_listed(&mut self, id: ShardId, database: u32, names: &Names) {
@@ -96,17 +78,5 @@ impl Shard {
         let unit = &mut Unit::default();
         self.record_any_effects(unit, id);
         self.end_unit(unit, &mut Dependencies::default());
-    }
-
-    /// When [`Shard::drive_jobs`] is due.
-    #[inline]
-    pub(crate) fn jobs_deadline(&self) -> Option<Instant> {
-        let now = self.env.now().monotonic;
-        if self.jobs.has_work() {
-            return Some(now);
-        }
-        self.jobs
-            .has_listings()
-            .then(|| self.exec.listing_at.unwrap_or(now))
     }
 }

@@ -3,11 +3,13 @@
 mod assess;
 mod listing;
 mod mutants;
+mod querying;
 mod reading;
 mod replaying;
 mod speculating;
 
 pub(in crate::exec) use assess::{JobKind, Length};
+pub(in crate::exec) use querying::{Queried, hash_of_query};
 
 use crate::clients::{Session, State};
 use crate::exec::Unit;
@@ -19,6 +21,7 @@ use crate::shard::Shard;
 use kevy_proto::command::Kind;
 use kevy_proto::ids::ConnectionId;
 use kevy_proto::resp::Args;
+use kevy_proto::time::Instant;
 
 impl Shard {
     /// Makes the session wait for room for a job, or for the result of its speculation. Returns whether it waits. The caller must hold
@@ -35,7 +38,7 @@ impl Shard {
             JobKind::Write | JobKind::Script => {
                 self.wait_for_speculation(unit, session, found, args)
             }
-            JobKind::Read => self.wait_for_room(unit, session, found, args),
+            JobKind::Read | JobKind::Query => self.wait_for_room(unit, session, found, args),
             JobKind::Never if found.handler.kind() == Kind::Exec => {
                 self.wait_for_room(unit, session, found, args)
             }
@@ -73,12 +76,13 @@ impl Shard {
         if let Some(stage) = self.jobs.stage(owner) {
             return matches!(stage, Stage::Waiting);
         }
-        let mut is_long = |index: usize, args: Args<'_>| {
-            self.commands.traits(index).job == JobKind::Read
-                && matches!(
-                    self.assess(unit, self.commands.found(index), args, None),
-                    Length::Long(_)
-                )
+        let mut is_long = |index: usize, args: Args<'_>| match self.commands.traits(index).job {
+            JobKind::Read => matches!(
+                self.assess(unit, self.commands.found(index), args, None),
+                Length::Long(_)
+            ),
+            JobKind::Query => self.is_long_query(session, index, args),
+            JobKind::Never | JobKind::Write | JobKind::Script => false,
         };
         let mut queued = session.queue.iter().flat_map(|queue| queue.iter());
         let has_long = is_long(found.index, args)
@@ -102,6 +106,16 @@ impl Shard {
             return session.finish_reply(reply);
         }
         let kind = self.commands.traits(found.index).job;
+        if kind == JobKind::Query {
+            return match self.start_query(unit, session, found, (call, 0)) {
+                Some(Queried::Answered(reply)) => session.finish_reply(reply),
+                Some(Queried::Deferred(read)) => {
+                    let number = session.begin_reply();
+                    self.start_reading(session, number, Default::default(), vec![*read]);
+                }
+                None => self.run_for(unit, session, call),
+            };
+        }
         // A script measures itself.
         let length = if kind == JobKind::Script {
             Length::Short
@@ -123,7 +137,7 @@ impl Shard {
     pub(in crate::exec) fn end_job_of(&mut self, session: &mut Session) {
         if !matches!(
             self.jobs.stage(Owner::Client(session.id)),
-            Some(Stage::Reading)
+            Some(Stage::Reading(_))
         ) {
             self.cancel_job(session.id);
             session.has_job = false;
@@ -143,7 +157,19 @@ impl Shard {
         }
     }
 
-    /// Delivers the results of jobs, and lists some keys. Called once per event-loop iteration.
+    /// When [`Shard::drive_jobs`] is due.
+    #[inline]
+    pub(crate) fn jobs_deadline(&self) -> Option<Instant> {
+        let now = self.env.now().monotonic;
+        if self.jobs.has_work() {
+            return Some(now);
+        }
+        self.jobs
+            .has_steps()
+            .then(|| self.exec.job_step_at.unwrap_or(now))
+    }
+
+    /// Delivers the results of jobs, and takes a step of one. Called once per event-loop iteration.
     #[inline]
     pub(crate) fn drive_jobs(&mut self) {
         if !self.jobs.is_idle() {
@@ -153,7 +179,7 @@ impl Shard {
 
     #[inline(never)]
     fn advance_jobs(&mut self) {
-        self.advance_listing();
+        self.advance_reading();
         while let Some(event) = self.jobs.poll_event(&mut self.env) {
             match event {
                 Event::Resume(Owner::Client(connection)) => self.resume_for_job(connection),
@@ -181,7 +207,7 @@ impl Shard {
         match self.jobs.stage(owner) {
             Some(Stage::Admitted) => self.cancel_job(connection),
             Some(Stage::Computed(_)) => self.jobs.leave_queue(&mut self.env, owner),
-            Some(Stage::Waiting | Stage::Reading | Stage::Speculating(_)) | None => {}
+            Some(Stage::Waiting | Stage::Reading(_) | Stage::Speculating(_)) | None => {}
         }
     }
 }

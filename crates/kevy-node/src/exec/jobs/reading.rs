@@ -18,7 +18,33 @@ use kevy_proto::command::{Cost, Kind};
 use kevy_proto::ids::ShardId;
 use kevy_proto::mutant;
 use kevy_proto::resp::{Args, Attachment, RequestBuffer};
+use std::sync::Arc;
 use std::time::Duration;
+
+/// How soon a step is tried again when a slow command holds its store.
+const RETRY_INTERVAL: Duration = Duration::from_millis(1);
+
+impl Read {
+    pub(super) fn new(
+        (index, hash): (usize, Option<u64>),
+        call: Call<'_>,
+        source: Source,
+        offset: usize,
+    ) -> Self {
+        Self {
+            offset,
+            version: call.version,
+            source,
+            call: reading::Call {
+                index,
+                request: RequestBuffer::from_args(call.args),
+                hash,
+                took: Duration::ZERO,
+                error: None,
+            },
+        }
+    }
+}
 
 impl Shard {
     /// Shares the values of a read of this `length`, if it is long and they can be shared. Its reply belongs at `offset`. In a batch,
@@ -45,20 +71,7 @@ impl Shard {
             self.depend_on_read(unit, None, call);
             self.remember_reads(unit, call);
         }
-        let request = RequestBuffer::from_args(call.args);
-        let call_of_job = reading::Call {
-            index: found.index,
-            request,
-            hash,
-            took: Duration::ZERO,
-            error: None,
-        };
-        Some(Read {
-            offset,
-            version: call.version,
-            source,
-            call: call_of_job,
-        })
+        Some(Read::new((found.index, hash), call, source, offset))
     }
 
     /// Makes a scratch keyspace with the keys of a request, whose stores must be latched. Returns `None` if a snapshot is in the middle of
@@ -126,6 +139,7 @@ impl Shard {
             attachments,
             reads,
             limit_bytes,
+            signals: Arc::default(),
         };
         self.jobs
             .start_reading(&self.env, Owner::Client(session.id), reading);
@@ -136,6 +150,30 @@ impl Shard {
         if session.state != State::Draining {
             session.state = State::Blocked;
         }
+    }
+
+    /// Takes one step of one reply that needs a store. Strangers wait for no more than that in each event-loop iteration, however many
+    /// are under way.
+    pub(super) fn advance_reading(&mut self) {
+        self.exec.job_step_at = None;
+        let Some((owner, mut reading)) = self.jobs.poll_step() else {
+            return;
+        };
+        if let Some((read, id)) = reading.next_step() {
+            let began = self.env.clock();
+            self.stores.release();
+            match (self.stores.try_latch(id), &mut read.source) {
+                (false, _) => {
+                    self.exec.job_step_at = Some(self.env.now().monotonic + RETRY_INTERVAL);
+                }
+                (true, Source::Names(list)) => self.advance_listing(list, id),
+                (true, Source::Search(search, _)) => search.read(&mut self.stores.get(id).keyspace),
+                (true, Source::Values(..)) => unreachable!("shared values need no store"),
+            }
+            self.stores.release();
+            read.call.took += self.env.clock().saturating_since(began);
+        }
+        self.jobs.continue_reading(&self.env, owner, reading);
     }
 
     pub(super) fn finish_reading(&mut self, owner: Owner, completed: Completed) {

@@ -20,7 +20,7 @@ impl Shard {
     pub(crate) fn count_ready_entries(&mut self, entries: &[Incoming]) -> usize {
         match self.jobs.stage(Owner::Replica) {
             Some(Stage::Computed(_)) => return 1,
-            Some(Stage::Waiting | Stage::Admitted | Stage::Reading | Stage::Speculating(_)) => {
+            Some(Stage::Waiting | Stage::Admitted | Stage::Reading(_) | Stage::Speculating(_)) => {
                 return 0;
             }
             None if self.jobs.threshold(&self.env).is_none() => return entries.len(),

@@ -47,7 +47,7 @@ impl Shard {
     ) -> bool {
         let (owner, mut conflicts) = (Owner::Client(session.id), 0);
         match self.jobs.stage(owner) {
-            Some(Stage::Waiting | Stage::Speculating(_) | Stage::Reading) => return true,
+            Some(Stage::Waiting | Stage::Speculating(_) | Stage::Reading(_)) => return true,
             Some(Stage::Computed(result)) => {
                 let has_outcome = result.outcome().is_some();
                 conflicts = result.terms().conflicts + 1;

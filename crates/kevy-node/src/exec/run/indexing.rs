@@ -1,6 +1,7 @@
 //! Builds search indexes between other work, and lets queries wait for them.
 
 use crate::clients::Session;
+use crate::exec::jobs::JobKind;
 use crate::exec::parse::command_table::{Found, Handler};
 use crate::shard::Shard;
 use kevy_engine::executor::QueryOptions;
@@ -15,6 +16,8 @@ use std::time::Duration;
 /// A request waits for the build of its index as long as `search-timeout` allows, but at least this long.
 const SHORTEST_WAIT: Duration = Duration::from_secs(3);
 const RETRY_INTERVAL: Duration = Duration::from_millis(20);
+/// A long query waits only for other queries if its index is crowded, so it retries sooner.
+const CROWDED_RETRY_INTERVAL: Duration = Duration::from_millis(2);
 /// If updating vector indexes takes this many microseconds between two cron runs, writes count as slow, and are worth spreading over all
 /// cores.
 const SLOW_WRITES_WORK: usize = 10_000;
@@ -102,8 +105,8 @@ impl Shard {
         }
     }
 
-    /// Makes the session wait if its request needs a search index that is still being built. Returns whether it waits. The caller must
-    /// hold the latches of the request's stores.
+    /// Makes the session wait if its request needs a search index that is still being built, or is a long query of a crowded one.
+    /// Returns whether it waits. The caller must hold the latches of the request's stores.
     #[inline]
     pub(in crate::exec) fn wait_for_index(
         &mut self,
@@ -126,10 +129,10 @@ impl Shard {
             self.exec.indexing.waiting.remove(&session.id),
         );
         let queued = session.queue.iter().flat_map(|queue| queue.iter());
-        let requests =
-            queued.map(|queued| (self.commands.found(queued.index), queued.request.args()));
-        let mut must_wait = false;
-        for (found, args) in requests.chain([(found, args)]) {
+        let requests = queued.map(|queued| (queued.index, queued.request.args()));
+        let (mut must_wait, mut is_crowded) = (false, false);
+        for (index, args) in requests.chain([(found.index, args)]) {
+            let found = self.commands.found(index);
             let (Handler::Engine(command), Kind::Query | Kind::DefineIndex) =
                 (found.handler, found.handler.kind())
             else {
@@ -145,15 +148,28 @@ impl Shard {
                     keyspace.awaits_index(command, args)
                 };
             }
+            if self.commands.traits(index).job == JobKind::Query {
+                // Each store is asked, since that also merges some of its layers.
+                let crowded = (self.env.all_shards())
+                    .filter(|id| self.stores.get(*id).keyspace.is_index_crowded(args.at(1)));
+                is_crowded |= crowded.count() > 0 && self.is_long_query(session, index, args);
+            }
         }
         let first = known.map_or(now, |(first, _)| first);
         let timeout = Duration::from_millis(self.env.settings().search.timeout_ms);
-        if !must_wait || (!timeout.is_zero() && now >= first + timeout.max(SHORTEST_WAIT)) {
+        if !(must_wait || is_crowded)
+            || (!timeout.is_zero() && now >= first + timeout.max(SHORTEST_WAIT))
+        {
             return false;
         }
         self.stores.release();
         self.exec.indexing.waiting.insert(session.id, (first, now));
-        self.park_for(session, RETRY_INTERVAL);
+        let interval = if must_wait {
+            RETRY_INTERVAL
+        } else {
+            CROWDED_RETRY_INTERVAL
+        };
+        self.park_for(session, interval);
         true
     }
 }

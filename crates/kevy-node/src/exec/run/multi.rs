@@ -7,8 +7,8 @@ use crate::exec::admit::queue::aborted_because;
 use crate::exec::admit::refusal::STOPPING;
 use crate::exec::commands::{Answered, NodeCommand, Outcome};
 use crate::exec::control::questions::Asking;
-use crate::exec::jobs::{JobKind, Length};
-use crate::exec::parse::command_table::Handler;
+use crate::exec::jobs::{JobKind, Length, Queried};
+use crate::exec::parse::command_table::{Found, Handler};
 use crate::jobs::reading::Read;
 use crate::shard::Shard;
 use crate::store::KeyRef;
@@ -153,31 +153,20 @@ impl Shard {
         let mut asking = None;
         match found.handler {
             Handler::Engine(command) => {
-                let version = session.client.version;
-                let is_read = self.commands.traits(found.index).job == JobKind::Read
-                    && session.client.reply_mode != ReplyMode::Off;
-                let reads = reads.filter(|_| is_read);
-                let length = if reads.is_some() {
-                    self.assess(unit, found, args, None)
-                } else {
-                    Length::Short
-                };
                 let call = Call {
                     command,
                     args,
-                    version,
+                    version: session.client.version,
                     may_attach: false,
                 };
-                if let Some(reads) = reads
-                    && let Some(read) = self.defer_read(unit, (found, length), call, (None, mark))
-                {
+                let reads = reads.filter(|_| session.client.reply_mode != ReplyMode::Off);
+                let deferred =
+                    self.run_or_defer(unit, session, (found, call), (reply, reads.is_some()));
+                if let Some((reads, read)) = reads.zip(deferred) {
                     reads.push(read);
                     self.show(session.sender(), found, args);
                     return None;
                 }
-                self.run_timed(length, |shard| {
-                    shard.run_command(unit, command, args, version, reply)
-                });
             }
             Handler::Node(command) => {
                 asking = self.run_queued_on_node(unit, session, command, args, reply);
@@ -200,6 +189,42 @@ impl Shard {
             self.settle_request(session, args);
         }
         asking
+    }
+
+    /// Runs a queued command on keys and appends its reply, unless it is a long read and `may_defer` is set.
+    #[inline]
+    fn run_or_defer(
+        &mut self,
+        unit: &mut Unit,
+        session: &Session,
+        (found, call): (Found, Call<'_>),
+        (reply, may_defer): (&mut BytesMut, bool),
+    ) -> Option<Read> {
+        let mut length = Length::Short;
+        match self.commands.traits(found.index).job {
+            JobKind::Read if may_defer => {
+                length = self.assess(unit, found, call.args, None);
+                let read = self.defer_read(unit, (found, length), call, (None, reply.len()));
+                if read.is_some() {
+                    return read;
+                }
+            }
+            JobKind::Query if may_defer => {
+                match self.start_query(unit, session, found, (call, reply.len())) {
+                    Some(Queried::Deferred(read)) => return Some(*read),
+                    Some(Queried::Answered(own)) => {
+                        reply.extend_from_slice(&own);
+                        return None;
+                    }
+                    None => {}
+                }
+            }
+            JobKind::Never | JobKind::Read | JobKind::Query | JobKind::Write | JobKind::Script => {}
+        }
+        self.run_timed(length, |shard| {
+            shard.run_command(unit, call.command, call.args, call.version, reply)
+        });
+        None
     }
 
     fn run_queued_on_node(
