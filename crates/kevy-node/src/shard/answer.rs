@@ -248,7 +248,7 @@ impl Shard {
             .collect();
         for &slot in &victims {
             if self.clients.session(slot).is_some_and(|session| {
-                session.waits_for_shards() && session.awaits_replicas.is_none()
+                session.waits_for_shards() && session.awaits_replicas.is_none() && !session.has_job
             }) {
                 self.drain_when_answered(slot);
             } else {

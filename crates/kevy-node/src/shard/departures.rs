@@ -40,6 +40,10 @@ impl Shard {
         } else if has_given_up && session.state == State::Parked && session.has_job {
             self.cancel_job(session.id);
             session.drain();
+        } else if has_given_up && session.has_job && session.input.is_empty() {
+            // A read is running as a job, and no request follows it. Closing the session ends the job.
+            session.is_output_closed = true;
+            session.drain();
         }
     }
 }
