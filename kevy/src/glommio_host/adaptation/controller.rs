@@ -74,9 +74,10 @@ fn run(shared: &Shared, mut cores: Cores, new_policy: impl Fn() -> Policy) {
             policy = new_policy();
         } else {
             let began = process_time(ClockId::ThreadCPUTime);
-            let available = cores.available();
+            let idle = cores.idle();
             let sample = Sample {
-                available,
+                available: idle.map(|idle| idle + process_time(ClockId::ProcessCPUTime)),
+                idle: idle.unwrap_or_default(),
                 ..shared.sample(HostClock::read_now())
             };
             transfers = policy.observe(sample);
@@ -117,15 +118,14 @@ impl Cores {
         }
     }
 
-    /// The cumulative CPU time that other programs have not used, for [`Sample::available`].
-    fn available(&mut self) -> Option<Duration> {
+    /// The cumulative CPU time that no program has used, for [`Sample::idle`].
+    fn idle(&mut self) -> Option<Duration> {
         let file = self.statistics.as_mut()?;
         self.text.clear();
         file.rewind().ok()?;
         file.read_to_string(&mut self.text).ok()?;
         let ticks = unused_ticks(&self.text, &self.usable, self.outranks_niced)?;
-        let unused = Duration::from_secs(ticks) / rustix::param::clock_ticks_per_second() as u32;
-        Some(unused + process_time(ClockId::ProcessCPUTime))
+        Some(Duration::from_secs(ticks) / rustix::param::clock_ticks_per_second() as u32)
     }
 }
 
@@ -175,7 +175,7 @@ mod tests {
     #[test]
     fn the_statistics_of_this_machine_can_be_read_repeatedly() {
         let mut cores = Cores::new(crate::startup::cores::usable_cores());
-        assert!(cores.available().is_some());
-        assert!(cores.available().is_some());
+        assert!(cores.idle().is_some());
+        assert!(cores.idle().is_some());
     }
 }

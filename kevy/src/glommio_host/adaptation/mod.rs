@@ -133,7 +133,7 @@ impl Shared {
                 .iter()
                 .map(|shard| shard.commands.load(Relaxed))
                 .sum(),
-            available: None,
+            ..Sample::default()
         }
     }
 

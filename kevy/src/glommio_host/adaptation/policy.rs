@@ -24,6 +24,8 @@ const SPARE_TO_SPREAD: f64 = 0.35;
 /// The last active shard is deactivated if less than this fraction of a core is free for it. The first value applies while the shards are
 /// saturated, and the second otherwise.
 const SPARE_TO_STAY: (f64, f64) = (0.2, 0.4);
+/// A shard that shares its core with clients stays active if it adds this fraction of the throughput that each earlier shard had.
+const GAIN_TO_SHARE: f64 = 0.2;
 /// The granularity of the kernel's idle time. A short window can overstate idle time by this much.
 const IDLE_RESOLUTION: Duration = Duration::from_millis(10);
 /// The shards must be saturated for at least this long before more are activated.
@@ -75,6 +77,8 @@ pub(super) struct Sample {
     pub(super) commands: u64,
     /// The CPU time on the usable cores that other programs have not used. `None` if the kernel does not report it.
     pub(super) available: Option<Duration>,
+    /// The part of `available` that this process has not used either.
+    pub(super) idle: Duration,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -100,6 +104,7 @@ struct Window {
     client_load: f64,
     commands_per_second: f64,
     available_cores: f64,
+    idle_cores: f64,
 }
 
 /// Delays the next increase (or decrease) of the active shard count after one had to be reversed.
@@ -135,6 +140,9 @@ pub(super) struct Policy {
     /// Set if newly added shards were just deactivated for lowering the throughput: the commands per second with them. It is
     /// compared with the throughput without them, to check that decision.
     undone_rate: Option<f64>,
+    /// Set if the last shards were added only because cores were idle, while other programs also ran on the active shards' cores: the
+    /// commands per second above which they stay, however little of their cores they get.
+    sharing_rate: Option<f64>,
     spreading: Backoff,
     gathering: Backoff,
     next_transfer: Duration,
@@ -151,6 +159,7 @@ impl Policy {
             samples: VecDeque::new(),
             change: None,
             undone_rate: None,
+            sharing_rate: None,
             spreading: Backoff::default(),
             gathering: Backoff::default(),
             next_transfer: Duration::ZERO,
@@ -253,6 +262,7 @@ impl Policy {
             client_load: sum / f64::max(count, 1.0),
             commands_per_second: (last.commands - first.commands) as f64 / length.as_secs_f64(),
             available_cores: available.map_or(f64::INFINITY, |(then, now)| part(then, now)),
+            idle_cores: part(first.idle, last.idle),
         })
     }
 
@@ -270,8 +280,17 @@ impl Policy {
 
     /// Makes more shards active if cores are free, at most twice as many.
     fn spread(&mut self, saturated: &Window, now: Duration) -> bool {
-        let cores = saturated.available_cores - IDLE_RESOLUTION.div_duration_f64(saturated.length);
-        let count = shards_on(cores, SPARE_TO_SPREAD).min(self.limit.min(2 * self.active));
+        let fitting = |cores: f64| {
+            let cores = cores - IDLE_RESOLUTION.div_duration_f64(saturated.length);
+            shards_on(cores, SPARE_TO_SPREAD).min(self.limit.min(2 * self.active))
+        };
+        // Clients that are pinned to every core take a part of the active shards' cores too. A further shard can still use the idle time.
+        let is_sharing = fitting(saturated.available_cores) <= self.active;
+        let count = fitting(if is_sharing {
+            self.active as f64 + saturated.idle_cores
+        } else {
+            saturated.available_cores
+        });
         if count <= self.active {
             if saturated.length >= TRIAL {
                 self.reason = Reason::CoresBusy;
@@ -281,12 +300,12 @@ impl Policy {
         if self.regrets(now, |from| from > self.active) {
             self.gathering.note_mistake(now);
         }
-        self.change_to(
-            count,
-            Reason::HeavyLoad,
-            now,
-            Some(saturated.commands_per_second),
+        let (rate, added) = (
+            saturated.commands_per_second,
+            (count - self.active) as f64 / self.active as f64,
         );
+        self.change_to(count, Reason::HeavyLoad, now, Some(rate));
+        self.sharing_rate = is_sharing.then_some(rate * (1.0 + GAIN_TO_SHARE * added));
         true
     }
 
@@ -326,8 +345,9 @@ impl Policy {
             let further = (beyond_first / FURTHER_SHARD_LOAD).ceil().max(0.0);
             (1 + further as usize, SPARE_TO_STAY.1)
         };
+        let pays = (self.sharing_rate).is_some_and(|rate| window.commands_per_second >= rate);
         let (count, reason) = match shards_on(window.available_cores, spare) {
-            fitting if fitting < needed => (fitting, Reason::CoresBusy),
+            fitting if fitting < needed && !pays => (fitting, Reason::CoresBusy),
             _ => (needed, Reason::LightLoad),
         };
         if count >= self.active || now < self.gathering.until {
@@ -356,7 +376,7 @@ impl Policy {
             from,
             rate_before,
         });
-        self.reason = reason;
+        (self.reason, self.sharing_rate) = (reason, None);
         // Discard the old samples, so that the next window begins after the connections have moved.
         self.samples.clear();
     }

@@ -12,6 +12,8 @@ struct Workload {
     others: (f64, f64),
     /// The relative throughput per unit of busy time when more than one shard is active.
     efficiency: f64,
+    /// The cores that stay idle with one active shard, although other programs take a part of its core.
+    idle: f64,
     /// Between these times every command costs four times as much.
     dearer: (Duration, Duration),
 }
@@ -23,6 +25,7 @@ const fn steady(demand: f64, others: f64) -> Workload {
         demand,
         others: (others, others),
         efficiency: 1.0,
+        idle: 0.0,
         dearer: (Duration::MAX, Duration::MAX),
     }
 }
@@ -93,6 +96,9 @@ impl Machine {
             self.sample.commands += (busy * efficiency * 2000.0) as u64;
         }
         self.sample.at += STEP;
+        if self.policy.active() == 1 {
+            self.sample.idle += STEP.mul_f64(load.idle);
+        }
         self.available += STEP.mul_f64(self.cores as f64 - others);
         let ticks = self.available.div_duration_f64(IDLE_RESOLUTION) as u32;
         self.sample.available = Some(IDLE_RESOLUTION * ticks);
@@ -112,6 +118,22 @@ fn no_shard_is_added_while_another_program_uses_the_remaining_core() {
     machine.run(IDLE, 1);
     assert_eq!(machine.run(steady(1.2, 0.9), 10), []);
     assert_eq!(machine.policy.reason(), Reason::CoresBusy);
+}
+
+#[test]
+fn a_shard_shares_its_core_with_pinned_clients_only_if_that_pays() {
+    let pinned = |efficiency| Workload {
+        others: (0.75, 0.9),
+        idle: 0.5,
+        efficiency,
+        ..steady(3.0, 0.0)
+    };
+    let changes = Machine::new(2).run(pinned(0.75), 30);
+    assert!(matches!(changes[..], [(..=200, 2)]), "{changes:?}");
+    let mut machine = Machine::new(2);
+    let changes = machine.run(pinned(0.5), 30);
+    assert!(changes.len() <= 8, "{changes:?}");
+    assert_eq!(machine.policy.active(), 1);
 }
 
 #[test]
