@@ -289,10 +289,23 @@ impl Journal {
     pub fn poll_operation(&mut self, now: Instant) -> Option<DiskOperation> {
         self.roll_if_long(now);
         self.install_compressed_copy();
-        let operation = self.writer.poll_operation(now);
-        operation
-            .map(|operation| self.on_segment(operation))
-            .or_else(|| self.poll_file_job(now))
+        if let Some(operation) = self.writer.poll_operation(now) {
+            return Some(self.on_segment(operation));
+        }
+        self.begin_file_job_if_due(now);
+        let is_idle = matches!(self.file_job, FileJob::None)
+            && self.snapshot.is_none()
+            && self.unneeded.is_empty();
+        if is_idle {
+            return None;
+        }
+        self.poll_rare_operation(now)
+    }
+
+    /// Every event-loop iteration polls the journal several times, and these operations would make that slower if they were inlined.
+    #[inline(never)]
+    fn poll_rare_operation(&mut self, now: Instant) -> Option<DiskOperation> {
+        self.poll_file_job(now)
             .or_else(|| self.poll_snapshot())
             .or_else(|| self.poll_removal())
     }
@@ -332,16 +345,28 @@ impl Journal {
         }
     }
 
-    fn poll_file_job(&mut self, now: Instant) -> Option<DiskOperation> {
-        if self.is_file_job_busy || self.file_job_retry_at.is_some_and(|at| now < at) {
-            return None;
+    #[inline]
+    fn may_poll_file_job(&self, now: Instant) -> bool {
+        !self.is_file_job_busy && self.file_job_retry_at.is_none_or(|at| now >= at)
+    }
+
+    #[inline]
+    fn begin_file_job_if_due(&mut self, now: Instant) {
+        if !self.may_poll_file_job(now) {
+            return;
         }
-        if self.file_job == FileJob::Drain && self.writer.has_drained() {
+        if matches!(self.file_job, FileJob::Drain) && self.writer.has_drained() {
             self.file_job = FileJob::Header;
         }
         self.adopt_snapshot_if_ready();
         self.begin_checkpoint_if_due();
         self.prepare_spare_if_due();
+    }
+
+    fn poll_file_job(&mut self, now: Instant) -> Option<DiskOperation> {
+        if !self.may_poll_file_job(now) {
+            return None;
+        }
         let shard = self.config.manifest.shard;
         let next_segment = || Arc::from(self.config.files.segment(shard, self.next_segment()));
         let (file, action) = match &self.file_job {

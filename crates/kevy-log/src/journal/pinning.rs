@@ -96,7 +96,8 @@ impl Journal {
     }
 
     pub(super) fn begin_checkpoint_if_due(&mut self) {
-        if self.file_job == FileJob::None
+        if self.pin.due.is_some()
+            && self.file_job == FileJob::None
             && let Some(text) = self.pin.due.take()
         {
             self.file_job = FileJob::Checkpoint(text);

@@ -31,6 +31,7 @@ impl History {
         !self.has_any.load(Relaxed)
     }
 
+    #[inline]
     pub(crate) fn expected(&self, hash: u64) -> Duration {
         let slot = self.slots[hash as usize % SLOTS].load(Relaxed);
         let micros = if slot >> 32 == hash >> 32 {
@@ -42,6 +43,7 @@ impl History {
     }
 
     /// Records a run. A request is listed only once it has taken `threshold`, so that quick ones never write to shared memory.
+    #[inline]
     pub(crate) fn note(&self, hash: u64, took: Duration, threshold: Duration) {
         let expected = self.expected(hash);
         if took < threshold && expected.is_zero() {

@@ -188,10 +188,7 @@ impl Shard {
         }
         // Analyze the script now, to learn whether it uses only its declared keys. Otherwise its first call would have to lock all
         // stores.
-        if command.flags.contains(Flags::RUNS_SCRIPT)
-            && !self.stores.is_exclusive()
-            && self.may_batch(session)
-        {
+        if command.kind() == Kind::Eval && !self.stores.is_exclusive() && self.may_batch(session) {
             self.scripts.learn_ahead(command, args);
         }
         let version = self.scripts.version();

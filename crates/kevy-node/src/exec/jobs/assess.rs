@@ -25,6 +25,7 @@ const SCANNED_KEY: Duration = Duration::from_nanos(200);
 const SMALLEST_PART: u32 = 4;
 /// How much of each end of an argument identifies a request in the history.
 const HASHED_BYTES: usize = 96;
+const SHA1_DIGITS: usize = 40;
 
 /// How a command can run as a job.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -73,8 +74,17 @@ pub(super) fn hash_of(index: usize, args: Args<'_>) -> u64 {
 }
 
 /// A script is known by its code, whatever its keys and arguments.
+#[inline]
 fn hash_of_script(args: Args<'_>) -> u64 {
-    hash_of(0, args.skip(1).first(1))
+    match args
+        .at(1)
+        .first_chunk()
+        .filter(|_| args.at(1).len() == SHA1_DIGITS)
+    {
+        // The digits of `EVALSHA` are a hash already, and only need to be mixed.
+        Some(digits) => FixedState::default().hash_one(u128::from_le_bytes(*digits)),
+        None => hash_of(0, args.skip(1).first(1)),
+    }
 }
 
 pub(super) fn hash_in_history(found: Found, args: Args<'_>) -> u64 {
