@@ -10,7 +10,7 @@
 //! changes to keys that were already visited.
 
 use super::{Entry, Keyspace};
-use crate::segmented::{Keyed, POSITIONS, SegmentedTable, position};
+use crate::segmented::{POSITIONS, SegmentedTable, position};
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 use core::ops::{ControlFlow, Range};
@@ -120,21 +120,27 @@ impl Frontier {
         true
     }
 
-    /// Advances to the end of the current hash table segment, in no order, and returns how many entries it has passed.
+    /// Advances to the end of the current hash table segment, in no order, and returns how many entries it has passed. Only those that
+    /// are `wanted` are written. The others are not even hashed, so their keys may stay in `skipped`, behind the cursor.
     pub(super) fn advance_unsorted(
         &mut self,
         table: &SegmentedTable<Entry>,
+        wanted: impl Fn(&Entry) -> bool,
         mut write: impl FnMut(&Entry),
     ) -> usize {
         let mut visit = |entry: &Entry| {
-            if self.skipped.len() == 0 || self.skipped.remove_by_key(entry.key()).is_none() {
+            if wanted(entry)
+                && (self.skipped.len() == 0 || self.skipped.remove_by_key(entry.key()).is_none())
+            {
                 write(entry);
             }
         };
         let whole = table.segment_beginning_at(self.next);
         let (count, next) =
             if let Some((entries, next)) = whole.filter(|(_, next)| *next <= self.end) {
-                entries.iter().for_each(Keyed::prefetch_key);
+                // The cache misses of this short loop overlap. A processor may drop so many prefetches in a row.
+                let first_bytes = entries.iter().filter_map(|entry| entry.key().first());
+                core::hint::black_box(first_bytes.fold(0, |all, byte| all ^ byte));
                 entries.iter().for_each(visit);
                 (entries.len(), next)
             } else {

@@ -46,9 +46,12 @@ pub(super) struct Lister {
 
 impl Lister {
     pub(super) fn write(&mut self, entry: &Entry) {
-        if !self.filter.accepts(entry) {
-            return;
+        if self.filter.accepts(entry) {
+            self.write_accepted(entry);
         }
+    }
+
+    fn write_accepted(&mut self, entry: &Entry) {
         if crate::keyspace::is_due(entry, self.now) {
             self.names.expired.push(entry.key().to_vec());
         } else if !(self.hides_expired_fields && entry.has_only_expired_fields(self.now)) {
@@ -118,8 +121,9 @@ impl Keyspace {
         {
             let table = self.walked_table(walk.table);
             let passed = table.map(|table| {
-                walk.frontier
-                    .advance_unsorted(table, |entry| lister.write(entry))
+                let wanted = |entry: &Entry| listing.filter.accepts(entry);
+                (walk.frontier)
+                    .advance_unsorted(table, wanted, |entry| lister.write_accepted(entry))
             });
             left = left.saturating_sub(passed.unwrap_or(0).max(1));
             if passed.is_none() || walk.frontier.is_at_end() {
