@@ -1,7 +1,7 @@
 //! Remembers which scripts and requests were slow, for those whose time cannot be estimated.
 
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::atomic::{AtomicI64, AtomicU64};
 use std::time::Duration;
 
 const SLOTS: usize = 1024;
@@ -12,23 +12,24 @@ const SLOTS: usize = 1024;
 pub(crate) struct History {
     /// Each slot holds the high half of a hash and, in its low half, microseconds.
     slots: Box<[AtomicU64]>,
-    has_any: AtomicBool,
+    /// The number of slots that are in use.
+    used: AtomicI64,
 }
 
 impl Default for History {
     fn default() -> Self {
         Self {
             slots: (0..SLOTS).map(|_| AtomicU64::new(0)).collect(),
-            has_any: AtomicBool::new(false),
+            used: AtomicI64::new(0),
         }
     }
 }
 
 impl History {
-    /// Whether no request was ever slow, so that none needs to be hashed.
+    /// Whether no request is known to be slow, so that none needs to be hashed.
     #[inline]
     pub(crate) fn is_empty(&self) -> bool {
-        !self.has_any.load(Relaxed)
+        self.used.load(Relaxed) == 0
     }
 
     #[inline]
@@ -56,8 +57,10 @@ impl History {
         } else {
             hash >> 32 << 32 | u64::from(micros)
         };
-        self.slots[hash as usize % SLOTS].store(slot, Relaxed);
-        self.has_any.store(true, Relaxed);
+        let before = self.slots[hash as usize % SLOTS].swap(slot, Relaxed);
+        if (before == 0) != (slot == 0) {
+            self.used.fetch_add(if slot == 0 { -1 } else { 1 }, Relaxed);
+        }
     }
 }
 
@@ -74,6 +77,6 @@ mod tests {
         assert_eq!(history.expected(hash), 32 * limit);
         assert_eq!(history.expected(u64::MAX >> 1), Duration::ZERO);
         (0..7).for_each(|_| history.note(hash, Duration::ZERO, limit));
-        assert_eq!(history.expected(hash), Duration::ZERO);
+        assert!(history.is_empty());
     }
 }
