@@ -366,7 +366,7 @@ fn pipelines_over_a_large_keyspace_get_their_own_replies() {
 #[test]
 fn a_standalone_node_never_has_enough_replicas() {
     const REFUSAL: &str = "NOREPLICAS Not enough good replicas to write.";
-    for server in servers() {
+    for server in servers().chain([Spec::threads(4).start()]) {
         let mut client = server.connect();
         assert_eq!(client.run("MSET a 1 b 2"), Reply::ok());
         assert_eq!(

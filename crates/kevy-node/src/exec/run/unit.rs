@@ -230,6 +230,8 @@ impl Shard {
         if self.durability.has_log() {
             self.commit_staged(unit);
             output.merge(&unit.dependencies);
+        } else {
+            unit.has_written = false;
         }
         self.post_mail(output);
         if !unit.dependencies.is_empty() {
