@@ -56,6 +56,13 @@ impl ReplyOrder {
         self.begin_as(Place::Muted)
     }
 
+    /// Whether reply `number` is outstanding, and will be dropped.
+    pub(crate) fn is_muted(&self, number: u64) -> bool {
+        let index = number.checked_sub(self.first);
+        let place = index.and_then(|index| self.waiting.get(usize::try_from(index).ok()?));
+        matches!(place, Some(Place::Muted))
+    }
+
     fn begin_as(&mut self, place: Place) -> u64 {
         self.waiting.push_back(place);
         self.first + self.waiting.len() as u64 - 1

@@ -120,9 +120,9 @@ fn reset(shard: &mut Shard, session: &mut Session, _: Args<'_>, reply: &mut Byte
 
 const SLOWLOG_HELP: &[&str] = &[
     "SLOWLOG <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
-    "GET [<count> [BLOCKING|JOBS]]",
+    "GET [<count>]",
     "    Lists the newest slow commands: 10 by default, all with -1.",
-    "    BLOCKING selects those that other clients had to wait for, and JOBS the others.",
+    "    After the count, BLOCKING selects those that held up other clients, and JOBS the rest.",
     "LEN",
     "    Counts the slow commands on record.",
     "RESET",

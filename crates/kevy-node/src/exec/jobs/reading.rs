@@ -196,7 +196,14 @@ impl Shard {
             self.note_time(call.hash, call.took);
             self.count_job(&session, call.index, call.request.args(), call.took);
         }
-        match completed.bytes {
+        // A reply that is not sent cannot exceed the output limit.
+        let muted = || {
+            session
+                .replies
+                .is_muted(completed.number)
+                .then(BytesMut::new)
+        };
+        match completed.bytes.or_else(muted) {
             Some(bytes) => session.replies.complete(completed.number, bytes),
             None => session.overflow(),
         }
