@@ -201,6 +201,7 @@ pub(crate) fn sorted(args: Args<'_>, len: usize) -> Option<usize> {
 }
 
 /// For `key [path ...]`. Only the size of a whole document is known.
+#[cfg(feature = "json")]
 pub(crate) fn document(args: Args<'_>, len: usize) -> Option<usize> {
     (args.len() == 2 || args.iter().skip(2).any(|path| matches!(path, b"$" | b"."))).then_some(len)
 }

@@ -2,7 +2,7 @@
 
 use super::dictionaries::Dictionaries;
 use super::documents::{Documents, is_document};
-use super::maintained::{MOVE_WORK, Maintained, STEP_WORK};
+use super::maintained::{Maintained, STEP_WORK};
 use crate::Keyspace;
 use crate::keyspace::Entry;
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -194,12 +194,8 @@ impl Catalog {
         (self.indexes.values_mut()).any(|index| index.compact(keyspace, STEP_WORK / 4))
     }
 
-    /// Whether the index `name` has too many layers for a further long query. It merges a little of them first.
     pub(crate) fn is_crowded(&mut self, name: &[u8], keyspace: &Keyspace) -> bool {
-        self.get_mut(name).is_some_and(|index| {
-            index.compact(keyspace, 4 * MOVE_WORK);
-            index.index().is_crowded()
-        })
+        (self.get_mut(name)).is_some_and(|index| index.is_crowded(keyspace))
     }
 
     pub(crate) fn is_building(&self, name: &[u8]) -> bool {

@@ -12,7 +12,7 @@ use kevy_search::{Compaction, Definition, GraphCursor, Index};
 /// One step of building an index ends after this many microseconds, as `Index::put` estimates them.
 pub(super) const STEP_WORK: usize = 1000;
 /// About how many microseconds it takes to move a document between layers, apart from its vectors.
-pub(super) const MOVE_WORK: usize = 10;
+const MOVE_WORK: usize = 10;
 /// The most keys that one step looks at.
 const STEP_KEYS: usize = 256;
 /// About how much of its graphs an index writes in one step of a snapshot.
@@ -30,6 +30,8 @@ pub(super) struct Maintained {
     saving: Option<GraphCursor>,
     /// The estimated microseconds spent on changing HNSW graphs since the last `take_graph_work`.
     graph_work: usize,
+    /// The last answer of `is_crowded`.
+    was_crowded: bool,
 }
 
 #[derive(Debug)]
@@ -52,6 +54,7 @@ impl Maintained {
             has_loaded_graphs: false,
             saving: None,
             graph_work: 0,
+            was_crowded: false,
         }
     }
 
@@ -136,6 +139,19 @@ impl Maintained {
             work += MOVE_WORK + (self.graph_work - before);
         }
         true
+    }
+
+    /// Whether a further long query should wait until some layers are merged. This merges a little of them first.
+    pub(super) fn is_crowded(&mut self, keyspace: &Keyspace) -> bool {
+        // A crowded index is merged well below its limit. Otherwise the first query that goes on would crowd it again for the others.
+        let is_merging = self.compact(keyspace, 8 * MOVE_WORK);
+        let limit = if self.was_crowded && is_merging {
+            0.5
+        } else {
+            1.0
+        };
+        self.was_crowded = self.index.crowding() >= limit;
+        self.was_crowded
     }
 
     /// Takes one step of the build, if it is not done.

@@ -176,10 +176,11 @@ impl Index {
         Compaction::Advanced
     }
 
-    /// Whether no further long-lived clone should be made until the index is compacted.
-    pub fn is_crowded(&self) -> bool {
+    /// How much the clones have cost, in layers and stale documents. From 1 on, no further long-lived clone should be made.
+    pub fn crowding(&self) -> f64 {
         let stale: u64 = self.layers.iter().map(|slot| slot.stale.len()).sum();
-        self.layers.len() >= MOST_LAYERS || stale >= MANY_STALE.max(self.len() as u64 / 4)
+        let most_stale = MANY_STALE.max(self.len() as u64 / 4);
+        (self.layers.len() as f64 / MOST_LAYERS as f64).max(stale as f64 / most_stale as f64)
     }
 
     pub fn contains(&self, key: &[u8]) -> bool {
@@ -203,9 +204,19 @@ impl Index {
     }
 
     /// The estimated memory of the index. It comes from counters, so the call's cost does not depend on the number of keys.
+    ///
+    /// What is kept only for clones is left out, so that a query evicts no key: all current documents count like those of the largest
+    /// layer.
     pub fn heap_bytes(&self) -> usize {
-        let bytes = |slot: &Slot| slot.layer.sizes().total_bytes();
-        self.layers.iter().map(bytes).sum()
+        let layers = self.layers.iter().map(|slot| &slot.layer);
+        let largest = layers.max_by_key(|layer| layer.len());
+        let largest = largest.expect("there is a layer");
+        let (bytes, count) = (largest.sizes().total_bytes(), self.len());
+        if count == largest.len() {
+            bytes
+        } else {
+            (bytes as f64 * count as f64 / largest.len() as f64) as usize
+        }
     }
 
     pub fn summary(&self, now_ms: u64) -> Summary {

@@ -120,16 +120,26 @@ fn overlapping_searches_crowd_an_index_until_they_end() {
     let (mut keyspace, mut rng) = (Keyspace::new(1), Rng::from_seed(1));
     run(&mut keyspace, CREATE);
     run(&mut keyspace, &document(0, &mut rng));
-    let (bytes, mut running) = (keyspace.index_bytes(), Vec::new());
+    let mut running = Vec::new();
     while !keyspace.is_index_crowded(b"i") {
         assert!(running.len() < 8);
         running.push(begin(&mut keyspace, QUERIES[0]));
         run(&mut keyspace, &document(0, &mut rng));
     }
-    assert!(keyspace.index_bytes() > 4 * bytes);
     drop(running);
     while keyspace.continue_indexing() {}
     assert!(!keyspace.is_index_crowded(b"i"));
-    assert!(keyspace.index_bytes() < 2 * bytes);
     assert!(run(&mut keyspace, "FT.SEARCH i * NOCONTENT").ends_with(":1\r\n$2\r\nk0\r\n"));
+}
+
+#[test]
+fn what_is_kept_for_a_search_does_not_count_as_used_memory() {
+    let (mut keyspace, mut rng) = (Keyspace::new(1), Rng::from_seed(1));
+    run(&mut keyspace, CREATE);
+    (0..1000).for_each(|key| _ = run(&mut keyspace, &document(key, &mut rng)));
+    let (bytes, _search) = (keyspace.index_bytes(), begin(&mut keyspace, QUERIES[0]));
+    (0..900).for_each(|key| _ = run(&mut keyspace, &format!("HSET k{key} n 11")));
+    assert_eq!(keyspace.index_bytes(), bytes);
+    (0..500).for_each(|key| _ = run(&mut keyspace, &format!("DEL k{key}")));
+    assert_eq!(keyspace.index_bytes(), bytes / 2);
 }
