@@ -287,7 +287,7 @@ impl Policy {
         // Clients that are pinned to every core take a part of the active shards' cores too. A further shard can still use the idle time.
         let is_sharing = fitting(saturated.available_cores) <= self.active;
         let count = fitting(if is_sharing {
-            self.active as f64 + saturated.idle_cores
+            saturated.loads.iter().sum::<f64>() + saturated.idle_cores
         } else {
             saturated.available_cores
         });
