@@ -82,6 +82,9 @@ impl Operator {
 
     pub(super) fn record(&self, operation: Operation, member: usize) {
         self.play.context().marks.perform(operation);
+        if operation == Operation::OldImage {
+            self.play.votes.borrow_mut().note_old_image(member);
+        }
         self.play
             .findings
             .note(member, What::Trouble(operation.name().into()));

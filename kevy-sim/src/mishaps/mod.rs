@@ -6,6 +6,7 @@ mod observer;
 mod operator;
 mod restores;
 mod switches;
+mod votes;
 
 use crate::checks::Violation;
 use crate::events::is_bug;
@@ -81,6 +82,7 @@ pub(crate) struct Play {
     shared: Shared,
     findings: Findings,
     observer: RefCell<Observer>,
+    votes: RefCell<votes::Votes>,
     disks: RefCell<Vec<SimulatedDisk>>,
     orders: RefCell<Vec<Order>>,
     down: RefCell<BTreeSet<usize>>,
@@ -100,6 +102,7 @@ impl Scene for Play {
             scopes: Cell::default(),
             findings: Findings::default(),
             observer: RefCell::default(),
+            votes: RefCell::default(),
             disks: RefCell::default(),
             orders: RefCell::default(),
             down: RefCell::default(),
@@ -175,7 +178,8 @@ impl Scene for Play {
         let Some(member) = number_of(name) else {
             return;
         };
-        if is_bug(event) {
+        let is_explained = matches!(event, NodeEvent::Election(effect) if self.votes.borrow_mut().explain(member, effect));
+        if is_bug(event) && !is_explained {
             self.findings
                 .accuse("what members say", &format!("{name}: {event:?}"));
         } else if let NodeEvent::Hidden | NodeEvent::Member(Notice::Subscribed(_, true)) = event {
