@@ -17,7 +17,7 @@ use std::time::Duration;
 const LOG_GRACE: Duration = Duration::from_secs(5);
 /// The time at the end of `LOG_GRACE` that is reserved for one last attempt to write the log.
 const LAST_RETRY: Duration = kevy_log::RETRY_AFTER.saturating_mul(2);
-/// How much longer a shutdown waits for the result of that attempt, since a slow disk may yet succeed.
+/// How much longer a shutdown goes on if the disk is slow, since it then has had few attempts.
 const SLOW_RETRY: Duration = Duration::from_secs(30);
 /// How often the last retry may get its time anew. A disk that is slow to fail would otherwise hold a shutdown up forever.
 const MOST_POSTPONEMENTS: u8 = 3;
@@ -366,7 +366,8 @@ impl Log {
             self.gives_up_at = None;
         }
         let gives_up_at = *self.gives_up_at.get_or_insert(now + LAST_RETRY);
-        if now < gives_up_at || (self.journal.awaits_disk() && now < gives_up_at + SLOW_RETRY) {
+        let is_slow = self.journal.awaits_disk() || self.syncs.is_slow(now);
+        if now < gives_up_at || (is_slow && now < gives_up_at + SLOW_RETRY) {
             return false;
         }
         env.fail(format!(

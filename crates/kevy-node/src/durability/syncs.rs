@@ -68,6 +68,11 @@ impl Syncs {
         self.counts.delays += 1;
     }
 
+    /// Whether the running sync or a recent last one is slow.
+    pub(super) fn is_slow(&self, now: Instant) -> bool {
+        self.current(now) >= SLOW_SYNC
+    }
+
     /// The duration of the running sync so far, or of a recent last one if that is longer.
     fn current(&self, now: Instant) -> Duration {
         let last = Some(self.last.1).filter(|_| now < self.last.0 + REPORTED_FOR);
