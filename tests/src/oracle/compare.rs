@@ -128,7 +128,7 @@ fn same_members(redis: &[u8], kevy: &[u8], counted: bool) -> bool {
     };
     match (members(redis), members(kevy)) {
         (Some(redis), Some(kevy)) if counted => redis.len() == kevy.len(),
-        (Some(redis), Some(kevy)) => redis == kevy,
+        (Some(redis), Some(kevy)) => same_score(&Reply::Array(redis), &Reply::Array(kevy), false),
         _ => false,
     }
 }
