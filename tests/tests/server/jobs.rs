@@ -2,6 +2,7 @@
 
 use kevy_tests::connection::{Connection, request};
 use kevy_tests::contents::run;
+use kevy_tests::members::Members;
 use kevy_tests::replicas::{Node, await_same};
 use kevy_tests::reply::Reply;
 
@@ -161,4 +162,22 @@ fn the_result_of_a_job_reaches_replicas_and_survives_a_crash() {
     primary.kill();
     primary.start_again();
     assert_eq!(primary.connect().run("ZSCORE union m7").text(), "2");
+}
+
+#[test]
+fn a_follower_of_a_scope_commits_no_job_that_writes() {
+    for shards in [1, 2] {
+        let members = Members::start_with_scopes(3, shards, ("bill:=a|b", ""), "");
+        members.write(0, "SET bill:first 1");
+        members.await_copy(1, "bill:", "standby");
+        let mut follower = members.connect(1);
+        run(&mut follower, "CONFIG SET job-slower-than 0");
+        let script = "return redis.call('set', KEYS[1], 'v')";
+        for _ in 0..3 {
+            let refused = follower.ask(&["EVAL", script, "1", "bill:1"]);
+            assert!(refused.error().starts_with("MISDIRECTED"), "{refused:?}");
+        }
+        assert_eq!(follower.run("KEYS bill:1"), Reply::Array(vec![]));
+        assert!(!follower.run("INFO stats").text().contains("total_jobs:0"));
+    }
 }

@@ -6,6 +6,7 @@ use crate::base::NodeEvent;
 use crate::clients::Session;
 use crate::exec::Unit;
 use crate::exec::parse::command_table::Found;
+use crate::exec::route::forward::push_keys;
 use crate::exec::run::keys::Call;
 use crate::jobs::speculation::{Outcome, ScriptTerms, Speculation, Terms};
 use crate::jobs::{Owner, Stage};
@@ -13,6 +14,7 @@ use crate::metrics::Failure;
 use crate::shard::Shard;
 use crate::store::hash_key;
 use bytes::BytesMut;
+use kevy_engine::Command;
 use kevy_proto::command::Kind;
 use kevy_proto::ids::ShardId;
 use kevy_proto::mutant;
@@ -21,6 +23,13 @@ use std::time::Duration;
 
 /// After this many results whose keys had changed, a request runs on its shard, where it cannot be overtaken.
 const MOST_CONFLICTS: u8 = 2;
+
+/// The keys of a request. The unit's plan does not list them if the server has only one shard.
+fn keys_of<'a>(command: &Command, args: Args<'a>) -> Vec<&'a [u8]> {
+    let mut keys = Vec::new();
+    push_keys(command, args, &mut keys);
+    keys
+}
 
 impl Shard {
     /// Returns whether the session must wait for a speculation of its request. If it has a result afterwards, that is valid.
@@ -71,11 +80,7 @@ impl Shard {
         }
         session.has_job = true;
         if self.jobs.stage(owner).is_none() {
-            let keys = unit
-                .plan
-                .keys()
-                .iter()
-                .map(|(at, _)| hash_key(args.at(*at)));
+            let keys = keys_of(found.on_keys(), args).into_iter().map(hash_key);
             let mut written: Vec<_> = keys.filter(|_| self.may_write(found, args)).collect();
             written.sort_unstable();
             if !self.jobs.enter(&self.env, owner, written) {
@@ -126,13 +131,18 @@ impl Shard {
         session.may_use_jobs()
             && !(is_script && (is_watched || !self.is_slow_script(command, args)))
             && matches!(self.assess(unit, found, args, None), Length::Long(_))
-            && self.admits_speculation(unit, args, !is_script)
+            && self.admits_speculation(unit, (command, args), !is_script)
     }
 
-    fn admits_speculation(&self, unit: &Unit, args: Args<'_>, writes: bool) -> bool {
+    fn admits_speculation(
+        &self,
+        unit: &Unit,
+        (command, args): (&Command, Args<'_>),
+        writes: bool,
+    ) -> bool {
         self.allowed_apart_from_disk().includes(writes)
             && !(writes && unit.is_out_of_memory)
-            && (unit.plan.keys().iter()).all(|(at, _)| self.scope_admits(args.at(*at), writes))
+            && (keys_of(command, args).into_iter()).all(|key| self.scope_admits(key, writes))
     }
 
     fn prepare_speculation(
@@ -179,7 +189,9 @@ impl Shard {
             !result.has_changes()
                 || (script.version == self.scripts.version() && !self.clients.has_monitors())
         });
-        if !is_unchanged || (writes && !self.admits_speculation(unit, args, true)) {
+        if !is_unchanged
+            || (writes && !self.admits_speculation(unit, (result.terms().command, args), true))
+        {
             return false;
         }
         mutant!(self.env, UnvalidatedJob => return true);
