@@ -62,6 +62,9 @@ struct Link {
     unencoded: Vec<Frame>,
     /// The bytes that were processed, and for which the peer has not got flow control credit yet.
     owed: u64,
+    /// The credit that was returned early, to show that a long frame is arriving, and the length of `input` at the last credit.
+    advanced: u64,
+    partial_bytes: usize,
     is_credit_due: bool,
     heard_at: Instant,
     credited_at: Instant,
@@ -122,6 +125,8 @@ impl Links {
             held: VecDeque::new(),
             unencoded: Vec::new(),
             owed: 0,
+            advanced: 0,
+            partial_bytes: 0,
             is_credit_due: false,
             heard_at: now,
             credited_at: now,
@@ -312,7 +317,7 @@ impl Links {
         link.is_some_and(|link| link.is_connected && link.in_flight < window)
     }
 
-    /// The number of bytes of entries that the peer has processed.
+    /// About the bytes of entries that the peer has processed. It also grows while a long frame is on its way there.
     pub(super) fn credited(&self, id: LinkId) -> u64 {
         self.by_id.get(&id).map_or(0, |link| link.credited)
     }
@@ -362,7 +367,7 @@ impl Links {
                 || (link.owed > 0 && (link.is_credit_due || !link.output.is_empty()))
                 || link.credited_at + down_after / KEEPALIVES <= now;
             if link.role == Role::Stream && is_due {
-                Frame::Credit(std::mem::take(&mut link.owed)).encode(&mut link.output);
+                Frame::Credit(link.next_credit()).encode(&mut link.output);
                 (link.credited_at, link.is_credit_due) = (now, false);
             }
             if link.is_connected && !link.is_announced && !link.output.is_empty() {
@@ -428,6 +433,16 @@ impl Link {
         }
     }
 
+    /// The credit to return now. While a long frame is still arriving, it is one byte in advance, so that the sender sees progress.
+    fn next_credit(&mut self) -> u64 {
+        let repaid = self.owed.min(self.advanced);
+        let credit = std::mem::take(&mut self.owed) - repaid;
+        let before = std::mem::replace(&mut self.partial_bytes, self.input.len());
+        let early = credit == 0 && self.input.len() > before.max(FRAME_COST_BYTES as usize);
+        self.advanced = self.advanced - repaid + u64::from(early);
+        credit + u64::from(early)
+    }
+
     fn take_credit(&mut self, bytes: u64) {
         self.in_flight = self.in_flight.saturating_sub(bytes);
         self.credited = self.credited.wrapping_add(bytes);
@@ -464,7 +479,7 @@ impl Link {
                     kevy_log::expand_entries(data).ok_or("compressed keys are damaged")?;
                 frame = Frame::Keys(entries.into());
             }
-            let is_over = cost(&frame) > 0 && self.inbox_bytes >= WINDOW_BYTES;
+            let is_over = cost(&frame) > 0 && self.inbox_bytes >= WINDOW_BYTES + self.advanced;
             if is_over || self.inbox.len() >= INBOX_FRAMES {
                 return Err("the peer ignores flow control".into());
             }
@@ -476,47 +491,4 @@ impl Link {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn carry(links: &mut Links, from: LinkId, to: LinkId) {
-        let now = Instant::default();
-        links.drive(Duration::from_secs(5), now);
-        let bytes = links.output(from).to_vec();
-        links.handle_sent(from, bytes.len());
-        links.handle_bytes(to, &bytes, now);
-        assert!(links.poll_frame(to).is_none());
-    }
-
-    #[test]
-    fn frames_beyond_the_flow_control_window_are_sent_in_order_once_the_receiver_has_caught_up() {
-        let (mut links, now) = (Links::new(1), Instant::default());
-        let (writer, follower) = (
-            links.connect(String::new(), Role::Stream, now),
-            links.accept(now),
-        );
-        links.handle_connected(writer);
-        links.set_role(follower, Role::Stream);
-        let mut entries = BytesMut::new();
-        let value = vec![b'v'; WINDOW_BYTES as usize];
-        let effect = kevy_proto::resp::RequestBuffer::from_slices([&b"SET"[..], b"k", &value]);
-        kevy_proto::log::push_effects(&mut entries, [effect.args()].into_iter());
-        let position = kevy_proto::domain::Position::default();
-        let frames = [
-            Frame::Records(vec![(position, entries.freeze())]),
-            Frame::Records(Vec::new()),
-            Frame::Synced(None),
-        ];
-        frames.iter().for_each(|frame| links.send(writer, frame));
-        let mut received = Vec::new();
-        for count in [1, 3] {
-            carry(&mut links, writer, follower);
-            assert_eq!(links.fault(follower), None);
-            received.extend(std::iter::from_fn(|| links.pop(follower)));
-            assert_eq!(received.len(), count);
-            assert_eq!(links.has_window(writer, usize::MAX), count == 3);
-            carry(&mut links, follower, writer);
-        }
-        assert!(received == frames);
-    }
-}
+mod tests;

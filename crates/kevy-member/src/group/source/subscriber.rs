@@ -169,9 +169,7 @@ impl Subscriber {
         if let Some(fault) = cx.links.fault(self.link) {
             return Err(End::Lost(fault.to_owned()));
         }
-        if self.ack.is_none() {
-            self.received = cx.links.credited(self.link);
-        }
+        self.received = cx.links.credited(self.link);
         if matches!(self.phase, Phase::Starting) {
             self.start(cx);
         }
