@@ -90,6 +90,8 @@ pub enum Mutant {
     UnvalidatedJob,
     /// The reply of a job does not wait until the writes that it shows are settled.
     UnsettledJob,
+    /// A member commits a job to a scope that it does not write.
+    UnadmittedJob,
 }
 
 /// Gives `mutant` to the nodes that `simulate` starts on this thread.
@@ -142,6 +144,7 @@ pub(crate) fn injected() -> Option<Mutation> {
         Mutant::LateJob => Mutation::LateJob,
         Mutant::UnvalidatedJob => Mutation::UnvalidatedJob,
         Mutant::UnsettledJob => Mutation::UnsettledJob,
+        Mutant::UnadmittedJob => Mutation::UnadmittedJob,
         Mutant::NoKeepAlives | Mutant::ForgottenAddress => return None,
     })
 }

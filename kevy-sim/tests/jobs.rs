@@ -77,7 +77,8 @@ fn jobs_meet_writes_snapshots_and_replicas() {
 
 #[test]
 fn each_mistake_in_a_job_is_caught() {
-    let cases: [(Mutant, seeds::Kind); 3] = [
+    let cases: [(Mutant, seeds::Kind); 4] = [
+        (Mutant::UnadmittedJob, scopes),
         (Mutant::LateJob, serializable),
         (Mutant::UnvalidatedJob, serializable),
         (Mutant::UnsettledJob, registers),

@@ -67,9 +67,11 @@ pub(super) struct Worker {
     writers: Vec<usize>,
 }
 
-/// Writes to a scope's former writer as soon as another has opened. The observer sees to it that this is not acknowledged.
+/// Writes to a scope's former writer as soon as another has opened. Where commands are jobs, it also sends a script that writes to any
+/// member. The observer sees to it that only the writer acknowledges these.
 pub(super) async fn probe_former_writer(play: Rc<Play>, scope: usize) {
     const FIRST_NUMBER: u32 = 800;
+    const SCRIPT: &str = "local count = redis.call('INCRBY', KEYS[1], ARGV[1]) redis.call('DEL', KEYS[1]) return count";
     let mut visitor = Worker::new(&play, FIRST_NUMBER + scope as u32).visitor;
     let (key, count) = (
         format!("{}probe", play.prefixes[scope]),
@@ -90,6 +92,11 @@ pub(super) async fn probe_former_writer(play: Rc<Play>, scope: usize) {
                     request(["DEL", &key]),
                     request(["EXEC"]),
                 ])
+                .await;
+        } else if crate::jobs::has_jobs() && visitor.rng.below(4) == 0 {
+            visitor.go_elsewhere();
+            visitor
+                .ask(vec![request(["EVAL", SCRIPT, "1", &key, &count])])
                 .await;
         }
     }

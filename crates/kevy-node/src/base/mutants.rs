@@ -126,6 +126,8 @@ pub enum Mutation {
     UnvalidatedJob,
     /// The reply of a job does not wait until the writes that it shows are settled.
     UnsettledJob,
+    /// A member commits a job to a scope that it does not write.
+    UnadmittedJob,
 }
 
 impl Env {
