@@ -16,8 +16,8 @@ use kevy_log::DiskAction;
 use kevy_member::group::{Definitions, Feeds, Host, Member, Recovered};
 use kevy_member::{Action, LinkId, MemberConfig, Policy, Router, Stores};
 use kevy_proto::domain::{
-    Ballot, CHANGES_FILE, Copies, Copy, Frame, Heartbeat, NamedChange, Note, PREAMBLE, Position, Preferences,
-    Regions, Resignation, RoleName, Shape, State, Status,
+    Ballot, CHANGES_FILE, Copies, Copy, Frame, Heartbeat, NamedChange, Note, PREAMBLE, Position,
+    Preferences, Regions, Resignation, RoleName, Shape, State, Status,
 };
 use kevy_proto::election::NodeId;
 use kevy_proto::scope::SCOPE_MEMORY_FILE;
@@ -50,7 +50,8 @@ fuzz_target!(|data: &[u8]| {
     let file = state_file(*choice, &mut input, &mut recovered);
     let ((mut member, checksum), mut store) = (member(recovered), Store::new());
     // A sealed text of the input is offered as both files.
-    let mut files = Files::from([CHANGES_FILE, SCOPE_MEMORY_FILE].map(|name| (name.into(), file.clone())));
+    let mut files =
+        Files::from([CHANGES_FILE, SCOPE_MEMORY_FILE].map(|name| (name.into(), file.clone())));
     run(&mut member, &mut store, &mut files);
     let mut link = member.links_mut().accept(NOW.monotonic);
     member.handle_bytes(link, &PREAMBLE, NOW.monotonic);

@@ -1,15 +1,23 @@
 //! The arguments of `FT.*` commands with their queries and expressions, the values of documents, and saved graphs.
 //!
-//! The input is one command, with a line for each word. `PUT` indexes a hash, and `LOAD` a piece of a graph.
+//! The input is one command, with a line for each word. `PUT` indexes a hash, and `LOAD` a piece of a graph. A query must stay
+//! within its memory budget, and end soon after its timeout.
 #![no_main]
 
 use bytes::BytesMut;
 use kevy_proto::resp::{Args, Encoder, ErrorReply, RequestBuffer, RespVersion, reply_length};
 use kevy_search::{
-    Content, Cursors, Defaults, Definition, Env, Hash, Index, Request, Source, Statistics,
+    Content, Cursors, Defaults, Definition, Env, Hash, Index, Pool, Request, Source, Statistics,
+    Synonyms,
 };
 use std::borrow::Cow;
 use std::sync::Arc;
+
+mod bounds;
+
+/// The budget of a query. Its parser and its automata may take `SPARE_BYTES` beside that.
+const QUERY_BYTES: u64 = 1 << 20;
+const SPARE_BYTES: u64 = 32 << 20;
 
 const CREATE: &[u8] = b"FT.CREATE i LANGUAGE_FIELD language SCHEMA t TEXT INDEXEMPTY u TEXT WEIGHT 2 SORTABLE g TAG INDEXMISSING n NUMERIC \
 l GEO s GEOSHAPE FLAT v VECTOR HNSW 6 TYPE FLOAT16 DIM 2 DISTANCE_METRIC COSINE";
@@ -60,16 +68,26 @@ fn fill(mut index: Index, keys: &[&[u8]]) -> Index {
     index
 }
 
-libfuzzer_sys::fuzz_target!(|input: &[u8]| {
-    let definition = Arc::new(Definition::parse(split(CREATE, b' ').args()).unwrap());
+libfuzzer_sys::fuzz_target!(|input: &[u8]| bounds::check(QUERY_BYTES + SPARE_BYTES, || run(input)));
+
+fn run(input: &[u8]) {
+    let (definition, mut synonyms) = Definition::parse(split(CREATE, b' ').args()).unwrap();
+    let (definition, pool) = (Arc::new(definition), Arc::new(Pool::default()));
+    pool.set_limit(QUERY_BYTES, 0);
     let empty = || Index::new(definition.clone());
     let command = split(input, b'\n');
     let args = command.args();
     let rest = input.get(args.at(0).len() + 1..).unwrap_or_default();
     match args.at(0) {
         b"FT.CREATE" => check_definition(Definition::parse(args)),
-        b"FT.ALTER" => check_definition(definition.altered(args)),
-        b"FT.SYNUPDATE" => check_definition(definition.with_synonyms(args)),
+        b"FT.ALTER" => {
+            check_definition(definition.altered(args).map(|altered| (altered, synonyms)))
+        }
+        b"FT.SYNUPDATE" => check_definition(
+            synonyms
+                .update(args)
+                .map(|()| ((*definition).clone(), synonyms)),
+        ),
         b"PUT" => check_memory(empty(), &[KEYS[0], rest]),
         b"LOAD" => {
             let mut index = empty();
@@ -77,33 +95,37 @@ libfuzzer_sys::fuzz_target!(|input: &[u8]| {
             check_memory(index, &KEYS);
         }
         _ => {
-            let Ok(request) = Request::parse(
-                &definition,
-                args,
-                &Defaults {
-                    dialect: 2,
-                    ..Defaults::default()
-                },
-            ) else {
-                return;
+            let defaults = Defaults {
+                dialect: 2,
+                ..Defaults::default()
             };
             let version = [RespVersion::V2, RespVersion::V3][input.len() % 2];
-            let whole = answer(&request, &[fill(empty(), &KEYS)], version);
-            let divided = answer(&request, &KEYS.map(|key| fill(empty(), &[key])), version);
-            if let (Ok(whole), Ok(divided)) = (whole, divided) {
-                assert_eq!(reply_length(&whole), Ok(Some(whole.len())));
+            let answer = |indexes: &[Index]| {
+                answer(
+                    &Request::parse((&definition, &synonyms), args, &defaults, &pool)?,
+                    indexes,
+                    version,
+                )
+            };
+            let Ok(whole) = answer(&[fill(empty(), &KEYS)]) else {
+                return;
+            };
+            assert_eq!(reply_length(&whole), Ok(Some(whole.len())));
+            if let Ok(divided) = answer(&KEYS.map(|key| fill(empty(), &[key]))) {
                 assert_eq!(whole, divided);
             }
+            assert_eq!(pool.used_bytes(), 0);
         }
     }
-});
+}
 
-fn check_definition(definition: Result<Definition, ErrorReply>) {
-    let Ok(definition) = definition else { return };
-    assert_eq!(
-        Definition::parse(definition.to_command().args()).as_ref(),
-        Ok(&definition)
-    );
+fn check_definition(parsed: Result<(Definition, Synonyms), ErrorReply>) {
+    let Ok((definition, synonyms)) = parsed else {
+        return;
+    };
+    let command = definition.to_command(&synonyms);
+    let (again, synonyms_again) = Definition::parse(command.args()).unwrap();
+    assert!(again == definition && synonyms_again.digest() == synonyms.digest());
     check_memory(Index::new(definition.into()), &KEYS);
 }
 

@@ -283,6 +283,9 @@ mod tests {
             ("search-timeout", "5"),
             ("search-default-dialect", "2"),
             ("search-default-scorer", "TFIDF"),
+            ("search-max-search-results", "-1"),
+            ("search-max-aggregate-results", "5"),
+            ("search-max-query-memory", "5mb"),
             ("history-seconds", "60"),
             ("history-max-size", "5mb"),
         ];

@@ -179,6 +179,9 @@ pub struct Search {
     pub timeout_ms: u64,
     pub dialect: u8,
     pub scorer: &'static str,
+    pub most_results: i64,
+    pub most_rows: i64,
+    pub query_memory_bytes: u64,
 }
 
 impl Default for Search {
@@ -187,12 +190,17 @@ impl Default for Search {
             timeout_ms,
             dialect,
             scorer,
+            most_results,
+            most_rows,
             ..
         } = QueryOptions::default();
         Self {
             timeout_ms,
             dialect,
             scorer,
+            most_results,
+            most_rows,
+            query_memory_bytes: 0,
         }
     }
 }

@@ -6,10 +6,11 @@ use crate::held::Held;
 use crate::reach::Reach;
 use crate::shard::Ran;
 use kevy_engine::index_requests::deletes_documents;
+use kevy_engine::keyspace::ExpiryMode;
 use kevy_engine::{Command, Keyspace};
 use kevy_proto::command::Kind;
 use kevy_proto::domain::NamedChange;
-use kevy_proto::resp::{Args, ErrorReply};
+use kevy_proto::resp::{Args, ErrorReply, RequestBuffer};
 
 impl Core {
     /// Advances the build of a search index by one step in each shard. Returns whether any index was being built.
@@ -55,20 +56,11 @@ pub(crate) fn run(
         while shard.keyspace.build_index_for(command, args) {}
     }
     let at = held.now.unix.0.unsigned_abs() * 1000;
-    run_and_share(core, held, command, args, Some(at))
-}
-
-/// Runs a search command, and offers any changed definition to the other members, with the Unix microseconds `at` as its time.
-fn run_and_share(
-    core: &Core,
-    held: &mut Held<'_>,
-    command: &Command,
-    args: Args<'_>,
-    at: Option<u64>,
-) -> KevyResult<Ran> {
     let ran = crate::sharded::run(held, core.map, command, args)?;
     if let Some(member) = core.member.as_ref().filter(|_| command.is_write()) {
-        member.definitions().mirror(&held.shard(0)?.keyspace, at);
+        member
+            .definitions()
+            .mirror(&held.shard(0)?.keyspace, Some(at));
     }
     Ok(ran)
 }
@@ -78,12 +70,25 @@ pub(crate) fn adopt(core: &Core, held: &mut Held<'_>, change: &NamedChange) {
     let Some(member) = core.member.as_ref().filter(|_| cfg!(feature = "search")) else {
         return;
     };
-    let adopted = member.definitions().adopt(change, &mut |request| {
-        let command = kevy_log::COMMANDS.find(request.args())?;
-        let ran = run_and_share(core, held, command, request.args(), None);
-        ran.map(drop)
-            .map_err(|error| ErrorReply::Other(error.to_string().into()))
+    // The other member has accepted the definition, so no limit applies, as in a replay.
+    let modes: Vec<_> = held
+        .shards()
+        .map(|(_, shard)| shard.keyspace.expiry_mode())
+        .collect();
+    held.shards()
+        .for_each(|(_, shard)| shard.keyspace.set_expiry_mode(ExpiryMode::Ignore));
+    let adopted = member.definitions().adopt(change, &mut |requests| {
+        let mut run = |request: &RequestBuffer| {
+            let command = kevy_log::COMMANDS.find(request.args())?;
+            crate::sharded::run(held, core.map, command, request.args()).map(drop)
+        };
+        let outcome = requests.iter().try_for_each(&mut run);
+        let mirrored = held
+            .shard(0)
+            .map(|first| member.definitions().mirror(&first.keyspace, None));
+        (outcome.and(mirrored)).map_err(|error| ErrorReply::Other(error.to_string().into()))
     });
+    (held.shards().zip(modes)).for_each(|((_, shard), mode)| shard.keyspace.set_expiry_mode(mode));
     let reason = match adopted {
         Ok(true) => return,
         Ok(false) => "it is not known whose is newer".to_owned(),

@@ -64,6 +64,7 @@ impl Shard {
         let shard = |index| {
             let mut shard = Self::new(seed, Partition { index, count }, mode, wants_effects);
             shard.keyspace.set_policy(config.eviction);
+            (shard.keyspace).set_memory_limit(config.max_memory_bytes.div_ceil(count.into()));
             shard
         };
         (0..count).map(shard).collect()

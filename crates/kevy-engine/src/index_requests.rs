@@ -59,6 +59,39 @@ pub fn removal_of(definition: Args<'_>) -> RequestBuffer {
     )
 }
 
+/// The requests that turn the definition `old` into `new` of the same name, if they need not remove it first. The index then keeps what
+/// it has built.
+pub fn additions(old: Args<'_>, new: Args<'_>) -> Option<Vec<RequestBuffer>> {
+    if old.at(0) != b"FT.CREATE" {
+        return None;
+    }
+    #[cfg(feature = "search")]
+    return kevy_search::Definition::additions(old, new);
+    #[cfg(not(feature = "search"))]
+    {
+        _ = new;
+        None
+    }
+}
+
+/// The definition of an index after some `FT.SYNUPDATE` commands. `None` without the feature `search`.
+pub fn with_synonyms(definition: Args<'_>, updates: &[RequestBuffer]) -> Option<RequestBuffer> {
+    #[cfg(feature = "search")]
+    {
+        let (definition, mut synonyms) = kevy_search::Definition::parse(definition).ok()?;
+        (updates
+            .iter()
+            .try_for_each(|update| synonyms.update(update.args())))
+        .ok()?;
+        Some(definition.to_command(&synonyms))
+    }
+    #[cfg(not(feature = "search"))]
+    {
+        _ = (definition, updates);
+        None
+    }
+}
+
 /// Whether the first definition is that of an alias for the index that the second creates.
 pub fn is_alias_of(alias: Args<'_>, index: Args<'_>) -> bool {
     alias.at(0) == b"FT.ALIASUPDATE" && index.at(0) == b"FT.CREATE" && alias.at(2) == index.at(1)

@@ -9,6 +9,8 @@ mod json_model;
 mod keyspace_model;
 mod keyspace_snapshot;
 mod large_values;
+#[cfg(all(feature = "search", feature = "bloom"))]
+mod module_replay;
 mod prefix_tables;
 mod readable;
 mod runner;

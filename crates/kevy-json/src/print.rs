@@ -1,6 +1,6 @@
 //! Writes values as JSON text, exactly as Redis does.
 
-use crate::limits::REPLY_TOO_LONG;
+use crate::limits::TOO_MUCH_MEMORY;
 use crate::packed::{self, ARRAY, FALSE, HEADER_BYTES, NULL, OBJECT, STRING, TRUE, ZERO};
 use crate::{Budget, Kind, Number, Value};
 use alloc::vec::Vec;
@@ -34,7 +34,7 @@ impl<'a> Printer<'a> {
             text: Vec::with_capacity(128),
             layout: has_space.then_some(layout),
             depth: 0,
-            limit_bytes: budget.reply_bytes(),
+            limit_bytes: budget.memory_bytes(),
         }
     }
 
@@ -47,7 +47,7 @@ impl<'a> Printer<'a> {
             return self.items(value.kind(), value.items(), Self::value);
         }
         self.text.reserve(value.estimated_text_bytes());
-        push_within(&mut self.text, value, self.limit_bytes, usize::MAX).ok_or(REPLY_TOO_LONG)
+        push_within(&mut self.text, value, self.limit_bytes, usize::MAX).ok_or(TOO_MUCH_MEMORY)
     }
 
     /// Writes a number, or null.
@@ -90,7 +90,7 @@ impl<'a> Printer<'a> {
     fn break_line(&mut self) -> Result<(), ErrorReply> {
         if let Some(layout) = &self.layout {
             if self.text.len() + self.depth * layout.indent.len() > self.limit_bytes {
-                return Err(REPLY_TOO_LONG);
+                return Err(TOO_MUCH_MEMORY);
             }
             self.text.extend_from_slice(layout.newline);
             (0..self.depth).for_each(|_| self.text.extend_from_slice(layout.indent));

@@ -1,7 +1,8 @@
 //! The shapes of replies in RESP2 and RESP3.
 
-use crate::cursors::CursorOptions;
+use crate::cursors::Continuation;
 use crate::index::Statistics;
+use crate::memory::Account;
 use crate::request::{Correction, Hit, Layout};
 use crate::row::{Projection, Row};
 use crate::value::Value;
@@ -11,7 +12,11 @@ use std::sync::Arc;
 
 /// The merged result of a request. It owns its data, so it can be written without locking a shard.
 #[derive(Debug)]
-pub struct Answer(Body);
+pub struct Answer {
+    pub(crate) body: Body,
+    /// The request's memory, which stays charged until the answer is dropped.
+    pub(crate) account: Arc<Account>,
+}
 
 #[derive(Debug)]
 pub(crate) enum Body {
@@ -21,7 +26,8 @@ pub(crate) enum Body {
         layout: Layout,
         projection: Arc<Projection>,
     },
-    Table(Table),
+    /// The second field is set if the request wants a cursor.
+    Table(Table, Option<Box<Continuation>>),
     Text(String),
     Tags(Statistics),
     Corrections(Vec<Correction>),
@@ -40,25 +46,15 @@ pub(crate) struct Table {
     pub(crate) total: usize,
     pub(crate) rows: VecDeque<Row>,
     pub(crate) projection: Arc<Projection>,
-    pub(crate) cursor: Option<CursorOptions>,
 }
 
 impl Answer {
-    pub(crate) fn new(body: Body) -> Self {
-        Self(body)
-    }
-
-    pub(crate) fn into_body(self) -> Body {
-        self.0
-    }
-
-    /// Whether the answer must be written by [`Cursors::open`](crate::Cursors::open).
-    pub fn wants_cursor(&self) -> bool {
-        matches!(&self.0, Body::Table(table) if table.cursor.is_some())
+    pub(crate) fn new(body: Body, account: Arc<Account>) -> Self {
+        Self { body, account }
     }
 
     pub fn write(&self, out: &mut Encoder<'_>) {
-        match &self.0 {
+        match &self.body {
             Body::Search {
                 total,
                 hits,
@@ -76,7 +72,7 @@ impl Answer {
                     write_hit(&hits[position], *layout, projection, out);
                 });
             }
-            Body::Table(table) => table.write(table.rows.len(), out),
+            Body::Table(table, _) => table.write(table.rows.len(), out),
             Body::Text(text) => out.bulk(text.as_bytes()),
             Body::Tags(statistics) => {
                 out.set(statistics.terms().count());
@@ -93,7 +89,7 @@ impl Answer {
                 }
                 for position in positions {
                     match position {
-                        Some(position) => hits[*position].row.write_as_list(out),
+                        Some(position) => hits[*position].row().write_as_list(out),
                         None => out.null(),
                     }
                 }
@@ -160,7 +156,7 @@ fn write_hit(hit: &Hit, layout: Layout, projection: &Projection, out: &mut Encod
     }
     if layout.has_payload {
         label("payload", out);
-        projection.payload(&hit.row).write(out);
+        projection.payload(hit.row()).write(out);
     }
     if layout.has_sort_key {
         label("sortkey", out);
@@ -174,7 +170,7 @@ fn write_hit(hit: &Hit, layout: Layout, projection: &Projection, out: &mut Encod
     }
     if layout.has_fields {
         label("extra_attributes", out);
-        projection.write(&hit.row, out);
+        projection.write(hit.row(), out);
     }
 }
 

@@ -3,6 +3,8 @@
 use roaring::RoaringBitmap;
 
 const PAGE_ITEMS: usize = 32;
+/// A loop over documents takes this many at a time, and first prefetches what it needs of them, so that the cache misses overlap.
+pub(crate) const BATCH: usize = 32;
 
 /// The memory of one entry of a B-tree, whose nodes are a little more than half full.
 pub(crate) const fn tree_entry_bytes<T>() -> usize {
@@ -34,6 +36,14 @@ impl<T> Column<T> {
     #[inline]
     pub(crate) fn get(&self, id: u32) -> Option<&T> {
         self.pages.get(id as usize / PAGE_ITEMS)?.as_ref()?[id as usize % PAGE_ITEMS].as_ref()
+    }
+
+    /// Starts loading the value of `id` into the CPU's cache.
+    #[inline]
+    pub(crate) fn prefetch(&self, id: u32) {
+        if let Some(Some(page)) = self.pages.get(id as usize / PAGE_ITEMS) {
+            prefetch_index::prefetch_index(&page[..], id as usize % PAGE_ITEMS);
+        }
     }
 
     /// The value of `id`, which must have one.

@@ -1,9 +1,8 @@
 //! The traits through which this crate reads a shard's hashes and JSON documents.
 
 use crate::Result;
+use crate::meter::Meter;
 use crate::value::Value;
-use crate::words::float;
-use kevy_json::{Budget, Matches, Path};
 use std::borrow::Cow;
 
 /// The time and the keys that the server or embedded store supplies for running a request.
@@ -14,6 +13,28 @@ pub struct Env<'a> {
     pub source: &'a dyn Source,
     /// Whether the request has used up its time.
     pub is_late: &'a dyn Fn() -> bool,
+}
+
+/// The cost of finding a document in its shard, in steps of the meter.
+const LOOKUP_STEPS: usize = 16;
+
+impl Env<'_> {
+    /// Calls `visit` with the document at `key`, if there is one.
+    pub(crate) fn read(
+        &self,
+        key: &[u8],
+        meter: &Meter<'_>,
+        mut visit: impl FnMut(Content<'_>) -> Result<()>,
+    ) -> Result<()> {
+        let mut outcome = meter.spend(LOOKUP_STEPS);
+        if outcome.is_ok() {
+            self.source.read(key, &mut |content| {
+                meter.begin_document(content);
+                outcome = visit(content);
+            });
+        }
+        outcome
+    }
 }
 
 /// The keys of one shard.
@@ -37,26 +58,13 @@ pub enum Content<'a> {
 
 impl Content<'_> {
     /// The field of a hash, or the first match of a JSONPath.
-    pub(crate) fn value(self, path: &[u8], is_numeric: bool) -> Result<Value> {
+    pub(crate) fn value(self, path: &[u8], is_numeric: bool, meter: &Meter<'_>) -> Result<Value> {
         Ok(match self {
-            Self::Hash(hash) => hash.get(path).map_or(Value::Missing, |text| {
-                match is_numeric.then(|| float(&text)).flatten() {
-                    Some(number) => Value::stored(number, &text),
-                    None => Value::Text(text.into()),
-                }
-            }),
-            Self::Json(root) => select(root, path)?
-                .first()
+            Self::Hash(hash) => {
+                (hash.get(path)).map_or(Value::Missing, |text| Value::from_field(&text, is_numeric))
+            }
+            Self::Json(root) => (meter.select(root, path)?.first())
                 .map_or(Value::Missing, |value| Value::from_json(*value)),
         })
     }
-}
-
-/// The matches of a JSONPath. A name without `$` matches nothing.
-pub(crate) fn select<'a>(root: kevy_json::Value<'a>, path: &[u8]) -> Result<Matches<'a>> {
-    if !path.starts_with(b"$") {
-        return Ok(Matches::new());
-    }
-    let mut budget = Budget::of(None);
-    Path::parse(path, &budget)?.select(root, &mut budget)
 }

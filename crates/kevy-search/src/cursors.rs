@@ -1,16 +1,28 @@
-//! The cursors of `FT.AGGREGATE ... WITHCURSOR`. A cursor holds the rest of a finished result, so later writes do not change it.
+//! The cursors of `FT.AGGREGATE ... WITHCURSOR`.
+//!
+//! A cursor over documents keeps the keys of its remaining rows, in their order, and loads each batch when it is read. A cursor over
+//! groups keeps the remaining groups.
 
 use crate::Result;
+use crate::aggregate::Pipeline;
 use crate::answer::{Answer, Body, Table};
-use crate::limits::{MAX_CURSOR_IDLE_MS, MAX_CURSORS, MAX_ROW_BYTES, check};
-use crate::row::Row;
+use crate::column::shared_bytes;
+use crate::content::Content;
+use crate::definition::Definition;
+use crate::limits::{MAX_CURSOR_IDLE_MS, MAX_CURSORS, check};
+use crate::memory::Account;
+use crate::meter::Meter;
+use crate::row::{Projection, Row};
 use crate::words::{Words, keyword, parse, unknown};
 use kevy_proto::resp::{Args, Encoder, ErrorReply};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
 
 const DEFAULT_BATCH_ROWS: usize = 1000;
 /// Ids start from the time, so that a client's id from before a restart names no new cursor.
 const IDS_PER_MS: u64 = 1000;
+/// A batch ends early once it has passed this many keys whose documents are gone.
+const MOST_SKIPPED: usize = 4096;
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct CursorOptions {
@@ -19,6 +31,10 @@ pub(crate) struct CursorOptions {
 }
 
 impl CursorOptions {
+    pub(crate) fn batch_rows(self) -> usize {
+        self.batch_rows
+    }
+
     /// Reads what follows `WITHCURSOR`.
     pub(crate) fn parse(words: &mut Words<'_>) -> Result<Self> {
         let mut options = Self {
@@ -37,62 +53,175 @@ impl CursorOptions {
     }
 }
 
+/// A document that a cursor has yet to return.
 #[derive(Debug)]
-struct Cursor {
-    table: Table,
+pub(crate) struct Member {
+    key: Arc<[u8]>,
+    /// The scores and distances of its row.
+    measures: Box<[Option<f64>]>,
+}
+
+impl Member {
+    pub(crate) fn new(key: Arc<[u8]>, measures: Box<[Option<f64>]>) -> Self {
+        Self { key, measures }
+    }
+
+    /// The index has the same key, but only until the document is deleted.
+    fn heap_bytes(&self) -> usize {
+        shared_bytes(&self.key) + size_of_val(&*self.measures)
+    }
+}
+
+/// What follows the loaded rows of an answer that wants a cursor.
+#[derive(Debug)]
+pub(crate) struct Continuation {
     options: CursorOptions,
+    members: VecDeque<Member>,
+    definition: Arc<Definition>,
+    /// The columns that are loaded from each document, and the stages that follow.
+    projection: Arc<Projection>,
+    pipeline: Arc<Pipeline>,
+    timeout_ms: u64,
+}
+
+impl Continuation {
+    pub(crate) fn new(
+        options: CursorOptions,
+        members: VecDeque<Member>,
+        (definition, projection, pipeline): (Arc<Definition>, Arc<Projection>, Arc<Pipeline>),
+        timeout_ms: u64,
+    ) -> Self {
+        Self {
+            options,
+            members,
+            definition,
+            projection,
+            pipeline,
+            timeout_ms,
+        }
+    }
+
+    /// The row of a member's document, unless that no longer belongs to the index or fails a filter.
+    fn row(&self, member: &Member, content: Content<'_>, meter: &Meter<'_>) -> Result<Option<Row>> {
+        if !self
+            .definition
+            .admits(&member.key, content, &Meter::for_indexing(content))
+        {
+            return Ok(None);
+        }
+        meter.begin_document(content);
+        let mut row =
+            self.projection
+                .row_from_content((&member.key, &member.measures), content, meter)?;
+        meter.allocate(size_of::<Row>() + size_of_val(&*row.values))?;
+        Ok(self
+            .pipeline
+            .admit_again(&mut row.values, meter)?
+            .then_some(row))
+    }
+}
+
+/// Calls its second argument with the document at a key, if there is one.
+pub type Lookup<'a> = dyn FnMut(&[u8], &mut dyn FnMut(Content<'_>)) + 'a;
+
+#[derive(Debug)]
+pub struct Cursor {
+    id: u64,
+    /// The rows that are loaded. They come before those of `rest`.
+    table: Table,
+    rest: Box<Continuation>,
     read_at_ms: u64,
-    bytes: usize,
+    account: Account,
+}
+
+impl Cursor {
+    /// The time that loading a batch may take. Zero means no limit.
+    pub fn timeout_ms(&self) -> u64 {
+        self.rest.timeout_ms
+    }
+
+    /// Loads the documents of the next batch, as they are now. The batch is short if time or memory runs out after its first row.
+    pub fn load(&mut self, lookup: &mut Lookup<'_>, is_late: &dyn Fn() -> bool) -> Result<()> {
+        // The batch has an account of its own, so that a small one is never refused.
+        let account = self.account.sibling();
+        let (meter, mut skipped) = (Meter::new(&account, is_late), 0);
+        while self.table.rows.len() < self.rest.options.batch_rows
+            && skipped < MOST_SKIPPED
+            && let Some(member) = self.rest.members.pop_front()
+        {
+            let mut row = Ok(None);
+            lookup(&member.key, &mut |content| {
+                row = self.rest.row(&member, content, &meter);
+            });
+            match row {
+                Ok(Some(row)) => self.table.rows.push_back(row),
+                Ok(None) => skipped += 1,
+                Err(error) if self.table.rows.is_empty() => return Err(error),
+                Err(_) => {
+                    self.rest.members.push_front(member);
+                    break;
+                }
+            }
+            self.account.release(member.heap_bytes());
+        }
+        Ok(())
+    }
+
+    fn is_finished(&self) -> bool {
+        self.table.rows.is_empty() && self.rest.members.is_empty()
+    }
 }
 
 #[derive(Debug, Default)]
 pub struct Cursors {
     open: BTreeMap<u64, Cursor>,
     last_id: u64,
+    /// The cursors that have ended, until [`Cursors::take_closed`].
+    closed: Vec<Cursor>,
 }
 
 impl Cursors {
-    /// Writes the first rows of an answer, and keeps the others. An answer that wants no cursor is written whole.
+    /// Writes the first rows of an answer, and keeps what the others need. An answer that wants no cursor is written whole.
     pub fn open(&mut self, answer: Answer, now_ms: u64, out: &mut Encoder<'_>) -> Result<()> {
-        let body = answer.into_body();
-        let Body::Table(
-            table @ Table {
-                cursor: Some(options),
-                ..
-            },
-        ) = body
-        else {
-            Answer::new(body).write(out);
+        let Body::Table(mut table, Some(mut rest)) = answer.body else {
+            answer.write(out);
             return Ok(());
         };
         self.expire(now_ms);
-        let bytes = table
-            .rows
-            .iter()
+        table.rows.shrink_to_fit();
+        rest.members.shrink_to_fit();
+        let rows = table.rows.iter().skip(rest.options.batch_rows);
+        let bytes = rows
             .map(|row| size_of::<Row>() + row.heap_bytes())
-            .sum();
-        check("Number of cursors", self.open.len() + 1, MAX_CURSORS)?;
-        check(
-            "Size of all cursors in bytes",
-            self.heap_bytes() + bytes,
-            MAX_ROW_BYTES,
-        )?;
+            .sum::<usize>()
+            + rest.members.capacity() * size_of::<Member>()
+            + rest.members.iter().map(Member::heap_bytes).sum::<usize>();
+        let account = answer.account.sibling();
+        if bytes > 0 {
+            check("Number of cursors", self.open.len() + 1, MAX_CURSORS)?;
+            answer.account.clear();
+            account.charge_cursor(bytes)?;
+        }
         self.last_id = (self.last_id + 1).max(now_ms.saturating_mul(IDS_PER_MS));
-        self.write_batch(
-            self.last_id,
-            Cursor {
-                table,
-                options,
-                read_at_ms: now_ms,
-                bytes,
-            },
-            out,
-        );
+        let cursor = Cursor {
+            id: self.last_id,
+            table,
+            rest,
+            read_at_ms: now_ms,
+            account,
+        };
+        self.write_rows(cursor, false, out);
         Ok(())
     }
 
-    /// Runs `FT.CURSOR READ` or `FT.CURSOR DEL`.
-    pub fn command(&mut self, args: Args<'_>, now_ms: u64, out: &mut Encoder<'_>) -> Result<()> {
+    /// Runs `FT.CURSOR DEL`, or takes out the cursor of `FT.CURSOR READ`. The caller must [load](Cursor::load) that, and pass it to
+    /// [`Cursors::write_batch`].
+    pub fn command(
+        &mut self,
+        args: Args<'_>,
+        now_ms: u64,
+        out: &mut Encoder<'_>,
+    ) -> Result<Option<Cursor>> {
         self.expire(now_ms);
         let action = args.get(1).unwrap_or_default();
         let mut words = Words::new(args, 3);
@@ -108,49 +237,62 @@ impl Cursors {
                     .open
                     .remove(&id)
                     .ok_or(ErrorReply::text("Cursor not found"))?;
-                cursor.options.batch_rows = count
+                let options = &mut cursor.rest.options;
+                options.batch_rows = count
                     .filter(|count| *count > 0)
-                    .unwrap_or(cursor.options.batch_rows);
+                    .unwrap_or(options.batch_rows);
                 cursor.read_at_ms = now_ms;
-                self.write_batch(id, cursor, out);
+                Ok(Some(cursor))
             }
             b"DEL" => {
                 words.end()?;
-                self.open
-                    .remove(&id)
-                    .ok_or(ErrorReply::text("Cursor does not exist"))?;
+                let cursor = self.open.remove(&id);
+                self.close(cursor.ok_or(ErrorReply::text("Cursor does not exist"))?);
                 out.ok();
+                Ok(None)
             }
-            _ => return Err(unknown(action)),
+            _ => Err(unknown(action)),
         }
-        Ok(())
     }
 
-    fn write_batch(&mut self, id: u64, mut cursor: Cursor, out: &mut Encoder<'_>) {
-        let count = cursor.options.batch_rows.min(cursor.table.rows.len());
+    /// Replies with the next batch, and keeps the cursor if it has more.
+    pub fn write_batch(&mut self, cursor: Cursor, out: &mut Encoder<'_>) {
+        let is_charged = cursor.rest.pipeline.has_groups();
+        self.write_rows(cursor, is_charged, out);
+    }
+
+    fn write_rows(&mut self, mut cursor: Cursor, is_charged: bool, out: &mut Encoder<'_>) {
+        let count = cursor.rest.options.batch_rows.min(cursor.table.rows.len());
         out.array(2);
         cursor.table.write(count, out);
-        cursor.bytes -= cursor
-            .table
-            .rows
-            .drain(..count)
-            .map(|row| row.heap_bytes())
-            .sum::<usize>();
-        if cursor.table.rows.is_empty() {
+        let bytes = cursor.table.rows.drain(..count).map(|row| row.heap_bytes());
+        cursor.account.release(bytes.filter(|_| is_charged).sum());
+        if cursor.is_finished() {
             out.integer(0);
         } else {
-            out.integer(id as i64);
-            self.open.insert(id, cursor);
+            out.integer(cursor.id as i64);
+            self.open.insert(cursor.id, cursor);
         }
     }
 
-    /// Drops the cursors that have been idle for too long.
-    pub fn expire(&mut self, now_ms: u64) {
-        self.open
-            .retain(|_, cursor| now_ms.saturating_sub(cursor.read_at_ms) <= cursor.options.idle_ms);
+    fn close(&mut self, cursor: Cursor) {
+        cursor.account.clear();
+        self.closed.push(cursor);
     }
 
-    pub fn heap_bytes(&self) -> usize {
-        self.open.values().map(|cursor| cursor.bytes).sum()
+    /// Closes the cursors that have been idle for too long.
+    pub fn expire(&mut self, now_ms: u64) {
+        let is_idle = |_: &u64, cursor: &mut Cursor| {
+            now_ms.saturating_sub(cursor.read_at_ms) > cursor.rest.options.idle_ms
+        };
+        let idle: Vec<_> = self.open.extract_if(.., is_idle).collect();
+        idle.into_iter().for_each(|(_, cursor)| self.close(cursor));
+    }
+
+    /// Returns the closed cursors with about their size, so that the caller can free large ones in the background.
+    pub fn take_closed(&mut self) -> Option<(Vec<Cursor>, usize)> {
+        let count = |cursor: &Cursor| cursor.table.rows.len() + cursor.rest.members.len();
+        let bytes = self.closed.iter().map(count).sum::<usize>() * size_of::<Row>();
+        (!self.closed.is_empty()).then(|| (std::mem::take(&mut self.closed), bytes))
     }
 }

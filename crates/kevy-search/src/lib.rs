@@ -5,7 +5,7 @@
 //! All shards share a [`Definition`], and each has an [`Index`] of its own keys. A [`Request`] runs in steps:
 //!
 //! 1. If it [needs statistics](Request::needs_statistics), each index [adds its own](Index::add_statistics).
-//! 2. Each index [finds](Index::search) its best documents, as a [`Part`].
+//! 2. Each index [finds](Index::search) its best documents or its groups, as a [`Part`].
 //! 3. Optionally, [`Request::trim`] drops those that will not be returned.
 //! 4. Each index [loads](Index::load) the fields of its part. The shard must not change between steps 2 and 4.
 //! 5. [`Request::merge`] combines the parts into an [`Answer`].
@@ -26,6 +26,8 @@ mod definition;
 mod geo;
 mod index;
 mod limits;
+mod memory;
+mod meter;
 mod postings;
 mod query;
 mod request;
@@ -38,10 +40,11 @@ mod words;
 
 pub use answer::Answer;
 pub use content::{Content, Env, Hash, Source};
-pub use cursors::Cursors;
-pub use definition::{Definition, INDEX_EXISTS, KeyType, Summary, unknown_index};
+pub use cursors::{Cursor, Cursors, Lookup};
+pub use definition::{Definition, INDEX_EXISTS, KeyType, Summary, Synonyms, unknown_index};
 pub use index::{Compaction, GraphCursor, Index, Scorer, Statistics};
-pub use limits::TIMEOUT;
-pub use request::{Defaults, Part, Request};
+pub use memory::{Account, Pool};
+pub use meter::TIMEOUT;
+pub use request::{Defaults, Part, Request, WordList};
 
 type Result<T, E = kevy_proto::resp::ErrorReply> = std::result::Result<T, E>;

@@ -5,6 +5,8 @@ use smallvec::SmallVec;
 
 /// Up to this many ids are kept in a list instead of a bitmap. Most terms are rare, and a bitmap takes three allocations.
 const LIST_DOCUMENTS: usize = 32;
+/// If a bitmap has this many times more ids than there are candidates, each candidate is looked up instead of intersecting the two.
+const FEW_CANDIDATES: u32 = 16;
 /// Estimates of a bitmap's memory. Asking the bitmap would visit all its containers.
 const BITMAP_BYTES: usize = 160;
 const BITMAP_BYTES_PER_DOCUMENT: usize = 2;
@@ -60,6 +62,15 @@ impl Postings {
         *heap_bytes += self.heap_bytes();
     }
 
+    /// The ids in ascending order.
+    pub(crate) fn iter(&self) -> impl DoubleEndedIterator<Item = u32> {
+        let (list, bitmap) = match self {
+            Self::List(ids) => (&ids[..], None),
+            Self::Bitmap(ids, _) => (&[][..], Some(&**ids)),
+        };
+        list.iter().copied().chain(bitmap.into_iter().flatten())
+    }
+
     pub(crate) fn for_each(&self, visit: impl FnMut(u32)) {
         match self {
             Self::List(ids) => ids.iter().copied().for_each(visit),
@@ -78,11 +89,14 @@ impl Postings {
     pub(crate) fn select(&self, candidates: &RoaringBitmap, found: &mut RoaringBitmap) {
         match self {
             Self::List(ids) => found.extend(ids.iter().filter(|id| candidates.contains(**id))),
+            Self::Bitmap(ids, len) if candidates.len() < u64::from(len / FEW_CANDIDATES) => {
+                found.extend(candidates.iter().filter(|id| ids.contains(*id)));
+            }
             Self::Bitmap(ids, _) => *found |= &**ids & candidates,
         }
     }
 
-    fn heap_bytes(&self) -> usize {
+    pub(crate) fn heap_bytes(&self) -> usize {
         match self {
             Self::List(ids) => usize::from(ids.spilled()) * ids.capacity() * size_of::<u32>(),
             Self::Bitmap(_, len) => BITMAP_BYTES + BITMAP_BYTES_PER_DOCUMENT * *len as usize,

@@ -1,11 +1,24 @@
 //! Result rows. A *property* is a named column of the results, and a [`Projection`] lists the properties and their sources.
 
 use crate::Result;
-use crate::content::{Content, select};
-use crate::definition::{Definition, FieldKind};
-use crate::limits::{MAX_FIELDS, Meter, check};
+use crate::content::Content;
+use crate::definition::{Definition, KeyType};
+use crate::limits::{MAX_FIELDS, check};
+use crate::meter::Meter;
 use crate::value::Value;
 use kevy_proto::resp::Encoder;
+use std::sync::Arc;
+
+/// The memory of one of a row's `others`, without its name and its text.
+const OTHER_FIELD_BYTES: usize = 96;
+
+/// What an index knows of one document that matches a query.
+pub(crate) trait Known {
+    fn key(&self) -> &Arc<[u8]>;
+    fn measure(&self, which: Measure) -> Option<f64>;
+    /// The value of a field for which [`Definition::has_values_of`] holds.
+    fn value(&self, field: usize) -> Value;
+}
 
 #[derive(Debug, Default)]
 pub(crate) struct Row {
@@ -16,6 +29,11 @@ pub(crate) struct Row {
 }
 
 impl Row {
+    pub(crate) const EMPTY: &Self = &Self {
+        values: Vec::new(),
+        others: Vec::new(),
+    };
+
     pub(crate) fn new(values: Vec<Value>) -> Self {
         Self {
             values,
@@ -65,6 +83,8 @@ pub(crate) enum Origin {
         path: Vec<u8>,
         is_numeric: bool,
         is_folded: bool,
+        /// The position of the field in the schema, if the index has its values.
+        field: Option<usize>,
     },
     /// `APPLY` or `GROUPBY` sets the value.
     Computed,
@@ -74,10 +94,11 @@ impl Origin {
     /// Resolves a name in `LOAD` or `RETURN`: to a field of the schema, to `__key`, or else to any hash field or JSONPath.
     pub(crate) fn of(definition: &Definition, source: &[u8]) -> Self {
         match definition.field(source) {
-            Some((_, field)) => Self::Stored {
+            Some((position, field)) => Self::Stored {
                 path: field.path().to_vec(),
-                is_numeric: *field.kind() == FieldKind::Numeric,
+                is_numeric: field.is_numeric(),
                 is_folded: false,
+                field: definition.has_values_of(position).then_some(position),
             },
             None if source == b"__key" => Self::Key,
             None => Self::verbatim(source),
@@ -89,6 +110,7 @@ impl Origin {
             path: path.to_vec(),
             is_numeric: false,
             is_folded: false,
+            field: None,
         }
     }
 }
@@ -104,9 +126,9 @@ pub(crate) struct Projection {
 }
 
 impl Projection {
-    pub(crate) fn new(dialect: u8) -> Self {
+    pub(crate) fn new(dialect: u8, key_type: KeyType) -> Self {
         Self {
-            lists_matches: dialect >= 3,
+            lists_matches: dialect >= 3 && key_type == KeyType::Json,
             ..Self::default()
         }
     }
@@ -161,67 +183,138 @@ impl Projection {
         self.payload.map_or(&Value::Null, |slot| &row.values[slot])
     }
 
+    /// The position in the schema of the field whose values the index has for `slot`.
+    pub(crate) fn field_of(&self, slot: usize) -> Option<usize> {
+        match self.properties[slot].1 {
+            Origin::Stored { field, .. } => field,
+            Origin::Key | Origin::Measure(_) | Origin::Computed => None,
+        }
+    }
+
+    /// Whether the value of `slot` is only in the document.
+    pub(crate) fn needs_content(&self, slot: usize) -> bool {
+        matches!(self.properties[slot].1, Origin::Stored { field: None, .. })
+    }
+
     pub(crate) fn reads_content(&self) -> bool {
-        self.loads_all
-            || self
-                .properties
-                .iter()
-                .any(|(_, origin)| matches!(origin, Origin::Stored { .. }))
+        self.loads_all || (0..self.len()).any(|slot| self.needs_content(slot))
     }
 
-    /// Creates a row with only the key, the score and the distances filled in. [`Self::read`] adds the document's fields.
-    pub(crate) fn row(&self, key: &[u8], measure: &dyn Fn(Measure) -> Option<f64>) -> Row {
-        let values = self.properties.iter().map(|(_, origin)| match origin {
-            Origin::Key => Value::Text(key.into()),
-            Origin::Measure(which) => measure(*which).map_or(Value::Missing, Value::Number),
-            Origin::Stored { .. } | Origin::Computed => Value::Missing,
+    /// The value of `slot` as far as the index knows it.
+    #[inline]
+    pub(crate) fn known(&self, slot: usize, document: &impl Known) -> Value {
+        match &self.properties[slot].1 {
+            Origin::Key => Value::Text(Arc::clone(document.key())),
+            Origin::Measure(which) => {
+                (document.measure(*which)).map_or(Value::Missing, Value::Number)
+            }
+            Origin::Stored {
+                field: Some(field),
+                is_folded,
+                ..
+            } => match document.value(*field) {
+                value if self.lists_matches => value.listed(),
+                value if *is_folded => value.folded(),
+                value => value.into_first(),
+            },
+            Origin::Stored { field: None, .. } | Origin::Computed => Value::Missing,
+        }
+    }
+
+    /// Creates a row with what the index knows. [`Self::read`] adds the rest.
+    pub(crate) fn row(&self, document: &impl Known) -> Row {
+        Row::new(
+            (0..self.len())
+                .map(|slot| self.known(slot, document))
+                .collect(),
+        )
+    }
+
+    /// The slots that hold a score or a distance.
+    pub(crate) fn measures(&self) -> impl Iterator<Item = usize> {
+        (0..self.len()).filter(|slot| matches!(self.properties[*slot].1, Origin::Measure(_)))
+    }
+
+    /// Creates a row from a document alone, with the values of [`Self::measures`] as given.
+    pub(crate) fn row_from_content(
+        &self,
+        (key, measures): (&[u8], &[Option<f64>]),
+        content: Content<'_>,
+        meter: &Meter<'_>,
+    ) -> Result<Row> {
+        let mut measures = measures.iter().copied();
+        let values = (self.properties.iter().enumerate()).map(|(slot, (_, origin))| match origin {
+            Origin::Key => Ok(Value::Text(key.into())),
+            Origin::Measure(_) => {
+                Ok((measures.next().flatten()).map_or(Value::Missing, Value::Number))
+            }
+            Origin::Stored { .. } | Origin::Computed => self.stored(slot, content, meter),
         });
-        Row::new(values.collect())
+        let mut row = Row::new(values.collect::<Result<_>>()?);
+        self.read_others(content, &mut row, meter).map(|()| row)
     }
 
-    /// Fills in the values that come from the document.
+    /// Reads the value of `slot` from a document, which `meter` must have begun.
+    pub(crate) fn stored(
+        &self,
+        slot: usize,
+        content: Content<'_>,
+        meter: &Meter<'_>,
+    ) -> Result<Value> {
+        let Origin::Stored {
+            path,
+            is_numeric,
+            is_folded,
+            ..
+        } = &self.properties[slot].1
+        else {
+            return Ok(Value::Missing);
+        };
+        let value = match content {
+            Content::Json(root) if self.lists_matches => {
+                Value::from_matches(&meter.select(root, path)?, meter)?
+            }
+            Content::Json(_) | Content::Hash(_) => content.value(path, *is_numeric, meter)?,
+        };
+        meter.allocate(value.memory_bytes() - size_of::<Value>())?;
+        Ok(if *is_folded { value.folded() } else { value })
+    }
+
+    /// Fills in the values that only the document has.
     pub(crate) fn read(
         &self,
         content: Content<'_>,
         row: &mut Row,
         meter: &Meter<'_>,
     ) -> Result<()> {
-        for (value, (_, origin)) in row.values.iter_mut().zip(&self.properties) {
-            if let Origin::Stored {
-                path,
-                is_numeric,
-                is_folded,
-            } = origin
-            {
-                let stored = match content {
-                    Content::Json(root) if self.lists_matches => list_matches(root, path, meter)?,
-                    Content::Json(_) | Content::Hash(_) => content.value(path, *is_numeric)?,
-                };
-                *value = if *is_folded { stored.folded() } else { stored };
-            }
-            meter.allocate(value.memory_bytes() - size_of::<Value>())?;
+        for slot in (0..self.len()).filter(|slot| self.needs_content(*slot)) {
+            row.values[slot] = self.stored(slot, content, meter)?;
         }
+        self.read_others(content, row, meter)
+    }
+
+    fn read_others(&self, content: Content<'_>, row: &mut Row, meter: &Meter<'_>) -> Result<()> {
         if !self.loads_all {
             return Ok(());
         }
-        let before = row.heap_bytes();
-        let mut add = |name: &[u8], value| {
-            row.others
-                .extend(self.slot(name).is_none().then(|| (name.into(), value)));
+        let mut outcome = Ok(());
+        let mut add = |name: &[u8], text: &[u8]| {
+            if outcome.is_ok() && self.slot(name).is_none() {
+                outcome = meter.allocate(OTHER_FIELD_BYTES + name.len() + text.len());
+                let field = outcome
+                    .is_ok()
+                    .then(|| (name.into(), Value::Text(text.into())));
+                row.others.extend(field);
+            }
         };
         match content {
-            Content::Hash(hash) => {
-                hash.for_each(&mut |name, text| add(name, Value::Text(text.into())));
-            }
+            Content::Hash(hash) => hash.for_each(&mut add),
             Content::Json(root) if self.lists_matches => {
-                add(
-                    b"$",
-                    Value::Text([b"[", &root.to_text()[..], b"]"].concat().into()),
-                );
+                add(b"$", &[b"[", &root.to_text()[..], b"]"].concat());
             }
-            Content::Json(root) => add(b"$", Value::Text(root.to_text().into())),
+            Content::Json(root) => add(b"$", &root.to_text()),
         }
-        meter.allocate(row.heap_bytes() - before)
+        outcome
     }
 
     /// The values of a row that were read from one field of a hash.
@@ -253,19 +346,4 @@ impl Projection {
         }
         row.write_others(out);
     }
-}
-
-fn list_matches(root: kevy_json::Value<'_>, path: &[u8], meter: &Meter<'_>) -> Result<Value> {
-    let matches = select(root, path)?;
-    let Some(first) = matches.first().copied().map(Value::from_json) else {
-        return Ok(Value::Missing);
-    };
-    let mut text = Vec::new();
-    for value in matches {
-        meter.allocate(value.memory_bytes())?;
-        text.push(if text.is_empty() { b'[' } else { b',' });
-        text.extend(value.to_text());
-    }
-    text.push(b']');
-    Ok(Value::Matches(first.into(), text.into()))
 }

@@ -1,7 +1,8 @@
 //! Points and polygons in a plane, for `GEOSHAPE FLAT` fields.
 
 use crate::Result;
-use crate::limits::{MAX_SHAPE_POINTS, Meter};
+use crate::limits::MAX_SHAPE_POINTS;
+use crate::meter::Meter;
 
 type Point = [f64; 2];
 type Edge = [Point; 2];

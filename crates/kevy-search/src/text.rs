@@ -141,8 +141,8 @@ pub(crate) fn fold(text: &[u8]) -> Cow<'_, [u8]> {
         return text.into();
     }
     match str::from_utf8(text) {
-        Ok(text) => text.to_lowercase().into_bytes().into(),
-        Err(_) => text.to_ascii_lowercase().into(),
+        Ok(text) if !text.is_ascii() => text.to_lowercase().into_bytes().into(),
+        _ => text.to_ascii_lowercase().into(),
     }
 }
 

@@ -1,14 +1,20 @@
 //! The values of rows and expressions.
 
+use crate::Result;
+use crate::meter::Meter;
 use crate::text::fold;
 use crate::words::{float, parse};
 use kevy_json::Kind;
 use kevy_proto::resp::Encoder;
 use std::borrow::Cow;
 use std::cmp::Ordering;
+use std::hash::{Hash, Hasher};
+use std::sync::Arc;
 
 /// The significant digits of a computed number in a reply, as in Redis.
 const DIGITS: i32 = 12;
+/// An integer with at most this many characters is exact as a float.
+const EXACT_DIGITS: usize = 15;
 
 /// Values are ordered by type first: numbers, texts, lists, and then absent values.
 #[derive(Clone, Debug, Default)]
@@ -18,25 +24,113 @@ pub(crate) enum Value {
     Missing,
     Null,
     Number(f64),
-    /// A number from a document, with a text that keeps all its digits.
+    /// A number from a document, which keeps all its digits. It has a text only if printing the number would give another.
     Stored(f64, Box<[u8]>),
-    Text(Box<[u8]>),
+    Text(Arc<[u8]>),
     List(Box<[Self]>),
     /// The result of a JSONPath in dialect 3. Expressions use the first match, and replies show the JSON array of all matches.
     Matches(Box<Self>, Box<[u8]>),
 }
 
 impl Value {
-    pub(crate) fn stored(number: f64, text: &[u8]) -> Self {
-        let is_verbatim = text.contains(&b'e') || parse::<i128>(text).is_some();
+    fn stored(number: f64, text: &[u8]) -> Self {
+        let is_plain = text.len() <= EXACT_DIGITS
+            && matches!(text, [b'0'] | [b'1'..=b'9', ..] | [b'-', b'1'..=b'9', ..]);
+        let is_verbatim = text.contains(&b'e') || (!is_plain && parse::<i128>(text).is_some());
         Self::Stored(
             number,
             if is_verbatim {
                 text.into()
             } else {
-                number.to_string().into_bytes().into()
+                Box::default()
             },
         )
+    }
+
+    pub(crate) fn from_field(text: &[u8], is_numeric: bool) -> Self {
+        match is_numeric.then(|| float(text)).flatten() {
+            Some(number) => Self::stored(number, text),
+            None => Self::Text(text.into()),
+        }
+    }
+
+    /// The value of a JSONPath in dialect 3.
+    pub(crate) fn from_matches(
+        matches: &[kevy_json::Value<'_>],
+        meter: &Meter<'_>,
+    ) -> Result<Self> {
+        let Some(first) = matches.first() else {
+            return Ok(Self::Missing);
+        };
+        let mut text = Vec::new();
+        for value in matches {
+            meter.allocate_for_matches(value.memory_bytes())?;
+            meter.spend(1 + value.memory_bytes() / 16)?;
+            text.push(if text.is_empty() { b'[' } else { b',' });
+            text.extend(value.to_text());
+        }
+        text.push(b']');
+        Ok(Self::Matches(Self::from_json(*first).into(), text.into()))
+    }
+
+    /// The first match alone, if [`Value::listed`] makes the same value of that again.
+    pub(crate) fn unlisted(self) -> Self {
+        if matches!(&self, Self::Matches(first, all) if first.as_only_match() == **all) {
+            self.into_first()
+        } else {
+            self
+        }
+    }
+
+    /// Reverses [`Value::unlisted`].
+    pub(crate) fn listed(self) -> Self {
+        if let Self::Missing | Self::Matches(..) = self {
+            return self;
+        }
+        let all = self.as_only_match();
+        Self::Matches(self.into(), all.into())
+    }
+
+    fn as_only_match(&self) -> Vec<u8> {
+        let quote: &[u8] = if let Self::Text(_) = self { b"\"" } else { b"" };
+        [
+            b"[",
+            quote,
+            self.text().as_deref().unwrap_or(b"null"),
+            quote,
+            b"]",
+        ]
+        .concat()
+    }
+
+    /// The value of a JSONPath before dialect 3.
+    pub(crate) fn into_first(self) -> Self {
+        if let Self::Matches(first, _) = self {
+            *first
+        } else {
+            self
+        }
+    }
+
+    /// What tells equal values apart in a reply, such as `1` and `1e0`.
+    #[inline]
+    pub(crate) fn spelling(&self) -> (u8, u64, &[u8]) {
+        match self {
+            Self::Missing => (0, 0, b""),
+            Self::Null => (1, 0, b""),
+            Self::Number(number) => (2, number.to_bits(), b""),
+            Self::Stored(number, text) => (3, number.to_bits(), text),
+            Self::Text(text) => (4, 0, text),
+            Self::List(_) => (5, 0, b""),
+            Self::Matches(_, all) => (6, 0, all),
+        }
+    }
+
+    /// Whether this value should stand for itself and the equal value `other`. The choice does not depend on which was seen first.
+    #[inline]
+    pub(crate) fn is_preferred_to(&self, other: &Self) -> bool {
+        !matches!((self, other), (Self::Text(_), Self::Text(_)))
+            && self.spelling() < other.spelling()
     }
 
     pub(crate) fn from_json(value: kevy_json::Value<'_>) -> Self {
@@ -59,15 +153,21 @@ impl Value {
 
     /// The value with its text in lower case.
     pub(crate) fn folded(self) -> Self {
-        if let Self::Text(text) = &self {
+        let Self::Text(text) = &self else {
+            return self;
+        };
+        if !text.is_ascii() {
             Self::Text(fold(text).into())
+        } else if text.iter().any(u8::is_ascii_uppercase) {
+            Self::Text(text.iter().map(u8::to_ascii_lowercase).collect())
         } else {
             self
         }
     }
 
     /// The value that expressions and comparisons use in place of this one.
-    fn operand(&self) -> &Self {
+    #[inline]
+    pub(crate) fn operand(&self) -> &Self {
         if let Self::Matches(first, _) = self {
             first
         } else {
@@ -106,7 +206,11 @@ impl Value {
     pub(crate) fn text(&self) -> Option<Cow<'_, [u8]>> {
         match self {
             Self::Number(number) => Some(format_number(*number).into_bytes().into()),
-            Self::Text(text) | Self::Stored(_, text) => Some(Cow::Borrowed(text)),
+            Self::Stored(number, text) if text.is_empty() => {
+                Some(number.to_string().into_bytes().into())
+            }
+            Self::Stored(_, text) => Some(Cow::Borrowed(text)),
+            Self::Text(text) => Some(Cow::Borrowed(text)),
             Self::Matches(first, _) => first.text(),
             Self::Missing | Self::Null | Self::List(_) => None,
         }
@@ -134,7 +238,8 @@ impl Value {
         size_of::<Self>()
             + match self {
                 Self::Missing | Self::Null | Self::Number(_) => 0,
-                Self::Text(text) | Self::Stored(_, text) => text.len(),
+                Self::Stored(_, text) => text.len(),
+                Self::Text(text) => crate::column::shared_bytes(text),
                 Self::Matches(first, all) => first.memory_bytes() + all.len(),
                 Self::List(items) => items.iter().map(Self::memory_bytes).sum(),
             }
@@ -163,6 +268,7 @@ impl Value {
 }
 
 impl Ord for Value {
+    #[inline]
     fn cmp(&self, other: &Self) -> Ordering {
         match (self.operand(), other.operand()) {
             (Self::Number(a) | Self::Stored(a, _), Self::Number(b) | Self::Stored(b, _)) => a
@@ -182,12 +288,35 @@ impl PartialOrd for Value {
 }
 
 impl PartialEq for Value {
+    #[inline]
     fn eq(&self, other: &Self) -> bool {
+        if let (Self::Text(a), Self::Text(b)) = (self, other) {
+            return Arc::ptr_eq(a, b) || a == b;
+        }
         self.cmp(other).is_eq()
     }
 }
 
 impl Eq for Value {}
+
+impl Hash for Value {
+    #[inline]
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        match self.operand() {
+            Self::Text(text) => state.write(text),
+            // Adding zero turns -0 into 0.
+            Self::Number(number) | Self::Stored(number, _) => {
+                state.write_u64(if number.is_nan() {
+                    1
+                } else {
+                    (number + 0.0).to_bits()
+                });
+            }
+            Self::List(items) => items.hash(state),
+            Self::Missing | Self::Null | Self::Matches(..) => {}
+        }
+    }
+}
 
 /// Prints an integer in full, and any other number like C's `%.12g`.
 fn format_number(number: f64) -> String {

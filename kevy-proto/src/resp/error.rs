@@ -8,6 +8,10 @@ use alloc::vec::Vec;
 use bytes::BytesMut;
 use core::fmt;
 
+/// The end of the error for an unknown search index. As in Redis, the index's name stands before it, where other errors have their code.
+#[doc(hidden)]
+pub const NO_SUCH_INDEX: &str = ": no such index";
+
 /// An error reply, caused by the request or by the state of the data. The failed command has changed nothing.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ErrorReply {
@@ -84,6 +88,13 @@ impl ErrorReply {
             Self::Moved { .. } => "MOVED",
             Self::OutOfMemory => "OOM",
             Self::Loading => "LOADING",
+            Self::Other(text) if text.contains(NO_SUCH_INDEX) => "ERR",
+            Self::Quoting(text)
+                if (text.windows(NO_SUCH_INDEX.len()))
+                    .any(|part| part == NO_SUCH_INDEX.as_bytes()) =>
+            {
+                "ERR"
+            }
             Self::Other(text) => &text[..of(text.as_bytes())],
             Self::Quoting(text) => core::str::from_utf8(&text[..of(text)]).unwrap_or("ERR"),
             Self::NotInteger

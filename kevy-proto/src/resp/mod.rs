@@ -28,6 +28,8 @@ pub use double::DoubleBuffer;
 pub use element::{MAX_REPLY_ELEMENTS, MAX_REPLY_LINE_BYTES};
 pub use encode::{Attachment, Encoder, RespVersion, encode_request};
 pub use error::ErrorReply;
+#[doc(hidden)]
+pub use error::NO_SUCH_INDEX;
 pub use from_reply::{FromReply, Page, StreamEntry};
 #[doc(hidden)]
 pub use growth::reserve_rounded;

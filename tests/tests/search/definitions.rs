@@ -223,6 +223,29 @@ fn check_index_of_other_writer(client: &mut Connection) {
     assert!(client.run("FT.DROP all").error().starts_with("CROSSSCOPE"));
 }
 
+/// Adds synonyms on the member `b` to the index `bills`, whose documents `a` writes.
+fn check_synonyms(members: &mut Members, (a, b): (usize, usize)) {
+    // A synonym reaches the other members' indexes without a rebuild, which would count its documents anew.
+    run_all(&mut members.connect(a), &["HSET bill:gone t x"]);
+    run_all(&mut members.connect(a), &["DEL bill:gone"]);
+    let insertions =
+        |client: &mut Connection| client.run("FT.INFO bills").at("max_doc_id").integer();
+    let writer = &mut members.connect(a);
+    let before = insertions(writer);
+    members.write(b, "FT.SYNUPDATE bills group x y");
+    members.await_reply(a, "FT.SYNDUMP bills", |reply| !reply.items().is_empty());
+    assert_eq!((before, insertions(writer)), (2, 2));
+
+    // The synonyms of a large definition are sent together, but before a query that needs them.
+    let updates = (0..300).map(|number| format!("FT.SYNUPDATE bills g{number} x y{number}"));
+    let lines: Vec<_> = updates.chain(["FT.EXPLAIN bills y299".into()]).collect();
+    assert!(
+        run_all(&mut members.connect(b), &lines)
+            .text()
+            .contains("x(expanded)")
+    );
+}
+
 #[test]
 fn members_with_scopes_share_definitions_and_answer_only_from_whole_copies() {
     let (a, b, c) = (0, 1, 2);
@@ -231,7 +254,7 @@ fn members_with_scopes_share_definitions_and_answer_only_from_whole_copies() {
         "SET bill:0 x",
         "SET auth:0 x",
         "SET other x",
-        "FT.CREATE bills PREFIX 1 bill: SCHEMA t TAG",
+        "FT.CREATE bills PREFIX 1 bill: SCHEMA t TAG text TEXT",
         "FT.CREATE all SCHEMA t TAG",
         "FT.ALIASADD invoices bills",
     ] {
@@ -268,6 +291,7 @@ fn members_with_scopes_share_definitions_and_answer_only_from_whole_copies() {
     poll(|| has(2)(&reader.run("FT.SEARCH all @t:{x}")).then_some(()))
         .expect("the reader has both scopes");
 
+    check_synonyms(&mut members, (a, b));
     members.kill(c);
     members.write(a, "FT.ALTER bills SCHEMA ADD n TAG");
     members.write(a, "FT.DROPINDEX all");
@@ -281,7 +305,7 @@ fn members_with_scopes_share_definitions_and_answer_only_from_whole_copies() {
                 &mut members.connect(member),
                 &["READONLY", "FT.INFO invoices"],
             )[1];
-            (info.at("attributes").items().len() == 2).then_some(())
+            (info.at("attributes").items().len() == 3).then_some(())
         };
         poll(is_altered).expect("the member's own index has the new field");
         members.await_reply(member, "FT.SEARCH invoices @n:{1}", has(1));

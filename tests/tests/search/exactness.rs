@@ -271,6 +271,22 @@ fn settings_give_queries_their_defaults() {
             .text(),
         "10000"
     );
+    for (option, query) in [
+        ("MAXSEARCHRESULTS", "FT.SEARCH i * NOCONTENT"),
+        ("MAXAGGREGATERESULTS", "FT.AGGREGATE i *"),
+    ] {
+        for (value, shown, rows) in [(1, "1", 1), (-1, "unlimited", 2)] {
+            let reply = run_all(
+                client,
+                &[
+                    format!("FT.CONFIG SET {option} {value}"),
+                    format!("FT.CONFIG GET {option}"),
+                ],
+            );
+            assert_eq!(reply.items()[0].at(option).text(), shown);
+            assert_eq!(client.run(query).items().len(), 1 + rows);
+        }
+    }
     assert_eq!(
         client.run("FT.CONFIG SET NOGC 1").error(),
         "Invalid option 'NOGC'"
@@ -314,7 +330,8 @@ fn a_large_offset_does_not_load_the_documents_that_it_skips() {
             "EVAL redis.call('HSET',0,'large',string.rep('x',2^20)) 0",
         ],
     );
-    // So many copies of the large field would exceed the limit on the size of results.
+    // So many copies of the large field would exceed the limit on the memory of queries.
+    run_all(client, &["CONFIG SET search-max-query-memory 64mb"]);
     let copies: Vec<_> = (0..600).map(|name| format!("large AS {name}")).collect();
     let page = run_all(
         client,
@@ -328,16 +345,94 @@ fn a_large_offset_does_not_load_the_documents_that_it_skips() {
 }
 
 #[test]
-fn vectors_that_expire_together_leave_their_graph_in_several_steps() {
-    let server = Spec::threads(1).start();
+fn cursors_have_a_budget_of_their_own_and_evict_no_key() {
+    let server = Spec::threads(2).start();
     let client = &mut server.connect();
     run_all(
         client,
         &[
-            "FT.CREATE i SCHEMA v VECTOR HNSW 6 TYPE FLOAT32 DIM 1 DISTANCE_METRIC L2",
-            "EVAL for~n=1000,1099~do~redis.call('HSET',n,'v',n);redis.call('PEXPIRE',n,1)~end 0",
+            "FT.CREATE i SCHEMA n NUMERIC",
+            "EVAL for~n=1,5000~do~redis.call('HSET',n,'n',n,'text',string.rep('x',1000))~end 0",
         ],
     );
-    poll(|| (info_number(client, "expired_keys") == 100).then_some(())).expect("the keys expire");
-    assert!(info_number(client, "expired_time_cap_reached_count") >= 10);
+    let limit = info_number(client, "used_memory") + 1_000_000;
+    run_all(
+        client,
+        &[format!(
+            "CONFIG SET maxmemory {limit} maxmemory-policy allkeys-lru search-max-query-memory 3mb"
+        )],
+    );
+    let pages = pipeline(
+        client,
+        &["FT.AGGREGATE i * LOAD * SORTBY 1 @n MAX 5000 WITHCURSOR COUNT 2"; 12],
+    );
+    let (open, refused): (Vec<_>, Vec<_>) =
+        pages.iter().partition(|page| page.as_items().is_some());
+    assert!(
+        open.len() >= 5
+            && refused[0]
+                .error()
+                .contains("raise 'search-max-query-memory'")
+    );
+    assert_eq!(
+        info_number(client, "search_queries_refused"),
+        refused.len() as u64
+    );
+    assert!((1_000_000..=3 << 20).contains(&info_number(client, "search_query_memory")));
+
+    run_all(client, &["DEL 3", "PEXPIREAT 4 1", "HSET 5 text new"]);
+    let next = run_all(
+        client,
+        &[format!(
+            "FT.CURSOR READ i {} COUNT 1",
+            open[0].items()[1].integer()
+        )],
+    );
+    assert_eq!(next.items()[0].items()[1].at("text").text(), "new");
+    for page in open {
+        run_all(
+            client,
+            &[format!("FT.CURSOR DEL i {}", page.items()[1].integer())],
+        );
+    }
+    assert_eq!(
+        ["search_query_memory", "evicted_keys"].map(|field| info_number(client, field)),
+        [0, 0]
+    );
+}
+
+#[test]
+fn names_and_the_codes_of_scripts_do_not_crowd_out_the_counts_of_errors() {
+    let server = Spec::threads(1).start();
+    let client = &mut server.connect();
+    for number in 0..200 {
+        pipeline(
+            client,
+            &[
+                format!("FT.SEARCH OOM~{number} *"),
+                format!("EVAL return~{{err='E{number}~x'}} 0"),
+            ],
+        );
+    }
+    pipeline(client, &["CONFIG SET maxmemory 1", "SET k v"]);
+    let counts = client.run("INFO errorstats").text();
+    assert!(
+        counts.contains("errorstat_ERR:count=200\r") && counts.contains("errorstat_OOM:count=1\r"),
+        "{counts}"
+    );
+}
+
+#[test]
+fn command_info_has_the_sets_of_redis_in_resp3() {
+    let server = Spec::threads(1).start();
+    let reply = &pipeline(
+        &mut server.connect(),
+        &["HELLO 3", "COMMAND INFO ft.create json.get"],
+    )[1];
+    for command in reply.items() {
+        assert!(
+            matches!(command.items()[8..], [Reply::Set(_), Reply::Set(_)]),
+            "{command:?}"
+        );
+    }
 }

@@ -255,6 +255,98 @@ fn compare(client: &mut Connection, rng: &mut Rng) -> usize {
     rows.len()
 }
 
+/// Compares facets, which are read through a cursor, and the pages of a cursor over documents with a scan.
+fn compare_cursors(client: &mut Connection, rng: &mut Rng) {
+    let index = if rng.bool() { "hash" } else { "ReJSON-RL" };
+    let (scan, count) = (
+        format!("EVAL_RO {} 0 {index}", SCAN.replace(' ', "~")),
+        rng.usize(1..9),
+    );
+    let read_all = |client: &mut Connection, steps: &str| {
+        let (mut line, mut rows) = (
+            format!("FT.AGGREGATE {index} * {steps} WITHCURSOR COUNT {count}"),
+            Vec::new(),
+        );
+        loop {
+            let page = run_all(client, &[line]);
+            let values = |row: &Reply| {
+                row.items()
+                    .iter()
+                    .skip(1)
+                    .step_by(2)
+                    .map(Reply::text)
+                    .collect::<Vec<_>>()
+            };
+            rows.extend(page.items()[0].items()[1..].iter().map(values));
+            match page.items()[1].integer() {
+                0 => return rows,
+                id => line = format!("FT.CURSOR READ {index} {id}"),
+            }
+        }
+    };
+    let (scanned, facets, sorted) = loop {
+        let before = run_all(client, &[&scan]);
+        let facets = read_all(client, "FILTER exists(@tag) GROUPBY 1 @tag REDUCE COUNT 0");
+        let sorted = read_all(
+            client,
+            "LOAD 1 __key FILTER exists(@number) SORTBY 2 @number DESC MAX 100",
+        );
+        if before == run_all(client, &[&scan]) {
+            break (before, facets, sorted);
+        }
+    };
+    let rows: Vec<_> = scanned.items().iter().map(Reply::items).collect();
+    let facet = |tag: Reply| {
+        vec![
+            tag.text(),
+            rows.iter().filter(|row| row[1] == tag).count().to_string(),
+        ]
+    };
+    assert_eq!(
+        facets,
+        distinct_tags(&rows)
+            .into_iter()
+            .map(facet)
+            .collect::<Vec<_>>()
+    );
+    let mut numbered: Vec<_> = rows
+        .iter()
+        .filter_map(|row| Some((-row[2].as_integer()?, row[0].text())))
+        .collect();
+    numbered.sort();
+    let expected = numbered
+        .into_iter()
+        .map(|(number, key)| vec![key, (-number).to_string()]);
+    assert_eq!(sorted, expected.collect::<Vec<_>>());
+}
+
+/// Adds a field and a synonym, and checks that each finds what the field or the word behind it does.
+fn change_definition(client: &mut Connection, round: usize, word: &str) {
+    for (index, path) in [("hash", "tag"), ("ReJSON-RL", "$.tag")] {
+        let queries = [
+            format!("@tag{round}:{{{word}}}"),
+            format!("@tag:{{{word}}}"),
+            format!("like{round}"),
+            word.into(),
+        ];
+        let searches =
+            queries.map(|query| format!("FT.SEARCH {index} {query} NOCONTENT LIMIT 0 100"));
+        run_all(
+            client,
+            &[
+                format!("FT.ALTER {index} SCHEMA ADD {path} AS tag{round} TAG"),
+                format!("FT.SYNUPDATE {index} group{round} {word} like{round}"),
+            ],
+        );
+        let replies = run_all(
+            client,
+            &[&["MULTI".into()], &searches[..], &["EXEC".into()]].concat(),
+        );
+        let keys: Vec<_> = replies.items().iter().map(keys_in).collect();
+        assert!(keys[0] == keys[1] && keys[2] == keys[3], "{keys:?}");
+    }
+}
+
 fn agrees_with_a_scan(shards: u16) {
     let seed = std::env::var("KEVY_SEARCH_SEED").map_or(1, |seed| seed.parse().expect("a number"));
     let (rng, mut primary) = (&mut Rng::with_seed(seed), Node::primary(shards, ""));
@@ -269,7 +361,11 @@ fn agrees_with_a_scan(shards: u16) {
         // Writes to keys of the wrong type fail, and must then leave the indexes alone.
         pipeline(&mut client, &writes);
         matches += compare(&mut client, rng);
+        if round % 4 == 0 {
+            compare_cursors(&mut client, rng);
+        }
         if round % 20 == 0 {
+            change_definition(&mut client, round, word(rng));
             await_same(&primary, &replica);
             compare(&mut reader, rng);
         }

@@ -2,7 +2,7 @@
 
 use super::ROW;
 use super::definition::Directive;
-use super::fields::number;
+use super::fields::{number, plain};
 use crate::internal::Settings;
 use crate::value::{Field, Kind};
 
@@ -58,6 +58,44 @@ pub(super) static ROWS: &[Directive<Settings>] = &[
             },
         },
         about: "How a search query without SCORER ranks text.",
+        ..ROW
+    },
+    Directive {
+        section: "server",
+        key: "search_max_search_results",
+        name: "search-max-search-results",
+        kind: Kind::Integer {
+            min: -1,
+            max: i64::MAX,
+            unit: "",
+            field: number!(search.most_results: i64),
+        },
+        about: "The most results of FT.SEARCH, including those that LIMIT skips. -1: no limit.",
+        ..ROW
+    },
+    Directive {
+        section: "server",
+        key: "search_max_aggregate_results",
+        name: "search-max-aggregate-results",
+        kind: Kind::Integer {
+            min: -1,
+            max: i64::MAX,
+            unit: "",
+            field: number!(search.most_rows: i64),
+        },
+        about: "The most rows of FT.AGGREGATE without a cursor. -1: no limit.",
+        ..ROW
+    },
+    Directive {
+        section: "server",
+        key: "search_max_query_memory",
+        name: "search-max-query-memory",
+        kind: Kind::Memory {
+            min: 0,
+            max: i64::MAX as u64,
+            field: plain!(search.query_memory_bytes),
+        },
+        about: "The memory of all running search queries and open cursors, apart from maxmemory. 0: a quarter of maxmemory, from 64mb to 1gb.",
         ..ROW
     },
 ];

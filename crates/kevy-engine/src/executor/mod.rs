@@ -47,6 +47,9 @@ pub struct QueryOptions {
     pub timeout_ms: u64,
     pub dialect: u8,
     pub scorer: &'static str,
+    /// The most results of `FT.SEARCH`, and the most rows of `FT.AGGREGATE` without a cursor. -1 means no limit.
+    pub most_results: i64,
+    pub most_rows: i64,
 }
 
 impl Default for QueryOptions {
@@ -56,6 +59,8 @@ impl Default for QueryOptions {
             timeout_ms: 10_000,
             dialect: 1,
             scorer: "BM25STD",
+            most_results: 1_000_000,
+            most_rows: -1,
         }
     }
 }

@@ -33,6 +33,23 @@ impl Keyspace {
         self.bloom_defaults = defaults;
     }
 
+    /// Sets `maxmemory`, which is 0 for no limit. JSON and Bloom commands refuse to make values that could never fit into it.
+    #[doc(hidden)]
+    pub fn set_memory_limit(&mut self, bytes: u64) {
+        let limit = usize::try_from(bytes).ok().filter(|bytes| *bytes > 0);
+        self.memory_limit_bytes = limit.unwrap_or(usize::MAX);
+    }
+
+    /// The most memory that one request may give its values. What is replayed was accepted before, so it has no limit.
+    #[inline]
+    pub(crate) fn memory_limit_bytes(&self) -> usize {
+        if self.expiry_mode == super::ExpiryMode::Ignore {
+            usize::MAX
+        } else {
+            self.memory_limit_bytes
+        }
+    }
+
     /// Sets the size limits of the compact encodings. An existing collection is converted when it
     /// is next changed.
     pub fn set_encoding_limits(&mut self, limits: EncodingLimits) {

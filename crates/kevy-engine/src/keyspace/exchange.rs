@@ -18,6 +18,9 @@ impl Keyspace {
         let mut twin = Self::with_partition(self.seed, self.partition);
         twin.encoding_limits = self.encoding_limits;
         twin.bloom_defaults = self.bloom_defaults;
+        twin.memory_limit_bytes = self.memory_limit_bytes;
+        #[cfg(feature = "search")]
+        twin.set_query_pool(self.query_pool());
         twin.foreign = self.foreign.clone();
         twin.longest_string_bytes = self.longest_string_bytes;
         twin.large_value_bytes = self.large_value_bytes;

@@ -4,7 +4,8 @@
 //! transaction or script, and a query does so before it reads.
 
 use super::{Entry, Keyspace};
-use crate::search::{Catalog, needed_index};
+use crate::executor::QueryOptions;
+use crate::search::{Catalog, Query, needed_index};
 use crate::{Command, Effects};
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -13,20 +14,17 @@ use alloc::sync::{Arc, Weak};
 use alloc::vec::Vec;
 use core::cell::RefCell;
 use core::mem::take;
+use kevy_proto::command::Kind;
 use kevy_proto::log::GRAPH;
 use kevy_proto::resp::{Args, RequestBuffer};
-use kevy_search::Index;
+use kevy_search::{Account, Index, Pool, Request};
 
 /// Converts microseconds spent updating vector indexes (HNSW graphs) into bytes of estimated replay cost. A restart
 /// must repeat the updates made since the last snapshot, so they make the next snapshot due sooner. At this rate, one
 /// second of updates counts like 64 MB of log.
 const READ_BYTES_PER_GRAPH_WORK: u64 = 512;
-/// The estimated microseconds of work on HNSW graphs after which a step of active expiry ends.
-const EXPIRY_GRAPH_WORK: usize = 1000;
-/// How many keys active expiry removes between two checks of the `EXPIRY_GRAPH_WORK` limit.
-const EXPIRED_PER_CHECK: usize = 8;
-/// The assumed size of a document that was kept for a query. It only decides whether they are freed in the background.
-const ORIGINAL_BYTES: usize = 1024;
+/// The memory of an entry in a reader's map, beside its key.
+const ORIGINAL_BYTES: usize = 96;
 
 #[derive(Debug, Default)]
 pub(super) struct Indexing {
@@ -35,6 +33,7 @@ pub(super) struct Indexing {
     bytes: usize,
     graph_work: usize,
     readers: Vec<Reader>,
+    pool: Arc<Pool>,
 }
 
 /// A [running query](crate::search::Search), which must see the documents as they were when it cloned its index.
@@ -42,8 +41,31 @@ pub(super) struct Indexing {
 struct Reader {
     /// The query has ended once its clone is gone.
     index: Weak<Index>,
-    /// What the indexed keys held, for those that have changed since.
-    originals: BTreeMap<Vec<u8>, Arc<Entry>>,
+    account: Weak<Account>,
+    reads_documents: bool,
+    /// The indexed keys that have changed since, with what they held if the query reads documents.
+    originals: BTreeMap<Vec<u8>, Option<Arc<Entry>>>,
+    /// The memory of `originals`, and the average of a document in the index, which keeps the old version too.
+    bytes: usize,
+    indexed_bytes: usize,
+}
+
+impl Reader {
+    /// Notes the first change of a key, and charges the query for its old version. Returns false if that makes the query fail, which is
+    /// better than failing the write.
+    fn keep(&mut self, key: &[u8], bytes: usize, copy: impl FnOnce() -> Arc<Entry>) -> bool {
+        let bytes = ORIGINAL_BYTES + key.len() + if self.reads_documents { bytes } else { 0 };
+        let is_paid = (self.account.upgrade())
+            .is_some_and(|account| account.charge(bytes + self.indexed_bytes).is_ok());
+        if is_paid {
+            self.bytes += bytes;
+            self.originals
+                .insert(key.to_vec(), self.reads_documents.then(copy));
+        } else {
+            self.index = Weak::new();
+        }
+        is_paid
+    }
 }
 
 #[doc(hidden)]
@@ -77,13 +99,17 @@ impl Keyspace {
         }
     }
 
-    /// Takes one bounded step of building an index, or of merging its layers. Returns false if nothing was left to do.
+    /// Takes one bounded step of building an index, or of compacting one. Returns false if nothing was left to do.
     pub fn continue_indexing(&mut self) -> bool {
         self.forget_ended_readers();
         self.has_indexes()
             && self.with_catalog(|catalog, keyspace| {
                 catalog.advance_any(keyspace) || catalog.compact_any(keyspace)
             })
+    }
+
+    pub fn has_unbuilt_index(&self) -> bool {
+        self.catalog().is_some_and(Catalog::is_building_any)
     }
 
     /// Whether a long query of this index should wait until running ones have ended, because they keep too many versions of it.
@@ -94,9 +120,25 @@ impl Keyspace {
 
     /// Whether a request would fail because its index is still being built.
     pub fn awaits_index(&self, command: &Command, args: Args<'_>) -> bool {
-        self.catalog().is_some_and(|catalog| {
-            needed_index(command, args).is_some_and(|name| catalog.is_building(name))
+        needed_index(command, args).is_some_and(|name| {
+            self.is_building_index(name)
+                && (command.kind() != Kind::Query || self.lacks_fields_for(args))
         })
+    }
+
+    /// How many of the first fields of an index can answer a query. `None` until it is built for the first time.
+    pub fn ready_index_fields(&self, name: &[u8]) -> Option<usize> {
+        self.catalog()?.ready_fields(name)
+    }
+
+    /// The memory budget of the queries that this keyspace parses.
+    pub fn query_pool(&self) -> &Arc<Pool> {
+        &self.indexing.pool
+    }
+
+    /// Makes the queries of this keyspace share a memory budget with those of others.
+    pub fn set_query_pool(&mut self, pool: &Arc<Pool>) {
+        self.indexing.pool = Arc::clone(pool);
     }
 
     /// Advances the build of the search index that this request needs by one step. Returns whether the index is still being built.
@@ -110,29 +152,6 @@ impl Keyspace {
     /// Returns and resets the estimated microseconds spent on the HNSW graphs of vector indexes.
     pub fn take_graph_work(&mut self) -> usize {
         take(&mut self.indexing.graph_work)
-    }
-
-    /// Like [`Keyspace::expire_due`] with a budget of `most`, but stops after `least` keys if they are slow to remove from HNSW graphs.
-    pub fn expire_and_unindex(
-        &mut self,
-        now: kevy_proto::time::Now,
-        (least, most): (usize, usize),
-        effects: &mut Effects,
-    ) -> bool {
-        if !self.has_indexes() {
-            return self.expire_due(now, most, effects);
-        }
-        let before = self.indexing.graph_work;
-        for done in (0..most).step_by(EXPIRED_PER_CHECK) {
-            if !self.expire_due(now, EXPIRED_PER_CHECK, effects) {
-                return false;
-            }
-            self.update_indexes();
-            if done >= least && self.indexing.graph_work - before >= EXPIRY_GRAPH_WORK {
-                break;
-            }
-        }
-        true
     }
 
     /// Frees the cursors that have been idle for too long.
@@ -169,6 +188,25 @@ impl Keyspace {
         self.indexing.catalog.as_deref()
     }
 
+    pub(crate) fn is_building_index(&self, name: &[u8]) -> bool {
+        self.catalog()
+            .is_some_and(|catalog| catalog.is_building(name))
+    }
+
+    /// Whether a query must wait for the build of its index. After an `FT.ALTER` it does only if it names one of the new fields.
+    pub(crate) fn lacks_fields_for(&self, args: Args<'_>) -> bool {
+        // The default dialect is not known here. A query that is invalid in one names no field there.
+        let is_unsuited = |dialect| {
+            let options = QueryOptions {
+                dialect,
+                most_results: -1,
+                ..QueryOptions::default()
+            };
+            Query::parse(self, args, options).is_ok_and(|query| !query.suits(self))
+        };
+        self.ready_index_fields(args.at(1)).is_none() || [1, 2].into_iter().any(is_unsuited)
+    }
+
     /// Runs `work` on the catalog of search indexes with database 0 selected, then updates the indexes' memory and work counters.
     #[inline(never)]
     pub(crate) fn with_catalog<R>(&mut self, work: impl FnOnce(&mut Catalog, &Self) -> R) -> R {
@@ -181,6 +219,12 @@ impl Keyspace {
     fn put_catalog(&mut self, mut catalog: Option<Box<Catalog>>) {
         if catalog.take_if(|catalog| catalog.is_empty()).is_some() {
             self.keep_all_originals();
+        }
+        if let Some((cursors, bytes)) = catalog
+            .as_mut()
+            .and_then(|catalog| catalog.cursors().take_closed())
+        {
+            self.free_lazily(cursors, bytes);
         }
         let work = catalog.as_deref_mut().map_or(0, Catalog::take_graph_work);
         self.deriving
@@ -200,11 +244,15 @@ impl Keyspace {
     }
 
     /// Keeps each document of `index` as it is now, until that clone is dropped.
-    pub(crate) fn keep_originals_for(&mut self, index: &Arc<Index>) {
+    pub(crate) fn keep_originals_for(&mut self, index: &Arc<Index>, request: &Request) {
         self.forget_ended_readers();
         self.indexing.readers.push(Reader {
             index: Arc::downgrade(index),
+            account: Arc::downgrade(request.account()),
+            reads_documents: request.reads_documents(),
             originals: BTreeMap::new(),
+            bytes: 0,
+            indexed_bytes: index.heap_bytes() / index.len().max(1),
         });
     }
 
@@ -212,7 +260,7 @@ impl Keyspace {
     pub(crate) fn originals_for(
         &self,
         index: &Arc<Index>,
-    ) -> Option<&BTreeMap<Vec<u8>, Arc<Entry>>> {
+    ) -> Option<&BTreeMap<Vec<u8>, Option<Arc<Entry>>>> {
         let mut readers = self.indexing.readers.iter();
         let reader = readers.find(|reader| reader.index.as_ptr() == Arc::as_ptr(index));
         reader.map(|reader| &reader.originals)
@@ -221,8 +269,9 @@ impl Keyspace {
     fn forget_ended_readers(&mut self) {
         let has_ended = |reader: &Reader| reader.index.strong_count() == 0;
         while let Some(at) = self.indexing.readers.iter().position(has_ended) {
-            let originals = self.indexing.readers.swap_remove(at).originals;
-            let bytes = originals.len() * ORIGINAL_BYTES;
+            let Reader {
+                originals, bytes, ..
+            } = self.indexing.readers.swap_remove(at);
             self.free_lazily(originals, bytes);
         }
     }
@@ -230,19 +279,20 @@ impl Keyspace {
     /// Gives running queries all their documents, because keys are about to change without notice: by a flush, or with no index left.
     pub(super) fn keep_all_originals(&mut self) {
         let mut readers = take(&mut self.indexing.readers);
-        for Reader { index, originals } in &mut readers {
-            let Some(index) = index.upgrade() else {
+        for reader in readers.iter_mut().filter(|reader| reader.reads_documents) {
+            let index = reader.index.upgrade();
+            let Some(index) = index.filter(|index| index.len() > reader.originals.len()) else {
                 continue;
             };
-            if originals.len() == index.len() {
-                continue;
-            }
             self.in_database(0, |keyspace| {
                 for key in index.keys() {
-                    if !originals.contains_key(key)
+                    if !reader.originals.contains_key(key)
                         && let Some(entry) = keyspace.held_mut(key)
+                        && !reader.keep(key, entry.memory_bytes(), || {
+                            Arc::new(entry.share_or_copy())
+                        })
                     {
-                        originals.insert(key.to_vec(), Arc::new(entry.share_or_copy()));
+                        break;
                     }
                 }
             });
@@ -313,12 +363,12 @@ impl Indexing {
     #[inline(never)]
     fn keep_original(&mut self, entry: &Entry) {
         let (key, mut copy) = (entry.key(), None);
-        for Reader { index, originals } in &mut self.readers {
-            if index.upgrade().is_some_and(|index| index.contains(key))
-                && !originals.contains_key(key)
+        for reader in &mut self.readers {
+            if (reader.index.upgrade()).is_some_and(|index| index.contains(key))
+                && !reader.originals.contains_key(key)
             {
-                let copy = copy.get_or_insert_with(|| Arc::new(entry.clone()));
-                originals.insert(key.to_vec(), Arc::clone(copy));
+                let share = || Arc::clone(copy.get_or_insert_with(|| Arc::new(entry.clone())));
+                reader.keep(key, entry.memory_bytes(), share);
             }
         }
     }

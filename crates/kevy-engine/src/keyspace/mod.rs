@@ -178,6 +178,8 @@ pub struct Keyspace {
     encoding_limits: EncodingLimits,
     bloom_defaults: crate::types::BloomDefaults,
     events: Events,
+    /// See [`Keyspace::set_memory_limit`].
+    memory_limit_bytes: usize,
     longest_string_bytes: usize,
     longest_replayed_bytes: usize,
     sorts_sets: bool,
@@ -234,6 +236,7 @@ impl Keyspace {
                 ..EncodingLimits::default()
             },
             events: Events::default(),
+            memory_limit_bytes: usize::MAX,
             longest_string_bytes: LONGEST_STRING_BYTES,
             longest_replayed_bytes: LONGEST_REPLAYED_BYTES,
             sorts_sets: false,

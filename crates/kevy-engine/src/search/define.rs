@@ -1,6 +1,7 @@
 //! The commands that change indexes, aliases and dictionaries. Each runs in every shard with the same result, and is logged once.
 
 use super::catalog::Catalog;
+use super::maintained::Maintained;
 use crate::commands::is_option;
 use crate::index_requests::deletes_documents;
 use crate::keyspace::ExpiryMode;
@@ -8,7 +9,7 @@ use crate::{Context, EventClasses};
 use kevy_proto::resp::{Args, ErrorReply};
 use kevy_search::{Definition, INDEX_EXISTS};
 
-/// The number of indexes is limited because each written key is compared with the prefixes of all of them.
+/// The number of indexes is limited because a key may belong to all of them.
 const MOST_INDEXES: usize = 1024;
 const MOST_ALIASES: usize = 4096;
 const LONGEST_ALIAS_BYTES: usize = 1024;
@@ -28,12 +29,20 @@ pub(super) fn create(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorRe
         } else if catalog.names().len() >= MOST_INDEXES && !is_replayed {
             return Err(ErrorReply::text("ERR a server has at most 1024 indexes"));
         }
-        let index = catalog.add(Definition::parse(args)?);
+        if !is_replayed {
+            Definition::check_request(args)?;
+        }
+        let (definition, synonyms) = Definition::parse(args)?;
+        if !is_replayed {
+            definition.check_size(synonyms.text_bytes())?;
+        }
+        let effect = definition.to_command(&synonyms);
+        catalog.add(definition, synonyms);
         // While a log is replayed, the build waits, so that no key is indexed twice.
         if !is_replayed {
-            index.advance(keyspace);
+            catalog.advance(args.at(1), keyspace);
         }
-        Ok(index.definition().to_command())
+        Ok(effect)
     })?;
     emit(cx, "FT.CREATE", effect.args().skip(1).iter());
     cx.reply.ok();
@@ -43,11 +52,17 @@ pub(super) fn create(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorRe
 pub(super) fn alter(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
     let is_replayed = is_replayed(cx);
     cx.keyspace.with_catalog(|catalog, keyspace| {
-        let index = catalog.get_mut(args.at(1)).ok_or(UNKNOWN_INDEX)?;
-        index.redefine(index.definition().altered(args)?);
-        index.restart_walk(keyspace);
+        let index = catalog.get(args.at(1)).ok_or(UNKNOWN_INDEX)?;
         if !is_replayed {
-            index.advance(keyspace);
+            Definition::check_request(args)?;
+        }
+        let altered = index.definition().altered(args)?;
+        if !is_replayed {
+            altered.check_size(index.synonyms().text_bytes())?;
+        }
+        catalog.extend(altered, keyspace);
+        if !is_replayed {
+            catalog.advance(args.at(1), keyspace);
         }
         Ok::<_, ErrorReply>(())
     })?;
@@ -57,13 +72,16 @@ pub(super) fn alter(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorRep
 }
 
 pub(super) fn update_synonyms(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
-    cx.keyspace.with_catalog(|catalog, _| {
-        let index = catalog.get_mut(args.at(1)).ok_or(UNKNOWN_INDEX)?;
-        index
-            .definition()
-            .with_synonyms(args)
-            .map(|definition| index.redefine(definition))
-    })?;
+    let is_replayed = is_replayed(cx);
+    let update = |index: &mut Maintained| {
+        if !is_replayed {
+            Definition::check_request(args)?;
+            (index.definition()).check_size(index.synonyms().text_bytes_after(args)?)?;
+        }
+        index.synonyms_mut().update(args)
+    };
+    (cx.keyspace)
+        .with_catalog(|catalog, _| catalog.change(args.at(1), update).ok_or(UNKNOWN_INDEX)?)?;
     emit(cx, "FT.SYNUPDATE", args.skip(1).iter());
     cx.reply.ok();
     Ok(())

@@ -1,39 +1,51 @@
 //! Named sets of words, which `FT.SPELLCHECK` includes or excludes. They are logged and replicated like index definitions.
 
 use crate::heap::allocated;
+use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::sync::Arc;
 use alloc::vec::Vec;
 use kevy_proto::resp::{Args, ErrorReply, RequestBuffer};
+use kevy_search::WordList;
 
-/// The total size is limited because every shard has a copy of the dictionaries, and a snapshot writes them without a pause.
+/// The text of all words, each with one byte for its end, is limited because every shard has a copy of the dictionaries, and a snapshot writes them without a pause.
 const MOST_BYTES: usize = 16 << 20;
 const MOST_DICTIONARIES: usize = 1024;
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Dictionaries {
-    /// Invariant: no set is empty.
-    by_name: BTreeMap<Vec<u8>, BTreeSet<Vec<u8>>>,
-    bytes: usize,
+    /// Invariant: no set is empty. A running query shares the sets that it reads.
+    by_name: BTreeMap<Vec<u8>, WordList>,
+    text_bytes: usize,
+    heap_bytes: usize,
 }
 
-fn bytes_of(word: &[u8]) -> usize {
-    2 * size_of::<Vec<u8>>() + allocated(word.len())
+fn heap_bytes_of(word: &[u8]) -> usize {
+    2 * size_of::<Box<[u8]>>() + allocated(word.len())
 }
 
 impl Dictionaries {
     pub(super) fn bytes(&self) -> usize {
-        self.bytes
+        self.heap_bytes
     }
 
-    pub(super) fn words(&self, name: &[u8]) -> Option<Vec<Vec<u8>>> {
-        Some(self.by_name.get(name)?.iter().cloned().collect())
+    pub(super) fn words(&self, name: &[u8]) -> Option<WordList> {
+        self.by_name.get(name).cloned()
     }
 
-    /// Fails if adding `words` could exceed the limits.
+    /// Fails if adding `words` would exceed the limits.
     pub(super) fn check_room(&self, name: &[u8], words: Args<'_>) -> Result<(), ErrorReply> {
-        let bytes: usize = words.iter().chain([name]).map(bytes_of).sum();
-        let count = self.by_name.len() + usize::from(!self.by_name.contains_key(name));
-        if self.bytes + bytes > MOST_BYTES || count > MOST_DICTIONARIES {
+        let known = self.by_name.get(name);
+        let new = words
+            .iter()
+            .filter(|word| known.is_none_or(|known| !known.contains(*word)));
+        let new = new
+            .collect::<BTreeSet<_>>()
+            .into_iter()
+            .chain(known.is_none().then_some(name));
+        let bytes: usize = new.map(|word| word.len() + 1).sum();
+        let count = self.by_name.len() + usize::from(known.is_none());
+        if self.text_bytes + bytes > MOST_BYTES || count > MOST_DICTIONARIES {
             return Err(ErrorReply::text(
                 "ERR a server has at most 1024 dictionaries, of 16 MiB together",
             ));
@@ -44,33 +56,32 @@ impl Dictionaries {
     /// Returns how many of `words` are new.
     pub(super) fn add(&mut self, name: &[u8], words: Args<'_>) -> usize {
         debug_assert!(!words.is_empty());
-        let set = self.by_name.entry(name.to_vec()).or_default();
+        let set = Arc::make_mut(self.by_name.entry(name.to_vec()).or_default());
         let before = set.len();
-        let added = words.iter().filter(|word| set.insert(word.to_vec()));
-        self.bytes += added
-            .chain((before == 0).then_some(name))
-            .map(bytes_of)
-            .sum::<usize>();
+        let added = words.iter().filter(|word| set.insert((*word).into()));
+        for word in added.chain((before == 0).then_some(name)) {
+            self.text_bytes += word.len() + 1;
+            self.heap_bytes += heap_bytes_of(word);
+        }
         set.len() - before
     }
 
     /// Returns how many of `words` were there.
     pub(super) fn remove(&mut self, name: &[u8], words: Args<'_>) -> usize {
-        let Some(set) = self.by_name.get_mut(name) else {
+        let Some(set) = self.by_name.get_mut(name).map(Arc::make_mut) else {
             return 0;
         };
-        let before = set.len();
-        self.bytes -= words
-            .iter()
-            .filter(|word| set.remove(*word))
-            .map(bytes_of)
-            .sum::<usize>();
-        let after = set.len();
-        if after == 0 {
+        let mut removed: Vec<_> = words.iter().filter(|word| set.remove(*word)).collect();
+        let count = removed.len();
+        if set.is_empty() {
             self.by_name.remove(name);
-            self.bytes -= bytes_of(name);
+            removed.push(name);
         }
-        before - after
+        for word in removed {
+            self.text_bytes -= word.len() + 1;
+            self.heap_bytes -= heap_bytes_of(word);
+        }
+        count
     }
 
     /// The requests that create the dictionaries.
@@ -79,7 +90,7 @@ impl Dictionaries {
             RequestBuffer::from_slices(
                 [&b"FT.DICTADD"[..], name]
                     .into_iter()
-                    .chain(words.iter().map(Vec::as_slice)),
+                    .chain(words.iter().map(|word| &**word)),
             )
         })
     }

@@ -21,7 +21,7 @@ pub(super) struct Documents<'a> {
 /// The documents as they were when an index was cloned.
 pub(super) struct Originals<'a> {
     /// What the keys that have changed since then held.
-    pub(super) changed: &'a BTreeMap<Vec<u8>, Arc<Entry>>,
+    pub(super) changed: &'a BTreeMap<Vec<u8>, Option<Arc<Entry>>>,
     pub(super) documents: Documents<'a>,
 }
 
@@ -36,6 +36,14 @@ impl<'a> Documents<'a> {
         Self {
             keyspace,
             now_ms: i64::MIN,
+        }
+    }
+
+    /// Calls `visit` with the document at `key`, unless that has expired.
+    pub(super) fn read_live(self, key: &[u8], visit: &mut dyn FnMut(Content<'_>)) {
+        let is_live = |entry: &&Entry| entry.deadline().is_none_or(|at| at.0 >= self.now_ms);
+        if let Some(entry) = self.keyspace.held(key).filter(is_live) {
+            self.visit(entry, visit);
         }
     }
 
@@ -76,7 +84,7 @@ impl Source for Documents<'_> {
 
 impl Source for Originals<'_> {
     fn read(&self, key: &[u8], visit: &mut dyn FnMut(Content<'_>)) {
-        match self.changed.get(key) {
+        match self.changed.get(key).and_then(Option::as_ref) {
             Some(entry) => _ = self.documents.visit(entry, visit),
             None => self.documents.read(key, visit),
         }

@@ -1,29 +1,25 @@
-//! One shard's index, with the progress of its *build*, which indexes the existing keys in short steps, and of saving its HNSW graphs.
+//! One shard's index, with its synonyms, the state of its [build](super::builds), and how far its HNSW graphs are saved.
 
 use super::documents::Documents;
 use crate::Keyspace;
-use crate::keyspace::{Entry, Walk};
+use crate::keyspace::Entry;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
-use core::mem::{replace, take};
-use core::ops::ControlFlow;
-use kevy_search::{Compaction, Definition, GraphCursor, Index};
+use kevy_proto::resp::RequestBuffer;
+use kevy_search::{Compaction, Definition, GraphCursor, Index, Synonyms};
 
-/// One step of building an index ends after this many microseconds, as `Index::put` estimates them.
-pub(super) const STEP_WORK: usize = 1000;
 /// About how many microseconds it takes to move a document between layers, apart from its vectors.
 const MOVE_WORK: usize = 10;
-/// The most keys that one step looks at.
-const STEP_KEYS: usize = 256;
 /// About how much of its graphs an index writes in one step of a snapshot.
 const GRAPH_PIECE_BYTES: usize = 64 * 1024;
 
 #[derive(Debug)]
 pub(super) struct Maintained {
     index: Index,
+    synonyms: Synonyms,
     build: Build,
-    /// The cached result of `Index::heap_bytes`, since the sizes of all indexes are added up after every write.
-    bytes: usize,
+    /// Whether a build has ended. While the fields of a later `FT.ALTER` are built, the earlier ones still answer.
+    was_built: bool,
     /// Whether HNSW links were loaded from a snapshot, and have not all been restored yet.
     has_loaded_graphs: bool,
     /// How far the running snapshot has saved the HNSW graphs. `None` if there is nothing left to save.
@@ -34,28 +30,34 @@ pub(super) struct Maintained {
     was_crowded: bool,
 }
 
-#[derive(Debug)]
-enum Build {
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Build {
     /// The index is empty and ignores writes, so that loading a log indexes no key twice.
     Waiting,
-    Walking(Walk),
+    /// The walk with this number puts the existing keys.
+    Walking(u64),
     /// All keys are indexed, and the HNSW graphs are being linked, with the links from the snapshot where possible.
     Linking,
     Done,
 }
 
 impl Maintained {
-    pub(super) fn new(definition: Arc<Definition>) -> Self {
-        let index = Index::new(definition);
+    pub(super) fn new(definition: Arc<Definition>, synonyms: Synonyms) -> Self {
         Self {
-            bytes: index.heap_bytes(),
-            index,
+            index: Index::new(definition),
+            synonyms,
             build: Build::Waiting,
+            was_built: false,
             has_loaded_graphs: false,
             saving: None,
             graph_work: 0,
             was_crowded: false,
         }
+    }
+
+    /// An empty index with the same definition.
+    pub(super) fn unbuilt(&self) -> Self {
+        Self::new(Arc::clone(self.definition()), self.synonyms.clone())
     }
 
     pub(super) fn index(&self) -> &Index {
@@ -66,77 +68,79 @@ impl Maintained {
         self.index.definition()
     }
 
+    pub(super) fn synonyms(&self) -> &Synonyms {
+        &self.synonyms
+    }
+
+    pub(super) fn synonyms_mut(&mut self) -> &mut Synonyms {
+        &mut self.synonyms
+    }
+
+    /// The `FT.CREATE` that defines the index.
+    pub(super) fn to_command(&self) -> RequestBuffer {
+        self.definition().to_command(&self.synonyms)
+    }
+
     pub(super) fn bytes(&self) -> usize {
-        self.bytes
+        size_of::<Self>() + self.index.heap_bytes() + self.synonyms.heap_bytes()
     }
 
-    pub(super) fn is_built(&self) -> bool {
-        matches!(self.build, Build::Done)
+    pub(super) fn build(&self) -> Build {
+        self.build
     }
 
-    /// The fraction of the keys that the build has passed.
-    pub(super) fn progress(&self) -> f64 {
-        match &self.build {
-            Build::Waiting => 0.0,
-            Build::Walking(walk) => walk.fraction(),
-            Build::Linking | Build::Done => 1.0,
-        }
+    /// How many of the first fields can answer a query. `None` until the first build has ended.
+    pub(super) fn ready_fields(&self) -> Option<usize> {
+        self.was_built.then(|| self.definition().ready_fields())
     }
 
     pub(super) fn redefine(&mut self, definition: Definition) {
         self.index.redefine(Arc::new(definition));
-        self.update_counters();
     }
 
-    /// Restarts the build, so that the fields that `FT.ALTER` has added are indexed for existing keys.
-    pub(super) fn restart_walk(&mut self, keyspace: &Keyspace) {
-        if !matches!(self.build, Build::Waiting) {
-            self.build = Build::Walking(keyspace.begin_walk());
-        }
+    pub(super) fn join_walk(&mut self, number: u64) {
+        self.build = Build::Walking(number);
     }
 
-    /// Whether a change of `key` must reach the index.
-    pub(super) fn follows(&self, key: &[u8]) -> bool {
-        !matches!(self.build, Build::Waiting) && self.definition().covers(key)
-    }
-
-    /// Makes the index agree with what `key` holds now.
-    pub(super) fn update(&mut self, key: &[u8], documents: Documents<'_>) {
+    /// Makes the index agree with what `key` holds now. The removal of a document is left to [`Maintained::compact`] if it is one of
+    /// many, or has to repair a graph.
+    pub(super) fn update(&mut self, key: &[u8], documents: Documents<'_>, is_one_of_many: bool) {
         let entry = documents.keyspace.held(key);
-        if entry.and_then(|entry| self.put(entry, documents)).is_none() {
+        if entry.and_then(|entry| self.put(entry, documents)).is_some() {
+            return;
+        }
+        if is_one_of_many || self.definition().has_graphs() {
+            self.index.retire(key);
+        } else {
             self.index.remove(key);
         }
-        self.update_counters();
     }
 
     /// Indexes `entry` if it is a hash or a JSON document, and returns the estimated microseconds that took.
-    fn put(&mut self, entry: &Entry, documents: Documents<'_>) -> Option<usize> {
+    pub(super) fn put(&mut self, entry: &Entry, documents: Documents<'_>) -> Option<usize> {
         let deadline_ms = entry.deadline().map(|at| at.0.max(0).unsigned_abs());
         documents.visit(entry, |content| {
             self.index.put(entry.key(), content, deadline_ms)
         })
     }
 
-    fn update_counters(&mut self) {
-        self.bytes = self.index.heap_bytes();
-        self.graph_work += self.index.take_graph_work();
-    }
-
     pub(super) fn take_graph_work(&mut self) -> usize {
-        take(&mut self.graph_work)
+        core::mem::take(&mut self.graph_work) + self.index.take_graph_work()
     }
 
-    /// Merges the layers that running queries have caused, for about `most_work` microseconds. Returns whether there may be more to do.
+    /// Removes retired documents, and merges the layers that running queries have caused, for about `most_work` microseconds. Returns
+    /// whether there may be more to do.
     pub(super) fn compact(&mut self, keyspace: &Keyspace, most_work: usize) -> bool {
         let mut work = 0;
         while work < most_work {
-            let before = self.graph_work;
             match self.index.compact() {
                 Compaction::Finished => return false,
-                Compaction::Advanced => self.update_counters(),
-                Compaction::Needs(key) => self.update(&key, Documents::timeless(keyspace)),
+                Compaction::Advanced => {}
+                Compaction::Needs(key) => self.update(&key, Documents::timeless(keyspace), false),
             }
-            work += MOVE_WORK + (self.graph_work - before);
+            let on_graphs = self.index.take_graph_work();
+            self.graph_work += on_graphs;
+            work += MOVE_WORK + on_graphs;
         }
         true
     }
@@ -154,54 +158,27 @@ impl Maintained {
         self.was_crowded
     }
 
-    /// Takes one step of the build, if it is not done.
-    pub(super) fn advance(&mut self, keyspace: &Keyspace) {
-        self.build = match replace(&mut self.build, Build::Done) {
-            Build::Waiting => self.walk(keyspace.begin_walk(), keyspace),
-            Build::Walking(walk) => self.walk(walk, keyspace),
-            Build::Linking => self.link(),
-            Build::Done => return,
-        };
-        self.update_counters();
-    }
-
-    fn walk(&mut self, mut walk: Walk, keyspace: &Keyspace) -> Build {
-        let mut work = 0;
-        keyspace.advance_walk(&mut walk, STEP_KEYS, |entry| {
-            if self.definition().covers(entry.key()) {
-                work += self.put(entry, Documents::timeless(keyspace)).unwrap_or(0);
-            }
-            if work < STEP_WORK {
-                ControlFlow::Continue(())
-            } else {
-                ControlFlow::Break(())
-            }
-        });
-        if walk.is_at_end() {
-            self.link()
-        } else {
-            Build::Walking(walk)
-        }
-    }
-
-    fn link(&mut self) -> Build {
+    /// Takes one step of the build after its walk has ended.
+    pub(super) fn link(&mut self) {
         self.has_loaded_graphs = self.has_loaded_graphs && !self.index.finish_loading();
         if self.has_loaded_graphs {
-            Build::Linking
-        } else {
-            Build::Done
+            self.build = Build::Linking;
+            return;
+        }
+        (self.build, self.was_built) = (Build::Done, true);
+        if let Some(completed) = self.definition().completed() {
+            self.redefine(completed);
         }
     }
 
     /// Loads a chunk of HNSW links from a snapshot, unless the build has begun. If it is malformed, the links loaded so far are
     /// discarded, and the build computes new ones.
     pub(super) fn load_graphs(&mut self, piece: &[u8]) {
-        if matches!(self.build, Build::Waiting) {
+        if self.build == Build::Waiting {
             self.has_loaded_graphs = true;
             if self.index.load_graphs(piece).is_err() {
-                *self = Self::new(Arc::clone(self.definition()));
+                *self = self.unbuilt();
             }
-            self.update_counters();
         }
     }
 
@@ -209,13 +186,16 @@ impl Maintained {
         self.saving = (is_saving && self.definition().has_graphs()).then(GraphCursor::default);
     }
 
-    /// Serializes the next chunk of HNSW links for the running snapshot. The chunk may be empty. Returns `None` after the last.
-    pub(super) fn save_graphs(&mut self, keyspace: &Keyspace) -> Option<Vec<u8>> {
-        let (cursor, mut piece) = (self.saving.as_mut()?, Vec::new());
-        if self.has_loaded_graphs {
-            // Finish restoring the links from the previous snapshot first. The new snapshot replaces it, and would otherwise lack them.
-            self.advance(keyspace);
-        } else if self
+    pub(super) fn is_saving(&self) -> bool {
+        self.saving.is_some()
+    }
+
+    /// Serializes the next chunk of HNSW links for the running snapshot. The chunk may be empty. Returns `None` if the build must first
+    /// restore the links of the previous snapshot, which the new one replaces.
+    pub(super) fn save_graphs(&mut self) -> Option<Vec<u8>> {
+        let mut piece = Vec::new();
+        let cursor = self.saving.as_mut().filter(|_| !self.has_loaded_graphs)?;
+        if self
             .index
             .save_graphs(cursor, GRAPH_PIECE_BYTES, &mut piece)
         {

@@ -4,12 +4,11 @@ use super::Hits;
 use super::documents::Documents;
 use crate::Keyspace;
 use crate::executor::QueryOptions;
-use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::time::Duration;
 use kevy_proto::resp::{Args, Encoder, ErrorReply};
 use kevy_proto::time::{Instant, UnixMillis};
-use kevy_search::{Defaults, Definition, Env, Index, Request, Scorer, Statistics, unknown_index};
+use kevy_search::{Defaults, Env, Index, Request, Scorer, Statistics, unknown_index};
 
 /// The largest offset of `LIMIT` at which the shards search in parallel. Each then also reads the documents that the offset skips,
 /// since it cannot know which of its hits are on the page.
@@ -20,18 +19,39 @@ const MOST_SKIPPED_IN_PARALLEL: usize = 256;
 pub struct Query {
     /// The name or alias that the request gives.
     pub(super) name: Vec<u8>,
-    definition: Arc<Definition>,
+    /// The digest of the synonyms with which the request was parsed.
+    synonyms: u128,
     pub(super) request: Request,
     /// The counts of words over all shards, which make scores independent of the number of shards.
     statistics: Statistics,
     /// When `statistics` were counted. The search uses the same time, so that the same keys count as expired.
     counted_at: Option<UnixMillis>,
-    clock: Option<fn() -> Instant>,
-    began: Instant,
+    deadline: Deadline,
+}
+
+/// When a request has used up its time.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Deadline(Option<(fn() -> Instant, Instant)>);
+
+impl Deadline {
+    /// There is none without a clock, or if `timeout_ms` is 0.
+    pub(super) fn after(timeout_ms: u64, clock: Option<fn() -> Instant>) -> Self {
+        let timeout = Duration::from_millis(timeout_ms.min(u32::MAX.into()));
+        Self(
+            clock
+                .filter(|_| timeout_ms > 0)
+                .map(|clock| (clock, clock() + timeout)),
+        )
+    }
+
+    pub(super) fn has_passed(self) -> bool {
+        self.0.is_some_and(|(clock, end)| clock() > end)
+    }
 }
 
 impl Query {
-    /// Parses a request, with the definitions of any shard.
+    /// Parses a request, with the definitions of any shard. After an `FT.ALTER`, the query may [suit](Query::suits) only the shards
+    /// that have [as many fields ready](Keyspace::ready_index_fields).
     ///
     /// # Errors
     /// If the index is unknown or the request is invalid.
@@ -42,42 +62,52 @@ impl Query {
     ) -> Result<Self, ErrorReply> {
         let name = args.at(1);
         let index = keyspace.catalog().and_then(|catalog| catalog.get(name));
-        let definition = Arc::clone(index.ok_or_else(|| unknown_index(name))?.definition());
+        let index = index.ok_or_else(|| unknown_index(name))?;
         let defaults = Defaults {
             timeout_ms: options.timeout_ms,
             dialect: options.dialect,
             scorer: Scorer::named(options.scorer.as_bytes())
                 .expect("the settings offer only known scorers"),
+            most_results: usize::try_from(options.most_results).unwrap_or(usize::MAX),
+            most_rows: usize::try_from(options.most_rows).unwrap_or(usize::MAX),
         };
-        let mut request = Request::parse(&definition, args, &defaults)?;
+        let mut request = Request::parse(
+            (index.definition(), index.synonyms()),
+            args,
+            &defaults,
+            keyspace.query_pool(),
+        )?;
         request.read_dictionaries(&|name| keyspace.catalog()?.dictionary(name))?;
         Ok(Self {
             name: name.to_vec(),
+            synonyms: index.synonyms().digest(),
+            deadline: Deadline::after(request.timeout_ms(), options.clock),
             request,
-            definition,
             statistics: Statistics::default(),
             counted_at: None,
-            clock: options.clock,
-            began: options.clock.map(|clock| clock()).unwrap_or_default(),
         })
     }
 
-    /// Whether `keyspace` has built the index, and still defines it as when the query was parsed. The caller must check this before it
+    /// Whether `keyspace` has built what the query needs of the index, and still defines it as when the query was parsed. The caller must check this before it
     /// counts words or searches there.
     pub fn suits(&self, keyspace: &Keyspace) -> bool {
         let index = keyspace
             .catalog()
             .and_then(|catalog| catalog.get(&self.name));
+        let definition = self.request.definition();
         index.is_some_and(|index| {
-            index.is_built()
-                && (Arc::ptr_eq(index.definition(), &self.definition)
-                    || *index.definition() == self.definition)
+            index.ready_fields() >= Some(definition.ready_fields())
+                && !self.request.needs_unready_field()
+                && index.definition() == definition
+                && index.synonyms().digest() == self.synonyms
         })
     }
 
     /// Whether the query may use [`Query::search`] and [`Query::reply`]. Otherwise it must be a [`Search`](super::Search).
     pub fn runs_in_parallel(&self) -> bool {
-        !self.request.wants_cursor() && self.request.offset() <= MOST_SKIPPED_IN_PARALLEL
+        !self.request.wants_cursor()
+            && !self.request.has_dictionaries()
+            && self.request.offset() <= MOST_SKIPPED_IN_PARALLEL
     }
 
     /// Whether the query computes scores. The caller must then call [`Query::add_statistics`] for every shard, and allow no write until
@@ -132,11 +162,7 @@ impl Query {
     }
 
     pub(super) fn is_late(&self) -> bool {
-        let limit = Duration::from_millis(self.request.timeout_ms());
-        !limit.is_zero()
-            && self
-                .clock
-                .is_some_and(|clock| clock().saturating_since(self.began) > limit)
+        self.deadline.has_passed()
     }
 
     fn with_index<R>(

@@ -2,7 +2,8 @@
 
 use super::catalog::Catalog;
 use super::define::{UNKNOWN_INDEX, check_database};
-use super::query::Query;
+use super::documents::Documents;
+use super::query::{Deadline, Query};
 use super::running::{Search, run_in_turn};
 use crate::commands::is_option;
 use crate::executor::{QueryOptions, Ran, Request, Shards, run_everywhere};
@@ -13,8 +14,9 @@ use bytes::BytesMut;
 use kevy_proto::command::{Join, Kind};
 use kevy_proto::ids::ShardId;
 use kevy_proto::resp::{Args, Encoder, ErrorReply};
+use kevy_proto::slot::SlotMap;
 use kevy_proto::time::UnixMillis;
-use kevy_search::Summary;
+use kevy_search::{Lookup, Summary};
 
 /// The most that `percent_indexed` shows before the build is done, since clients wait for 1.
 const ALMOST_DONE: f64 = 0.99;
@@ -22,17 +24,18 @@ const ALMOST_DONE: f64 = 0.99;
 /// The keyspaces that a command reads.
 enum Locked<'a> {
     One(&'a mut Keyspace),
-    All(&'a mut dyn Shards, u16),
+    All(&'a mut dyn Shards, SlotMap),
 }
 
 /// Runs any search command, and appends its reply or its error.
 pub(crate) fn execute(shards: &mut impl Shards, request: Request<'_>, out: &mut BytesMut) -> Ran {
     let Request { command, args, .. } = request;
     let (options, mut reply) = (shards.query_options(), Encoder::new(out, request.version));
-    let mut locked = Locked::All(shards, request.map.shards());
+    let mut locked = Locked::All(shards, request.map);
     if command.is_write() {
         // Check all shards before changing any: a failure in a later shard could not be undone in the earlier ones.
-        let built = needed_index(command, args).map_or(Ok(()), |name| locked.check_built(name));
+        let built =
+            needed_index(command, args).map_or(Ok(()), |name| locked.check_built(name, &|_| true));
         built.inspect_err(|error| reply.error(error))?;
         return run_everywhere(shards, request, Join::Same, out);
     }
@@ -65,7 +68,7 @@ impl Locked<'_> {
     fn count(&self) -> u16 {
         match self {
             Self::One(_) => 1,
-            Self::All(_, count) => *count,
+            Self::All(_, map) => map.shards(),
         }
     }
 
@@ -101,7 +104,7 @@ impl Locked<'_> {
                 .catalog()
                 .and_then(|catalog| catalog.get(args.at(1)));
             index
-                .map(|index| index.definition().write_synonyms(reply))
+                .map(|index| index.synonyms().write(reply))
                 .ok_or(UNKNOWN_INDEX)
         } else if is_option(args, 0, "FT.DICTDUMP") {
             let words = self
@@ -113,15 +116,56 @@ impl Locked<'_> {
             words.iter().for_each(|word| reply.bulk(word));
             Ok(())
         } else if is_option(args, 0, "FT.CURSOR") {
-            self.keyspace(0).with_catalog(|catalog, _| {
-                catalog.cursors().command(args, now.0.unsigned_abs(), reply)
-            })
+            self.use_cursor(args, (options, now), reply)
         } else {
-            let query = Query::parse(self.keyspace(0), args, options)?;
+            let name = args.at(1);
+            let mut query = self.parse(args, options)?;
             check_database(database)?;
-            self.check_built(args.at(1))?;
+            if (0..self.count()).any(|shard| self.keyspace(shard).is_building_index(name)) {
+                self.check_built(name, &|keyspace| keyspace.lacks_fields_for(args))?;
+                query = self.parse(args, options)?;
+            }
             self.answer(query, now, reply)
         }
+    }
+
+    /// Parses a query with the definition of the shard that has the fewest fields ready.
+    fn parse(&mut self, args: Args<'_>, options: QueryOptions) -> Result<Query, ErrorReply> {
+        let slowest = (0..self.count())
+            .min_by_key(|shard| self.keyspace(*shard).ready_index_fields(args.at(1)));
+        Query::parse(self.keyspace(slowest.unwrap_or(0)), args, options)
+    }
+
+    /// Runs `FT.CURSOR`. The first shard has the cursors, and any may have their documents.
+    fn use_cursor(
+        &mut self,
+        args: Args<'_>,
+        (options, now): (QueryOptions, UnixMillis),
+        reply: &mut Encoder<'_>,
+    ) -> Result<(), ErrorReply> {
+        let taken = (self.keyspace(0)).with_catalog(|catalog, _| {
+            catalog.cursors().command(args, now.0.unsigned_abs(), reply)
+        });
+        let Some(mut cursor) = taken? else {
+            return Ok(());
+        };
+        let deadline = Deadline::after(cursor.timeout_ms(), options.clock);
+        let lookup: &mut Lookup<'_> = &mut |key, visit| {
+            let shard = match self {
+                Self::One(_) => 0,
+                Self::All(_, map) => map.owner_of_key(key).0,
+            };
+            (self.keyspace(shard)).in_database(0, |keyspace| {
+                Documents {
+                    keyspace,
+                    now_ms: now.0,
+                }
+                .read_live(key, visit);
+            });
+        };
+        cursor.load(lookup, &|| deadline.has_passed())?;
+        (self.keyspace(0)).with_catalog(|catalog, _| catalog.cursors().write_batch(cursor, reply));
+        Ok(())
     }
 
     fn answer(
@@ -144,14 +188,17 @@ impl Locked<'_> {
         }
     }
 
-    /// Fails if the index is still being built. It first advances the build once in each shard, which completes a small index.
-    fn check_built(&mut self, name: &[u8]) -> Result<(), ErrorReply> {
+    /// Fails if the index is still being built in a shard for which `is_needed` holds. It first advances the build once in each shard,
+    /// which completes a small index.
+    fn check_built(
+        &mut self,
+        name: &[u8],
+        is_needed: &dyn Fn(&Keyspace) -> bool,
+    ) -> Result<(), ErrorReply> {
         for shard in 0..self.count() {
-            let is_building = self.keyspace(shard).with_catalog(|catalog, keyspace| {
-                catalog.advance(name, keyspace);
-                catalog.is_building(name)
-            });
-            if is_building {
+            let keyspace = self.keyspace(shard);
+            keyspace.with_catalog(|catalog, keyspace| catalog.advance(name, keyspace));
+            if keyspace.is_building_index(name) && is_needed(keyspace) {
                 return Err(ErrorReply::quoting(
                     "LOADING the index '",
                     name,
@@ -168,14 +215,14 @@ impl Locked<'_> {
         now: UnixMillis,
         reply: &mut Encoder<'_>,
     ) -> Result<(), ErrorReply> {
-        let is_building = self.check_built(name).is_err();
+        let is_building = self.check_built(name, &|_| true).is_err();
         let (mut summary, mut progress, count) = (Summary::default(), 0.0, self.count());
         for shard in 0..count {
             self.keyspace(shard).with_catalog(|catalog, keyspace| {
                 catalog.update_at(keyspace, now.0);
                 if let Some(index) = catalog.get(name) {
                     summary.add(&index.index().summary(now.0.unsigned_abs()));
-                    progress += index.progress() / f64::from(count);
+                    progress += catalog.progress(index) / f64::from(count);
                 }
             });
         }

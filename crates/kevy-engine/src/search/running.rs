@@ -86,7 +86,7 @@ impl Search {
             let maintained = catalog.get(&self.query.name).expect("the query suits it");
             Arc::new(maintained.index().clone())
         });
-        keyspace.keep_originals_for(&index);
+        keyspace.keep_originals_for(&index, &self.query.request);
         self.indexes.push(index);
         true
     }
@@ -94,6 +94,7 @@ impl Search {
     /// Drops all progress, so that a search that was stopped can go on elsewhere.
     pub fn restart(&mut self) {
         (self.stage, self.hits) = (Stage::Finding, Vec::new());
+        self.query.request.account().clear();
     }
 
     /// Whether the answer is computed. A cursor may still have to be opened.
@@ -136,6 +137,7 @@ impl Search {
         if self.query.is_late() {
             return Err(TIMEOUT);
         }
+        self.query.request.account().check()?;
         keyspace.in_database(0, |keyspace| {
             let source = Originals {
                 changed: keyspace.originals_for(&self.indexes[at]).ok_or(LOST)?,
@@ -167,10 +169,9 @@ impl Search {
         while self.shard_to_read().is_none() {
             let next = match self.stage {
                 Stage::Finding => self.find(run, must_stop),
-                Stage::Ranking => {
-                    self.query.request.trim(&mut self.hits);
-                    Ok(Stage::Loading)
-                }
+                Stage::Ranking => (self.query.request)
+                    .trim(&mut self.hits, &|| self.query.is_late() || must_stop())
+                    .map(|()| Stage::Loading),
                 Stage::Loading => self.merge(run, must_stop),
                 Stage::Opening(_) | Stage::Opened(_) | Stage::Answered(_) | Stage::Failed(_) => {
                     return;
@@ -191,7 +192,7 @@ impl Search {
             self.for_each_index(&mut counts, (run, must_stop), |index, env, counts| {
                 index.add_statistics(request, env, counts)
             })?;
-            counts.iter().for_each(|counts| total.add(counts));
+            counts.into_iter().for_each(|counts| total.add(counts));
         }
         let mut hits: Vec<_> = self.indexes.iter().map(|_| Hits::default()).collect();
         self.for_each_index(&mut hits, (run, must_stop), |index, env, hits| {
@@ -270,4 +271,4 @@ impl Search {
 }
 
 #[cfg(test)]
-mod tests;
+pub(super) mod tests;

@@ -155,3 +155,98 @@ fn a_long_string_can_be_merged_into_many_objects() {
     let patch = format!(r#"{{"d":"{}"}}"#, "x".repeat(4000));
     assert_eq!(engine.call(&["JSON.MERGE", "k", "$[*]", &patch]), "+OK");
 }
+
+#[test]
+fn one_budget_covers_all_keys_of_a_request() {
+    let engine = &mut Engine::with(&format!("[{}0]", "0,".repeat(10_000)));
+    let (text, long) = (engine.text(), format!("{:?}", "x".repeat(1900)));
+    let keys: Vec<_> = (0..15).map(|key| format!("k{key}")).collect();
+    keys.iter()
+        .for_each(|key| _ = engine.call(&["JSON.SET", key, "$", &text]));
+    let triples = keys.iter().flat_map(|key| [key, "$[*]", &long]);
+    let request: Vec<_> = ["JSON.MSET"].into_iter().chain(triples).collect();
+    let allocated = allocation_counter::measure(|| refuses(engine, &request, "-ERR the"));
+    assert!(allocated.bytes_max < 8 << 20, "{allocated:?}");
+    let repeated = [vec!["JSON.MGET"], vec!["k"; 5000], vec!["$[*]"]].concat();
+    assert!(engine.call(&repeated).starts_with("-ERR the"));
+    // A pattern is compiled once, however many keys there are.
+    engine.call(&["JSON.SET", "small", "$", r#"["a"]"#]);
+    let many = [
+        vec!["JSON.MGET"],
+        vec!["small"; 2000],
+        vec![r"$[?(@=~'^\\w$')]"],
+    ]
+    .concat();
+    assert!(engine.call(&many).ends_with(r#"["a"]"#));
+}
+
+#[test]
+fn a_refused_path_has_stored_few_of_its_matches() {
+    let engine = &mut Engine::with(&format!("[{}0]", "[[[[[[[1,2,3,4]]]]]]],".repeat(5000)));
+    for command in ["JSON.DEL", "JSON.GET"] {
+        let allocated = allocation_counter::measure(|| {
+            refuses(engine, &[command, "k", "$..*..*..*..*..*"], "-ERR the");
+        });
+        assert!(allocated.bytes_max < 2 << 20, "{command}: {allocated:?}");
+    }
+}
+
+#[test]
+fn a_value_that_can_never_fit_into_maxmemory_is_refused() {
+    let engine = &mut Engine::with(&format!("[{}[]]", "[],".repeat(2000)));
+    engine.keyspace.set_memory_limit(1 << 20);
+    let long = format!("{:?}", "x".repeat(1000));
+    for command in ["JSON.SET", "JSON.MSET", "JSON.MERGE", "JSON.ARRAPPEND"] {
+        refuses(
+            engine,
+            &[command, "k", "$[*]", &long],
+            "-OOM the documents would be larger than 'maxmemory'",
+        );
+    }
+    assert_eq!(engine.call(&["JSON.SET", "k", "$[:500]", &long]), "+OK");
+    // A document that is too large already can still shrink.
+    engine.keyspace.set_memory_limit(1000);
+    assert_eq!(engine.call(&["JSON.SET", "k", "$[0]", "1"]), "+OK");
+    if cfg!(feature = "bloom") {
+        let too_large = "-OOM the filter would be larger than 'maxmemory'";
+        refuses(engine, &["BF.RESERVE", "f", "0.01", "1000"], too_large);
+        refuses(
+            engine,
+            &["BF.INSERT", "f", "CAPACITY", "1000", "ITEMS", "a"],
+            too_large,
+        );
+        let grown = engine.call(&[
+            "BF.INSERT",
+            "f",
+            "CAPACITY",
+            "1",
+            "EXPANSION",
+            "1000",
+            "ITEMS",
+            "a",
+            "b",
+        ]);
+        assert_eq!(grown, format!("#t {too_large}"));
+    }
+}
+
+#[test]
+fn a_filter_holds_if_any_match_of_its_paths_does() {
+    let engine = &mut Engine::with(
+        r#"[{"id":1,"t":["a","b"]},{"id":2,"t":["a"]},{"id":3,"t":["c","c"]},{"id":4,"t":[]}]"#,
+    );
+    for (filter, ids) in [
+        ("@.t[*]=='a'", "[1,2]"),
+        ("@.t[*]!='a'", "[1,3,4]"),
+        ("'a'<@.t[*]", "[1,3]"),
+        ("@.t[*]=~'b'", "[1]"),
+        ("@.t[*]", "[1,2,3]"),
+        ("@.t[*]==$[0].t[*]", "[1,2]"),
+    ] {
+        assert_eq!(
+            engine.call(&["JSON.GET", "k", &format!("$[?({filter})].id")]),
+            ids,
+            "{filter}"
+        );
+    }
+}

@@ -1,15 +1,16 @@
 //! Redis's dialect of JSONPath, and its legacy paths.
 //!
-//! The log holds most paths as clients sent them, so the meaning of a valid path must never change.
+//! The log holds paths without filters as clients sent them, so the meaning of such a path must never change.
 
 mod patterns;
 mod syntax;
 mod targets;
 mod walk;
 
+pub(crate) use patterns::Patterns;
 pub use targets::{Target, Targets};
 
-use crate::limits::PATH_TOO_COMPLEX;
+use crate::limits::PATH_TOO_LONG;
 use crate::{Budget, Document, Kind, Value};
 use alloc::borrow::Cow;
 use alloc::vec::Vec;
@@ -86,10 +87,11 @@ pub enum Ending<'a> {
 }
 
 impl<'a> Path<'a> {
-    pub fn parse(text: &'a [u8], budget: &Budget) -> Result<Self, ErrorReply> {
+    pub fn parse(text: &'a [u8], budget: &mut Budget) -> Result<Self, ErrorReply> {
         if text.len() > crate::limits::MAX_PATH_BYTES && budget.is_limited() {
-            return Err(PATH_TOO_COMPLEX);
+            return Err(PATH_TOO_LONG);
         }
+        budget.spend(text.len() / 2)?;
         syntax::parse(text).map(|selectors| Self { selectors })
     }
 
@@ -121,10 +123,20 @@ impl<'a> Path<'a> {
         root: Value<'v>,
         budget: &mut Budget,
     ) -> Result<Matches<'v>, ErrorReply> {
-        let mut values = SmallVec::new();
-        walk::walk(&self.selectors, root, budget, &mut |value, _| {
-            values.push(value);
-        })?;
+        self.select_until(root, budget, &|| Ok(()))
+    }
+
+    /// Like [`Path::select`], but calls `check` now and then, and fails if that does.
+    #[inline]
+    pub fn select_until<'v>(
+        &self,
+        root: Value<'v>,
+        budget: &mut Budget,
+        check: &dyn Fn() -> Result<(), ErrorReply>,
+    ) -> Result<Matches<'v>, ErrorReply> {
+        let mut walk = walk::Walk::new(root, budget, check);
+        let bytes = |_: &[u32]| size_of::<Value<'_>>();
+        let (values, _) = walk.collect(&self.selectors, bytes, |value, _, _| Some(value))?;
         Ok(values)
     }
 
@@ -156,7 +168,7 @@ pub fn path_to(
     for position in location {
         value = push_step(&mut path, value, *position as usize);
     }
-    budget.spend_bytes(path.len())?;
+    budget.allocate(size_of::<Vec<u8>>() + path.capacity())?;
     Ok(path)
 }
 

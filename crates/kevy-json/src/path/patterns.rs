@@ -13,7 +13,7 @@ use regex_syntax::hir::{Hir, HirKind};
 const MAX_PATTERN_BYTES: usize = 4096;
 /// The most memory of one compiled pattern.
 const MAX_COMPILED_BYTES: usize = 10 << 20;
-/// How many compiled patterns one evaluation keeps. Patterns may come from the document.
+/// How many compiled patterns one request keeps. Patterns may come from the document.
 const CACHED_PATTERNS: usize = 16;
 /// The cost of parsing one byte of a pattern.
 const PARSE_STEPS: usize = 64;
@@ -22,10 +22,11 @@ const FOLD_STEPS: usize = 50_000;
 /// How many states of a search advance by one byte in a step.
 const STATES_PER_STEP: usize = 8;
 
-/// The patterns that one evaluation has compiled. An invalid pattern is `None`, and matches nothing, as in Redis.
-#[derive(Default)]
-pub(super) struct Patterns(BTreeMap<Box<[u8]>, Option<Box<Compiled>>>);
+/// The patterns that one request has compiled. An invalid pattern is `None`, and matches nothing, as in Redis.
+#[derive(Debug)]
+pub(crate) struct Patterns(BTreeMap<Box<[u8]>, Option<Box<Compiled>>>);
 
+#[derive(Debug)]
 struct Compiled {
     machine: PikeVM,
     cache: Cache,
@@ -33,26 +34,27 @@ struct Compiled {
 }
 
 impl Patterns {
-    #[inline(never)]
-    pub(super) fn is_match(
-        &mut self,
-        pattern: &[u8],
-        text: &[u8],
-        budget: &mut Budget,
-    ) -> Result<bool, ErrorReply> {
-        budget.spend_bytes(pattern.len())?;
-        if !self.0.contains_key(pattern) {
-            if self.0.len() == CACHED_PATTERNS {
-                self.0.pop_last();
-            }
-            self.0.insert(pattern.into(), compile(pattern, budget)?);
+    pub(crate) const NONE: Self = Self(BTreeMap::new());
+}
+
+#[inline(never)]
+pub(super) fn is_match(
+    pattern: &[u8],
+    text: &[u8],
+    budget: &mut Budget,
+) -> Result<bool, ErrorReply> {
+    budget.spend_bytes(pattern.len())?;
+    if !budget.patterns.0.contains_key(pattern) {
+        if budget.patterns.0.len() == CACHED_PATTERNS {
+            budget.patterns.0.pop_last();
         }
-        let Some(Some(compiled)) = self.0.get_mut(pattern) else {
-            return Ok(false);
-        };
-        budget.spend((text.len() + 1) * compiled.steps_per_byte)?;
-        Ok(compiled.machine.is_match(&mut compiled.cache, text))
+        let compiled = compile(pattern, budget)?;
+        budget.patterns.0.insert(pattern.into(), compiled);
     }
+    let compiled = budget.patterns.0[pattern].as_ref();
+    budget.spend((text.len() + 1) * compiled.map_or(0, |compiled| compiled.steps_per_byte))?;
+    let compiled = budget.patterns.0.get_mut(pattern).and_then(Option::as_mut);
+    Ok(compiled.is_some_and(|compiled| compiled.machine.is_match(&mut compiled.cache, text)))
 }
 
 fn compile(pattern: &[u8], budget: &mut Budget) -> Result<Option<Box<Compiled>>, ErrorReply> {
@@ -75,6 +77,7 @@ fn compile(pattern: &[u8], budget: &mut Budget) -> Result<Option<Box<Compiled>>,
         .configure(config)
         .build_from_hir(&tree)
         .map_err(|_| PATTERN_TOO_LARGE)?;
+    // The work also bounds the memory: two bytes for each step are what the limit on memory allows for the same documents.
     budget.spend(automaton.memory_usage() / 2)?;
     let steps_per_byte = 1 + active_states(&tree).min(automaton.states().len()) / STATES_PER_STEP;
     let machine = PikeVM::new_from_nfa(automaton).map_err(|_| PATTERN_TOO_LARGE)?;

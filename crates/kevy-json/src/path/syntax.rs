@@ -14,7 +14,7 @@
 //! Spaces may stand between tokens.
 
 use super::{Condition, Operand, Operator, Path, Selector};
-use crate::limits::{NOT_UTF8, PATH_TOO_COMPLEX};
+use crate::limits::{NOT_UTF8, PATH_TOO_DEEP};
 use crate::{Document, Number, Value};
 use alloc::borrow::Cow;
 use alloc::boxed::Box;
@@ -160,7 +160,7 @@ impl<'a> Parser<'a> {
 
     fn any(&mut self) -> Result<Condition<'a>, ErrorReply> {
         if self.nesting == MAX_NESTING {
-            return Err(PATH_TOO_COMPLEX);
+            return Err(PATH_TOO_DEEP);
         }
         self.nesting += 1;
         let condition = self.list("||", Condition::Any, |parser| {

@@ -1,12 +1,17 @@
 //! The values that a command is about to change.
 
-use super::walk::{Location, walk};
+use super::walk::{Location, Walk};
 use super::{Path, push_step};
 use crate::limits::TOO_DEEP;
 use crate::{Budget, MAX_DEPTH, Value};
 use alloc::vec::Vec;
 use kevy_proto::resp::ErrorReply;
 use smallvec::SmallVec;
+
+/// The memory of the result that a command computes for each match.
+const RESULT_BYTES: usize = 16;
+/// [`Targets::has_textual_prefix`] builds this much text for each target, plus the size of the document.
+const TEXT_BYTES_PER_TARGET: usize = 64;
 
 /// The matches of a path that a command applies to.
 #[derive(Debug)]
@@ -15,15 +20,15 @@ pub struct Targets {
     list: SmallVec<[Target; 1]>,
     matches: usize,
     overlaps: bool,
-    filters_non_array: bool,
+    has_unportable_filter: bool,
 }
 
 /// One value to change.
 #[derive(Debug)]
 pub struct Target {
     location: Location,
-    rank: usize,
-    memory_bytes: usize,
+    rank: u32,
+    memory_bytes: u32,
 }
 
 impl Target {
@@ -35,19 +40,20 @@ impl Target {
     /// The number of matches before this one, which is its place in the reply.
     #[inline]
     pub fn rank(&self) -> usize {
-        self.rank
+        self.rank as usize
     }
 
     /// The value, in the document that it was found in.
     pub fn value<'v>(&self, root: Value<'v>) -> Value<'v> {
-        let step = |parent: Value<'v>, position: &u32| {
-            parent
-                .item(*position as usize)
-                .expect("the document is unchanged")
-                .1
-        };
-        self.location.iter().fold(root, step)
+        value_at(root, &self.location)
     }
+}
+
+fn value_at<'v>(root: Value<'v>, location: &[u32]) -> Value<'v> {
+    location.iter().fold(root, |parent, position| {
+        let item = parent.item(*position as usize);
+        item.expect("the document is unchanged").1
+    })
 }
 
 impl Targets {
@@ -58,17 +64,20 @@ impl Targets {
         budget: &mut Budget,
         accepts: fn(Value<'_>) -> bool,
     ) -> Result<Self, ErrorReply> {
-        let (mut list, mut matches) = (SmallVec::<[Target; 1]>::new(), 0);
-        let filters_non_array = walk(&path.selectors, root, budget, &mut |value, location| {
-            if accepts(value) {
-                list.push(Target {
+        let mut walk = Walk::new(root, budget, &|| Ok(()));
+        let bytes = |location: &[u32]| {
+            let is_spilled = location.len() > Location::new().inline_size();
+            size_of::<Target>() + RESULT_BYTES + usize::from(is_spilled) * size_of_val(location)
+        };
+        let (mut list, matches) =
+            walk.collect(&path.selectors, bytes, |value, location, rank| {
+                accepts(value).then(|| Target {
                     location: Location::from_slice(location),
-                    rank: matches,
-                    memory_bytes: value.memory_bytes(),
-                });
-            }
-            matches += 1;
-        })?;
+                    rank: rank as u32,
+                    memory_bytes: u32::try_from(value.memory_bytes()).unwrap_or(u32::MAX),
+                })
+            })?;
+        let has_unportable_filter = walk.has_unportable_filter();
         let mut overlaps = false;
         if list.len() > 1 {
             // Each edit descends from the root.
@@ -87,7 +96,7 @@ impl Targets {
             list,
             matches,
             overlaps,
-            filters_non_array,
+            has_unportable_filter,
         })
     }
 
@@ -109,23 +118,35 @@ impl Targets {
         self.overlaps
     }
 
-    /// Whether the path applied a filter to an object or a scalar.
+    /// Whether the path applied a filter to an object or a scalar, or to a path with several matches.
     #[inline]
-    pub fn filters_non_array(&self) -> bool {
-        self.filters_non_array
+    pub fn has_unportable_filter(&self) -> bool {
+        self.has_unportable_filter
     }
 
-    /// Whether the names and indexes that lead to one target, joined as text, are a prefix of another's, as with `a1` and `a10`.
+    /// Whether the names and indexes that lead to one target, joined as text, may be a prefix of another's, as with `a1` and `a10`.
+    /// It assumes so if those texts are very long, so that a replay costs about what the request did.
     pub fn has_textual_prefix(&self, root: Value<'_>) -> bool {
+        let [first, .., last] = &self.list[..] else {
+            return false;
+        };
+        // The targets are sorted, so all share the steps that the first and the last do. Those make no difference.
+        let pairs = first.location.iter().zip(&last.location);
+        let shared = pairs.take_while(|(left, right)| left == right).count();
+        let start = value_at(root, &first.location[..shared]);
+        let mut left_bytes = TEXT_BYTES_PER_TARGET * self.list.len() + root.memory_bytes();
         let text = |target: &Target| {
-            let (mut text, mut value) = (Vec::new(), root);
-            for position in &target.location {
+            let (mut text, mut value) = (Vec::new(), start);
+            for position in &target.location[shared..] {
                 value = push_step(&mut text, value, *position as usize);
             }
+            left_bytes = left_bytes.checked_sub(text.len())?;
             text.retain(u8::is_ascii_alphanumeric);
-            text
+            Some(text)
         };
-        let mut texts: Vec<_> = self.list.iter().map(text).collect();
+        let Some(mut texts) = self.list.iter().map(text).collect::<Option<Vec<_>>>() else {
+            return true;
+        };
         texts.sort_unstable();
         texts.windows(2).any(|pair| pair[1].starts_with(&pair[0]))
     }
@@ -143,7 +164,10 @@ impl Targets {
     /// The memory of all targets.
     #[inline]
     pub fn memory_bytes(&self) -> usize {
-        self.list.iter().map(|target| target.memory_bytes).sum()
+        self.list
+            .iter()
+            .map(|target| target.memory_bytes as usize)
+            .sum()
     }
 
     /// Checks that each target may become a value with `depth` levels of nesting.

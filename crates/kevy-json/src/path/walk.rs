@@ -1,8 +1,7 @@
 //! Evaluates a path, within a budget.
 
-use super::patterns::Patterns;
-use super::{Condition, Operand, Operator, Selector};
-use crate::limits::PATH_TOO_COMPLEX;
+use super::{Condition, Matches, Operand, Operator, Selector, patterns};
+use crate::limits::PATH_TOO_DEEP;
 use crate::packed::MAX_ITEMS;
 use crate::{Budget, Kind, MAX_DEPTH, Value};
 use core::cmp::Ordering;
@@ -13,41 +12,85 @@ use smallvec::SmallVec;
 const MAX_RECURSION: usize = 3 * MAX_DEPTH;
 /// What a match costs beyond the length of its location, since the caller stores it.
 const MATCH_STEPS: usize = 4;
+/// The memory of one value of a filter's operand, in a list that grows by doubling.
+const OPERAND_BYTES: usize = 2 * size_of::<Value<'_>>();
+/// Up to this many matches are stored while the path is followed. More are counted first, and stored in a second pass.
+const STORED_AT_ONCE: usize = 4096;
+/// The steps between two calls of a walk's `check`.
+const STEPS_PER_CHECK: usize = 16 * 1024;
 
 pub(super) type Location = SmallVec<[u32; 6]>;
 
 /// Receives a matching value and its location.
-type Found<'f, 'v> = &'f mut dyn FnMut(Value<'v>, &[u32]);
+type Found<'f, 'v> = &'f mut dyn FnMut(Value<'v>, &[u32], &mut Budget) -> Result<(), ErrorReply>;
 
-/// Passes each match to `found`. Returns whether a filter was applied to anything but an array.
-pub(super) fn walk<'v>(
-    selectors: &[Selector<'_>],
-    root: Value<'v>,
-    budget: &mut Budget,
-    found: Found<'_, 'v>,
-) -> Result<bool, ErrorReply> {
-    let mut walk = Walk {
-        root,
-        budget,
-        location: Location::new(),
-        recursion: 0,
-        patterns: Patterns::default(),
-        filters_non_array: false,
-    };
-    walk.follow(root, selectors, found)?;
-    Ok(walk.filters_non_array)
-}
-
-struct Walk<'b, 'v> {
+pub(super) struct Walk<'b, 'v> {
     root: Value<'v>,
     budget: &'b mut Budget,
+    check: &'b dyn Fn() -> Result<(), ErrorReply>,
+    /// The spent steps at which `check` is called next.
+    next_check: usize,
     location: Location,
     recursion: usize,
-    patterns: Patterns,
-    filters_non_array: bool,
+    has_unportable_filter: bool,
 }
 
-impl<'v> Walk<'_, 'v> {
+impl<'b, 'v> Walk<'b, 'v> {
+    #[inline]
+    pub(super) fn new(
+        root: Value<'v>,
+        budget: &'b mut Budget,
+        check: &'b dyn Fn() -> Result<(), ErrorReply>,
+    ) -> Self {
+        Self {
+            root,
+            next_check: budget.spent_steps() + STEPS_PER_CHECK,
+            budget,
+            check,
+            location: Location::new(),
+            recursion: 0,
+            has_unportable_filter: false,
+        }
+    }
+
+    /// Whether some version of Redis may have read a filter differently: it was applied to anything but an array, or one of its paths had
+    /// several matches.
+    pub(super) fn has_unportable_filter(&self) -> bool {
+        self.has_unportable_filter
+    }
+
+    /// Returns what `keep` makes of each match, its location and its number, and the number of matches. Each is charged with `bytes`.
+    ///
+    /// A long list is allocated only once all of it is paid for, so a path that is refused takes next to no memory.
+    #[inline]
+    pub(super) fn collect<T>(
+        &mut self,
+        selectors: &[Selector<'_>],
+        bytes: impl Fn(&[u32]) -> usize,
+        keep: impl Fn(Value<'v>, &[u32], usize) -> Option<T>,
+    ) -> Result<(SmallVec<[T; 1]>, usize), ErrorReply> {
+        let (mut list, mut matches, before) = (SmallVec::new(), 0, self.budget.spent_steps());
+        self.follow(self.root, selectors, &mut |value, location, budget| {
+            if matches < STORED_AT_ONCE
+                && let Some(item) = keep(value, location, matches)
+            {
+                list.push(item);
+            }
+            matches += 1;
+            budget.allocate(bytes(location))
+        })?;
+        if matches > STORED_AT_ONCE {
+            self.budget.allow_again(before);
+            (list, matches) = (SmallVec::with_capacity(matches), 0);
+            self.follow(self.root, selectors, &mut |value, location, _| {
+                list.extend(keep(value, location, matches));
+                matches += 1;
+                Ok(())
+            })?;
+        }
+        Ok((list, matches))
+    }
+
     fn follow(
         &mut self,
         value: Value<'v>,
@@ -55,8 +98,8 @@ impl<'v> Walk<'_, 'v> {
         found: Found<'_, 'v>,
     ) -> Result<(), ErrorReply> {
         let Some((selector, rest)) = selectors.split_first() else {
-            found(value, &self.location);
-            return self.budget.spend(MATCH_STEPS + self.location.len() / 4);
+            self.budget.spend(MATCH_STEPS + self.location.len() / 4)?;
+            return found(value, &self.location, self.budget);
         };
         self.descend()?;
         match selector {
@@ -91,12 +134,12 @@ impl<'v> Walk<'_, 'v> {
                 }
             }
             Selector::Filter(condition) if value.kind().has_items() => {
-                self.filters_non_array |= value.kind() == Kind::Object;
+                self.has_unportable_filter |= value.kind() == Kind::Object;
                 self.enter_all(value, Some(condition), rest, found)?;
             }
             // Redis applies a filter to a scalar itself.
             Selector::Filter(condition) => {
-                self.filters_non_array = true;
+                self.has_unportable_filter = true;
                 if self.holds(condition, value)? {
                     self.follow(value, rest, found)?;
                 }
@@ -111,7 +154,11 @@ impl<'v> Walk<'_, 'v> {
     fn descend(&mut self) -> Result<(), ErrorReply> {
         self.recursion += 1;
         if self.recursion > MAX_RECURSION {
-            return Err(PATH_TOO_COMPLEX);
+            return Err(PATH_TOO_DEEP);
+        }
+        if self.budget.spent_steps() >= self.next_check {
+            self.next_check = self.budget.spent_steps().saturating_add(STEPS_PER_CHECK);
+            (self.check)()?;
         }
         self.budget.spend(1)
     }
@@ -185,19 +232,49 @@ impl<'v> Walk<'_, 'v> {
         let holds = match condition {
             Condition::Any(parts) => self.any_is(true, parts, current)?,
             Condition::All(parts) => !self.any_is(false, parts, current)?,
-            Condition::Exists(operand) => self.evaluate(operand, current)?.is_some(),
-            Condition::Compare(left, operator, right) => match (
-                self.evaluate(left, current)?,
-                self.evaluate(right, current)?,
-            ) {
-                // Redis never matches a literal against a pattern.
-                _ if *operator == Operator::Matches && matches!(left, Operand::Literal(_)) => false,
-                (Some(left), Some(right)) => self.compare(left, *operator, right)?,
-                _ => *operator == Operator::NotEqual,
-            },
+            Condition::Exists(operand) => {
+                let values = self.evaluate(operand, current)?;
+                self.release(&values);
+                !values.is_empty()
+            }
+            // Redis never matches a literal against a pattern.
+            Condition::Compare(Operand::Literal(_), Operator::Matches, _) => false,
+            Condition::Compare(left, operator, right) => {
+                let lefts = self.evaluate(left, current)?;
+                let rights = self.evaluate(right, current)?;
+                let holds = self.any_pair(&lefts, *operator, &rights)?;
+                self.release(&lefts);
+                self.release(&rights);
+                holds
+            }
         };
         self.recursion -= 1;
         Ok(holds)
+    }
+
+    /// Whether the comparison holds for any two values. What is absent only differs from everything.
+    #[inline]
+    fn any_pair(
+        &mut self,
+        lefts: &[Value<'_>],
+        operator: Operator,
+        rights: &[Value<'_>],
+    ) -> Result<bool, ErrorReply> {
+        if let ([left], [right]) = (lefts, rights) {
+            return self.compare(*left, operator, *right);
+        } else if lefts.is_empty() || rights.is_empty() {
+            return Ok(operator == Operator::NotEqual);
+        }
+        for left in lefts {
+            for right in rights {
+                self.descend()?;
+                self.recursion -= 1;
+                if self.compare(*left, operator, *right)? {
+                    return Ok(true);
+                }
+            }
+        }
+        Ok(false)
     }
 
     fn any_is(
@@ -214,31 +291,46 @@ impl<'v> Walk<'_, 'v> {
         Ok(false)
     }
 
-    /// The value of an operand. As in Redis, a path has one only if it matches exactly once.
+    /// The values of an operand, which the caller must pass to [`Self::release`].
     #[inline]
     fn evaluate<'o>(
         &mut self,
         operand: &'o Operand<'_>,
         current: Value<'v>,
-    ) -> Result<Option<Value<'o>>, ErrorReply>
+    ) -> Result<Matches<'o>, ErrorReply>
     where
         'v: 'o,
     {
+        let one = |value| Matches::from_buf([value]);
         let (start, selectors) = match operand {
-            Operand::Literal(literal) => return Ok(Some(literal.root())),
+            Operand::Literal(literal) => return Ok(one(literal.root())),
             Operand::Current(selectors) => (current, selectors),
             Operand::Root(selectors) => (self.root, selectors),
         };
         match &selectors[..] {
-            [] => Ok(Some(start)),
-            [only] if only.is_definite() => Ok(self.look_up(start, only)?.map(|(_, item)| item)),
-            _ => {
-                let (mut count, mut last) = (0_usize, None);
-                self.follow(start, selectors, &mut |value, _| {
-                    (count, last) = (count + 1, Some(value));
-                })?;
-                Ok(last.filter(|_| count == 1))
+            [] => Ok(one(start)),
+            [only] if only.is_definite() => {
+                Ok((self.look_up(start, only)?).map_or_else(Matches::new, |(_, item)| one(item)))
             }
+            _ => {
+                let mut values = Matches::new();
+                self.follow(start, selectors, &mut |value, _, budget| {
+                    if !values.is_empty() {
+                        budget.allocate(OPERAND_BYTES)?;
+                    }
+                    values.push(value);
+                    Ok(())
+                })?;
+                self.has_unportable_filter |= values.len() > 1;
+                Ok(values)
+            }
+        }
+    }
+
+    #[inline]
+    fn release(&mut self, values: &[Value<'_>]) {
+        if values.len() > 1 {
+            self.budget.release(OPERAND_BYTES * (values.len() - 1));
         }
     }
 
@@ -265,9 +357,7 @@ impl<'v> Walk<'_, 'v> {
             Operator::Greater => order.is_some_and(Ordering::is_gt),
             Operator::GreaterOrEqual => order.is_some_and(Ordering::is_ge),
             Operator::Matches => match (left.as_string(), right.as_string()) {
-                (Some(text), Some(pattern)) => {
-                    self.patterns.is_match(pattern, text, self.budget)?
-                }
+                (Some(text), Some(pattern)) => patterns::is_match(pattern, text, self.budget)?,
                 _ => false,
             },
         })

@@ -23,6 +23,8 @@ const STUCK_AFTER_DOWNS: u32 = 6;
 pub struct KeepAlives {
     /// When each shard last began an iteration of its event loop.
     turns: Box<[Turn]>,
+    /// The time of the last [`KeepAlives::note_progress`], in nanoseconds.
+    progressed_at: AtomicU64,
     /// A change counter that lets readers skip locking `state` when no ping has arrived. A connection increments it under the lock, before
     /// it reads the clock to record a ping. So a thread that reads the clock and then finds it unchanged has missed no earlier ping.
     changes: AtomicU64,
@@ -82,6 +84,7 @@ impl KeepAlives {
     pub fn new(shards: u16) -> Self {
         Self {
             turns: (0..shards).map(|_| Turn::default()).collect(),
+            progressed_at: AtomicU64::new(0),
             changes: AtomicU64::new(0),
             state: Mutex::default(),
         }
@@ -103,6 +106,12 @@ impl KeepAlives {
     #[inline]
     pub fn note_turn(&self, shard: usize, now: Instant) {
         self.turns[shard].began.store(now.nanos, Ordering::Relaxed);
+    }
+
+    /// Records that a search query has ended, for which all shards may have waited. They are not stuck, however many more follow.
+    #[doc(hidden)]
+    pub fn note_progress(&self, now: Instant) {
+        self.progressed_at.store(now.nanos, Ordering::Relaxed);
     }
 
     /// Records that a shard enters or leaves a blocking disk call. Keep-alives do not extend leases during a stall in such a call.
@@ -131,7 +140,8 @@ impl KeepAlives {
 
     fn is_stuck_by(&self, timing: &Timing, now: Instant) -> bool {
         let limit = timing.down_after * STUCK_AFTER_DOWNS;
-        self.turns.iter().any(|turn| turn.began() + limit <= now)
+        let progressed_at = Instant::from_nanos(self.progressed_at.load(Ordering::Relaxed));
+        (self.turns.iter()).any(|turn| turn.began().max(progressed_at) + limit <= now)
     }
 
     /// Suspends lease renewal by keep-alives while the member withholds its heartbeats so that another member takes over.
@@ -221,5 +231,21 @@ impl KeepAlives {
 impl Turn {
     fn began(&self) -> Instant {
         Instant::from_nanos(self.began.load(Ordering::Relaxed))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn shards_that_wait_for_queries_are_not_stuck_while_those_keep_ending() {
+        let (shared, timing) = (KeepAlives::new(2), Timing::default());
+        let after = |downs| Instant::default() + timing.down_after * downs;
+        shared.start(1, 3, timing);
+        assert!(shared.is_stuck(after(STUCK_AFTER_DOWNS)));
+        shared.note_progress(after(2));
+        assert!(!shared.is_stuck(after(STUCK_AFTER_DOWNS + 1)));
+        assert!(shared.is_stuck(after(STUCK_AFTER_DOWNS + 2)));
     }
 }

@@ -8,6 +8,19 @@ use std::time::Duration;
 
 /// The maximum number of distinct error codes that are counted, as in Redis.
 pub const MAX_ERROR_CODES: usize = 128;
+/// The codes that tell an operator of trouble. They have places among those, so that the codes of scripts cannot crowd them out.
+const RESERVED_CODES: [&str; 10] = [
+    "BUSY",
+    "CLUSTERDOWN",
+    "ERR",
+    "LOADING",
+    "MASTERDOWN",
+    "MISCONF",
+    "NOREPLICAS",
+    "OOM",
+    "READONLY",
+    "TRYAGAIN",
+];
 
 /// The placeholder index of a command that is not counted.
 pub const UNKNOWN_COMMAND: usize = usize::MAX;
@@ -309,7 +322,13 @@ impl Stats {
             |character: char| character.is_control() || "#:".contains(character),
             "_",
         );
-        if self.errors.len() < MAX_ERROR_CODES || self.errors.contains_key(&code) {
+        let unused = RESERVED_CODES
+            .iter()
+            .filter(|code| !self.errors.contains_key(**code));
+        if self.errors.len() + unused.count() < MAX_ERROR_CODES
+            || RESERVED_CODES.contains(&&*code)
+            || self.errors.contains_key(&code)
+        {
             *self.errors.entry(code).or_default() += 1;
         }
     }

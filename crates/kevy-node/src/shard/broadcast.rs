@@ -51,6 +51,7 @@ impl Shard {
             return;
         };
         self.scripts.restore_change_times(stored);
+        definitions.apply_collected();
         if let Some(control) = self.scopes.as_deref_mut().and_then(Scoping::control_mut) {
             let version = self.scripts.library_change_count();
             (control.member()).set_libraries(version, || self.scripts.library_changes());

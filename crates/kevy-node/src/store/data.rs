@@ -106,6 +106,11 @@ impl Store {
         track_access(keyspace, settings);
         keyspace.set_encoding_limits(settings.encoding.limits);
         keyspace.set_bloom_defaults(settings.bloom);
+        keyspace.set_memory_limit(settings.server.maxmemory);
+        (keyspace.query_pool()).set_limit(
+            settings.search.query_memory_bytes,
+            settings.server.maxmemory,
+        );
         keyspace.set_longest_string(settings.server.proto_max_bulk_len as usize);
         keyspace.want_events(settings.monitoring.notify_keyspace_events);
         keyspace.want_garbage(true);

@@ -183,6 +183,10 @@ impl Stores {
         self.latched(self.own).keyspace.index_definitions()
     }
 
+    pub(crate) fn query_pool(&self) -> &kevy_engine::search::Pool {
+        &self.shared.query_pool
+    }
+
     /// Whether no store has a key or an index. This waits for the latches that are not held.
     pub(crate) fn are_empty(&self) -> bool {
         (0..self.latches.len() as u16).all(|id| {

@@ -29,6 +29,8 @@ pub(crate) const BACKLOG_BYTES: usize = 64 * 1024 * 1024;
 #[derive(Debug)]
 pub(crate) struct SharedStores {
     pub(super) table: Table,
+    /// The memory budget of search queries and cursors.
+    pub(super) query_pool: Arc<kevy_engine::search::Pool>,
     pub(super) permit: Permit,
     pub(super) ranking: Ranking,
     pub(super) admissions: Admissions,
@@ -49,13 +51,14 @@ impl SharedStores {
     pub(crate) fn new(config: &ShardConfig, shards: u16) -> Self {
         let mut rng = Rng::from_seed(config.seed);
         let ordered_keys = Arc::new(OrderedKeys::new(shards));
-        let router = config.router("");
+        let (router, query_pool) = (config.router(""), Arc::default());
         let stores = (0..shards).map(|index| {
             let partition = Partition {
                 index,
                 count: shards,
             };
             let mut keyspace = Keyspace::with_partition(rng.next_u64(), partition);
+            keyspace.set_query_pool(&query_pool);
             if let Some(router) = &router {
                 // With the prefixes known, keys are loaded straight into the tables of their scopes.
                 keyspace.set_foreign_keys(router.foreign_keys(|_| true));
@@ -65,6 +68,7 @@ impl SharedStores {
 
         Self {
             table: Table::new(stores),
+            query_pool,
             permit: Permit::new(shards),
             ranking: Ranking::new(shards),
             admissions: Admissions::new(shards, &Admission::initial(config)),

@@ -2,7 +2,8 @@
 
 use super::functions::{Function, number};
 use crate::Result;
-use crate::limits::{MAX_OPERANDS, Meter, check};
+use crate::limits::{MAX_OPERANDS, check};
+use crate::meter::Meter;
 use crate::query::Scanner;
 use crate::text::unescape;
 use crate::value::Value;
@@ -89,6 +90,23 @@ impl Expression {
         };
         let expression = parser.chain(0)?;
         parser.scanner.expect_end().map(|()| expression)
+    }
+
+    /// Adds the positions of the values that the expression reads.
+    pub(super) fn add_slots(&self, slots: &mut Vec<usize>) {
+        match self {
+            Self::Constant(_) => {}
+            Self::Slot(slot) => slots.push(*slot),
+            Self::Not(operand) => operand.add_slots(slots),
+            Self::Chain(first, rest) => {
+                first.add_slots(slots);
+                rest.iter()
+                    .for_each(|(_, operand)| operand.add_slots(slots));
+            }
+            Self::Call(_, arguments) => arguments
+                .iter()
+                .for_each(|argument| argument.add_slots(slots)),
+        }
     }
 
     pub(crate) fn evaluate<'a>(

@@ -2,7 +2,8 @@
 
 use crate::Result;
 use crate::geo::Point;
-use crate::limits::{MAX_OPERANDS, MAX_PATTERN_BYTES, Meter, check};
+use crate::limits::{MAX_OPERANDS, MAX_PATTERN_BYTES, check};
+use crate::meter::Meter;
 use crate::text::fold;
 use crate::value::Value;
 use crate::words::{keyword, quote};

@@ -1,6 +1,7 @@
 //! Compiles the parsed steps of `FT.AGGREGATE` into executable stages, resolving each `@name` to a position in a row.
 
-use super::group::{Grouping, Reducer};
+use super::group::Grouping;
+use super::reducer::Reducer;
 use super::step::Reduction;
 use super::{Arrangement, Expression, Pipeline, Stage, Step};
 use crate::Result;
@@ -25,10 +26,12 @@ struct Planner<'a> {
 
 impl Pipeline {
     /// Compiles `steps`. Returns the columns to load for each document, starting with the query's vector `distances`, and the pipeline.
+    /// Unless it has a cursor, that gives at most `most_rows`.
     pub(crate) fn new(
         definition: &Definition,
         distances: Projection,
         steps: &[Step<'_>],
+        most_rows: usize,
     ) -> Result<(Arc<Projection>, Self)> {
         check("Number of steps", steps.len(), MAX_STAGES)?;
         let mut planner = Planner {
@@ -42,7 +45,13 @@ impl Pipeline {
                 .current
                 .add(b"__score", Origin::Measure(Measure::Score))?;
         }
-        steps.iter().try_for_each(|step| planner.add(step))?;
+        for step in steps {
+            if let Step::Limit(page) = step {
+                check("LIMIT", page.len(), most_rows)?;
+                check("OFFSET", page.start, most_rows)?;
+            }
+            planner.add(step)?;
+        }
         if let Some(Stage::Arrange(last)) = planner
             .pipeline
             .stages
@@ -51,14 +60,40 @@ impl Pipeline {
         {
             last.page.get_or_insert(0..DEFAULT_SORTED_ROWS);
         }
-        let output = planner.replace_properties(Projection::default());
-        Ok((
-            planner.loaded.unwrap_or_default(),
-            Self {
-                output,
-                ..planner.pipeline
-            },
-        ))
+        if most_rows < usize::MAX && planner.pipeline.cursor.is_none() {
+            planner.pipeline.stages.push(Stage::Arrange(Arrangement {
+                keys: Vec::new(),
+                page: Some(0..most_rows),
+            }));
+        }
+        planner.pipeline.output = planner.replace_properties(Projection::default());
+        let (loaded, mut pipeline) = (planner.loaded.unwrap_or_default(), planner.pipeline);
+        pipeline.plan_streaming(&loaded);
+        Ok((loaded, pipeline))
+    }
+
+    /// Finds the stages that the shards run, and the values that those need.
+    fn plan_streaming(&mut self, loaded: &Projection) {
+        self.leading = (self.stages.iter())
+            .take_while(|stage| stage.is_per_row())
+            .count();
+        let mut slots = Vec::new();
+        for stage in self.stages.iter().take(self.leading + 1) {
+            match stage {
+                Stage::Apply(_, expression) | Stage::Filter(expression) => {
+                    expression.add_slots(&mut slots);
+                }
+                Stage::Group(grouping) => slots.extend(grouping.input_slots()),
+                Stage::Arrange(arrangement) => {
+                    slots.extend(arrangement.keys.iter().map(|(slot, _)| slot));
+                }
+            }
+        }
+        slots.sort_unstable();
+        slots.dedup();
+        (self.content_slots, self.known_slots) = slots
+            .into_iter()
+            .partition(|slot| loaded.needs_content(*slot));
     }
 }
 

@@ -88,7 +88,7 @@ impl Field {
             return Err(quote("Invalid JSONPath '", path, "'"));
         }
         if key_type == KeyType::Json && path.starts_with(b"$") {
-            Path::parse(path, &Budget::of(None))
+            Path::parse(path, &mut Budget::of(None))
                 .map_err(|_| quote("Invalid JSONPath '", path, "'"))?;
         }
         let name = words.alias()?.unwrap_or(path);
@@ -156,6 +156,15 @@ impl Field {
             return Ok(false);
         }
         Ok(true)
+    }
+
+    /// Whether an index keeps the value of each document, for sorting and grouping.
+    pub(crate) fn keeps_values(&self) -> bool {
+        self.has(Flag::Sortable) || matches!(self.kind, FieldKind::Tag | FieldKind::Numeric)
+    }
+
+    pub(crate) fn is_numeric(&self) -> bool {
+        self.kind == FieldKind::Numeric
     }
 
     pub(crate) fn path(&self) -> &[u8] {

@@ -23,6 +23,7 @@ pub struct Summary {
     pub(crate) vector_bytes: usize,
     pub(crate) document_bytes: usize,
     pub(crate) key_bytes: usize,
+    pub(crate) value_bytes: usize,
     pub(crate) failures: usize,
     /// Why a document last failed to be indexed, and its key.
     pub(crate) last_failure: Option<(&'static str, Vec<u8>)>,
@@ -40,6 +41,7 @@ impl Summary {
         self.vector_bytes += other.vector_bytes;
         self.document_bytes += other.document_bytes;
         self.key_bytes += other.key_bytes;
+        self.value_bytes += other.value_bytes;
         self.failures += other.failures;
         if other.last_failure.is_some() {
             self.last_failure.clone_from(&other.last_failure);
@@ -52,6 +54,7 @@ impl Summary {
             + self.vector_bytes
             + self.document_bytes
             + self.key_bytes
+            + self.value_bytes
     }
 }
 
@@ -125,7 +128,7 @@ impl Definition {
             ("vector_index_sz_mb", megabytes(summary.vector_bytes)),
             ("offset_vectors_sz_mb", megabytes(summary.position_bytes)),
             ("doc_table_size_mb", megabytes(summary.document_bytes)),
-            ("sortable_values_size_mb", megabytes(0)),
+            ("sortable_values_size_mb", megabytes(summary.value_bytes)),
             ("key_table_size_mb", megabytes(summary.key_bytes)),
             ("total_index_memory_sz_mb", megabytes(summary.total_bytes())),
             (

@@ -1,25 +1,35 @@
-//! What `FT.CREATE`, `FT.ALTER` and `FT.SYNUPDATE` define.
+//! What `FT.CREATE` and `FT.ALTER` define.
 
 mod field;
 mod info;
+mod synonyms;
 
 pub(crate) use field::{Field, FieldKind, Flag};
 pub use info::Summary;
+pub use synonyms::Synonyms;
 
 use crate::Result;
 use crate::aggregate::Expression;
 use crate::content::Content;
-use crate::limits::{MAX_DEFINITION_BYTES, MAX_FIELDS, Meter, check};
+use crate::limits::{MAX_DEFINITION_BYTES, MAX_FIELDS, check};
+use crate::meter::Meter;
 use crate::row::Projection;
 use crate::text::{Language, fold, is_default_stop_word};
 use crate::words::{Words, invalid, keyword, named, non_negative, quote, unknown, unsupported};
-use kevy_proto::resp::{Args, Encoder, ErrorReply, RequestBuffer};
-use std::collections::{BTreeMap, BTreeSet};
+use kevy_proto::resp::{Args, ErrorReply, RequestBuffer};
+use std::collections::BTreeSet;
+use xxhash_rust::xxh3::xxh3_128_with_seed;
 
 pub const INDEX_EXISTS: ErrorReply = ErrorReply::text("Index already exists");
 
+/// The expression of `FILTER` may take this much memory for a document, plus `FILTER_BYTES_PER_BYTE` for each byte of its operands.
+const FILTER_BYTES: usize = 64 << 20;
+const FILTER_BYTES_PER_BYTE: usize = 16;
+/// About how much memory a definition takes for each of its words, beside twice their text.
+const BYTES_PER_WORD: usize = 64;
+
 pub fn unknown_index(name: &[u8]) -> ErrorReply {
-    quote("", name, ": no such index")
+    quote("", name, kevy_proto::resp::NO_SUCH_INDEX)
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -56,8 +66,9 @@ pub struct Definition {
     /// The arguments before and after `SCHEMA` as they were given, without synonyms.
     option_words: Vec<Vec<u8>>,
     schema_words: Vec<Vec<u8>>,
-    /// The words of each group of synonyms.
-    synonyms: BTreeMap<Vec<u8>, BTreeSet<Vec<u8>>>,
+    /// A hash of those words, and their size.
+    digest: u128,
+    text_bytes: usize,
     key_type: KeyType,
     prefixes: Vec<Vec<u8>>,
     filter_text: Option<Vec<u8>>,
@@ -70,14 +81,13 @@ pub struct Definition {
     stop_words: Option<BTreeSet<Vec<u8>>>,
     switches: Vec<Switch>,
     fields: Vec<Field>,
+    /// How many of the first fields are indexed for all keys. `FT.ALTER` has added the others, and their build is not finished.
+    ready_fields: usize,
 }
 
 impl PartialEq for Definition {
     fn eq(&self, other: &Self) -> bool {
-        self.to_command()
-            .args()
-            .iter()
-            .eq(other.to_command().args().iter())
+        self.digest == other.digest
     }
 }
 
@@ -85,9 +95,10 @@ impl Eq for Definition {}
 
 impl Definition {
     /// Parses `FT.CREATE`. It also accepts `SYNONYMS group count word...`, so that one command can carry any definition.
-    pub fn parse(args: Args<'_>) -> Result<Self> {
-        check_size(args)?;
-        let mut words = Words::new(args, 1);
+    ///
+    /// The size is not limited here, since what is stored must load. A client's request must pass [`Definition::check_size`].
+    pub fn parse(args: Args<'_>) -> Result<(Self, Synonyms)> {
+        let (mut words, mut synonyms) = (Words::new(args, 1), Synonyms::default());
         let mut definition = Self {
             name: words.value("FT.CREATE")?.to_vec(),
             score: 1.0,
@@ -95,7 +106,7 @@ impl Definition {
         };
         while !words.accept("SCHEMA") {
             if words.accept("SYNONYMS") {
-                definition.add_synonyms(words.value("SYNONYMS")?, words.list("SYNONYMS")?);
+                synonyms.add(words.value("SYNONYMS")?, words.list("SYNONYMS")?);
                 continue;
             }
             let before = words;
@@ -112,12 +123,35 @@ impl Definition {
         }
         definition.add_fields(words)?;
         if let Some(text) = &definition.filter_text {
+            // No field is ready yet, so the filter reads its values from the document.
             let mut projection = Projection::default();
             let expression =
                 Expression::parse(text, &mut |name| projection.load(&definition, name, name))?;
             definition.filter = Some((projection, expression));
         }
-        Ok(definition)
+        definition.ready_fields = definition.fields.len();
+        let command = definition.to_command(&Synonyms::default());
+        for word in command.args().skip(1).iter() {
+            definition.digest = digest(definition.digest, word);
+            definition.text_bytes += word.len() + 1;
+        }
+        Ok((definition, synonyms))
+    }
+
+    /// Fails if a command is too long to be part of a definition. This comes first, so that no time is spent on parsing it.
+    pub fn check_request(args: Args<'_>) -> Result<()> {
+        check_size(args.iter().skip(1).map(|word| word.len() + 1).sum())
+    }
+
+    /// Fails if the stored form is too large, with `synonym_bytes` as [`Synonyms::text_bytes`] gives them.
+    pub fn check_size(&self, synonym_bytes: usize) -> Result<()> {
+        check_size(self.text_bytes + synonym_bytes)
+    }
+
+    pub fn heap_bytes(&self) -> usize {
+        size_of::<Self>()
+            + 2 * self.text_bytes
+            + BYTES_PER_WORD * (self.option_words.len() + self.schema_words.len())
     }
 
     fn parse_option(&mut self, words: &mut Words<'_>) -> Result<()> {
@@ -174,16 +208,8 @@ impl Definition {
         Ok(())
     }
 
-    fn add_synonyms(&mut self, group: &[u8], words: Words<'_>) {
-        self.synonyms
-            .entry(group.to_vec())
-            .or_default()
-            .extend(words.iter().map(|word| fold(word).into()));
-    }
-
-    /// The definition after `FT.ALTER`.
+    /// The definition after `FT.ALTER`. The new fields are not ready.
     pub fn altered(&self, args: Args<'_>) -> Result<Self> {
-        check_size(args)?;
         let mut words = Words::new(args, 2);
         if words.accept("SKIPINITIALSCAN") {
             return Err(unsupported(b"SKIPINITIALSCAN"));
@@ -194,57 +220,56 @@ impl Definition {
         let mut altered = self.clone();
         altered.add_fields(words)?;
         // The definition is stored as one command, in which a field named `SORTABLE` would read as an option.
-        let stored = Self::parse(altered.to_command().args())?;
+        let (mut stored, _) = Self::parse(altered.to_command(&Synonyms::default()).args())?;
         if stored.fields != altered.fields {
             return Err(ErrorReply::text(
                 "A field cannot be named like an option of the field before it",
             ));
         }
+        stored.ready_fields = self.ready_fields;
         Ok(stored)
     }
 
-    /// The definition after `FT.SYNUPDATE`.
-    pub fn with_synonyms(&self, args: Args<'_>) -> Result<Self> {
-        check_size(args)?;
-        let mut words = Words::new(args, 2);
-        let group = words.value("FT.SYNUPDATE")?;
-        // Synonyms are expanded in queries, so no keys are scanned with or without this option.
-        words.accept("SKIPINITIALSCAN");
-        let mut updated = self.clone();
-        updated.add_synonyms(group, words);
-        check_size(updated.to_command().args())?;
-        Ok(updated)
+    /// The definition with all fields ready, unless they are already.
+    pub fn completed(&self) -> Option<Self> {
+        (self.ready_fields < self.fields.len()).then(|| Self {
+            ready_fields: self.fields.len(),
+            ..self.clone()
+        })
     }
 
-    /// Replies to `FT.SYNDUMP`.
-    pub fn write_synonyms(&self, out: &mut Encoder<'_>) {
-        let mut groups_by_word = BTreeMap::<_, Vec<_>>::new();
-        for (group, words) in &self.synonyms {
-            words
-                .iter()
-                .for_each(|word| groups_by_word.entry(word).or_default().push(group));
-        }
-        out.map(groups_by_word.len());
-        for (word, groups) in groups_by_word {
-            out.bulk(word);
-            out.array(groups.len());
-            groups.iter().for_each(|group| out.bulk(group));
-        }
+    pub fn ready_fields(&self) -> usize {
+        self.ready_fields
     }
 
-    /// The `FT.CREATE` that parses to this definition.
-    pub fn to_command(&self) -> RequestBuffer {
+    /// The `FT.CREATE` that parses to this definition and these synonyms.
+    pub fn to_command(&self, synonyms: &Synonyms) -> RequestBuffer {
         let mut command = RequestBuffer::from_slices([b"FT.CREATE", &self.name[..]]);
         self.option_words.iter().for_each(|word| command.push(word));
-        for (group, words) in &self.synonyms {
-            command.push(b"SYNONYMS");
-            command.push(group);
-            command.push(words.len().to_string().as_bytes());
-            words.iter().for_each(|word| command.push(word));
-        }
+        synonyms.push_options(&mut command);
         command.push(b"SCHEMA");
         self.schema_words.iter().for_each(|word| command.push(word));
         command
+    }
+
+    /// The commands that turn the index of the first `FT.CREATE` into that of the second, if that only adds fields and synonyms.
+    pub fn additions(old: Args<'_>, new: Args<'_>) -> Option<Vec<RequestBuffer>> {
+        let ((old, old_synonyms), (new, new_synonyms)) =
+            (Self::parse(old).ok()?, Self::parse(new).ok()?);
+        let added = new.schema_words.strip_prefix(&old.schema_words[..])?;
+        if old.option_words != new.option_words || !new.fields.starts_with(&old.fields) {
+            return None;
+        }
+        let mut commands = old_synonyms.additions(&new_synonyms, &new.name)?;
+        if !added.is_empty() {
+            let head = [b"FT.ALTER", &new.name[..], b"SCHEMA", b"ADD"].into_iter();
+            let alter = RequestBuffer::from_slices(head.chain(added.iter().map(Vec::as_slice)));
+            old.altered(alter.args())
+                .ok()
+                .filter(|altered| *altered == new)?;
+            commands.push(alter);
+        }
+        Some(commands)
     }
 
     pub fn name(&self) -> &[u8] {
@@ -272,14 +297,15 @@ impl Definition {
     }
 
     /// Whether a key has the right prefix and type, and passes the filter.
-    pub(crate) fn admits(&self, key: &[u8], content: Content<'_>) -> bool {
+    pub(crate) fn admits(&self, key: &[u8], content: Content<'_>, meter: &Meter<'_>) -> bool {
         let passes = |(projection, expression): &(Projection, Expression)| {
-            let meter = Meter::without_timeout();
-            let mut row = projection.row(key, &|_| None);
-            projection.read(content, &mut row, &meter).is_ok()
-                && expression
-                    .evaluate(&row.values, &meter)
-                    .is_ok_and(|value| value.is_true())
+            let Ok(row) = projection.row_from_content((key, &[]), content, meter) else {
+                return false;
+            };
+            meter.set_limit(FILTER_BYTES + FILTER_BYTES_PER_BYTE * row.heap_bytes());
+            let value = expression.evaluate(&row.values, meter);
+            meter.set_limit(usize::MAX);
+            value.is_ok_and(|value| value.is_true())
         };
         matches!(content, Content::Json(_)) == (self.key_type == KeyType::Json)
             && self.covers(key)
@@ -298,8 +324,24 @@ impl Definition {
             .find(|(_, field)| field.name() == name)
     }
 
-    /// The positions of the searchable text fields.
+    /// Whether the index has the values of the field at `position`, so that they need not be read from the documents.
+    pub(crate) fn has_values_of(&self, position: usize) -> bool {
+        position < self.ready_fields && self.fields[position].keeps_values()
+    }
+
+    /// Whether the index has the numbers of the field at `position` in sorted order.
+    pub(crate) fn has_numbers_of(&self, position: usize) -> bool {
+        let field = &self.fields[position];
+        position < self.ready_fields && field.is_numeric() && !field.has(Flag::NoIndex)
+    }
+
+    /// The positions of the text fields that a query searches unless it names others.
     pub(crate) fn text_fields(&self) -> impl Iterator<Item = usize> {
+        (self.all_text_fields()).take_while(|position| *position < self.ready_fields)
+    }
+
+    /// The positions of the searchable text fields, ready or not.
+    pub(crate) fn all_text_fields(&self) -> impl Iterator<Item = usize> {
         let is_searchable =
             |field: &Field| *field.kind() == FieldKind::Text && !field.has(Flag::NoIndex);
         (0..self.fields.len()).filter(move |position| is_searchable(&self.fields[*position]))
@@ -315,31 +357,30 @@ impl Definition {
             .map_or_else(|| is_default_stop_word(word), |words| words.contains(word))
     }
 
-    pub(crate) fn synonyms_of(&self, word: &[u8]) -> impl Iterator<Item = &Vec<u8>> {
-        self.synonyms
-            .values()
-            .filter(move |group| group.contains(word))
-            .flatten()
-    }
-
     pub(crate) fn language(&self) -> Language {
         self.language
     }
 
-    pub(crate) fn language_of(&self, content: Content<'_>) -> Language {
-        let own = |path: &Vec<u8>| Language::named(&content.value(path, false).ok()?.text()?);
+    pub(crate) fn language_of(&self, content: Content<'_>, meter: &Meter<'_>) -> Language {
+        let own =
+            |path: &Vec<u8>| Language::named(&content.value(path, false, meter).ok()?.text()?);
         self.language_field
             .as_ref()
             .and_then(own)
             .unwrap_or(self.language)
     }
 
-    pub(crate) fn score_of(&self, content: Content<'_>) -> f64 {
-        let own = |path: &Vec<u8>| content.value(path, false).ok()?.number();
+    pub(crate) fn score_of(&self, content: Content<'_>, meter: &Meter<'_>) -> f64 {
+        let own = |path: &Vec<u8>| content.value(path, false, meter).ok()?.number();
         self.score_field
             .as_ref()
             .and_then(own)
             .unwrap_or(self.score)
+    }
+
+    /// The score of all documents, unless each has its own.
+    pub(crate) fn common_score(&self) -> Option<f64> {
+        self.score_field.is_none().then_some(self.score)
     }
 
     pub(crate) fn has_score_field(&self) -> bool {
@@ -351,11 +392,15 @@ impl Definition {
     }
 }
 
-fn check_size(args: Args<'_>) -> Result<()> {
-    let bytes = args.iter().skip(1).map(|word| word.len() + 1).sum();
+fn check_size(bytes: usize) -> Result<()> {
     check(
         "Size of the definition in bytes",
         bytes,
         MAX_DEFINITION_BYTES,
     )
+}
+
+/// Extends a hash of words by one.
+pub(crate) fn digest(before: u128, word: &[u8]) -> u128 {
+    before.rotate_left(1) ^ xxh3_128_with_seed(word, before as u64)
 }

@@ -75,6 +75,14 @@ impl Documents {
         self.ids_by_key.get(key).copied()
     }
 
+    #[inline]
+    pub(super) fn prefetch_keys(&self, ids: &[u32]) {
+        ids.iter().for_each(|id| self.by_id.prefetch(*id));
+        ids.iter()
+            .for_each(|id| prefetch_index::prefetch_index(self.key(*id), 0));
+    }
+
+    #[inline]
     pub(super) fn key(&self, id: u32) -> &Arc<[u8]> {
         &self.by_id.at(id).key
     }

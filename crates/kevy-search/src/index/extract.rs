@@ -1,11 +1,17 @@
 //! Reads the values of one field from a document.
 
-use crate::content::{Content, select};
+use crate::Result;
+use crate::content::Content;
+use crate::meter::Meter;
 use crate::vector::Element;
 use crate::words::float;
 use kevy_json::{Kind, Matches, Value};
 use smallvec::{SmallVec, smallvec};
 use std::borrow::Cow;
+
+/// About how much memory indexing takes for each value of a JSON document, and for each byte of a string.
+const BYTES_PER_VALUE: usize = 48;
+const BYTES_PER_TEXT_BYTE: usize = 2;
 
 pub(super) type Texts<'a> = SmallVec<[Cow<'a, [u8]>; 1]>;
 
@@ -17,13 +23,41 @@ pub(super) enum Raw<'a> {
 }
 
 impl<'a> Raw<'a> {
-    pub(super) fn read(content: Content<'a>, path: &[u8]) -> Option<Self> {
-        match content {
-            Content::Hash(hash) => Some(
-                hash.get(path)
-                    .map_or(Self::Json(Matches::new()), Self::Hash),
-            ),
-            Content::Json(root) => select(root, path).ok().map(Self::Json),
+    /// Fails if indexing the matches would exceed what `meter` allows for the document. `is_vector` tells that numbers take less.
+    pub(super) fn read(
+        content: Content<'a>,
+        path: &[u8],
+        is_vector: bool,
+        meter: &Meter<'_>,
+    ) -> Result<Self> {
+        let matches = match content {
+            Content::Hash(hash) => {
+                return Ok(hash
+                    .get(path)
+                    .map_or(Self::Json(Matches::new()), Self::Hash));
+            }
+            Content::Json(root) => meter.select(root, path)?,
+        };
+        let item_bytes = if is_vector {
+            size_of::<f64>()
+        } else {
+            BYTES_PER_VALUE
+        };
+        for value in &matches {
+            let text_bytes = if is_vector { 0 } else { value.memory_bytes() };
+            meter.allocate_for_matches(
+                BYTES_PER_VALUE + item_bytes * value.len() + BYTES_PER_TEXT_BYTE * text_bytes,
+            )?;
+        }
+        Ok(Self::Json(matches))
+    }
+
+    /// What a query gets when it loads the field, in a form from which the value in each dialect follows.
+    pub(super) fn value(&self, is_numeric: bool, meter: &Meter<'_>) -> Result<crate::value::Value> {
+        use crate::value::Value;
+        match self {
+            Self::Hash(text) => Ok(Value::from_field(text, is_numeric)),
+            Self::Json(matches) => Value::from_matches(matches, meter).map(Value::unlisted),
         }
     }
 

@@ -2,21 +2,25 @@
 
 use super::extract::{Raw, Texts};
 use super::inverted::{Entry, Inverted};
-use super::ordered::{Keys, Ordered, key_of};
+use super::ordered::{Keys, Ordered, key_of, number_of};
 use crate::column::Column;
 use crate::content::Content;
 use crate::definition::{Definition, Field, FieldKind, Flag, Summary};
 use crate::geo::Point;
+use crate::meter::Meter;
 use crate::postings::Postings;
 use crate::shape::Shape;
 use crate::text::{Language, STEM_MARK, fold};
+use crate::value::Value;
 use crate::vector::Vectors;
-use xxhash_rust::xxh3::xxh3_128_with_seed;
+use std::sync::Arc;
 
 /// The gap in word positions between the strings of a JSON array, so that a phrase cannot match across two of them.
 const POSITIONS_BETWEEN_VALUES: u32 = 100;
 /// About how many vector comparisons take a microsecond. It converts work on HNSW graphs into time.
 pub(super) const COMPARISONS_PER_MICROSECOND: usize = 8;
+
+const TOO_COSTLY: &str = "The JSONPaths exceed the limit of 4 million steps plus 8 for each byte of the document, or of 64 MiB plus 16 times its size";
 
 #[derive(Debug)]
 pub(super) enum Structure {
@@ -34,15 +38,21 @@ pub(super) struct FieldIndex {
     structure: Structure,
     /// The documents that lack the field, if it has `INDEXMISSING`.
     missing: Postings,
-    /// The memory of `missing` and of shapes.
+    /// The values of a field that [keeps them](Field::keeps_values), except those that follow from `structure`, such as a number.
+    values: Column<Value>,
+    value_bytes: usize,
+    /// The documents whose value in a numeric field is not their first number, because it is a JSON array.
+    irregular: Postings,
+    /// The memory of `missing`, `irregular` and shapes.
     other_bytes: usize,
 }
 
 impl FieldIndex {
     pub(super) fn new(field: &Field) -> Self {
+        let inverted = || Inverted::new(field.has(Flag::SuffixTrie));
         let structure = match field.kind() {
-            FieldKind::Text => Structure::Text(Inverted::default(), Column::default()),
-            FieldKind::Tag => Structure::Tag(Inverted::default()),
+            FieldKind::Text => Structure::Text(inverted(), Column::default()),
+            FieldKind::Tag => Structure::Tag(inverted()),
             FieldKind::Numeric => Structure::Numeric(Ordered::default()),
             FieldKind::Geo => Structure::Geo(Ordered::default()),
             FieldKind::Shape => Structure::Shape(Column::default()),
@@ -53,6 +63,9 @@ impl FieldIndex {
         Self {
             structure,
             missing: Postings::default(),
+            values: Column::default(),
+            value_bytes: 0,
+            irregular: Postings::default(),
             other_bytes: 0,
         }
     }
@@ -62,15 +75,37 @@ impl FieldIndex {
         &mut self,
         id: u32,
         content: Content<'_>,
-        field: &Field,
-        definition: &Definition,
+        (field, definition): (&Field, &Definition),
+        meter: &Meter<'_>,
     ) -> Result<usize, &'static str> {
-        let raw = Raw::read(content, field.path()).ok_or("The JSONPath needs too much work")?;
+        let is_vector = matches!(field.kind(), FieldKind::Vector(..));
+        let raw = Raw::read(content, field.path(), is_vector, meter).map_err(|_| TOO_COSTLY)?;
+        let value = (field.keeps_values()).then(|| raw.value(field.is_numeric(), meter));
+        let value = value.transpose().map_err(|_| TOO_COSTLY)?;
         if raw.is_missing() && field.has(Flag::IndexMissing) {
             self.missing.insert(id, &mut self.other_bytes);
         } else {
             self.missing.remove(id, &mut self.other_bytes);
         }
+        let work = self.put_raw(
+            id,
+            raw,
+            || definition.language_of(content, meter),
+            (field, definition),
+        )?;
+        if let Some(value) = value {
+            self.keep(id, value);
+        }
+        Ok(work)
+    }
+
+    fn put_raw(
+        &mut self,
+        id: u32,
+        raw: Raw<'_>,
+        language: impl FnOnce() -> Language,
+        (field, definition): (&Field, &Definition),
+    ) -> Result<usize, &'static str> {
         let mut work = 0;
         match &mut self.structure {
             _ if field.has(Flag::NoIndex) => {}
@@ -78,7 +113,7 @@ impl FieldIndex {
                 let texts = raw
                     .texts(false)
                     .ok_or("Invalid JSON type for a TEXT field")?;
-                let language = definition.language_of(content);
+                let language = language();
                 let digest = digest(&texts, language);
                 if digests.get(id) != Some(&digest) {
                     digests.insert(id, digest);
@@ -137,7 +172,76 @@ impl FieldIndex {
         Ok(work)
     }
 
+    fn keep(&mut self, id: u32, value: Value) {
+        self.forget_value(id);
+        let derived = self.derived_value(id);
+        if value.spelling() == derived.spelling() {
+            return;
+        }
+        if matches!(self.structure, Structure::Numeric(_)) && value != derived {
+            self.irregular.insert(id, &mut self.other_bytes);
+        }
+        self.value_bytes += value.memory_bytes() - size_of::<Value>();
+        self.values.insert(id, value);
+    }
+
+    fn forget_value(&mut self, id: u32) {
+        if let Some(old) = self.values.remove(id) {
+            self.value_bytes -= old.memory_bytes() - size_of::<Value>();
+            self.irregular.remove(id, &mut self.other_bytes);
+        }
+    }
+
+    #[inline]
+    pub(super) fn prefetch_values(&self, ids: &[u32]) {
+        for id in ids {
+            self.values.prefetch(*id);
+            match &self.structure {
+                Structure::Tag(inverted) => inverted.prefetch_entry(*id),
+                Structure::Numeric(ordered) => ordered.prefetch(*id),
+                Structure::Text(..)
+                | Structure::Geo(_)
+                | Structure::Shape(_)
+                | Structure::Vector(_) => {}
+            }
+        }
+        for id in ids.iter().take_while(|_| self.value_bytes > 0) {
+            if let Some(Value::Text(text)) = self.values.get(*id) {
+                prefetch_index::prefetch_index(text, 0);
+            }
+        }
+    }
+
+    /// The value of a document, as [`Raw::value`] gave it.
+    #[inline]
+    pub(super) fn value(&self, id: u32) -> Value {
+        (self.values.get(id)).map_or_else(|| self.derived_value(id), Value::clone)
+    }
+
+    #[inline]
+    fn derived_value(&self, id: u32) -> Value {
+        let value = match &self.structure {
+            Structure::Tag(inverted) => inverted
+                .only_term(id)
+                .map(|text| Value::Text(Arc::clone(text))),
+            Structure::Numeric(ordered) => {
+                (ordered.keys(id).first()).map(|key| Value::Stored(number_of(*key), Box::default()))
+            }
+            Structure::Text(..)
+            | Structure::Geo(_)
+            | Structure::Shape(_)
+            | Structure::Vector(_) => None,
+        };
+        value.unwrap_or_default()
+    }
+
+    /// Whether the values of a numeric field sort like the first number of each document.
+    pub(super) fn is_regular(&self) -> bool {
+        self.irregular.len() == 0
+    }
+
     pub(super) fn remove(&mut self, id: u32) {
+        self.forget_value(id);
         self.missing.remove(id, &mut self.other_bytes);
         match &mut self.structure {
             Structure::Text(inverted, digests) => {
@@ -155,6 +259,7 @@ impl FieldIndex {
 
     pub(super) fn summarize(&self, summary: &mut Summary) {
         summary.inverted_bytes += size_of::<Self>() + self.other_bytes;
+        summary.value_bytes += self.values.heap_bytes() + self.value_bytes;
         match &self.structure {
             Structure::Text(inverted, digests) => {
                 inverted.summarize(summary);
@@ -216,11 +321,7 @@ fn digest(texts: &Texts<'_>, language: Language) -> [u8; 16] {
     let parts = [language.name().as_bytes()]
         .into_iter()
         .chain(texts.iter().map(|text| &**text));
-    parts
-        .fold(0, |digest: u128, part| {
-            digest.rotate_left(1) ^ xxh3_128_with_seed(part, digest as u64)
-        })
-        .to_le_bytes()
+    parts.fold(0, crate::definition::digest).to_le_bytes()
 }
 
 fn analyse_text(

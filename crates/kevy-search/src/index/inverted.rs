@@ -1,16 +1,19 @@
 //! The index of a text or tag field: the documents of each term, and the terms of each document.
 
+use super::dictionary::Dictionary;
 use crate::Result;
-use crate::column::{Column, IdPool, shared_bytes, tree_entry_bytes};
+use crate::column::{Column, IdPool, shared_bytes};
 use crate::definition::Summary;
-use crate::limits::Meter;
+use crate::meter::Meter;
 use crate::postings::Postings;
 use crate::query::Matcher;
-use crate::text::{STEM_MARK, is_similar};
+use crate::text::STEM_MARK;
+use prefetch_index::prefetch_index;
 use smallvec::SmallVec;
-use std::collections::BTreeMap;
-use std::ops::Bound;
 use std::sync::Arc;
+
+/// The most terms of one pattern that are prefetched. More would not stay in the cache.
+const PREFETCHED_TERMS: usize = 512;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Occurrence {
@@ -48,6 +51,12 @@ impl Entry {
         self.end
     }
 
+    #[inline]
+    pub(super) fn prefetch_occurrences(&self) {
+        prefetch_index(&self.occurrences, self.occurrences.len() / 2);
+        prefetch_index(&self.occurrences, 0);
+    }
+
     pub(super) fn occurrences_of(&self, term: u32) -> &[Occurrence] {
         let from = &self.occurrences[self.occurrences.partition_point(|other| other.term < term)..];
         &from[..from.iter().take_while(|other| other.term == term).count()]
@@ -71,7 +80,9 @@ struct Term {
 
 #[derive(Debug, Default)]
 pub(super) struct Inverted {
-    dictionary: BTreeMap<Arc<[u8]>, u32>,
+    dictionary: Dictionary,
+    /// The terms with their bytes reversed, if the field has `WITHSUFFIXTRIE`.
+    reversed: Option<Dictionary>,
     terms: Column<Term>,
     term_ids: IdPool,
     entries: Column<Entry>,
@@ -81,13 +92,28 @@ pub(super) struct Inverted {
     entry_bytes: usize,
 }
 
+fn reverse(text: &[u8]) -> Arc<[u8]> {
+    text.iter().rev().copied().collect()
+}
+
 impl Inverted {
+    pub(super) fn new(has_suffixes: bool) -> Self {
+        Self {
+            reversed: has_suffixes.then(Dictionary::default),
+            ..Self::default()
+        }
+    }
+
     /// Adds a term at the current position of an entry, which must then be passed to [`Self::set`].
     pub(super) fn push(&mut self, entry: &mut Entry, text: &[u8]) {
         let term = self.find(text).unwrap_or_else(|| {
             let (term, text) = (self.term_ids.take(), Arc::<[u8]>::from(text));
             self.term_bytes += shared_bytes(&text);
-            self.dictionary.insert(text.clone(), term);
+            self.dictionary.insert(&text, term);
+            if let Some(reversed) = &mut self.reversed {
+                reversed.insert(&reverse(&text), term);
+                self.term_bytes += Dictionary::text_bytes(&text);
+            }
             self.terms.insert(
                 term,
                 Term {
@@ -130,6 +156,10 @@ impl Inverted {
             if postings.len() == 0 {
                 self.term_bytes -= shared_bytes(text);
                 self.dictionary.remove(text);
+                if let Some(reversed) = &mut self.reversed {
+                    reversed.remove(&reverse(text));
+                    self.term_bytes -= Dictionary::text_bytes(text);
+                }
                 self.terms.remove(term);
                 self.term_ids.release(term);
             }
@@ -142,7 +172,7 @@ impl Inverted {
     }
 
     pub(super) fn find(&self, text: &[u8]) -> Option<u32> {
-        self.dictionary.get(text).copied()
+        self.dictionary.get(text)
     }
 
     pub(super) fn text(&self, term: u32) -> &Arc<[u8]> {
@@ -157,6 +187,31 @@ impl Inverted {
         self.entries.get(id)
     }
 
+    #[inline]
+    pub(super) fn prefetch_entry(&self, id: u32) {
+        self.entries.prefetch(id);
+    }
+
+    /// Starts loading the terms of `ids`, and then their texts and documents, so that the cache misses overlap.
+    fn prefetch_terms(&self, ids: &[u32]) {
+        ids.iter().for_each(|term| self.terms.prefetch(*term));
+        for Term { text, postings } in ids.iter().map(|term| self.terms.at(*term)) {
+            prefetch_index(text, 0);
+            if let Postings::List(ids) = postings {
+                prefetch_index(ids, 0);
+            }
+        }
+    }
+
+    /// The term of a document that has exactly one.
+    #[inline]
+    pub(super) fn only_term(&self, id: u32) -> Option<&Arc<[u8]>> {
+        match self.entry(id)?.occurrences[..] {
+            [only] => Some(self.text(only.term)),
+            _ => None,
+        }
+    }
+
     /// The total number of words that all documents have in this field.
     pub(super) fn words(&self) -> usize {
         self.words
@@ -169,31 +224,58 @@ impl Inverted {
         is_text: bool,
         meter: &Meter<'_>,
     ) -> Result<SmallVec<[u32; 4]>> {
-        let scan = |prefix: &[u8], matches: &dyn Fn(&[u8]) -> bool| {
-            let start = if is_text {
-                prefix.max(&[STEM_MARK + 1])
-            } else {
-                prefix
-            };
-            let from = self
-                .dictionary
-                .range::<[u8], _>((Bound::Included(start), Bound::Unbounded));
-            let mut found = SmallVec::new();
-            for (text, term) in from.take_while(|(text, _)| text.starts_with(prefix)) {
-                meter.spend(1 + text.len())?;
-                found.extend(matches(text).then_some(*term));
-            }
-            Ok(found)
-        };
+        let first_word: &[u8] = if is_text { &[STEM_MARK + 1] } else { &[] };
+        let mut found = SmallVec::new();
         match matcher {
-            Matcher::Word(word, variants) => Ok(variants
-                .iter()
-                .chain([word])
-                .filter_map(|text| self.find(text))
-                .collect()),
-            Matcher::Pattern(pattern) => scan(pattern.prefix(), &|text| pattern.matches(text)),
-            Matcher::Fuzzy(word, edits) => scan(b"", &|text| is_similar(word, text, *edits)),
+            Matcher::Word(word, variants) => {
+                meter.spend(1 + variants.len())?;
+                found.extend(
+                    variants
+                        .iter()
+                        .chain([word])
+                        .filter_map(|text| self.find(text)),
+                );
+            }
+            Matcher::Pattern(pattern) => {
+                let (prefix, suffix) = (pattern.prefix(), pattern.suffix());
+                if let Some(reversed) = self
+                    .reversed
+                    .as_ref()
+                    .filter(|_| suffix.len() > prefix.len())
+                {
+                    let end = reverse(suffix);
+                    reversed.scan((&end, &end), meter, |_, term| {
+                        let text = &**self.text(term);
+                        if text >= first_word && text.starts_with(prefix) && pattern.matches(text) {
+                            found.push(term);
+                        }
+                    })?;
+                } else {
+                    self.dictionary.scan(
+                        (prefix.max(first_word), prefix),
+                        meter,
+                        |text, term| {
+                            if pattern.matches(text) {
+                                found.push(term);
+                            }
+                        },
+                    )?;
+                }
+            }
+            Matcher::Fuzzy(fuzzy) => match fuzzy.automaton(meter)? {
+                Some(automaton) => {
+                    (self.dictionary)
+                        .walk(&automaton, first_word, meter, |term| found.push(term))?;
+                }
+                None => self
+                    .dictionary
+                    .scan((first_word, b""), meter, |text, term| {
+                        found.extend(fuzzy.matches(text).then_some(term));
+                    })?,
+            },
         }
+        self.prefetch_terms(&found[..found.len().min(PREFETCHED_TERMS)]);
+        Ok(found)
     }
 
     pub(super) fn summarize(&self, summary: &mut Summary) {
@@ -203,6 +285,7 @@ impl Inverted {
         summary.position_bytes += self.entries.heap_bytes() + self.entry_bytes;
         summary.inverted_bytes += self.terms.heap_bytes()
             + self.term_bytes
-            + self.dictionary.len() * tree_entry_bytes::<(Arc<[u8]>, u32)>();
+            + self.dictionary.heap_bytes()
+            + self.reversed.as_ref().map_or(0, Dictionary::heap_bytes);
     }
 }

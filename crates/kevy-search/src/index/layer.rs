@@ -5,6 +5,7 @@ use super::field::{self, FieldIndex};
 use crate::Result;
 use crate::content::Content;
 use crate::definition::{Definition, Summary};
+use crate::meter::Meter;
 use crate::vector::Vectors;
 use kevy_proto::resp::ErrorReply;
 use std::sync::Arc;
@@ -14,6 +15,7 @@ use std::sync::Arc;
 const GRAPH_FORMAT: u8 = 1;
 /// How much of a key that could not be indexed is kept for `FT.INFO`.
 const FAILED_KEY_BYTES: usize = 256;
+const PATH_STEPS_PER_MICROSECOND: usize = 64;
 
 #[derive(Debug)]
 pub(super) struct Layer {
@@ -46,15 +48,8 @@ impl Layer {
     }
 
     pub(super) fn redefine(&mut self, definition: Arc<Definition>) {
-        let kept = definition
-            .fields()
-            .iter()
-            .zip(self.definition.fields())
-            .take_while(|(new, old)| new == old)
-            .count();
-        self.fields.truncate(kept);
-        self.fields
-            .extend(definition.fields()[kept..].iter().map(FieldIndex::new));
+        let added = &definition.fields()[self.fields.len()..];
+        self.fields.extend(added.iter().map(FieldIndex::new));
         self.definition = definition;
     }
 
@@ -64,20 +59,20 @@ impl Layer {
         content: Content<'_>,
         deadline_ms: Option<u64>,
     ) -> usize {
-        let mut work = 1;
-        if !self.definition.admits(key, content) {
+        let (mut work, meter) = (1, &Meter::for_indexing(content));
+        if !self.definition.admits(key, content, meter) {
             self.remove(key);
             return work;
         }
         let id = self
             .documents
-            .put(key, self.definition.score_of(content), deadline_ms);
+            .put(key, self.definition.score_of(content, meter), deadline_ms);
         let outcome = self
             .fields
             .iter_mut()
             .zip(self.definition.fields())
             .try_for_each(|(index, field)| {
-                work += index.put(id, content, field, &self.definition)?;
+                work += index.put(id, content, (field, &self.definition), meter)?;
                 Ok(())
             });
         if let Err(reason) = outcome {
@@ -85,7 +80,7 @@ impl Layer {
             self.last_failure = Some((reason, key[..key.len().min(FAILED_KEY_BYTES)].to_vec()));
             self.remove(key);
         }
-        work
+        work + meter.steps() / PATH_STEPS_PER_MICROSECOND
     }
 
     pub(super) fn remove(&mut self, key: &[u8]) -> bool {

@@ -1,5 +1,6 @@
 //! One shard's index.
 
+mod dictionary;
 mod documents;
 mod extract;
 mod field;
@@ -7,14 +8,15 @@ mod inverted;
 mod layer;
 mod ordered;
 mod proximity;
+mod rank;
 mod score;
 mod search;
 mod select;
 mod statistics;
 
 pub use layer::GraphCursor;
+pub(crate) use rank::Unranked;
 pub use score::Scorer;
-pub(crate) use search::Unranked;
 pub use statistics::Statistics;
 
 use crate::Result;
@@ -34,6 +36,8 @@ const MANY_STALE: u64 = 1024;
 ///
 /// An index usually has one layer. A clone shares all layers, which then cannot change. A document that changes meanwhile is marked as
 /// stale in its layer, and is put into a new layer on top. Once the clone is gone, [`Index::compact`] merges the layers again.
+///
+/// A document that is [retired](Index::retire) is also marked as stale, and `compact` removes it later.
 #[derive(Clone, Debug)]
 pub struct Index {
     definition: Arc<Definition>,
@@ -44,7 +48,7 @@ pub struct Index {
 #[derive(Clone, Debug)]
 struct Slot {
     layer: Arc<Layer>,
-    /// The documents that were changed or removed while the layer was shared.
+    /// The documents that were retired, or were changed or removed while the layer was shared.
     stale: RoaringBitmap,
 }
 
@@ -95,6 +99,16 @@ impl Slot {
         was_there && !was_stale
     }
 
+    /// Removes one stale document for good. Returns false if there is none, or the layer is shared.
+    fn purge(&mut self) -> bool {
+        let Some(id) = self.stale.min().filter(|_| !self.is_shared()) else {
+            return false;
+        };
+        let key = Arc::clone(self.layer.documents.key(id));
+        self.remove(&key);
+        true
+    }
+
     /// The documents that are neither stale nor expired.
     fn live(&self, now_ms: u64) -> Cow<'_, RoaringBitmap> {
         let mut live = self.layer.documents.live(now_ms);
@@ -117,18 +131,9 @@ impl Index {
         &self.definition
     }
 
-    /// Adopts a changed definition. If its fields differ, the caller must put all keys again.
+    /// Adopts a definition with the same or further fields. The caller must put all keys again before those count as ready.
     pub fn redefine(&mut self, definition: Arc<Definition>) {
-        if self.layers.iter().any(Slot::is_shared)
-            && definition.fields() != self.definition.fields()
-        {
-            *self = Self::new(definition);
-            return;
-        }
-        // A shared layer can keep its definition, because only the parser of queries reads the synonyms.
-        for layer in self.layers.iter_mut().filter_map(Slot::unshared) {
-            layer.redefine(Arc::clone(&definition));
-        }
+        debug_assert!(definition.fields().starts_with(self.definition.fields()));
         self.definition = definition;
     }
 
@@ -145,8 +150,20 @@ impl Index {
         }
         let slot = &mut self.layers[open];
         slot.forget_stale(key);
+        // Each write pays for one stale document, so that new ones cannot come faster than those go.
+        slot.purge();
         let layer = slot.unshared().expect("only a clone of `self` shares it");
+        if !Arc::ptr_eq(&layer.definition, &self.definition) {
+            layer.redefine(Arc::clone(&self.definition));
+        }
         layer.put(key, content, deadline_ms)
+    }
+
+    /// Like [`Index::remove`], but leaves the work to [`Index::compact`].
+    pub fn retire(&mut self, key: &[u8]) {
+        for slot in &mut self.layers {
+            slot.stale.extend(slot.layer.documents.id(key));
+        }
     }
 
     /// Returns whether the key was indexed.
@@ -160,9 +177,7 @@ impl Index {
         if top.is_shared() {
             return Compaction::Finished;
         }
-        if let Some(id) = top.stale.min() {
-            let key = Arc::clone(top.layer.documents.key(id));
-            top.remove(&key);
+        if top.purge() {
             return Compaction::Advanced;
         }
         let Some(next) = below.last_mut().and_then(Slot::unshared) else {
@@ -178,6 +193,11 @@ impl Index {
 
     /// How much the clones have cost, in layers and stale documents. From 1 on, no further long-lived clone should be made.
     pub fn crowding(&self) -> f64 {
+        if let [only] = &self.layers[..]
+            && !only.is_shared()
+        {
+            return 0.0;
+        }
         let stale: u64 = self.layers.iter().map(|slot| slot.stale.len()).sum();
         let most_stale = MANY_STALE.max(self.len() as u64 / 4);
         (self.layers.len() as f64 / MOST_LAYERS as f64).max(stale as f64 / most_stale as f64)
@@ -205,18 +225,19 @@ impl Index {
 
     /// The estimated memory of the index. It comes from counters, so the call's cost does not depend on the number of keys.
     ///
-    /// What is kept only for clones is left out, so that a query evicts no key: all current documents count like those of the largest
+    /// Stale documents are left out, so that a query evicts no key, and eviction sees the effect of retiring one: all current documents count like those of the largest
     /// layer.
     pub fn heap_bytes(&self) -> usize {
         let layers = self.layers.iter().map(|slot| &slot.layer);
         let largest = layers.max_by_key(|layer| layer.len());
         let largest = largest.expect("there is a layer");
         let (bytes, count) = (largest.sizes().total_bytes(), self.len());
-        if count == largest.len() {
+        let bytes = if count == largest.len() {
             bytes
         } else {
             (bytes as f64 * count as f64 / largest.len() as f64) as usize
-        }
+        };
+        self.definition.heap_bytes() + bytes
     }
 
     pub fn summary(&self, now_ms: u64) -> Summary {
@@ -255,6 +276,8 @@ impl Index {
 
     fn loading_layer(&mut self) -> &mut Layer {
         let layer = self.layers[0].unshared();
-        layer.expect("an index has no clone while it is loaded")
+        let layer = layer.expect("an index has no clone while it is loaded");
+        layer.redefine(Arc::clone(&self.definition));
+        layer
     }
 }

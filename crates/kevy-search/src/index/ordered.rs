@@ -2,7 +2,7 @@
 
 use crate::Result;
 use crate::column::{Column, tree_entry_bytes};
-use crate::limits::Meter;
+use crate::meter::Meter;
 use crate::query::Interval;
 use roaring::RoaringBitmap;
 use smallvec::SmallVec;
@@ -41,6 +41,11 @@ pub(super) struct Ordered {
 impl Ordered {
     pub(super) fn keys(&self, id: u32) -> &[u64] {
         self.keys.get(id).map_or(&[], |keys| keys)
+    }
+
+    #[inline]
+    pub(super) fn prefetch(&self, id: u32) {
+        self.keys.prefetch(id);
     }
 
     pub(super) fn set(&mut self, id: u32, new: Keys) {
@@ -87,10 +92,11 @@ impl Ordered {
         }
         if entries.next().is_some() {
             // The ranges hold more entries than there are candidates, so it is quicker to test each candidate.
-            ids = candidates
-                .iter()
-                .filter(|id| self.keys(*id).iter().any(|key| accepts(*key)))
-                .collect();
+            ids.clear();
+            for id in candidates {
+                meter.spend(1 + self.keys(id).len())?;
+                ids.extend(self.keys(id).iter().any(|key| accepts(*key)).then_some(id));
+            }
         }
         Ok(bitmap_of(ids) & candidates)
     }
@@ -102,7 +108,7 @@ impl Ordered {
     }
 }
 
-fn bitmap_of(mut ids: Vec<u32>) -> RoaringBitmap {
+pub(super) fn bitmap_of(mut ids: Vec<u32>) -> RoaringBitmap {
     let dense_bytes = ids.iter().max().map_or(0, |id| *id as usize / 8 + 1);
     if dense_bytes < DENSE_BYTES_PER_ID * ids.len() {
         let mut bytes = vec![0u8; dense_bytes];

@@ -1,10 +1,14 @@
 //! Checks the distances between a query's words in a document, for phrases, `SLOP` and `INORDER`. As in Redis, word positions continue
 //! from one text field to the next.
 
-use super::inverted::Occurrence;
+use super::inverted::{Entry, Occurrence};
 use super::select::Selector;
 use crate::Result;
 use crate::query::{Node, Proximity};
+use roaring::RoaringBitmap;
+use smallvec::SmallVec;
+
+const PREFETCHED_DOCUMENTS: usize = 1024;
 
 struct Operand {
     /// The field and the id of each term that this child of the intersection matches, in ascending order.
@@ -50,10 +54,23 @@ impl<'a> Placement<'a> {
         })
     }
 
+    /// Starts loading the words of the first documents, so that the cache misses overlap.
+    pub(super) fn prefetch(&self, ids: &RoaringBitmap) {
+        let first = || ids.iter().take(PREFETCHED_DOCUMENTS);
+        for inverted in
+            (self.selector.definition.text_fields()).map(|field| self.selector.inverted(field))
+        {
+            first().for_each(|id| inverted.prefetch_entry(id));
+            first()
+                .filter_map(|id| inverted.entry(id))
+                .for_each(Entry::prefetch_occurrences);
+        }
+    }
+
     /// The word positions in document `id` of each operand of the intersection. Operands that do not occur are left out.
-    fn locate(&mut self, id: u32) -> Result<Vec<&[usize]>> {
+    fn locate(&mut self, id: u32) -> Result<SmallVec<[&[usize]; 4]>> {
         let mut start = 0;
-        for field in self.selector.index.definition.text_fields() {
+        for field in self.selector.definition.text_fields() {
             self.starts[field] = start;
             start += self
                 .selector

@@ -5,7 +5,9 @@ use super::inverted::Entry;
 use super::proximity::Placement;
 use super::select::Selector;
 use crate::Result;
+use crate::column::BATCH;
 use crate::definition::Switch;
+use crate::postings::Postings;
 use crate::query::{Node, Terms};
 use crate::words::{name_of, named};
 use roaring::RoaringBitmap;
@@ -13,6 +15,8 @@ use roaring::RoaringBitmap;
 /// The parameters of BM25. Redis's scores show that it has `K1` in single precision.
 const K1: f64 = 1.2f32 as f64;
 const B: f64 = 0.75;
+/// The most matches whose terms are prefetched. Those of more would not stay in the cache.
+const PREFETCHED_MATCHES: usize = 8192;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Scorer {
@@ -59,23 +63,23 @@ struct Scoring<'a> {
 
 impl Selector<'_> {
     /// The scores of `matches`, in the order of their ids.
-    pub(super) fn score(
-        &self,
-        matches: &RoaringBitmap,
-        scorer: Scorer,
-        statistics: &Statistics,
-    ) -> Result<Vec<f64>> {
+    pub(super) fn score(&self, matches: &RoaringBitmap, scorer: Scorer) -> Result<Vec<f64>> {
         let documents = &self.index.documents;
+        let statistics = self.statistics.expect("scores follow the statistics");
+        // Each match has an id, a norm and a sum.
+        self.meter
+            .allocate(matches.len() as usize * size_of::<(u32, f64, f64)>())?;
         if scorer == Scorer::DocScore {
             return Ok(matches.iter().map(|id| documents.score(id)).collect());
         }
-        let norms = self.norms(matches, scorer, statistics)?;
+        let ids: Vec<_> = matches.iter().collect();
+        let norms = self.norms(&ids, scorer, statistics)?;
         let mut sums = vec![0.0; norms.len()];
         let scoring = Scoring {
             selector: self,
             scorer,
             statistics,
-            ids: matches.iter().collect(),
+            ids,
             norms,
         };
         scoring.add(&self.query.root, matches, 1.0, &mut sums)?;
@@ -90,19 +94,15 @@ impl Selector<'_> {
                 *sum /= placement.penalty(id)?;
             }
         }
-        sums.iter_mut()
-            .zip(matches)
-            .for_each(|(sum, id)| *sum *= documents.score(id));
+        let common = self.definition.common_score();
+        for (sum, id) in sums.iter_mut().zip(&scoring.ids) {
+            *sum *= common.unwrap_or_else(|| documents.score(*id));
+        }
         Ok(sums)
     }
 
-    fn norms(
-        &self,
-        matches: &RoaringBitmap,
-        scorer: Scorer,
-        statistics: &Statistics,
-    ) -> Result<Vec<f64>> {
-        let definition = &self.index.definition;
+    fn norms(&self, ids: &[u32], scorer: Scorer, statistics: &Statistics) -> Result<Vec<f64>> {
+        let definition = self.definition;
         let average = statistics.average_length(definition);
         let fields: Vec<_> = definition
             .text_fields()
@@ -123,10 +123,25 @@ impl Selector<'_> {
             Scorer::TfIdfDocNorm => length(id).max(1.0),
             Scorer::DisMax | Scorer::DocScore | Scorer::Hamming => 1.0,
         };
-        matches
-            .iter()
-            .map(|id| self.meter.spend(1).map(|()| norm(id)))
-            .collect()
+        let mut norms = Vec::with_capacity(ids.len());
+        for batch in ids.chunks(BATCH) {
+            self.meter.spend(batch.len() * fields.len())?;
+            for (field, _) in &fields {
+                batch.iter().for_each(|id| field.prefetch_entry(*id));
+            }
+            // The frequencies are read next.
+            for (field, _) in fields
+                .iter()
+                .take_while(|_| ids.len() <= PREFETCHED_MATCHES)
+            {
+                batch
+                    .iter()
+                    .filter_map(|id| field.entry(*id))
+                    .for_each(Entry::prefetch_occurrences);
+            }
+            norms.extend(batch.iter().map(|id| norm(*id)));
+        }
+        Ok(norms)
     }
 }
 
@@ -150,6 +165,7 @@ impl Scoring<'_> {
                 .iter()
                 .try_for_each(|child| self.add(child, matches, weight, sums)),
             Node::Or(children) if self.scorer == Scorer::DisMax => {
+                self.selector.meter.allocate(2 * size_of_val(sums))?;
                 let before = sums.to_vec();
                 children.iter().try_for_each(|child| {
                     let mut own = before.clone();
@@ -158,7 +174,9 @@ impl Scoring<'_> {
                         .zip(own)
                         .for_each(|(sum, own)| *sum = sum.max(own));
                     self.selector.meter.spend(sums.len())
-                })
+                })?;
+                self.selector.meter.release(2 * size_of_val(sums));
+                Ok(())
             }
             Node::Or(_) | Node::Optional(_) => node
                 .children()
@@ -167,10 +185,10 @@ impl Scoring<'_> {
             Node::Weighted(factor, child) => self.add(child, matches, weight * factor, sums),
             Node::Terms(leaf) => self.add_terms(leaf, matches, weight, sums),
             Node::All if self.selector.query.neighbours.is_none() => {
-                self.add_frequencies(matches, weight, |_| 1.0, sums)
+                self.add_frequencies(matches.iter(), weight, |_| 1.0, sums)
             }
             Node::Numeric(..) | Node::Geo(..) if self.scorer != Scorer::Bm25Standard => {
-                self.add_frequencies(matches, weight, |_| 1.0, sums)
+                self.add_frequencies(matches.iter(), weight, |_| 1.0, sums)
             }
             Node::Nothing
             | Node::All
@@ -191,20 +209,15 @@ impl Scoring<'_> {
         sums: &mut [f64],
     ) -> Result<()> {
         let selector = self.selector;
-        let definition = &selector.index.definition;
+        let definition = selector.definition;
         let has_frequencies = leaf.is_text && !definition.has(Switch::NoFrequencies);
         // Terms are added in the order of their texts, so that every shard rounds a sum in the same way.
         let text = |(field, term): &(usize, u32)| selector.inverted(*field).text(*term);
         let mut terms = selector.expand(leaf)?;
-        terms.sort_by_key(text);
+        selector
+            .meter
+            .sort(&mut terms, &|a, b| text(a).cmp(text(b)).then(a.cmp(b)))?;
         for in_fields in terms.chunk_by(|a, b| text(a) == text(b)) {
-            let mut holders = RoaringBitmap::new();
-            in_fields.iter().for_each(|(field, term)| {
-                selector
-                    .inverted(*field)
-                    .postings(*term)
-                    .select(candidates, &mut holders);
-            });
             let in_field = |id, &(field, term): &(usize, u32)| {
                 let count = selector
                     .inverted(field)
@@ -221,7 +234,18 @@ impl Scoring<'_> {
             };
             let rarity =
                 self.inverse_frequency(self.statistics.frequency(leaf, text(&in_fields[0])));
-            self.add_frequencies(&holders, weight * rarity, frequency, sums)?;
+            let postings = |(field, term): &(usize, u32)| selector.inverted(*field).postings(*term);
+            selector.meter.spend(in_fields.len())?;
+            if let [only] = in_fields
+                && let Postings::List(ids) = postings(only)
+            {
+                let holders = ids.iter().copied().filter(|id| candidates.contains(*id));
+                self.add_frequencies(holders, weight * rarity, frequency, sums)?;
+                continue;
+            }
+            let mut holders = RoaringBitmap::new();
+            (in_fields.iter()).for_each(|term| postings(term).select(candidates, &mut holders));
+            self.add_frequencies(holders.iter(), weight * rarity, frequency, sums)?;
         }
         Ok(())
     }
@@ -239,7 +263,7 @@ impl Scoring<'_> {
 
     fn add_frequencies(
         &self,
-        holders: &RoaringBitmap,
+        holders: impl Iterator<Item = u32>,
         factor: f64,
         frequency: impl Fn(u32) -> f64,
         sums: &mut [f64],

@@ -3,18 +3,24 @@
 //! Each node is evaluated among *candidates*. An intersection starts with its rarest child and hands the matches
 //! on as candidates, so its time follows that child and not the size of the index.
 
+use super::Statistics;
 use super::inverted::Inverted;
 use super::layer::Layer;
-use super::ordered::range_of;
+use super::ordered::{bitmap_of, range_of};
 use super::proximity::Placement;
 use crate::Result;
-use crate::limits::Meter;
+use crate::definition::Definition;
+use crate::meter::Meter;
+use crate::postings::Postings;
 use crate::query::{Matcher, Node, Proximity, Query, Terms, VectorClause};
+use crate::request::Request;
 use crate::vector::Probe;
 use kevy_proto::rng::Rng;
 use roaring::RoaringBitmap;
 use smallvec::SmallVec;
 use std::borrow::Cow;
+use std::cell::RefCell;
+use std::collections::BTreeMap;
 
 /// To find the rarest child of an intersection, each child's matches are counted up to this limit, which grows if all reach it.
 const FIRST_COUNT_LIMIT: usize = 32;
@@ -28,10 +34,35 @@ const OVERSAMPLED_DOCUMENTS_PER_NEIGHBOUR: usize = 200;
 pub(super) struct Selector<'a> {
     pub(super) index: &'a Layer,
     pub(super) query: &'a Query,
+    /// The request's definition, which tells the fields that are ready.
+    pub(super) definition: &'a Definition,
+    /// The counts of all shards, once they are known.
+    pub(super) statistics: Option<&'a Statistics>,
     pub(super) meter: &'a Meter<'a>,
+    /// The terms that each pattern and fuzzy word has matched, by the address of its node. Scores and phrases need them again.
+    expansions: RefCell<BTreeMap<*const Terms, Expansion>>,
 }
 
+/// The field and the id of each term that matches, in the order of the fields.
+type Expansion = SmallVec<[(usize, u32); 4]>;
+
 impl<'a> Selector<'a> {
+    pub(super) fn new(
+        index: &'a Layer,
+        request: &'a Request,
+        statistics: Option<&'a Statistics>,
+        meter: &'a Meter<'a>,
+    ) -> Self {
+        Self {
+            index,
+            query: request.query(),
+            definition: request.definition(),
+            statistics,
+            meter,
+            expansions: RefCell::default(),
+        }
+    }
+
     /// The candidates that match the query, apart from its `KNN` clause.
     pub(super) fn matches<'c>(
         &self,
@@ -110,11 +141,19 @@ impl<'a> Selector<'a> {
             Node::Not(child) => found = candidates - self.select(child, candidates)?,
             Node::Weighted(_, child) => found = self.select(child, candidates)?,
             Node::Terms(terms) => {
+                // Most terms are rare. Their documents are collected first, since a bitmap is slow to insert into out of order.
+                let mut rare = Vec::new();
                 for (field, term) in self.expand(terms)? {
-                    self.meter.spend(1)?;
-                    self.inverted(field)
-                        .postings(term)
-                        .select(candidates, &mut found);
+                    let postings = self.inverted(field).postings(term);
+                    self.meter.spend(1 + postings.len() / 64)?;
+                    match postings {
+                        Postings::List(ids) => rare.extend_from_slice(ids),
+                        Postings::Bitmap(..) => postings.select(candidates, &mut found),
+                    }
+                }
+                if !rare.is_empty() {
+                    rare.retain(|id| candidates.contains(*id));
+                    found |= bitmap_of(rare);
                 }
             }
             Node::Numeric(field, interval) => {
@@ -200,6 +239,7 @@ impl<'a> Selector<'a> {
                 .iter()
                 .filter(|child| !matches!(child, Node::Optional(_))),
         )?;
+        placement.prefetch(&found);
         self.filter(&found, &mut |id| placement.satisfies(id, proximity))
     }
 
@@ -237,15 +277,34 @@ impl<'a> Selector<'a> {
         }
     }
 
-    /// The field and the id of each term that matches, in the order of the fields.
-    pub(super) fn expand(&self, terms: &Terms) -> Result<SmallVec<[(usize, u32); 4]>> {
-        let mut found = SmallVec::new();
+    pub(super) fn expand(&self, terms: &Terms) -> Result<Expansion> {
+        let is_word = matches!(terms.matcher, Matcher::Word(..));
+        if !is_word && let Some(known) = self.expansions.borrow().get(&std::ptr::from_ref(terms)) {
+            self.meter.spend(1 + known.len() / 16)?;
+            return Ok(known.clone());
+        }
+        let (mut found, similar) = (
+            Expansion::new(),
+            self.statistics.and_then(|all| all.similar(&terms.matcher)),
+        );
         for &field in &*terms.fields {
-            self.meter.spend(1)?;
-            let matching =
-                self.inverted(field)
-                    .matching(&terms.matcher, terms.is_text, self.meter)?;
-            found.extend(matching.into_iter().map(|term| (field, term)));
+            let inverted = self.inverted(field);
+            self.meter
+                .spend(1 + similar.map_or(0, std::collections::BTreeSet::len))?;
+            if let Some(similar) = similar {
+                found.extend(
+                    similar
+                        .iter()
+                        .filter_map(|text| Some((field, inverted.find(text)?))),
+                );
+            } else {
+                let matching = inverted.matching(&terms.matcher, terms.is_text, self.meter)?;
+                found.extend(matching.into_iter().map(|term| (field, term)));
+            }
+        }
+        if !is_word {
+            self.meter.allocate(size_of_val(&*found))?;
+            self.expansions.borrow_mut().insert(terms, found.clone());
         }
         Ok(found)
     }

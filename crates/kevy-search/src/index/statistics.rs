@@ -2,14 +2,17 @@
 
 use super::select::Selector;
 use crate::Result;
+use crate::column::tree_entry_bytes;
 use crate::definition::Definition;
-use crate::query::Terms;
+use crate::postings::Postings;
+use crate::query::{Matcher, Terms};
 use roaring::RoaringBitmap;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// Identifies a term. A tag has its field's position. A word has `None`, since it is counted over all text fields.
 type TermKey = (Option<usize>, Arc<[u8]>);
+type TermSet = BTreeSet<Arc<[u8]>>;
 
 #[derive(Clone, Debug, Default)]
 pub struct Statistics {
@@ -18,17 +21,37 @@ pub struct Statistics {
     words: BTreeMap<usize, usize>,
     /// For each of the query's terms, the number of documents that have it.
     frequencies: BTreeMap<TermKey, usize>,
+    /// The terms that each fuzzy word and number of edits matches, so that no dictionary is walked twice.
+    similar: BTreeMap<(Vec<u8>, usize), TermSet>,
 }
 
 impl Statistics {
-    pub fn add(&mut self, other: &Self) {
+    pub fn add(&mut self, mut other: Self) {
         self.documents += other.documents;
-        for (field, words) in &other.words {
-            *self.words.entry(*field).or_default() += words;
+        for (field, words) in other.words {
+            *self.words.entry(field).or_default() += words;
         }
-        for (key, documents) in &other.frequencies {
-            *self.frequencies.entry(key.clone()).or_default() += documents;
+        if self.frequencies.len() < other.frequencies.len() {
+            std::mem::swap(&mut self.frequencies, &mut other.frequencies);
         }
+        for (key, documents) in other.frequencies {
+            *self.frequencies.entry(key).or_default() += documents;
+        }
+        for (word, mut terms) in other.similar {
+            self.similar.entry(word).or_default().append(&mut terms);
+        }
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.frequencies.len()
+    }
+
+    /// The terms of all shards that a fuzzy word matches, if they were counted.
+    pub(super) fn similar(&self, matcher: &Matcher) -> Option<&TermSet> {
+        let Matcher::Fuzzy(fuzzy) = matcher else {
+            return None;
+        };
+        self.similar.get(&(fuzzy.word().to_vec(), fuzzy.edits()))
     }
 
     pub(crate) fn documents(&self) -> usize {
@@ -75,9 +98,10 @@ impl Selector<'_> {
             documents: live.len() as usize,
             ..Statistics::default()
         };
-        let text_fields: Vec<_> = self.index.definition.text_fields().collect();
+        let text_fields: Vec<_> = self.definition.text_fields().collect();
         for &field in &text_fields {
             let inverted = self.inverted(field);
+            self.meter.spend(1 + hidden.len() as usize)?;
             let hidden = hidden
                 .iter()
                 .filter_map(|id| Some(inverted.entry(id)?.words() as usize));
@@ -87,25 +111,49 @@ impl Selector<'_> {
         }
         for leaf in self.query.root.positive_terms() {
             // A word is counted in all text fields, even if the query searches only some.
-            let mut holders = BTreeMap::<_, RoaringBitmap>::new();
-            for &field in if leaf.is_text {
+            let fields = if leaf.is_text {
                 &text_fields[..]
             } else {
                 &leaf.fields
-            } {
-                let inverted = self.inverted(field);
-                for term in inverted.matching(&leaf.matcher, leaf.is_text, self.meter)? {
-                    self.meter.spend(1 + inverted.postings(term).len() / 64)?;
-                    inverted
-                        .postings(term)
-                        .select(live, holders.entry(inverted.text(term)).or_default());
-                }
+            };
+            let mut found = Vec::new();
+            for inverted in fields.iter().map(|field| self.inverted(*field)) {
+                let matching = inverted.matching(&leaf.matcher, leaf.is_text, self.meter)?;
+                found.extend(
+                    (matching.into_iter())
+                        .map(|term| (inverted.text(term), inverted.postings(term))),
+                );
             }
-            statistics.frequencies.extend(
-                holders
-                    .iter()
-                    .map(|(term, ids)| (key_of(leaf, term), ids.len() as usize)),
-            );
+            self.meter
+                .allocate(found.len() * tree_entry_bytes::<(TermKey, usize)>())?;
+            self.meter.sort(&mut found, &|a, b| a.0.cmp(b.0))?;
+            let count = |in_fields: &[(&Arc<[u8]>, &Postings)]| {
+                let mut holders = RoaringBitmap::new();
+                let count = if let ([(_, only)], true) = (in_fields, hidden.is_empty()) {
+                    only.len()
+                } else {
+                    for (_, postings) in in_fields {
+                        self.meter.spend(1 + postings.len() / 64)?;
+                        postings.select(live, &mut holders);
+                    }
+                    holders.len() as usize
+                };
+                self.meter
+                    .spend(1)
+                    .map(|()| (key_of(leaf, in_fields[0].0), count))
+            };
+            let counts = found.chunk_by(|a, b| a.0 == b.0).map(count);
+            let mut counts = counts.collect::<Result<BTreeMap<_, _>>>()?;
+            if let Matcher::Fuzzy(fuzzy) = &leaf.matcher {
+                let terms = counts.keys().map(|(_, term)| Arc::clone(term)).collect();
+                statistics
+                    .similar
+                    .insert((fuzzy.word().to_vec(), fuzzy.edits()), terms);
+            }
+            if statistics.frequencies.len() < counts.len() {
+                std::mem::swap(&mut statistics.frequencies, &mut counts);
+            }
+            statistics.frequencies.extend(counts);
         }
         Ok(statistics)
     }

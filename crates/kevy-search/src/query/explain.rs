@@ -3,7 +3,7 @@
 use super::{Bound, Interval, Matcher, Node, Proximity, Query, Terms};
 use crate::Result;
 use crate::definition::Definition;
-use crate::limits::Meter;
+use crate::meter::Meter;
 use crate::shape::Relation;
 use crate::text::STEM_MARK;
 use crate::words::name_of;
@@ -126,7 +126,9 @@ impl Printer<'_> {
                 depth,
                 &format!("{scope}WILDCARD{{{}}}", show(&pattern.to_text())),
             ),
-            Matcher::Fuzzy(word, _) => self.line(depth, &format!("{scope}FUZZY{{{}}}", show(word))),
+            Matcher::Fuzzy(fuzzy) => {
+                self.line(depth, &format!("{scope}FUZZY{{{}}}", show(fuzzy.word())))
+            }
             Matcher::Word(word, variants) if variants.is_empty() => {
                 self.line(depth, &(scope + &show(word)))
             }

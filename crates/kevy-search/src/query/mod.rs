@@ -1,6 +1,7 @@
 //! The query language. A parsed query refers to fields by their position in the schema.
 
 mod explain;
+mod fuzzy;
 mod parse;
 mod pattern;
 mod predicates;
@@ -8,13 +9,13 @@ mod scanner;
 mod terms;
 mod vectors;
 
+pub(crate) use fuzzy::{Automaton, Fuzzy};
 pub(crate) use parse::Context;
 pub(crate) use pattern::Pattern;
 pub(crate) use scanner::Scanner;
 
 use crate::geo::Circle;
 use crate::shape::{Relation, Shape};
-use crate::text::is_similar;
 use crate::vector::{Tuning, Vector};
 use crate::words::float;
 use std::sync::Arc;
@@ -26,6 +27,14 @@ pub(crate) struct Query {
     pub(crate) vectors: Vec<VectorClause>,
     /// The `k` of `KNN`.
     pub(crate) neighbours: Option<usize>,
+}
+
+impl Query {
+    /// Whether the query searches a field at this position of the schema or a later one.
+    pub(crate) fn searches_from(&self, position: usize) -> bool {
+        self.vectors.iter().any(|clause| clause.field >= position)
+            || self.root.searches_from(position)
+    }
 }
 
 #[derive(Debug, Default)]
@@ -70,6 +79,22 @@ impl Node {
                 .iter()
                 .flat_map(Self::positive_terms)
                 .collect()
+        }
+    }
+
+    fn searches_from(&self, position: usize) -> bool {
+        if let Self::Terms(terms) = self {
+            terms.fields.iter().any(|field| *field >= position)
+        } else if let Self::Numeric(field, _)
+        | Self::Geo(field, _)
+        | Self::Shape(field, ..)
+        | Self::Missing(field) = self
+        {
+            *field >= position
+        } else {
+            self.children()
+                .iter()
+                .any(|child| child.searches_from(position))
         }
     }
 
@@ -119,8 +144,7 @@ pub(crate) enum Matcher {
     /// A term, and the stems and synonyms that also count.
     Word(Vec<u8>, Vec<Vec<u8>>),
     Pattern(Pattern),
-    /// The words within a number of edits.
-    Fuzzy(Vec<u8>, usize),
+    Fuzzy(Fuzzy),
 }
 
 impl Matcher {
@@ -134,7 +158,7 @@ impl Matcher {
                         .any(|variant| variant == word || variant == stem)
             }
             Self::Pattern(pattern) => word.starts_with(pattern.prefix()) && pattern.matches(word),
-            Self::Fuzzy(own, edits) => is_similar(own, word, *edits),
+            Self::Fuzzy(fuzzy) => fuzzy.matches(word),
         }
     }
 }

@@ -26,6 +26,9 @@ pub(crate) struct Context<'a> {
     pub(crate) keeps_stop_words: bool,
     /// The text fields that are searched, in ascending order.
     pub(crate) text_fields: Arc<[usize]>,
+    /// Whether `INFIELDS` has chosen `text_fields`. Otherwise a query may also name a field that is not ready.
+    pub(crate) has_chosen_fields: bool,
+    pub(crate) synonyms: &'a crate::definition::Synonyms,
     pub(crate) proximity: Proximity,
 }
 

@@ -15,6 +15,8 @@ pub(crate) struct Pattern {
     /// The text before the first wildcard.
     prefix: Vec<u8>,
     rest: Vec<Piece>,
+    /// The text after the last wildcard.
+    suffix: Vec<u8>,
 }
 
 impl Pattern {
@@ -52,7 +54,21 @@ impl Pattern {
         }
         let rest = pieces.split_off(prefix.len());
         check("Length of a pattern", rest.len(), MAX_PATTERN_BYTES)?;
-        Ok(Self { prefix, rest })
+        let last = rest.iter().rev().map_while(|piece| match piece {
+            Piece::Byte(byte) => Some(*byte),
+            Piece::OneCharacter | Piece::Anything => None,
+        });
+        let mut suffix: Vec<_> = last.collect();
+        suffix.reverse();
+        Ok(Self {
+            prefix,
+            rest,
+            suffix,
+        })
+    }
+
+    pub(crate) fn suffix(&self) -> &[u8] {
+        &self.suffix
     }
 
     pub(crate) fn prefix(&self) -> &[u8] {
@@ -60,7 +76,13 @@ impl Pattern {
     }
 
     /// Whether the pattern matches a term that starts with its prefix.
+    #[inline]
     pub(crate) fn matches(&self, term: &[u8]) -> bool {
+        let ends = self.suffix.iter().rev().zip(term.iter().rev());
+        ends.into_iter().all(|(a, b)| a == b) && self.matches_rest(term)
+    }
+
+    fn matches_rest(&self, term: &[u8]) -> bool {
         let (mut pieces, mut text) = (&self.rest[..], &term[self.prefix.len()..]);
         // After a mismatch, only the latest `*` needs to take one more character.
         let mut retry = None;

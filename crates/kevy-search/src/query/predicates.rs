@@ -40,11 +40,10 @@ impl Parser<'_> {
                 "Cannot search by text field in an index with NOFIELDS",
             ));
         }
-        let searched = scope
-            .fields
-            .unwrap_or(&self.context.text_fields)
-            .iter()
-            .copied()
+        let chosen = (self.context.has_chosen_fields).then_some(&self.context.text_fields);
+        let chosen = scope.fields.or(chosen);
+        let searched = (self.context.definition.all_text_fields())
+            .filter(|field| chosen.is_none_or(|chosen| chosen.contains(field)))
             .filter(|field| fields.contains(&Ok(*field)))
             .collect();
         let scope = Scope {

@@ -1,7 +1,7 @@
 //! Parses the words and phrases of text fields, and the values of tag fields.
 
 use super::parse::{Parsed, Parser, Scope, any_of};
-use super::{Matcher, Node, Pattern, Proximity, Terms};
+use super::{Fuzzy, Matcher, Node, Pattern, Proximity, Terms};
 use crate::Result;
 use crate::definition::Flag;
 use crate::limits::{MAX_FUZZY_BYTES, check};
@@ -38,7 +38,9 @@ impl<'a> Parser<'a> {
         let word = self.folded_word()?;
         check("Length of a fuzzy word", word.len(), MAX_FUZZY_BYTES)?;
         self.scanner.expect(&"%".repeat(edits))?;
-        Ok(Some(self.leaf(scope, Matcher::Fuzzy(word, edits))))
+        Ok(Some(
+            self.leaf(scope, Matcher::Fuzzy(Fuzzy::new(word, edits))),
+        ))
     }
 
     fn is_at_plain_word(&mut self) -> bool {
@@ -121,9 +123,9 @@ impl<'a> Parser<'a> {
     fn variants(&mut self, word: &[u8]) -> Result<Vec<Vec<u8>>> {
         let stem = self.context.language.stem(word);
         let mut variants = vec![[&[STEM_MARK], &*stem].concat(), stem.into()];
-        for synonym in self.context.definition.synonyms_of(word) {
+        for synonym in self.context.synonyms.of(word) {
             self.expand_by(synonym.len() + 1)?;
-            variants.push(synonym.clone());
+            variants.push(synonym.to_vec());
         }
         variants.retain(|variant| variant != word);
         variants.sort_unstable();

@@ -2,7 +2,7 @@
 
 use crate::Result;
 use crate::definition::{Definition, KeyType, Switch};
-use crate::limits::Meter;
+use crate::meter::Meter;
 use crate::query::Terms;
 use crate::text::{Language, STEM_MARK, is_word_byte, word_length};
 use crate::words::{Words, quote};
@@ -187,7 +187,7 @@ fn parse_fields(
         ));
     }
     if !words.accept("FIELDS") {
-        return Ok(definition.text_fields().collect());
+        return Ok(definition.all_text_fields().collect());
     }
     let position = |name| {
         definition

@@ -1,177 +1,147 @@
 //! Combines what the shards have found.
 
-use super::{Command, Request};
+use super::{Command, Hit, Part, Rank, Request};
 use crate::Result;
-use crate::answer::{Answer, Body};
-use crate::index::{Statistics, Unranked};
-use crate::limits::Meter;
-use crate::row::Row;
+use crate::aggregate::{Groups, Pipeline, Rows};
+use crate::answer::{Answer, Body, Table};
+use crate::cursors::{Continuation, CursorOptions, Member};
+use crate::index::Statistics;
+use crate::meter::Meter;
 use crate::value::Value;
 use std::cmp::Ordering;
+use std::mem::take;
 use std::sync::Arc;
 
-/// One shard's share of an answer.
-#[derive(Debug, Default)]
-pub struct Part {
-    /// The number of matches, of which `hits` are the best.
-    pub(crate) total: usize,
-    pub(crate) hits: Vec<Hit>,
-    /// The terms found for `FT.TAGVALS` or `FT.SPELLCHECK`. It is empty for other commands.
-    pub(crate) statistics: Statistics,
-    /// Whether `hits` has been reduced to those on the page.
-    pub(crate) is_trimmed: bool,
-    pub(crate) unranked: Vec<Unranked>,
-    /// How many of the first hits have their rows, and the size of those.
-    pub(crate) loaded: usize,
-    pub(crate) loaded_bytes: usize,
-}
-
-impl Part {
-    /// Whether the hits are known. Otherwise documents must be read to choose them.
-    pub fn is_ranked(&self) -> bool {
-        self.unranked.is_empty()
-    }
-
-    /// The number of rows and terms that the merge has to go through.
-    pub fn size(&self) -> usize {
-        self.hits.len() + self.statistics.terms().count()
-    }
-}
-
-#[derive(Debug)]
-pub(crate) struct Hit {
-    pub(crate) key: Arc<[u8]>,
-    /// The document's id in its layer, and the position of that layer in the shard's index.
-    pub(crate) id: u32,
-    pub(crate) layer: u32,
-    pub(crate) rank: Rank,
-    pub(crate) row: Row,
-}
-
-/// The values by which results are sorted. The key breaks ties.
-#[derive(Debug)]
-pub(crate) struct Rank {
-    /// The value of `SORTBY`.
-    pub(crate) value: Value,
-    pub(crate) score: f64,
-    /// The distance of `KNN`.
-    pub(crate) distance: f64,
-}
-
 impl Request {
-    /// The order of two matches, given their ranks and keys.
     #[inline]
-    pub(crate) fn compare(
-        &self,
-        (a, a_key): (&Rank, &[u8]),
-        (b, b_key): (&Rank, &[u8]),
-    ) -> Ordering {
+    pub(super) fn compare(&self, a: &Hit, b: &Hit) -> Ordering {
+        (self.compare_ranks(&a.rank, &b.rank)).then_with(|| self.compare_keys(&a.key, &b.key))
+    }
+
+    #[inline]
+    pub(super) fn compare_keys(&self, a: &[u8], b: &[u8]) -> Ordering {
+        if self.order.is_descending {
+            b.cmp(a)
+        } else {
+            a.cmp(b)
+        }
+    }
+
+    #[inline]
+    pub(super) fn compare_ranks(&self, a: &Rank, b: &Rank) -> Ordering {
         let first = if self.order.key.is_some() {
             a.value.sort_order(&b.value, self.order.is_descending)
+        } else if let Some(pipeline) = self.streamed() {
+            pipeline.compare(&a.value, &b.value)
         } else if self.is_ordered_by_score() {
             b.score.total_cmp(&a.score)
         } else {
             Ordering::Equal
         };
-        first.then(a.distance.total_cmp(&b.distance)).then_with(|| {
-            if self.order.is_descending {
-                b_key.cmp(a_key)
-            } else {
-                a_key.cmp(b_key)
-            }
-        })
+        first.then(a.distance.total_cmp(&b.distance))
     }
 
     /// Whether some hits of `part` still need fields of their documents.
     pub fn lacks_rows(&self, part: &Part) -> bool {
-        self.projection.reads_content() && part.loaded < part.hits.len()
+        part.loaded < part.hits.len() && self.projection.reads_content()
     }
 
-    /// Drops the hits that are outside of `LIMIT`, so that they need not be loaded. `parts` must have the results of all shards.
-    pub fn trim(&self, parts: &mut [Part]) {
-        if self.page == (0..usize::MAX) && self.query.neighbours.is_none() {
-            return;
+    /// Drops the hits that are outside of `LIMIT`, and sets aside those that a cursor returns later, so that they need not be loaded.
+    /// `parts` must have the results of all shards.
+    pub fn trim(&self, parts: &mut [Part], is_late: &dyn Fn() -> bool) -> Result<()> {
+        let first_batch = if let Command::Aggregate(pipeline) = &self.command
+            && pipeline.keeps_all_hits()
+            && self.query.vectors.is_empty()
+        {
+            pipeline.cursor().map(CursorOptions::batch_rows)
+        } else {
+            None
+        };
+        if self.page == (0..usize::MAX) && self.query.neighbours.is_none() && first_batch.is_none()
+        {
+            return Ok(());
         }
-        for (origin, hit) in self.take_page(parts) {
-            parts[origin].hits.push(hit);
+        let mut hits = self.take_page(parts, &self.meter(is_late))?;
+        for hit in hits.drain(..hits.len().min(first_batch.unwrap_or(usize::MAX))) {
+            parts[usize::from(hit.shard)].hits.push(hit);
         }
+        parts[0].later = hits;
+        Ok(())
     }
 
-    /// Takes all shards' hits, and returns those within `LIMIT` in sorted order, each with the index in `parts` that it came from.
-    fn take_page(&self, parts: &mut [Part]) -> Vec<(usize, Hit)> {
+    /// Takes all shards' hits, and returns those within `LIMIT` in sorted order.
+    fn take_page(&self, parts: &mut [Part], meter: &Meter<'_>) -> Result<Vec<Hit>> {
         let mut hits = Vec::with_capacity(parts.iter().map(|part| part.hits.len()).sum());
         let skipped = if parts.iter().any(|part| part.is_trimmed) {
             0
         } else {
             self.page.start
         };
-        for (origin, part) in parts.iter_mut().enumerate() {
-            hits.extend(part.hits.drain(..).map(|hit| (origin, hit)));
+        for (shard, part) in (0..).zip(parts) {
+            meter.spend(part.hits.len())?;
+            hits.extend(
+                take(&mut part.hits)
+                    .into_iter()
+                    .map(|hit| Hit { shard, ..hit }),
+            );
             part.is_trimmed = true;
         }
         if let Some(count) = self.query.neighbours.filter(|count| *count < hits.len()) {
-            hits.select_nth_unstable_by(count, |(_, a), (_, b)| {
-                a.rank
-                    .distance
-                    .total_cmp(&b.rank.distance)
-                    .then_with(|| a.key.cmp(&b.key))
+            hits.select_nth_unstable_by(count, |a, b| {
+                (a.rank.distance.total_cmp(&b.rank.distance)).then_with(|| a.key.cmp(&b.key))
             });
             hits.truncate(count);
         }
-        hits.sort_unstable_by(|(_, a), (_, b)| self.compare((&a.rank, &a.key), (&b.rank, &b.key)));
+        meter.sort(&mut hits, &|a, b| self.compare(a, b))?;
         hits.drain(..skipped.min(hits.len()));
         hits.truncate(self.page.len());
-        hits
+        Ok(hits)
     }
 
-    /// Applies `HIGHLIGHT` and `SUMMARIZE`, or the leading `APPLY` and `FILTER` steps, to one shard's hits. With `KNN`, those steps run
-    /// only after the merge has chosen the nearest hits.
-    pub(crate) fn process_part(&self, part: &mut Part, meter: &Meter<'_>) -> Result<()> {
-        if let Command::Search(_, excerpts) = &self.command {
-            for field in excerpts.fields() {
-                let mut terms = self.query.root.positive_terms();
-                terms.retain(|terms| terms.fields.contains(&field));
-                let path = self.definition.fields()[field].path();
-                for value in part
-                    .hits
-                    .iter_mut()
-                    .flat_map(|hit| self.projection.values_from(path, &mut hit.row))
-                {
-                    if let Value::Text(text) = value {
-                        *text = excerpts
-                            .rewrite(field, text, &terms, self.definition.language(), meter)?
-                            .into();
-                    }
+    /// Applies `HIGHLIGHT` and `SUMMARIZE` to one shard's hits.
+    pub(crate) fn make_excerpts(&self, part: &mut Part, meter: &Meter<'_>) -> Result<()> {
+        let Command::Search(_, excerpts) = &self.command else {
+            return Ok(());
+        };
+        for field in excerpts.fields() {
+            let mut terms = self.query.root.positive_terms();
+            terms.retain(|terms| terms.fields.contains(&field));
+            let (path, language) = (
+                self.definition.fields()[field].path(),
+                self.definition.language(),
+            );
+            let rows = part
+                .hits
+                .iter_mut()
+                .filter_map(|hit| hit.row.as_deref_mut());
+            for value in rows.flat_map(|row| self.projection.values_from(path, row)) {
+                if let Value::Text(text) = value {
+                    let excerpt =
+                        meter.briefly(|| excerpts.rewrite(field, text, &terms, language, meter))?;
+                    meter.allocate(excerpt.len().saturating_sub(text.len()))?;
+                    *text = excerpt.into();
                 }
             }
-        }
-        if let Command::Aggregate(pipeline) = &self.command
-            && self.query.neighbours.is_none()
-        {
-            pipeline.run_first_stages(part, meter)?;
         }
         Ok(())
     }
 
     pub fn merge(&self, mut parts: Vec<Part>, is_late: &dyn Fn() -> bool) -> Result<Answer> {
-        let meter = Meter::new(is_late);
+        let meter = self.meter(is_late);
         let total = parts
             .iter()
             .map(|part| part.total)
             .sum::<usize>()
             .min(self.query.neighbours.unwrap_or(usize::MAX));
-        let hits: Vec<_> = self
-            .take_page(&mut parts)
-            .into_iter()
-            .map(|(_, hit)| hit)
-            .collect();
+        let hits = self.take_page(&mut parts, &meter)?;
         let mut statistics = Statistics::default();
-        parts
-            .iter()
-            .for_each(|part| statistics.add(&part.statistics));
+        for part in &mut parts {
+            meter.spend(part.statistics.len())?;
+            statistics.add(take(&mut part.statistics));
+        }
         let projection = self.projection.clone();
         meter.allocate(hits.len() * projection.name_bytes())?;
-        Ok(Answer::new(match &self.command {
+        let body = match &self.command {
             Command::Search(layout, _) => Body::Search {
                 total,
                 hits,
@@ -179,15 +149,7 @@ impl Request {
                 projection,
             },
             Command::Aggregate(pipeline) => {
-                let mut all = Part {
-                    total,
-                    hits,
-                    ..Part::default()
-                };
-                if self.query.neighbours.is_some() {
-                    pipeline.run_first_stages(&mut all, &meter)?;
-                }
-                Body::Table(pipeline.run_other_stages(all, &meter)?)
+                self.aggregate_parts(pipeline, (parts, hits, total), &meter)?
             }
             Command::Explain(query) => Body::Text(query.explain(&self.definition, &meter)?),
             Command::TagValues => Body::Tags(statistics),
@@ -204,13 +166,81 @@ impl Request {
                 positions
                     .iter()
                     .flatten()
-                    .try_for_each(|position| meter.allocate(hits[*position].row.heap_bytes()))?;
+                    .try_for_each(|position| meter.allocate(hits[*position].row().heap_bytes()))?;
                 Body::Documents {
                     hits,
                     positions,
                     is_multiple: *is_multiple,
                 }
             }
-        }))
+        };
+        Ok(Answer::new(body, Arc::clone(&self.account)))
+    }
+
+    /// Runs the rest of an aggregation on the groups of `parts`, or on their sorted `hits`.
+    fn aggregate_parts(
+        &self,
+        pipeline: &Arc<Pipeline>,
+        (mut parts, hits, total): (Vec<Part>, Vec<Hit>, usize),
+        meter: &Meter<'_>,
+    ) -> Result<Body> {
+        let later = parts.first_mut().map(|first| take(&mut first.later));
+        let has_members = pipeline.cursor().is_some() && !pipeline.has_groups();
+        let mut members = Vec::new();
+        let mut rows = if let Some(grouping) = self.streamed().and_then(Pipeline::first_grouping) {
+            let mut groups = Groups::default();
+            (parts.into_iter())
+                .try_for_each(|part| grouping.merge(&mut groups, part.groups, meter))?;
+            pipeline.finish_groups(groups, meter)?
+        } else {
+            let mut list = Vec::with_capacity(hits.len());
+            for (position, hit) in hits.into_iter().enumerate() {
+                meter.allocate(size_of::<(usize, crate::row::Row)>())?;
+                let row = hit.row.map(|row| *row).unwrap_or_default();
+                if has_members {
+                    let measures = self
+                        .projection
+                        .measures()
+                        .map(|slot| row.values[slot].number());
+                    members.push(Some(Member::new(hit.key, measures.collect())));
+                }
+                list.push((position, row));
+            }
+            pipeline.finish_hits(Rows { list, total }, self.query.neighbours.is_none(), meter)?
+        };
+        let continuation = pipeline.cursor().map(|options| {
+            // Only the first batch of documents stays loaded.
+            let kept = if has_members {
+                options.batch_rows()
+            } else {
+                usize::MAX
+            };
+            let loaded = rows.list.drain(kept.min(rows.list.len())..);
+            let unloaded = later.into_iter().flatten().map(|hit| {
+                let scores = self.projection.measures().map(|_| Some(hit.rank.score));
+                Member::new(hit.key, scores.collect())
+            });
+            let members = loaded
+                .filter_map(|(position, _)| members[position].take())
+                .chain(unloaded);
+            let source = (
+                Arc::clone(&self.definition),
+                Arc::clone(&self.projection),
+                Arc::clone(pipeline),
+            );
+            Box::new(Continuation::new(
+                options,
+                members.collect(),
+                source,
+                self.timeout_ms,
+            ))
+        });
+        meter.allocate(rows.list.len() * pipeline.output().name_bytes())?;
+        let table = Table {
+            total: rows.total,
+            rows: rows.list.into_iter().map(|(_, row)| row).collect(),
+            projection: Arc::clone(pipeline.output()),
+        };
+        Ok(Body::Table(table, continuation))
     }
 }

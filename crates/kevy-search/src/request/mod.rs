@@ -3,18 +3,22 @@
 mod excerpts;
 mod merge;
 mod options;
+mod part;
 mod search;
 mod spelling;
 
-pub use merge::Part;
-pub(crate) use merge::{Hit, Rank};
+pub use part::Part;
+pub(crate) use part::{Hit, Rank};
 pub(crate) use search::{Layout, Order, SortKey};
 pub(crate) use spelling::Correction;
 
 use crate::Result;
 use crate::aggregate::{Pipeline, Step};
-use crate::definition::{Definition, FieldKind};
+use crate::definition::{Definition, FieldKind, Synonyms};
 use crate::index::Scorer;
+use crate::limits::MAX_RESULTS;
+use crate::memory::{Account, Pool};
+use crate::meter::Meter;
 use crate::query::{Matcher, Node, Pattern, Query, Terms};
 use crate::row::Projection;
 use crate::words::{Words, keyword, unknown};
@@ -22,6 +26,7 @@ use excerpts::Excerpts;
 use kevy_proto::resp::{Args, ErrorReply};
 use options::Options;
 use spelling::Spelling;
+use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -32,6 +37,9 @@ pub struct Defaults {
     pub timeout_ms: u64,
     pub dialect: u8,
     pub scorer: Scorer,
+    /// The most results of `FT.SEARCH`, and the most rows of `FT.AGGREGATE` without a cursor.
+    pub most_results: usize,
+    pub most_rows: usize,
 }
 
 impl Default for Defaults {
@@ -40,6 +48,8 @@ impl Default for Defaults {
             timeout_ms: 10_000,
             dialect: 1,
             scorer: Scorer::default(),
+            most_results: MAX_RESULTS,
+            most_rows: usize::MAX,
         }
     }
 }
@@ -47,7 +57,7 @@ impl Default for Defaults {
 #[derive(Debug)]
 enum Command {
     Search(Layout, Excerpts),
-    Aggregate(Pipeline),
+    Aggregate(Arc<Pipeline>),
     Explain(Query),
     TagValues,
     SpellCheck(Spelling),
@@ -69,18 +79,22 @@ pub struct Request {
     page: Range<usize>,
     projection: Arc<Projection>,
     timeout_ms: u64,
+    /// The pipeline whose first stages the shards run on their matches.
+    streamed: Option<Arc<Pipeline>>,
+    account: Arc<Account>,
 }
 
 impl Request {
     /// Parses `FT.SEARCH`, `FT.AGGREGATE`, `FT.EXPLAIN`, `FT.TAGVALS`, `FT.SPELLCHECK`, `FT.GET` or `FT.MGET`.
     pub fn parse(
-        definition: &Arc<Definition>,
+        (definition, synonyms): (&Arc<Definition>, &Synonyms),
         args: Args<'_>,
         defaults: &Defaults,
+        pool: &Arc<Pool>,
     ) -> Result<Self> {
         let name = args.get(0).unwrap_or_default();
         let words = Words::new(args, 2);
-        let options = Options::new(definition, defaults);
+        let options = Options::new((definition, synonyms), defaults, pool);
         match &*keyword(name) {
             b"FT.SEARCH" => search::parse(options, words),
             b"FT.AGGREGATE" => Self::aggregate(options, words),
@@ -115,10 +129,17 @@ impl Request {
             options.definition(),
             options.distances(&query, &|_| true)?,
             &steps,
+            options.defaults().most_rows,
         )?;
+        let (pipeline, is_nearest) = (Arc::new(pipeline), query.neighbours.is_some());
         Ok(Self {
             scorer: pipeline.adds_scores().then_some(options.scorer()),
-            page: 0..pipeline.wanted(),
+            page: if is_nearest {
+                0..usize::MAX
+            } else {
+                pipeline.page()
+            },
+            streamed: (pipeline.is_streamed() && !is_nearest).then(|| Arc::clone(&pipeline)),
             projection,
             ..options.request(Command::Aggregate(pipeline), query)
         })
@@ -183,7 +204,67 @@ impl Request {
     }
 
     pub fn wants_cursor(&self) -> bool {
-        matches!(&self.command, Command::Aggregate(pipeline) if pipeline.has_cursor())
+        matches!(&self.command, Command::Aggregate(pipeline) if pipeline.cursor().is_some())
+    }
+
+    /// Whether the merge goes through dictionaries, which may take long whatever the shards have found.
+    pub fn has_dictionaries(&self) -> bool {
+        matches!(&self.command, Command::SpellCheck(spelling) if spelling.has_dictionaries())
+    }
+
+    /// Whether the query names a field that `FT.ALTER` has added, and that is not indexed for all keys yet.
+    pub fn needs_unready_field(&self) -> bool {
+        let ready = self.definition.ready_fields();
+        ready < self.definition.fields().len() && self.query.searches_from(ready)
+    }
+
+    /// Whether any step may need the documents, and not only the index.
+    pub fn reads_documents(&self) -> bool {
+        let is_grouped = self
+            .streamed()
+            .is_some_and(|pipeline| pipeline.first_grouping().is_some());
+        self.ranks_by_documents() || (!is_grouped && self.projection.reads_content())
+    }
+
+    /// The memory that the request holds.
+    pub fn account(&self) -> &Arc<Account> {
+        &self.account
+    }
+
+    pub(crate) fn meter<'a>(&'a self, is_late: &'a dyn Fn() -> bool) -> Meter<'a> {
+        Meter::new(&self.account, is_late)
+    }
+
+    #[inline]
+    pub(crate) fn streamed(&self) -> Option<&Pipeline> {
+        self.streamed.as_deref()
+    }
+
+    /// Whether the rank or the group of a match is not in the index.
+    pub(crate) fn ranks_by_documents(&self) -> bool {
+        self.scorer == Some(Scorer::Hamming)
+            || matches!(self.order.key, Some(SortKey::Field(field)) if !self.definition.has_values_of(field))
+            || self
+                .streamed()
+                .is_some_and(|pipeline| !pipeline.content_slots().is_empty())
+    }
+
+    /// The indexed numeric field by which the matches are sorted first, and whether in descending order.
+    pub(crate) fn numeric_order(&self) -> Option<(usize, bool)> {
+        let order = match (self.order.key, self.streamed()) {
+            (Some(SortKey::Field(field)), _) => Some((field, self.order.is_descending)),
+            (_, pipeline) => {
+                let (slot, is_descending) = pipeline?.first_sort_key()?;
+                Some((self.projection.field_of(slot)?, is_descending))
+            }
+        };
+        order.filter(|(field, _)| self.definition.has_numbers_of(*field))
+    }
+
+    pub(crate) fn is_ordered_by_key(&self) -> bool {
+        self.order.key.is_none()
+            && !self.is_ordered_by_score()
+            && !self.streamed().is_some_and(Pipeline::is_sorted)
     }
 
     pub fn needs_statistics(&self) -> bool {
@@ -206,6 +287,7 @@ impl Request {
     }
 
     /// The most matches that one shard can contribute.
+    #[inline]
     pub(crate) fn wanted(&self) -> usize {
         if self.page.is_empty() {
             0
@@ -239,5 +321,7 @@ impl Request {
     }
 }
 
-/// Gives the words of a named dictionary.
-type Dictionaries<'a> = dyn Fn(&[u8]) -> Option<Vec<Vec<u8>>> + 'a;
+/// The words of a dictionary of `FT.DICTADD`.
+pub type WordList = Arc<BTreeSet<Box<[u8]>>>;
+/// Gives the dictionary of a name.
+type Dictionaries<'a> = dyn Fn(&[u8]) -> Option<WordList> + 'a;

@@ -2,8 +2,9 @@
 
 use super::{Command, Defaults, Order, Request};
 use crate::Result;
-use crate::definition::Definition;
+use crate::definition::{Definition, Synonyms};
 use crate::index::Scorer;
+use crate::memory::{Account, Pool};
 use crate::query::{Context, Proximity, Query};
 use crate::row::{Measure, Origin, Projection};
 use crate::text::Language;
@@ -19,10 +20,16 @@ pub(super) struct Options<'a> {
     payload: Option<&'a [u8]>,
     scorer: Scorer,
     timeout_ms: u64,
+    defaults: &'a Defaults,
+    pool: &'a Arc<Pool>,
 }
 
 impl<'a> Options<'a> {
-    pub(super) fn new(definition: &'a Arc<Definition>, defaults: &Defaults) -> Self {
+    pub(super) fn new(
+        (definition, synonyms): (&'a Arc<Definition>, &'a Synonyms),
+        defaults: &'a Defaults,
+        pool: &'a Arc<Pool>,
+    ) -> Self {
         let context = Context {
             definition,
             dialect: defaults.dialect,
@@ -31,6 +38,8 @@ impl<'a> Options<'a> {
             is_verbatim: false,
             keeps_stop_words: false,
             text_fields: definition.text_fields().collect(),
+            has_chosen_fields: false,
+            synonyms,
             proximity: Proximity::default(),
         };
         Self {
@@ -40,6 +49,8 @@ impl<'a> Options<'a> {
             payload: None,
             scorer: defaults.scorer,
             timeout_ms: defaults.timeout_ms,
+            defaults,
+            pool,
         }
     }
 
@@ -73,12 +84,16 @@ impl<'a> Options<'a> {
             b"INFIELDS" => {
                 let names = words.list("INFIELDS")?;
                 let is_named = |field: &usize| {
-                    names.len() == 0
-                        || names
-                            .iter()
-                            .any(|name| name == self.definition.fields()[*field].name())
+                    names
+                        .iter()
+                        .any(|name| name == self.definition.fields()[*field].name())
                 };
-                context.text_fields = self.definition.text_fields().filter(is_named).collect();
+                context.has_chosen_fields = names.len() > 0;
+                context.text_fields = if context.has_chosen_fields {
+                    self.definition.all_text_fields().filter(is_named).collect()
+                } else {
+                    self.definition.text_fields().collect()
+                };
             }
             b"SCORER" => {
                 let name = words.value("SCORER")?;
@@ -108,6 +123,10 @@ impl<'a> Options<'a> {
         self.definition
     }
 
+    pub(super) fn defaults(&self) -> &Defaults {
+        self.defaults
+    }
+
     pub(super) fn scorer(&self) -> Scorer {
         self.scorer
     }
@@ -122,7 +141,7 @@ impl<'a> Options<'a> {
         query: &Query,
         is_wanted: &dyn Fn(&[u8]) -> bool,
     ) -> Result<Projection> {
-        let mut projection = Projection::new(self.context.dialect);
+        let mut projection = Projection::new(self.context.dialect, self.definition.key_type());
         for (position, clause) in query.vectors.iter().enumerate() {
             let Some(name) = &clause.name else { continue };
             if self.definition.field(name).is_some() {
@@ -153,6 +172,8 @@ impl<'a> Options<'a> {
             page: 0..usize::MAX,
             projection: Arc::default(),
             timeout_ms: self.timeout_ms,
+            streamed: None,
+            account: Arc::new(Account::new(self.pool)),
         }
     }
 }

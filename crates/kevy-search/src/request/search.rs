@@ -5,7 +5,7 @@ use super::{Command, Excerpts, Request};
 use crate::Result;
 use crate::definition::{Definition, FieldKind};
 use crate::geo::Circle;
-use crate::limits::{MAX_FIELDS, MAX_RESULTS, check};
+use crate::limits::{MAX_FIELDS, check};
 use crate::query::{Bound, Interval, Node, Proximity, Query};
 use crate::row::{Measure, Origin, Projection};
 use crate::words::{Words, invalid, keyword, quote, unknown};
@@ -49,7 +49,7 @@ pub(super) fn parse<'a>(mut options: Options<'a>, mut words: Words<'a>) -> Resul
     };
     let (mut order, mut page) = (Order::default(), 0..DEFAULT_RESULTS);
     let (mut returned, mut sorted_by, mut filters) = (None, None, Vec::new());
-    let mut excerpts = Excerpts::default();
+    let (mut excerpts, most) = (Excerpts::default(), options.defaults().most_results);
     while let Some(word) = words.next() {
         match &*keyword(word) {
             b"NOCONTENT" => layout.has_fields = false,
@@ -61,7 +61,7 @@ pub(super) fn parse<'a>(mut options: Options<'a>, mut words: Words<'a>) -> Resul
                 (sorted_by, order.is_descending) =
                     (Some(words.value("SORTBY")?), words.is_descending());
             }
-            b"LIMIT" => page = parse_limit(&mut words)?,
+            b"LIMIT" => page = parse_limit(&mut words, most)?,
             b"HIGHLIGHT" => excerpts.parse_highlight(definition, &mut words)?,
             b"SUMMARIZE" => excerpts.parse_summarize(definition, &mut words)?,
             b"FILTER" => filters.push(numeric_filter(definition, &mut words)?),
@@ -89,7 +89,7 @@ pub(super) fn parse<'a>(mut options: Options<'a>, mut words: Words<'a>) -> Resul
     }
     let mut request = Request {
         order,
-        page,
+        page: page.start..page.end.min(most),
         projection: projection.into(),
         ..options.request(Command::Search(layout, excerpts), query)
     };
@@ -102,11 +102,11 @@ pub(super) fn parse<'a>(mut options: Options<'a>, mut words: Words<'a>) -> Resul
     Ok(request)
 }
 
-fn parse_limit(words: &mut Words<'_>) -> Result<Range<usize>> {
+fn parse_limit(words: &mut Words<'_>, most: usize) -> Result<Range<usize>> {
     let (offset, count) = (words.integer("LIMIT")?, words.integer("LIMIT")?);
-    check("LIMIT", count, MAX_RESULTS)?;
-    check("OFFSET", offset, MAX_RESULTS)?;
-    Ok(offset..offset + count)
+    check("LIMIT", count, most)?;
+    check("OFFSET", offset, most)?;
+    Ok(offset..offset.saturating_add(count))
 }
 
 fn project(

@@ -1,13 +1,16 @@
 //! `FT.SPELLCHECK`: suggests indexed words for the words of a query that no document has.
 
 use super::options::Options;
-use super::{Command, Dictionaries, Request};
+use super::{Command, Dictionaries, Request, WordList};
 use crate::Result;
+use crate::column::tree_entry_bytes;
 use crate::index::Statistics;
-use crate::limits::{MAX_FUZZY_BYTES, Meter, check};
-use crate::query::{Matcher, Node, Query, Terms};
+use crate::limits::{MAX_FUZZY_BYTES, check};
+use crate::meter::Meter;
+use crate::query::{Fuzzy, Matcher, Node, Query, Terms};
 use crate::text::{fold, is_similar};
 use crate::words::{Words, invalid, keyword, quote, unknown};
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
 const MAX_DISTANCE: usize = 4;
@@ -18,8 +21,8 @@ pub(super) struct Spelling {
     edits: usize,
     /// The name of each dictionary, and whether it is included or excluded.
     dictionaries: BTreeSet<(Vec<u8>, bool)>,
-    included: BTreeSet<Vec<u8>>,
-    excluded: BTreeSet<Vec<u8>>,
+    /// The same dictionaries, once they are read.
+    lists: Vec<(WordList, bool)>,
 }
 
 #[derive(Debug)]
@@ -68,7 +71,7 @@ pub(super) fn parse<'a>(mut options: Options<'a>, mut words: Words<'a>) -> Resul
             similar.push(Node::Terms(Terms {
                 fields: fields.clone(),
                 is_text: true,
-                matcher: Matcher::Fuzzy(word.clone(), spelling.edits),
+                matcher: Matcher::Fuzzy(Fuzzy::new(word.clone(), spelling.edits)),
             }));
         }
     }
@@ -85,14 +88,13 @@ impl Spelling {
     pub(super) fn read_dictionaries(&mut self, words_of: &Dictionaries<'_>) -> Result<()> {
         for (name, is_included) in std::mem::take(&mut self.dictionaries) {
             let words = words_of(&name).ok_or_else(|| quote("Dict does not exist: ", &name, ""))?;
-            let set = if is_included {
-                &mut self.included
-            } else {
-                &mut self.excluded
-            };
-            set.extend(words.iter().map(|word| fold(word).into()));
+            self.lists.push((words, is_included));
         }
         Ok(())
+    }
+
+    pub(super) fn has_dictionaries(&self) -> bool {
+        !self.lists.is_empty()
     }
 
     pub(super) fn correct(
@@ -103,11 +105,25 @@ impl Spelling {
         if let Some((name, _)) = self.dictionaries.first() {
             return Err(quote("Dict does not exist: ", name, ""));
         }
-        let mut known: BTreeMap<_, _> = self.included.iter().map(|word| (&word[..], 0)).collect();
-        known.extend(statistics.terms());
+        let (mut known, mut excluded) = (BTreeMap::new(), BTreeSet::new());
+        for (list, is_included) in &self.lists {
+            for word in list.iter().map(|word| fold(word)) {
+                meter.allocate(tree_entry_bytes::<(Cow<'_, [u8]>, usize)>() + word.len())?;
+                if *is_included {
+                    known.insert(word, 0);
+                } else {
+                    excluded.insert(word);
+                }
+            }
+        }
+        known.extend(
+            statistics
+                .terms()
+                .map(|(term, documents)| (term.into(), documents)),
+        );
         let mut corrections = Vec::new();
         for word in &self.words {
-            if self.excluded.contains(word)
+            if excluded.contains(&word[..])
                 || known.get(&word[..]).is_some_and(|documents| *documents > 0)
             {
                 continue;
@@ -123,7 +139,9 @@ impl Spelling {
                     ));
                 }
             }
-            suggestions.sort_by(|a, b| b.0.total_cmp(&a.0));
+            meter.sort(&mut suggestions, &|a, b| {
+                b.0.total_cmp(&a.0).then_with(|| a.1.cmp(&b.1))
+            })?;
             corrections.push(Correction {
                 word: word.clone(),
                 suggestions,

@@ -2,6 +2,7 @@
 //!
 //! A removed node leaves no tombstone: its neighbours are linked to each other at once.
 
+use super::clusters::Clusters;
 use super::links::Links;
 use super::store::Store;
 use super::walk::{Near, Walk};
@@ -10,6 +11,12 @@ use std::cell::Cell;
 const MAX_LEVEL: usize = 15;
 /// When a node has too many links, it keeps those to nodes with at most this many incoming links, so that they stay reachable.
 const MIN_INCOMING: usize = 2;
+/// A new vector follows its nearest node if their squared distance is at most this share of that to the farthest candidate for its links.
+const CLUSTER_SHARE: f64 = 0.1;
+/// Below this many dimensions, near neighbours are much nearer than the others anyway, and do not crowd out long links.
+const CLUSTER_DIMENSIONS: usize = 16;
+/// Two vectors also form a cluster if their squared distance is at most this share of their squared length, as it is after rounding.
+const ROUNDING_SHARE: f64 = 1e-5;
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) struct GraphOptions {
@@ -37,6 +44,7 @@ impl Default for GraphOptions {
 pub(super) struct Graph {
     options: GraphOptions,
     links: Links,
+    clusters: Clusters,
     /// Where searches start: a connected node of the highest level.
     entry: Option<u32>,
 }
@@ -46,6 +54,7 @@ impl Graph {
         Self {
             options,
             links: Links::new(options.degree),
+            clusters: Clusters::default(),
             entry: None,
         }
     }
@@ -56,6 +65,14 @@ impl Graph {
 
     pub(super) fn links(&self) -> &Links {
         &self.links
+    }
+
+    pub(super) fn clusters(&self) -> &Clusters {
+        &self.clusters
+    }
+
+    pub(super) fn heap_bytes(&self) -> usize {
+        self.links.heap_bytes() + self.clusters.heap_bytes()
     }
 
     pub(super) fn search(&self, walk: &Walk<'_>, width: usize) -> Vec<Near> {
@@ -71,7 +88,7 @@ impl Graph {
         self.links.push(node, MAX_LEVEL.min(level as usize));
     }
 
-    /// Links a node to its neighbours and back. Returns the number of vectors that it was compared with.
+    /// Links a node to its neighbours and back, or adds it to the cluster of one. Returns the number of vectors that it was compared with.
     pub(super) fn connect(&mut self, store: &Store, node: u32) -> usize {
         let entry = *self.entry.get_or_insert(node);
         let comparisons = Cell::new(0);
@@ -89,10 +106,18 @@ impl Graph {
         let top = self.links.top_level(node).min(self.links.top_level(entry));
         let width = self.options.ef_construction.max(self.options.degree);
         let mut start = walk.descend(&self.links, entry, top);
+        let mut levels = Vec::with_capacity(top + 1);
         for level in (0..=top).rev() {
             let mut candidates = walk.explore(&self.links, start, level, width);
             candidates.retain(|near| near.node() != node);
             start = candidates.first().copied().unwrap_or(start);
+            levels.push((level, candidates));
+        }
+        if let Some(leader) = self.leader_for(store, node, &levels[top].1) {
+            self.clusters.follow(node, leader);
+            return comparisons.get();
+        }
+        for (level, candidates) in levels {
             let mut chosen = Vec::with_capacity(self.options.degree);
             choose_diverse(store, &candidates, self.options.degree, &mut chosen);
             for neighbour in chosen {
@@ -102,6 +127,26 @@ impl Graph {
         }
         self.offer_entry(node);
         comparisons.get()
+    }
+
+    /// The node whose cluster `node` should join, given its sorted `candidates` at level 0.
+    fn leader_for(&self, store: &Store, node: u32, candidates: &[Near]) -> Option<u32> {
+        let is_linked = |level| {
+            !(self.links.outgoing(node, level).is_empty()
+                && self.links.incoming(node, level).is_empty())
+        };
+        if store.space().dimensions < CLUSTER_DIMENSIONS
+            || self.entry == Some(node)
+            || self.clusters.contains(node)
+            || (0..=self.links.top_level(node)).any(is_linked)
+        {
+            return None;
+        }
+        let (nearest, farthest) = (candidates.first()?.node(), candidates.last()?.node());
+        let gap = |other| store.space().gap(store.view(node), store.view(other));
+        let (square, length) = gap(nearest);
+        (square <= ROUNDING_SHARE * length || square <= CLUSTER_SHARE * gap(farthest).0)
+            .then_some(nearest)
     }
 
     /// Adds a link from a snapshot, if both nodes exist at its level and `from` has room for it.
@@ -149,19 +194,26 @@ impl Graph {
         }
     }
 
-    /// Removes a node, and gives its number to the last one. The caller must call `Store::swap_remove` afterwards.
-    pub(super) fn swap_remove(&mut self, store: &Store, node: u32) {
-        let last = store.len() - 1;
+    /// Removes a node, and gives its number to the last one. The caller must call `Store::swap_remove` afterwards. Returns about
+    /// how many vectors were compared.
+    pub(super) fn swap_remove(&mut self, store: &Store, node: u32) -> usize {
+        let (last, mut comparisons) = (store.len() - 1, 0);
         self.entry.take_if(|entry| *entry == node);
         for level in (0..=self.links.top_level(node)).rev() {
             let (sources, targets) = self.links.detach(node, level);
             self.entry = self.entry.or(targets.first().or(sources.first()).copied());
             self.bridge(store, &sources, &targets, level);
+            comparisons += sources.len() * targets.len();
         }
+        if let Some(successor) = self.clusters.remove(node) {
+            comparisons += self.connect(store, successor);
+        }
+        self.clusters.renumber(last, node);
         self.links.swap_remove(node, last);
         if self.entry == Some(last) {
             self.entry = Some(node);
         }
+        comparisons
     }
 
     /// Replaces the paths that led from `sources` through a removed node to `targets`.

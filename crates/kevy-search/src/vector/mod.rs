@@ -1,7 +1,9 @@
 //! The index of a vector field.
 //!
-//! Documents with equal vectors share one node. Otherwise the copies would fill each other's links and cut the graph apart.
+//! Documents with equal vectors share one node. Otherwise the copies would fill each other's links and cut the graph apart. For the same
+//! reason, a vector that nearly equals a linked one gets no links, and is found through that one (`clusters`).
 
+mod clusters;
 mod graph;
 mod links;
 mod nearest;
@@ -19,7 +21,6 @@ use crate::column::Column;
 use crate::postings::Postings;
 use graph::Graph;
 use saved::Restoration;
-use smallvec::SmallVec;
 use store::Store;
 
 /// The vectors compared or links restored in one step of loading, which takes about a millisecond.
@@ -31,7 +32,7 @@ pub(crate) struct Vectors {
     graph: Option<Graph>,
     restoration: Option<Restoration>,
     /// Each distinct vector has a node number. `nodes` maps a document to its vectors, and `owners` a vector to its documents.
-    nodes: Column<SmallVec<[u32; 2]>>,
+    nodes: Column<Postings>,
     owners: Column<Postings>,
     list_bytes: usize,
     /// The vectors compared to change the graph since the last `take_comparisons`.
@@ -55,58 +56,55 @@ impl Vectors {
         self.store.space()
     }
 
-    fn nodes_of(&self, id: u32) -> &[u32] {
-        self.nodes.get(id).map_or(&[], |nodes| nodes)
+    fn nodes_of(&self, id: u32) -> impl Iterator<Item = u32> {
+        self.nodes.get(id).into_iter().flat_map(Postings::iter)
     }
 
     /// Replaces the vectors of a document. Returns the number of vectors compared, or `None` if a blob is invalid.
     pub(crate) fn set(&mut self, id: u32, blobs: &[impl AsRef<[u8]>]) -> Option<usize> {
-        let blobs = blobs.iter().map(AsRef::as_ref);
-        if blobs.clone().eq(self
-            .nodes_of(id)
-            .iter()
-            .map(|node| self.store.view(*node).blob))
-        {
-            return Some(0);
+        let (mut nodes, mut unknown) = (Vec::new(), Vec::new());
+        for blob in blobs.iter().map(AsRef::as_ref) {
+            match self.store.find(blob) {
+                Some(node) => nodes.push(node),
+                None => unknown.push(self.space().encode(blob)?),
+            }
         }
-        let vectors: Vec<_> = blobs
-            .map(|blob| self.space().encode(blob))
-            .collect::<Option<_>>()?;
         // The new vectors are added first, so that those which stay keep their links.
         let mut comparisons = 0;
-        let mut nodes = SmallVec::new();
-        for vector in &vectors {
-            let node = self
-                .store
-                .find(vector.view().blob)
-                .unwrap_or_else(|| self.add_node(vector, &mut comparisons));
-            nodes.push(node);
+        for vector in &unknown {
+            let known = self.store.find(vector.view().blob);
+            nodes.push(known.unwrap_or_else(|| self.add_node(vector, &mut comparisons)));
         }
-        self.assign(id, nodes);
+        nodes.sort_unstable();
+        nodes.dedup();
+        if !self.nodes_of(id).eq(nodes.iter().copied()) {
+            self.assign(id, &nodes);
+        }
         self.comparisons += comparisons;
         Some(comparisons)
     }
 
     pub(crate) fn remove(&mut self, id: u32) {
-        self.assign(id, SmallVec::new());
+        self.assign(id, &[]);
     }
 
     /// Makes a document own exactly `nodes`, and removes the nodes that lose their last owner.
-    fn assign(&mut self, id: u32, nodes: SmallVec<[u32; 2]>) {
-        let mut old = self.nodes.remove(id).unwrap_or_default();
-        self.list_bytes = self.list_bytes + size_of_val(&*nodes) - size_of_val(&*old);
-        old.iter()
-            .for_each(|node| self.owners.at_mut(*node).remove(id, &mut self.list_bytes));
-        nodes
-            .iter()
-            .for_each(|node| self.owners.at_mut(*node).insert(id, &mut self.list_bytes));
+    fn assign(&mut self, id: u32, nodes: &[u32]) {
+        let (old, mut new) = (
+            self.nodes.remove(id).unwrap_or_default(),
+            Postings::default(),
+        );
+        self.list_bytes -= old.heap_bytes();
+        old.for_each(|node| self.owners.at_mut(node).remove(id, &mut self.list_bytes));
+        for node in nodes {
+            self.owners.at_mut(*node).insert(id, &mut self.list_bytes);
+            new.insert(*node, &mut self.list_bytes);
+        }
         if !nodes.is_empty() {
-            self.nodes.insert(id, nodes);
+            self.nodes.insert(id, new);
         }
         // A removal renumbers the last node, so the highest numbers go first.
-        old.sort_unstable();
-        old.dedup();
-        for node in old.into_iter().rev() {
+        for node in old.iter().rev() {
             if self.owners.at(node).len() == 0 {
                 self.remove_node(node);
             }
@@ -129,18 +127,14 @@ impl Vectors {
     fn remove_node(&mut self, node: u32) {
         let last = self.store.len() - 1;
         if let Some(graph) = &mut self.graph {
-            graph.swap_remove(&self.store, node);
-            // The repair compares the node's neighbours with each other.
-            self.comparisons += graph.links().capacity(0).pow(2);
+            self.comparisons += graph.swap_remove(&self.store, node);
         }
         self.store.swap_remove(node);
         if let Some(owners) = self.owners.remove(last).filter(|_| node != last) {
             owners.for_each(|id| {
-                self.nodes
-                    .at_mut(id)
-                    .iter_mut()
-                    .filter(|other| **other == last)
-                    .for_each(|moved| *moved = node);
+                let nodes = self.nodes.at_mut(id);
+                nodes.insert(node, &mut self.list_bytes);
+                nodes.remove(last, &mut self.list_bytes);
             });
             self.owners.insert(node, owners);
         }
@@ -149,8 +143,7 @@ impl Vectors {
     /// The distance from `target` to the nearest vector of a document.
     pub(crate) fn distance(&self, id: u32, target: &Vector) -> Option<f64> {
         self.nodes_of(id)
-            .iter()
-            .map(|node| self.store.distance(target.view(), *node))
+            .map(|node| self.store.distance(target.view(), node))
             .reduce(f64::min)
     }
 
@@ -197,10 +190,7 @@ impl Vectors {
             + self.nodes.heap_bytes()
             + self.owners.heap_bytes()
             + self.list_bytes
-            + self
-                .graph
-                .as_ref()
-                .map_or(0, |graph| graph.links().heap_bytes())
+            + self.graph.as_ref().map_or(0, Graph::heap_bytes)
             + self.restoration.as_ref().map_or(0, Restoration::heap_bytes)
     }
 }

@@ -4,7 +4,8 @@ use super::graph::Graph;
 use super::walk::{Near, PREFETCH_AHEAD, Walk};
 use super::{Vector, Vectors};
 use crate::Result;
-use crate::limits::Meter;
+use crate::meter::Meter;
+use crate::postings::Postings;
 use roaring::RoaringBitmap;
 use std::cell::Cell;
 
@@ -58,7 +59,7 @@ impl Probe<'_> {
                 Some(nodes) => nodes,
                 None => self.scan(wanted, f64::INFINITY)?,
             };
-            let documents = self.documents(&nodes);
+            let documents = self.documents(&nodes)?;
             if documents.len() >= count || nodes.len() < wanted {
                 return Ok(documents);
             }
@@ -86,7 +87,7 @@ impl Probe<'_> {
         };
         nodes.retain(|(distance, _)| *distance <= radius);
         Ok(self
-            .documents(&nodes)
+            .documents(&nodes)?
             .into_iter()
             .map(|(_, id)| id)
             .collect())
@@ -124,9 +125,17 @@ impl Probe<'_> {
             compared.set(compared.get() + more);
             compared.get() <= candidates && self.meter.spend(more).is_ok()
         };
-        let accepts = self
-            .filter
-            .map(|filter| |node| self.vectors.owners.at(node).intersects(filter));
+        let passes = |node| {
+            (self.filter).is_none_or(|filter| self.vectors.owners.at(node).intersects(filter))
+        };
+        let followers = |node| {
+            graph
+                .clusters()
+                .followers(node)
+                .into_iter()
+                .flat_map(Postings::iter)
+        };
+        let accepts = (self.filter).map(|_| |node| passes(node) || followers(node).any(passes));
         let accepts = accepts
             .as_ref()
             .map(|accepts| accepts as &dyn Fn(u32) -> bool);
@@ -138,16 +147,26 @@ impl Probe<'_> {
                 accepts,
                 may_compare: &may_compare,
             };
-            let beam = graph.search(&walk, width);
+            let mut beam = graph.search(&walk, width);
+            let spread = beam.last()?.distance() - beam[0].distance();
+            let leaders = beam.len();
+            for position in 0..leaders {
+                for node in followers(beam[position].node()) {
+                    beam.extend(passes(node).then(|| walk.measure(node)));
+                    self.meter.spend(1).ok()?;
+                }
+            }
+            if beam.len() > leaders {
+                beam.retain(|near| passes(near.node()));
+                beam.sort_unstable();
+            }
             if beam.len() < count {
                 break;
             }
-            let (found, error) = self.rerank(&beam, count);
+            let (found, error) = self.rerank(&beam, count).ok()?;
             // The first pass uses quantized vectors. If their error is large compared with the spread of the distances, the search is
             // repeated with exact ones.
-            if is_exact
-                || 4.0 * error <= f64::from(beam[beam.len() - 1].distance() - beam[0].distance())
-            {
+            if is_exact || 4.0 * error <= f64::from(spread) {
                 return Some(found);
             }
         }
@@ -155,7 +174,7 @@ impl Probe<'_> {
     }
 
     /// Orders the nodes that may be among the `count` nearest by exact distance. Also returns the largest error of an estimate.
-    fn rerank(&self, beam: &[Near], count: usize) -> (Vec<Found>, f64) {
+    fn rerank(&self, beam: &[Near], count: usize) -> Result<(Vec<Found>, f64)> {
         let store = &self.vectors.store;
         let mut found = Vec::with_capacity(beam.len());
         let mut error = 0.0;
@@ -169,12 +188,13 @@ impl Probe<'_> {
             if let Some(next) = beam.get(position + 1) {
                 store.prefetch_blob(next.node());
             }
+            self.meter.spend(1)?;
             let distance = store.distance(self.target.view(), near.node());
             error = f64::max(error, (distance - f64::from(near.distance())).abs());
             found.push((distance, near.node()));
         }
-        keep_nearest(&mut found, count);
-        (found, error)
+        self.keep_nearest(&mut found, count)
+            .map(|()| (found, error))
     }
 
     /// Finds exactly the `count` nearest nodes within `limit`, and any that tie with them.
@@ -182,10 +202,11 @@ impl Probe<'_> {
         let store = &self.vectors.store;
         let mut nodes = Vec::new();
         if let Some(filter) = self.filter {
-            filter
-                .iter()
-                .for_each(|id| nodes.extend_from_slice(self.vectors.nodes_of(id)));
-            nodes.sort_unstable();
+            for id in filter {
+                self.meter.spend(1)?;
+                nodes.extend(self.vectors.nodes_of(id));
+            }
+            self.meter.sort(&mut nodes, &u32::cmp)?;
             nodes.dedup();
         } else {
             nodes.extend(0..store.len());
@@ -200,36 +221,40 @@ impl Probe<'_> {
             if let Some(distance) = store.distance_within(self.target.view(), *node, limit) {
                 found.push((distance, *node));
                 if found.len() / 2 >= kept {
-                    keep_nearest(&mut found, count);
+                    self.keep_nearest(&mut found, count)?;
                     (limit, kept) = (found[count - 1].0, found.len());
                 }
             }
         }
-        keep_nearest(&mut found, count);
+        self.keep_nearest(&mut found, count)?;
         Ok(found)
     }
 
-    /// The documents that have one of the vectors `nodes` and pass the filter, each with its least distance. `nodes` must be sorted by
-    /// distance.
-    fn documents(&self, nodes: &[Found]) -> Vec<Found> {
+    /// The documents that have one of the vectors `nodes` and pass the filter, each with its least distance.
+    fn documents(&self, nodes: &[Found]) -> Result<Vec<Found>> {
         let mut documents = Vec::with_capacity(nodes.len());
         for (distance, node) in nodes {
-            self.vectors.owners.at(*node).for_each(|id| {
+            let owners = self.vectors.owners.at(*node);
+            self.meter.allocate(owners.len() * size_of::<Found>())?;
+            owners.for_each(|id| {
                 if self.filter.is_none_or(|filter| filter.contains(id)) {
                     documents.push((*distance, id));
                 }
             });
         }
-        documents.sort_by_key(|(_, id)| *id);
+        (self.meter).sort(&mut documents, &|a, b| {
+            a.1.cmp(&b.1).then(a.0.total_cmp(&b.0))
+        })?;
         documents.dedup_by_key(|(_, id)| *id);
-        documents
+        Ok(documents)
     }
-}
 
-/// Sorts `found`, and keeps the `count` nearest and any that tie with them.
-fn keep_nearest(found: &mut Vec<Found>, count: usize) {
-    found.sort_unstable_by(|a, b| a.0.total_cmp(&b.0));
-    if let Some(&(limit, _)) = found.get(count - 1) {
-        found.retain(|(distance, _)| *distance <= limit);
+    /// Sorts `found`, and keeps the `count` nearest and any that tie with them.
+    fn keep_nearest(&self, found: &mut Vec<Found>, count: usize) -> Result<()> {
+        self.meter.sort(found, &|a, b| a.0.total_cmp(&b.0))?;
+        if let Some(&(limit, _)) = found.get(count - 1) {
+            found.retain(|(distance, _)| *distance <= limit);
+        }
+        Ok(())
     }
 }

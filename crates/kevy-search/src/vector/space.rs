@@ -241,6 +241,17 @@ impl Space {
         }
     }
 
+    /// The squared Euclidean distance, and the squared length of `a`. With [`Metric::Cosine`], both vectors count as of length 1.
+    pub(super) fn gap(&self, a: View<'_>, b: View<'_>) -> (f64, f64) {
+        if self.metric == Metric::Cosine {
+            return (2.0 * self.distance(a, b), 1.0);
+        }
+        (
+            self.sum(a.blob, b.blob, f32::l2sq),
+            Header::of(a.code).blob_square.into(),
+        )
+    }
+
     /// Computes a dot product or a squared distance in `f32`, by summing the SIMD routine `kernel` over blocks of both vectors.
     fn sum(&self, a: &[u8], b: &[u8], kernel: fn(&[f32], &[f32]) -> Option<f64>) -> f64 {
         let (mut left, mut right) = ([0.0; BLOCK], [0.0; BLOCK]);

@@ -47,7 +47,7 @@ pub(super) struct Walk<'a> {
 
 impl Walk<'_> {
     #[inline]
-    fn measure(&self, node: u32) -> Near {
+    pub(super) fn measure(&self, node: u32) -> Near {
         let distance = if self.is_exact {
             self.store.distance(self.target, node) as f32
         } else {

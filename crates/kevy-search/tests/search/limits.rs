@@ -1,8 +1,8 @@
 //! The limits of requests, and the accounting of memory.
 
-use crate::stores::{Fields, Stores, command, define, reply, words};
-use kevy_proto::resp::RespVersion;
-use kevy_search::{Content, Cursors, Index};
+use crate::stores::{Fields, Stores, define, words};
+use kevy_search::{Content, Index};
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 #[test]
 fn oversized_queries_are_refused() {
@@ -79,43 +79,85 @@ fn a_query_that_times_out_fails_instead_of_returning_partial_results() {
 }
 
 #[test]
-fn a_cursor_ends_when_it_is_exhausted_deleted_or_idle() {
+fn the_merge_notices_the_timeout_while_it_sorts() {
+    let mut stores = Stores::new(1, "SCHEMA n NUMERIC");
+    (0..40_000)
+        .for_each(|id| _ = stores.put(&id.to_string(), &format!("n {}", id * 7919 % 40_009), None));
+    let request = stores
+        .request("FT.SEARCH i * NOCONTENT SORTBY n LIMIT 0 40000")
+        .unwrap();
+    let env = kevy_search::Env {
+        now_ms: 0,
+        source: &stores,
+        is_late: &|| false,
+    };
+    let part = stores.indexes[0].search(&request, &kevy_search::Statistics::default(), &env);
+    let readings = AtomicUsize::new(0);
+    let merged = request.merge(vec![part.unwrap()], &|| readings.fetch_add(1, Relaxed) == 8);
+    assert_eq!(merged.unwrap_err(), kevy_search::TIMEOUT);
+}
+
+#[test]
+fn a_path_notices_the_timeout_within_one_document() {
+    let mut stores = Stores::new(1, "ON JSON SCHEMA $.n AS n NUMERIC");
+    stores.put("k", &format!(r#"{{"a":[{}0]}}"#, "0,".repeat(50_000)), None);
+    stores.is_late = true;
+    assert_eq!(
+        stores.run("FT.AGGREGATE i * LOAD 1 $.a[0]"),
+        "[1 [$.a[0] 0]]"
+    );
+    assert_eq!(
+        stores.run("FT.AGGREGATE i * LOAD 1 $..[?(@>0)]"),
+        "-Timeout limit was reached"
+    );
+}
+
+#[test]
+fn paths_that_repeat_their_matches_fail_for_that_key_without_taking_memory() {
+    let path = format!("${}", format!("[{}0]", "0,".repeat(69)).repeat(2));
+    for kind in ["NUMERIC", "TAG", "TEXT"] {
+        let mut stores = Stores::new(1, &format!("ON JSON SCHEMA $.a{} AS f {kind}", &path[1..]));
+        let item = if kind == "NUMERIC" { "1," } else { r#""x","# };
+        let text = format!(r#"{{"a":[[[{}null]]]}}"#, item.repeat(5000));
+        let allocated = allocation_counter::measure(|| _ = stores.put("k", &text, None));
+        assert!(allocated.bytes_max < 1 << 20, "{kind}: {allocated:?}");
+        assert_eq!(stores.run("FT.SEARCH i * NOCONTENT"), "[0]");
+    }
+}
+
+#[test]
+fn the_limit_on_the_paths_of_an_index_grows_with_the_document() {
+    let mut stores = Stores::new(1, "ON JSON SCHEMA $.a[*].n AS n NUMERIC");
+    stores.put(
+        "k",
+        &format!(r#"{{"a":[{}{{"n":2}}]}}"#, r#"{"n":1},"#.repeat(600_000)),
+        None,
+    );
+    assert_eq!(stores.run("FT.SEARCH i @n>1 NOCONTENT"), "[1 k]");
+}
+
+#[test]
+fn settings_limit_the_results_of_searches_and_aggregations() {
     let mut stores = Stores::new(2, "SCHEMA n NUMERIC");
-    (1..=4).for_each(|id| _ = stores.put(&id.to_string(), &format!("n {id}"), None));
-    let mut cursors = Cursors::default();
-    for id in 1..=1025 {
-        let answer = stores
-            .answer("FT.AGGREGATE i * LOAD 1 n WITHCURSOR COUNT 1 MAXIDLE 10")
-            .unwrap();
-        let expected = if id <= 1024 {
-            format!("[[4 [n 1]] {id}]")
-        } else {
-            "-Number of cursors exceeds maximum of 1024".into()
-        };
-        assert_eq!(
-            reply(RespVersion::V2, |out| cursors.open(answer, 0, out)),
-            expected
-        );
-    }
-    for (now_ms, line, expected) in [
-        (0, "DEL i 2", "OK"),
-        (0, "READ i 2", "-Cursor not found"),
-        (10, "READ i 1 COUNT 2", "[[4 [n 2] [n 3]] 1]"),
-        (11, "READ i 3", "-Cursor not found"),
-        (20, "READ i 1", "[[4 [n 4]] 0]"),
-        (20, "DEL i 1", "-Cursor does not exist"),
+    (0..6).for_each(|id| _ = stores.put(&format!("k{id}"), &format!("n {id}"), None));
+    (stores.defaults.most_results, stores.defaults.most_rows) = (3, 2);
+    for (line, expected) in [
+        ("FT.SEARCH i * NOCONTENT", "[6 k0 k1 k2]"),
+        ("FT.SEARCH i * NOCONTENT LIMIT 2 3", "[6 k2]"),
+        ("FT.SEARCH i * LIMIT 0 4", "-LIMIT exceeds maximum of 3"),
+        ("FT.SEARCH i * LIMIT 4 1", "-OFFSET exceeds maximum of 3"),
+        ("FT.AGGREGATE i * LOAD 1 n", "[6 [n 0] [n 1]]"),
+        ("FT.AGGREGATE i * GROUPBY 1 @n", "[6 [n 0] [n 1]]"),
+        ("FT.AGGREGATE i * SORTBY 2 @n DESC MAX 5", "[6 [n 5] [n 4]]"),
+        ("FT.AGGREGATE i * LIMIT 0 3", "-LIMIT exceeds maximum of 2"),
     ] {
-        let request = command(&format!("FT.CURSOR {line}"));
-        assert_eq!(
-            reply(RespVersion::V2, |out| cursors.command(
-                request.args(),
-                now_ms,
-                out
-            )),
-            expected
-        );
+        assert_eq!(stores.run(line), expected, "{line}");
     }
-    assert_eq!(cursors.heap_bytes(), 0);
+    assert!(
+        stores
+            .page("FT.AGGREGATE i * LOAD 1 n WITHCURSOR")
+            .contains("[n 5]")
+    );
 }
 
 #[test]
@@ -123,6 +165,7 @@ fn estimated_memory_is_within_20_percent_of_allocated_and_is_released_with_the_k
     let graph = "v VECTOR HNSW 8 TYPE FLOAT32 DIM 3 DISTANCE_METRIC L2 EF_CONSTRUCTION 16";
     for field in [
         "t TEXT NOSTEM",
+        "t TEXT NOSTEM SORTABLE WITHSUFFIXTRIE",
         "t TAG",
         "n NUMERIC",
         "other GEO INDEXMISSING",

@@ -5,16 +5,14 @@
 
 use crate::stores::{Stores, command, define, reply};
 use kevy_proto::resp::RespVersion;
-use kevy_search::Definition;
 
 fn perform(stores: &mut Stores, request: &str) -> String {
-    let definition = stores.indexes[0].definition();
     let changed = match request.split_once(' ').expect("a verb") {
         ("CREATE", options) => {
-            define(options).inspect(|_| *stores = Stores::new(stores.indexes.len(), options))
+            define(options).map(|_| *stores = Stores::new(stores.indexes.len(), options))
         }
-        ("FT.ALTER", _) => definition.altered(command(request).args()),
-        ("FT.SYNUPDATE", _) => definition.with_synonyms(command(request).args()),
+        ("FT.ALTER", _) => stores.alter(request).map(|()| stores.build()),
+        ("FT.SYNUPDATE", _) => stores.synonyms.update(command(request).args()),
         ("PUT", rest) => {
             let (key, value) = rest.split_once(' ').expect("a key");
             stores.put(key, value, None);
@@ -30,18 +28,7 @@ fn perform(stores: &mut Stores, request: &str) -> String {
         }
         _ => return stores.run(request),
     };
-    match changed {
-        Ok(changed) => {
-            let parsed =
-                Definition::parse(changed.to_command().args()).expect("a definition can be stored");
-            stores
-                .indexes
-                .iter_mut()
-                .for_each(|index| index.redefine(parsed.clone().into()));
-            String::new()
-        }
-        Err(error) => format!("-{error}"),
-    }
+    changed.map_or_else(|error| format!("-{error}"), |()| String::new())
 }
 
 #[test]

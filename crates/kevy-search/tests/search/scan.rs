@@ -118,7 +118,15 @@ fn random_leaf(dice: &mut Dice, is_negated: bool) -> Query {
     let ((word, stem), (next, _)) = (dice.word(), dice.word());
     let (tag, low, high) = (dice.below(5), dice.signed(20) - 5, dice.signed(20) + 5);
     let (place @ [x, y], radius) = ([dice.signed(180), dice.signed(90)], 1 + dice.below(6000));
-    match dice.below(11) {
+    match dice.below(12) {
+        11 => (
+            format!("%{word}%"),
+            Box::new(move |doc| {
+                doc.words
+                    .iter()
+                    .any(|other| strsim::levenshtein(other.0, word) <= 1)
+            }),
+        ),
         0 if is_negated => (
             word.into(),
             Box::new(move |doc| doc.words.contains(&(word, stem))),
@@ -225,24 +233,16 @@ fn check_query(hosts: &[Stores; 2], live: &[(&String, &Document)], dice: &mut Di
         "{query}: {ranked}"
     );
 
-    let mut groups = BTreeMap::<_, usize>::new();
-    found
-        .iter()
-        .filter_map(|(_, doc)| doc.number)
-        .for_each(|number| *groups.entry(number % 3).or_default() += 1);
-    expect(
-        format!(
-            "FT.AGGREGATE i '{query}' FILTER exists(@n) APPLY @n%3 AS r GROUPBY 1 @r REDUCE COUNT 0 AS c"
-        ),
-        list(
-            groups.len(),
-            groups
-                .iter()
-                .map(|(rest, count)| format!("[r {rest} c {count}]")),
-        ),
-    );
+    check_facets(hosts, &query, &found);
 
     found.sort_by_key(|(key, doc)| (doc.number.is_none(), doc.number, *key));
+    expect(
+        format!("FT.AGGREGATE i '{query}' SORTBY 1 @n {limit} APPLY @__key AS n"),
+        list(
+            total,
+            page(&found).map(|key| format!("[n {key} __key {key}]")),
+        ),
+    );
     expect(
         format!("FT.SEARCH i '{query}' NOCONTENT SORTBY n {limit}"),
         list(total, page(&found)),
@@ -261,6 +261,62 @@ fn check_query(hosts: &[Stores; 2], live: &[(&String, &Document)], dice: &mut Di
             "FT.SEARCH i '({query})=>[KNN {neighbours} @v $v AS d]' NOCONTENT SORTBY d {limit}"
         ),
         list(found.len(), page(&found)),
+    );
+}
+
+fn check_facets(hosts: &[Stores; 2], query: &str, found: &[(&String, &Document)]) {
+    let expect = |line: String, expected: String| assert_eq!(run(hosts, &line), expected, "{line}");
+    let mut groups = BTreeMap::<_, usize>::new();
+    found
+        .iter()
+        .filter_map(|(_, doc)| doc.number)
+        .for_each(|number| *groups.entry(number % 3).or_default() += 1);
+    expect(
+        format!(
+            "FT.AGGREGATE i '{query}' FILTER exists(@n) APPLY @n%3 AS r GROUPBY 1 @r REDUCE COUNT 0 AS c"
+        ),
+        list(
+            groups.len(),
+            groups
+                .iter()
+                .map(|(rest, count)| format!("[r {rest} c {count}]")),
+        ),
+    );
+
+    let mut groups = BTreeMap::<_, Vec<_>>::new();
+    for (key, doc) in found {
+        let [a, b] = doc.tags;
+        groups
+            .entry(format!("T{a}, t{b}"))
+            .or_default()
+            .push((*key, doc.number));
+    }
+    let rows = groups.iter().map(|(tags, members)| {
+        let mut numbers: Vec<_> = members.iter().filter_map(|(_, number)| *number).collect();
+        numbers.sort_unstable();
+        let median = numbers
+            .get(numbers.len().div_ceil(2).saturating_sub(1))
+            .unwrap_or(&0);
+        let (sum, first, most) = (
+            numbers.iter().sum::<i32>(),
+            members[0].0,
+            numbers.last().unwrap_or(&0),
+        );
+        let start = format!("[tags {tags} sum {sum} first {first} most {most} median {median}");
+        numbers.dedup();
+        format!("{start} distinct {}]", numbers.len())
+    });
+    let line = format!(
+        "FT.AGGREGATE i '{query}' GROUPBY 1 @tags REDUCE SUM 1 @n AS sum REDUCE FIRST_VALUE 1 @__key AS first \
+         REDUCE MAX 1 @n AS most REDUCE QUANTILE 2 @n 0.5 AS median REDUCE COUNT_DISTINCT 1 @n AS distinct"
+    );
+    assert_eq!(run(hosts, &line), list(groups.len(), rows), "{line}");
+    // These have no simple model, but must not depend on the number of shards.
+    run(
+        hosts,
+        &format!(
+            "FT.AGGREGATE i '{query}' APPLY @n/7 AS x GROUPBY 0 REDUCE STDDEV 1 @x REDUCE AVG 1 @x REDUCE RANDOM_SAMPLE 2 @x 3"
+        ),
     );
 }
 
@@ -308,7 +364,8 @@ fn queries_equal_a_scan_on_one_and_on_four_shards() {
             for _ in 0..8 {
                 let key = format!("k{}", dice.below(4 << seed));
                 if dice.below(4) == 0 {
-                    hosts.iter_mut().for_each(|host| host.remove(&key));
+                    hosts[0].remove(&key);
+                    hosts[1].retire(&key);
                     documents.remove(&key);
                 } else {
                     let document = Document::random(&mut dice, now_ms);
@@ -318,7 +375,16 @@ fn queries_equal_a_scan_on_one_and_on_four_shards() {
                     documents.insert(key, document);
                 }
             }
-            hosts.iter_mut().for_each(|host| host.now_ms = now_ms);
+            for host in &mut hosts {
+                host.now_ms = now_ms;
+                match now_ms % 40 {
+                    10 => host
+                        .alter(&format!("FT.ALTER i SCHEMA ADD none{now_ms} TEXT"))
+                        .unwrap(),
+                    20 => host.build(),
+                    _ => {}
+                }
+            }
             let live: Vec<_> = documents
                 .iter()
                 .filter(|(_, doc)| doc.deadline_ms.is_none_or(|deadline| deadline >= now_ms))

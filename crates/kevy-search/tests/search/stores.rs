@@ -4,9 +4,11 @@ use bytes::BytesMut;
 use kevy_json::{Document, Strictness};
 use kevy_proto::resp::{Encoder, ErrorReply, RequestBuffer, RespVersion};
 use kevy_search::{
-    Answer, Content, Defaults, Definition, Env, Hash, Index, Request, Source, Statistics,
+    Answer, Content, Cursors, Defaults, Definition, Env, Hash, Index, Pool, Request, Source,
+    Statistics, Synonyms,
 };
 use std::borrow::Cow;
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -43,12 +45,19 @@ pub(crate) struct Stores {
     pub(crate) indexes: Vec<Index>,
     pub(crate) now_ms: u64,
     pub(crate) is_late: bool,
-    keys: BTreeMap<Vec<u8>, Stored>,
+    pub(crate) synonyms: Synonyms,
+    pub(crate) defaults: Defaults,
+    pub(crate) pool: Arc<Pool>,
+    pub(crate) cursors: Cursors,
+    /// How many documents the queries have read.
+    pub(crate) reads: Cell<usize>,
+    keys: BTreeMap<Vec<u8>, (Stored, Option<u64>)>,
 }
 
 impl Source for Stores {
     fn read(&self, key: &[u8], visit: &mut dyn FnMut(Content<'_>)) {
-        visit(self.keys[key].content());
+        self.reads.set(self.reads.get() + 1);
+        visit(self.keys[key].0.content());
     }
 }
 
@@ -60,6 +69,14 @@ impl Stores {
             indexes,
             now_ms: 0,
             is_late: false,
+            synonyms: Synonyms::default(),
+            defaults: Defaults {
+                dialect: 2,
+                ..Defaults::default()
+            },
+            pool: Arc::default(),
+            cursors: Cursors::default(),
+            reads: Cell::new(0),
             keys: BTreeMap::new(),
         }
     }
@@ -83,7 +100,7 @@ impl Stores {
         let work = self
             .index_of(key)
             .put(key.as_bytes(), stored.content(), deadline_ms);
-        self.keys.insert(key.into(), stored);
+        self.keys.insert(key.into(), (stored, deadline_ms));
         work
     }
 
@@ -92,16 +109,65 @@ impl Stores {
         self.keys.remove(key.as_bytes());
     }
 
+    /// Removes a key as the server does where that would take long.
+    pub(crate) fn retire(&mut self, key: &str) {
+        self.index_of(key).retire(key.as_bytes());
+        self.keys.remove(key.as_bytes());
+    }
+
+    /// Runs `FT.ALTER`. The new fields are not ready until [`Stores::build`].
+    pub(crate) fn alter(&mut self, line: &str) -> Result<(), ErrorReply> {
+        let altered = Arc::new(self.indexes[0].definition().altered(command(line).args())?);
+        self.indexes
+            .iter_mut()
+            .for_each(|index| index.redefine(altered.clone()));
+        Ok(())
+    }
+
+    pub(crate) fn build(&mut self) {
+        for (key, (stored, deadline_ms)) in std::mem::take(&mut self.keys) {
+            let index = self.index_of(str::from_utf8(&key).expect("a text"));
+            index.put(&key, stored.content(), deadline_ms);
+            self.keys.insert(key, (stored, deadline_ms));
+        }
+        if let Some(completed) = self.indexes[0].definition().completed().map(Arc::new) {
+            self.indexes
+                .iter_mut()
+                .for_each(|index| index.redefine(completed.clone()));
+        }
+    }
+
+    /// Runs an aggregation with `WITHCURSOR`, or `FT.CURSOR`.
+    pub(crate) fn page(&mut self, line: &str) -> String {
+        reply(RespVersion::V2, |out| {
+            if line.starts_with("FT.AGGREGATE") {
+                let answer = self.answer(line)?;
+                return self.cursors.open(answer, self.now_ms, out);
+            }
+            let Some(mut cursor) = self
+                .cursors
+                .command(command(line).args(), self.now_ms, out)?
+            else {
+                return Ok(());
+            };
+            let lookup: &mut kevy_search::Lookup<'_> = &mut |key, visit| {
+                if let Some((stored, _)) = self.keys.get(key) {
+                    visit(stored.content());
+                }
+            };
+            cursor.load(lookup, &|| self.is_late)?;
+            self.cursors.write_batch(cursor, out);
+            Ok(())
+        })
+    }
+
+    pub(crate) fn request(&self, line: &str) -> Result<Request, ErrorReply> {
+        let index = (self.indexes[0].definition(), &self.synonyms);
+        Request::parse(index, command(line).args(), &self.defaults, &self.pool)
+    }
+
     pub(crate) fn answer(&self, line: &str) -> Result<Answer, ErrorReply> {
-        let defaults = Defaults {
-            dialect: 2,
-            ..Defaults::default()
-        };
-        let request = Request::parse(
-            self.indexes[0].definition(),
-            command(line).args(),
-            &defaults,
-        )?;
+        let request = self.request(line)?;
         let env = Env {
             now_ms: self.now_ms,
             source: self,
@@ -118,7 +184,7 @@ impl Stores {
             .collect::<Result<_, _>>()?;
         // `Request::trim` must not change the answer, so about half of the requests run without it.
         if line.len().is_multiple_of(2) {
-            request.trim(&mut parts);
+            request.trim(&mut parts, env.is_late)?;
         }
         for (index, part) in self.indexes.iter().zip(&mut parts) {
             index.load(&request, part, &env)?;
@@ -135,6 +201,7 @@ impl Stores {
 
 pub(crate) fn define(options: &str) -> Result<Definition, ErrorReply> {
     Definition::parse(command(&format!("FT.CREATE i {options}")).args())
+        .map(|(definition, _)| definition)
 }
 
 /// Splits a line like a shell. `f32:1,2` stands for a vector, and `bytes:1,2` for those bytes.

@@ -181,6 +181,101 @@ fn duplicate_vectors_are_found_and_do_not_lower_the_recall_of_others() {
     );
 }
 
+/// Counts the vectors that a search for themselves misses, beside five clusters of copies that differ by `noise`.
+fn missed_beside_copies(noise: f32) -> usize {
+    const WIDE: usize = 32;
+    let options = format!(
+        "SCHEMA n NUMERIC v VECTOR HNSW 10 TYPE FLOAT32 DIM {WIDE} DISTANCE_METRIC COSINE M 8 EF_CONSTRUCTION 40"
+    );
+    let mut stores = Stores::new(1, &options);
+    let random = |seed| {
+        let mut rng = Rng::from_seed(seed);
+        [(); WIDE].map(|()| rng.unit_f64() as f32 - 0.5)
+    };
+    let is_copy = |id: &u64| id.is_multiple_of(3);
+    let blob = |id: u64| {
+        let (own, original) = (random(id), random(!(id % 5)));
+        let element = |at: usize| {
+            if is_copy(&id) {
+                original[at] + noise * own[at]
+            } else {
+                own[at]
+            }
+        };
+        format!(
+            "f32:{}",
+            (0..WIDE)
+                .map(|at| element(at).to_string())
+                .collect::<Vec<_>>()
+                .join(",")
+        )
+    };
+    (0..COUNT)
+        .for_each(|id| _ = stores.put(&format!("k{id}"), &format!("n {id} v {}", blob(id)), None));
+    // The oldest copies lead their clusters.
+    (0..300).for_each(|id| stores.remove(&format!("k{id}")));
+    let nearest = |filter: &str, count: usize, id| {
+        let knn = format!("{filter}=>[KNN {count} @v $v HYBRID_POLICY BATCHES EF_RUNTIME 20]");
+        stores.run(&format!(
+            "FT.SEARCH i '{knn}' NOCONTENT LIMIT 0 {count} PARAMS 2 v {}",
+            blob(id)
+        ))
+    };
+    let keys = |reply: String| {
+        reply
+            .split([' ', ']'])
+            .filter_map(|key| key.strip_prefix('k')?.parse().ok())
+            .collect::<Vec<u64>>()
+    };
+    for (filter, least) in [("*", 300), ("@n>=1500", 1500)] {
+        let mut found = keys(nearest(filter, (COUNT as usize - least) / 15, 0));
+        found.sort_unstable();
+        assert!(
+            found.into_iter().eq((least as u64..COUNT).step_by(15)),
+            "{noise} {filter}"
+        );
+    }
+    (300..COUNT)
+        .filter(|id| !is_copy(id) && !keys(nearest("*", 1, *id)).contains(id))
+        .count()
+}
+
+#[test]
+fn near_duplicates_and_tight_clusters_are_found_and_do_not_hide_other_vectors() {
+    let beside_equal = missed_beside_copies(0.0);
+    for noise in [1e-6, 0.05] {
+        let missed = missed_beside_copies(noise);
+        assert!(
+            missed <= beside_equal + 18,
+            "{noise}: {missed} {beside_equal}"
+        );
+    }
+}
+
+#[test]
+fn a_document_with_many_vectors_leaves_the_others_intact_when_it_is_removed() {
+    let mut stores = Stores::new(
+        1,
+        "ON JSON SCHEMA $.v[*] AS v VECTOR FLAT 6 TYPE FLOAT32 DIM 2 DISTANCE_METRIC L2",
+    );
+    for doc in 0..3 {
+        let vectors: Vec<_> = (0..20_000)
+            .map(|at| format!("[{at},{}]", doc * (at % 2)))
+            .collect();
+        stores.put(
+            &format!("k{doc}"),
+            &format!(r#"{{"v":[{}]}}"#, vectors.join(",")),
+            None,
+        );
+    }
+    stores.remove("k0");
+    for (target, expected) in [("8,0", "[2 k1 k2]"), ("9,0", "[0]"), ("19999,2", "[1 k2]")] {
+        let line =
+            format!("FT.SEARCH i '@v:[VECTOR_RANGE 0 $v]' NOCONTENT PARAMS 2 v f32:{target}");
+        assert_eq!(stores.run(&line), expected);
+    }
+}
+
 /// Saves a graph in small pieces, and calls `between` after each.
 fn save(collection: &mut Collection, mut between: impl FnMut(&mut Collection)) -> Vec<Vec<u8>> {
     let (mut cursor, mut piece, mut pieces) = (GraphCursor::default(), Vec::new(), Vec::new());

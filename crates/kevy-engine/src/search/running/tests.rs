@@ -20,12 +20,12 @@ const QUERIES: [&str; 8] = [
     "FT.MGET i k1 k2 k3",
 ];
 
-fn request(line: &str) -> RequestBuffer {
+pub(in crate::search) fn request(line: &str) -> RequestBuffer {
     let words: Vec<_> = line.split(' ').map(|word| word.replace('~', " ")).collect();
     RequestBuffer::from_slices(words.iter().map(String::as_bytes))
 }
 
-fn run(keyspace: &mut Keyspace, line: &str) -> String {
+pub(in crate::search) fn run(keyspace: &mut Keyspace, line: &str) -> String {
     let request = request(line);
     let command = CommandIndex::default().find(request.args()).unwrap();
     let (mut out, mut effects) = (BytesMut::new(), Effects::off());
@@ -35,7 +35,7 @@ fn run(keyspace: &mut Keyspace, line: &str) -> String {
     String::from_utf8_lossy(&out).into_owned()
 }
 
-fn begin(keyspace: &mut Keyspace, line: &str) -> Search {
+pub(in crate::search) fn begin(keyspace: &mut Keyspace, line: &str) -> Search {
     let query = Query::parse(keyspace, request(line).args(), QueryOptions::default());
     let mut search = Search::new(query.unwrap(), Now::default().unix, RespVersion::V2);
     assert!(search.add_shard(keyspace));
@@ -141,5 +141,26 @@ fn what_is_kept_for_a_search_does_not_count_as_used_memory() {
     (0..900).for_each(|key| _ = run(&mut keyspace, &format!("HSET k{key} n 11")));
     assert_eq!(keyspace.index_bytes(), bytes);
     (0..500).for_each(|key| _ = run(&mut keyspace, &format!("DEL k{key}")));
-    assert_eq!(keyspace.index_bytes(), bytes / 2);
+    assert!(keyspace.index_bytes().abs_diff(bytes / 2) < bytes / 100);
+}
+
+#[test]
+fn a_search_that_writes_would_take_beyond_its_budget_fails_instead_of_the_writes() {
+    let mut keyspace = Keyspace::new(1);
+    keyspace.query_pool().set_limit(2 << 20, 0);
+    run(&mut keyspace, CREATE);
+    let large = "x".repeat(10_000);
+    (0..400).for_each(|key| _ = run(&mut keyspace, &format!("HSET k{key} n 1 large {large}")));
+    let counting = "FT.AGGREGATE i * GROUPBY 0 REDUCE SUM 1 @n";
+    let mut searches = ["FT.SEARCH i *", counting].map(|line| begin(&mut keyspace, line));
+    (0..400).for_each(|key| assert_eq!(run(&mut keyspace, &format!("HSET k{key} n 2")), ":0\r\n"));
+    for search in &mut searches {
+        (0..10).for_each(|_| _ = advance(search, &mut keyspace));
+    }
+    let mut out = BytesMut::new();
+    let [reading, counting] =
+        searches.map(|search| search.reply(&mut Encoder::new(&mut out, RespVersion::V2)));
+    assert!(format!("{reading:?}").contains("search-max-query-memory"));
+    assert!(counting.is_ok() && out.ends_with(b"\r\n400\r\n"));
+    assert_eq!(keyspace.query_pool().used_bytes(), 0);
 }

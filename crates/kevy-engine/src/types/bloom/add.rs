@@ -112,18 +112,23 @@ impl Parameters {
         }
     }
 
-    fn create(self, sizing: Sizing) -> Result<Filter, ErrorReply> {
+    fn create(self, sizing: Sizing, limit_bytes: u64) -> Result<Filter, ErrorReply> {
         if sizing == Sizing::Padded && self.error_rate < super::padding::LOWEST_RATE {
             return Err(ErrorReply::text(
                 "ERR could not create filter: the error rate must be at least 1e-10",
             ));
         }
-        Filter::new(self.capacity, self.error_rate, self.growth, sizing).map_err(|refusal| {
-            match refusal {
-                Refusal::TooLarge => error_of(refusal),
-                Refusal::NotScaling | Refusal::NoPrecision => {
-                    ErrorReply::text("ERR could not create filter")
-                }
+        Filter::new(
+            self.capacity,
+            self.error_rate,
+            self.growth,
+            sizing,
+            limit_bytes,
+        )
+        .map_err(|refusal| match refusal {
+            Refusal::TooLarge | Refusal::NeverFits => error_of(refusal),
+            Refusal::NotScaling | Refusal::NoPrecision => {
+                ErrorReply::text("ERR could not create filter")
             }
         })
     }
@@ -184,6 +189,7 @@ fn error_of(refusal: Refusal) -> ErrorReply {
         Refusal::NotScaling => "ERR non scaling filter is full",
         Refusal::NoPrecision => "ERR problem inserting into filter",
         Refusal::TooLarge => "ERR the filter would exceed the limit of 4 GiB",
+        Refusal::NeverFits => "OOM the filter would be larger than 'maxmemory'",
     })
 }
 
@@ -192,12 +198,12 @@ fn reserve(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
         args.at(1),
         parameters_of_reserve(args, Parameters::configured(cx).growth)?,
     );
-    let sizing = sizing(cx, args);
+    let (sizing, limit_bytes) = (sizing(cx, args), limit_bytes(cx));
     let mut access = cx.keyspace.lookup_for_write(key, cx.now, cx.effects);
     if access.module_value::<Filter>()?.is_some() {
         return Err(ErrorReply::text("ERR item exists"));
     }
-    let filter = parameters.create(sizing)?;
+    let filter = parameters.create(sizing, limit_bytes)?;
     parameters.emit(key, &[], filter.is_padded_after(0), cx.effects);
     access.set_module_value(filter);
     access.note_event(EventClasses::MODULE, "bf.reserve");
@@ -337,21 +343,21 @@ fn add_items(
     creation: Option<Parameters>,
     mut report: impl FnMut(Result<bool, Refusal>),
 ) -> Result<(), ErrorReply> {
-    let (key, sizing) = (args.at(1), sizing(cx, args));
+    let (key, sizing, limit_bytes) = (args.at(1), sizing(cx, args), limit_bytes(cx));
     let mut access = cx.keyspace.lookup_for_write(key, cx.now, cx.effects);
     let creation = creation.filter(|_| !access.exists());
     if let Some(parameters) = creation {
-        access.set_module_value(parameters.create(sizing)?);
+        access.set_module_value(parameters.create(sizing, limit_bytes)?);
     }
     let (mut new, mut is_too_large, mut is_full) = (Vec::new(), false, false);
     let add = |filter: &mut Filter| {
         let old_layers = creation.map_or(filter.layers().len(), |_| 0);
         for item in items.iter() {
-            let added = filter.add(item, sizing);
+            let added = filter.add(item, sizing, limit_bytes);
             report(added);
             match added {
                 Ok(true) => new.push(item),
-                Ok(false) | Err(Refusal::NoPrecision) => {}
+                Ok(false) | Err(Refusal::NoPrecision | Refusal::NeverFits) => {}
                 Err(Refusal::TooLarge) => is_too_large = true,
                 Err(Refusal::NotScaling) => {
                     is_full = true;
@@ -407,6 +413,11 @@ pub(super) fn is_marked_as_padded(effect: Args<'_>) -> bool {
     first_option == Some(b"PADDED")
 }
 
+/// The largest filter that a client may make. A larger one would evict all other keys, and still not fit.
+fn limit_bytes(cx: &Context<'_>) -> u64 {
+    cx.keyspace.memory_limit_bytes() as u64
+}
+
 fn is_replayed(cx: &Context<'_>) -> bool {
     cx.keyspace.expiry_mode() == ExpiryMode::Ignore
 }
@@ -415,11 +426,17 @@ fn load_chunk(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
     let (key, chunk) = (args.at(1), args.at(3));
     let iterator =
         parse_i64(args.at(2)).ok_or(ErrorReply::text("ERR Second argument must be numeric"))?;
+    let limit_bytes = limit_bytes(cx);
     let mut access = cx.keyspace.lookup_for_write(key, cx.now, cx.effects);
     match access.edit_module_value(|filter| write_chunk(filter, iterator, chunk))? {
         Some(written) => written?,
         None if iterator == 1 => {
-            access.set_module_value(encoding::read_header(chunk).ok_or(BAD_DATA)?);
+            // The pages of a new filter are not allocated yet.
+            let filter = encoding::read_header(chunk).ok_or(BAD_DATA)?;
+            if filter.bytes() > limit_bytes {
+                return Err(error_of(Refusal::NeverFits));
+            }
+            access.set_module_value(filter);
         }
         None => return Err(NOT_FOUND),
     }

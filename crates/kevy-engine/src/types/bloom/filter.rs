@@ -42,6 +42,8 @@ pub(super) enum Refusal {
     NoPrecision,
     /// The filter would exceed [`MOST_BYTES`].
     TooLarge,
+    /// The filter would exceed the caller's limit, which is `maxmemory`.
+    NeverFits,
 }
 
 #[derive(Clone, Debug)]
@@ -57,6 +59,7 @@ impl Filter {
         error_rate: f64,
         growth: Growth,
         sizing: Sizing,
+        limit_bytes: u64,
     ) -> Result<Self, Refusal> {
         let mut filter = Self {
             layers: Box::default(),
@@ -70,6 +73,7 @@ impl Filter {
                 error_rate
             },
             sizing,
+            limit_bytes,
         )?;
         Ok(filter)
     }
@@ -99,7 +103,12 @@ impl Filter {
     }
 
     /// Adds an item, and returns whether it is new. Otherwise the filter does not change.
-    pub(super) fn add(&mut self, item: &[u8], sizing: Sizing) -> Result<bool, Refusal> {
+    pub(super) fn add(
+        &mut self,
+        item: &[u8],
+        sizing: Sizing,
+        limit_bytes: u64,
+    ) -> Result<bool, Refusal> {
         let hash = ItemHash::of(item);
         if self.contains_hash(hash) {
             return Ok(false);
@@ -110,7 +119,7 @@ impl Filter {
             }
             let shape = self.last_layer().shape();
             let capacity = shape.capacity.saturating_mul(self.growth.expansion.into());
-            self.push_layer(capacity, shape.error_rate / 2.0, sizing)?;
+            self.push_layer(capacity, shape.error_rate / 2.0, sizing, limit_bytes)?;
         }
         self.last_layer().add(hash);
         Ok(true)
@@ -195,6 +204,7 @@ impl Filter {
         capacity: u64,
         error_rate: f64,
         sizing: Sizing,
+        limit_bytes: u64,
     ) -> Result<(), Refusal> {
         let most_layers = match sizing {
             Sizing::AsRedis => MOST_LAYERS,
@@ -209,6 +219,8 @@ impl Filter {
         }
         if self.bytes() + shape.bytes() > MOST_BYTES {
             return Err(Refusal::TooLarge);
+        } else if self.bytes() + shape.bytes() > limit_bytes {
+            return Err(Refusal::NeverFits);
         }
         let older = core::mem::take(&mut self.layers).into_iter();
         self.layers = older.chain([Layer::new(shape, 0)]).collect();

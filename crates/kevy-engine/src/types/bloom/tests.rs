@@ -11,7 +11,7 @@ fn filter(capacity: u64, error_rate: f64, expansion: u32) -> Filter {
         is_scaling: expansion > 0,
         expansion,
     };
-    Filter::new(capacity, error_rate, growth, Padded).unwrap()
+    Filter::new(capacity, error_rate, growth, Padded, u64::MAX).unwrap()
 }
 
 #[test]
@@ -22,7 +22,7 @@ fn no_item_is_lost_and_false_positives_stay_within_the_requested_rate() {
         for (capacity, expansion) in [(ITEMS, 0), (ITEMS, 2), (2000, 2), (10_000, 1)] {
             let mut filter = filter(capacity, rate, expansion);
             let items = || (0..ITEMS).map(|number| format!("item:{number}"));
-            items().for_each(|item| _ = filter.add(item.as_bytes(), Padded).unwrap());
+            items().for_each(|item| _ = filter.add(item.as_bytes(), Padded, u64::MAX).unwrap());
             assert!(items().all(|item| filter.contains(item.as_bytes())));
             let found = (0..QUERIES)
                 .filter(|other| filter.contains(&other.to_le_bytes()))
@@ -55,7 +55,7 @@ fn small_and_scaled_filters_meet_their_false_positive_rate_on_average() {
         for _ in 0..FILTERS {
             let mut filter = filter(capacity, rate, expansion);
             let mut item = || rng.next_u64().to_le_bytes();
-            (0..items).for_each(|_| _ = filter.add(&item(), Padded).unwrap());
+            (0..items).for_each(|_| _ = filter.add(&item(), Padded, u64::MAX).unwrap());
             found += (0..(10.0 / rate) as u32)
                 .filter(|_| filter.contains(&item()))
                 .count();
@@ -79,7 +79,7 @@ fn only_small_sub_filters_get_more_bits_than_in_redis() {
     ]
     .map(|(capacity, rate)| {
         let mut filter = filter(capacity, rate, 2);
-        (0..capacity * 8).for_each(|item| _ = filter.add(&item.to_le_bytes(), Padded));
+        (0..capacity * 8).for_each(|item| _ = filter.add(&item.to_le_bytes(), Padded, u64::MAX));
         filter
             .layers()
             .iter()
@@ -106,10 +106,13 @@ fn a_filter_that_cannot_grow_stays_unchanged() {
         (1e-323, 2, Refusal::NoPrecision),
     ] {
         let mut filter = filter(1, rate, expansion);
-        assert_eq!(filter.add(b"a", Padded), Ok(true));
+        assert_eq!(filter.add(b"a", Padded, u64::MAX), Ok(true));
         let before = header(&filter);
         assert_eq!(
-            (filter.add(b"b", Padded), filter.add(b"a", Padded)),
+            (
+                filter.add(b"b", Padded, u64::MAX),
+                filter.add(b"a", Padded, u64::MAX)
+            ),
             (Err(refusal), Ok(false))
         );
         assert_eq!((header(&filter), filter.contains(b"b")), (before, false));
@@ -119,7 +122,8 @@ fn a_filter_that_cannot_grow_stays_unchanged() {
 #[test]
 fn a_filter_stops_at_the_most_layers_that_redis_can_load() {
     let mut filter = filter(1, 0.5, 1);
-    let refusal = (0..5000_u32).find_map(|item| filter.add(&item.to_le_bytes(), Padded).err());
+    let refusal =
+        (0..5000_u32).find_map(|item| filter.add(&item.to_le_bytes(), Padded, u64::MAX).err());
     assert_eq!(
         (refusal, filter.layers().len()),
         (Some(Refusal::NoPrecision), 999)
@@ -129,7 +133,7 @@ fn a_filter_stops_at_the_most_layers_that_redis_can_load() {
 #[test]
 fn a_damaged_header_is_refused_or_gives_a_working_filter() {
     let mut original = filter(1, 0.01, 2);
-    (0..3).for_each(|item| _ = original.add(&[item], Padded));
+    (0..3).for_each(|item| _ = original.add(&[item], Padded, u64::MAX));
     let whole = header(&original);
     assert!((0..whole.len()).all(|length| read_header(&whole[..length]).is_none()));
     for bit in 0..whole.len() * 8 {
@@ -137,7 +141,10 @@ fn a_damaged_header_is_refused_or_gives_a_working_filter() {
         damaged[bit / 8] ^= 1 << (bit % 8);
         if let Some(mut filter) = read_header(&damaged) {
             assert_eq!(header(&filter), damaged);
-            assert_eq!(filter.add(b"new", Padded).is_ok(), filter.contains(b"new"));
+            assert_eq!(
+                filter.add(b"new", Padded, u64::MAX).is_ok(),
+                filter.contains(b"new")
+            );
             assert!(read_header(&header(&filter)).is_some());
         }
     }

@@ -132,8 +132,7 @@ fn reply_text(reply: &mut Encoder<'_>, text: Vec<u8>) {
     }
 }
 
-/// Selects the matches of `path`, or only the first, and charges their size to the command's limit on reply size in
-/// `budget`.
+/// Selects the matches of `path`, or only the first, and charges `budget` with their size, which the reply will take.
 fn select<'v>(
     document: &'v Document,
     path: &[u8],
@@ -144,7 +143,7 @@ fn select<'v>(
     if only_first {
         values.truncate(1);
     }
-    budget.spend_reply(values.iter().map(|value| value.memory_bytes()).sum())?;
+    budget.allocate(values.iter().map(|value| value.memory_bytes()).sum())?;
     Ok(values)
 }
 
@@ -183,7 +182,8 @@ fn get(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
         }
         ((Some(document), reply), [path]) => reply_text(
             reply,
-            print_path(document, path, layout)?.ok_or_else(|| no_match(path, ""))?,
+            print_path(document, path, layout, &mut Budget::of(Some(document)))?
+                .ok_or_else(|| no_match(path, ""))?,
         ),
         ((Some(document), reply), _) => reply_text(reply, print_paths(document, paths, layout)?),
     }
@@ -196,10 +196,10 @@ fn print_path(
     document: &Document,
     path: &[u8],
     layout: Layout<'_>,
+    budget: &mut Budget,
 ) -> Result<Option<Vec<u8>>, ErrorReply> {
-    let (mut budget, is_legacy) = (Budget::of(Some(document)), Path::is_legacy(path));
-    let mut printer = Printer::new(layout, &budget);
-    let values = select(document, path, is_legacy, &mut budget)?;
+    let (mut printer, is_legacy) = (Printer::new(layout, budget), Path::is_legacy(path));
+    let values = select(document, path, is_legacy, budget)?;
     if is_legacy && values.is_empty() {
         return Ok(None);
     }
@@ -253,13 +253,19 @@ fn print_matches(
 
 fn mget(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
     let (keys, path) = (args.first(args.len() - 1).skip(1), args.at(args.len() - 1));
+    let (mut budget, mut seen) = (Budget::of(None), BTreeSet::new());
     cx.reply.array(keys.len());
     for key in keys.iter() {
         if cx.reply.is_over_limit() {
             break;
         }
         let document = read(cx, key).ok().and_then(|(document, _)| document);
-        match document.map(|document| print_path(document, path, Layout::default())) {
+        // Repeating a key must not multiply the limits.
+        if let Some(document) = document.filter(|_| seen.insert(key)) {
+            budget.extend(document.heap_bytes());
+        }
+        budget.extend(key.len());
+        match document.map(|document| print_path(document, path, Layout::default(), &mut budget)) {
             Some(Ok(Some(text))) => reply_text(&mut cx.reply, text),
             Some(Err(error)) if !kevy_json::is_syntax_error(&error) => return Err(error),
             None | Some(_) => cx.reply.null(),

@@ -104,7 +104,7 @@ fn inspect(
         }));
     };
     let mut budget = Budget::of(Some(document));
-    let mut values = match Path::parse(path_at(args, 1), &budget) {
+    let mut values = match Path::parse(path_at(args, 1), &mut budget) {
         Err(error) if is_legacy && kevy_json::is_syntax_error(&error) => {
             return Ok(Some(Miss::Syntax(error)));
         }
@@ -192,7 +192,7 @@ fn objkeys(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
             object.items().try_for_each(|(name, _)| {
                 reply.bulk(name);
                 budget.spend(1)?;
-                budget.spend_reply(name.len())
+                budget.allocate(name.len())
             })
         },
     )?;

@@ -118,7 +118,7 @@ fn is_portable_path(path: &[u8]) -> bool {
 /// both `a1` and `a10` match, it mistakes `a10` for a child of `a1` and does not delete it.
 fn may_delete_several(effect: Args<'_>) -> bool {
     effect.at(0) == b"JSON.DEL"
-        && Path::parse(effect.at(2), &Budget::UNLIMITED)
+        && Path::parse(effect.at(2), &mut { Budget::UNLIMITED })
             .is_ok_and(|path| matches!(path.into_ending(), Ending::Indefinite))
 }
 

@@ -1,6 +1,6 @@
 //! `JSON.SET`, `JSON.MSET`, `JSON.MERGE`, `JSON.DEL` and `JSON.CLEAR`.
 
-use super::writer::{Effect, Writer, write};
+use super::writer::{Effect, Writer, budget_of, write, write_within};
 use super::{CHANGES, ENLARGES, path_at, wrong_arity};
 use crate::{CommandSpec, Context};
 use alloc::borrow::Cow;
@@ -243,13 +243,14 @@ fn mset(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
     if args.len() % 3 != 1 {
         return Err(wrong_arity("json.mset"));
     }
-    let (mut changes, mut budgets) = (Vec::new(), BTreeMap::new());
+    let (mut changes, mut budget, mut growths) = (Vec::new(), budget_of(cx), BTreeMap::new());
     for at in (1..args.len()).step_by(3) {
-        write(cx, args.at(at), |writer| {
-            // If the command has named this key before, continue with the remaining work and size budget. Repeating a
-            // key must not multiply its limits.
-            if let Some(left) = budgets.remove(args.at(at)) {
-                *writer.budget() = left;
+        budget.extend((at..at + 3).map(|at| args.at(at).len() + 8).sum());
+        write_within(cx, args.at(at), &mut budget, |writer| {
+            // Repeating a key must not multiply the limits.
+            match growths.get(args.at(at)) {
+                Some(left) => *writer.budget().growth_bytes() = *left,
+                None => writer.cover_document(),
             }
             let value = kevy_json::parse(args.at(at + 2), writer.strictness(), None)?;
             changes.push((
@@ -257,13 +258,12 @@ fn mset(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
                 resolve(writer, args.at(at + 1), args.at(at + 2), &value)?,
                 value,
             ));
-            budgets.insert(args.at(at), writer.budget().clone());
+            growths.insert(args.at(at), *writer.budget().growth_bytes());
             Ok(())
         })?;
     }
     for (at, (mode, mut paths), value) in changes {
-        write(cx, args.at(at), |writer| {
-            *writer.budget() = Budget::UNLIMITED;
+        write_within(cx, args.at(at), &mut { Budget::UNLIMITED }, |writer| {
             paths.retain(|path| set_resolved(writer, path, mode, &value));
             if !paths.is_empty() {
                 writer.log_each(&mset_effect(&[args.at(at + 2)]), &paths);

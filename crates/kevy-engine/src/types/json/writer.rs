@@ -51,7 +51,7 @@ pub(super) struct Writer<'a> {
     key: &'a [u8],
     effects: &'a mut Effects,
     strictness: Strictness,
-    budget: Budget,
+    budget: &'a mut Budget,
     removed: Removed,
 }
 
@@ -61,14 +61,34 @@ pub(super) fn write<T>(
     key: &[u8],
     command: impl FnOnce(&mut Writer<'_>) -> Result<T, ErrorReply>,
 ) -> Result<T, ErrorReply> {
-    let strictness = super::strictness(cx);
-    let access = cx.keyspace.lookup_for_write(key, cx.now, cx.effects);
-    let document = access.module_value().map_err(|_| WRONG_TYPE)?;
-    let budget = if strictness == Strictness::Replayed {
+    let mut budget = budget_of(cx);
+    write_within(cx, key, &mut budget, |writer| {
+        writer.cover_document();
+        command(writer)
+    })
+}
+
+/// The budget of a request that writes. It covers no document yet.
+#[inline]
+pub(super) fn budget_of(cx: &Context<'_>) -> Budget {
+    if super::strictness(cx) == Strictness::Replayed {
         Budget::UNLIMITED
     } else {
-        Budget::of(document)
-    };
+        Budget::within(cx.keyspace.memory_limit_bytes())
+    }
+}
+
+/// Like [`write`], for one of several keys that share a budget.
+#[inline]
+pub(super) fn write_within<T>(
+    cx: &mut Context<'_>,
+    key: &[u8],
+    budget: &mut Budget,
+    command: impl FnOnce(&mut Writer<'_>) -> Result<T, ErrorReply>,
+) -> Result<T, ErrorReply> {
+    let strictness = super::strictness(cx);
+    let access = cx.keyspace.lookup_for_write(key, cx.now, cx.effects);
+    access.module_value::<Document>().map_err(|_| WRONG_TYPE)?;
     let mut writer = Writer {
         access,
         key,
@@ -93,14 +113,20 @@ impl Writer<'_> {
     }
 
     pub(super) fn budget(&mut self) -> &mut Budget {
-        &mut self.budget
+        self.budget
+    }
+
+    /// Raises the limits of the request by what the key's document allows.
+    #[inline]
+    pub(super) fn cover_document(&mut self) {
+        self.budget.cover(self.access.module_value().ok().flatten());
     }
 
     /// The root of the document, and the command's remaining work budget, which evaluating a path consumes. Fails if
     /// the key does not exist.
     pub(super) fn root(&mut self) -> Result<(Value<'_>, &mut Budget), ErrorReply> {
         match self.access.module_value::<Document>()? {
-            Some(document) => Ok((document.root(), &mut self.budget)),
+            Some(document) => Ok((document.root(), self.budget)),
             None => Err(NO_KEY),
         }
     }
@@ -110,7 +136,7 @@ impl Writer<'_> {
     pub(super) fn note_targets(&mut self, path: &[u8], targets: &Targets) {
         if self.strictness == Strictness::Replayed
             && (targets.overlaps()
-                || targets.filters_non_array()
+                || targets.has_unportable_filter()
                 || !super::has_portable_names(path))
         {
             self.effects.note_ambiguity();
@@ -142,10 +168,11 @@ impl Writer<'_> {
             .iter()
             .fold(self.key.len(), |sum, operand| sum + operand.len());
         let (root, budget) = self.root()?;
-        budget.spend_bytes((targets.list().len() - 1) * repeated_bytes)?;
+        budget.allocate((targets.list().len() - 1).saturating_mul(repeated_bytes))?;
         let paths = targets.list().iter().map(|target| {
             let mut path = kevy_json::path_to(root, target.location(), budget)?;
             if let Some(name) = effect.new_member {
+                budget.allocate(name.len())?;
                 kevy_json::push_name(&mut path, name);
             }
             Ok(path)

@@ -191,6 +191,9 @@ impl Shard {
                 self.note_long_query(hash);
                 break;
             }
+            if self.jobs.threshold(&self.env).is_none() {
+                self.env.keep_alives().note_progress(self.env.clock());
+            }
             replies.hits.push(hits);
             replies.end();
             self.end_step(*step, replies);

@@ -206,7 +206,11 @@ fn describe(shard: &Shard, named: &Named, reply: &mut Encoder<'_>) {
     reply.set(tips.len());
     tips.iter().for_each(|tip| reply.bulk(tip.as_bytes()));
     describe_keys(&columns, reply);
-    reply.array(named.subcommands.len());
+    // Redis sends no subcommands as a set, and any others as an array.
+    match named.subcommands.len() {
+        0 => reply.set(0),
+        count => reply.array(count),
+    }
     for &number in &named.subcommands {
         describe(shard, &shard.commands.all()[number], reply);
     }
@@ -228,7 +232,7 @@ fn categories_of(shard: &Shard, named: &Named) -> Vec<String> {
 fn describe_keys(columns: &Columns, reply: &mut Encoder<'_>) {
     let [access, _] = uses(columns.flags);
     let (begin, find): (i64, [(&str, i64); 3]) = match columns.keys {
-        Keys::None => return reply.array(0),
+        Keys::None => return reply.set(0),
         Keys::Range { first, last, step } => {
             let last = if last < 0 {
                 i64::from(last)
@@ -275,7 +279,7 @@ fn describe_keys(columns: &Columns, reply: &mut Encoder<'_>) {
 
 /// Writes the start of a key specification, up to the `spec` of `begin_search`.
 fn describe_begin(kind: &str, access: &[&str], reply: &mut Encoder<'_>) {
-    reply.array(1);
+    reply.set(1);
     reply.map(3);
     reply.bulk(b"flags");
     reply.set(access.len());

@@ -18,9 +18,11 @@ pub(super) const COMMANDS: &[NodeSpec] = &[NodeSpec {
     ..ROW
 }];
 
-const OPTIONS: [(&str, &str); 3] = [
+const OPTIONS: [(&str, &str); 5] = [
     ("DEFAULT_DIALECT", "search-default-dialect"),
     ("DEFAULT_SCORER", "search-default-scorer"),
+    ("MAXAGGREGATERESULTS", "search-max-aggregate-results"),
+    ("MAXSEARCHRESULTS", "search-max-search-results"),
     ("TIMEOUT", "search-timeout"),
 ];
 
@@ -58,13 +60,10 @@ fn configure(
             reply.array(2);
         }
         reply.simple(option);
-        reply.bulk(
-            &shard
-                .env
-                .settings()
-                .config_get(&[setting.as_bytes()], kevy_engine::glob::matches)[0]
-                .1,
-        );
+        let values =
+            (shard.env.settings()).config_get(&[setting.as_bytes()], kevy_engine::glob::matches);
+        let value = &values[0].1[..];
+        reply.bulk(if value == b"-1" { b"unlimited" } else { value });
     }
     Ok(Outcome::Replied)
 }

@@ -108,7 +108,9 @@ impl Shard {
         }
         self.admit_query(args).ok()?;
         let options = self.query_options();
-        let query = Query::parse(&self.stores.get(ShardId(0)).keyspace, args, options).ok()?;
+        let ready = |id: &ShardId| self.stores.get(*id).keyspace.ready_index_fields(args.at(1));
+        let slowest = self.env.all_shards().min_by_key(ready)?;
+        let query = Query::parse(&self.stores.get(slowest).keyspace, args, options).ok()?;
         let mut search = Search::new(query, self.env.now().unix, session.client.version);
         let mut ids = self.env.all_shards();
         ids.all(|id| search.add_shard(&mut self.stores.get(id).keyspace))

@@ -56,6 +56,7 @@ impl Shard {
             link.use_version(version);
             link.use_database(database);
             if needs_libraries {
+                self.stores.shared_definitions().apply_collected();
                 link.share_libraries(libraries, self.stores.shared_definitions(), now);
             }
             for (digest, source) in &scripts {

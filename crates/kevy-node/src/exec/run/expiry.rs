@@ -36,9 +36,7 @@ impl Shard {
         let began = self.env.clock();
         let (store, effects) = self.stores.with_effects(self.env.id());
         store.keyspace.remove_cancelled_stagings(effects);
-        let has_more = store
-            .keyspace
-            .expire_and_unindex(self.env.now(), (added, most), effects);
+        let has_more = store.keyspace.expire_due(self.env.now(), most, effects);
         self.exec.expiry_backlog = has_more.then(|| store.keyspace.expires_len());
         let took = self.env.clock().saturating_since(began);
         let stats = &mut self.metrics.stats().expiry;

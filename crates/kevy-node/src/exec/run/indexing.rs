@@ -70,6 +70,8 @@ impl Shard {
             timeout_ms: defaults.timeout_ms,
             dialect: defaults.dialect,
             scorer: defaults.scorer,
+            most_results: defaults.most_results,
+            most_rows: defaults.most_rows,
         }
     }
 
@@ -80,7 +82,8 @@ impl Shard {
         let builds = &self.shared.index_builds;
         let round = builds.round.load(SeqCst);
         indexing.is_building = is_loaded && keyspace.continue_indexing();
-        if is_loaded && !indexing.is_building {
+        // Compaction does not count, since steady deletions can keep that going for ever.
+        if is_loaded && !(indexing.is_building && keyspace.has_unbuilt_index()) {
             builds.confirmed[self.env.id().index()].store(round, SeqCst);
         }
         keyspace.expire_cursors(self.env.now().unix);

@@ -82,8 +82,12 @@ impl Shard {
             self.clients.invalidate_all_caches(&self.env);
         } else if is_everywhere && command.group == kevy_engine::search::MODULE.group {
             self.depend_on_read(unit, None, call);
+            self.env.keep_alives().note_progress(self.env.clock());
             if command.is_write() {
-                self.share_definitions(unit);
+                self.share_definitions(
+                    unit,
+                    (command.name == "ft.synupdate" && ran.is_ok()).then_some(args),
+                );
             }
         }
         ran

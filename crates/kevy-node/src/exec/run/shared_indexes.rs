@@ -7,6 +7,7 @@ use crate::exec::control::ControlMessage;
 use crate::shard::Shard;
 use bytes::BytesMut;
 use kevy_engine::index_requests::deletes_documents;
+use kevy_engine::keyspace::ExpiryMode;
 use kevy_proto::command::Kind;
 use kevy_proto::domain::NamedChange;
 use kevy_proto::ids::ShardId;
@@ -51,11 +52,21 @@ impl Shard {
             .mirror(&self.stores.latched(self.env.id()).keyspace, at);
     }
 
-    /// Passes a change of the search index definitions on to the other members. All stores must be
-    /// latched.
-    pub(super) fn share_definitions(&mut self, unit: &mut Unit) {
+    /// Passes a change of the search index definitions on to the other members. `synonyms` is the request, if it has added some. All
+    /// stores must be latched.
+    pub(super) fn share_definitions(&mut self, unit: &mut Unit, synonyms: Option<Args<'_>>) {
         if self.env.has_scopes() {
             let at = (!unit.is_adopting).then(|| unit.unix_micros(&self.env).unsigned_abs());
+            // An adopted change can add many groups, so it is mirrored once, at its end.
+            if synonyms.is_some_and(|update| {
+                at.is_none_or(|at| {
+                    self.stores
+                        .shared_definitions()
+                        .collect_synonyms(update, at)
+                })
+            }) {
+                return;
+            }
             self.mirror_definitions(at);
             if at.is_some() {
                 self.send_control(ShardId(0), ControlMessage::LibrariesChanged);
@@ -71,11 +82,27 @@ impl Shard {
         theirs: &NamedChange,
     ) -> Result<bool, ErrorReply> {
         let feeds = Arc::clone(self.stores.feeds().ok_or(ErrorReply::Syntax)?);
+        // The other member has accepted the definition, so no limit applies, as in a replay.
+        let set_mode = |shard: &mut Self, id, mode| {
+            let keyspace = &mut shard.stores.get(id).keyspace;
+            let before = keyspace.expiry_mode();
+            keyspace.set_expiry_mode(mode);
+            (id, before)
+        };
+        let modes: Vec<_> = (self.env.all_shards())
+            .map(|id| set_mode(self, id, ExpiryMode::Ignore))
+            .collect();
         unit.is_adopting = true;
-        let adopted = feeds
-            .definitions()
-            .adopt(theirs, &mut |request| self.define_index(unit, request));
+        let adopted = feeds.definitions().adopt(theirs, &mut |requests| {
+            let outcome =
+                (requests.iter()).try_for_each(|request| self.define_index(unit, request));
+            self.mirror_definitions(None);
+            outcome
+        });
         unit.is_adopting = false;
+        for (id, mode) in modes {
+            set_mode(self, id, mode);
+        }
         adopted
     }
 

@@ -88,6 +88,7 @@ pub(super) fn stats(shard: &Shard, total: &Total) -> String {
 
 fn stats_of_jobs(shard: &Shard) -> String {
     let (jobs, [blocking, as_jobs]) = (shard.jobs.report(), shard.metrics.slow_log().counts);
+    let queries = shard.stores.query_pool();
     lines(&[
         ("jobs_running", jobs.running.to_string()),
         ("jobs_waiting", jobs.waiting.to_string()),
@@ -96,6 +97,9 @@ fn stats_of_jobs(shard: &Shard) -> String {
         ("total_job_conflicts", jobs.conflicts.to_string()),
         ("slow_commands_blocking", blocking.to_string()),
         ("slow_commands_as_jobs", as_jobs.to_string()),
+        ("search_query_memory", queries.used_bytes().to_string()),
+        ("search_max_query_memory", queries.limit_bytes().to_string()),
+        ("search_queries_refused", queries.refusals().to_string()),
     ])
 }
 
