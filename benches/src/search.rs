@@ -1,6 +1,8 @@
-//! `--search`: nearest-neighbour queries at equal recall, and tag and range queries at two sizes of the index.
+//! `--search`: nearest-neighbour queries at equal recall, and the other kinds of queries at two sizes of the index.
 //!
-//! kevy gets `FT.*` commands. Any other server gets those of Redis 8's vector sets, without quantization.
+//! A server that has the `FT.*` commands gets those. Any other gets those of Redis 8's vector sets, without quantization.
+
+mod shop;
 
 use crate::control::{Control, Value, encode};
 use crate::documents::replay_rate;
@@ -33,10 +35,10 @@ const SIZE_RATIO_FLOOR: f64 = 0.5;
 /// The options of `--search`.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct SearchOptions {
-    /// Measure instead: vector, tag and range queries, with the file that benches/embeddings.py writes
+    /// Measure instead: vector, tag, range and text queries and facets, with the file that benches/embeddings.py writes
     #[arg(id = "search", long = "search", value_name = "FILE", group = "mode", conflicts_with_all = ["workloads", "commands", "gate", "pipeline", "floor"])]
     pub(crate) vectors: Option<PathBuf>,
-    /// Exit 1 when the rate of vector queries is below this ratio to the baseline's, or another rate halves at ten times the size
+    /// Exit 1 when the rate of vector queries is below this ratio to the baseline's, or that of tag or range queries halves at ten times the size
     #[arg(long, value_name = "RATIO", requires = "search")]
     search_floor: Option<f64>,
 }
@@ -70,7 +72,15 @@ pub(crate) fn run(
             "--search needs the output of benches/embeddings.py".into(),
         ));
     }
-    let mut rows = measure_vectors(harness, &vectors, options.search_floor)?;
+    let mut searching = Vec::new();
+    for target in harness.targets() {
+        let server = launch::start(target, harness.setup.server_cores.as_ref())?;
+        if replies(&server, &[request("FT._LIST", b"")]).is_ok() {
+            searching.push(target);
+        }
+    }
+    let has_search = |target: &Target| searching.iter().any(|other| other.name == target.name);
+    let mut rows = measure_vectors(harness, &vectors, &has_search, options.search_floor)?;
     for target in harness
         .targets()
         .iter()
@@ -81,6 +91,9 @@ pub(crate) fn run(
             target,
             options.search_floor.and(Some(SIZE_RATIO_FLOOR)),
         )?);
+    }
+    for size in SIZES {
+        rows.extend(shop::measure(harness, &searching, size)?);
     }
     let mut lines = vec![
         ["queries", "server", "per second", "ratio"]
@@ -138,26 +151,27 @@ fn start_filled(
 
 fn start_with_vectors(
     harness: &Harness<'_>,
-    target: &Target,
+    (target, has_search): (&Target, bool),
     vectors: &[&[u8]],
 ) -> Result<Running, Error> {
     let create = format!(
         "FT.CREATE i SCHEMA v VECTOR HNSW 6 TYPE FLOAT32 DIM {DIMENSIONS} DISTANCE_METRIC COSINE"
     );
-    let create = target.kevy().map(|_| request(&create, b""));
-    let additions = vectors
-        .iter()
-        .enumerate()
-        .map(|(id, vector)| match target.kevy() {
-            Some(_) => request(&format!("HSET {id} v ?"), vector),
-            None => request(&format!("VADD i FP32 ? {id} NOQUANT M 16 EF 200"), vector),
-        });
+    let create = has_search.then(|| request(&create, b""));
+    let additions = vectors.iter().enumerate().map(|(id, vector)| {
+        if has_search {
+            request(&format!("HSET {id} v ?"), vector)
+        } else {
+            request(&format!("VADD i FP32 ? {id} NOQUANT M 16 EF 200"), vector)
+        }
+    });
     start_filled(harness, target, create.into_iter().chain(additions))
 }
 
 fn measure_vectors(
     harness: &Harness<'_>,
     vectors: &[&[u8]],
+    has_search: &dyn Fn(&Target) -> bool,
     floor: Option<f64>,
 ) -> Result<Vec<Row>, Error> {
     let (stored, queries) = vectors.split_at(vectors.len() - QUERIES);
@@ -166,7 +180,7 @@ fn measure_vectors(
         .iter()
         .position(|target| target.kevy().is_some())
         .ok_or_else(|| Error::Usage("this mode needs kevy".into()))?;
-    let start = |target| start_with_vectors(harness, target, stored);
+    let start = |target| start_with_vectors(harness, (target, has_search(target)), stored);
     let servers: Vec<_> = targets.iter().map(start).collect::<Result<_, _>>()?;
     let for_each_query = |line: String| {
         queries
@@ -185,9 +199,10 @@ fn measure_vectors(
     for (target, server) in targets.iter().zip(&servers) {
         let mut width = NEIGHBOURS;
         trials.push(loop {
-            let requests = match target.kevy() {
-                Some(_) => knn(&format!("EF_RUNTIME {width}")),
-                None => for_each_query(format!("VSIM i FP32 ? COUNT {NEIGHBOURS} EF {width}")),
+            let requests = if has_search(target) {
+                knn(&format!("EF_RUNTIME {width}"))
+            } else {
+                for_each_query(format!("VSIM i FP32 ? COUNT {NEIGHBOURS} EF {width}"))
             };
             let recall = recall(&replies(server, &requests)?, &exact);
             if recall >= RECALL {
