@@ -53,13 +53,33 @@ fn an_endless_script_delays_nobody_and_ends_with_its_client() {
     assert!(client.run("CLIENT LIST").text().contains("cmd=eval"));
     assert_eq!(client.run("GET key"), Reply::Null);
     run(&mut client, "SET key other");
-    // A client that closes its side at once may still want the reply. One that has waited has given up.
+    give_up(&node, endless);
+    node.await_info("jobs_running", "0");
+    assert_eq!(client.run("GET key").text(), "other");
+}
+
+/// Disconnects after a wait. A client that closes its side at once may still want the reply.
+fn give_up<C>(node: &Node, clients: C) {
     let began = node.count("uptime_in_seconds");
     let has_waited = || (node.count("uptime_in_seconds") >= began + 2).then_some(());
     assert!(kevy_tests::process::poll(has_waited).is_some());
-    drop(endless);
+    drop(clients);
+}
+
+#[test]
+fn large_requests_end_with_their_clients_whether_they_run_or_wait() {
+    let ((node, _), argument) = (eager(), "x".repeat(500_000));
+    let start = |number| {
+        send(
+            &node,
+            &["EVAL", ENDLESS, "1", &format!("key:{number}"), &argument],
+        )
+    };
+    let clients: Vec<_> = (0..WORKERS + 2).map(start).collect();
+    node.await_info("jobs_waiting", "2");
+    give_up(&node, clients);
+    node.await_info("jobs_waiting", "0");
     node.await_info("jobs_running", "0");
-    assert_eq!(client.run("GET key").text(), "other");
 }
 
 #[test]

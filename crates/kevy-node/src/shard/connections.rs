@@ -14,7 +14,7 @@ use kevy_proto::ids::ShardId;
 /// Output of at least this size is sent immediately, instead of at the end of the event-loop iteration.
 const EARLY_OUTPUT_BYTES: usize = 16 * 1024;
 
-/// How many bytes a paused session buffers before it is no longer read.
+/// How many bytes a session that is paused, or waits for a job, buffers before it is no longer read.
 const PAUSED_INPUT_BYTES: usize = 16 * 1024 * 1024;
 
 /// The component that a connection belongs to.
@@ -465,8 +465,8 @@ impl Shard {
             // bounds its input.
             State::Blocked if session.is_blocked() => true,
             State::Blocked | State::Paused | State::Parked => {
-                // A pause can be long, and a disconnect is noticed only behind all that the client has sent.
-                let most = if session.is_paused() {
+                // A pause or a job can be long, and a disconnect is noticed only behind all that the client has sent.
+                let most = if session.is_paused() || session.has_job {
                     let limit = self.env.settings().server.client_query_buffer_limit;
                     PAUSED_INPUT_BYTES.min(limit as usize / 4)
                 } else {
