@@ -15,6 +15,9 @@ fn collection_of<T: Collection>(entry: &Entry) -> Result<&T, ErrorReply> {
     }
 }
 
+/// The memory limit divided by this number is not available to a single value.
+const RESERVED_PART: u64 = 100;
+
 impl Keyspace {
     /// The size limits of the compact encodings (listpack and intset).
     pub fn encoding_limits(&self) -> EncodingLimits {
@@ -33,14 +36,18 @@ impl Keyspace {
         self.bloom_defaults = defaults;
     }
 
-    /// Sets `maxmemory`, which is 0 for no limit. JSON and Bloom commands refuse to make values that could never fit into it.
+    /// Sets the most memory of all keys, which is 0 for no limit. JSON and Bloom commands refuse to make values that could never fit into it.
     #[doc(hidden)]
     pub fn set_memory_limit(&mut self, bytes: u64) {
-        let limit = usize::try_from(bytes).ok().filter(|bytes| *bytes > 0);
+        // A value shares the memory with its key, the tables, and the room that eviction keeps free.
+        let limit = usize::try_from(bytes - bytes / RESERVED_PART)
+            .ok()
+            .filter(|bytes| *bytes > 0);
         self.memory_limit_bytes = limit.unwrap_or(usize::MAX);
     }
 
     /// The most memory that one request may give its values. What is replayed was accepted before, so it has no limit.
+    #[cfg(any(feature = "bloom", feature = "json"))]
     #[inline]
     pub(crate) fn memory_limit_bytes(&self) -> usize {
         if self.expiry_mode == super::ExpiryMode::Ignore {

@@ -106,7 +106,9 @@ impl Store {
         track_access(keyspace, settings);
         keyspace.set_encoding_limits(settings.encoding.limits);
         keyspace.set_bloom_defaults(settings.bloom);
-        keyspace.set_memory_limit(settings.server.maxmemory);
+        let capacity_bytes =
+            super::allowance::capacity_bytes(settings.server.maxmemory, settings.persistence.aof);
+        keyspace.set_memory_limit(capacity_bytes);
         (keyspace.query_pool()).set_limit(
             settings.search.query_memory_bytes,
             settings.server.maxmemory,

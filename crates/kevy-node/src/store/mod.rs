@@ -4,6 +4,7 @@
 //! snapshots.
 
 mod admission;
+mod allowance;
 mod claims;
 mod committing;
 mod data;
@@ -27,6 +28,7 @@ mod watermark;
 use crate::base::{ShardConfig, Sharing};
 pub(crate) use admission::Admission;
 use admission::AdmissionView;
+pub(crate) use allowance::allowance_bytes;
 use claims::Claims;
 pub(crate) use claims::Waiting;
 use committing::Committing;
