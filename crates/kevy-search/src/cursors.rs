@@ -8,10 +8,12 @@ use crate::aggregate::Pipeline;
 use crate::answer::{Answer, Body, Table};
 use crate::column::shared_bytes;
 use crate::content::Content;
-use crate::definition::Definition;
+use crate::definition::{Definition, Synonyms};
+use crate::index::Index;
 use crate::limits::{MAX_CURSOR_IDLE_MS, MAX_CURSORS, check};
 use crate::memory::Account;
 use crate::meter::Meter;
+use crate::request::{Request, RequestText};
 use crate::row::{Projection, Row};
 use crate::words::{Words, keyword, parse, unknown};
 use kevy_proto::resp::{Args, Encoder, ErrorReply};
@@ -23,6 +25,8 @@ const DEFAULT_BATCH_ROWS: usize = 1000;
 const IDS_PER_MS: u64 = 1000;
 /// A batch ends early once it has passed this many keys whose documents are gone.
 const MOST_SKIPPED: usize = 4096;
+/// A batch also ends once it has spent this many steps of the meter on matching changed documents against the query.
+const MOST_MATCHING_STEPS: usize = 200_000;
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct CursorOptions {
@@ -81,6 +85,8 @@ pub(crate) struct Continuation {
     /// The columns that are loaded from each document, and the stages that follow.
     projection: Arc<Projection>,
     pipeline: Arc<Pipeline>,
+    /// The query is kept as text, since only a document that has changed needs it.
+    text: Arc<RequestText>,
     timeout_ms: u64,
 }
 
@@ -89,7 +95,7 @@ impl Continuation {
         options: CursorOptions,
         members: VecDeque<Member>,
         (definition, projection, pipeline): (Arc<Definition>, Arc<Projection>, Arc<Pipeline>),
-        timeout_ms: u64,
+        (text, timeout_ms): (Arc<RequestText>, u64),
     ) -> Self {
         Self {
             options,
@@ -97,8 +103,39 @@ impl Continuation {
             definition,
             projection,
             pipeline,
+            text,
             timeout_ms,
         }
+    }
+
+    /// Whether a member's document still matches the query. `request` holds the parsed query from one call to the next.
+    fn still_matches(
+        &self,
+        member: &Member,
+        (index, synonyms): (&Index, &Synonyms),
+        (request, account): (&mut Option<Request>, &Account),
+        meter: &Meter<'_>,
+    ) -> Result<bool> {
+        // An index that has replaced the cursor's own may have other fields.
+        if index.is_unchanged(&member.key)
+            || !index
+                .definition()
+                .fields()
+                .starts_with(self.definition.fields())
+        {
+            return Ok(true);
+        }
+        let (text, defaults) = &*self.text;
+        let request = match request {
+            Some(request) => request,
+            None => request.insert(Request::parse(
+                (&self.definition, synonyms),
+                text.args(),
+                defaults,
+                account.pool(),
+            )?),
+        };
+        meter.briefly(|| index.matches(request, &member.key, meter))
     }
 
     /// The row of a member's document, unless that no longer belongs to the index or fails a filter.
@@ -121,8 +158,9 @@ impl Continuation {
     }
 }
 
-/// Calls its second argument with the document at a key, if there is one.
-pub type Lookup<'a> = dyn FnMut(&[u8], &mut dyn FnMut(Content<'_>)) + 'a;
+/// Calls its second argument with the document at a key, if there is one, and with the cursor's index in that key's shard, if that is built.
+pub type Lookup<'a> =
+    dyn FnMut(&[u8], &mut dyn FnMut(Content<'_>, Option<(&Index, &Synonyms)>)) + 'a;
 
 #[derive(Debug)]
 pub struct Cursor {
@@ -135,6 +173,10 @@ pub struct Cursor {
 }
 
 impl Cursor {
+    pub fn definition(&self) -> &Arc<Definition> {
+        &self.rest.definition
+    }
+
     /// The time that loading a batch may take. Zero means no limit.
     pub fn timeout_ms(&self) -> u64 {
         self.rest.timeout_ms
@@ -145,13 +187,21 @@ impl Cursor {
         // The batch has an account of its own, so that a small one is never refused.
         let account = self.account.sibling();
         let (meter, mut skipped) = (Meter::new(&account, is_late), 0);
+        let (matching, mut request) = (Meter::new(&account, is_late), None);
         while self.table.rows.len() < self.rest.options.batch_rows
             && skipped < MOST_SKIPPED
+            && matching.steps() < MOST_MATCHING_STEPS
             && let Some(member) = self.rest.members.pop_front()
         {
             let mut row = Ok(None);
-            lookup(&member.key, &mut |content| {
-                row = self.rest.row(&member, content, &meter);
+            lookup(&member.key, &mut |content, index| {
+                let matches = index.map_or(Ok(true), |index| {
+                    (self.rest).still_matches(&member, index, (&mut request, &account), &matching)
+                });
+                row = match matches {
+                    Ok(true) => self.rest.row(&member, content, &meter),
+                    other => other.map(|_| None),
+                };
             });
             match row {
                 Ok(Some(row)) => self.table.rows.push_back(row),
@@ -200,7 +250,7 @@ impl Cursors {
         if bytes > 0 {
             check("Number of cursors", self.open.len() + 1, MAX_CURSORS)?;
             answer.account.clear();
-            account.charge_cursor(bytes)?;
+            account.charge_cursor(bytes + rest.text.0.capacity_bytes())?;
         }
         self.last_id = (self.last_id + 1).max(now_ms.saturating_mul(IDS_PER_MS));
         let cursor = Cursor {

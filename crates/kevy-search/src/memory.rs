@@ -112,8 +112,7 @@ impl Account {
     }
 
     pub(crate) fn release(&self, bytes: usize) {
-        let subtract = |before: usize| Some(before.saturating_sub(bytes));
-        let (Ok(before) | Err(before)) = self.bytes.fetch_update(Relaxed, Relaxed, subtract);
+        let before = (self.bytes).update(Relaxed, Relaxed, |before| before.saturating_sub(bytes));
         let less = granules(before) - granules(before.saturating_sub(bytes));
         if less > 0 {
             self.pool.used_bytes.fetch_sub(less, Relaxed);
@@ -123,6 +122,10 @@ impl Account {
     /// Returns all memory to the pool.
     pub fn clear(&self) {
         self.release(usize::MAX);
+    }
+
+    pub(crate) fn pool(&self) -> &Arc<Pool> {
+        &self.pool
     }
 
     /// A new account in the same pool.

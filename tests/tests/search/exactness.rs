@@ -345,6 +345,71 @@ fn a_large_offset_does_not_load_the_documents_that_it_skips() {
 }
 
 #[test]
+fn a_cursor_sees_the_writes_of_its_transaction_and_outlives_its_index() {
+    let server = Spec::threads(3).start();
+    let client = &mut server.connect();
+    run_all(
+        client,
+        &[
+            "FT.CREATE i SCHEMA g TAG",
+            "HSET a g x",
+            "HSET b g x",
+            "HSET c g x",
+            "HSET d g x",
+        ],
+    );
+    let first = run_all(
+        client,
+        &["FT.AGGREGATE i @g:{x} LOAD 1 __key WITHCURSOR COUNT 1"],
+    );
+    let read = format!("FT.CURSOR READ i {}", first.items()[1].integer());
+    let key = |page: &Reply| page.items()[0].items()[1].at("__key").text();
+    let replies = run_all(
+        client,
+        &["MULTI", "HSET b g y", "HSET c other z", &read, "EXEC"],
+    );
+    assert_eq!(key(&replies.items()[2]), "c");
+    run_all(
+        client,
+        &[
+            "FT.CREATE j SCHEMA g TAG",
+            "FT.DROPINDEX i",
+            "FT.CREATE i SCHEMA n NUMERIC",
+        ],
+    );
+    assert_eq!(key(&run_all(client, &[read])), "d");
+}
+
+#[test]
+fn a_growing_value_is_refused_before_it_would_evict_itself() {
+    let server = Spec::threads(2).start();
+    let client = &mut server.connect();
+    run_all(
+        client,
+        &[
+            "CONFIG SET maxmemory 4mb maxmemory-policy allkeys-lru",
+            "JSON.SET list $ []",
+        ],
+    );
+    let item = format!("{:?}", "x".repeat(4000));
+    let mut append = |_| client.ask(&["JSON.ARRAPPEND", "list", "$", &item]);
+    let refusal = (0..2000)
+        .map(&mut append)
+        .find(|reply| reply.as_items().is_none());
+    assert!(refusal.unwrap().error().starts_with("OOM"));
+    assert!(client.run("JSON.ARRLEN list").integer() > 800);
+    // The largest filter that is accepted stays.
+    client.run("DEL list");
+    let mut capacities = (2_000_000..3_200_000).rev().step_by(2000);
+    assert!(
+        capacities
+            .any(|capacity| client.run(&format!("BF.RESERVE f 0.01 {capacity}")) == Reply::ok())
+    );
+    run_all(client, &["SET a b"]);
+    assert_eq!(info_number(client, "evicted_keys"), 0);
+}
+
+#[test]
 fn cursors_have_a_budget_of_their_own_and_evict_no_key() {
     let server = Spec::threads(2).start();
     let client = &mut server.connect();

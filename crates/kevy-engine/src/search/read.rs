@@ -9,6 +9,7 @@ use crate::commands::is_option;
 use crate::executor::{QueryOptions, Ran, Request, Shards, run_everywhere};
 use crate::index_requests::deletes_documents;
 use crate::{Command, Context, Keyspace};
+use alloc::sync::Arc;
 use alloc::vec::Vec;
 use bytes::BytesMut;
 use kevy_proto::command::{Join, Kind};
@@ -150,17 +151,28 @@ impl Locked<'_> {
             return Ok(());
         };
         let deadline = Deadline::after(cursor.timeout_ms(), options.clock);
+        let definition = Arc::clone(cursor.definition());
+        for shard in 0..self.count() {
+            (self.keyspace(shard))
+                .with_catalog(|catalog, keyspace| catalog.update_at(keyspace, now.0));
+        }
         let lookup: &mut Lookup<'_> = &mut |key, visit| {
             let shard = match self {
                 Self::One(_) => 0,
                 Self::All(_, map) => map.owner_of_key(key).0,
             };
             (self.keyspace(shard)).in_database(0, |keyspace| {
+                let index = keyspace
+                    .catalog()
+                    .and_then(|catalog| catalog.get(definition.name()));
+                let index =
+                    index.filter(|index| index.ready_fields() >= Some(definition.ready_fields()));
+                let index = index.map(|index| (index.index(), index.synonyms()));
                 Documents {
                     keyspace,
                     now_ms: now.0,
                 }
-                .read_live(key, visit);
+                .read_live(key, &mut |content| visit(content, index));
             });
         };
         cursor.load(lookup, &|| deadline.has_passed())?;

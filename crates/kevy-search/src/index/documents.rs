@@ -9,6 +9,8 @@ use std::sync::Arc;
 
 /// The deadline of a key that does not expire.
 const NEVER: u64 = u64::MAX;
+/// An index refers to each key from its map and from its document.
+const OWN_REFERENCES: usize = 2;
 
 #[derive(Debug)]
 struct Document {
@@ -30,7 +32,8 @@ pub(super) struct Documents {
 
 impl Documents {
     pub(super) fn put(&mut self, key: &[u8], score: f64, deadline_ms: Option<u64>) -> u32 {
-        let id = self.id(key).unwrap_or_else(|| {
+        let known = self.id(key).inspect(|id| self.renew_key(*id));
+        let id = known.unwrap_or_else(|| {
             let (id, key) = (self.pool.take(), Arc::<[u8]>::from(key));
             self.key_bytes += shared_bytes(&key);
             self.insertions += 1;
@@ -55,6 +58,17 @@ impl Documents {
             document.deadline_ms = deadline_ms.unwrap_or(NEVER);
         }
         id
+    }
+
+    /// Gives a document a new copy of its key if a cursor shares the old one. The cursor tells by the address that it has changed.
+    #[inline]
+    fn renew_key(&mut self, id: u32) {
+        let key = &mut self.by_id.at_mut(id).key;
+        if Arc::strong_count(key) > OWN_REFERENCES {
+            self.ids_by_key.remove(key);
+            *key = Arc::from(&**key);
+            self.ids_by_key.insert(Arc::clone(key), id);
+        }
     }
 
     pub(super) fn remove(&mut self, key: &[u8]) -> Option<u32> {

@@ -218,8 +218,8 @@ impl<'a> Ranker<'a> {
         let pipeline = self.request.streamed();
         let mut row = vec![Value::Missing; pipeline.map_or(0, |_| self.request.projection().len())];
         let mut rest = matches.ids.range(matches.next..);
-        while let batch = rest
-            .by_ref()
+        // `from_fn` hides the bitmap's size hint, which is costly.
+        while let batch = std::iter::from_fn(|| rest.next())
             .take(BATCH)
             .collect::<SmallVec<[u32; BATCH]>>()
             && !batch.is_empty()

@@ -5,9 +5,11 @@ use super::select::Selector;
 use super::{Index, Slot, Statistics};
 use crate::Result;
 use crate::content::Env;
+use crate::meter::Meter;
 use crate::request::{Part, Request};
 use roaring::RoaringBitmap;
 use std::borrow::Cow;
+use std::sync::Arc;
 
 /// The work after which a step of [`Index::read_step`] ends, in steps of the meter. That takes a few hundred microseconds.
 const WORK_PER_STEP: usize = 8192;
@@ -34,6 +36,24 @@ impl Index {
             request.definition() == &self.definition && needed <= self.definition.ready_fields()
         );
         (self.layers.iter().enumerate()).filter(move |(_, slot)| slot.layer.fields.len() >= needed)
+    }
+
+    /// Whether the document has not changed since a hit got `key` from this index.
+    pub(crate) fn is_unchanged(&self, key: &Arc<[u8]>) -> bool {
+        (self.layers.iter()).any(|slot| {
+            (slot.id(key)).is_some_and(|id| Arc::ptr_eq(slot.layer.documents.key(id), key))
+        })
+    }
+
+    /// Whether the document at `key` matches the query, apart from its `KNN` clause. The request may be from before an `FT.ALTER`.
+    pub(crate) fn matches(&self, request: &Request, key: &[u8], meter: &Meter<'_>) -> Result<bool> {
+        let needed = request.definition().ready_fields();
+        let mut layers = (self.layers.iter()).filter(|slot| slot.layer.fields.len() >= needed);
+        let Some((slot, id)) = layers.find_map(|slot| Some((slot, slot.id(key)?))) else {
+            return Ok(false);
+        };
+        let selector = Selector::new(&slot.layer, request, None, meter);
+        Ok(!selector.matches(&RoaringBitmap::from([id]))?.is_empty())
     }
 
     /// Counts the matches, and finds those that may be in the answer.

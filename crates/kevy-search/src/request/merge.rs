@@ -208,7 +208,7 @@ impl Request {
             }
             pipeline.finish_hits(Rows { list, total }, self.query.neighbours.is_none(), meter)?
         };
-        let continuation = pipeline.cursor().map(|options| {
+        let continuation = (pipeline.cursor().zip(self.text.clone())).map(|(options, text)| {
             // Only the first batch of documents stays loaded.
             let kept = if has_members {
                 options.batch_rows()
@@ -232,7 +232,7 @@ impl Request {
                 options,
                 members.collect(),
                 source,
-                self.timeout_ms,
+                (text, self.timeout_ms),
             ))
         });
         meter.allocate(rows.list.len() * pipeline.output().name_bytes())?;

@@ -23,7 +23,7 @@ use crate::query::{Matcher, Node, Pattern, Query, Terms};
 use crate::row::Projection;
 use crate::words::{Words, keyword, unknown};
 use excerpts::Excerpts;
-use kevy_proto::resp::{Args, ErrorReply};
+use kevy_proto::resp::{Args, ErrorReply, RequestBuffer};
 use options::Options;
 use spelling::Spelling;
 use std::collections::BTreeSet;
@@ -82,7 +82,12 @@ pub struct Request {
     /// The pipeline whose first stages the shards run on their matches.
     streamed: Option<Arc<Pipeline>>,
     account: Arc<Account>,
+    /// Set if the request wants a cursor.
+    text: Option<Arc<RequestText>>,
 }
+
+/// What it takes to parse a request again.
+pub(crate) type RequestText = (RequestBuffer, Defaults);
 
 impl Request {
     /// Parses `FT.SEARCH`, `FT.AGGREGATE`, `FT.EXPLAIN`, `FT.TAGVALS`, `FT.SPELLCHECK`, `FT.GET` or `FT.MGET`.
@@ -97,7 +102,12 @@ impl Request {
         let options = Options::new((definition, synonyms), defaults, pool);
         match &*keyword(name) {
             b"FT.SEARCH" => search::parse(options, words),
-            b"FT.AGGREGATE" => Self::aggregate(options, words),
+            b"FT.AGGREGATE" => {
+                let mut request = Self::aggregate(options, words)?;
+                request.text = (request.wants_cursor())
+                    .then(|| Arc::new((RequestBuffer::from_args(args), *defaults)));
+                Ok(request)
+            }
             b"FT.EXPLAIN" => {
                 let search = search::parse(options, words)?;
                 Ok(Self {

@@ -173,6 +173,7 @@ impl<'a> Options<'a> {
             projection: Arc::default(),
             timeout_ms: self.timeout_ms,
             streamed: None,
+            text: None,
             account: Arc::new(Account::new(self.pool)),
         }
     }

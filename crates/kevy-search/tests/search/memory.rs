@@ -142,6 +142,29 @@ fn a_cursor_loads_each_batch_when_it_is_read() {
 }
 
 #[test]
+fn a_cursor_leaves_out_documents_that_no_longer_match_its_query() {
+    for query in ["@g:{a}", "%tenant%", "@n:[0 9]", "-@g:{b}"] {
+        let mut stores = Stores::new(2, "SCHEMA n NUMERIC g TAG t TEXT");
+        (0..6).for_each(|id| {
+            _ = stores.put(&format!("k{id}"), &format!("n {id} g a t tenant"), None);
+        });
+        let open = format!("FT.AGGREGATE i '{query}' LOAD 1 @n WITHCURSOR COUNT 1");
+        assert_eq!(stores.page(&open), "[[6 [n 0]] 1]");
+        stores.put("k1", "n 10 g b t other", None);
+        stores.put("k2", "n invalid g a t tenant", None);
+        stores.put("k3", "n 7 g a t tenants", None);
+        stores.remove("k4");
+        stores.put("k4", "n 11 g b", None);
+        stores.alter("FT.ALTER i SCHEMA ADD new TAG").unwrap();
+        assert_eq!(
+            stores.page("FT.CURSOR READ i 1 COUNT 9"),
+            "[[6 [n 7] [n 5]] 0]",
+            "{query}"
+        );
+    }
+}
+
+#[test]
 fn a_cursor_ends_when_it_is_exhausted_deleted_or_idle() {
     let mut stores = Stores::new(2, "SCHEMA n NUMERIC");
     (1..=4).for_each(|id| _ = stores.put(&id.to_string(), &format!("n {id}"), None));

@@ -82,7 +82,7 @@ impl Stores {
     }
 
     fn index_of(&mut self, key: &str) -> &mut Index {
-        let position = key.bytes().map(usize::from).sum::<usize>() % self.indexes.len();
+        let position = shard_of(key.as_bytes(), self.indexes.len());
         &mut self.indexes[position]
     }
 
@@ -152,7 +152,8 @@ impl Stores {
             };
             let lookup: &mut kevy_search::Lookup<'_> = &mut |key, visit| {
                 if let Some((stored, _)) = self.keys.get(key) {
-                    visit(stored.content());
+                    let index = &self.indexes[shard_of(key, self.indexes.len())];
+                    visit(stored.content(), Some((index, &self.synonyms)));
                 }
             };
             cursor.load(lookup, &|| self.is_late)?;
@@ -197,6 +198,10 @@ impl Stores {
             self.answer(line).map(|answer| answer.write(out))
         })
     }
+}
+
+fn shard_of(key: &[u8], shards: usize) -> usize {
+    key.iter().copied().map(usize::from).sum::<usize>() % shards
 }
 
 pub(crate) fn define(options: &str) -> Result<Definition, ErrorReply> {
