@@ -226,7 +226,7 @@ fn measure_vectors(
     }
     compare(
         harness,
-        &trials,
+        (&trials, CONNECTIONS),
         targets
             .iter()
             .position(|target| target.name == harness.plan.baseline),
@@ -328,7 +328,7 @@ fn measure_filters(
                 requests,
             });
         }
-        rows.extend(compare(harness, &trials, Some(0), floor)?);
+        rows.extend(compare(harness, (&trials, CONNECTIONS), Some(0), floor)?);
     }
     Ok(rows)
 }
@@ -336,7 +336,7 @@ fn measure_filters(
 /// Measures the trials in interleaved rounds. The floor applies to those of kevy.
 fn compare(
     harness: &Harness<'_>,
-    trials: &[Trial<'_>],
+    (trials, connections): (&[Trial<'_>], usize),
     baseline: Option<usize>,
     floor: Option<f64>,
 ) -> Result<Vec<Row>, Error> {
@@ -345,7 +345,7 @@ fn compare(
         let Trial {
             server, requests, ..
         } = &trials[position];
-        rates[position].push(replay_rate(harness, server, requests, CONNECTIONS, 1)?);
+        rates[position].push(replay_rate(harness, server, requests, connections, 1)?);
     }
     let rows = trials.iter().zip(&rates).map(|(trial, own)| Row {
         subject: trial.subject.clone(),

@@ -14,6 +14,8 @@ const BRANDS: usize = 20;
 /// A product has a word of its own, and this many that it shares with others.
 const SHARED_WORDS: usize = 8;
 const DIFFERENT_QUERIES: usize = 200;
+/// A server may take seconds for one query among a million products. With more connections it would answer none within a window.
+const CONNECTIONS: usize = 4;
 
 fn word(number: usize) -> String {
     let mut rng = Rng::with_seed(number as u64);
@@ -114,7 +116,7 @@ pub(super) fn measure(
                     .collect(),
             });
         }
-        rows.extend(compare(harness, &trials, baseline, None)?);
+        rows.extend(compare(harness, (&trials, CONNECTIONS), baseline, None)?);
     }
     Ok(rows)
 }
