@@ -15,6 +15,8 @@ const SCANNED_CANDIDATES: usize = 512;
 const COST_PER_WIDTH: usize = 32;
 /// A range query first searches for this many neighbours, and for more if too many of them are within its radius.
 const FIRST_RANGE_WIDTH: usize = 64;
+/// A search that ends among several clusters is repeated with this many times the width.
+const WIDENING_AMONG_CLUSTERS: usize = 6;
 
 /// The options of a query that trade time for recall.
 #[derive(Clone, Copy, Debug, Default)]
@@ -149,6 +151,11 @@ impl Probe<'_> {
             };
             let mut beam = graph.search(&walk, width);
             let spread = beam.last()?.distance() - beam[0].distance();
+            // Where clusters lie close together, a near follower may belong to a leader that is farther than the others.
+            let leads = |near: &&Near| graph.clusters().followers(near.node()).is_some();
+            if beam.iter().filter(leads).count() > 1 {
+                beam = graph.search(&walk, total.min(WIDENING_AMONG_CLUSTERS * width));
+            }
             let leaders = beam.len();
             for position in 0..leaders {
                 for node in followers(beam[position].node()) {

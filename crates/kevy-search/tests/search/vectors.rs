@@ -253,6 +253,58 @@ fn near_duplicates_and_tight_clusters_are_found_and_do_not_hide_other_vectors() 
 }
 
 #[test]
+fn the_texts_of_one_template_find_their_nearest_among_each_other() {
+    const WIDE: usize = 64;
+    let options =
+        format!("SCHEMA n NUMERIC v VECTOR HNSW 6 TYPE FLOAT32 DIM {WIDE} DISTANCE_METRIC L2");
+    let mut stores = Stores::new(1, &options);
+    let random = |seed| {
+        let mut rng = Rng::from_seed(seed);
+        [(); WIDE].map(|()| rng.unit_f64() - 0.5)
+    };
+    // Every other text comes from a template with three blanks, each for one of 20 words.
+    let blob = |id: u64| {
+        let (mut rng, is_templated) = (Rng::from_seed(id), id.is_multiple_of(2));
+        let words = [1, 2, 3].map(|blank| random(!(blank * 20 + rng.next_u64() % 20)));
+        let (base, share) = if is_templated {
+            (random(0), 0.25)
+        } else {
+            (random(id), 0.0)
+        };
+        let element = |at: usize| {
+            (base[at] + share * words.iter().map(|word| word[at]).sum::<f64>()).to_string()
+        };
+        format!(
+            "f32:{}",
+            (0..WIDE).map(element).collect::<Vec<_>>().join(",")
+        )
+    };
+    (0..COUNT)
+        .for_each(|id| _ = stores.put(&format!("k{id}"), &format!("n {id} v {}", blob(id)), None));
+    let nearest = |policy: &str, id| {
+        let knn = format!("@n>=0=>[KNN 10 @v $v HYBRID_POLICY {policy}]");
+        let reply = stores.run(&format!(
+            "FT.SEARCH i '{knn}' NOCONTENT PARAMS 2 v {}",
+            blob(id)
+        ));
+        reply
+            .split([' ', ']'])
+            .filter(|word| word.starts_with('k'))
+            .map(String::from)
+            .collect::<Vec<_>>()
+    };
+    let found = |id| {
+        let exact = nearest("ADHOC_BF", id);
+        nearest("BATCHES", id)
+            .iter()
+            .filter(|key| exact.contains(key))
+            .count()
+    };
+    let found: usize = (0..200).step_by(2).map(found).sum();
+    assert!(found >= 900, "{found}");
+}
+
+#[test]
 fn a_document_with_many_vectors_leaves_the_others_intact_when_it_is_removed() {
     let mut stores = Stores::new(
         1,
