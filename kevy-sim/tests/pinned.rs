@@ -109,3 +109,8 @@ fn a_stuck_writer_keeps_sending_heartbeats_until_a_standby_knows_of_a_current_co
         "unhealthy_writer_awaits_stored_in_sync_set",
     );
 }
+
+#[test]
+fn a_rollout_goes_on_when_an_edit_leaves_a_winner_without_its_majority() {
+    pinned(&scopes(17_004_812), "outvoted_winner_is_not_awaited");
+}

@@ -4,6 +4,7 @@ use super::Member;
 use crate::group::placement::writer;
 use crate::group::scope::Scope;
 use crate::health::{CopyState, Replica, Unreplicated, Writer};
+use kevy_elect::mark;
 use kevy_proto::domain::Contents;
 
 impl Member {
@@ -31,7 +32,11 @@ impl Member {
         };
         let writer = match writer(cx, scope.index) {
             Some(index) if index == cx.peers().own() => Writer::Own,
-            Some(_) if domain.is_outvoted(cx.peers()) => Writer::Absent,
+            // Without a majority of its own setting, a writer has no lease and a winner cannot open, so the rollout must go on.
+            known if domain.is_outvoted(cx.peers()) => {
+                mark!(outvoted_winner_is_not_awaited if known.is_none() && self.expects_writer(scope));
+                Writer::Absent
+            }
             Some(_) => Writer::Other,
             None if self.expects_writer(scope) && !self.stays_ready() => Writer::Expected,
             None => Writer::Absent,
