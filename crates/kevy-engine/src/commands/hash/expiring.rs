@@ -83,6 +83,17 @@ impl ExpiryRequest {
     }
 }
 
+/// Parses what follows `FIELDS`.
+fn fields<'a>(
+    command: &str,
+    rest: Args<'a>,
+    args_per_field: usize,
+) -> Result<Args<'a>, ErrorReply> {
+    rest.get(0)
+        .ok_or_else(|| ErrorReply::WrongArity(command.into()))?;
+    counted(rest, args_per_field, BAD_COUNT)
+}
+
 /// `HGETDEL key FIELDS count field ...`
 fn hgetdel(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
     let key = args.at(1);
@@ -111,7 +122,7 @@ fn hgetex(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
     let mut expiry_request = ExpiryRequest::Unsaid;
     let names = in_any_order(
         args.skip(2),
-        |rest| counted(rest, 1, BAD_COUNT),
+        |rest| fields("hgetex", rest, 1),
         |rest| expiry_request.read(cx, (args, rest), ("PERSIST", ExpiryRequest::Persist)),
     )?;
     let passed = expiry_request.has_passed(cx);
@@ -194,7 +205,7 @@ impl<'a> Order<'a> {
                 )),
             }
         };
-        let pairs = in_any_order(args.skip(2), |rest| counted(rest, 2, BAD_COUNT), option)?;
+        let pairs = in_any_order(args.skip(2), |rest| fields("hsetex", rest, 2), option)?;
         Ok(Self {
             must_exist,
             key_must_exist,
@@ -255,6 +266,8 @@ fn hsetex(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
             return None;
         }
         if passed {
+            // As in Redis, the encoding grows although the fields are not kept.
+            hash.fit(order.pairs.iter(), limits);
             removed.extend(names(order.pairs).filter(|name| hash.remove(name, now_ms)));
             return Some(Vec::new());
         }
