@@ -117,12 +117,13 @@ impl Value {
     pub(crate) fn spelling(&self) -> (u8, u64, &[u8]) {
         match self {
             Self::Missing => (0, 0, b""),
-            Self::Null => (1, 0, b""),
             Self::Number(number) => (2, number.to_bits(), b""),
             Self::Stored(number, text) => (3, number.to_bits(), text),
             Self::Text(text) => (4, 0, text),
             Self::List(_) => (5, 0, b""),
             Self::Matches(_, all) => (6, 0, all),
+            // A group of missing values and JSON nulls is named after the latter.
+            Self::Null => (7, 0, b""),
         }
     }
 
