@@ -79,6 +79,12 @@ fn restore(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
     let is_replayed = cx.keyspace.expiry_mode() == ExpiryMode::Ignore;
     let (value, logged) =
         payload::restore(args.at(3), &cx.keyspace.encoding_limits(), is_replayed)?;
+    #[cfg(any(feature = "bloom", feature = "json"))]
+    if value.module_bytes() > cx.keyspace.memory_limit_bytes() {
+        return Err(ErrorReply::text(
+            "OOM the value would be larger than 'maxmemory'",
+        ));
+    }
     let deadline = options.deadline(ttl_ms, cx.now.unix);
     let passed = deadline.is_some_and(|at| at <= cx.now.unix) && !is_replayed;
     if passed {

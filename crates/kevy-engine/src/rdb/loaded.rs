@@ -21,6 +21,15 @@ impl<'a> Loaded<'a> {
         Self(Content::Module(stored))
     }
 
+    /// The memory of a JSON document or Bloom filter, and 0 for other types.
+    #[cfg(any(feature = "bloom", feature = "json"))]
+    pub(crate) fn module_bytes(&self) -> usize {
+        match &self.0 {
+            Content::Core(_) => 0,
+            Content::Module(stored) => stored.heap_bytes(),
+        }
+    }
+
     /// The bytes, if the value is a string.
     pub fn string(&self) -> Option<&[u8]> {
         if let Content::Core(Decoded::String(text)) = &self.0 {

@@ -156,6 +156,23 @@ fn payload_of(keyspace: &mut Keyspace) -> Vec<u8> {
 }
 
 #[test]
+#[cfg(all(feature = "bloom", feature = "json"))]
+fn a_document_or_filter_that_can_never_fit_into_maxmemory_is_not_restored() {
+    let document = alloc::format!("JSON.SET k $ {:?}", "x".repeat(100_000));
+    for command in [&document, "BF.RESERVE k 0.01 100000"] {
+        let mut keyspace = Keyspace::new(1);
+        line(&mut keyspace, command);
+        let payload = payload_of(&mut keyspace);
+        line(&mut keyspace, "SET k kept");
+        keyspace.set_memory_limit(50_000);
+        assert!(restore(&mut keyspace, &payload).starts_with(b"-OOM the value would be larger"));
+        assert_eq!(line(&mut keyspace, "GET k"), b"$4\r\nkept\r\n");
+        keyspace.set_expiry_mode(crate::keyspace::ExpiryMode::Ignore);
+        assert_eq!(restore(&mut keyspace, &payload), b"+OK\r\n", "a replay");
+    }
+}
+
+#[test]
 fn every_type_round_trips() {
     for (name, commands) in examples() {
         let mut keyspace = Keyspace::new(1);
