@@ -1,5 +1,14 @@
 use super::*;
 
+/// Returns the two ends of a stream: the writer's and the follower's.
+fn connect(links: &mut Links) -> (LinkId, LinkId) {
+    let writer = links.connect(String::new(), Role::Stream, Instant::default());
+    let follower = links.accept(Instant::default());
+    links.handle_connected(writer);
+    links.set_role(follower, Role::Stream);
+    (writer, follower)
+}
+
 fn carry(links: &mut Links, from: LinkId, to: LinkId) {
     let now = Instant::default();
     links.drive(Duration::from_secs(5), now);
@@ -11,13 +20,8 @@ fn carry(links: &mut Links, from: LinkId, to: LinkId) {
 
 #[test]
 fn frames_beyond_the_flow_control_window_are_sent_in_order_once_the_receiver_has_caught_up() {
-    let (mut links, now) = (Links::new(1), Instant::default());
-    let (writer, follower) = (
-        links.connect(String::new(), Role::Stream, now),
-        links.accept(now),
-    );
-    links.handle_connected(writer);
-    links.set_role(follower, Role::Stream);
+    let mut links = Links::new(1);
+    let (writer, follower) = connect(&mut links);
     let mut entries = BytesMut::new();
     let value = vec![b'v'; WINDOW_BYTES as usize];
     let effect = kevy_proto::resp::RequestBuffer::from_slices([&b"SET"[..], b"k", &value]);
@@ -44,12 +48,7 @@ fn frames_beyond_the_flow_control_window_are_sent_in_order_once_the_receiver_has
 #[test]
 fn a_sender_sees_progress_while_a_long_frame_arrives_and_gets_no_more_credit_than_it_paid() {
     let (mut links, mut now) = (Links::new(1), Instant::default());
-    let (writer, follower) = (
-        links.connect(String::new(), Role::Stream, now),
-        links.accept(now),
-    );
-    links.handle_connected(writer);
-    links.set_role(follower, Role::Stream);
+    let (writer, follower) = connect(&mut links);
     let mut entries = BytesMut::new();
     let effect = kevy_proto::resp::RequestBuffer::from_slices([&b"SET"[..], b"k", &[b'v'; 10_000]]);
     kevy_proto::log::push_effects(&mut entries, [effect.args()].into_iter());
