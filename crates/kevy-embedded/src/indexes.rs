@@ -58,9 +58,10 @@ pub(crate) fn run(
     let at = held.now.unix.0.unsigned_abs() * 1000;
     let ran = crate::sharded::run(held, core.map, command, args)?;
     if let Some(member) = core.member.as_ref().filter(|_| command.is_write()) {
-        member
-            .definitions()
-            .mirror(&held.shard(0)?.keyspace, Some(at));
+        let definitions = member.definitions();
+        if command.name != "ft.synupdate" || !definitions.collect_synonyms(args, at) {
+            definitions.mirror(&held.shard(0)?.keyspace, Some(at));
+        }
     }
     Ok(ran)
 }

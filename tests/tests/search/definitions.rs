@@ -395,6 +395,11 @@ fn an_embedded_member_and_servers_share_definitions_in_both_directions() {
     await_list(&store, &["FT.TAGVALS", "invoices", "n"], &["y"]);
     await_list(&store, &["FT._LIST"], &["bills", "other"]);
     assert!(store.command(&["FT.DROPINDEX", "other", "DD"]).is_err());
+    // The synonyms of a large definition are collected, and sent together.
+    for word in (0..600).map(|number| format!("word{number}")) {
+        (store.command(&["FT.SYNUPDATE", "other", &word, &word])).unwrap();
+    }
+    members.await_reply(b, "FT.SYNDUMP other", |reply| reply.items().len() == 1200);
 
     // The fallback takes over with the index, and the store catches up with the change that it has missed.
     members.await_copy(b, "bill:", "standby");

@@ -127,7 +127,10 @@ impl Member {
         self.set_now(now);
         self.drive_start();
         if self.is_running() {
-            self.cx.has_news |= self.elections_at <= now;
+            if self.elections_at <= now {
+                self.cx.feeds.definitions().apply_collected();
+                self.cx.has_news = true;
+            }
             self.drive_scopes();
         }
         let cx = &mut self.cx;
