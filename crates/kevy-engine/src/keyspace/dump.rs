@@ -83,20 +83,20 @@ struct Walk {
     large: VecDeque<Large>,
 }
 
-/// The current location of a table that is being dumped. `SWAPDB` and flushes change it.
+/// The current location of a table that is being dumped or queried. `SWAPDB` and flushes change it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Location {
+pub(super) enum Location {
     Live(TableId),
     /// A flushed table, identified by [`Table::flush`]. If the running snapshot needs it too,
     /// the snapshot owns it.
     Flushed(u64),
 }
 
-/// Tracks flushed tables, whose keys a running RDB dump may still have to write.
+/// Tracks flushed tables, whose keys a running RDB dump or query may still have to read.
 #[derive(Debug, Default)]
 pub(super) struct Flushed {
     count: u64,
-    /// The flushed tables that only dumps still need.
+    /// The flushed tables that only dumps and queries still need.
     kept: Vec<Table>,
 }
 
@@ -183,6 +183,25 @@ impl Keyspace {
         }
     }
 
+    #[cfg(feature = "search")]
+    pub(super) fn located_table(&self, table: Location) -> Option<&SegmentedTable<Entry>> {
+        match table {
+            Location::Live(id) => self.table_at(id),
+            Location::Flushed(flush) => {
+                let of_snapshot = self.capture.iter().flat_map(|capture| &capture.flushed);
+                let mut all = self.flushed.kept.iter().chain(of_snapshot);
+                all.find(|flushed| flushed.flush == flush)
+                    .map(|flushed| &flushed.entries)
+            }
+        }
+    }
+
+    /// The tables that running dumps and queries read.
+    fn read_tables(&mut self) -> impl Iterator<Item = &mut Location> {
+        let dumped = all_walks(&mut self.dumps).map(|walk| &mut walk.table);
+        dumped.chain(self.indexing.read_tables())
+    }
+
     fn walked_table(&mut self, table: Location) -> Option<&mut SegmentedTable<Entry>> {
         match table {
             Location::Live(id) if id == self.table_id() => Some(&mut self.table),
@@ -234,7 +253,7 @@ impl Keyspace {
         }
     }
 
-    /// Redirects running RDB dumps of table `id` to `table`, which holds its keys after a
+    /// Redirects running RDB dumps and queries of table `id` to `table`, which holds its keys after a
     /// flush.
     pub(super) fn note_flush_for_dumps(&mut self, id: TableId, table: &mut Table) {
         self.flushed.count += 1;
@@ -242,22 +261,26 @@ impl Keyspace {
         for walk in all_walks(&mut self.dumps).filter(|walk| walk.is_in(id)) {
             walk.table = Location::Flushed(table.flush);
         }
+        (self.indexing).note_flush(id, Location::Flushed(table.flush), table.used_bytes);
     }
 
-    /// Redirects running RDB dumps when two tables are swapped.
+    /// Redirects running RDB dumps and queries when two tables are swapped.
     pub(super) fn note_exchange_for_dumps(&mut self, one: TableId, other: TableId) {
-        for walk in all_walks(&mut self.dumps) {
-            if walk.is_in(one) {
-                walk.table = Location::Live(other);
-            } else if walk.is_in(other) {
-                walk.table = Location::Live(one);
+        for table in self.read_tables() {
+            if *table == Location::Live(one) {
+                *table = Location::Live(other);
+            } else if *table == Location::Live(other) {
+                *table = Location::Live(one);
             }
         }
     }
 
-    /// Retains a flushed table if a dump still needs it. Otherwise returns it to the caller.
+    /// Retains a flushed table if a dump or a query still needs it. Otherwise returns it to the caller.
     pub(super) fn keep_for_dumps(&mut self, table: Box<Table>) -> Option<Box<Table>> {
-        if all_walks(&mut self.dumps).all(|walk| walk.table != Location::Flushed(table.flush)) {
+        if self
+            .read_tables()
+            .all(|read| *read != Location::Flushed(table.flush))
+        {
             return Some(table);
         }
         self.flushed.kept.push(*table);

@@ -78,6 +78,8 @@ pub use frontier::Walk;
 pub use garbage::Garbage;
 pub(crate) use garbage::LARGE_VALUE_BYTES;
 pub use growable::StringMut;
+#[cfg(feature = "search")]
+pub(crate) use indexing::Reader;
 pub use key_access::KeyAccess;
 pub use lending::{Loan, Returned};
 pub use object::Object;
@@ -455,7 +457,7 @@ impl Keyspace {
     fn insert(&mut self, hash: u64, entry: Entry) -> Place {
         debug_assert_eq!(self.table_id_of(entry.key()), self.table_id());
         self.leave_out(hash, entry.key());
-        self.indexing.note_change(self.database, &entry);
+        self.indexing.note_change(self.table_id(), &entry);
         self.used_bytes += entry.memory_bytes();
         self.census.add(&entry);
         if let Some(deadline) = entry.deadline_ms() {
@@ -471,7 +473,7 @@ impl Keyspace {
     /// it: call `discard`, rename it, or let the snapshot finish writing it.
     fn unlink(&mut self, hash: u64, place: Place) -> Option<Entry> {
         let mut entry = self.table.remove(hash, place)?;
-        self.indexing.note_change(self.database, &entry);
+        self.indexing.note_change(self.table_id(), &entry);
         if !self.dumps.is_empty() {
             self.unlink_from_dumps(hash, &mut entry);
         }

@@ -1,7 +1,8 @@
 //! Takes the place of `indexing` without the feature `search`, where a keyspace never has an index.
 #![allow(clippy::unused_self, reason = "the signatures are those of `indexing`")]
 
-use super::{Entry, Keyspace};
+use super::dump::Location;
+use super::{Entry, Keyspace, TableId};
 use crate::{Command, Effects};
 use alloc::vec::Vec;
 use kevy_proto::resp::{Args, RequestBuffer};
@@ -10,7 +11,19 @@ use kevy_proto::resp::{Args, RequestBuffer};
 pub(super) struct Indexing {}
 
 impl Indexing {
-    pub(super) fn note_change(&mut self, _: u32, _: &Entry) {}
+    pub(super) fn is_watching(&self) -> bool {
+        false
+    }
+
+    pub(super) fn note_change(&mut self, _: TableId, _: &Entry) {}
+
+    pub(super) fn mark(&mut self, _: &Entry) {}
+
+    pub(super) fn note_flush(&mut self, _: TableId, _: Location, _: usize) {}
+
+    pub(super) fn read_tables(&mut self) -> impl Iterator<Item = &mut Location> {
+        core::iter::empty()
+    }
 }
 
 #[doc(hidden)]
@@ -46,8 +59,6 @@ impl Keyspace {
     pub fn set_saving_graphs(&mut self, _: bool) {}
 
     pub fn restore_graphs(&mut self, _: Args<'_>) {}
-
-    pub(super) fn keep_all_originals(&mut self) {}
 
     pub(super) fn reset_indexes(&mut self) {}
 

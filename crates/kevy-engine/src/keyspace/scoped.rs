@@ -203,17 +203,13 @@ impl Keyspace {
         if self.tables_of(0).all(|table| whole.contains(&table.id)) {
             return self.reset_indexes();
         }
-        // A key that enters must not be taken for the original of one with the same name.
-        self.keep_all_originals();
         for id in whole {
             self.in_table(
                 id,
                 |Self {
                      table, indexing, ..
                  }| {
-                    table
-                        .iter()
-                        .for_each(|entry| indexing.note_change(0, entry));
+                    table.iter().for_each(|entry| indexing.mark(entry));
                 },
             );
         }

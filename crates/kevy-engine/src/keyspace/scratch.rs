@@ -190,16 +190,6 @@ impl Entry {
         }
     }
 
-    /// Like [`Entry::share`], but copies a value that a snapshot or transfer is in the middle of.
-    #[cfg(feature = "search")]
-    pub(super) fn share_or_copy(&mut self) -> Self {
-        if self.is_captured() {
-            self.clone()
-        } else {
-            self.share()
-        }
-    }
-
     fn is_captured(&mut self) -> bool {
         match self {
             Self::String(blob) => blob

@@ -209,10 +209,10 @@ impl Keyspace {
     /// Lets snapshots and dumps save an entry, and marks it for reindexing. Must be called before the entry is changed.
     #[inline]
     pub(super) fn preserve(&mut self, hash: u64, place: Place) {
-        if self.has_indexes()
+        if self.indexing.is_watching()
             && let Some(entry) = self.table.get(place)
         {
-            self.indexing.note_change(self.database, entry);
+            self.indexing.note_change(self.table_id(), entry);
         }
         if !self.dumps.is_empty() {
             self.preserve_for_dumps(hash, place);

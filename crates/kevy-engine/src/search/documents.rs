@@ -1,12 +1,9 @@
 //! Lets `kevy-search` read the hashes and JSON documents of a keyspace.
 
 use crate::Keyspace;
-use crate::keyspace::{Entry, HIDDEN_AT};
+use crate::keyspace::{Entry, HIDDEN_AT, Reader};
 use crate::value::Hash;
 use alloc::borrow::Cow;
-use alloc::collections::BTreeMap;
-use alloc::sync::Arc;
-use alloc::vec::Vec;
 use kevy_json::Document;
 use kevy_search::{Content, Source};
 
@@ -20,8 +17,7 @@ pub(super) struct Documents<'a> {
 
 /// The documents as they were when an index was cloned.
 pub(super) struct Originals<'a> {
-    /// What the keys that have changed since then held.
-    pub(super) changed: &'a BTreeMap<Vec<u8>, Option<Arc<Entry>>>,
+    pub(super) reader: &'a Reader,
     pub(super) documents: Documents<'a>,
 }
 
@@ -84,9 +80,8 @@ impl Source for Documents<'_> {
 
 impl Source for Originals<'_> {
     fn read(&self, key: &[u8], visit: &mut dyn FnMut(Content<'_>)) {
-        match self.changed.get(key).and_then(Option::as_ref) {
-            Some(entry) => _ = self.documents.visit(entry, visit),
-            None => self.documents.read(key, visit),
+        if let Some(entry) = self.reader.original(key, self.documents.keyspace) {
+            self.documents.visit(entry, visit);
         }
     }
 }

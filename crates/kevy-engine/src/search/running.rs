@@ -86,7 +86,7 @@ impl Search {
             let maintained = catalog.get(&self.query.name).expect("the query suits it");
             Arc::new(maintained.index().clone())
         });
-        keyspace.keep_originals_for(&index, &self.query.request);
+        keyspace.add_reader(&index, &self.query.request);
         self.indexes.push(index);
         true
     }
@@ -140,7 +140,7 @@ impl Search {
         self.query.request.account().check()?;
         keyspace.in_database(0, |keyspace| {
             let source = Originals {
-                changed: keyspace.originals_for(&self.indexes[at]).ok_or(LOST)?,
+                reader: keyspace.reader_of(&self.indexes[at]).ok_or(LOST)?,
                 documents: Documents {
                     keyspace,
                     now_ms: self.now.0,

@@ -65,7 +65,9 @@ fn change(rng: &mut Rng, keys: u64) -> String {
         2 => "FT.DROPINDEX i DD".into(),
         3 => format!("FT.ALTER i SCHEMA ADD more{key} TAG"),
         4 => format!("FT.SYNUPDATE i group w1 w{key}"),
-        5..40 => format!("DEL k{key}"),
+        5 => "SWAPDB 0 1".into(),
+        6 => "FLUSHDB".into(),
+        7..40 => format!("DEL k{key}"),
         40..50 => format!("SET k{key} string"),
         50..60 => format!("HSET k{key} n invalid"),
         60..80 => format!("RENAME k{key} k{}", rng.below(keys)),
@@ -163,4 +165,27 @@ fn a_search_that_writes_would_take_beyond_its_budget_fails_instead_of_the_writes
     assert!(format!("{reading:?}").contains("search-max-query-memory"));
     assert!(counting.is_ok() && out.ends_with(b"\r\n400\r\n"));
     assert_eq!(keyspace.query_pool().used_bytes(), 0);
+}
+
+#[test]
+fn a_flush_leaves_its_keys_to_a_running_search_which_pays_for_them_as_new_keys_come() {
+    for (refills, is_answered) in [(0, true), (400, false)] {
+        let mut keyspace = Keyspace::new(1);
+        keyspace.query_pool().set_limit(2 << 20, 0);
+        let large = "x".repeat(10_000);
+        let fill = |keyspace: &mut Keyspace, keys, n| {
+            (0..keys).for_each(|key| _ = run(keyspace, &format!("HSET k{key} n {n} l {large}")));
+        };
+        run(&mut keyspace, CREATE);
+        fill(&mut keyspace, 400, 1);
+        let query = "FT.SEARCH i * LIMIT 0 1";
+        let (expected, mut search) = (run(&mut keyspace, query), begin(&mut keyspace, query));
+        run(&mut keyspace, "FLUSHALL");
+        fill(&mut keyspace, refills, 2);
+        (0..10).for_each(|_| _ = advance(&mut search, &mut keyspace));
+        let mut out = BytesMut::new();
+        let outcome = search.reply(&mut Encoder::new(&mut out, RespVersion::V2));
+        assert_eq!(outcome.is_ok(), is_answered, "{outcome:?}");
+        assert_eq!(out == expected, is_answered);
+    }
 }

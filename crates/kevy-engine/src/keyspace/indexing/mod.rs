@@ -3,28 +3,30 @@
 //! A write only marks its key for reindexing. The server or embedded store calls [`Keyspace::update_indexes`] after each command,
 //! transaction or script, and a query does so before it reads.
 
-use super::{Entry, Keyspace};
+mod readers;
+
+pub(crate) use readers::Reader;
+
+use super::{Entry, Keyspace, TableId};
 use crate::executor::QueryOptions;
 use crate::search::{Catalog, Query, needed_index};
 use crate::{Command, Effects};
 use alloc::boxed::Box;
-use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::collections::BTreeSet;
 use alloc::string::ToString;
-use alloc::sync::{Arc, Weak};
+use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::cell::RefCell;
 use core::mem::take;
 use kevy_proto::command::Kind;
 use kevy_proto::log::GRAPH;
 use kevy_proto::resp::{Args, RequestBuffer};
-use kevy_search::{Account, Index, Pool, Request};
+use kevy_search::Pool;
 
 /// Converts microseconds spent updating vector indexes (HNSW graphs) into bytes of estimated replay cost. A restart
 /// must repeat the updates made since the last snapshot, so they make the next snapshot due sooner. At this rate, one
 /// second of updates counts like 64 MB of log.
 const READ_BYTES_PER_GRAPH_WORK: u64 = 512;
-/// The memory of an entry in a reader's map, beside its key.
-const ORIGINAL_BYTES: usize = 96;
 
 #[derive(Debug, Default)]
 pub(super) struct Indexing {
@@ -33,39 +35,9 @@ pub(super) struct Indexing {
     bytes: usize,
     graph_work: usize,
     readers: Vec<Reader>,
+    /// Whether there are indexes or readers. Each write tests this.
+    is_watching: bool,
     pool: Arc<Pool>,
-}
-
-/// A [running query](crate::search::Search), which must see the documents as they were when it cloned its index.
-#[derive(Debug)]
-struct Reader {
-    /// The query has ended once its clone is gone.
-    index: Weak<Index>,
-    account: Weak<Account>,
-    reads_documents: bool,
-    /// The indexed keys that have changed since, with what they held if the query reads documents.
-    originals: BTreeMap<Vec<u8>, Option<Arc<Entry>>>,
-    /// The memory of `originals`, and the average of a document in the index, which keeps the old version too.
-    bytes: usize,
-    indexed_bytes: usize,
-}
-
-impl Reader {
-    /// Notes the first change of a key, and charges the query for its old version. Returns false if that makes the query fail, which is
-    /// better than failing the write.
-    fn keep(&mut self, key: &[u8], bytes: usize, copy: impl FnOnce() -> Arc<Entry>) -> bool {
-        let bytes = ORIGINAL_BYTES + key.len() + if self.reads_documents { bytes } else { 0 };
-        let is_paid = (self.account.upgrade())
-            .is_some_and(|account| account.charge(bytes + self.indexed_bytes).is_ok());
-        if is_paid {
-            self.bytes += bytes;
-            self.originals
-                .insert(key.to_vec(), self.reads_documents.then(copy));
-        } else {
-            self.index = Weak::new();
-        }
-        is_paid
-    }
 }
 
 #[doc(hidden)]
@@ -217,9 +189,7 @@ impl Keyspace {
     }
 
     fn put_catalog(&mut self, mut catalog: Option<Box<Catalog>>) {
-        if catalog.take_if(|catalog| catalog.is_empty()).is_some() {
-            self.keep_all_originals();
-        }
+        catalog.take_if(|catalog| catalog.is_empty());
         if let Some((cursors, bytes)) = catalog
             .as_mut()
             .and_then(|catalog| catalog.cursors().take_closed())
@@ -233,71 +203,14 @@ impl Keyspace {
         indexing.bytes = catalog.as_deref().map_or(0, Catalog::bytes);
         indexing.graph_work = indexing.graph_work.saturating_add(work);
         indexing.catalog = catalog;
+        indexing.update_watching();
     }
 
     fn replace_catalog(&mut self, catalog: Option<Box<Catalog>>) {
         if let Some(former) = self.indexing.catalog.take() {
-            self.keep_all_originals();
             self.free_lazily(former, self.indexing.bytes);
         }
         self.put_catalog(catalog);
-    }
-
-    /// Keeps each document of `index` as it is now, until that clone is dropped.
-    pub(crate) fn keep_originals_for(&mut self, index: &Arc<Index>, request: &Request) {
-        self.forget_ended_readers();
-        self.indexing.readers.push(Reader {
-            index: Arc::downgrade(index),
-            account: Arc::downgrade(request.account()),
-            reads_documents: request.reads_documents(),
-            originals: BTreeMap::new(),
-            bytes: 0,
-            indexed_bytes: index.heap_bytes() / index.len().max(1),
-        });
-    }
-
-    /// What the documents of `index` held when it was cloned, for those that have changed since.
-    pub(crate) fn originals_for(
-        &self,
-        index: &Arc<Index>,
-    ) -> Option<&BTreeMap<Vec<u8>, Option<Arc<Entry>>>> {
-        let mut readers = self.indexing.readers.iter();
-        let reader = readers.find(|reader| reader.index.as_ptr() == Arc::as_ptr(index));
-        reader.map(|reader| &reader.originals)
-    }
-
-    fn forget_ended_readers(&mut self) {
-        let has_ended = |reader: &Reader| reader.index.strong_count() == 0;
-        while let Some(at) = self.indexing.readers.iter().position(has_ended) {
-            let Reader {
-                originals, bytes, ..
-            } = self.indexing.readers.swap_remove(at);
-            self.free_lazily(originals, bytes);
-        }
-    }
-
-    /// Gives running queries all their documents, because keys are about to change without notice: by a flush, or with no index left.
-    pub(super) fn keep_all_originals(&mut self) {
-        let mut readers = take(&mut self.indexing.readers);
-        for reader in readers.iter_mut().filter(|reader| reader.reads_documents) {
-            let index = reader.index.upgrade();
-            let Some(index) = index.filter(|index| index.len() > reader.originals.len()) else {
-                continue;
-            };
-            self.in_database(0, |keyspace| {
-                for key in index.keys() {
-                    if !reader.originals.contains_key(key)
-                        && let Some(entry) = keyspace.held_mut(key)
-                        && !reader.keep(key, entry.memory_bytes(), || {
-                            Arc::new(entry.share_or_copy())
-                        })
-                    {
-                        break;
-                    }
-                }
-            });
-        }
-        self.indexing.readers = readers;
     }
 
     /// Builds all indexes anew, because all keys of database 0 were replaced.
@@ -348,28 +261,35 @@ impl Keyspace {
 }
 
 impl Indexing {
-    /// Marks a key for reindexing before it is added, changed or removed. Only database 0 has search indexes.
+    /// Whether [`Indexing::note_change`] has anything to do.
     #[inline]
-    pub(super) fn note_change(&mut self, database: u32, entry: &Entry) {
-        if let Some(catalog) = self.catalog.as_mut().filter(|_| database == 0) {
-            catalog.note_change(entry);
+    pub(super) fn is_watching(&self) -> bool {
+        self.is_watching
+    }
+
+    fn update_watching(&mut self) {
+        self.is_watching = self.catalog.is_some() || !self.readers.is_empty();
+    }
+
+    /// Marks a key for reindexing, and keeps it for running queries, before it is added, changed or removed.
+    #[inline]
+    pub(super) fn note_change(&mut self, table: TableId, entry: &Entry) {
+        if self.is_watching {
+            // Only database 0 has search indexes.
+            if table.database == 0 {
+                self.mark(entry);
+            }
             if !self.readers.is_empty() {
-                self.keep_original(entry);
+                self.keep_original(table, entry);
             }
         }
     }
 
-    /// Copies `entry` for the running queries that have not seen its key change yet.
-    #[inline(never)]
-    fn keep_original(&mut self, entry: &Entry) {
-        let (key, mut copy) = (entry.key(), None);
-        for reader in &mut self.readers {
-            if (reader.index.upgrade()).is_some_and(|index| index.contains(key))
-                && !reader.originals.contains_key(key)
-            {
-                let share = || Arc::clone(copy.get_or_insert_with(|| Arc::new(entry.clone())));
-                reader.keep(key, entry.memory_bytes(), share);
-            }
+    /// Marks a key of database 0 for reindexing.
+    #[inline]
+    pub(super) fn mark(&mut self, entry: &Entry) {
+        if let Some(catalog) = &mut self.catalog {
+            catalog.note_change(entry);
         }
     }
 }
