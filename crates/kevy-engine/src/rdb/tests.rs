@@ -162,7 +162,7 @@ fn a_document_or_filter_that_can_never_fit_into_maxmemory_is_not_restored() {
     for command in [&document, "BF.RESERVE k 0.01 100000"] {
         let mut keyspace = Keyspace::new(1);
         line(&mut keyspace, command);
-        let payload = payload_of(&mut keyspace);
+        let payload = payload::of(keyspace.held(b"k").unwrap(), 0).unwrap();
         line(&mut keyspace, "SET k kept");
         keyspace.set_memory_limit(50_000);
         assert!(restore(&mut keyspace, &payload).starts_with(b"-OOM the value would be larger"));

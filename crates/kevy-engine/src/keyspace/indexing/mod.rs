@@ -73,6 +73,7 @@ impl Keyspace {
 
     /// Takes one bounded step of building an index, or of compacting one. Returns false if nothing was left to do.
     pub fn continue_indexing(&mut self) -> bool {
+        self.charge_readers();
         self.forget_ended_readers();
         self.has_indexes()
             && self.with_catalog(|catalog, keyspace| {

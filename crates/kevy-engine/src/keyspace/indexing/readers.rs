@@ -22,6 +22,8 @@ pub(crate) struct Reader {
     tables: Vec<Location>,
     /// The memory of the flushed tables for which the query has not been charged yet.
     flushed_bytes: usize,
+    /// The memory of the keys when the query was last charged for those tables.
+    used_bytes: usize,
     /// The indexed keys that have changed since, with what they held if the query reads documents.
     originals: BTreeMap<Vec<u8>, Option<Arc<Entry>>>,
     /// The memory of `originals`, and the average of a document in the index, which keeps the old version too.
@@ -51,12 +53,6 @@ impl Reader {
     /// Keeps `entry` if this is the first change of a document. `copy` is shared between the readers.
     fn note_change(&mut self, table: TableId, entry: &Entry, copy: &mut Option<Arc<Entry>>) {
         let key = entry.key();
-        if self.flushed_bytes > 0 {
-            // A flushed table does no harm until new keys need its memory, so it is charged as they are written.
-            let bytes = entry.memory_bytes().min(self.flushed_bytes);
-            self.flushed_bytes -= bytes;
-            self.charge(bytes);
-        }
         if !self.tables.contains(&Location::Live(table))
             || !(self.index.upgrade()).is_some_and(|index| index.contains(key))
             || self.originals.contains_key(key)
@@ -84,6 +80,7 @@ impl Keyspace {
             reads_documents: request.reads_documents(),
             tables: tables.collect(),
             flushed_bytes: 0,
+            used_bytes: 0,
             originals: BTreeMap::new(),
             bytes: 0,
             indexed_bytes: index.heap_bytes() / index.len().max(1),
@@ -93,6 +90,17 @@ impl Keyspace {
     /// The reader that was added for this clone of an index.
     pub(crate) fn reader_of(&self, index: &Arc<Index>) -> Option<&Reader> {
         (self.indexing.readers.iter()).find(|reader| reader.index.as_ptr() == Arc::as_ptr(index))
+    }
+
+    /// A flushed table does no harm until new keys need its memory, so the queries that keep it are charged as those come.
+    pub(super) fn charge_readers(&mut self) {
+        let used_bytes = self.used_bytes();
+        for reader in (self.indexing.readers.iter_mut()).filter(|reader| reader.flushed_bytes > 0) {
+            let before = core::mem::replace(&mut reader.used_bytes, used_bytes);
+            let bytes = used_bytes.saturating_sub(before).min(reader.flushed_bytes);
+            reader.flushed_bytes -= bytes;
+            reader.charge(bytes);
+        }
     }
 
     pub(super) fn forget_ended_readers(&mut self) {
@@ -125,7 +133,8 @@ impl Indexing {
             reader.tables.retain(|table| *table != Location::Live(id));
             if reader.reads_documents && reader.tables.len() < count {
                 reader.tables.push(to);
-                reader.flushed_bytes += bytes;
+                (reader.flushed_bytes, reader.used_bytes) =
+                    (reader.flushed_bytes + bytes, usize::MAX);
             }
         }
     }

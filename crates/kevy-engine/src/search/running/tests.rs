@@ -181,7 +181,9 @@ fn a_flush_leaves_its_keys_to_a_running_search_which_pays_for_them_as_new_keys_c
         let query = "FT.SEARCH i * LIMIT 0 1";
         let (expected, mut search) = (run(&mut keyspace, query), begin(&mut keyspace, query));
         run(&mut keyspace, "FLUSHALL");
+        keyspace.continue_indexing();
         fill(&mut keyspace, refills, 2);
+        keyspace.continue_indexing();
         (0..10).for_each(|_| _ = advance(&mut search, &mut keyspace));
         let mut out = BytesMut::new();
         let outcome = search.reply(&mut Encoder::new(&mut out, RespVersion::V2));
