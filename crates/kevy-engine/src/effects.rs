@@ -1,7 +1,7 @@
 //! Effects: the deterministic commands that describe a write to the log and to replicas.
 
 use alloc::vec::Vec;
-use kevy_proto::log::{DATABASE_TAG, LABEL, RequestList, Requests};
+use kevy_proto::log::{CAUSE_LABELS, DATABASE_TAG, LABEL, RequestList, Requests};
 use kevy_proto::resp::{Args, Span};
 
 /// Collects *effects*, in order: the deterministic commands that are written to the log and sent to replicas for each write.
@@ -16,7 +16,7 @@ use kevy_proto::resp::{Args, Span};
 #[derive(Debug, Default)]
 pub struct Effects {
     wanted: bool,
-    wants_labels: bool,
+    labels: Labels,
     /// The database number that subsequently logged commands apply to.
     database: u32,
     list: RequestList,
@@ -28,6 +28,16 @@ pub struct Effects {
     /// The number of changes, for `rdb_changes_since_last_save`. They are counted even while no commands are collected for the log.
     changes: u64,
     is_ambiguous: bool,
+}
+
+/// Which [labels](LABEL) are logged.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+enum Labels {
+    #[default]
+    None,
+    /// Only the [`CAUSE_LABELS`].
+    Causes,
+    All,
 }
 
 impl Effects {
@@ -112,7 +122,20 @@ impl Effects {
     /// Enables [labels](LABEL): extra log records that name the keyspace event that a replica should publish.
     #[doc(hidden)]
     pub fn want_labels(&mut self) {
-        self.wants_labels = true;
+        self.labels = Labels::All;
+    }
+
+    /// Enables at least the [`CAUSE_LABELS`].
+    #[doc(hidden)]
+    pub fn want_causes(&mut self) {
+        self.labels = self.labels.max(Labels::Causes);
+    }
+
+    /// Labels the last `count` commands, which are on `key`, with one of the [`CAUSE_LABELS`].
+    pub(crate) fn label_cause(&mut self, count: usize, key: &[u8], cause: &str) {
+        if self.labels >= Labels::Causes {
+            self.keep_label(count, key, cause);
+        }
     }
 
     /// Runs `emit`, and tells replicas to publish the keyspace event `event` for the commands that it logs on `key`. An empty `event`
@@ -127,14 +150,18 @@ impl Effects {
     /// Sets the keyspace event that replicas publish for the commands already logged on `key`, from index `first` on.
     #[inline]
     pub(crate) fn label(&mut self, first: usize, key: &[u8], event: &str) {
-        if self.wants_labels {
+        if self.labels == Labels::All {
             self.keep_label(self.len() - first, key, event);
         }
     }
 
     #[inline(never)]
     fn keep_label(&mut self, count: usize, key: &[u8], event: &str) {
-        debug_assert!(event.is_empty() || crate::events::labelled(event.as_bytes()).is_some());
+        debug_assert!(
+            event.is_empty()
+                || CAUSE_LABELS.contains(&event)
+                || crate::events::labelled(event.as_bytes()).is_some()
+        );
         self.emit_unnoticed(&[
             LABEL,
             key,
@@ -154,7 +181,7 @@ impl Effects {
     #[must_use]
     pub fn detached(&self) -> Self {
         Self {
-            wants_labels: self.wants_labels,
+            labels: self.labels,
             ..Self::on()
         }
     }
@@ -162,7 +189,7 @@ impl Effects {
     /// Whether `other`, which comes from [`Effects::detached`], holds all that would be collected here now.
     #[doc(hidden)]
     pub fn may_adopt(&self, other: &Self) -> bool {
-        self.wants_labels == other.wants_labels
+        self.labels == other.labels
     }
 
     /// Moves the effects and the count of changes of `other` here.
@@ -294,7 +321,7 @@ impl Effects {
         if self.is_empty() {
             *self = Self {
                 wanted: self.wanted,
-                wants_labels: self.wants_labels,
+                labels: self.labels,
                 database: self.database,
                 changes: self.changes,
                 ..Self::default()

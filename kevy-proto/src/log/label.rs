@@ -16,6 +16,11 @@ pub const LABEL: &[u8] = b"EVENT";
 #[doc(hidden)]
 pub const LOAD_LABELS: [&[u8]; 2] = [b"loading", b"loaded"];
 
+/// The names of the labels that every server logs after an expiry, an eviction and a `RESTORE`, so that `kevy undo` can tell those from
+/// other writes.
+#[doc(hidden)]
+pub const CAUSE_LABELS: [&str; 3] = ["expired", "evicted", "restore"];
+
 /// Whether a logged command is an `EVENT` label, which names a keyspace notification and changes no key.
 #[inline]
 pub fn is_label(effect: Args<'_>) -> bool {

@@ -48,7 +48,7 @@ pub use frame::{
 };
 pub use frames::{Frames, SegmentEnd};
 #[doc(hidden)]
-pub use label::LOAD_LABELS;
+pub use label::{CAUSE_LABELS, LOAD_LABELS};
 pub use label::{LABEL, is_label, without_labels};
 #[doc(hidden)]
 pub use scoped::{SCOPED, Scoped};

@@ -101,7 +101,8 @@ fn restore(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
         access.set_access(options.idle_seconds, options.frequency);
         access.note_event(EventClasses::GENERIC, "restore");
 
-        cx.effects.label(first, key, "restore");
+        cx.effects
+            .label_cause(cx.effects.len() - first, key, "restore");
     }
     cx.reply.ok();
     Ok(())

@@ -56,6 +56,7 @@ impl Keyspace {
         self.stats.evicted += 1;
         effects.in_database(self.database, |effects| {
             effects.emit(&[b"DEL", entry.key()]);
+            effects.label_cause(1, entry.key(), "evicted");
         });
         self.note_event(EventClasses::EVICTED, "evicted", entry.key());
         self.discard(entry);

@@ -241,6 +241,7 @@ impl Keyspace {
             self.stats.expired += 1;
             effects.in_database(self.database, |effects| {
                 effects.emit(&[b"DEL", entry.key()]);
+                effects.label_cause(1, entry.key(), "expired");
             });
             self.note_event(EventClasses::EXPIRED, "expired", entry.key());
             self.discard(entry);

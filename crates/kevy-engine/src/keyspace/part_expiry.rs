@@ -67,6 +67,7 @@ impl Keyspace {
         self.stats.expired_fields += names.len() as u64;
         effects.in_database(self.database, |effects| {
             effects.emit_with_tail(&[b"HDEL", key], names.iter().map(Vec::as_slice));
+            effects.label_cause(1, key, "expired");
         });
         self.note_event(EventClasses::HASH, "hexpired", key);
     }

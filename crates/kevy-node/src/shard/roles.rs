@@ -35,6 +35,7 @@ impl Shard {
             }
             self.begin_stream(|cx, streams| Replication::start(cx, streams, recovered));
         }
+        self.stores.effects().want_causes();
         if self.env.settings().replicates() {
             self.stores.effects().want_labels();
         }
