@@ -117,6 +117,12 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The scrub of {{ $labels.instance }} has found damaged files. Check the disk."
+      - alert: KevyHistoryShort
+        expr: kevy_history_short == 1
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "The history of {{ $labels.instance }} is shorter than history-seconds, for lack of disk space or by its limit of size or files. kevy status says which."
       - alert: KevyDataSetAside
         expr: kevy_sync_copies_set_aside_total > 0
         for: 1m

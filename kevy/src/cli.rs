@@ -9,7 +9,7 @@ use crate::backup::Backup;
 use crate::check::Check;
 use crate::compare::Compare;
 use crate::export::Export;
-use crate::history::{Log, Restore};
+use crate::history::{Log, Restore, Undo};
 use crate::import::Import;
 use crate::reset::Reset;
 use crate::top::{Status, Top};
@@ -36,6 +36,8 @@ pub(crate) enum Task {
     Backup(Backup),
     /// Rebuild an earlier state.
     Restore(Restore),
+    /// Reverse logged changes on a running server.
+    Undo(Undo),
     /// Print the logged changes.
     Log(Log),
     /// Compare two running servers.
@@ -83,7 +85,9 @@ enum Subtask {
     Backup(Backup),
     /// Rebuild the keys as they were at an earlier time, beside the running server
     Restore(Restore),
-    /// Print the changes in a data directory or a backup, with their times and positions
+    /// Reverse a mistake on a running server or group: exit code 0 if all is undone, 1 on a failure, 4 if keys were written again since
+    Undo(Undo),
+    /// Print the changes of a running server, a data directory or a backup, with their times and positions
     Log(Log),
     /// Compare the keys and functions of two running servers: exit code 0 if they are equal, 1 if not, 3 if one fails, 4 if keys kept changing
     Compare(Compare),
@@ -133,6 +137,7 @@ pub(crate) fn task() -> Task {
         Some(Subtask::CheckConfig { path }) => Some(path),
         Some(_) if !is_plain => return Task::Leave(misplaced_flags()),
         Some(Subtask::Restore(restore)) => return Task::Restore(restore),
+        Some(Subtask::Undo(undo)) => return Task::Undo(undo),
         Some(Subtask::Log(log)) => return Task::Log(log),
         Some(Subtask::Top(top)) => return Task::Top(top),
         Some(Subtask::Completions { shell }) => return Task::Leave(manual::completions(shell)),

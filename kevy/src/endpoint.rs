@@ -66,6 +66,7 @@ impl Endpoint {
         }
         let stream = connected?;
         stream.set_read_timeout(Some(read_timeout))?;
+        stream.set_nodelay(true)?;
         Ok(Box::new(stream))
     }
 }
@@ -82,11 +83,20 @@ impl fmt::Display for Endpoint {
 
 /// Sends a request, and returns the first line of its reply.
 pub(crate) fn call(server: &mut BufReader<impl Connection>, words: &[&str]) -> io::Result<Vec<u8>> {
+    send(server, words)?;
+    read_line(server)
+}
+
+pub(crate) fn send(server: &mut BufReader<impl Connection>, words: &[&str]) -> io::Result<()> {
     let mut request = BytesMut::new();
     let mut encoder = Encoder::new(&mut request, RespVersion::V2);
     encoder.array(words.len());
     words.iter().for_each(|word| encoder.bulk(word.as_bytes()));
-    server.get_mut().write_all(&request)?;
+    server.get_mut().write_all(&request)
+}
+
+/// Reads the first line of the next reply.
+pub(crate) fn read_line(server: &mut BufReader<impl Connection>) -> io::Result<Vec<u8>> {
     let (mut line, mut limited) = (Vec::new(), server.take(LINE_BYTES));
     // Redis sends empty lines as keep-alives while it prepares an RDB file.
     while line.trim_ascii().is_empty() {

@@ -5,6 +5,7 @@
 mod backup;
 mod check;
 mod cli;
+mod client;
 mod compare;
 mod endpoint;
 mod export;
@@ -35,6 +36,7 @@ fn main() -> ExitCode {
         Task::Backup(backup) => backup.run(),
         Task::Compare(compare) => compare.run(),
         Task::Restore(restore) => restore.run(),
+        Task::Undo(undo) => undo.run(),
         Task::Log(log) => log.run(),
         Task::Top(top) => top.run(),
         Task::Check(check) => check.run(),

@@ -94,6 +94,10 @@ fn serve(mut settings: Settings, process: Process) -> Result<(), StartError> {
     }
     if settings.persistence.aof {
         common.directory.note_log_loaded();
+    } else {
+        tracing::info!(
+            "The log is off, so this server keeps no history, and `kevy undo` cannot reverse a mistake. `appendonly yes` turns it on"
+        );
     }
     warn_if_open(&settings);
     let disk = &mut FileDisk::new(Path::new(&settings.server.dir));

@@ -60,6 +60,7 @@ tests:
       - {series: 'kevy_scopes{job="kevy",instance="x"}', values: 2x30}
       - {series: 'kevy_scope_unreplicated_keys{job="kevy",instance="x"}', values: 3x30}
       - {series: 'kevy_scrub_damaged_files_total{job="kevy",instance="x"}', values: 1x30}
+      - {series: 'kevy_history_short{job="kevy",instance="x"}', values: 1x30}
       - {series: 'kevy_sync_copies_set_aside_total{job="kevy",instance="x"}', values: 1x30}
     promql_expr_test:
       - expr: count by (alertname) (ALERTS{alertstate="firing"})
@@ -84,4 +85,5 @@ tests:
           - {labels: '{alertname="KevyScopeWithoutWriter"}', value: 1}
           - {labels: '{alertname="KevyUnreplicatedKeys"}', value: 1}
           - {labels: '{alertname="KevyBitRot"}', value: 1}
+          - {labels: '{alertname="KevyHistoryShort"}', value: 1}
           - {labels: '{alertname="KevyDataSetAside"}', value: 1}

@@ -288,6 +288,7 @@ mod tests {
             ("search-max-query-memory", "5mb"),
             ("history-seconds", "60"),
             ("history-max-size", "5mb"),
+            ("history-pinned", "yes"),
         ];
         for text in [
             "hz 5\n",

@@ -370,6 +370,8 @@ pub struct Persistence {
     pub history_seconds: u64,
     /// `history-max-size`: the disk space that the files kept for `kevy restore` may take, in bytes.
     pub history_max_size: u64,
+    /// `history-pinned`.
+    pub history_pinned: bool,
 }
 
 impl Default for Persistence {
@@ -386,6 +388,7 @@ impl Default for Persistence {
             scrub_rate: 1024 * 1024,
             history_seconds: 3600,
             history_max_size: 0,
+            history_pinned: false,
         }
     }
 }

@@ -108,19 +108,27 @@ pub fn replay(keyspace: &mut Keyspace, now: Now, requests: &Requests<'_>) -> Res
     replay_selected(keyspace, now, requests, |args| !changes_libraries(args))
 }
 
-/// As [`replay`], for the requests that `selects` accepts.
-pub(super) fn replay_selected(
+/// As [`replay`], for the requests that `selects` accepts, also within the blocks of a snapshot.
+///
+/// # Errors
+/// As [`replay`].
+pub fn replay_selected(
     keyspace: &mut Keyspace,
     now: Now,
     requests: &Requests<'_>,
-    selects: impl FnMut(Args<'_>) -> bool,
+    mut selects: impl FnMut(Args<'_>) -> bool,
 ) -> Result<(), String> {
-    replay_within(keyspace, now, requests, selects, false)
+    replay_within(keyspace, now, requests, &mut selects, false)
 }
 
 /// Replays the commands in a compressed snapshot block. Blocks do not nest.
-fn replay_block(keyspace: &mut Keyspace, now: Now, block: &Block<'_>) -> Result<(), String> {
-    let replayed = block.expand(|requests| replay_within(keyspace, now, &requests, |_| true, true));
+fn replay_block(
+    keyspace: &mut Keyspace,
+    now: Now,
+    block: &Block<'_>,
+    selects: &mut impl FnMut(Args<'_>) -> bool,
+) -> Result<(), String> {
+    let replayed = block.expand(|requests| replay_within(keyspace, now, &requests, selects, true));
     replayed.map_err(|_| "BLOCK, whose compressed data is damaged")?
 }
 
@@ -128,7 +136,7 @@ fn replay_within(
     keyspace: &mut Keyspace,
     now: Now,
     requests: &Requests<'_>,
-    mut selects: impl FnMut(Args<'_>) -> bool,
+    selects: &mut impl FnMut(Args<'_>) -> bool,
     is_block: bool,
 ) -> Result<(), String> {
     let mut effects = Effects::off();
@@ -137,11 +145,13 @@ fn replay_within(
     let mut prefetch = prefetcher(*requests);
     requests.for_each(|args| {
         prefetch(keyspace);
-        if is_label(args) || !selects(args) {
+        if let Some(block) = Block::parse(args).filter(|_| !is_block) {
+            failed = failed
+                .take()
+                .or(replay_block(keyspace, now, &block, selects).err());
             return;
         }
-        if let Some(block) = Block::parse(args).filter(|_| !is_block) {
-            failed = failed.take().or(replay_block(keyspace, now, &block).err());
+        if is_label(args) || !selects(args) {
             return;
         }
         let (database, request) = split_effect(args);

@@ -2,7 +2,7 @@
 
 use super::Process;
 use crate::world::sleep;
-use kevy_node::log::history::{Archive, adopt_superseded};
+use kevy_node::log::history::{Archive, Space, adopt_superseded};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -37,7 +37,7 @@ pub(super) async fn keep(process: Rc<Process>, is_due: Arc<AtomicBool>) {
                 .trim(
                     &mut disk.offline(),
                     size_of,
-                    u64::MAX,
+                    Space::UNLIMITED,
                     process.now().unix.0 as u64,
                 )
                 .await

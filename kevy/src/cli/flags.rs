@@ -24,6 +24,7 @@ const REPEATABLE: &[&str] = &[
     "dbfilename",
     "enable-debug-command",
     "history-max-size",
+    "history-pinned",
     "history-seconds",
     "lfu-decay-time",
     "lfu-log-factor",

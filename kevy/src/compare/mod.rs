@@ -5,12 +5,11 @@
 
 mod pipeline;
 mod probe;
-mod server;
 
+use crate::client::Server;
 use crate::endpoint::Endpoint;
 use bytes::Bytes;
 use probe::{Mismatch, Probe};
-use server::Server;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Write};
 use std::process::ExitCode;

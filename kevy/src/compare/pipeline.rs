@@ -2,7 +2,7 @@
 //! towards `maxmemory` and would evict keys.
 
 use super::probe::{ELEMENTS, Mismatch, Probe, STRING_BYTES, Shape};
-use super::server::Server;
+use crate::client::{Server, items};
 use bytes::Bytes;
 use kevy_proto::resp::Reply;
 use std::collections::VecDeque;
@@ -156,7 +156,7 @@ fn greatest(replies: &[Reply]) -> Option<usize> {
 }
 
 fn longest_string(reply: &Reply) -> usize {
-    let nested = super::server::items(reply).iter().map(longest_string);
+    let nested = items(reply).iter().map(longest_string);
     nested
         .chain(reply.as_bytes().map(Bytes::len))
         .max()

@@ -1,7 +1,7 @@
 //! Compares one key by *probes*: requests that both servers must answer identically. Each covers a bounded part of the value, and the
 //! first server's reply determines the next.
 
-use super::server::{self, Server, field, is_unknown_command, items, text};
+use crate::client::{self, Server, field, is_unknown_command, items, text};
 use crate::endpoint::unexpected;
 use bytes::{Bytes, BytesMut};
 use kevy_engine::rdb::payload::canonical_module_value;
@@ -390,7 +390,7 @@ impl Probe {
     }
 
     fn after_scan(side: usize, is_hash: bool, reply: &Reply) -> Vec<Self> {
-        let (cursor, elements) = server::page(reply).unwrap_or_default();
+        let (cursor, elements) = client::page(reply).unwrap_or_default();
         let names = elements.iter().step_by(1 + usize::from(is_hash));
         let names: Vec<Bytes> = names
             .map(|name| Bytes::copy_from_slice(&text(name)))

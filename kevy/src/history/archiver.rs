@@ -5,7 +5,7 @@ use super::compress::{compress, replace, write_copy};
 use super::time;
 use crate::glommio_host::priority;
 use kevy_log::fs::FileDisk;
-use kevy_log::history::{Archive, CompressedCopy, Form, Name};
+use kevy_log::history::{Archive, CompressedCopy, Form, Name, Space};
 use kevy_log::{TEMPORARY_SUFFIX, at_once};
 use std::collections::BTreeSet;
 use std::io::{self, ErrorKind};
@@ -82,18 +82,14 @@ impl Work {
         let mut tried = BTreeSet::new();
         while !self.is_stopped.load(SeqCst) {
             let journals = self.archive.journals();
-            let space = rustix::fs::statvfs(&self.directory)
-                .ok()
-                .filter(|space| space.f_blocks > 0);
-            let free_bytes = space.map_or(u64::MAX, |space| {
-                space.f_bavail.saturating_mul(space.f_frsize)
-            });
             let trimmed = at_once(
                 self.archive
-                    .trim(&mut disk, size_of, free_bytes, time::now()),
+                    .trim(&mut disk, size_of, self.space(), time::now()),
             );
             let is_busy = self.archive.is_log_busy();
-            let is_idle = trimmed.is_ok() && self.archive.summary().bytes == 0 && !is_busy;
+            let summary = self.archive.summary();
+            let is_idle =
+                trimmed.is_ok() && (summary.bytes, summary.shortfall) == (0, None) && !is_busy;
             match trimmed {
                 Ok(_) if is_busy => {}
                 Ok(segments) => self.begin_compressing(segments, journals, &mut tried),
@@ -105,6 +101,18 @@ impl Work {
             }
             _ = woken.recv_timeout(if is_idle { Duration::MAX } else { LOOK_EVERY });
         }
+    }
+
+    fn space(&self) -> Space {
+        let volume = rustix::fs::statvfs(&self.directory).ok();
+        (volume.filter(|volume| volume.f_blocks > 0)).map_or(Space::UNLIMITED, |volume| {
+            // As for `df`, the blocks that are reserved for root are no part of the volume.
+            let blocks = volume.f_blocks.saturating_sub(volume.f_bfree) + volume.f_bavail;
+            Space {
+                free_bytes: volume.f_bavail.saturating_mul(volume.f_frsize),
+                total_bytes: blocks.saturating_mul(volume.f_frsize),
+            }
+        })
     }
 
     /// Starts compressing log `segments` in the background, unless that is already running. A segment that the log still uses keeps its

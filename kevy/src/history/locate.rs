@@ -4,8 +4,8 @@ use super::Outcome;
 use super::source::{Source, show_ranges};
 use super::time::{LATEST, now, show};
 use crate::transfer::Progress;
-use kevy_log::at_once;
 use kevy_log::history::{Cut, Moment, Timeline};
+use kevy_log::{DirectoryFault, at_once};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
@@ -66,7 +66,7 @@ fn covering(
         settle_clock_step(&source, &mut timeline.cuts, named.is_some())?;
         // `last` is `u64::MAX` for a data directory, whose log is open-ended. Still reject a `time` in the future.
         timeline.cuts.retain(|_| last != u64::MAX || time <= now());
-        ranges.append(&mut timeline.ranges);
+        ranges.append(&mut timeline.certain_ranges());
         located.extend(timeline.cuts.pop().map(|cut| Located {
             source,
             cut,
@@ -138,27 +138,38 @@ fn add_later_writes(located: &mut [Located], mut later: Vec<(u64, Source)>) {
 
 /// The latest time to which any of the `sources` can be restored, and any damage that hides later writes.
 fn latest(sources: &mut [Source]) -> (u64, Option<String>) {
-    let end_of = |source: &mut Source| match source.bounds().1 {
-        0 | u64::MAX => {
-            let timeline = at_once(Timeline::scan(
-                &mut source.files,
-                &source.listing,
-                None,
-                None,
-            ));
-            let end = timeline
-                .ranges
-                .last()
-                .map_or(0, |&(_, end)| if end == u64::MAX { now() } else { end });
-            let fault = timeline
-                .faults
-                .get(timeline.earlier_faults)
-                .filter(|_| end > 0);
-            (end, fault.map(|fault| source.files.describe(fault)))
+    let mut claims: Vec<_> = sources
+        .iter_mut()
+        .map(|source| (source.bounds().1, source))
+        .collect();
+    // A backup can hold weeks of logs, so those that say they end earlier than another are not read.
+    claims.sort_by_key(|(end, _)| Reverse(if *end == 0 { u64::MAX } else { *end }));
+    let mut found = (0, None);
+    for (claim, source) in claims {
+        if (1..=found.0).contains(&claim) {
+            break;
         }
-        end => (end, None),
-    };
-    sources.iter_mut().map(end_of).max().unwrap_or_default()
+        let timeline = at_once(Timeline::scan(
+            &mut source.files,
+            &source.listing,
+            None,
+            None,
+        ));
+        let end = match timeline.ranges.last() {
+            Some(&(_, end)) if end < u64::MAX => end,
+            Some(_) | None => timeline.last_time,
+        };
+        // A file that a backup lacks may just not have been copied yet. The scan for the restore point warns of it.
+        let is_backup = !source.prefix.is_empty() || claim < u64::MAX;
+        let is_damage =
+            |fault: &&_| end > 0 && !(is_backup && matches!(fault, DirectoryFault::Missing(_)));
+        let fault = timeline
+            .faults
+            .get(timeline.earlier_faults)
+            .filter(is_damage);
+        found = found.max((end, fault.map(|fault| source.files.describe(fault))));
+    }
+    found
 }
 
 pub(super) fn at_time(sources: Vec<Source>, time: u64) -> Outcome<Vec<Located>> {
@@ -205,7 +216,10 @@ fn at_ends(sources: Vec<Source>) -> Outcome<Vec<Located>> {
     located
         .iter_mut()
         .for_each(|track| track.cut.later_writes.clear());
-    eprintln!("kevy: restoring the keys of {}", show(newest));
+    eprintln!(
+        "kevy: restoring the keys of {}, where the source ends",
+        show(newest)
+    );
     Ok(located)
 }
 
@@ -227,7 +241,7 @@ pub(super) fn before_position(mut sources: Vec<Source>, text: &str) -> Outcome<V
         format!(
             "{}, and the history covers {}",
             unknown(),
-            show_ranges(timeline.ranges)
+            show_ranges(timeline.certain_ranges())
         )
     })?;
     let (index, cut) = at_writer(&mut sources, index, cut);

@@ -1,41 +1,44 @@
 //! `kevy log` prints the logged writes, one per line.
 
+use super::change::{Change, Filter};
+use super::remote::Remote;
 use super::source::Source;
-use super::time::{parse_time, show};
+use super::time::parse_time;
 use super::{Outcome, fail};
-use kevy_engine::glob;
-use kevy_log::history::Timeline;
-use kevy_log::{at_once, changes_libraries};
-use kevy_proto::log::{
-    Requests, Scoped, changes_indexes, derived_request, is_label, key_of_effect, split_effect,
-};
-use kevy_proto::resp::Args;
-use serde_json::{Value, json};
-use std::ffi::OsString;
-use std::io::{self, BufWriter, ErrorKind, Write};
-use std::path::PathBuf;
+use crate::endpoint::Endpoint;
+use kevy_log::at_once;
+use kevy_log::history::{Step, Timeline, for_each_change};
+use kevy_proto::log::Requests;
+use std::io::{self, BufWriter, ErrorKind, StdoutLock, Write};
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 /// What to print.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Log {
-    /// A data directory, whose server may be running, or the directory of `kevy backup --follow`. It is only read
-    dir: PathBuf,
+    /// A data directory, whose server may be running, or the directory of `kevy backup --follow`. It is only read. Without it, the history of a running server is read over its port
+    #[arg(conflicts_with_all = ["host", "port", "unixsocket"])]
+    dir: Option<PathBuf>,
+    #[command(flatten)]
+    server: Endpoint,
     /// Only from this time on: RFC 3339, Unix seconds, or an age such as '10m ago'
     #[arg(long, value_name = "TIME", value_parser = parse_time)]
     since: Option<u64>,
     /// Only up to this time
     #[arg(long, value_name = "TIME", value_parser = parse_time)]
     until: Option<u64>,
-    /// Only changes of keys that match one of these patterns, as for KEYS, and those of whole databases
-    #[arg(long = "match", value_name = "PATTERN")]
-    patterns: Vec<OsString>,
-    /// Only these commands, as they are logged: DEL stands for every removal of a key, and SET for most changes of a string
-    #[arg(long = "command", value_name = "NAME", value_delimiter = ',')]
-    commands: Vec<String>,
+    #[command(flatten)]
+    filter: Filter,
     /// Print one JSON object on each line
     #[arg(long)]
     json: bool,
+}
+
+struct Printer<'a> {
+    flags: &'a Log,
+    out: BufWriter<StdoutLock<'static>>,
+    written: io::Result<()>,
+    has_found: bool,
 }
 
 impl Log {
@@ -55,29 +58,34 @@ impl Log {
 
     /// Prints the matching writes. Returns whether all files could be read.
     fn print(&self) -> Outcome<bool> {
-        let (mut out, mut is_whole) = (BufWriter::new(io::stdout().lock()), true);
-        let times = self.since.unwrap_or(0)..=self.until.unwrap_or(u64::MAX);
-        let mut has_found = false;
-        for mut source in Source::open_all(&self.dir)? {
-            if (1..*times.start()).contains(&source.bounds().1) {
+        let mut printer = Printer {
+            flags: self,
+            out: BufWriter::new(io::stdout().lock()),
+            written: Ok(()),
+            has_found: false,
+        };
+        let is_whole = match &self.dir {
+            Some(directory) => printer.print_directory(directory)?,
+            None => printer.print_server().map(|()| true)?,
+        };
+        if !printer.has_found {
+            eprintln!(
+                "kevy: no change in the history matches. Commands are logged by their effect, such as INCR as SET"
+            );
+        }
+        Ok(is_whole)
+    }
+}
+
+impl Printer<'_> {
+    fn print_directory(&mut self, directory: &Path) -> Outcome<bool> {
+        let mut is_whole = true;
+        for mut source in Source::open_all(directory)? {
+            if (1..self.flags.since.unwrap_or(0)).contains(&source.bounds().1) {
                 continue;
             }
-            let mut written = Ok(());
             let mut visit = |time, position, requests: &Requests<'_>| {
-                if times.contains(&time) {
-                    requests.for_each(|effect| {
-                        if written.is_ok() && self.selects(effect) {
-                            has_found = true;
-                            written = self.write(
-                                &mut out,
-                                time,
-                                &format!("{}{position}", source.prefix),
-                                effect,
-                            );
-                        }
-                    });
-                }
-                written.is_ok()
+                self.print_entry(time, (&source.prefix, position), requests)
             };
             let timeline = at_once(Timeline::scan(
                 &mut source.files,
@@ -85,102 +93,59 @@ impl Log {
                 None,
                 Some(&mut visit),
             ));
-            written.and_then(|()| out.flush())?;
+            self.flush()?;
             source.warn_of_faults(&timeline);
             is_whole &= timeline.faults.is_empty();
-        }
-        if !has_found {
-            eprintln!(
-                "kevy: no change in the history matches. Commands are logged by their effect, such as INCR as SET"
-            );
         }
         Ok(is_whole)
     }
 
-    fn selects(&self, effect: Args<'_>) -> bool {
-        let (_, words) = split_effect(effect);
-        let name = Scoped::parse(effect)
-            .map(Scoped::request)
-            .or(derived_request(words))
-            .unwrap_or(words)
-            .at(0);
-        let matches = |key| {
-            self.patterns
-                .iter()
-                .any(|pattern| glob::matches(pattern.as_encoded_bytes(), key))
-        };
-        let has_key = || {
-            key_of_effect(effect).map_or(
-                !(changes_libraries(effect) || changes_indexes(effect)),
-                |key| matches(key) || (name == b"RENAME" && matches(words.at(2))),
-            )
-        };
-        !is_label(effect)
-            && (self.commands.is_empty()
-                || self
-                    .commands
-                    .iter()
-                    .any(|command| command.as_bytes().eq_ignore_ascii_case(name)))
-            && (self.patterns.is_empty() || has_key())
+    fn print_server(&mut self) -> Outcome<()> {
+        let since = self.flags.since.unwrap_or(0);
+        let (mut remote, mut tail) =
+            Remote::open_log(&self.flags.server, |time, _| (1..since).contains(&time))?;
+        remote.read_log(&mut tail, &mut |step| match step {
+            Step::Entry {
+                time,
+                position,
+                requests,
+            } => self.print_entry(time, ("", position), &requests),
+            Step::Gap => true,
+        })?;
+        Ok(self.flush()?)
     }
 
-    fn write(
-        &self,
-        out: &mut impl Write,
-        time: u64,
-        position: &str,
-        effect: Args<'_>,
-    ) -> io::Result<()> {
-        let ((database, words), time) = (split_effect(effect), (time > 0).then(|| show(time)));
-        let words = derived_request(words).unwrap_or(words);
-        if self.json {
-            let command: Vec<_> = words.iter().map(json_word).collect();
-            return writeln!(
-                out,
-                "{}",
-                json!({"time": time, "position": position, "database": database, "command": command})
-            );
+    /// Returns whether the output can still be written.
+    fn print_entry(&mut self, time: u64, position: (&str, u64), requests: &Requests<'_>) -> bool {
+        let Log {
+            since,
+            until,
+            filter,
+            json,
+            ..
+        } = self.flags;
+        if (since.unwrap_or(0)..=until.unwrap_or(u64::MAX)).contains(&time) {
+            for_each_change(requests, |effect, cause| {
+                if self.written.is_ok() && filter.selects(effect, cause) {
+                    let change = Change {
+                        time,
+                        position,
+                        effect,
+                        cause,
+                    };
+                    self.has_found = true;
+                    self.written = if *json {
+                        writeln!(self.out, "{}", change.to_json())
+                    } else {
+                        writeln!(self.out, "{change}")
+                    };
+                }
+            });
         }
-        write!(
-            out,
-            "{} {position} db{database}",
-            time.as_deref().unwrap_or("-")
-        )?;
-        words.iter().try_for_each(|word| write_word(out, word))?;
-        writeln!(out)
+        self.written.is_ok()
     }
-}
 
-/// Encodes a command argument for JSON: as a string, unless it is not UTF-8.
-fn json_word(word: &[u8]) -> Value {
-    let hex = || {
-        word.iter()
-            .flat_map(|byte| [byte >> 4, byte & 15])
-            .filter_map(|digit| char::from_digit(digit.into(), 16))
-            .collect::<String>()
-    };
-    str::from_utf8(word).map_or_else(|_| json!({"hex": hex()}), Value::from)
-}
-
-/// Writes an argument, quoted in `redis-cli` syntax if needed, so that it cannot inject line breaks or terminal escape sequences.
-fn write_word(out: &mut impl Write, word: &[u8]) -> io::Result<()> {
-    let is_plain = |letter: char| letter.escape_debug().len() == 1;
-    if let Ok(text) = str::from_utf8(word)
-        && !text.is_empty()
-        && text.chars().all(|letter| letter != ' ' && is_plain(letter))
-    {
-        return write!(out, " {text}");
+    fn flush(&mut self) -> io::Result<()> {
+        std::mem::replace(&mut self.written, Ok(())).and_then(|()| self.out.flush())
     }
-    write!(out, " \"")?;
-    for chunk in word.utf8_chunks() {
-        for letter in chunk.valid().chars() {
-            if is_plain(letter) || letter == '\'' {
-                write!(out, "{letter}")?;
-            } else {
-                write!(out, "{}", letter.to_string().as_bytes().escape_ascii())?;
-            }
-        }
-        write!(out, "{}", chunk.invalid().escape_ascii())?;
-    }
-    write!(out, "\"")
 }

@@ -2,6 +2,7 @@
 //! and read them (docs/RECOVERY.md).
 
 mod archiver;
+mod change;
 mod compress;
 mod follow;
 mod locate;
@@ -11,6 +12,7 @@ mod remote;
 mod restore;
 mod source;
 mod time;
+mod undo;
 mod verify;
 
 pub(crate) use archiver::Archiver;
@@ -19,6 +21,7 @@ pub(crate) use log::Log;
 pub(crate) use restore::Restore;
 pub(crate) use source::is_backup;
 pub(crate) use time::{parse_duration, show};
+pub(crate) use undo::Undo;
 pub(crate) use verify::verify;
 
 /// A result with a type-erased error, since the subcommands only print their errors.

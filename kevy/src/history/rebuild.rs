@@ -12,16 +12,40 @@ use std::collections::BTreeMap;
 
 /// A backup polls its servers in turn. One whose log ends more than this many milliseconds before another's was unreachable.
 const POLL_SLACK_MS: u64 = 5000;
+/// A server that has logged nothing for this many milliseconds may have been cut off from its primary, or replaced by another.
+const QUIET_MS: u64 = 2000;
 const REMEDY: &str = "Choose another time, or give the directory of one track as --from";
 
 impl Located {
+    /// Warns if the log cannot show that its server had all writes of the restore point.
+    fn warn_if_stale(&self, state: &State) {
+        let (cut, path) = (&self.cut, self.source.files.path.display());
+        let replicates = state.position().is_some() || state.copies().is_some();
+        // A backup follows whichever server takes the writes, and a position names a state of this very log.
+        let is_quiet = replicates
+            && self.source.prefix.is_empty()
+            && !self.is_named
+            && cut.time > cut.active_at + QUIET_MS;
+        let what = match cut.log_end {
+            Some(end) => format!(
+                "the log in {path} ends at {}, and its server may have been down or cut off since",
+                show(end)
+            ),
+            None if cut.may_be_stale => {
+                format!("the server of {path} may have been down or cut off at that time")
+            }
+            None if is_quiet => format!(
+                "the server of {path} had logged no write since {}, and may have been cut off",
+                show(cut.active_at)
+            ),
+            None => return,
+        };
+        eprintln!(
+            "kevy: warning: {what}. If another server took writes then, restore from that one"
+        );
+    }
+
     fn restore(&mut self, opener: Option<&Opener>) -> Outcome<State> {
-        if self.cut.may_be_stale && opener.is_some() {
-            eprintln!(
-                "kevy: warning: the server of {} may have been down or cut off at that time. If another server took writes then, restore from that one",
-                self.source.files.path.display()
-            );
-        }
         let files = &mut self.source.files;
         files.progress = Some(Progress::new(
             if opener.is_some() {
@@ -33,6 +57,9 @@ impl Located {
         ));
         let state =
             at_once(restore(files, &self.cut, opener)).map_err(|fault| files.describe(&fault))?;
+        if opener.is_some() {
+            self.warn_if_stale(&state);
+        }
         // The timeline leaves such times out, unless its first snapshot was taken during the load.
         if opener.is_some() && state.position().is_some_and(is_half_loaded) {
             return Err("the keys were then only a part of a Redis's snapshot. Choose a time before that full sync".into());

@@ -5,7 +5,7 @@ use super::Outcome;
 use super::time::show;
 use crate::transfer::Progress;
 use kevy_log::fs::{FileDisk, read_fault, read_open};
-use kevy_log::history::{Listing, Timeline};
+use kevy_log::history::{Listing, Name, Timeline};
 use kevy_log::{DirectoryFault, Disk, DiskAction, DiskFault, DiskResult, at_once};
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -16,11 +16,15 @@ use std::path::{Path, PathBuf};
 pub(super) const BACKUP_FILE: &str = "kevy.backup";
 /// The name prefix of a backup's subdirectories: `track-<unix ms>-<server>`.
 pub(super) const TRACK_PREFIX: &str = "track-";
-/// Up to this many files of a data directory are opened up front, so that they stay readable if its server deletes them.
-const MOST_HELD_FILES: usize = 512;
+/// The snapshots and up to this many segments of a data directory are opened up front, so that they stay readable if its server deletes
+/// them.
+const MOST_HELD_SEGMENTS: usize = 512;
+/// How often a data directory is listed at most, while its server renames and deletes the listed files.
+const MOST_LISTINGS: usize = 100;
 
 pub(crate) fn is_backup(directory: &Path) -> bool {
-    directory.join(BACKUP_FILE).exists()
+    // An unfinished copy may lack the file.
+    directory.join(BACKUP_FILE).exists() || tracks(directory).is_ok_and(|tracks| !tracks.is_empty())
 }
 
 /// The names of a backup's `track-*` subdirectories, oldest first.
@@ -30,7 +34,7 @@ pub(super) fn tracks(directory: &Path) -> io::Result<Vec<String>> {
         .iter()
         .filter_map(|entry| entry.file_name().into_string().ok());
     let mut names: Vec<_> = names
-        .filter(|name| name.starts_with(TRACK_PREFIX))
+        .filter(|name| name.starts_with(TRACK_PREFIX) && !name.contains(char::is_control))
         .collect();
     names.sort();
     Ok(names)
@@ -55,10 +59,13 @@ impl Source {
         let mut sources = Vec::new();
         if is_backup(directory) {
             for track in tracks(directory)? {
-                sources.push(Self::open(&directory.join(&track), format!("{track}:"), 0)?);
+                sources.push(Self::open(&directory.join(&track), format!("{track}:"))?);
             }
         } else {
-            sources.push(Self::open(directory, String::new(), MOST_HELD_FILES)?);
+            sources.push(Self::hold(directory)?);
+        }
+        for source in &mut sources {
+            at_once(source.listing.ignore_outdated_progress(&mut source.files));
         }
         if sources.iter().all(|source| source.listing.names.is_empty()) {
             return Err(format!("{} has no log. Name the data directory of a server with the log on, or that of `kevy backup --follow`", directory.display()).into());
@@ -66,7 +73,46 @@ impl Source {
         Ok(sources)
     }
 
-    pub(super) fn open(path: &Path, prefix: String, most_held: usize) -> Outcome<Self> {
+    /// Opens a directory whose server may be running.
+    fn hold(path: &Path) -> Outcome<Self> {
+        let mut source = Self::open(path, String::new())?;
+        for _ in 0..MOST_LISTINGS {
+            let (names, mut segments) = (&source.listing.names, 0);
+            let wanted = names.iter().filter(|name| {
+                segments += usize::from(name.is_segment);
+                !name.is_segment || segments <= MOST_HELD_SEGMENTS
+            });
+            let open = |name: &Name| {
+                Some((
+                    name.to_string(),
+                    File::open(path.join(name.to_string())).ok()?,
+                ))
+            };
+            let held: Vec<_> = wanted.map(open).collect();
+            let numbers = names
+                .iter()
+                .filter(|name| name.is_segment)
+                .map(|name| name.number);
+            let is_whole = held.iter().all(Option::is_some)
+                && numbers
+                    .clone()
+                    .zip(numbers.skip(1))
+                    .all(|(one, next)| next == one + 1);
+            source.files.held = held.into_iter().flatten().collect();
+            if is_whole {
+                break;
+            }
+            // A file is really missing only if the listing stays the same.
+            let again = Self::open(path, String::new())?;
+            if again.listing.names == source.listing.names {
+                break;
+            }
+            source = again;
+        }
+        Ok(source)
+    }
+
+    pub(super) fn open(path: &Path, prefix: String) -> Outcome<Self> {
         let mut files = Files {
             path: path.into(),
             held: BTreeMap::new(),
@@ -80,14 +126,6 @@ impl Source {
         {
             listing.end_with_last_frame();
         }
-        let names = listing
-            .names
-            .iter()
-            .take(most_held)
-            .map(ToString::to_string);
-        files.held = names
-            .filter_map(|name| Some((name.clone(), File::open(path.join(name)).ok()?)))
-            .collect();
         Ok(Self {
             prefix,
             listing,
@@ -120,7 +158,7 @@ impl Files {
         } else {
             fault.to_string()
         };
-        format!("{}: {what}", self.path.display())
+        format!("{}: {what}", self.path.display()).replace(char::is_control, "?")
     }
 }
 

@@ -24,6 +24,7 @@ pub(crate) fn verify(directory: &Path) -> Outcome<(String, bool)> {
             None,
             Some(&mut |_, _, _| true),
         ));
+        let ranges = timeline.certain_ranges();
         let faults = at_once(verify_snapshots(&mut files, &listing))
             .into_iter()
             .chain(timeline.faults);
@@ -37,7 +38,7 @@ pub(crate) fn verify(directory: &Path) -> Outcome<(String, bool)> {
             text,
             "{name}: {} files, covering {}",
             listing.names.len(),
-            show_ranges(timeline.ranges)
+            show_ranges(ranges)
         )?;
         faults
             .iter()

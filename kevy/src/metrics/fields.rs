@@ -65,6 +65,8 @@ pub(super) const LOG: &[Field] = &[
     Field("aof_last_bgrewrite_status", "snapshot_ok", 1.0, "Whether the last snapshot that shortens the log succeeded."),
     Field("history_oldest_time", "history_oldest_timestamp_seconds", 1.0, "The earliest time that kevy restore can go back to."),
     Field("history_bytes", "history_size_bytes", 1.0, "Size of the files that only the history needs."),
+    Field("history_short", "history_short", 1.0, "Whether the history has lost files before history-seconds had passed."),
+    Field("history_pinned", "history_pinned", 1.0, "Whether the history is pinned."),
     Field("scrub_status", "scrub_ok", 1.0, "Whether all damaged files that the scrub has found were replaced."),
     Field("scrub_passes", "scrub_passes_total", 1.0, "Passes of the scrub that found all files intact."),
     Field("scrub_read_bytes", "scrub_read_bytes_total", 1.0, "Bytes that the scrub has read."),

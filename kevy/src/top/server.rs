@@ -23,6 +23,9 @@ pub(super) struct Server {
     pub(super) damaged_files: Option<u64>,
     /// The earliest time that `kevy restore` can reach, in Unix seconds.
     pub(super) history_oldest_time: Option<u64>,
+    /// The limit that has made the history shorter than `history-seconds`.
+    pub(super) history_limited_by: Option<String>,
+    pub(super) history_pinned: bool,
     pub(super) state: String,
 }
 
@@ -42,6 +45,8 @@ impl Server {
             copy_set_aside: text("sync_last_copy_set_aside"),
             set_aside_before_start: text("set_aside_before_start"),
             history_oldest_time: whole(info.and_then(|info| info.number("history_oldest_time"))),
+            history_limited_by: text("history_limited_by").filter(|limit| limit != "none"),
+            history_pinned: info.is_some_and(|info| info.is_set("history_pinned")),
             damaged_files: whole(info.and_then(|info| info.number("scrub_damaged_files"))),
             state: match &sample.info {
                 Ok(info) => match trouble(info) {

@@ -5,6 +5,7 @@ use super::group::Group;
 use super::scopes::Scope;
 use super::screen::{Style, line, table};
 use crate::endpoint::Endpoint;
+use kevy_log::history::Shortfall;
 use std::io::{self, Write};
 use std::process::ExitCode;
 
@@ -117,7 +118,20 @@ fn histories(report: &Report) -> Vec<String> {
         let name = server.name.as_ref().unwrap_or(&server.address);
         let seconds = server.history_oldest_time.filter(|seconds| *seconds > 0)?;
         let time = crate::history::show(seconds.saturating_mul(1000));
-        Some(format!("The history of {name} goes back to {time}"))
+        let mut text = format!("The history of {name} goes back to {time}");
+        let is_meant =
+            |limit: &Shortfall| server.history_limited_by.as_deref() == Some(limit.name());
+        if let Some((why, remedy)) = Shortfall::ALL
+            .into_iter()
+            .find(is_meant)
+            .map(Shortfall::explain)
+        {
+            text = format!("{text}. That is less than history-seconds, because {why}. {remedy}");
+        }
+        if server.history_pinned {
+            text += ". It is pinned, and grows until CONFIG SET history-pinned no";
+        }
+        Some(text)
     });
     let mut lines: Vec<_> = lines.collect();
     lines.extend((!lines.is_empty()).then(String::new));

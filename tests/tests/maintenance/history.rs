@@ -1,6 +1,9 @@
 //! Going back to an earlier time, from a data directory and from a backup that follows.
 
+mod copies;
 mod tracks;
+mod undo;
+mod undo_model;
 
 use super::{await_status, stop};
 use kevy_tests::members::Members;

@@ -104,6 +104,7 @@ impl From<&internal::Settings> for Startup {
             scrub_rate: live.persistence.scrub_rate,
             history_seconds: live.persistence.history_seconds,
             history_max_size: live.persistence.history_max_size,
+            history_pinned: live.persistence.history_pinned,
             credentials: live.replication.credentials,
             replica_priority: live.replication.replica_priority,
             metrics_listen: live.metrics.listen,
@@ -144,6 +145,7 @@ impl Startup {
         live.persistence.scrub_rate = self.scrub_rate;
         live.persistence.history_seconds = self.history_seconds;
         live.persistence.history_max_size = self.history_max_size;
+        live.persistence.history_pinned = self.history_pinned;
         live.replication.credentials = self.credentials;
         live.replication.replica_priority = self.replica_priority;
         live.metrics.listen = self.metrics_listen;

@@ -252,6 +252,8 @@ pub struct Startup {
     pub history_seconds: u64,
     /// `history-max-size`, in bytes.
     pub history_max_size: u64,
+    /// `history-pinned`.
+    pub history_pinned: bool,
     /// The settings for evicting keys and clients.
     pub eviction: Eviction,
     /// `replica-priority`, if it is set.

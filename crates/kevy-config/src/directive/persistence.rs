@@ -117,7 +117,7 @@ pub(super) static ROWS: &[Directive<Settings>] = &[
             unit: "seconds",
             field: number!(persistence.history_seconds: u64),
         },
-        about: "How far back `kevy restore` can go. Superseded snapshots and segments stay on disk for that, with deleted data. 0: none do.",
+        about: "How far back `kevy undo` and `kevy restore` can go. Superseded snapshots and segments stay on disk for that, with deleted data. 0: none do.",
         ..ROW
     },
     Directive {
@@ -129,7 +129,15 @@ pub(super) static ROWS: &[Directive<Settings>] = &[
             max: i64::MAX as u64,
             field: plain!(persistence.history_max_size),
         },
-        about: "How much disk space the history may take. 0: the size of the data, or 1gb if that is more.",
+        about: "How much disk space the history may take. 0: a quarter of the free space, while a fifth of the volume stays free.",
+        ..ROW
+    },
+    Directive {
+        section: "persistence",
+        key: "history_pinned",
+        name: "history-pinned",
+        kind: Kind::Switch(plain!(persistence.history_pinned)),
+        about: "Keep the whole history, whatever its age and size, until the disk is nearly full.",
         ..ROW
     },
 ];

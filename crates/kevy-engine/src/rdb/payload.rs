@@ -43,7 +43,8 @@ pub fn seal(mut value: Vec<u8>, version: u16) -> Vec<u8> {
 
 /// The `DUMP` payload of an entry: the output of [`Serialized::of`], followed by any active times of
 /// stream consumers.
-pub(crate) fn of(entry: &Entry, fields_now_ms: i64) -> Option<Vec<u8>> {
+#[doc(hidden)]
+pub fn of(entry: &Entry, fields_now_ms: i64) -> Option<Vec<u8>> {
     let mut encoded = Serialized::of(entry, FileVersion::Redis7_4, fields_now_ms)?;
     if let Some(times) = active_times(entry) {
         encoded.bytes.extend_from_slice(ACTIVE_TIMES);

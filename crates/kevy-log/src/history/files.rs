@@ -106,6 +106,8 @@ pub struct Listing {
     pub names: Vec<Name>,
     /// The first segment starts from an empty keyspace, so it needs no snapshot.
     pub(super) begins_empty: bool,
+    /// The files are those of a continuous backup.
+    pub(super) is_track: bool,
     /// A time and a log position: everything logged up to that time lies before the position.
     pub(super) complete_until: (u64, u64),
 }
@@ -148,10 +150,14 @@ impl Listing {
             names.retain(|name| name.generation == layout.generation && name.number <= last(name));
         }
         names.sort_unstable();
+        // The last form of a file is complete. A copy of a backup can also hold an earlier one, from when the segment was growing.
+        names.reverse();
         names.dedup_by_key(|name| name.with(Form::Live));
+        names.reverse();
         Ok(Self {
             names,
             begins_empty: live.is_some_and(|(_, manifest)| manifest.snapshot.is_none()),
+            is_track: live.is_none(),
             complete_until,
         })
     }
@@ -160,6 +166,22 @@ impl Listing {
     /// `kevy.replaced.*`.
     pub fn end_with_last_frame(&mut self) {
         self.complete_until = (0, 0);
+    }
+
+    /// Makes a backup end with its last frame if it goes on beyond its progress file, as a copy may that was not updated.
+    pub async fn ignore_outdated_progress(&mut self, disk: &mut impl Disk) {
+        let (last, (time, position)) = (
+            self.names.last().filter(|name| name.is_segment),
+            self.complete_until,
+        );
+        if let Some(last) = last.filter(|_| (1..u64::MAX).contains(&time))
+            && let Ok(mut reader) = FrameReader::open(disk, *last).await
+        {
+            reader.seek(position);
+            if reader.position > position || !matches!(reader.next(disk).await, Ok(None)) {
+                self.end_with_last_frame();
+            }
+        }
     }
 
     /// The earliest time that the files cover, and the time up to which they are known to be complete. Only first

@@ -5,19 +5,26 @@
 //!
 //! These items are internal to kevy, and may change.
 
+mod cause;
 mod files;
 mod reader;
 mod restore;
 mod retention;
+mod selection;
+mod tail;
 #[cfg(test)]
 mod tests;
 mod timeline;
 mod track;
 
+pub use crate::replay::replay_selected;
 pub use crate::stamp::Stamp;
+pub use cause::{Cause, for_each_change};
 pub(crate) use files::empty_snapshot;
 pub use files::{Form, Listing, Name, adopt_superseded, is_kept};
 pub use restore::{State, restore, verify_snapshots};
-pub use retention::{Archive, CompressedCopy, Limits, Summary};
+pub use retention::{Archive, CompressedCopy, Summary};
+pub use selection::{Limits, Shortfall, Space};
+pub use tail::{Step, Tail};
 pub use timeline::{Cut, Moment, Records, Timeline, Visit};
 pub use track::{Followed, Head, Track};

@@ -10,10 +10,13 @@ use crate::{DirectoryFault, Disk, LoadReason, Opener, changes_libraries};
 use kevy_engine::Keyspace;
 use kevy_engine::keyspace::ExpiryMode;
 use kevy_proto::domain::Copies;
-use kevy_proto::log::{Entry, Item, Requests};
+use kevy_proto::log::{Entry, Item, Requests, SegmentHeader};
 use kevy_proto::replication::Position;
 use kevy_proto::resp::RequestBuffer;
 use kevy_proto::time::Now;
+
+/// A callback that gets the effects of an entry, and may fail with the description of one.
+type VisitEffects<'a> = dyn FnMut(&Requests<'_>) -> Result<(), String> + 'a;
 
 /// A server's data, restored to a point in time.
 #[derive(Debug, Default)]
@@ -57,7 +60,9 @@ pub async fn restore(
             state.now = opener.now;
         }
         match state
-            .read_file(disk, cut.files[base], cut.before, &mut joiner)
+            .read_file(disk, cut.files[base], cut.before, &mut joiner, &mut |_| {
+                Ok(())
+            })
             .await
         {
             // The snapshot is unusable, so retry from an earlier one and replay more segments.
@@ -69,7 +74,7 @@ pub async fn restore(
         }
         for name in cut.files[base + 1..].iter().filter(|name| name.is_segment) {
             state
-                .read_file(disk, *name, cut.before, &mut joiner)
+                .read_file(disk, *name, cut.before, &mut joiner, &mut |_| Ok(()))
                 .await?;
         }
         return Ok(state);
@@ -82,7 +87,7 @@ pub async fn verify_snapshots(disk: &mut impl Disk, listing: &Listing) -> Vec<Di
     for name in listing.names.iter().filter(|name| !name.is_segment) {
         faults.extend(
             State::default()
-                .read_file(disk, *name, 0, &mut Joiner::default())
+                .read_file(disk, *name, 0, &mut Joiner::default(), &mut |_| Ok(()))
                 .await
                 .err(),
         );
@@ -101,29 +106,27 @@ impl State {
         self.notes.copies.as_ref()
     }
 
-    /// Applies a whole snapshot, or the entries of a segment that lie `before` a position.
-    async fn read_file(
+    /// Applies a whole snapshot, or the entries of a segment that lie `before` a position. `visit` gets their effects too.
+    pub(super) async fn read_file(
         &mut self,
         disk: &mut impl Disk,
         name: Name,
         before: u64,
         joiner: &mut Joiner,
+        visit: &mut VisitEffects<'_>,
     ) -> Result<(), DirectoryFault> {
         let (mut reader, before) = (
             FrameReader::open(disk, name).await?,
             if name.is_segment { before } else { u64::MAX },
         );
-        if std::mem::replace(&mut self.run, reader.header.run) != reader.header.run {
-            // The server restarted here. `pending` is replication metadata about the next entry, and a crash may have lost that entry.
-            self.notes.pending = None;
-        }
+        self.enter(&reader.header);
         while reader.position < before
             && let Some(frame) = reader.next(disk).await?
         {
             let mut position = frame.position;
             let read = joiner.read_items(frame.entries, |item| {
                 if position < before {
-                    position += u64::from(self.take(item, name.is_segment));
+                    position += u64::from(self.take(item, name.is_segment, visit));
                 }
                 Ok(())
             });
@@ -145,8 +148,21 @@ impl State {
         }
     }
 
+    /// Notes that the next items come from the file with this header.
+    pub(super) fn enter(&mut self, header: &SegmentHeader) {
+        if std::mem::replace(&mut self.run, header.run) != header.run {
+            // The server restarted here. `pending` is replication metadata about the next entry, and a crash may have lost that entry.
+            self.notes.pending = None;
+        }
+    }
+
     /// Applies one log item. Returns whether it contained writes.
-    fn take(&mut self, item: Item<'_>, in_log: bool) -> bool {
+    pub(super) fn take(
+        &mut self,
+        item: Item<'_>,
+        in_log: bool,
+        visit: &mut VisitEffects<'_>,
+    ) -> bool {
         match item {
             Item::Note(note) => self.notes.take_note(note),
             Item::Entry(Entry::Position(position)) => self.counting.restart(&position),
@@ -157,6 +173,7 @@ impl State {
                     self.notes.count_entry();
                 }
                 self.apply(&requests);
+                self.failed = self.failed.take().or_else(|| visit(&requests).err());
                 return true;
             }
             Item::Entry(_) => {}

@@ -1,33 +1,16 @@
-//! Decides which history files to delete. The history shrinks a snapshot at a time, since a segment is useless without
-//! an earlier snapshot.
+//! Deletes the history's files that are beyond its [limits](super::selection).
 
-use super::{Form, Listing, Name, Stamp};
+use super::selection::{File, awaits_compression, history_bytes, select};
+use super::{Form, Limits, Listing, Name, Shortfall, Space};
 use crate::compressed::LEAST_LIVE_BYTES;
 use crate::directory::perform;
-use crate::{DirectoryFault, Disk, DiskAction, SEGMENT_BYTES};
+use crate::{DirectoryFault, Disk, DiskAction};
 use std::fmt;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-/// Unless a size is configured, the files kept for point-in-time recovery may take space in proportion to the data, but always at
-/// least this much.
-const LEAST_BYTES: u64 = 1 << 30;
-/// The maximum number of files in the history. Every startup and snapshot begins a segment, so files can be tiny.
-const MOST_FILES: usize = 10_000;
 /// A segment that is in use is compressed only while the disk has room for this many copies of it.
 const ROOM_FACTOR: u64 = 8;
-/// Old snapshots that can be rebuilt from the log are thinned out, so that about this many remain within the history's time and size
-/// limits.
-const STEPS: u64 = 4;
-
-/// The retention limits of the history for point-in-time recovery.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Limits {
-    /// How far back the history reaches; 0 turns it off.
-    pub seconds: u64,
-    /// The maximum size of the history. With 0, the limit is derived from the size of the data.
-    pub bytes: u64,
-}
 
 /// The extent of the history after the last [`Archive::trim`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -38,6 +21,8 @@ pub struct Summary {
     pub oldest_snapshot: u64,
     /// The size of the files that only the history needs.
     pub bytes: u64,
+    /// Why the history does not reach back as far as it should, if files were removed early.
+    pub shortfall: Option<Shortfall>,
 }
 
 /// The state shared between a journal and the thread that deletes old history files.
@@ -74,14 +59,6 @@ pub struct CompressedCopy {
     /// The value of [`Archive::journals`] before the segment was listed. If the log has been switched off and on since, the segment's
     /// name may refer to other data, and this copy is discarded.
     pub journals: u64,
-}
-
-/// A retained file, with its size and, for a snapshot, its start time and data size.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct File {
-    pub(super) name: Name,
-    pub(super) bytes: u64,
-    pub(super) stamp: Option<Stamp>,
 }
 
 impl Archive {
@@ -169,7 +146,7 @@ impl Archive {
         &self,
         disk: &mut impl Disk,
         size_of: impl Fn(&str) -> u64,
-        free_bytes: u64,
+        space: Space,
         now: u64,
     ) -> Result<Vec<Name>, DirectoryFault> {
         let Shared {
@@ -194,22 +171,12 @@ impl Archive {
                 stamp,
             });
         }
-        let kept = select(
+        let (kept, shortfall) = select(
             &files,
-            if needs_room {
-                Limits::default()
-            } else {
-                limits
-            },
-            free_bytes,
+            limits,
+            if needs_room { Space::FULL } else { space },
             now,
         );
-        let bytes = history_bytes(&kept);
-        if bytes < history_bytes(&select(&files, limits, u64::MAX, now)) {
-            tracing::warn!(
-                "The disk is nearly full: removing old files of the history, so that `kevy restore` cannot go as far back. Free some space"
-            );
-        }
         // Delete the oldest files first. Otherwise a crash could leave the segments before and after a full sync without the snapshot
         // between them, and a restore would replay them as one history.
         let is_surplus = |name: &&Name| {
@@ -225,18 +192,31 @@ impl Archive {
         }
         let mut shared = self.lock();
         shared.needs_room &= !needs_room;
+        let oldest = kept.first().and_then(|file| file.stamp);
+        let (oldest_time, earlier) = (
+            oldest.map_or(0, |stamp| stamp.time),
+            shared.summary.shortfall,
+        );
+        // The history stays short until the removed files would have been too old anyway.
+        let is_short = limits.seconds > 0 && oldest_time > limits.earliest(now);
+        if let Some(shortfall) = shortfall.filter(|new| Some(*new) != earlier) {
+            let (why, remedy) = shortfall.explain();
+            tracing::warn!(
+                "The history goes back only {} s, although history-seconds is {}, because {why}. Older mistakes cannot be undone. {remedy}",
+                now.saturating_sub(oldest_time) / 1000,
+                limits.seconds
+            );
+        }
         shared.summary = Summary {
-            oldest_time: kept
-                .first()
-                .and_then(|file| file.stamp)
-                .map_or(0, |stamp| stamp.time),
+            oldest_time,
+            shortfall: shortfall.or(earlier.filter(|_| is_short)),
             oldest_snapshot: kept
                 .iter()
                 .find(|file| !file.name.is_segment)
                 .map_or(0, |file| file.name.number),
-            bytes,
+            bytes: history_bytes(&kept),
         };
-        let live = worth_compressing(&files, free_bytes);
+        let live = worth_compressing(&files, space.free_bytes);
         let superseded = kept.iter().filter(|file| awaits_compression(file.name));
         Ok(live.chain(superseded).map(|file| file.name).collect())
     }
@@ -260,99 +240,4 @@ fn worth_compressing(files: &[File], free_bytes: u64) -> impl Iterator<Item = &F
     closed.filter(move |file| {
         file.name.is_segment && file.name.form == Form::Live && sizes.contains(&file.bytes)
     })
-}
-
-fn awaits_compression(name: Name) -> bool {
-    name.is_segment && name.form == Form::Kept
-}
-
-fn bytes_where(files: &[File], counts: impl Fn(Name) -> bool) -> u64 {
-    files
-        .iter()
-        .filter(|file| counts(file.name))
-        .map(|file| file.bytes)
-        .sum()
-}
-
-fn history_bytes(files: &[File]) -> u64 {
-    bytes_where(files, |name| name.form != Form::Live)
-}
-
-/// Selects the files to keep within `limits` and the free disk space.
-pub(super) fn select(all: &[File], limits: Limits, free_bytes: u64, now: u64) -> Vec<File> {
-    let Some((live, live_stamp)) = all.iter().rev().find_map(|file| Some((file, file.stamp?)))
-    else {
-        return all.to_vec();
-    };
-    // The limit uses the peak size of the data. Otherwise an accidental `FLUSHALL` would shrink the history that can undo it.
-    let peak_bytes = all
-        .iter()
-        .filter_map(|file| Some(file.stamp?.data_bytes))
-        .max()
-        .unwrap_or(0);
-    let most_bytes = match limits.bytes {
-        0 => LEAST_BYTES.max(peak_bytes.saturating_add(peak_bytes - live_stamp.data_bytes)),
-        bytes => bytes,
-    };
-    let window_ms = limits.seconds.saturating_mul(1000);
-    // The disk must keep room for the next snapshot, and for the segments until the next trimming.
-    let room_bytes = free_bytes
-        .saturating_add(history_bytes(all))
-        .saturating_sub(2 * (live.bytes + SEGMENT_BYTES));
-    let fits = |files: &[File]| {
-        // Segments that await compression are about to shrink, so they do not count in full.
-        let pending_bytes = bytes_where(files, awaits_compression).min(peak_bytes);
-        let next_time = files[1..]
-            .iter()
-            .find_map(|file| file.stamp)
-            .map_or(u64::MAX, |stamp| stamp.time);
-        limits.seconds > 0
-            && next_time > now.saturating_sub(window_ms)
-            && files.len() <= MOST_FILES
-            && history_bytes(files) <= room_bytes.min(most_bytes.saturating_add(pending_bytes))
-    };
-    let mut files = thin(all, window_ms / STEPS, most_bytes / STEPS);
-    let first = (0..files.len()).find(|at| {
-        files[*at].name == live.name || (files[*at].stamp.is_some() && fits(&files[*at..]))
-    });
-    files.split_off(first.expect("the live snapshot stays"))
-}
-
-/// Omits each snapshot that can be rebuilt from the preceding log, if its neighbours are within `step_ms` and `step_bytes`.
-fn thin(all: &[File], step_ms: u64, step_bytes: u64) -> Vec<File> {
-    let bases: Vec<_> = all
-        .iter()
-        .enumerate()
-        .filter_map(|(at, file)| Some((at, file.stamp?)))
-        .collect();
-    let (mut before, mut needless) = (bases[0], Vec::new());
-    for pair in bases[1..].windows(2) {
-        let ((at, stamp), after) = (pair[0], pair[1]);
-        let segments = all[before.0..at]
-            .iter()
-            .filter(|file| file.name.is_segment)
-            .count() as u64;
-        let is_reached = stamp.continues
-            && before.1.time > 0
-            && segments == all[at].name.number - all[before.0].name.number;
-        let is_near = after.1.time.abs_diff(before.1.time) <= step_ms
-            && bytes_where(&all[before.0..after.0], |name| name.is_segment) <= step_bytes;
-        // Keep a snapshot that records a peak in the size of the data, since the size limit depends on it.
-        let is_peak = stamp.data_bytes / 2
-            > before
-                .1
-                .data_bytes
-                .max(after.1.data_bytes)
-                .max(LEAST_BYTES / 4);
-        if is_reached && is_near && !is_peak {
-            needless.push(at);
-        } else {
-            before = (at, stamp);
-        }
-    }
-    all.iter()
-        .enumerate()
-        .filter(|(at, _)| !needless.contains(at))
-        .map(|(_, file)| *file)
-        .collect()
 }

@@ -1,4 +1,5 @@
-use super::retention::{File, select};
+mod limits;
+
 use super::*;
 use crate::memory_disk::MemoryDisk;
 use crate::{Disk, Journal, Loader, Opener, SyncPolicy, at_once, open_directory, run_pass};
@@ -11,6 +12,7 @@ const NOW: Instant = Instant::from_nanos(0);
 const HOUR: Limits = Limits {
     seconds: 3600,
     bytes: 0,
+    is_pinned: false,
 };
 
 fn opener(run: u64) -> Opener {
@@ -88,7 +90,7 @@ impl Node {
     fn trim(&mut self, time: u64) {
         for name in at_once(
             self.archive
-                .trim(&mut self.disk, |_| 1, u64::MAX, time * 1000),
+                .trim(&mut self.disk, |_| 1, Space::UNLIMITED, time * 1000),
         )
         .unwrap()
         {
@@ -295,40 +297,6 @@ fn a_full_disk_deletes_the_history_before_it_refuses_writes() {
 }
 
 #[test]
-fn the_history_from_before_a_flushall_is_kept_unless_the_disk_is_nearly_full() {
-    const GB: u64 = 1 << 30;
-    let files = |data_now| {
-        let stamp = |time, data_bytes| {
-            Some(Stamp {
-                time,
-                data_bytes,
-                continues: true,
-            })
-        };
-        [
-            File {
-                name: Name::snapshot(1, 5).with(Form::Kept),
-                bytes: 9 * GB,
-                stamp: stamp(1, 10 * GB),
-            },
-            File {
-                name: Name::segment(1, 5).with(Form::Compressed),
-                bytes: 9 * GB,
-                stamp: None,
-            },
-            File {
-                name: Name::snapshot(1, 6),
-                bytes: 100,
-                stamp: stamp(2, data_now),
-            },
-        ]
-    };
-    let counts = [(0, GB), (10 * GB, GB), (0, GB / 100)]
-        .map(|(data_now, free)| select(&files(data_now), HOUR, free, 3).len());
-    assert_eq!(counts, [3, 1, 1]);
-}
-
-#[test]
 fn a_continuous_backup_resumes_after_a_crash_at_any_step() {
     let mut node = sample();
     node.write(3100, "a");
@@ -344,6 +312,21 @@ fn a_continuous_backup_resumes_after_a_crash_at_any_step() {
             assert_eq!(at(disk, time), keys, "{steps} {time}");
         }
     }
+}
+
+#[test]
+fn a_continuous_backup_closes_its_segment_while_the_server_is_idle_and_still_notices_other_data() {
+    let (mut node, disk) = (sample(), &mut MemoryDisk::default());
+    at_once(Track::begin(disk, &mut node.disk, 1, 1)).unwrap();
+    let mut other = sample();
+    other.write(3001, "x");
+    node.write(3001, "f");
+    let counts = [3002, 3100, 3200].map(|time| {
+        assert_eq!(node.follow(disk, time), Followed::CaughtUp);
+        disk.files.len()
+    });
+    assert_eq!(counts.map(|count| count - counts[0]), [0, 1, 1]);
+    assert!(matches!(other.follow(disk, 3300), Followed::Ended(_)));
 }
 
 #[test]

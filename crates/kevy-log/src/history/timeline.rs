@@ -45,6 +45,8 @@ pub struct Cut {
     pub active_at: u64,
     /// The server restarted or resynced right after this point, so another server may have had later writes.
     pub may_be_stale: bool,
+    /// The time of the log's last frame, if this point is later. The server may have been down or cut off since.
+    pub log_end: Option<u64>,
     /// The scope positions of the entry at `before`, if the server had scopes.
     pub next: Option<Records>,
     /// For each scope and term, the first write that the server made after this point.
@@ -66,6 +68,8 @@ pub struct Timeline {
     /// How many of `faults` precede the newest restorable time range. Any further fault means that the newest writes cannot be
     /// restored.
     pub earlier_faults: usize,
+    /// The time of the last frame or snapshot that can be restored, or 0.
+    pub last_time: u64,
     /// The log ends with a frame that cannot be read, as a crash may leave it.
     pub torn_tail: Option<DirectoryFault>,
 }
@@ -93,6 +97,21 @@ struct Scan {
 }
 
 impl Timeline {
+    /// The `ranges`, of which an open one ends with its last frame.
+    pub fn certain_ranges(&self) -> Vec<(u64, u64)> {
+        let close = |&(first, last)| {
+            (
+                first,
+                if last == u64::MAX {
+                    self.last_time
+                } else {
+                    last
+                },
+            )
+        };
+        self.ranges.iter().map(close).collect()
+    }
+
     /// Scans the log for the time ranges that can be restored, and for the restore points at `moment`, a time or a log
     /// position. Passes each entry's effects to `visit`, and stops if that returns false.
     pub async fn scan(
@@ -110,8 +129,9 @@ impl Timeline {
         for name in &listing.names {
             let read = match FrameReader::open(disk, *name).await {
                 Ok(mut reader) if name.is_segment => {
-                    reader.may_be_torn =
-                        name.form == Form::Live && listing.names.last() == Some(name);
+                    // A copy of a backup can have any segment as it was while it grew.
+                    reader.may_be_torn = name.form == Form::Live
+                        && (listing.is_track || listing.names.last() == Some(name));
                     scan.read_segment(disk, *name, reader, visit.as_deref_mut())
                         .await
                 }
@@ -127,6 +147,11 @@ impl Timeline {
             }
         }
         let (time, position) = listing.complete_until;
+        scan.timeline.last_time = scan
+            .clock
+            .or(scan.timeline.ranges.last().map(|range| range.1))
+            .unwrap_or(0);
+        let earlier_cuts = scan.timeline.cuts.len();
         if position > scan.next.1 {
             scan.timeline.faults.push(DirectoryFault::Missing(format!(
                 "the log from position {} to {position}",
@@ -136,6 +161,11 @@ impl Timeline {
             && !(scan.has_ended && time == u64::MAX)
         {
             scan.pass(time);
+            // Only a backup records that nothing was written after its last frame.
+            if let Some(cut) = scan.timeline.cuts.get_mut(earlier_cuts) {
+                cut.log_end = (time == u64::MAX && cut.time > scan.timeline.last_time)
+                    .then_some(scan.timeline.last_time);
+            }
         }
         scan.end_part();
         scan.timeline
@@ -348,6 +378,7 @@ impl Scan {
                 before,
                 time,
                 may_be_stale: false,
+                log_end: None,
                 active_at: self.active_at,
                 next: None,
                 later_writes: Vec::new(),

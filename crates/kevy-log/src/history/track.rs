@@ -95,15 +95,38 @@ pub struct Track {
     /// The time of the segment's first frame.
     since: Option<u64>,
     /// The position, time and checksum of the last frame copied before resuming. Cleared once the server proves to have that frame.
-    unverified: Option<(u64, u64, u32)>,
+    unverified: Option<Identity>,
     /// The server's number for the snapshot that this backup starts from.
     snapshot: u64,
     /// The time up to which the backup is complete.
     time: u64,
 }
 
-fn identity(frame: &Frame<'_>) -> (u64, u64, u32) {
+type Identity = (u64, u64, u32);
+
+fn identity(frame: &Frame<'_>) -> Identity {
     (frame.position, frame.epoch, checksum(frame.entries))
+}
+
+/// Returns the time of a segment's first frame, and the identity of its last intact one.
+async fn read_to_end(
+    disk: &mut impl Disk,
+    reader: &mut FrameReader,
+) -> Result<Option<(u64, Identity)>, DirectoryFault> {
+    let mut found = None;
+    loop {
+        match reader.next(disk).await {
+            Ok(Some(frame)) => {
+                found = Some((
+                    found.map_or(frame.epoch, |(since, _)| since),
+                    identity(&frame),
+                ));
+            }
+            // Anything after the last intact frame is copied from the server again.
+            Ok(None) | Err(DirectoryFault::Load(_)) => return Ok(found),
+            Err(fault) => return Err(fault),
+        }
+    }
 }
 
 /// Reads the progress file. A copy taken of a running backup may lack the file, and then ends at its last frame.
@@ -203,15 +226,21 @@ impl Track {
             reader.header,
             FrameReader::open(disk, first).await?.header.segment,
         );
-        loop {
-            match reader.next(disk).await {
-                Ok(Some(frame)) => {
-                    (track.unverified, track.since) =
-                        (Some(identity(&frame)), track.since.or(Some(frame.epoch)));
-                }
-                // Anything after the last intact frame is copied from the server again.
-                Ok(None) | Err(DirectoryFault::Load(_)) => break,
-                Err(fault) => return Err(fault),
+        (track.since, track.unverified) = read_to_end(disk, &mut reader).await?.unzip();
+        if track.unverified.is_none() && name.number > 1 {
+            // The last frame is in the previous segment, if that was closed while the server was idle.
+            let mut previous = FrameReader::open(
+                disk,
+                Name {
+                    number: name.number - 1,
+                    ..name
+                },
+            )
+            .await?;
+            if previous.header.segment == reader.header.segment {
+                track.unverified = read_to_end(disk, &mut previous)
+                    .await?
+                    .map(|(_, last)| last);
             }
         }
         (track.position, track.time) = (reader.position, listing.complete_until.0);
@@ -274,6 +303,10 @@ impl Track {
         }
         if followed == Followed::CaughtUp && head.time > 0 {
             self.time = head.time;
+            // A write-once copy gets a segment only when that is complete, so the last writes must not wait for further ones.
+            if self.is_due(head.time) {
+                self.roll(disk, self.next_header(), &[]).await?;
+            }
         }
         if (self.time, self.position) != before {
             replace(
@@ -352,27 +385,30 @@ impl Track {
         Ok(self.unverified.is_none())
     }
 
+    /// Whether the last segment should be closed at `time`.
+    fn is_due(&self, time: u64) -> bool {
+        self.length() >= SEGMENT_BYTES
+            || self
+                .since
+                .is_some_and(|since| since.abs_diff(time) >= SEGMENT_MS)
+    }
+
+    /// The header of a segment that goes on with the same segment of the server.
+    fn next_header(&self) -> SegmentHeader {
+        SegmentHeader {
+            position: self.position,
+            ..self.header
+        }
+    }
+
     async fn append(
         &mut self,
         disk: &mut impl Disk,
         frame: &Frame<'_>,
     ) -> Result<(), DirectoryFault> {
         let bytes = framed(frame.position, frame.synced, frame.epoch, frame.entries);
-        if self.length() >= SEGMENT_BYTES
-            || self
-                .since
-                .is_some_and(|since| since.abs_diff(frame.epoch) >= SEGMENT_MS)
-        {
-            // Create the segment atomically with its first frame, so that a resumed backup has a frame to compare with the server's.
-            self.roll(
-                disk,
-                SegmentHeader {
-                    position: self.position,
-                    ..self.header
-                },
-                &bytes,
-            )
-            .await?;
+        if self.is_due(frame.epoch) {
+            self.roll(disk, self.next_header(), &bytes).await?;
         } else {
             self.unwritten.extend_from_slice(&bytes);
         }
@@ -424,7 +460,10 @@ impl Track {
 }
 
 /// Whether this snapshot exists and does not follow from the preceding log, as after a full sync.
-async fn replaces_keys(server: &mut impl Disk, snapshot: Name) -> Result<bool, DirectoryFault> {
+pub(super) async fn replaces_keys(
+    server: &mut impl Disk,
+    snapshot: Name,
+) -> Result<bool, DirectoryFault> {
     match FrameReader::open(server, snapshot).await {
         Err(DirectoryFault::Missing(_)) => Ok(false),
         reader => Ok(!reader?.stamp(server).await?.continues),

@@ -11,8 +11,9 @@ use std::collections::VecDeque;
 use std::io::ErrorKind;
 use std::sync::Arc;
 
-/// How many `BACKUP.READ` requests may be queued. A backup asks for one at a time.
+/// How many `BACKUP.READ` requests may be queued. Each connection has one at a time.
 const MOST_READS: usize = 64;
+const NO_FILES: ErrorReply = ErrorReply::text("TRYAGAIN this server's files are being replaced");
 
 /// Closed segments are not compressed while the log grows by more than this in a second. Most of them would be deleted soon, and
 /// compressing them reads and writes them again.
@@ -89,6 +90,7 @@ impl Durability {
             let limits = Limits {
                 seconds: settings.history_seconds,
                 bytes: settings.history_max_size,
+                is_pinned: settings.history_pinned,
             };
             archive.set_limits(self.has_files().then_some(limits));
             // The retention thread computes the earliest restorable time, but cannot until a new log has its first frame. While that time
@@ -112,9 +114,17 @@ impl Durability {
                 }
                 log.journal.head(Log::time_of_frame(env))
             });
-        let refusal = ErrorReply::text("TRYAGAIN this server's files are being replaced");
-        head.map_or(Reply::Failed(refusal), |head| {
+        head.map_or(Reply::Failed(NO_FILES), |head| {
             Reply::Words(vec![head.encode().into_bytes()])
+        })
+    }
+
+    /// The answer to `BACKUP.SYNC`.
+    pub(crate) fn sync_to_end(&self) -> Reply {
+        let log = self.own_log().filter(|_| self.has_files());
+        log.map_or(Reply::Failed(NO_FILES), |mut log| {
+            log.request_sync();
+            Reply::Words(vec![log.end().to_string().into_bytes()])
         })
     }
 

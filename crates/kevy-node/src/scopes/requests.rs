@@ -24,6 +24,8 @@ pub enum ScopeRequest {
     Ingest(Bytes, Bytes),
     /// `SCOPE LIST`.
     List,
+    /// `SCOPE POSITIONS`.
+    Positions,
     /// `SCOPE TAKEOVER prefix`.
     Takeover(Bytes),
 }
@@ -56,6 +58,7 @@ impl Scoping {
             )),
             ScopeRequest::Ingest(prefix, frame) => Err(member.refuse_ingest(&prefix, &frame)),
             ScopeRequest::List => Ok(words(member.list(now))),
+            ScopeRequest::Positions => Ok(words(member.positions())),
             ScopeRequest::Takeover(prefix) => {
                 let is_mixed = member.has_mixed_copy(&prefix);
                 let forced = member.force_takeover(&prefix, now);

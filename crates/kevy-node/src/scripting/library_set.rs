@@ -26,10 +26,13 @@ impl LibrarySet {
 
     /// The source of each library, in name order.
     pub fn codes(&self) -> impl Iterator<Item = &[u8]> {
-        self.0
-            .libraries
-            .iter()
-            .map(|(_, library)| &library.code[..])
+        self.named_codes().map(|(_, code)| code)
+    }
+
+    /// The name and the source of each library, in name order.
+    #[doc(hidden)]
+    pub fn named_codes(&self) -> impl Iterator<Item = (&str, &[u8])> {
+        (self.0.libraries.iter()).map(|(name, library)| (name, &library.code[..]))
     }
 
     /// The requests that load all libraries.

@@ -19,6 +19,7 @@ impl Shard {
                     ControlRequest::AdmitReplica => self.admit_replica(),
                     ControlRequest::Shutdown => return self.begin_shutdown(Some((from, id))),
                     ControlRequest::Head => self.durability.head(&self.env).into(),
+                    ControlRequest::Sync => self.durability.sync_to_end().into(),
                     ControlRequest::Read(read) => {
                         self.durability.request_read((from, id), read);
                         return self.dispatch_events();

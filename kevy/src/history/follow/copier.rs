@@ -151,7 +151,7 @@ fn clear_unfinished(directory: &Path) -> io::Result<PathBuf> {
 pub(super) fn remove_expired(directory: &Path, keep_ms: u64) -> Outcome<()> {
     let end_of = |name: String| {
         Ok((
-            Source::open(&directory.join(&name), String::new(), 0)?
+            Source::open(&directory.join(&name), String::new())?
                 .bounds()
                 .1,
             name,

@@ -6,7 +6,7 @@
 mod copier;
 
 use super::remote::Remote;
-use super::source::{BACKUP_FILE, is_backup};
+use super::source::BACKUP_FILE;
 use super::{Outcome, time};
 use crate::endpoint::Endpoint;
 use crate::import::refuse_used;
@@ -61,7 +61,7 @@ fn report(text: &str) {
 
 /// Copies logs until the process is killed, which is safe at any moment.
 pub(crate) fn follow(directory: &Path, server: &Endpoint, keep_ms: u64) -> Outcome<Infallible> {
-    let known = if is_backup(directory) {
+    let known = if directory.join(BACKUP_FILE).exists() {
         let path = directory.join(BACKUP_FILE);
         let known = serde_json::from_slice(&std::fs::read(&path)?)
             .ok()

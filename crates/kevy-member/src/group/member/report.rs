@@ -122,6 +122,28 @@ impl Member {
             .collect()
     }
 
+    /// `SCOPE POSITIONS`: for each prefix, with the empty one, the address of its writer, or its position if this member writes it.
+    #[doc(hidden)]
+    pub fn positions(&self) -> Lines {
+        let line = |scope: &Scope| {
+            let state = match (self.scope_role(scope), self.cx.copy(scope.index).position()) {
+                (ScopeRole::Open | ScopeRole::FirstWrite, Some(at)) => {
+                    format!("term={} offset={} branch={}", at.term, at.offset, at.branch)
+                }
+                (ScopeRole::Elsewhere(node), _) => format!("at={}", self.cx.router.address(&node)),
+                (
+                    ScopeRole::Open
+                    | ScopeRole::FirstWrite
+                    | ScopeRole::Moving(_)
+                    | ScopeRole::Fenced,
+                    _,
+                ) => String::new(),
+            };
+            (self.cx.stem(scope.index).to_string(), state)
+        };
+        self.scopes.iter().map(line).collect()
+    }
+
     fn describe(&self, scope: &Scope) -> String {
         let (cx, row) = (&self.cx, self.cx.row(scope.index));
         let (owner, state) = match self.scope_role(scope) {

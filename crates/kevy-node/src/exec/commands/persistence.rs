@@ -72,6 +72,14 @@ pub(super) const COMMANDS: &[NodeSpec] = &[
         ..SAVING
     },
     NodeSpec {
+        name: "backup.sync",
+        flags: SAVING.flags.with(Flags::STALE),
+        complexity: "O(1)",
+        summary: "An internal command with which `kevy undo` starts a sync of the log, and asks where that ends.",
+        run: |shard, session, _, _| ask_for_bytes(shard, session, ControlRequest::Sync),
+        ..SAVING
+    },
+    NodeSpec {
         name: "backup.read",
         arity: 4,
         flags: SAVING.flags.with(Flags::STALE),

@@ -76,6 +76,15 @@ pub(super) const COMMANDS: &[NodeSpec] = &[
                 ..SCOPES
             },
             NodeSpec {
+                name: "positions",
+                arity: 2,
+                flags: ALWAYS,
+                complexity: "O(N) with N the scopes",
+                summary: "An internal command with which `kevy undo` finds the writers, and asks how far they have written.",
+                run: |_, _, _, _| Ok(Outcome::Ask(Query::Scopes(ScopeRequest::Positions), pairs())),
+                ..SCOPES
+            },
+            NodeSpec {
                 name: "publish",
                 arity: 5,
                 flags: ALWAYS.with(Flags::NOSCRIPT).with(Flags::NO_MULTI),

@@ -75,6 +75,8 @@ pub(crate) enum ControlRequest {
     AdmitReplica,
     /// `BACKUP.HEAD`.
     Head,
+    /// `BACKUP.SYNC`.
+    Sync,
     /// `BACKUP.READ`.
     Read(crate::durability::FileRead),
 }

@@ -3,6 +3,7 @@
 use super::{Total, section, zeros};
 use crate::durability::{SYNC_BOUNDS_MICROS, SaveKind, SaveReport, SyncStats};
 use crate::shard::Shard;
+use kevy_log::history::Shortfall;
 use std::fmt::Write;
 use std::time::Duration;
 
@@ -154,6 +155,15 @@ fn file_fields(shard: &Shard) -> Fields {
             history.oldest_time.div_ceil(1000).to_string(),
         ),
         ("history_bytes", history.bytes.to_string()),
+        ("history_short", flag(history.shortfall.is_some())),
+        (
+            "history_limited_by",
+            history.shortfall.map_or("none", Shortfall::name).into(),
+        ),
+        (
+            "history_pinned",
+            flag(shard.env.settings().persistence.history_pinned),
+        ),
     ]
 }
 

@@ -1,4 +1,4 @@
-//! A blocking connection to one of the compared servers. Requests are pipelined, and replies are read one at a time.
+//! A blocking connection to a server, for `kevy compare` and `kevy undo`. Requests are pipelined, and replies are read one at a time.
 
 use crate::endpoint::{Connection, Endpoint, unexpected};
 use crate::info::Info;
@@ -14,15 +14,15 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const READ_TIMEOUT: Duration = Duration::from_mins(1);
 const READ_BYTES: usize = 64 * 1024;
 
-pub(super) struct Server {
+pub(crate) struct Server {
     endpoint: Endpoint,
     connection: Box<dyn Connection>,
     output: BytesMut,
     input: BytesMut,
     piece: Box<[u8]>,
     /// Whether the server supports these commands, which were added in Redis 7.0 and 6.2 respectively.
-    pub(super) has_pexpiretime: bool,
-    pub(super) has_smismember: bool,
+    pub(crate) has_pexpiretime: bool,
+    pub(crate) has_smismember: bool,
 }
 
 impl fmt::Display for Server {
@@ -33,7 +33,7 @@ impl fmt::Display for Server {
 
 impl Server {
     /// Connects, and logs in if the server asks for that.
-    pub(super) fn open(endpoint: &Endpoint, user: Option<&str>) -> io::Result<Self> {
+    pub(crate) fn open(endpoint: &Endpoint, user: Option<&str>) -> io::Result<Self> {
         let connection = endpoint.connect(CONNECT_TIMEOUT, READ_TIMEOUT);
         let mut server = Self {
             connection: connection.map_err(|error| {
@@ -70,21 +70,21 @@ impl Server {
         Ok(server)
     }
 
-    pub(super) fn fault(&self, what: impl fmt::Display) -> io::Error {
+    pub(crate) fn fault(&self, what: impl fmt::Display) -> io::Error {
         io::Error::other(format!("{self}: {what}"))
     }
 
-    pub(super) fn send(&mut self, words: &[&[u8]]) {
+    pub(crate) fn send(&mut self, words: &[&[u8]]) {
         encode_request(words.iter().copied(), &mut self.output);
     }
 
-    pub(super) fn flush(&mut self) -> io::Result<()> {
+    pub(crate) fn flush(&mut self) -> io::Result<()> {
         let written = self.connection.write_all(&self.output);
         self.output.clear();
         written.map_err(|error| self.fault(error))
     }
 
-    pub(super) fn read(&mut self) -> io::Result<Reply> {
+    pub(crate) fn read(&mut self) -> io::Result<Reply> {
         let mut decoder = ReplyDecoder::new();
         loop {
             if let Some((reply, length)) = decoder
@@ -112,7 +112,7 @@ impl Server {
     }
 
     /// Sends one request, and fails on an error reply.
-    pub(super) fn call(&mut self, words: &[&[u8]]) -> io::Result<Reply> {
+    pub(crate) fn call(&mut self, words: &[&[u8]]) -> io::Result<Reply> {
         let reply = self.ask(words)?;
         self.success(words, reply)
     }
@@ -124,7 +124,7 @@ impl Server {
         Ok(reply)
     }
 
-    pub(super) fn info(&mut self) -> io::Result<Info> {
+    pub(crate) fn info(&mut self) -> io::Result<Info> {
         let reply = self.call(&[b"INFO"])?;
         let info = Info::parse(&String::from_utf8_lossy(&text(&reply)));
         if info.text("run_id").is_none() {
@@ -134,7 +134,7 @@ impl Server {
     }
 
     /// Runs one `SCAN` step, and returns the next cursor and the keys.
-    pub(super) fn scan(&mut self, cursor: u64, count: usize) -> io::Result<(u64, Vec<Bytes>)> {
+    pub(crate) fn scan(&mut self, cursor: u64, count: usize) -> io::Result<(u64, Vec<Bytes>)> {
         let reply = self.call(&[
             b"SCAN",
             cursor.to_string().as_bytes(),
@@ -147,7 +147,7 @@ impl Server {
     }
 
     /// The code of each function library. Redis 6 has none.
-    pub(super) fn libraries(&mut self) -> io::Result<BTreeMap<Bytes, Bytes>> {
+    pub(crate) fn libraries(&mut self) -> io::Result<BTreeMap<Bytes, Bytes>> {
         let words: [&[u8]; 3] = [b"FUNCTION", b"LIST", b"WITHCODE"];
         let reply = self.ask(&words)?;
         if is_unknown_command(&reply) {
@@ -164,15 +164,15 @@ impl Server {
     }
 }
 
-pub(super) fn is_unknown_command(reply: &Reply) -> bool {
+pub(crate) fn is_unknown_command(reply: &Reply) -> bool {
     matches!(reply, Reply::Error(text) if text.starts_with(b"ERR unknown command"))
 }
 
-pub(super) fn text(reply: &Reply) -> Bytes {
+pub(crate) fn text(reply: &Reply) -> Bytes {
     reply.as_bytes().cloned().unwrap_or_default()
 }
 
-pub(super) fn items(reply: &Reply) -> &[Reply] {
+pub(crate) fn items(reply: &Reply) -> &[Reply] {
     if let Reply::Array(items) = reply {
         items
     } else {
@@ -181,7 +181,7 @@ pub(super) fn items(reply: &Reply) -> &[Reply] {
 }
 
 /// Looks up `name` in a flat array of name-value pairs.
-pub(super) fn field<'a>(reply: &'a Reply, name: &str) -> &'a Reply {
+pub(crate) fn field<'a>(reply: &'a Reply, name: &str) -> &'a Reply {
     let mut pairs = items(reply).as_chunks().0.iter();
     pairs
         .find(|[own, _]| text(own) == name)
@@ -189,7 +189,7 @@ pub(super) fn field<'a>(reply: &'a Reply, name: &str) -> &'a Reply {
 }
 
 /// The cursor and the elements of a scan.
-pub(super) fn page(reply: &Reply) -> Option<(u64, &[Reply])> {
+pub(crate) fn page(reply: &Reply) -> Option<(u64, &[Reply])> {
     let [cursor, elements] = items(reply) else {
         return None;
     };

@@ -1,0 +1,295 @@
+//! `kevy undo` reverses logged effects on a running server or group (docs/RECOVERY.md).
+//!
+//! It reads the server's log twice: a [survey] finds the chosen effects, and a replay finds the old values of their [targets]. It then
+//! keeps reading the log while it is [writing] them.
+
+mod definitions;
+mod old_value;
+mod report;
+mod saved;
+mod survey;
+mod targets;
+mod writers;
+mod writing;
+
+use super::change::{Change, Filter};
+use super::remote::{Remote, describe};
+use super::time::{now, parse_duration, parse_time, show};
+use super::{Outcome, fail};
+use crate::client::{Server, items, text};
+use crate::endpoint::Endpoint;
+use crate::import::Import;
+use crate::transfer::Progress;
+use kevy_log::at_once;
+use kevy_log::history::{Step, Tail, for_each_change};
+use old_value::Clock;
+use report::say;
+use saved::Saved;
+use std::ffi::OsString;
+use std::io::{self, Write};
+use std::ops::RangeInclusive;
+use std::path::PathBuf;
+use std::process::ExitCode;
+use survey::{Choice, Survey};
+use targets::Targets;
+use writers::Writers;
+use writing::{Mode, Tally, Writing};
+
+/// How many effects the plan lists, unless it is all that is wanted, and how many words of each.
+const LISTED_EFFECTS: u64 = 20;
+const LISTED_WORDS: usize = 8;
+/// The times in a log can step back by this many milliseconds, because several threads read the clock.
+const CLOCK_SLACK_MS: u64 = 1000;
+
+/// What to undo, and how.
+#[derive(Debug, clap::Args)]
+#[command(group = clap::ArgGroup::new("what").required(true))]
+pub(crate) struct Undo {
+    /// The entry to reverse, as `kevy log` prints it for this server, or a range such as 4096..8192, with both ends
+    #[arg(value_name = "POSITION", group = "what", value_parser = parse_positions)]
+    positions: Option<RangeInclusive<u64>>,
+    /// Reverse what was logged from this time on: RFC 3339, Unix seconds, or an age such as '10m ago'
+    #[arg(long, value_name = "TIME", group = "what", value_parser = parse_time)]
+    since: Option<u64>,
+    /// Only up to this time
+    #[arg(long, value_name = "TIME", requires = "since", conflicts_with = "positions", value_parser = parse_time)]
+    until: Option<u64>,
+    #[command(flatten)]
+    server: Endpoint,
+    #[command(flatten)]
+    filter: Filter,
+    /// Do not ask before writing
+    #[arg(long, short)]
+    yes: bool,
+    /// Only show the plan, with all chosen effects
+    #[arg(long)]
+    dry_run: bool,
+    /// Also overwrite what was written again since
+    #[arg(long)]
+    replace: bool,
+    /// Put the old value of a key that was written again since under its name with this prefix
+    #[arg(long, value_name = "PREFIX", conflicts_with = "replace")]
+    copy_to: Option<OsString>,
+    /// Also bring back the keys and hash fields whose deadlines have passed since, and let them live this long, such as 1h
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
+    extend: Option<u64>,
+    /// The file for the commands that bring back what is replaced; it must not exist [default: kevy-undo-<unix ms>.resp]
+    #[arg(long, value_name = "FILE")]
+    save: Option<PathBuf>,
+}
+
+fn parse_positions(text: &str) -> Result<RangeInclusive<u64>, &'static str> {
+    let (first, last) = text.split_once("..").unwrap_or((text, text));
+    let range = first
+        .parse()
+        .ok()
+        .zip(last.parse().ok())
+        .map(|(first, last)| first..=last);
+    range.filter(|range| !range.is_empty()).ok_or(
+        "give a position as `kevy log --port` prints it, or a range such as 4096..8192. The positions of a backup are for `kevy restore`",
+    )
+}
+
+/// The log of the server that is named on the command line.
+struct History<'a> {
+    server: &'a Endpoint,
+    remote: Remote,
+    tail: Tail,
+}
+
+impl History<'_> {
+    /// Passes all that has been logged since the last call to `targets`.
+    fn read(&mut self, targets: &mut Targets<'_>) -> Outcome<()> {
+        self.remote
+            .read_log(&mut self.tail, &mut |step| targets.take(step))?;
+        let failed = targets.failed.as_ref();
+        failed.map_or(Ok(()), |effect| {
+            Err(format!("cannot replay {effect}. Is the server newer than this program?").into())
+        })
+    }
+
+    /// Replaces the connection, which may have failed. If that is not possible, the next read reports it.
+    fn reconnect(&mut self) {
+        match Remote::connect(self.server) {
+            Ok(remote) => self.remote = remote,
+            Err(_) => self.remote.close(),
+        }
+    }
+}
+
+impl Undo {
+    pub(crate) fn run(&self) -> ExitCode {
+        self.undo().unwrap_or_else(|error| fail(&*error))
+    }
+
+    /// The time by the clock of `server`, which decides when keys expire there.
+    fn clock(&self, server: &mut Server) -> Outcome<Clock> {
+        let reply = server.call(&[b"TIME"])?;
+        let part = |at: usize| {
+            str::from_utf8(&text(items(&reply).get(at)?))
+                .ok()?
+                .parse::<i64>()
+                .ok()
+        };
+        let (seconds, micros) = part(0)
+            .zip(part(1))
+            .ok_or("the reply to TIME is malformed")?;
+        Ok(Clock {
+            now: seconds.saturating_mul(1000).saturating_add(micros / 1000),
+            extension: self.extend.map(|extension| extension as i64),
+        })
+    }
+
+    fn undo(&self) -> Outcome<ExitCode> {
+        if self
+            .copy_to
+            .as_ref()
+            .is_some_and(|prefix| prefix.is_empty())
+        {
+            return Err("the prefix for --copy-to is empty".into());
+        }
+        let choice = Choice {
+            positions: self.positions.clone().unwrap_or(0..=u64::MAX),
+            times: self.since.unwrap_or(0)..=self.until.unwrap_or(u64::MAX),
+            filter: &self.filter,
+        };
+        let mut history = self.open_history()?;
+        let survey = self.survey(&choice, &mut history)?;
+        report::effects(
+            &survey,
+            if self.dry_run {
+                u64::MAX
+            } else {
+                LISTED_EFFECTS
+            },
+        );
+
+        let mut targets = Targets::new(&choice, survey.needs, Import::opener().seed);
+        history.remote.progress = Some(Progress::new("undo: replaying", 0));
+        let loaded = at_once(
+            history
+                .tail
+                .read_snapshot(&mut history.remote, &mut |requests| targets.load(requests)),
+        );
+        loaded.map_err(|fault| describe(&fault))?;
+        history.read(&mut targets)?;
+        history.remote.progress = None;
+        let has_work = report::plan(
+            self,
+            &targets,
+            self.clock(&mut Server::open(&self.server, None)?)?,
+        );
+        if self.dry_run {
+            return Ok(ExitCode::SUCCESS);
+        } else if has_work && !self.yes && !confirm()? {
+            return Err("nothing was written. Answer yes, or give --yes".into());
+        }
+
+        let default = || format!("kevy-undo-{}.resp", now()).into();
+        let mut writing = Writing {
+            flags: self,
+            history,
+            targets,
+            writers: Writers::new(&self.server)?,
+            saved: Saved::new(self.save.clone().unwrap_or_else(default)),
+            tally: Tally::default(),
+        };
+        let left = self.write(&mut writing);
+        Ok(report::outcome(&writing, &left))
+    }
+
+    fn open_history(&self) -> Outcome<History<'_>> {
+        let is_early = |time, position| match &self.positions {
+            Some(positions) => position <= *positions.start(),
+            None => time < self.since.unwrap_or(0),
+        };
+        let (remote, tail) = Remote::open_log(&self.server, is_early)?;
+        // Nothing was logged before position 0, so any earlier time is as good as that.
+        if !is_early(tail.since(), tail.position()) && tail.position() > 0 {
+            return Err(format!(
+                "the history of {} begins later, at {} with position {}. Try another member's, or `kevy restore` from a backup",
+                self.server,
+                show(tail.since()),
+                tail.position()
+            )
+            .into());
+        }
+        Ok(History {
+            server: &self.server,
+            remote,
+            tail,
+        })
+    }
+
+    /// Finds the chosen effects, and lists them.
+    fn survey(&self, choice: &Choice<'_>, history: &mut History<'_>) -> Outcome<Survey> {
+        let (mut survey, mut chosen, mut covered) = (Survey::default(), 0, 0);
+        // The time of the first entry after a gap, and whether an effect is chosen from there on.
+        let (mut gap, mut is_beyond_gap) = (None, false);
+        history.remote.progress = Some(Progress::new("undo: searching", 0));
+        history
+            .remote
+            .read_log(&mut history.tail.twin(), &mut |step| {
+                let Step::Entry {
+                    time,
+                    position,
+                    requests,
+                } = step
+                else {
+                    gap = Some(None);
+                    return true;
+                };
+                gap = gap.map(|since| since.or(Some(time)));
+                for_each_change(&requests, |effect, cause| {
+                    let change = Change {
+                        time,
+                        position: ("", position),
+                        effect,
+                        cause,
+                    };
+                    covered += u64::from(choice.covers(time, position));
+                    if survey.take(choice, change) {
+                        (chosen, is_beyond_gap) = (chosen + 1, gap.is_some());
+                        if self.dry_run || chosen <= LISTED_EFFECTS {
+                            say(format_args!("{change:.LISTED_WORDS$}"));
+                        }
+                    }
+                });
+                position < *choice.positions.end()
+                    && time <= choice.times.end().saturating_add(CLOCK_SLACK_MS)
+            })?;
+        if let Some(time) = gap.flatten().filter(|_| is_beyond_gap) {
+            let time = show(time);
+            return Err(format!("the server's keys were replaced, as by a full sync, before {time}. Undo what lies before and after that separately").into());
+        } else if chosen == 0 && covered == 0 {
+            return Err(format!("{} has logged no change there. Each server has positions of its own, which `kevy log --port` prints", self.server).into());
+        } else if chosen == 0 {
+            return Err(format!("none of the {covered} effects there is chosen. Check --command and --match with `kevy log`. Expiries and evictions are undone only with --command expired or evicted").into());
+        }
+        survey.add_inputs(&self.filter);
+        Ok(survey)
+    }
+
+    /// Returns the definitions that stay as they are, because they were changed again.
+    fn write(&self, writing: &mut Writing<'_>) -> Outcome<Vec<String>> {
+        let left = writing.write_definitions()?;
+        writing.write_keys(if self.replace {
+            Mode::Replace
+        } else {
+            Mode::Guarded
+        })?;
+        if let Some(prefix) = &self.copy_to {
+            writing.write_keys(Mode::Copy(prefix.as_encoded_bytes()))?;
+        }
+        writing.writers.sync()?;
+        Ok(left)
+    }
+}
+
+fn confirm() -> io::Result<bool> {
+    eprint!("Undo this? [y/N] ");
+    io::stderr().flush()?;
+    let mut answer = String::new();
+    io::stdin().read_line(&mut answer)?;
+    Ok(["y", "yes"].contains(&&*answer.trim().to_lowercase()))
+}

@@ -1,0 +1,135 @@
+//! What a key held before the mistake.
+
+use kevy_engine::digest::Digest;
+use kevy_engine::keyspace::{Entry, ExpiryMode};
+use kevy_engine::rdb::payload;
+use kevy_engine::value::Hash;
+use kevy_engine::{Effects, Keyspace};
+use kevy_log::{Effect, Replayer};
+use kevy_proto::resp::{Args, ErrorReply, RequestBuffer};
+use kevy_proto::time::Now;
+use std::borrow::Cow;
+
+/// The name under which a single value is examined.
+const KEY: &[u8] = b"";
+
+pub(super) struct OldValue {
+    /// The value as `DUMP` gives it.
+    payload: Vec<u8>,
+    deadline: Option<i64>,
+    has_field_deadlines: bool,
+}
+
+/// The time of writing, and what becomes of the deadlines that have passed by then. Both are in milliseconds.
+#[derive(Clone, Copy)]
+pub(super) struct Clock {
+    pub(super) now: i64,
+    pub(super) extension: Option<i64>,
+}
+
+/// The arguments of the `RESTORE` that brings a value back. A deadline of 0 stands for none.
+pub(super) struct Revived<'a> {
+    pub(super) payload: Cow<'a, [u8]>,
+    pub(super) deadline: i64,
+}
+
+/// A keyspace for a replay, in which nothing expires.
+pub(super) fn scratch_keyspace(seed: u64) -> Keyspace {
+    let mut keyspace = Keyspace::new(seed);
+    keyspace.set_expiry_mode(ExpiryMode::Ignore);
+    keyspace
+}
+
+pub(super) fn apply(keyspace: &mut Keyspace, effect: Args<'_>) -> Result<(), ErrorReply> {
+    Replayer::default().apply_effect(
+        keyspace,
+        &mut Effects::off(),
+        Effect::parse(effect)?,
+        Now::default(),
+    )
+}
+
+fn hash_of(entry: &Entry) -> Option<&Hash> {
+    match entry {
+        Entry::Object(object) => object.collection(),
+        Entry::String(_) => None,
+    }
+}
+
+impl OldValue {
+    /// The value of `entry` at `time`. `None` if it had expired by then.
+    pub(super) fn of(entry: &Entry, time: u64) -> Option<Self> {
+        let (time, deadline) = (time as i64, entry.deadline().map(|at| at.0));
+        if deadline.is_some_and(|at| at < time) {
+            return None;
+        }
+        let mut fields = hash_of(entry)
+            .into_iter()
+            .flat_map(|hash| hash.fields(time));
+        Some(Self {
+            payload: payload::of(entry, time)?,
+            deadline,
+            has_field_deadlines: fields.any(|field| field.deadline.is_some()),
+        })
+    }
+
+    pub(super) fn len_bytes(&self) -> usize {
+        self.payload.len()
+    }
+
+    /// `None` if the value would have expired by now anyway.
+    pub(super) fn revive(&self, clock: Clock) -> Option<Revived<'_>> {
+        let extended = clock
+            .extension
+            .map(|extension| clock.now.saturating_add(extension));
+        let deadline = match self.deadline {
+            Some(at) if at <= clock.now => extended?,
+            at => at.unwrap_or(0),
+        };
+        if !self.has_field_deadlines {
+            return Some(Revived {
+                payload: (&self.payload).into(),
+                deadline,
+            });
+        }
+        let mut keyspace = load(&self.payload);
+        if let Some(at) = extended.map(|at| at.to_string()) {
+            let fields = hash_of(keyspace.held(KEY)?)?.fields(i64::MIN);
+            let passed = fields.filter(|field| field.deadline.is_some_and(|at| at <= clock.now));
+            for name in passed.map(|field| field.name.to_vec()).collect::<Vec<_>>() {
+                let words = [b"HPEXPIREAT", KEY, at.as_bytes(), b"FIELDS", b"1", &name];
+                _ = apply(&mut keyspace, RequestBuffer::from_slices(words).args());
+            }
+        }
+        let payload = payload::of(keyspace.held(KEY)?, clock.now)?.into();
+        Some(Revived { payload, deadline })
+    }
+
+    /// Whether a logged `RESTORE` of `key` has brought this value back.
+    pub(super) fn is_restored_by(&self, effect: Args<'_>, key: &[u8], time: u64) -> bool {
+        let mut restored = scratch_keyspace(0);
+        _ = apply(&mut restored, effect);
+        let Some(theirs) = restored.held(key).and_then(|entry| Self::of(entry, 0)) else {
+            return false;
+        };
+        // A deadline that had passed was extended.
+        let has_passed = self.deadline.is_some_and(|at| at <= time as i64);
+        // Equal values can have their elements in another order.
+        let digest = |value: &Self| {
+            Some(Digest::of_value(
+                load(&value.payload).held(KEY)?,
+                Now::default(),
+            ))
+        };
+        (has_passed || theirs.deadline == self.deadline)
+            && (theirs.payload == self.payload || digest(&theirs) == digest(self))
+    }
+}
+
+/// A keyspace with just this value.
+fn load(payload: &[u8]) -> Keyspace {
+    let (mut keyspace, words) = (scratch_keyspace(0), [b"RESTORE", KEY, b"0", payload]);
+    apply(&mut keyspace, RequestBuffer::from_slices(words).args())
+        .expect("the payload was made here");
+    keyspace
+}

@@ -1,0 +1,204 @@
+//! What `kevy undo` prints: its plan, and what it has done.
+
+use super::Undo;
+use super::old_value::Clock;
+use super::survey::Survey;
+use super::targets::{Fate, Targets};
+use super::writing::Writing;
+use crate::history::change::Word;
+use crate::history::{Outcome, fail};
+use std::fmt::Display;
+use std::io::{self, Write};
+use std::process::ExitCode;
+
+/// The exit code if something stays as it is, because it was written again. `kevy compare` has it for keys that keep changing.
+const EXIT_WRITTEN_AGAIN: u8 = 4;
+/// How many keys are named where more are of little use: in the question before writing, and for one failure.
+const NAMED_KEYS: usize = 20;
+
+/// Prints a line. A closed output must not stop the undo half-way.
+pub(super) fn say(line: impl Display) {
+    _ = writeln!(io::stdout(), "{line}");
+}
+
+fn counted(count: u64, noun: &str) -> String {
+    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
+}
+
+/// Prints at most `most` of the names, indented.
+fn list(names: impl IntoIterator<Item = impl Display>, most: usize) {
+    let mut names = names.into_iter();
+    names
+        .by_ref()
+        .take(most)
+        .for_each(|name| say(format_args!("  {name}")));
+    let more = names.count();
+    if more > 0 {
+        say(format_args!("  and {more} more"));
+    }
+}
+
+fn written_keys<'a>(targets: &'a Targets<'_>) -> impl Iterator<Item = String> + 'a {
+    let written = targets
+        .iter()
+        .filter(|(_, target)| target.fate == Fate::Written);
+    written.map(|((database, key), _)| format!("db{database} {}", Word(key)))
+}
+
+/// Ends the list of effects, of which `listed` were printed.
+pub(super) fn effects(survey: &Survey, listed: u64) {
+    let (total, (first, last)) = (
+        survey.commands.values().sum(),
+        survey.span.unwrap_or_default(),
+    );
+    if total > listed {
+        say(format_args!(
+            "... and {} more, which --dry-run lists",
+            total - listed
+        ));
+    }
+    let commands: Vec<_> = (survey.commands.iter())
+        .map(|(name, count)| format!("{count} {name}"))
+        .collect();
+    let span = if first == last {
+        format!("position {first}")
+    } else {
+        format!("positions {first}..{last}")
+    };
+    say(format_args!(
+        "\nChosen: {} at {span} ({}).",
+        counted(total, "effect"),
+        commands.join(", ")
+    ));
+}
+
+/// Prints what would be done now. Returns whether that is anything.
+pub(super) fn plan(flags: &Undo, targets: &Targets<'_>, clock: Clock) -> bool {
+    let [
+        mut restored,
+        mut removed,
+        mut expired,
+        mut undone,
+        mut written,
+    ] = [0; 5];
+    for (_, target) in targets.iter() {
+        written += u64::from(target.fate == Fate::Written);
+        match (target.fate, &target.old) {
+            (Fate::Undone | Fate::Superseded | Fate::Finished, _) => undone += 1,
+            (Fate::Written, _) if !flags.replace => {}
+            (_, Some(old)) if old.revive(clock).is_some() => restored += 1,
+            (_, old) => {
+                expired += u64::from(old.is_some());
+                removed += u64::from(target.may_exist);
+            }
+        }
+    }
+    let definitions = targets
+        .definitions
+        .iter()
+        .flat_map(super::definitions::Definitions::differing);
+    let (left, reversed): (Vec<_>, Vec<_>) =
+        definitions.partition(|(_, is_written)| *is_written && !flags.replace);
+    say(format_args!(
+        "Plan: restore {}, and remove {removed}.",
+        counted(restored, "key")
+    ));
+    if !reversed.is_empty() {
+        say("These definitions get their old form:");
+        list(reversed.iter().map(|(name, _)| name), usize::MAX);
+    }
+    if undone > 0 {
+        say(format_args!("Already undone: {}.", counted(undone, "key")));
+    }
+    if expired > 0 {
+        say(format_args!(
+            "Would have expired by now: {}. --extend brings such keys back.",
+            counted(expired, "key")
+        ));
+    }
+    if targets.has_gap {
+        say(
+            "The server's keys were replaced later, as by a full sync, so all count as written again. Another member's history may show more.",
+        );
+    }
+    // The outcome names all that stays, so a run without a question needs no list here.
+    if written + left.len() as u64 > 0 && (flags.dry_run || flags.replace || !flags.yes) {
+        let fate = if flags.replace {
+            "overwritten"
+        } else {
+            "left as it is"
+        };
+        say(format_args!("Written again since, and {fate}:"));
+        let names = left
+            .iter()
+            .map(|(name, _)| name.to_string())
+            .chain(written_keys(targets));
+        list(
+            names,
+            if flags.dry_run || flags.replace {
+                usize::MAX
+            } else {
+                NAMED_KEYS
+            },
+        );
+    }
+    restored + removed > 0 || !reversed.is_empty() || (written > 0 && flags.copy_to.is_some())
+}
+
+/// Prints what a run has done. `left` has the definitions that were changed again, or what has stopped the run.
+pub(super) fn outcome(writing: &Writing<'_>, left: &Outcome<Vec<String>>) -> ExitCode {
+    let (tally, mut code) = (&writing.tally, ExitCode::SUCCESS);
+    let definitions = (tally.definitions > 0)
+        .then(|| format!(" and {}", counted(tally.definitions, "definition")));
+    say(format_args!(
+        "\nRestored {}{}, and removed {}.",
+        counted(tally.restored, "key"),
+        definitions.unwrap_or_default(),
+        counted(tally.removed, "key")
+    ));
+    if tally.expired > 0 {
+        say(format_args!(
+            "Not restored, because they would have expired by now: {}.",
+            counted(tally.expired, "key")
+        ));
+    }
+    if let Some((path, count)) = writing.saved.summary() {
+        say(format_args!(
+            "Saved {} in {}. `redis-cli --pipe` brings them back from there.",
+            counted(count, "replaced value"),
+            path.display()
+        ));
+    }
+    let mut stays = left
+        .iter()
+        .flatten()
+        .cloned()
+        .chain(written_keys(&writing.targets))
+        .peekable();
+    if stays.peek().is_some() {
+        code = ExitCode::from(EXIT_WRITTEN_AGAIN);
+        say("Written again since, and left as it is:");
+        list(stays, usize::MAX);
+        match &writing.flags.copy_to {
+            Some(prefix) => say(format_args!(
+                "Copied {} to the prefix {}.",
+                counted(tally.copied, "old value"),
+                Word(prefix.as_encoded_bytes())
+            )),
+            None => say(
+                "To get their old values, run this again with --copy-to PREFIX, or with --replace.",
+            ),
+        }
+    }
+    for (reason, names) in &tally.failures {
+        say(format_args!("Not written: {reason}"));
+        list(names, NAMED_KEYS);
+    }
+    match left {
+        Err(error) => fail(&**error),
+        Ok(_) if tally.failures.is_empty() => code,
+        Ok(_) => fail(&io::Error::other(
+            "the undo is incomplete. Remove the cause, and run the same command again",
+        )),
+    }
+}

@@ -1,0 +1,223 @@
+//! Finds the server that takes the writes of a key, and asks it how far it has written.
+
+use crate::client::{Server, items, text};
+use crate::endpoint::Endpoint;
+use crate::history::Outcome;
+use crate::history::remote::Remote;
+use crate::info::Info;
+use kevy_log::history::State;
+use kevy_proto::domain::{Contents, Position};
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+
+/// How many servers may pass the question for the writer on to another.
+const MOST_HOPS: usize = 8;
+
+/// The writers of the server whose history is read.
+pub(super) struct Writers<'a> {
+    origin: &'a Endpoint,
+    /// The prefixes of the scopes, sorted. The first is empty, and is the only one without scopes.
+    prefixes: Vec<Vec<u8>>,
+    has_scopes: bool,
+    known: BTreeMap<usize, Writer>,
+}
+
+pub(super) struct Writer {
+    pub(super) client: Server,
+    /// `None` if the writer is the origin.
+    log: Option<Remote>,
+    /// The prefix of its scope, if there are scopes.
+    prefix: Option<Vec<u8>>,
+    pub(super) longest_value_bytes: usize,
+}
+
+/// How far a writer had written.
+pub(super) enum Mark {
+    /// The writer is the origin, so it has logged that much.
+    Logged,
+    /// A replication offset, with the writer's last two replication ids.
+    Offset(u64, [String; 2]),
+    Scope(Vec<u8>, Position),
+}
+
+/// The reply to `SCOPE POSITIONS`, by prefix.
+fn scopes(client: &mut Server) -> Outcome<BTreeMap<Vec<u8>, Info>> {
+    let reply = client.call(&[b"SCOPE", b"POSITIONS"])?;
+    let pairs = items(&reply).as_chunks().0.iter();
+    let row = |[prefix, words]: &[_; 2]| {
+        (
+            text(prefix).to_vec(),
+            Info::of_words(&String::from_utf8_lossy(&text(words))),
+        )
+    };
+    Ok(pairs.map(row).collect())
+}
+
+fn replication(client: &mut Server) -> Outcome<Info> {
+    let reply = client.call(&[b"INFO", b"replication", b"members"])?;
+    Ok(Info::parse(&String::from_utf8_lossy(&text(&reply))))
+}
+
+/// The server that `client` takes for the writer, unless it is that itself.
+fn redirection(client: &mut Server, prefix: Option<&[u8]>) -> Outcome<Option<Endpoint>> {
+    let address = if let Some(prefix) = prefix {
+        let scope = scopes(client)?
+            .remove(prefix)
+            .ok_or("the members have different scopes")?;
+        scope.text("at").map(String::from)
+    } else {
+        let info = replication(client)?;
+        let primary = (info.rows("member").into_values()).find(|member| member.is_set("primary"));
+        match (info.text("role"), primary) {
+            (Some("master"), _) => None,
+            (_, Some(member)) => member.text("address").map(String::from),
+            (_, None) => Some(
+                ["master_host", "master_port"]
+                    .map(|name| info.text(name).unwrap_or_default())
+                    .join(":"),
+            ),
+        }
+    };
+    let parse = |address: String| {
+        Endpoint::parse(&address).map_err(|_| "there is no writer with a client port: none is elected, or it is an embedded store")
+    };
+    Ok(address.map(parse).transpose()?)
+}
+
+impl<'a> Writers<'a> {
+    pub(super) fn new(origin: &'a Endpoint) -> Outcome<Self> {
+        let client = &mut Server::open(origin, None)?;
+        let has_scopes = replication(client)?.text("scopes").is_some();
+        let prefixes = if has_scopes {
+            scopes(client)?.into_keys().collect()
+        } else {
+            vec![Vec::new()]
+        };
+        Ok(Self {
+            origin,
+            prefixes,
+            has_scopes,
+            known: BTreeMap::new(),
+        })
+    }
+
+    /// The number of the scope that `key` belongs to.
+    pub(super) fn scope_of(&self, key: &[u8]) -> usize {
+        let longest = self
+            .prefixes
+            .iter()
+            .rposition(|prefix| key.starts_with(prefix));
+        longest.unwrap_or(0)
+    }
+
+    pub(super) fn of(&mut self, scope: usize) -> Outcome<&mut Writer> {
+        let place = match self.known.entry(scope) {
+            Entry::Occupied(known) => return Ok(known.into_mut()),
+            Entry::Vacant(place) => place,
+        };
+        let (prefix, mut server) = (
+            self.has_scopes.then(|| self.prefixes[scope].clone()),
+            self.origin.clone(),
+        );
+        for _ in 0..MOST_HOPS {
+            let mut client = Server::open(&server, None)?;
+            if let Some(other) = redirection(&mut client, prefix.as_deref())? {
+                server = other;
+                continue;
+            }
+            if self.has_scopes {
+                client.call(&[b"SCOPE", b"NOFORWARD"])?;
+            }
+            let limit = client.call(&[b"CONFIG", b"GET", b"proto-max-bulk-len"])?;
+            let limit = items(&limit)
+                .get(1)
+                .and_then(|limit| str::from_utf8(&text(limit)).ok()?.parse().ok());
+            let log = (server != *self.origin)
+                .then(|| Remote::connect(&server))
+                .transpose()?;
+            return Ok(place.insert(Writer {
+                client,
+                log,
+                prefix,
+                longest_value_bytes: limit.unwrap_or(usize::MAX),
+            }));
+        }
+        Err("the members disagree on who takes the writes".into())
+    }
+
+    /// Waits until the writers have synced what was written to them.
+    pub(super) fn sync(&mut self) -> Outcome<()> {
+        for writer in self.known.values_mut() {
+            match &mut writer.log {
+                Some(log) => log.synced_head()?,
+                None => Remote::connect(self.origin)?.synced_head()?,
+            };
+        }
+        Ok(())
+    }
+
+    /// Closes the connection to a scope's writer, so that the next use finds the writer anew.
+    pub(super) fn forget(&mut self, scope: usize) {
+        self.known.remove(&scope);
+    }
+}
+
+impl Writer {
+    /// A position behind all writes that this writer has shown so far.
+    pub(super) fn mark(&mut self) -> Outcome<Mark> {
+        let Some(log) = &mut self.log else {
+            return Ok(Mark::Logged);
+        };
+        // The replication positions follow the log, and are reported only after the turn in which it has grown.
+        log.synced_head()?;
+        let number = |info: &Info, name| {
+            info.text(name)
+                .and_then(|text| text.parse().ok())
+                .ok_or("the writer has changed")
+        };
+        if let Some(prefix) = &self.prefix {
+            let scope = scopes(&mut self.client)?.remove(prefix).unwrap_or_default();
+            let [term, offset, branch] =
+                ["term", "offset", "branch"].map(|name| number(&scope, name));
+            return Ok(Mark::Scope(
+                prefix.clone(),
+                Position {
+                    term: term?,
+                    offset: offset?,
+                    branch: branch?,
+                },
+            ));
+        }
+        let info = replication(&mut self.client)?;
+        let ids = ["master_replid", "master_replid2"]
+            .map(|name| info.text(name).unwrap_or_default().into());
+        Ok(Mark::Offset(number(&info, "master_repl_offset")?, ids))
+    }
+}
+
+impl Mark {
+    /// Whether the origin's log, which has been read up to `state`, has all writes before this mark.
+    pub(super) fn is_reached(&self, state: &State) -> bool {
+        match self {
+            Self::Logged => true,
+            Self::Offset(offset, ids) => state
+                .position()
+                .filter(|at| at.offset >= *offset)
+                .is_some_and(|at| {
+                    let branch = at
+                        .history
+                        .branch_of_entry(*offset)
+                        .map(|branch| branch.id.to_string());
+                    branch.is_some_and(|branch| ids.iter().any(|id| id.starts_with(&branch)))
+                }),
+            Self::Scope(prefix, position) => {
+                let mut copies = state.copies().into_iter().flat_map(|copies| &copies.0);
+                copies.any(|(_, regions)| {
+                    regions.stem().to_string().as_bytes() == prefix
+                        && (regions.only().and_then(Contents::history))
+                            .is_some_and(|history| history.includes(*position))
+                })
+            }
+        }
+    }
+}

@@ -1,0 +1,139 @@
+//! Restores from copies of a backup that only add and update files, and from directories that end early.
+
+use super::*;
+use std::process::Command;
+
+/// The manual's commands for carrying a backup away, without their source and target. The last is for a write-once bucket.
+const TOOLS: [&str; 4] = [
+    "rclone copy --exclude *.tmp --exclude kevy.progress",
+    "rsync -a --exclude *.tmp --exclude kevy.progress",
+    "rsync -a",
+    "rclone copy --ignore-existing",
+];
+
+/// Writes a key, and waits until the backup has it.
+fn write(server: &Server, backup: &Path, key: &str) {
+    server.connect().run(&format!("SET {key} 1"));
+    poll(|| {
+        run_kevy(&["log", text(backup), "--match", key], &[])
+            .stdout
+            .contains(key)
+            .then_some(())
+    })
+    .expect("it is copied");
+}
+
+fn latest(directory: &Path) -> (String, String) {
+    let target = TempDir::new().expect("a directory");
+    let ended = restore(
+        directory,
+        &["--until", "latest", "--dir", text(target.path())],
+    );
+    assert_eq!(ended.code, Some(0), "{ended:?}");
+    (
+        keys(&Spec::threads(1).durable().start_in(target)),
+        ended.stderr,
+    )
+}
+
+/// Closes the backup's last segment, as each minute of writes does, and waits until that is compressed.
+fn close_segment(server: &Server, backup: &Path) {
+    let open: Vec<_> = files(backup, "log").into_keys().collect();
+    server.connect().run("SAVE");
+    poll(|| open.iter().all(|path| !path.exists()).then_some(())).expect("it is compressed");
+}
+
+#[test]
+fn a_backup_is_restored_from_a_copy_that_was_updated_without_deletions() {
+    let (server, parent) = (Spec::threads(1).durable().start(), TempDir::new().unwrap());
+    let (backup, copy) = (parent.path().join("backup"), |at: usize| {
+        parent.path().join(at.to_string())
+    });
+    let _process = follow(&backup, server.port(), &[]);
+    let carry = || {
+        for (at, line) in TOOLS.iter().enumerate() {
+            let words: Vec<_> = line.split(' ').collect();
+            let mut command = Command::new(words[0]);
+            command.args(&words[1..]).arg(backup.join("")).arg(copy(at));
+            // A file can be replaced while the tool runs.
+            poll(|| {
+                command
+                    .output()
+                    .expect("the tool is installed")
+                    .status
+                    .success()
+                    .then_some(())
+            })
+            .unwrap();
+        }
+    };
+    write(&server, &backup, "a");
+    carry();
+    write(&server, &backup, "b");
+    close_segment(&server, &backup);
+    write(&server, &backup, "c");
+    carry();
+    for (at, tool) in TOOLS.iter().enumerate() {
+        assert_eq!(latest(&copy(at)).0, "a b c", "{tool}");
+    }
+}
+
+#[test]
+fn an_unfinished_copy_of_a_backup_is_restored_up_to_its_first_missing_segment_with_a_warning() {
+    let (server, parent) = (Spec::threads(1).durable().start(), TempDir::new().unwrap());
+    let backup = parent.path().join("backup");
+    let process = follow(&backup, server.port(), &[]);
+    write(&server, &backup, "a");
+    let (path, bytes) = files(&backup, "log").pop_last().unwrap();
+    write(&server, &backup, "b");
+    close_segment(&server, &backup);
+    write(&server, &backup, "c");
+    drop(process);
+    // The copy has the segment as it was in the middle of a frame, and lacks its final form.
+    fs::remove_file(path.with_extension("log.zst")).unwrap();
+    fs::write(path, [&bytes[..], &[7; 9]].concat()).unwrap();
+    fs::remove_file(backup.join("kevy.backup")).unwrap();
+    let (keys, said) = latest(&backup);
+    assert!(
+        keys == "a" && said.contains("is missing") && said.contains("where the source ends"),
+        "{keys}: {said}"
+    );
+    assert_eq!(run_kevy(&["check", text(&backup)], &[]).code, Some(1));
+}
+
+#[test]
+fn a_restore_to_a_time_after_the_end_of_a_log_says_where_that_ends() {
+    let server = Spec::threads(1).durable().start();
+    server.connect().run("SET a 1");
+    let early = now();
+    server.connect().run("SET b 1");
+    let (_, directory) = server.stop(Signal::KILL);
+    let said = |time: &str| restore(directory.path(), &["--until", time, "--commands", "-"]).stderr;
+    let end = log(directory.path(), &["--match", "b"]);
+    let end = end.split(' ').next().unwrap();
+    assert!(said(&now()).contains(&format!("ends at {end}, and its server may have been down")));
+    assert!(said("latest").contains(&format!("keys of {end}, where the source ends")));
+    assert!(!said(&early).contains("warning") && !said("latest").contains("warning"));
+}
+
+#[test]
+fn reading_beside_a_server_that_takes_snapshots_finds_no_damage() {
+    let server = Spec::threads(2).durable().start();
+    std::thread::scope(|scope| {
+        let reader = scope.spawn(|| (0..40).for_each(|_| _ = log(server.directory(), &[])));
+        let mut client = server.connect();
+        for _ in (0..400).take_while(|_| !reader.is_finished()) {
+            client.run("INCR n");
+            client.run("SAVE");
+        }
+    });
+}
+
+#[test]
+fn the_log_escapes_every_control_character_in_json_too() {
+    let server = Spec::threads(1).durable().start();
+    server
+        .connect()
+        .ask(&["SET", "k", "\u{7f}\u{9b}\u{202e}'\u{e9}"]);
+    assert!(log(server.directory(), &["--json"]).contains("\"\\u007f\\u009b\\u202e'\u{e9}\""));
+}
