@@ -1,5 +1,6 @@
 //! What a key held before the mistake.
 
+use crate::import::Import;
 use kevy_engine::digest::Digest;
 use kevy_engine::keyspace::{Entry, ExpiryMode};
 use kevy_engine::rdb::payload;
@@ -9,9 +10,13 @@ use kevy_log::{Effect, Replayer};
 use kevy_proto::resp::{Args, ErrorReply, RequestBuffer};
 use kevy_proto::time::Now;
 use std::borrow::Cow;
+use std::sync::LazyLock;
 
 /// The name under which a single value is examined.
 const KEY: &[u8] = b"";
+
+/// The time for all replays. As in a recovery, no delivery time of a stream may be later.
+pub(super) static NOW: LazyLock<Now> = LazyLock::new(|| Import::opener().now);
 
 pub(super) struct OldValue {
     /// The value as `DUMP` gives it.
@@ -45,7 +50,7 @@ pub(super) fn apply(keyspace: &mut Keyspace, effect: Args<'_>) -> Result<(), Err
         keyspace,
         &mut Effects::off(),
         Effect::parse(effect)?,
-        Now::default(),
+        *NOW,
     )
 }
 

@@ -2,7 +2,7 @@
 //! them are written again.
 
 use super::definitions::Definitions;
-use super::old_value::{OldValue, apply, scratch_keyspace};
+use super::old_value::{NOW, OldValue, apply, scratch_keyspace};
 use super::survey::{Choice, Extent, Needs, Place, keys_of};
 use crate::history::change::{Change, request_of};
 use kevy_engine::Keyspace;
@@ -11,7 +11,6 @@ use kevy_log::changes_libraries;
 use kevy_log::history::{Cause, Step, for_each_change, replay_selected};
 use kevy_proto::log::{Requests, changes_indexes, key_of_effect};
 use kevy_proto::resp::Args;
-use kevy_proto::time::Now;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// What has become of a key since the first chosen effect on it.
@@ -103,7 +102,7 @@ impl<'a> Targets<'a> {
     /// Loads the needed keys among these effects of the snapshot.
     pub(super) fn load(&mut self, requests: &Requests<'_>) -> Result<(), String> {
         let mut failed = Ok(());
-        replay_selected(&mut self.scratch, Now::default(), requests, |effect| {
+        replay_selected(&mut self.scratch, *NOW, requests, |effect| {
             if let Some(definitions) = &mut self.definitions
                 && (changes_libraries(effect) || changes_indexes(effect))
                 && failed.is_ok()
