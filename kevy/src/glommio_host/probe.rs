@@ -30,6 +30,17 @@ pub(crate) enum Unfit {
          (`ulimit -l 8192`, or LimitMEMLOCK=8M in the systemd unit)"
     )]
     Memlock(u64),
+    /// The kernel has refused a ring, with the limit on locked memory at that time.
+    #[error(
+        "io_uring has refused the rings of a shard ({error}). Some kernels count the rings of all processes of a user against \
+         RLIMIT_MEMLOCK, which is {limit}: raise it (`ulimit -l`, or LimitMEMLOCK in the systemd unit)"
+    )]
+    Rings {
+        /// The kernel's reason.
+        error: String,
+        /// The limit, as text.
+        limit: String,
+    },
     /// Not even the server itself fits into the limit on open files.
     #[error(
         "only {allowed} files may be open, the server itself needs {needed}: raise RLIMIT_NOFILE \
@@ -41,6 +52,16 @@ pub(crate) enum Unfit {
         /// The number of descriptors needed to serve one client.
         needed: u64,
     },
+}
+
+impl Unfit {
+    pub(super) fn of_rings(error: &dyn std::error::Error) -> Self {
+        let limit = getrlimit(Resource::Memlock).current;
+        Self::Rings {
+            error: error.to_string(),
+            limit: limit.map_or("unlimited".into(), |bytes| format!("{bytes} bytes")),
+        }
+    }
 }
 
 /// Checks that glommio will run.
@@ -62,7 +83,13 @@ pub(crate) fn check_uring() -> Result<(), Unfit> {
     {
         return Err(Unfit::Memlock(limit));
     }
-    let ring = IoUring::new(2).map_err(Unfit::NoUring)?;
+    let ring = IoUring::new(2).map_err(|error| {
+        if error.kind() == io::ErrorKind::OutOfMemory {
+            Unfit::of_rings(&error)
+        } else {
+            Unfit::NoUring(error)
+        }
+    })?;
     let mut probe = Probe::new();
     ring.submitter()
         .register_probe(&mut probe)

@@ -1,10 +1,11 @@
 //! What a shard runs on: a glommio executor, or a plain thread where glommio cannot start.
 
 use super::executor::Outstanding;
-use super::probe;
+use super::probe::{self, Unfit};
 use futures_lite::future::block_on;
-use glommio::{LocalExecutorBuilder, Placement};
+use glommio::{LocalExecutor, LocalExecutorBuilder, Placement};
 use std::io;
+use std::sync::Once;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
@@ -29,36 +30,45 @@ impl Runtime {
     pub(crate) fn choose() -> Self {
         match probe::check_uring() {
             Ok(()) => Self::Glommio,
-            Err(reason) => {
-                tracing::warn!("Running on plain threads instead of glommio: {reason}");
-                Self::Threads
-            }
+            Err(reason) => Self::fall_back(&reason),
         }
+    }
+
+    /// Logs the reason, unless an earlier one is logged already.
+    fn fall_back(reason: &Unfit) -> Self {
+        static LOGGED: Once = Once::new();
+        LOGGED.call_once(|| tracing::warn!("Running on plain threads instead of glommio: {reason}"));
+        Self::Threads
     }
 
     /// Starts a thread for `shard`. It is pinned to a core later, after its helper threads have started.
     ///
-    /// The shard returns its result, and the count of the file operations that it leaves running.
+    /// The shard is told its runtime, which is a plain thread if it gets no rings. It returns its result, and the count of the file operations that it leaves running.
     pub(crate) fn spawn<F: Future<Output = (io::Result<()>, Outstanding)>>(
         self,
         name: &str,
-        shard: impl FnOnce() -> F + Send + 'static,
+        shard: impl FnOnce(Self) -> F + Send + 'static,
     ) -> io::Result<Running> {
         let thread = std::thread::Builder::new().name(name.into());
-        let run = move || match self {
-            Self::Glommio => run_on_glommio(shard()),
-            Self::Threads => block_on(shard()).0,
+        let run = move || match (self == Self::Glommio).then(new_executor) {
+            Some(Ok(executor)) => run_on_glommio(executor, shard(Self::Glommio)),
+            Some(Err(reason)) => block_on(shard(Self::fall_back(&reason))).0,
+            None => block_on(shard(Self::Threads)).0,
         };
         thread.spawn(run).map(Running)
     }
 }
 
-fn run_on_glommio(shard: impl Future<Output = (io::Result<()>, Outstanding)>) -> io::Result<()> {
-    let executor = LocalExecutorBuilder::new(Placement::Unbound)
+/// This can fail after the probe has passed, because the rings of all shards and of the user's other processes share one allowance.
+fn new_executor() -> Result<LocalExecutor, Unfit> {
+    LocalExecutorBuilder::new(Placement::Unbound)
         .io_memory(IO_MEMORY_BYTES)
         .preempt_timer(PREEMPT_AFTER)
         .make()
-        .map_err(|error| io::Error::other(error.to_string()))?;
+        .map_err(|error| Unfit::of_rings(&error))
+}
+
+fn run_on_glommio(executor: LocalExecutor, shard: impl Future<Output = (io::Result<()>, Outstanding)>) -> io::Result<()> {
     let (result, outstanding) = executor.run(shard);
     // glommio's blocking thread panics if it completes an operation after its executor is gone.
     if outstanding.any() {
@@ -85,7 +95,7 @@ mod tests {
     #[test]
     fn the_blocking_thread_survives_an_operation_that_outlasts_its_shard() {
         let ((release, hung), (report, reported)) = (channel(), channel());
-        let shard = Runtime::Glommio.spawn("shard", move || async move {
+        let shard = Runtime::Glommio.spawn("shard", move |_| async move {
             let outstanding = Outstanding::default();
             let executor = glommio::executor();
             let mut first = Box::pin(executor.spawn_blocking(move || hung.recv()));

@@ -125,11 +125,14 @@ pub(super) fn launches(
 
 impl ShardLaunch {
     /// Starts the shard's thread, which sends on `ready` once it serves clients.
-    pub(super) fn start(self, ready: Sender<()>) -> Result<Running, StartError> {
+    pub(super) fn start(mut self, ready: Sender<()>) -> Result<Running, StartError> {
         let id = self.config.id;
         let runtime = self.parts.runtime;
         runtime
-            .spawn(&format!("shard-{id}"), move || self.run(ready))
+            .spawn(&format!("shard-{id}"), move |runtime| {
+                self.parts.runtime = runtime;
+                self.run(ready)
+            })
             .map_err(|error| StartError::Executor {
                 shard: id.0,
                 error: error.to_string(),
