@@ -258,6 +258,35 @@ fn always_loses_nothing_on_plain_threads() {
     kill_as(on_plain_threads, "always", &[4, 1, 3], rounds(8));
 }
 
+/// Refuses all rings but the small ones of probes and those of the first shard, as a kernel does whose allowance runs out.
+const FEW_RINGS: &str = r#"
+#define _GNU_SOURCE
+#include <dlfcn.h>
+#include <errno.h>
+#include <sys/syscall.h>
+long syscall(long number, long a, long b, long c, long d, long e, long f) {
+    static _Atomic int rings;
+    if (number == SYS_io_uring_setup && (unsigned) a > 8 && ++rings > 3) return errno = ENOMEM, -1;
+    return ((long (*)(long, ...)) dlsym(RTLD_NEXT, "syscall"))(number, a, b, c, d, e, f);
+}
+"#;
+
+#[test]
+fn shards_whose_rings_are_refused_run_on_plain_threads_beside_the_others() {
+    let folder = TempDir::new().unwrap();
+    let library = super::slow_disk::compile(FEW_RINGS, folder.path());
+    let spec = || Spec::spread(4).durable().preload(library.clone());
+    let mut server = spec().start();
+    assert_eq!(
+        server.process().words().matches("RLIMIT_MEMLOCK").count(),
+        1
+    );
+    server.connect().run("MSET a 1 b 1 c 1 d 1");
+    server.connect().run("SAVE");
+    let server = spec().start_in(server.stop(Signal::KILL).1);
+    assert_eq!(server.connect().run("DBSIZE").integer(), 4);
+}
+
 #[test]
 fn a_kill_loses_nothing_under_everysec_on_plain_threads() {
     kill_as(on_plain_threads, "everysec", &[4], rounds(8));

@@ -25,6 +25,23 @@ int fdatasync(int fd) {
 }
 "#;
 
+const COMPILED: &str = "preloaded.so";
+
+/// Compiles a library to preload into `folder`, and returns its path.
+pub(super) fn compile(source: &str, folder: &std::path::Path) -> std::path::PathBuf {
+    fs::write(folder.join("source.c"), source).expect("a file");
+    let mut compiler = Command::new("cc");
+    compiler.args(["-shared", "-fPIC", "-o", COMPILED, "source.c"]);
+    assert!(
+        compiler
+            .current_dir(folder)
+            .status()
+            .expect("a C compiler")
+            .success()
+    );
+    folder.join(COMPILED)
+}
+
 struct Disk(TempDir);
 
 impl Disk {
@@ -34,17 +51,13 @@ impl Disk {
             "#define FLAG \"{}/hangs\"{LIBRARY}",
             folder.path().display()
         );
-        fs::write(folder.path().join("slow.c"), source).expect("a file");
-        let mut compiler = Command::new("cc");
-        compiler.args(["-shared", "-fPIC", "-o", "slow.so", "slow.c"]);
-        let status = compiler.current_dir(folder.path()).status();
-        assert!(status.expect("a C compiler").success());
+        compile(&source, folder.path());
         Self(folder)
     }
 
     fn start(&self, threads: u16, policy: &str) -> Server {
         let spec = Spec::spread(threads).durable();
-        let spec = spec.preload(self.0.path().join("slow.so"));
+        let spec = spec.preload(self.0.path().join(COMPILED));
         spec.arg("--appendfsync").arg(policy).start()
     }
 
