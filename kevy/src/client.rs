@@ -34,7 +34,15 @@ impl fmt::Display for Server {
 impl Server {
     /// Connects, and logs in if the server asks for that.
     pub(crate) fn open(endpoint: &Endpoint, user: Option<&str>) -> io::Result<Self> {
-        let connection = endpoint.connect(CONNECT_TIMEOUT, READ_TIMEOUT);
+        Self::open_with_timeout(endpoint, user, READ_TIMEOUT)
+    }
+
+    pub(crate) fn open_with_timeout(
+        endpoint: &Endpoint,
+        user: Option<&str>,
+        timeout: Duration,
+    ) -> io::Result<Self> {
+        let connection = endpoint.connect(CONNECT_TIMEOUT, timeout);
         let mut server = Self {
             connection: connection.map_err(|error| {
                 io::Error::other(format!(
@@ -74,6 +82,14 @@ impl Server {
         io::Error::other(format!("{self}: {what}"))
     }
 
+    fn transfer_fault(&self, error: &io::Error) -> io::Error {
+        if error.kind() == io::ErrorKind::WouldBlock {
+            self.fault("it does not answer")
+        } else {
+            self.fault(error)
+        }
+    }
+
     pub(crate) fn send(&mut self, words: &[&[u8]]) {
         encode_request(words.iter().copied(), &mut self.output);
     }
@@ -81,7 +97,7 @@ impl Server {
     pub(crate) fn flush(&mut self) -> io::Result<()> {
         let written = self.connection.write_all(&self.output);
         self.output.clear();
-        written.map_err(|error| self.fault(error))
+        written.map_err(|error| self.transfer_fault(&error))
     }
 
     pub(crate) fn read(&mut self) -> io::Result<Reply> {
@@ -97,7 +113,7 @@ impl Server {
             match self
                 .connection
                 .read(&mut self.piece)
-                .map_err(|error| self.fault(error))?
+                .map_err(|error| self.transfer_fault(&error))?
             {
                 0 => return Err(self.fault("it closed the connection")),
                 length => self.input.extend_from_slice(&self.piece[..length]),

@@ -48,15 +48,16 @@ impl Endpoint {
             .ok_or("give a host and a port, such as 10.0.0.1:6004")
     }
 
-    /// Opens a blocking connection. `read_timeout` applies to each read.
+    /// Opens a blocking connection. `timeout` applies to each read and write.
     pub(crate) fn connect(
         &self,
         connect_timeout: Duration,
-        read_timeout: Duration,
+        timeout: Duration,
     ) -> io::Result<Box<dyn Connection>> {
         if let Some(path) = &self.unixsocket {
             let stream = UnixStream::connect(path)?;
-            stream.set_read_timeout(Some(read_timeout))?;
+            stream.set_read_timeout(Some(timeout))?;
+            stream.set_write_timeout(Some(timeout))?;
             return Ok(Box::new(stream));
         }
         let mut connected = Err(io::Error::other("the host has no address"));
@@ -65,7 +66,8 @@ impl Endpoint {
                 connected.or_else(|_| TcpStream::connect_timeout(&address, connect_timeout));
         }
         let stream = connected?;
-        stream.set_read_timeout(Some(read_timeout))?;
+        stream.set_read_timeout(Some(timeout))?;
+        stream.set_write_timeout(Some(timeout))?;
         stream.set_nodelay(true)?;
         Ok(Box::new(stream))
     }

@@ -1,7 +1,7 @@
 //! The history's readers take any bytes: as a file in each form, as the entries of frames, and as the data of a block.
 
 use bytes::BytesMut;
-use kevy_log::history::{Head, Listing, Moment, Name, Step, Tail, Timeline, Track, for_each_change, restore, verify_snapshots};
+use kevy_log::history::{Head, Listing, Moment, Name, Step, Tail, Timeline, Track, restore, verify_snapshots};
 use kevy_log::{at_once, memory_disk::MemoryDisk};
 use kevy_log::{compressed, expand_entries};
 use kevy_proto::log::push_effects;
@@ -100,8 +100,8 @@ pub fn check(data: &[u8]) {
         if let Ok(mut tail) = Tail::find(disk, head, |_, _| true).await {
             _ = tail.read_snapshot(disk, &mut |_| Ok(())).await;
             let mut visit = |step: Step<'_>| {
-                if let Step::Entry { requests, .. } = step {
-                    for_each_change(&requests, |_, _| {});
+                if let Step::Entry(entry) = step {
+                    entry.for_each_change(|_, _| {});
                 }
                 true
             };

@@ -37,7 +37,8 @@ impl Runtime {
     /// Logs the reason, unless an earlier one is logged already.
     fn fall_back(reason: &Unfit) -> Self {
         static LOGGED: Once = Once::new();
-        LOGGED.call_once(|| tracing::warn!("Running on plain threads instead of glommio: {reason}"));
+        LOGGED
+            .call_once(|| tracing::warn!("Running on plain threads instead of glommio: {reason}"));
         Self::Threads
     }
 
@@ -68,7 +69,10 @@ fn new_executor() -> Result<LocalExecutor, Unfit> {
         .map_err(|error| Unfit::of_rings(&error))
 }
 
-fn run_on_glommio(executor: LocalExecutor, shard: impl Future<Output = (io::Result<()>, Outstanding)>) -> io::Result<()> {
+fn run_on_glommio(
+    executor: LocalExecutor,
+    shard: impl Future<Output = (io::Result<()>, Outstanding)>,
+) -> io::Result<()> {
     let (result, outstanding) = executor.run(shard);
     // glommio's blocking thread panics if it completes an operation after its executor is gone.
     if outstanding.any() {

@@ -3,7 +3,7 @@
 use super::time::show;
 use kevy_engine::glob;
 use kevy_log::changes_libraries;
-use kevy_log::history::Cause;
+use kevy_log::history::{Cause, Logged};
 use kevy_proto::log::{Scoped, changes_indexes, derived_request, key_of_effect, split_effect};
 use kevy_proto::resp::Args;
 use serde_json::{Value, json};
@@ -70,6 +70,19 @@ pub(super) struct Change<'a> {
 }
 
 impl<'a> Change<'a> {
+    /// Calls `visit` with each effect of an entry in a running server's log.
+    pub(super) fn for_each(entry: Logged<'_>, mut visit: impl FnMut(Change<'_>)) {
+        let (time, position) = (entry.time, ("", entry.position));
+        entry.for_each_change(|effect, cause| {
+            visit(Change {
+                time,
+                position,
+                effect,
+                cause,
+            });
+        });
+    }
+
     fn parts(self) -> (Option<String>, u32, Args<'a>) {
         let (database, words) = split_effect(self.effect);
         let time = (self.time > 0).then(|| show(self.time));

@@ -85,7 +85,16 @@ impl Printer<'_> {
                 continue;
             }
             let mut visit = |time, position, requests: &Requests<'_>| {
-                self.print_entry(time, (&source.prefix, position), requests)
+                let position = (&*source.prefix, position);
+                for_each_change(requests, |effect, cause| {
+                    self.print(Change {
+                        time,
+                        position,
+                        effect,
+                        cause,
+                    });
+                });
+                self.written.is_ok()
             };
             let timeline = at_once(Timeline::scan(
                 &mut source.files,
@@ -104,45 +113,29 @@ impl Printer<'_> {
         let since = self.flags.since.unwrap_or(0);
         let (mut remote, mut tail) =
             Remote::open_log(&self.flags.server, |time, _| (1..since).contains(&time))?;
-        remote.read_log(&mut tail, &mut |step| match step {
-            Step::Entry {
-                time,
-                position,
-                requests,
-            } => self.print_entry(time, ("", position), &requests),
-            Step::Gap => true,
+        remote.read_log(&mut tail, &mut |step| {
+            if let Step::Entry(entry) = step {
+                Change::for_each(entry, |change| self.print(change));
+            }
+            self.written.is_ok()
         })?;
         Ok(self.flush()?)
     }
 
-    /// Returns whether the output can still be written.
-    fn print_entry(&mut self, time: u64, position: (&str, u64), requests: &Requests<'_>) -> bool {
-        let Log {
-            since,
-            until,
-            filter,
-            json,
-            ..
-        } = self.flags;
-        if (since.unwrap_or(0)..=until.unwrap_or(u64::MAX)).contains(&time) {
-            for_each_change(requests, |effect, cause| {
-                if self.written.is_ok() && filter.selects(effect, cause) {
-                    let change = Change {
-                        time,
-                        position,
-                        effect,
-                        cause,
-                    };
-                    self.has_found = true;
-                    self.written = if *json {
-                        writeln!(self.out, "{}", change.to_json())
-                    } else {
-                        writeln!(self.out, "{change}")
-                    };
-                }
-            });
+    fn print(&mut self, change: Change<'_>) {
+        let flags = self.flags;
+        let times = flags.since.unwrap_or(0)..=flags.until.unwrap_or(u64::MAX);
+        if self.written.is_ok()
+            && times.contains(&change.time)
+            && flags.filter.selects(change.effect, change.cause)
+        {
+            self.has_found = true;
+            self.written = if flags.json {
+                writeln!(self.out, "{}", change.to_json())
+            } else {
+                writeln!(self.out, "{change}")
+            };
         }
-        self.written.is_ok()
     }
 
     fn flush(&mut self) -> io::Result<()> {

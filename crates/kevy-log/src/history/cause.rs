@@ -1,6 +1,6 @@
 //! Tells why an effect was logged, from the effects that follow it.
 
-use kevy_proto::log::{CAUSE_LABELS, Requests, is_label, split_effect};
+use kevy_proto::log::{CAUSE_LABELS, LOAD_LABELS, Requests, is_label, split_effect};
 use kevy_proto::resp::Args;
 
 /// Why an effect was logged.
@@ -16,6 +16,8 @@ pub enum Cause {
     Restore,
     /// The effect deletes the destination of the `RENAME` that follows it, whether or not that key exists.
     Rename,
+    /// The effect changes only this server's copy, as a step of a full sync does, or the removal of a scope that has moved away.
+    Sync,
 }
 
 impl Cause {
@@ -24,7 +26,7 @@ impl Cause {
         match self {
             Self::Expiry => Some(CAUSE_LABELS[0]),
             Self::Eviction => Some(CAUSE_LABELS[1]),
-            Self::Command | Self::Restore | Self::Rename => None,
+            Self::Command | Self::Restore | Self::Rename | Self::Sync => None,
         }
     }
 
@@ -39,9 +41,11 @@ impl Cause {
 /// Calls `visit` with each effect of an entry that is not a label, and with its cause.
 pub fn for_each_change(requests: &Requests<'_>, mut visit: impl FnMut(Args<'_>, Cause)) {
     let (mut causes, mut last_deleted) = (Vec::new(), None);
+    let mut is_load = false;
     requests.for_each(|effect| {
         let (_, request) = split_effect(effect);
         let cause = if is_label(effect) {
+            is_load |= LOAD_LABELS.contains(&request.at(3));
             Cause::of_label(request.at(3))
         } else {
             let deleted = (request.at(0) == b"DEL").then(|| request.at(1).to_vec());
@@ -57,7 +61,8 @@ pub fn for_each_change(requests: &Requests<'_>, mut visit: impl FnMut(Args<'_>, 
     let mut causes = causes.into_iter();
     requests.for_each(|effect| {
         if !is_label(effect) {
-            visit(effect, causes.next().expect("each effect has a cause"));
+            let cause = causes.next().expect("each effect has a cause");
+            visit(effect, if is_load { Cause::Sync } else { cause });
         }
     });
 }

@@ -148,6 +148,10 @@ impl State {
         }
     }
 
+    pub(super) fn notes(&self) -> &Notes {
+        &self.notes
+    }
+
     /// Notes that the next items come from the file with this header.
     pub(super) fn enter(&mut self, header: &SegmentHeader) {
         if std::mem::replace(&mut self.run, header.run) != header.run {

@@ -88,8 +88,8 @@ impl Shortfall {
     pub fn explain(self) -> (&'static str, &'static str) {
         match self {
             Self::Size => (
-                "it has reached history-max-size, which by default is a quarter of the free space",
-                "Raise that, or enlarge the volume",
+                "it has reached history-max-size",
+                "Raise that. If it is 0, the limit is a quarter of the free space",
             ),
             Self::Disk => (
                 "the disk is nearly full",

@@ -2,25 +2,91 @@
 
 use super::reader::FrameReader;
 use super::track::replaces_keys;
-use super::{Head, Name, State};
+use super::{Cause, Head, Name, State, for_each_change};
+use crate::notes::Notes;
 use crate::pieces::Joiner;
 use crate::{DirectoryFault, Disk, LoadReason};
-use kevy_proto::log::{Entry, Item, Requests};
+use kevy_proto::domain::{Contents, Copies, Note, Regions};
+use kevy_proto::log::{Entry, Item, Requests, Scoped, key_of_effect};
+use kevy_proto::resp::Args;
 
 /// What [`Tail::read`] comes across.
 #[derive(Clone, Copy, Debug)]
 pub enum Step<'a> {
     /// An entry with effects.
-    Entry {
-        /// When it was logged, in Unix milliseconds.
-        time: u64,
-        /// Its position, as [`Timeline`](super::Timeline) counts it.
-        position: u64,
-        /// Its effects.
-        requests: Requests<'a>,
-    },
-    /// The keys have changed here in ways that are not logged, as by a full sync.
+    Entry(Logged<'a>),
+    /// All keys have changed here in ways that are not logged, as by a full sync.
     Gap,
+    /// The server has stopped following the scope with this prefix, or its copy does not continue the earlier one. The second field has
+    /// all scopes.
+    ScopeGap(&'a str, &'a Copies),
+}
+
+/// An entry with effects.
+#[derive(Clone, Copy, Debug)]
+pub struct Logged<'a> {
+    /// When it was logged, in Unix milliseconds.
+    pub time: u64,
+    /// Its position, as [`Timeline`](super::Timeline) counts it.
+    pub position: u64,
+    requests: Requests<'a>,
+    notes: &'a Notes,
+}
+
+impl Logged<'_> {
+    /// As [`for_each_change`], but also tells the effects that only maintain the server's copy of a scope.
+    pub fn for_each_change(&self, mut visit: impl FnMut(Args<'_>, Cause)) {
+        for_each_change(&self.requests, |effect, cause| {
+            visit(
+                effect,
+                if self.is_of_sync(effect) {
+                    Cause::Sync
+                } else {
+                    cause
+                },
+            );
+        });
+    }
+
+    /// Whether an effect changes a scope in which this entry has no replication position.
+    fn is_of_sync(&self, effect: Args<'_>) -> bool {
+        let (Some(Note::Records(positions) | Note::Written(positions)), Some(copies)) =
+            (&self.notes.pending, &self.notes.copies)
+        else {
+            return false;
+        };
+        let scopes = copies
+            .0
+            .iter()
+            .map(|(shape, regions)| (*shape, regions.stem().as_bytes()));
+        let has_position = |shape| positions.iter().any(|(other, _)| *other == shape);
+        if let Some(key) = key_of_effect(effect) {
+            let own = scopes
+                .filter(|(_, stem)| key.starts_with(stem))
+                .max_by_key(|(_, stem)| stem.len());
+            own.is_some_and(|(shape, _)| !has_position(shape))
+        } else {
+            Scoped::parse(effect).is_some_and(|scoped| {
+                !scopes
+                    .into_iter()
+                    .any(|(shape, stem)| scoped.selects(stem) && has_position(shape))
+            })
+        }
+    }
+}
+
+/// The prefixes of the scopes whose copy in `after` is not the one in `before`, or a continuation of it.
+fn broken_scopes<'a>(before: &Copies, after: &'a Copies) -> impl Iterator<Item = &'a str> {
+    let history =
+        |regions: &'_ Regions<Contents>| regions.only().and_then(Contents::history).cloned();
+    let broken = after.0.iter().filter(move |(shape, regions)| {
+        let earlier = before.0.iter().find(|(other, _)| other == shape);
+        let histories = earlier
+            .and_then(|(_, earlier)| history(earlier))
+            .zip(history(regions));
+        histories.is_none_or(|(earlier, later)| !later.includes(earlier.position()))
+    });
+    broken.map(|(_, regions)| &**regions.stem())
 }
 
 /// A place in a server's log.
@@ -50,6 +116,11 @@ impl Tail {
     ) -> Result<Self, DirectoryFault> {
         let mut found = (head.snapshot == 0).then_some((None, 0, 0));
         for number in (head.oldest_snapshot.max(1)..=head.snapshot).rev() {
+            // A full sync can have set the earlier files aside, and left one of their snapshots behind.
+            let segment = FrameReader::open(server, Name::segment(head.generation, number)).await;
+            if matches!(segment, Err(DirectoryFault::Missing(_))) {
+                break;
+            }
             let name = Name::snapshot(head.generation, number);
             let mut reader = match FrameReader::open(server, name).await {
                 // Not every segment begins with a snapshot, and the history thins its snapshots out.
@@ -79,10 +150,29 @@ impl Tail {
         }
     }
 
-    /// Another reader at the same place. This one must not have read anything yet.
-    #[must_use]
-    pub fn twin(&self) -> Self {
-        Self::at(self.snapshot, self.since, self.segment, self.position)
+    /// Another reader at the same place, which knows the scopes without reading the whole snapshot. This one must not have read anything.
+    ///
+    /// # Errors
+    /// If the snapshot cannot be read.
+    pub async fn twin(&self, server: &mut impl Disk) -> Result<Self, DirectoryFault> {
+        let mut twin = Self::at(self.snapshot, self.since, self.segment, self.position);
+        let Some(name) = self.snapshot else {
+            return Ok(twin);
+        };
+        let (mut reader, mut joiner, mut has_keys) = (
+            FrameReader::open(server, name).await?,
+            Joiner::default(),
+            false,
+        );
+        // The note of the scopes comes before the keys.
+        while !has_keys && let Some(frame) = reader.next(server).await? {
+            let read = joiner.read_items(frame.entries, |item| {
+                has_keys |= twin.state.take(item, false, &mut |_| Ok(()));
+                Ok(())
+            });
+            read.map_err(|fault| reader.fault(LoadReason::Entry(fault)))?;
+        }
+        Ok(twin)
     }
 
     /// The time of the snapshot at which reading began, in Unix milliseconds. It is 0 if the keys had no earlier state in this log.
@@ -137,16 +227,26 @@ impl Tail {
             {
                 let (time, mut position, state) = (frame.epoch, frame.position, &mut self.state);
                 let read = self.joiner.read_items(frame.entries, |item| {
+                    let mut before = None;
                     if let Item::Entry(Entry::Effects(requests) | Entry::Part(_, requests)) = item {
+                        let notes = state.notes();
                         goes_on = goes_on
-                            && visit(Step::Entry {
+                            && visit(Step::Entry(Logged {
                                 time,
                                 position,
                                 requests,
-                            });
+                                notes,
+                            }));
                         position += 1;
+                    } else if let Item::Note(Note::All(_) | Note::One(..)) = item {
+                        before = Some(state.copies().cloned().unwrap_or_default());
                     }
                     state.take(item, true, &mut |_| Ok(()));
+                    if let Some((before, after)) = before.as_ref().zip(state.copies()) {
+                        goes_on = goes_on
+                            && broken_scopes(before, after)
+                                .all(|stem| visit(Step::ScopeGap(stem, after)));
+                    }
                     Ok(())
                 });
                 read.map_err(|fault| reader.fault(LoadReason::Entry(fault)))?;

@@ -21,7 +21,7 @@ use crate::endpoint::Endpoint;
 use crate::import::Import;
 use crate::transfer::Progress;
 use kevy_log::at_once;
-use kevy_log::history::{Step, Tail, for_each_change};
+use kevy_log::history::{Step, Tail};
 use old_value::Clock;
 use report::say;
 use saved::Saved;
@@ -152,6 +152,7 @@ impl Undo {
             positions: self.positions.clone().unwrap_or(0..=u64::MAX),
             times: self.since.unwrap_or(0)..=self.until.unwrap_or(u64::MAX),
             filter: &self.filter,
+            extends: self.extend.is_some(),
         };
         let mut history = self.open_history()?;
         let survey = self.survey(&choice, &mut history)?;
@@ -163,6 +164,13 @@ impl Undo {
                 LISTED_EFFECTS
             },
         );
+        // A later run with the same times could choose more, such as the application's later writes.
+        let again = match survey.span.filter(|_| self.since.is_some()) {
+            Some((first, last)) => {
+                format!("run this again with {first}..{last} in place of the times")
+            }
+            None => "run this again".into(),
+        };
 
         let mut targets = Targets::new(&choice, survey.needs, Import::opener().seed);
         history.remote.progress = Some(Progress::new("undo: replaying", 0));
@@ -174,11 +182,8 @@ impl Undo {
         loaded.map_err(|fault| describe(&fault))?;
         history.read(&mut targets)?;
         history.remote.progress = None;
-        let has_work = report::plan(
-            self,
-            &targets,
-            self.clock(&mut Server::open(&self.server, None)?)?,
-        );
+        let server = &mut Server::open(&self.server, None)?;
+        let has_work = report::plan(self, &targets, self.clock(server)?, &server.info()?);
         if self.dry_run {
             return Ok(ExitCode::SUCCESS);
         } else if has_work && !self.yes && !confirm()? {
@@ -195,7 +200,7 @@ impl Undo {
             tally: Tally::default(),
         };
         let left = self.write(&mut writing);
-        Ok(report::outcome(&writing, &left))
+        Ok(report::outcome(&writing, &left, &again))
     }
 
     fn open_history(&self) -> Outcome<History<'_>> {
@@ -227,44 +232,39 @@ impl Undo {
         // The time of the first entry after a gap, and whether an effect is chosen from there on.
         let (mut gap, mut is_beyond_gap) = (None, false);
         history.remote.progress = Some(Progress::new("undo: searching", 0));
-        history
-            .remote
-            .read_log(&mut history.tail.twin(), &mut |step| {
-                let Step::Entry {
-                    time,
-                    position,
-                    requests,
-                } = step
-                else {
-                    gap = Some(None);
-                    return true;
+        let mut tail =
+            at_once(history.tail.twin(&mut history.remote)).map_err(|fault| describe(&fault))?;
+        history.remote.read_log(&mut tail, &mut |step| {
+            let Step::Entry(entry) = step else {
+                gap = if let Step::Gap = step {
+                    Some(None)
+                } else {
+                    gap
                 };
-                gap = gap.map(|since| since.or(Some(time)));
-                for_each_change(&requests, |effect, cause| {
-                    let change = Change {
-                        time,
-                        position: ("", position),
-                        effect,
-                        cause,
-                    };
-                    covered += u64::from(choice.covers(time, position));
-                    if survey.take(choice, change) {
-                        (chosen, is_beyond_gap) = (chosen + 1, gap.is_some());
-                        if self.dry_run || chosen <= LISTED_EFFECTS {
-                            say(format_args!("{change:.LISTED_WORDS$}"));
-                        }
+                return true;
+            };
+            gap = gap.map(|since| since.or(Some(entry.time)));
+            Change::for_each(entry, |change| {
+                covered += u64::from(choice.covers(entry.time, entry.position));
+                if survey.take(choice, change) {
+                    (chosen, is_beyond_gap) = (chosen + 1, gap.is_some());
+                    if self.dry_run || chosen <= LISTED_EFFECTS {
+                        say(format_args!("{change:.LISTED_WORDS$}"));
                     }
-                });
-                position < *choice.positions.end()
-                    && time <= choice.times.end().saturating_add(CLOCK_SLACK_MS)
-            })?;
+                }
+            });
+            entry.position < *choice.positions.end()
+                && entry.time <= choice.times.end().saturating_add(CLOCK_SLACK_MS)
+        })?;
         if let Some(time) = gap.flatten().filter(|_| is_beyond_gap) {
             let time = show(time);
             return Err(format!("the server's keys were replaced, as by a full sync, before {time}. Undo what lies before and after that separately").into());
-        } else if chosen == 0 && covered == 0 {
+        } else if covered == 0 && self.since.is_some() {
+            return Err(format!("{} has logged no change in that time", self.server).into());
+        } else if covered == 0 {
             return Err(format!("{} has logged no change there. Each server has positions of its own, which `kevy log --port` prints", self.server).into());
         } else if chosen == 0 {
-            return Err(format!("none of the {covered} effects there is chosen. Check --command and --match with `kevy log`. Expiries and evictions are undone only with --command expired or evicted").into());
+            return Err("no effect there is chosen. Check --command and --match with `kevy log`. Expiries and evictions are undone only with --command expired or evicted, and the steps of a full sync or a move never".into());
         }
         survey.add_inputs(&self.filter);
         Ok(survey)
@@ -272,16 +272,24 @@ impl Undo {
 
     /// Returns the definitions that stay as they are, because they were changed again.
     fn write(&self, writing: &mut Writing<'_>) -> Outcome<Vec<String>> {
-        let left = writing.write_definitions()?;
-        writing.write_keys(if self.replace {
+        let mode = if self.replace {
             Mode::Replace
         } else {
             Mode::Guarded
-        })?;
+        };
+        if (writing.targets.iter()).any(|(_, target)| mode.applies_to(target) && mode.saves(target))
+        {
+            writing.saved.open()?;
+        }
+        writing.targets.evictions = 0;
+        let left = writing.write_definitions()?;
+        writing.write_keys(mode)?;
         if let Some(prefix) = &self.copy_to {
             writing.write_keys(Mode::Copy(prefix.as_encoded_bytes()))?;
         }
         writing.writers.sync()?;
+        // This only counts the last evictions, so a failure does not matter.
+        _ = writing.history.read(&mut writing.targets);
         Ok(left)
     }
 }

@@ -1,5 +1,6 @@
 //! What a key held before the mistake.
 
+use crate::history::change::Change;
 use crate::import::Import;
 use kevy_engine::digest::Digest;
 use kevy_engine::keyspace::{Entry, ExpiryMode};
@@ -23,6 +24,7 @@ pub(super) struct OldValue {
     payload: Vec<u8>,
     deadline: Option<i64>,
     has_field_deadlines: bool,
+    pub(super) memory_bytes: usize,
 }
 
 /// The time of writing, and what becomes of the deadlines that have passed by then. Both are in milliseconds.
@@ -46,12 +48,7 @@ pub(super) fn scratch_keyspace(seed: u64) -> Keyspace {
 }
 
 pub(super) fn apply(keyspace: &mut Keyspace, effect: Args<'_>) -> Result<(), ErrorReply> {
-    Replayer::default().apply_effect(
-        keyspace,
-        &mut Effects::off(),
-        Effect::parse(effect)?,
-        *NOW,
-    )
+    Replayer::default().apply_effect(keyspace, &mut Effects::off(), Effect::parse(effect)?, *NOW)
 }
 
 fn hash_of(entry: &Entry) -> Option<&Hash> {
@@ -74,6 +71,7 @@ impl OldValue {
         Some(Self {
             payload: payload::of(entry, time)?,
             deadline,
+            memory_bytes: entry.memory_bytes(),
             has_field_deadlines: fields.any(|field| field.deadline.is_some()),
         })
     }
@@ -110,23 +108,24 @@ impl OldValue {
         Some(Revived { payload, deadline })
     }
 
-    /// Whether a logged `RESTORE` of `key` has brought this value back.
-    pub(super) fn is_restored_by(&self, effect: Args<'_>, key: &[u8], time: u64) -> bool {
+    pub(super) fn has_expired(&self, time: u64) -> bool {
+        self.deadline.is_some_and(|at| at <= time as i64)
+    }
+
+    /// Whether a logged `RESTORE` of `key` has brought this value back, apart from the fields that had expired by a time.
+    pub(super) fn is_restored_by(&self, change: Change<'_>, key: &[u8], expired_by: u64) -> bool {
         let mut restored = scratch_keyspace(0);
-        _ = apply(&mut restored, effect);
+        _ = apply(&mut restored, change.effect);
         let Some(theirs) = restored.held(key).and_then(|entry| Self::of(entry, 0)) else {
             return false;
         };
-        // A deadline that had passed was extended.
-        let has_passed = self.deadline.is_some_and(|at| at <= time as i64);
         // Equal values can have their elements in another order.
         let digest = |value: &Self| {
-            Some(Digest::of_value(
-                load(&value.payload).held(KEY)?,
-                Now::default(),
-            ))
+            let live = payload::of(load(&value.payload).held(KEY)?, expired_by as i64)?;
+            Some(Digest::of_value(load(&live).held(KEY)?, Now::default()))
         };
-        (has_passed || theirs.deadline == self.deadline)
+        // A deadline that had passed was extended.
+        (self.has_expired(change.time) || theirs.deadline == self.deadline)
             && (theirs.payload == self.payload || digest(&theirs) == digest(self))
     }
 }

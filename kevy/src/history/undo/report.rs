@@ -7,6 +7,7 @@ use super::targets::{Fate, Targets};
 use super::writing::Writing;
 use crate::history::change::Word;
 use crate::history::{Outcome, fail};
+use crate::info::Info;
 use std::fmt::Display;
 use std::io::{self, Write};
 use std::process::ExitCode;
@@ -23,6 +24,13 @@ pub(super) fn say(line: impl Display) {
 
 fn counted(count: u64, noun: &str) -> String {
     format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
+}
+
+/// Prints a line with a number of keys, unless that is 0.
+fn say_keys(what: &str, count: u64) {
+    if count > 0 {
+        say(format_args!("{what}: {}.", counted(count, "key")));
+    }
 }
 
 /// Prints at most `most` of the names, indented.
@@ -72,8 +80,21 @@ pub(super) fn effects(survey: &Survey, listed: u64) {
     ));
 }
 
+/// Warns if so many more bytes exceed the `maxmemory` of a server.
+fn warn_of_memory(bytes: usize, server: &Info) {
+    let [used, uncounted, limit] = ["used_memory", "mem_not_counted_for_evict", "maxmemory"]
+        .map(|name| server.number(name).unwrap_or(0.0));
+    if limit > 0.0 && bytes > 0 && used - uncounted + bytes as f64 > limit {
+        say(format_args!(
+            "Warning: the old values take about {} MB, which may not fit into maxmemory. The server would evict other keys, or refuse them. Raise maxmemory first.",
+            bytes.div_ceil(1_000_000)
+        ));
+    }
+}
+
 /// Prints what would be done now. Returns whether that is anything.
-pub(super) fn plan(flags: &Undo, targets: &Targets<'_>, clock: Clock) -> bool {
+pub(super) fn plan(flags: &Undo, targets: &Targets<'_>, clock: Clock, server: &Info) -> bool {
+    let mut bytes = 0;
     let [
         mut restored,
         mut removed,
@@ -86,7 +107,9 @@ pub(super) fn plan(flags: &Undo, targets: &Targets<'_>, clock: Clock) -> bool {
         match (target.fate, &target.old) {
             (Fate::Undone | Fate::Superseded | Fate::Finished, _) => undone += 1,
             (Fate::Written, _) if !flags.replace => {}
-            (_, Some(old)) if old.revive(clock).is_some() => restored += 1,
+            (_, Some(old)) if old.revive(clock).is_some() => {
+                (restored, bytes) = (restored + 1, bytes + old.memory_bytes);
+            }
             (_, old) => {
                 expired += u64::from(old.is_some());
                 removed += u64::from(target.may_exist);
@@ -107,18 +130,12 @@ pub(super) fn plan(flags: &Undo, targets: &Targets<'_>, clock: Clock) -> bool {
         say("These definitions get their old form:");
         list(reversed.iter().map(|(name, _)| name), usize::MAX);
     }
-    if undone > 0 {
-        say(format_args!("Already undone: {}.", counted(undone, "key")));
-    }
-    if expired > 0 {
-        say(format_args!(
-            "Would have expired by now: {}. --extend brings such keys back.",
-            counted(expired, "key")
-        ));
-    }
+    say_keys("Already undone", undone);
+    say_keys("Expired by now, unless you give --extend", expired);
+    warn_of_memory(bytes, server);
     if targets.has_gap {
         say(
-            "The server's keys were replaced later, as by a full sync, so all count as written again. Another member's history may show more.",
+            "This server's copy was replaced or dropped later, as by a full sync or a move, so its keys count as written again. Another member's history may show more.",
         );
     }
     // The outcome names all that stays, so a run without a question needs no list here.
@@ -145,8 +162,9 @@ pub(super) fn plan(flags: &Undo, targets: &Targets<'_>, clock: Clock) -> bool {
     restored + removed > 0 || !reversed.is_empty() || (written > 0 && flags.copy_to.is_some())
 }
 
-/// Prints what a run has done. `left` has the definitions that were changed again, or what has stopped the run.
-pub(super) fn outcome(writing: &Writing<'_>, left: &Outcome<Vec<String>>) -> ExitCode {
+/// Prints what a run has done. `left` has the definitions that were changed again, or what has stopped the run. `again` says
+/// how to repeat it.
+pub(super) fn outcome(writing: &Writing<'_>, left: &Outcome<Vec<String>>, again: &str) -> ExitCode {
     let (tally, mut code) = (&writing.tally, ExitCode::SUCCESS);
     let definitions = (tally.definitions > 0)
         .then(|| format!(" and {}", counted(tally.definitions, "definition")));
@@ -156,12 +174,10 @@ pub(super) fn outcome(writing: &Writing<'_>, left: &Outcome<Vec<String>>) -> Exi
         definitions.unwrap_or_default(),
         counted(tally.removed, "key")
     ));
-    if tally.expired > 0 {
-        say(format_args!(
-            "Not restored, because they would have expired by now: {}.",
-            counted(tally.expired, "key")
-        ));
-    }
+    say_keys(
+        "Not restored, because they would have expired by now",
+        tally.expired,
+    );
     if let Some((path, count)) = writing.saved.summary() {
         say(format_args!(
             "Saved {} in {}. `redis-cli --pipe` brings them back from there.",
@@ -185,10 +201,20 @@ pub(super) fn outcome(writing: &Writing<'_>, left: &Outcome<Vec<String>>) -> Exi
                 counted(tally.copied, "old value"),
                 Word(prefix.as_encoded_bytes())
             )),
-            None => say(
-                "To get their old values, run this again with --copy-to PREFIX, or with --replace.",
-            ),
+            None => say(format_args!(
+                "To get their old values, {again}, and add --copy-to PREFIX or --replace."
+            )),
         }
+    }
+    say_keys(
+        "Not copied, because the new name exists already",
+        tally.taken,
+    );
+    if writing.targets.evictions > 0 {
+        say(format_args!(
+            "The server has evicted {} meanwhile, perhaps restored ones too. To get those back, raise maxmemory and {again}.",
+            counted(writing.targets.evictions, "key")
+        ));
     }
     for (reason, names) in &tally.failures {
         say(format_args!("Not written: {reason}"));
@@ -197,8 +223,8 @@ pub(super) fn outcome(writing: &Writing<'_>, left: &Outcome<Vec<String>>) -> Exi
     match left {
         Err(error) => fail(&**error),
         Ok(_) if tally.failures.is_empty() => code,
-        Ok(_) => fail(&io::Error::other(
-            "the undo is incomplete. Remove the cause, and run the same command again",
-        )),
+        Ok(_) => fail(&io::Error::other(format!(
+            "the undo is incomplete. Remove the cause, and {again}"
+        ))),
     }
 }

@@ -4,6 +4,7 @@
 
 use crate::history::change::{Change, Filter, request_of};
 use kevy_log::history::Cause;
+use kevy_proto::domain::Copies;
 use kevy_proto::log::{Scoped, derived_request, key_of_effect, split_effect};
 use kevy_proto::resp::{Args, RequestBuffer};
 use std::collections::{BTreeMap, HashMap};
@@ -14,13 +15,15 @@ pub(super) struct Choice<'a> {
     pub(super) positions: RangeInclusive<u64>,
     pub(super) times: RangeInclusive<u64>,
     pub(super) filter: &'a Filter,
+    /// Deadlines that have passed are to be extended.
+    pub(super) extends: bool,
 }
 
 /// A key with its database.
 pub(super) type Place<'a> = (u32, &'a [u8]);
 
 /// The keys that a flush or a swap changes in one database, or in all.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Extent {
     pub(super) database: Option<u32>,
     /// The prefixes of a `SCOPED` effect, each with whether its keys are left alone.
@@ -58,6 +61,7 @@ impl Choice<'_> {
     pub(super) fn chooses(&self, change: Change<'_>) -> bool {
         // What the server has removed by itself is no mistake, unless the operator says so.
         self.covers(change.time, change.position.1)
+            && !matches!(change.cause, Cause::Rename | Cause::Sync)
             && self.filter.selects(change.effect, change.cause)
             && (change.cause.name()).is_none_or(|cause| self.filter.names(cause.as_bytes()))
     }
@@ -108,6 +112,16 @@ impl Extent {
         databases.into_iter().map(extent).collect()
     }
 
+    /// The keys of the scope with the prefix `stem`, which leaves out those of the scopes within it.
+    pub(super) fn of_scope(stem: &str, scopes: &Copies) -> Self {
+        let stems = scopes.0.iter().map(|(_, regions)| regions.stem());
+        let rules = stems.map(|other| (other.as_bytes().into(), **other != *stem));
+        Self {
+            database: None,
+            rules: rules.collect(),
+        }
+    }
+
     pub(super) fn has_database(&self, database: u32) -> bool {
         self.database.is_none_or(|own| own == database)
     }
@@ -132,7 +146,7 @@ impl Survey {
         {
             self.links.push((number, RequestBuffer::from_args(effect)));
         }
-        if change.cause == Cause::Rename || !choice.chooses(change) {
+        if !choice.chooses(change) {
             return false;
         }
         if let Some((written, removed)) = keys_of(effect) {

@@ -8,7 +8,7 @@ use crate::history::change::{Change, request_of};
 use kevy_engine::Keyspace;
 use kevy_engine::keyspace::is_staging_key;
 use kevy_log::changes_libraries;
-use kevy_log::history::{Cause, Step, for_each_change, replay_selected};
+use kevy_log::history::{Cause, Step, replay_selected};
 use kevy_proto::log::{Requests, changes_indexes, key_of_effect};
 use kevy_proto::resp::Args;
 use std::collections::{BTreeMap, BTreeSet};
@@ -48,6 +48,8 @@ pub(super) struct Targets<'a> {
     pub(super) failed: Option<String>,
     /// The keys have changed after the mistake in ways that the log does not show.
     pub(super) has_gap: bool,
+    /// How many evictions of any keys have been read.
+    pub(super) evictions: u64,
     pub(super) keys: Keys,
     /// `None` unless a chosen effect can have changed functions or indexes.
     pub(super) definitions: Option<Definitions>,
@@ -82,6 +84,7 @@ impl<'a> Targets<'a> {
             scratch: scratch_keyspace(seed),
             failed: None,
             has_gap: false,
+            evictions: 0,
             keys: Keys::new(),
             definitions: needs.has_definitions.then(Definitions::new),
             needs,
@@ -118,26 +121,27 @@ impl<'a> Targets<'a> {
     /// Takes the next step of the log. Returns false after a failure.
     pub(super) fn take(&mut self, step: Step<'_>) -> bool {
         match step {
-            Step::Entry {
-                time,
-                position,
-                requests,
-            } => for_each_change(&requests, |effect, cause| {
-                self.take_change(Change {
-                    time,
-                    position: ("", position),
-                    effect,
-                    cause,
-                });
-            }),
+            Step::Entry(entry) => Change::for_each(entry, |change| self.take_change(change)),
             Step::Gap => {
-                self.has_gap = true;
-                let targets = self.keys.values_mut().flat_map(BTreeMap::values_mut);
-                targets.for_each(|target| target.note_other(true, false));
+                self.note_gap(&Extent::default());
                 self.definitions.iter_mut().for_each(Definitions::note_gap);
             }
+            Step::ScopeGap(prefix, scopes) => self.note_gap(&Extent::of_scope(prefix, scopes)),
         }
         self.failed.is_none()
+    }
+
+    /// Notes that some keys may have been written in ways that the log does not show.
+    fn note_gap(&mut self, extent: &Extent) {
+        for (database, keys) in &mut self.keys {
+            for (_, target) in keys
+                .iter_mut()
+                .filter(|(key, _)| extent.contains((*database, key)))
+            {
+                self.has_gap = true;
+                target.note_other(true, false);
+            }
+        }
     }
 
     fn take_change(&mut self, change: Change<'_>) {
@@ -221,28 +225,36 @@ impl<'a> Targets<'a> {
 
     /// Notes an effect on a key that is not chosen.
     fn note_write(&mut self, place: Place<'_>, change: Change<'_>, may_exist: bool) {
+        self.evictions += u64::from(change.cause == Cause::Eviction);
+        // Without an extension, an earlier run has left out what had expired by its time.
+        let expired_by = if self.choice.extends { 0 } else { change.time };
         let Some(target) = self
             .get(place)
             .filter(|target| target.fate != Fate::Finished)
         else {
             return;
         };
-        if change.cause.name().is_some() {
-            target.may_exist &= may_exist;
-            return;
-        }
-        let is_undone = match &target.old {
-            Some(old) => {
-                change.cause == Cause::Restore
-                    && old.is_restored_by(change.effect, place.1, change.time)
+        match (change.cause, &target.old) {
+            (Cause::Eviction, _) if target.fate == Fate::Undone => target.note_chosen(false),
+            (Cause::Eviction | Cause::Expiry, _) => target.may_exist &= may_exist,
+            // The writer may still have a key that this server has dropped from its copy.
+            (Cause::Sync, _) => target.note_other(true, false),
+            (Cause::Restore, Some(old)) => {
+                let is_undone = old.is_restored_by(change, place.1, expired_by);
+                target.note_other(may_exist, is_undone);
             }
-            None => !may_exist,
-        };
-        target.note_other(may_exist, is_undone);
+            (Cause::Command | Cause::Rename | Cause::Restore, old) => {
+                let was_absent = old.as_ref().is_none_or(|old| old.has_expired(expired_by));
+                target.note_other(may_exist, was_absent && !may_exist);
+            }
+        }
     }
 
     fn take_flush_or_swap(&mut self, change: Change<'_>, is_chosen: bool) {
         let (extents, filter) = (Extent::of(change.effect), self.choice.filter);
+        if change.cause == Cause::Sync {
+            return extents.iter().for_each(|extent| self.note_gap(extent));
+        }
         let is_swap = extents.len() > 1;
         for extent in &extents {
             for (database, keys) in self

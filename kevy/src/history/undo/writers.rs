@@ -9,9 +9,12 @@ use kevy_log::history::State;
 use kevy_proto::domain::{Contents, Position};
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
+use std::time::Duration;
 
 /// How many servers may pass the question for the writer on to another.
 const MOST_HOPS: usize = 8;
+/// How long a writer may be silent at first, and at most. One that hangs is replaced after 5 s, but a very large value takes longer.
+const TIMEOUTS: (Duration, Duration) = (Duration::from_secs(6), Duration::from_mins(2));
 
 /// The writers of the server whose history is read.
 pub(super) struct Writers<'a> {
@@ -19,6 +22,7 @@ pub(super) struct Writers<'a> {
     /// The prefixes of the scopes, sorted. The first is empty, and is the only one without scopes.
     prefixes: Vec<Vec<u8>>,
     has_scopes: bool,
+    timeout: Duration,
     known: BTreeMap<usize, Writer>,
 }
 
@@ -35,8 +39,8 @@ pub(super) struct Writer {
 pub(super) enum Mark {
     /// The writer is the origin, so it has logged that much.
     Logged,
-    /// A replication offset, with the writer's last two replication ids.
-    Offset(u64, [String; 2]),
+    /// A replication offset, with the writer's replication id.
+    Offset(u64, String),
     Scope(Vec<u8>, Position),
 }
 
@@ -97,6 +101,7 @@ impl<'a> Writers<'a> {
             origin,
             prefixes,
             has_scopes,
+            timeout: TIMEOUTS.0,
             known: BTreeMap::new(),
         })
     }
@@ -120,7 +125,7 @@ impl<'a> Writers<'a> {
             self.origin.clone(),
         );
         for _ in 0..MOST_HOPS {
-            let mut client = Server::open(&server, None)?;
+            let mut client = Server::open_with_timeout(&server, None, self.timeout)?;
             if let Some(other) = redirection(&mut client, prefix.as_deref())? {
                 server = other;
                 continue;
@@ -158,7 +163,9 @@ impl<'a> Writers<'a> {
 
     /// Closes the connection to a scope's writer, so that the next use finds the writer anew.
     pub(super) fn forget(&mut self, scope: usize) {
-        self.known.remove(&scope);
+        if self.known.remove(&scope).is_some() {
+            self.timeout = TIMEOUTS.1.min(2 * self.timeout);
+        }
     }
 }
 
@@ -189,31 +196,32 @@ impl Writer {
             ));
         }
         let info = replication(&mut self.client)?;
-        let ids = ["master_replid", "master_replid2"]
-            .map(|name| info.text(name).unwrap_or_default().into());
-        Ok(Mark::Offset(number(&info, "master_repl_offset")?, ids))
+        let id = info.text("master_replid").unwrap_or_default();
+        Ok(Mark::Offset(
+            number(&info, "master_repl_offset")?,
+            id.into(),
+        ))
     }
 }
 
 impl Mark {
-    /// Whether the origin's log, which has been read up to `state`, has all writes before this mark.
-    pub(super) fn is_reached(&self, state: &State) -> bool {
+    pub(super) fn needs_info(&self) -> bool {
+        matches!(self, Self::Offset(..))
+    }
+
+    /// Whether the origin's log, which has been read up to `state`, has all writes before this mark. The origin's `INFO` must be from
+    /// before that read.
+    pub(super) fn is_reached(&self, origin: Option<&Info>, state: &State) -> bool {
         match self {
             Self::Logged => true,
-            Self::Offset(offset, ids) => state
-                .position()
-                .filter(|at| at.offset >= *offset)
-                .is_some_and(|at| {
-                    let branch = at
-                        .history
-                        .branch_of_entry(*offset)
-                        .map(|branch| branch.id.to_string());
-                    branch.is_some_and(|branch| ids.iter().any(|id| id.starts_with(&branch)))
-                }),
+            Self::Offset(offset, id) => {
+                origin.and_then(|info| info.text("master_replid")) == Some(id)
+                    && state.position().is_some_and(|at| at.offset >= *offset)
+            }
             Self::Scope(prefix, position) => {
                 let mut copies = state.copies().into_iter().flat_map(|copies| &copies.0);
                 copies.any(|(_, regions)| {
-                    regions.stem().to_string().as_bytes() == prefix
+                    regions.stem().as_bytes() == prefix
                         && (regions.only().and_then(Contents::history))
                             .is_some_and(|history| history.includes(*position))
                 })

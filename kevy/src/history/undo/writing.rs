@@ -41,6 +41,8 @@ pub(super) struct Tally {
     pub(super) restored: u64,
     pub(super) removed: u64,
     pub(super) copied: u64,
+    /// The copies that were not made, because a key of that name exists.
+    pub(super) taken: u64,
     /// The keys whose old value has expired since.
     pub(super) expired: u64,
     pub(super) definitions: u64,
@@ -76,7 +78,7 @@ struct Write<'a> {
 }
 
 impl Mode<'_> {
-    fn applies_to(self, target: &Target) -> bool {
+    pub(super) fn applies_to(self, target: &Target) -> bool {
         match self {
             Self::Guarded => target.fate == Fate::Pending,
             Self::Replace => matches!(target.fate, Fate::Pending | Fate::Written),
@@ -84,7 +86,7 @@ impl Mode<'_> {
         }
     }
 
-    fn saves(self, target: &Target) -> bool {
+    pub(super) fn saves(self, target: &Target) -> bool {
         // Without the guard, a key that the log has as absent may have been written just now.
         self == Self::Replace || (self == Self::Guarded && target.may_exist)
     }
@@ -111,7 +113,7 @@ impl Writing<'_> {
         scope: usize,
         mut attempt: impl FnMut(&mut Self) -> Outcome<T>,
     ) -> Result<T, String> {
-        let began = Instant::now();
+        let mut failed_at = None;
         loop {
             let error = match attempt(self) {
                 Ok(outcome) => return Ok(outcome),
@@ -119,7 +121,8 @@ impl Writing<'_> {
             };
             self.writers.forget(scope);
             self.history.reconnect();
-            if began.elapsed() > PATIENCE || !may_pass(&error) {
+            if failed_at.get_or_insert_with(Instant::now).elapsed() > PATIENCE || !may_pass(&error)
+            {
                 return Err(error);
             }
             std::thread::sleep(RETRY_AFTER);
@@ -207,7 +210,7 @@ impl Writing<'_> {
                 };
                 self.saved.sync()?;
                 match outcome {
-                    Ok(true) => most_keys = BATCH_KEYS.min(2 * most_keys),
+                    Ok(true) => (most_keys, done) = (BATCH_KEYS.min(2 * most_keys), done + count),
                     // A smaller batch is less likely to have a key that is written meanwhile.
                     Ok(false) => {
                         most_keys = count.div_ceil(2);
@@ -221,7 +224,12 @@ impl Writing<'_> {
                         broken.insert(scope, error);
                     }
                 }
-                done += queue.drain(..count).len();
+                for key in queue.drain(..count) {
+                    // The log shows what a transaction has restored whose reply was lost.
+                    let target = self.targets.get((database, &key)).expect("it is a target");
+                    self.tally.restored +=
+                        u64::from(target.fate == Fate::Undone && target.old.is_some());
+                }
                 if told_at.elapsed() >= TELL_EVERY {
                     told_at = Instant::now();
                     eprintln!("undo: writing: {done} of {total} keys");
@@ -270,8 +278,14 @@ impl Writing<'_> {
         }
         let (mark, began) = (writer.mark()?, Instant::now());
         loop {
+            let origin = mark
+                .needs_info()
+                .then(|| self.history.remote.info())
+                .transpose()?;
             self.history.read(&mut self.targets)?;
-            if mark.is_reached(self.history.tail.state()) || self.remaining(batch).is_empty() {
+            if mark.is_reached(origin.as_ref(), self.history.tail.state())
+                || self.remaining(batch).is_empty()
+            {
                 return Ok(());
             } else if began.elapsed() > PATIENCE {
                 return Err(format!("{} does not follow their writer, so its history cannot show whether they were written again. Use the writer's history, or --replace", self.flags.server).into());
@@ -339,7 +353,10 @@ impl Writing<'_> {
         replaced: Option<(&Reply, &Reply)>,
         reply: &Reply,
     ) {
-        if let Reply::Error(error) = reply {
+        if matches!(reply, Reply::Error(error) if error.starts_with(b"BUSYKEY")) {
+            self.tally.taken += 1;
+            return;
+        } else if let Reply::Error(error) = reply {
             return self.fail(batch, write.key, &unexpected(error).to_string());
         }
         if let Some((Reply::Integer(deadline), Reply::Bulk(payload))) = replaced {

@@ -2,6 +2,7 @@
 
 use super::*;
 use kevy_tests::connection::Connection;
+use kevy_tests::replicas::Node;
 
 pub(super) fn undo(port: u16, flags: &[&str]) -> Ended {
     run_kevy(
@@ -113,6 +114,8 @@ fn an_undo_asks_first_and_names_copies_or_replaces_what_was_written_again() {
         "2 2 - 1 1"
     );
 
+    assert!(undone(port, &[&at, "--copy-to", "old:"], 4).contains("exists already: 2 keys"));
+
     let saved = parent.path().join("saved");
     undone(port, &[&at, "--replace", "--save", text(&saved)], 0);
     assert_eq!(values(&mut client, "idle busy ended"), "2 1 1");
@@ -154,6 +157,19 @@ fn expiries_and_evictions_are_labelled_and_neither_are_chosen_nor_count_as_write
     assert_eq!(values(&mut client, "shortened evicted brief"), "1 - -");
     undone(port, &["--since", &since, "--command", "evicted"], 0);
     assert_eq!(values(&mut client, "shortened evicted brief"), "1 1 -");
+
+    // A restored key that is evicted comes back with the next run.
+    client.run("CONFIG SET maxmemory 1");
+    poll(|| (client.run("DBSIZE").integer() == 0).then_some(())).unwrap();
+    let at = position(port, "pexpireat");
+    assert!(
+        undo(port, &[&at, "--dry-run"])
+            .stdout
+            .contains("may not fit into maxmemory")
+    );
+    client.run("CONFIG SET maxmemory 0");
+    undone(port, &[&at], 0);
+    assert_eq!(values(&mut client, "shortened"), "1");
 }
 
 #[test]
@@ -172,6 +188,7 @@ fn deadlines_that_have_passed_since_are_extended_only_on_request() {
     poll(|| (client.run("EXISTS timer").integer() == 0).then_some(())).unwrap();
     let at = position(port, "hpexpireat");
     let printed = undone(port, &[&at, "--command", "del"], 0);
+    undone(port, &[&at, "--command", "del"], 0);
     assert!(
         printed.contains("would have expired by now: 1 key"),
         "{printed}"
@@ -284,6 +301,47 @@ fn an_undo_finds_the_writer_of_each_scope() {
 }
 
 #[test]
+fn the_steps_of_a_move_are_not_undone_and_a_member_that_has_dropped_a_scope_revives_nothing() {
+    let (members, (a, b)) = (
+        Members::start_with_scopes(3, 1, ("a:=a, b:=b", ""), ""),
+        (0, 1),
+    );
+    members.write(a, "MSET a:1 1 a:2 1");
+    members.write(b, "SET b:1 1");
+    let since = now();
+    members.connect(a).run("DEL a:2");
+    members.connect(b).run("DEL b:1");
+    members.write(a, "MOVE-SCOPE a: from a to b");
+    run_all(&mut members.connect(b), &["SET a:2 2", "DEL a:2"]);
+    members.await_reply(a, "DBSIZE", |reply| reply.integer() == 0);
+    undone(members.port(b), &["--since", &since], 0);
+    let printed = undone(members.port(a), &["--since", &since], 4);
+    assert!(
+        printed.contains("Chosen: 1 effect") && printed.contains("  db0 a:2\n"),
+        "{printed}"
+    );
+    assert_eq!(values(&mut members.connect(b), "a:1 a:2 b:1"), "1 - 1");
+}
+
+#[test]
+fn the_history_of_a_replica_serves_after_its_full_sync_and_a_restart_of_its_primary() {
+    let (mut primary, replica) = (Node::primary(1, ""), Node::standalone(2, ""));
+    primary.connect().run("SET a 1");
+    let line = format!("REPLICAOF 127.0.0.1 {}", primary.port());
+    run_all(&mut replica.connect(), &["SET unrelated 1", &line]);
+    poll(|| (replica.connect().run("GET a") == Reply::bulk("1")).then_some(())).unwrap();
+    primary.connect().run("DEL a");
+    let at = position(replica.port(), "del");
+    primary.stop();
+    primary.start_again();
+    replica
+        .connect()
+        .run(&format!("REPLICAOF 127.0.0.1 {}", primary.port()));
+    undone(replica.port(), &[&at], 0);
+    assert_eq!(values(&mut primary.connect(), "a"), "1");
+}
+
+#[test]
 fn an_undo_that_cannot_be_made_says_why_and_can_be_finished_later() {
     let (_server, mut client, port) = start();
     run_all(
@@ -300,7 +358,7 @@ fn an_undo_that_cannot_be_made_says_why_and_can_be_finished_later() {
     ]);
     for (flags, words) in [
         (&["99999999999"][..], "has logged no change there"),
-        (&[&at, "--command", "del"], "none of the 1 effects"),
+        (&[&at, "--command", "del"], "no effect there is chosen"),
     ] {
         let ended = undo(port, flags);
         assert!(
