@@ -27,6 +27,15 @@ impl Clusters {
         Some(&self.by_id.at(*self.of_node.get(leader)?).followers)
     }
 
+    /// Whether a search for `count` nodes has ended among clusters that lie close together, so that a near follower may belong to a leader
+    /// that is farther than those `found`. Two small clusters are common among ordinary texts, and are not worth a wider search.
+    pub(super) fn are_crowded(&self, found: impl Iterator<Item = u32>, count: usize) -> bool {
+        let sizes = found.filter_map(|node| Some(self.followers(node)?.len()));
+        let (clusters, followers) =
+            sizes.fold((0, 0), |(clusters, sum), size| (clusters + 1, sum + size));
+        clusters > 2 || (clusters == 2 && followers >= count)
+    }
+
     pub(super) fn contains(&self, node: u32) -> bool {
         self.of_node.get(node).is_some()
     }

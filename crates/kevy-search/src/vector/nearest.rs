@@ -151,9 +151,7 @@ impl Probe<'_> {
             };
             let mut beam = graph.search(&walk, width);
             let spread = beam.last()?.distance() - beam[0].distance();
-            // Where clusters lie close together, a near follower may belong to a leader that is farther than the others.
-            let leads = |near: &&Near| graph.clusters().followers(near.node()).is_some();
-            if beam.iter().filter(leads).count() > 1 {
+            if (graph.clusters()).are_crowded(beam.iter().map(|near| near.node()), count) {
                 beam = graph.search(&walk, total.min(WIDENING_AMONG_CLUSTERS * width));
             }
             let leaders = beam.len();
