@@ -6,7 +6,7 @@ use super::{GROW, WRITE, edit, edit_or_create, row};
 use crate::commands::expiry::{Given, is};
 use crate::keyspace::ExpiryMode;
 use crate::value::hash::Field;
-use crate::value::{EncodingLimits, Hash};
+use crate::value::{Collection, EncodingLimits, Hash};
 use crate::{CommandSpec, Context, EventClasses};
 use alloc::vec::Vec;
 use kevy_proto::resp::{Args, ErrorReply};
@@ -260,14 +260,16 @@ fn hsetex(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
     let key = args.at(1);
     let order = Order::read(cx, args)?;
     let passed = order.expiry_request.has_passed(cx);
-    let mut removed = Vec::new();
+    let (mut removed, mut has_grown) = (Vec::new(), false);
     let deadlines = edit_or_create(cx, key, |hash, now_ms, limits| {
         if !order.permits(hash, now_ms) {
             return None;
         }
         if passed {
             // As in Redis, the encoding grows although the fields are not kept.
+            let encoding = hash.encoding();
             hash.fit(order.pairs.iter(), limits);
+            has_grown = hash.encoding() != encoding && hash.len(now_ms) > 0;
             removed.extend(names(order.pairs).filter(|name| hash.remove(name, now_ms)));
             return Some(Vec::new());
         }
@@ -277,6 +279,13 @@ fn hsetex(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
         cx.reply.integer(0);
         return Ok(());
     };
+    if has_grown {
+        // A replay gets the same encoding only by setting the fields too.
+        cx.effects.labelled(key, "", |effects| {
+            effects.emit_with_tail(&[b"HSET", key], order.pairs.iter());
+        });
+        removed = names(order.pairs).collect();
+    }
     if !removed.is_empty() {
         cx.effects.emit_with_tail(&[b"HDEL", key], removed);
         cx.keyspace.note_event(EventClasses::HASH, "hdel", key);
