@@ -24,8 +24,6 @@ pub enum ScopeRequest {
     Ingest(Bytes, Bytes),
     /// `SCOPE LIST`.
     List,
-    /// `SCOPE POSITIONS`.
-    Positions,
     /// `SCOPE TAKEOVER prefix`.
     Takeover(Bytes),
 }
@@ -36,6 +34,13 @@ fn words(lines: Vec<(String, String)>) -> Reply {
 }
 
 impl Scoping {
+    /// On shard 0: the answer to `SCOPE POSITIONS`.
+    pub(crate) fn positions(&mut self) -> Reply {
+        (self.control.as_deref_mut()).map_or(Reply::Failed(STARTING), |control| {
+            words(control.member().positions())
+        })
+    }
+
     pub(crate) fn request_of_scopes(&mut self, env: &Env, caller: Caller, request: ScopeRequest) {
         let Some(control) = self.control.as_deref_mut() else {
             return self
@@ -58,7 +63,6 @@ impl Scoping {
             )),
             ScopeRequest::Ingest(prefix, frame) => Err(member.refuse_ingest(&prefix, &frame)),
             ScopeRequest::List => Ok(words(member.list(now))),
-            ScopeRequest::Positions => Ok(words(member.positions())),
             ScopeRequest::Takeover(prefix) => {
                 let is_mixed = member.has_mixed_copy(&prefix);
                 let forced = member.force_takeover(&prefix, now);

@@ -8,6 +8,10 @@ use crate::store::Waiting;
 use kevy_proto::ids::{ShardId, TransactionId};
 
 impl Shard {
+    fn scope_positions(&mut self) -> Answer {
+        (self.scopes.as_deref_mut()).map_or(Answer::Done, |scopes| scopes.positions().into())
+    }
+
     fn take_control(&mut self, from: ShardId, control: &Control) {
         match control.0 {
             ControlMessage::AwaitFollowers(id, wait) => {
@@ -19,6 +23,7 @@ impl Shard {
                     ControlRequest::AdmitReplica => self.admit_replica(),
                     ControlRequest::Shutdown => return self.begin_shutdown(Some((from, id))),
                     ControlRequest::Head => self.durability.head(&self.env).into(),
+                    ControlRequest::ScopePositions => self.scope_positions(),
                     ControlRequest::Sync => self.durability.sync_to_end().into(),
                     ControlRequest::Read(read) => {
                         self.durability.request_read((from, id), read);

@@ -3,6 +3,7 @@
 use super::{ADMIN, ALWAYS, Answered, HELP, NodeSpec, Outcome, ROW, help, is};
 use crate::clients::{Session, State};
 use crate::exec::Unit;
+use crate::exec::control::ControlRequest;
 use crate::exec::control::query::{Answer, Finish, Query};
 use crate::scopes::ScopeRequest;
 use crate::shard::Shard;
@@ -78,10 +79,10 @@ pub(super) const COMMANDS: &[NodeSpec] = &[
             NodeSpec {
                 name: "positions",
                 arity: 2,
-                flags: ALWAYS,
+                flags: ALWAYS.with(Flags::NOSCRIPT).with(Flags::NO_MULTI),
                 complexity: "O(N) with N the scopes",
                 summary: "An internal command with which `kevy undo` finds the writers, and asks how far they have written.",
-                run: |_, _, _, _| Ok(Outcome::Ask(Query::Scopes(ScopeRequest::Positions), pairs())),
+                run: positions,
                 ..SCOPES
             },
             NodeSpec {
@@ -150,6 +151,12 @@ fn ingest(_: &mut Shard, session: &mut Session, args: Args<'_>, _: &mut BytesMut
 /// `SCOPE LIST`.
 fn list(_: &mut Shard, _: &mut Session, _: Args<'_>, _: &mut BytesMut) -> Answered {
     Ok(Outcome::Ask(Query::Scopes(ScopeRequest::List), pairs()))
+}
+
+/// `SCOPE POSITIONS`.
+fn positions(shard: &mut Shard, session: &mut Session, _: Args<'_>, _: &mut BytesMut) -> Answered {
+    shard.ask_control(session, ControlRequest::ScopePositions, pairs());
+    Ok(Outcome::Later)
 }
 
 /// `SCOPE TAKEOVER prefix`.

@@ -75,6 +75,8 @@ pub(crate) enum ControlRequest {
     AdmitReplica,
     /// `BACKUP.HEAD`.
     Head,
+    /// `SCOPE POSITIONS`.
+    ScopePositions,
     /// `BACKUP.SYNC`.
     Sync,
     /// `BACKUP.READ`.
