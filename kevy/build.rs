@@ -1,10 +1,10 @@
-//! Finds the commit for `--version` and `INFO`, and compiles the C code that uses mimalloc's internal headers.
+//! Finds the commit for `--version` and `INFO`, and compiles mimalloc with kevy's settings and additions.
 
 use std::path::Path;
 use std::process::Command;
 
 fn main() {
-    compile_mimalloc_internals();
+    compile_mimalloc();
     println!("cargo::rerun-if-env-changed=SOURCE_COMMIT");
     let given = std::env::var("SOURCE_COMMIT")
         .ok()
@@ -16,12 +16,17 @@ fn main() {
     );
 }
 
-fn compile_mimalloc_internals() {
+/// The linker reads this library before that of `libmimalloc-sys`, and so takes nothing from that one. If it did, the symbols would
+/// clash and the link would fail.
+fn compile_mimalloc() {
     const SOURCE: &str = "src/memory/mimalloc_internals.c";
     println!("cargo::rerun-if-changed={SOURCE}");
     let headers = std::env::var("DEP_MIMALLOC_INCLUDE_DIR").expect("libmimalloc-sys sets it");
     let mut build = cc::Build::new();
-    build.file(SOURCE).include(headers).define("MI_DEBUG", "0");
+    build.include(&headers).include(format!("{headers}/../src"));
+    build.define("MI_DEBUG", "0").define("NDEBUG", None);
+    build.define("MI_BUILD_RELEASE", None);
+    build.flag("-ftls-model=initial-exec").file(SOURCE);
     build.warnings(false).compile("mimalloc_internals");
 }
 

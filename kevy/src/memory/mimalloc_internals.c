@@ -1,7 +1,10 @@
-// mimalloc has no public functions that say how full the page of a block is, and where its arena begins.
+// mimalloc with kevy's settings, and two functions that its interface lacks. It is compiled here because `libmimalloc-sys` takes
+// settings only from the environment, which a package cannot set for `cargo install`.
 
-#include "mimalloc.h"
-#include "mimalloc/internal.h"
+// This gives size classes of 24, 40 and 56 bytes, which short keys and small collections fill. kevy asks explicitly for any
+// alignment beyond 8 bytes.
+#define MI_MAX_ALIGN_SIZE 8
+#include "static.c"
 
 // Returns how full the page that holds `address` is, in 256ths. An address outside the heap yields 256.
 unsigned kevy_page_usage(const void *address) {

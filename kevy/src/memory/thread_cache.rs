@@ -26,7 +26,7 @@ thread_local! {
     static AT_EXIT: CloseOnDrop = const { CloseOnDrop };
 }
 
-/// One of mimalloc's size classes, given the build flags in `.cargo/config.toml`.
+/// One of mimalloc's size classes, given the settings in `mimalloc_internals.c`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Class {
     index: u8,
