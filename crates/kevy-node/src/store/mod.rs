@@ -54,6 +54,8 @@ use shared::Backpressure;
 pub(crate) use shared::SharedStores;
 use std::fmt;
 use std::sync::Arc;
+// `watermark` takes it from here, so that its model can supply another.
+use std::sync::atomic::AtomicU64;
 pub(crate) use waiters::{BlockedRequest, Needs};
 use watermark::Watermark;
 pub(crate) use watermark::{Dependencies, StreamProgress};
@@ -180,5 +182,22 @@ impl fmt::Debug for Stores {
             .field("has_permit", &self.has_permit())
             .field("claims", &self.claims)
             .finish_non_exhaustive()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use kevy_scope::ScopeTable;
+
+    #[test]
+    fn the_loss_of_a_scope_gives_up_only_the_earlier_replies_that_show_it() {
+        let table = ScopeTable::parse("lost:=a,kept:=a", &[]).unwrap().unwrap();
+        let [lost, kept] = [b"lost:", b"kept:"].map(|key| ScopeSet::of(table.lookup(key).unwrap()));
+        let watermark = Watermark::new(1);
+        watermark.give_up_scopes(5, lost, |_| {});
+        let replies = [(5, lost), (5, ScopeSet::ALL), (5, kept), (6, lost)];
+        let given_up = replies.map(|(epoch, scopes)| watermark.is_given_up_for(epoch, scopes));
+        assert_eq!(given_up, [true, true, false, false]);
     }
 }

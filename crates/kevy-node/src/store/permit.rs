@@ -4,32 +4,21 @@
 //! mutex of its own and finding the permit free, so sharers write to no common cache line. The holder waits for the sharers that it
 //! finds. A sharer holds no latch and never waits for one.
 
+mod locks;
+
 use super::Stores;
 use super::latches::{SPINS, WAIT, spin};
 use crate::base::Sharing;
-use crossbeam_utils::CachePadded;
-use parking_lot::Mutex;
-use std::sync::Arc;
-use std::sync::atomic::Ordering::{Acquire, SeqCst};
-use std::sync::atomic::fence;
+pub(super) use locks::Permit;
 
-type Lock = Arc<Mutex<CachePadded<()>>>;
+/// The synchronization types of `locks`. `tests/permit_model.rs` replaces them.
+mod sync {
+    use crossbeam_utils::CachePadded;
+    use parking_lot::{ArcMutexGuard, Mutex, RawMutex};
+    pub(super) use std::sync::atomic::fence;
 
-/// The global lock. Only its exclusive holder may wait for a store's latch while holding another.
-#[derive(Debug)]
-pub(super) struct Permit {
-    whole: Lock,
-    /// One mutex for each shard, which it locks to hold the global lock in shared mode.
-    shares: Box<[Lock]>,
-}
-
-impl Permit {
-    pub(super) fn new(shards: u16) -> Self {
-        Self {
-            whole: Lock::default(),
-            shares: (0..shards).map(|_| Lock::default()).collect(),
-        }
-    }
+    pub(super) type Lock = std::sync::Arc<Mutex<CachePadded<()>>>;
+    pub(super) type Guard = ArcMutexGuard<RawMutex, CachePadded<()>>;
 }
 
 impl Stores {
@@ -58,18 +47,7 @@ impl Stores {
     fn await_sharers(&self) -> bool {
         if self.has_permit() {
             self.count(Sharing::PermitLocks);
-            // Pairs with the fence in `try_share_permit`: either that shard sees the exclusive lock, or this one sees its shared lock.
-            fence(SeqCst);
-            for share in self
-                .shared
-                .permit
-                .shares
-                .iter()
-                .filter(|share| share.is_locked())
-            {
-                drop(share.lock());
-            }
-            fence(Acquire);
+            self.shared.permit.await_sharers();
         }
         self.has_permit()
     }
@@ -81,17 +59,14 @@ impl Stores {
         for _ in (0..SPINS).take_while(|_| permit.whole.is_locked()) {
             std::hint::spin_loop();
         }
-        let share = permit.shares[self.own.index()].lock_arc();
-        fence(SeqCst);
-        self.share = (!permit.whole.is_locked()).then_some(share);
-        fence(Acquire);
+        self.share = permit.try_share(self.own);
         self.share.is_some()
     }
 
     /// Downgrades the global lock from exclusive to shared. Otherwise each shard that had to wait for it would in turn block the next one.
     pub(crate) fn downgrade_permit(&mut self) {
         assert!(self.has_permit());
-        let share = self.shared.permit.shares[self.own.index()].lock_arc();
+        let share = self.shared.permit.share(self.own);
         self.release();
         self.share = Some(share);
     }

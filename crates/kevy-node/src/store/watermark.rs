@@ -1,9 +1,10 @@
 //! Tracks the group commit (epoch) up to which writes may be revealed to clients, and the epochs that a reply depends on.
+//!
+//! `tests/watermark_model.rs` compiles this file against loom.
 
-use super::ScopeSet;
+use super::{AtomicU64, ScopeSet};
 use crossbeam_utils::CachePadded;
 use kevy_proto::ids::ShardId;
-use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 
 /// How far commits are durable and replicated. Written under the log's lock, and read by every shard that holds replies back.
@@ -40,7 +41,7 @@ impl Watermark {
         Self {
             settled: CachePadded::default(),
             given_up: AtomicU64::new(0),
-            given_up_by_scope: [const { AtomicU64::new(0) }; ScopeSet::BITS],
+            given_up_by_scope: std::array::from_fn(|_| AtomicU64::new(0)),
             given_up_of_any_scope: AtomicU64::new(0),
             libraries: AtomicU64::new(0),
             waiting: (0..shards.div_ceil(64))
@@ -228,22 +229,5 @@ impl Dependencies {
 
     pub(crate) fn view(&self) -> Option<u64> {
         self.view
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use kevy_scope::ScopeTable;
-
-    #[test]
-    fn the_loss_of_a_scope_gives_up_only_the_earlier_replies_that_show_it() {
-        let table = ScopeTable::parse("lost:=a,kept:=a", &[]).unwrap().unwrap();
-        let [lost, kept] = [b"lost:", b"kept:"].map(|key| ScopeSet::of(table.lookup(key).unwrap()));
-        let watermark = Watermark::new(1);
-        watermark.give_up_scopes(5, lost, |_| {});
-        let replies = [(5, lost), (5, ScopeSet::ALL), (5, kept), (6, lost)];
-        let given_up = replies.map(|(epoch, scopes)| watermark.is_given_up_for(epoch, scopes));
-        assert_eq!(given_up, [true, true, false, false]);
     }
 }
