@@ -4,7 +4,7 @@
 //! Only a shard that has announced that it sleeps is woken, through its poller ([`park`](super::park)). Decision record 0003 compares the
 //! cost with the alternatives.
 
-use super::park::ParkFlag;
+use super::park::{ParkFlag, Senders};
 use crossbeam_utils::CachePadded;
 use kevy_proto::ids::ShardId;
 use mio::Waker;
@@ -12,7 +12,7 @@ use rtrb::{Consumer, Producer, RingBuffer};
 use std::collections::VecDeque;
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 
 /// The maximum capacity of the ring from one shard to another.
 pub(crate) const MESSAGES_PER_PAIR: usize = 1024;
@@ -31,8 +31,7 @@ pub(crate) fn ring_capacity(shards: usize) -> usize {
 /// Lets other threads wake a shard, and notify it of messages, signals and stop requests.
 pub(crate) struct Doorbell {
     flag: ParkFlag,
-    /// Bit `n % 64` is set when shard `n` has queued a message, so that idle rings are never looked at.
-    senders: CachePadded<AtomicU64>,
+    senders: CachePadded<Senders>,
     stop: AtomicBool,
     /// SIGTERM or SIGINT has arrived, and the shard has not handled it yet.
     signal: AtomicBool,
@@ -106,10 +105,6 @@ impl Doorbell {
     /// The flag that tells senders whether the shard sleeps and must be woken.
     pub(crate) fn flag(&self) -> &ParkFlag {
         &self.flag
-    }
-
-    fn note_sender(&self, shard: usize) {
-        self.senders.fetch_or(1 << (shard % 64), Ordering::Release);
     }
 
     /// Wakes the shard if it sleeps; called after something was queued for it.
@@ -196,7 +191,7 @@ impl<M> MeshPort<M> {
         ring.push(message)
             .map_err(|rtrb::PushError::Full(message)| message)?;
         let doorbell = &self.doorbells[to.index()];
-        doorbell.note_sender(self.own.index());
+        doorbell.senders.note(self.own.index());
         doorbell.ring_if_parked();
         Ok(())
     }
@@ -210,7 +205,7 @@ impl<M> MeshPort<M> {
             };
             if self.taken_of_current == MESSAGES_PER_PEER {
                 // This sender has used its quota. Flag it again, so that the next round revisits it.
-                self.doorbell().note_sender(from);
+                self.doorbell().senders.note(from);
             } else if let Ok(message) = self.incoming[from].pop() {
                 self.taken_of_current += 1;
                 return Some((ShardId(from as u16), message));
@@ -222,7 +217,7 @@ impl<M> MeshPort<M> {
     }
 
     fn begin_round(&mut self) {
-        let mut senders = self.doorbell().senders.swap(0, Ordering::Acquire);
+        let mut senders = self.doorbell().senders.take();
         while senders != 0 {
             let first = senders.trailing_zeros() as usize;
             self.to_visit
@@ -241,7 +236,7 @@ impl<M> MeshPort<M> {
 
     /// Whether a message may be queued. It is false from when [`MeshPort::receive`] returns `None` until the next message is sent.
     pub(crate) fn has_messages(&self) -> bool {
-        !self.to_visit.is_empty() || self.doorbell().senders.load(Ordering::Relaxed) != 0
+        !self.to_visit.is_empty() || self.doorbell().senders.any()
     }
 
     /// The handle through which other threads wake this shard.

@@ -44,6 +44,11 @@ mod waiting;
 mod wakeups;
 pub(crate) mod workers;
 
+/// The synchronization types of `park`. `tests/park_model.rs` replaces them with loom's.
+mod sync {
+    pub(super) use std::sync::atomic::{AtomicBool, AtomicU64, fence};
+}
+
 use adaptation::Gauge;
 use balance::Balancer;
 use clock::HostClock;

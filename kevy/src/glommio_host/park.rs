@@ -8,162 +8,60 @@
 //! * producer: queue the message, [`must_ring`](ParkFlag::must_ring) (fence, load, swap), ring if it says so.
 //!
 //! Of the two fences one comes first. If it is the consumer's, the producer sees the flag and rings; if it is the
-//! producer's, the consumer sees the message. All writes are swaps, so that their order is plain to a model checker too. The test explores every interleaving with loom.
+//! producer's, the consumer sees the message. All writes are swaps, so that their order is plain to a model checker too.
+//! `tests/park_model.rs` compiles this file against loom.
 
-use std::sync::atomic::{AtomicBool, Ordering, fence};
-
-/// An atomic bit and the fence that orders it: std's, or a model checker's.
-pub(crate) trait Bit {
-    /// A bit that is not set.
-    fn clear() -> Self;
-    /// Loads the bit with `Relaxed` ordering.
-    fn load(&self) -> bool;
-    /// Swaps the bit with `AcqRel` ordering.
-    fn swap(&self, value: bool) -> bool;
-    /// A sequentially consistent fence.
-    fn fence();
-}
-
-impl Bit for AtomicBool {
-    fn clear() -> Self {
-        Self::new(false)
-    }
-
-    fn load(&self) -> bool {
-        self.load(Ordering::Relaxed)
-    }
-
-    fn swap(&self, value: bool) -> bool {
-        self.swap(value, Ordering::AcqRel)
-    }
-
-    fn fence() {
-        fence(Ordering::SeqCst);
-    }
-}
+use super::sync::{AtomicBool, AtomicU64, fence};
+use std::sync::atomic::Ordering::{AcqRel, Acquire, Relaxed, Release, SeqCst};
 
 /// Whether a consumer sleeps. Shared between one consumer and any number of producers.
-pub(crate) struct ParkFlag<B = AtomicBool> {
-    parked: B,
+pub(crate) struct ParkFlag {
+    parked: AtomicBool,
 }
 
-impl<B: Bit> ParkFlag<B> {
+impl ParkFlag {
     /// Creates the flag for a consumer that is awake.
     pub(crate) fn new() -> Self {
-        Self { parked: B::clear() }
+        Self {
+            parked: AtomicBool::new(false),
+        }
     }
 
     /// The consumer is about to sleep. It must look at its queues once more after this, and must not sleep if it finds
     /// something.
     pub(crate) fn announce(&self) {
-        self.parked.swap(true);
-        B::fence();
+        self.parked.swap(true, AcqRel);
+        fence(SeqCst);
     }
 
     /// The consumer is awake again.
     pub(crate) fn withdraw(&self) {
-        self.parked.swap(false);
+        self.parked.swap(false, AcqRel);
     }
 
     /// Called by a producer after it has queued a message. Returns whether to wake the consumer, which is true at most once per sleep.
     pub(crate) fn must_ring(&self) -> bool {
-        B::fence();
-        self.parked.load() && self.parked.swap(false)
+        fence(SeqCst);
+        self.parked.load(Relaxed) && self.parked.swap(false, AcqRel)
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use loom::sync::atomic::{AtomicBool as LoomBool, AtomicUsize, fence as loom_fence};
-    use loom::sync::{Arc, Condvar, Mutex};
+/// The producers whose queues may hold messages, so that the consumer never looks at idle ones. Producer `n` has bit `n % 64`.
+#[derive(Default)]
+pub(super) struct Senders(AtomicU64);
 
-    impl Bit for LoomBool {
-        fn clear() -> Self {
-            Self::new(false)
-        }
-
-        fn load(&self) -> bool {
-            self.load(Ordering::Relaxed)
-        }
-
-        fn swap(&self, value: bool) -> bool {
-            self.swap(value, Ordering::AcqRel)
-        }
-
-        fn fence() {
-            loom_fence(Ordering::SeqCst);
-        }
+impl Senders {
+    /// Called by a producer after it has queued a message, and before [`ParkFlag::must_ring`].
+    pub(super) fn note(&self, producer: usize) {
+        self.0.fetch_or(1 << (producer % 64), Release);
     }
 
-    /// A model of a shard's inbox: a counter for the queue, the flag, and a condition variable for the eventfd.
-    struct Inbox {
-        queued: AtomicUsize,
-        flag: ParkFlag<LoomBool>,
-        rung: Mutex<bool>,
-        bell: Condvar,
+    pub(super) fn any(&self) -> bool {
+        self.0.load(Relaxed) != 0
     }
 
-    impl Inbox {
-        fn send(&self) {
-            self.queued.fetch_add(1, Ordering::Release);
-            if self.flag.must_ring() {
-                *self.rung.lock().unwrap() = true;
-                self.bell.notify_one();
-            }
-        }
-
-        /// Sleeps until there are more than `seen` messages; loom reports a deadlock if a wake-up gets lost.
-        fn wait(&self, seen: usize) {
-            loop {
-                if self.queued.load(Ordering::Acquire) > seen {
-                    return;
-                }
-                self.flag.announce();
-                if self.queued.load(Ordering::Acquire) == seen {
-                    let mut rung = self.rung.lock().unwrap();
-                    while !*rung {
-                        rung = self.bell.wait(rung).unwrap();
-                    }
-                    *rung = false;
-                }
-                self.flag.withdraw();
-            }
-        }
-    }
-
-    fn explore(producers: usize, messages_each: usize) {
-        let mut model = loom::model::Builder::new();
-        model.preemption_bound = Some(3);
-        model.check(move || {
-            let inbox = Arc::new(Inbox {
-                queued: AtomicUsize::new(0),
-                flag: ParkFlag::new(),
-                rung: Mutex::new(false),
-                bell: Condvar::new(),
-            });
-            let threads: Vec<_> = (0..producers)
-                .map(|_| {
-                    let inbox = Arc::clone(&inbox);
-                    loom::thread::spawn(move || (0..messages_each).for_each(|_| inbox.send()))
-                })
-                .collect();
-            for seen in 0..producers * messages_each {
-                inbox.wait(seen);
-            }
-            for thread in threads {
-                thread.join().unwrap();
-            }
-        });
-    }
-
-    #[test]
-    fn no_wake_up_is_lost_with_one_producer() {
-        explore(1, 3);
-    }
-
-    #[test]
-    fn no_wake_up_is_lost_with_two_producers() {
-        explore(2, 1);
+    /// Returns and clears the bits. The consumer then sees the messages that were queued before they were set.
+    pub(super) fn take(&self) -> u64 {
+        self.0.swap(0, Acquire)
     }
 }
