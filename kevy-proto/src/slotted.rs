@@ -16,8 +16,9 @@ use alloc::string::String;
 
 const TITLE: &str = "kevy slot 1";
 const SLOTS: usize = 4;
-/// Slots are multiples of this size, so that writing one never rewrites a page of another.
-const PAGE_BYTES: usize = 4096;
+/// Slots are multiples of this size, so that writing one never touches a disk sector of another. It is a part of the format, and
+/// the same on every host: where pages are larger, a write can only repeat the unchanged sectors of other slots.
+const SECTOR_BYTES: usize = 4096;
 /// An upper bound on the length of a slot's first line.
 const HEAD_BYTES: usize = 128;
 const CHECKSUM_LINE_BYTES: usize = "crc32c 1b2c3d4e\n".len();
@@ -36,7 +37,7 @@ pub const fn most_bytes(text_bytes: usize) -> usize {
 
 /// The size of the slots of a new file, which leaves room for the text to double.
 const fn slot_bytes_for(text_bytes: usize) -> usize {
-    (HEAD_BYTES + 2 * text_bytes + CHECKSUM_LINE_BYTES).next_multiple_of(PAGE_BYTES)
+    (HEAD_BYTES + 2 * text_bytes + CHECKSUM_LINE_BYTES).next_multiple_of(SECTOR_BYTES)
 }
 
 /// Returns the content of a new file that holds `text`.
@@ -153,7 +154,7 @@ mod tests {
         for slot in 0..SLOTS {
             for at in 0..80 {
                 let mut file = whole.clone();
-                file[slot * PAGE_BYTES + at] ^= 1;
+                file[slot * SECTOR_BYTES + at] ^= 1;
                 assert_eq!(content(&file), b"newest\n");
             }
         }
@@ -169,6 +170,6 @@ mod tests {
     fn a_text_that_outgrows_its_slot_needs_a_new_file() {
         let (version, file) = create("short\n");
         assert_eq!(file.len(), most_bytes(6));
-        assert_eq!(version.next(&"x".repeat(PAGE_BYTES)), None);
+        assert_eq!(version.next(&"x".repeat(SECTOR_BYTES)), None);
     }
 }

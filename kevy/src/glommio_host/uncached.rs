@@ -3,13 +3,11 @@
 use bytes::Bytes;
 use kevy_log::fs::{FileDisk, read_fault};
 use kevy_log::{DiskAction, DiskResult};
+use rustix::param::page_size;
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::Path;
-
-/// The buffer alignment that `O_DIRECT` requires.
-const ALIGNMENT_BYTES: usize = 4096;
 
 /// Performs a file operation with blocking calls. Reads use `O_DIRECT` if the file system supports it.
 pub(super) fn perform(directory: &Path, name: &str, action: DiskAction) -> DiskResult {
@@ -33,26 +31,27 @@ pub(super) fn perform(directory: &Path, name: &str, action: DiskAction) -> DiskR
     result.map_err(read_fault)
 }
 
+/// `O_DIRECT` needs whole blocks of the file system, which can be as large as a page.
 fn read_unaligned(file: &File, offset: u64, length: usize) -> io::Result<Bytes> {
-    let skipped = offset as usize % ALIGNMENT_BYTES;
+    let skipped = offset as usize % page_size();
     let blocks = read(
         file,
         offset - skipped as u64,
-        (skipped + length).next_multiple_of(ALIGNMENT_BYTES),
+        (skipped + length).next_multiple_of(page_size()),
     )?;
     Ok(blocks.slice(skipped.min(blocks.len())..(skipped + length).min(blocks.len())))
 }
 
 fn read(file: &File, offset: u64, length: usize) -> io::Result<Bytes> {
-    let mut buffer = vec![0; length + ALIGNMENT_BYTES];
-    let start = buffer.as_ptr().addr().wrapping_neg() % ALIGNMENT_BYTES;
+    let mut buffer = vec![0; length + page_size()];
+    let start = buffer.as_ptr().addr().wrapping_neg() % page_size();
     let mut filled = 0;
     while filled < length {
         let room = &mut buffer[start + filled..start + length];
         let count = file.read_at(room, offset + filled as u64)?;
         filled += count;
         // A partial block means the end of the file.
-        if count == 0 || !count.is_multiple_of(ALIGNMENT_BYTES) {
+        if count == 0 || !count.is_multiple_of(page_size()) {
             break;
         }
     }
