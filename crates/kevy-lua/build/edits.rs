@@ -29,6 +29,10 @@ const EDITS: &[(&str, &str, &str)] = &[
     ("lstrlib.c", "ms.L = L;", "$0 ms.depth = 0;"),
     ("lstrlib.c", "*match (MatchState *ms, const char *s, const char *p) {",
         "*kevy_matchstep (MatchState *ms, const char *s, const char *p) {"),
+    // `string.format` gives the same text on every processor.
+    ("lstrlib.c", "(int)luaL_checknumber(L, arg)", "kevy_toint(luaL_checknumber(L, arg))"),
+    ("lstrlib.c", "(LUA_INTFRM_T)luaL_checknumber(L, arg)", "kevy_tosigned(luaL_checknumber(L, arg))"),
+    ("lstrlib.c", "(unsigned LUA_INTFRM_T)luaL_checknumber(L, arg)", "kevy_tounsigned(luaL_checknumber(L, arg))"),
     // `pcall` returns the text of an error reply.
     ("lbaselib.c", "LUA_MULTRET, 0);", "$0 if (status != 0) kevy_unwraperror(L);"),
 ];

@@ -29,6 +29,28 @@
 #undef lua_number2str
 #define lua_number2str(text, number) kevy_number2str(text, number)
 
+/* C leaves the conversion of a number that is out of range undefined, and Arm saturates. Scripts get the results of x86-64 everywhere. */
+#ifdef __x86_64__
+#define kevy_tosigned(number) ((long)(number))
+#define kevy_tounsigned(number) ((unsigned long)(number))
+#define kevy_toint(number) ((int)(number))
+#else
+static long kevy_tosigned(lua_Number number) {
+  return number >= -0x1p63 && number < 0x1p63 ? (long)number : INT64_MIN;
+}
+
+static unsigned long kevy_tounsigned(lua_Number number) {
+  return number >= 0x1p63 ? kevy_tosigned(number - 0x1p63) ^ INT64_MIN : kevy_tosigned(number);
+}
+
+static int kevy_toint(lua_Number number) {
+  return number >= -0x1p31 && number < 0x1p31 ? (int)number : INT32_MIN;
+}
+#endif
+
+#undef lua_number2integer
+#define lua_number2integer(integer, number) ((integer) = kevy_tosigned(number))
+
 #define kevy_checkwritable(L, table) \
   { if ((table)->readonly) luaG_runerror(L, "Attempt to modify a readonly table"); }
 

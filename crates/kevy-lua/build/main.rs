@@ -34,6 +34,8 @@ fn main() -> Result<(), Box<dyn Error>> {
         .warnings(false)
         // Make signed overflow defined, because Lua detects some `int` overflows only after they happen, as in `unpack` (CVE-2025-46817).
         .flag("-fwrapv")
+        // On Arm, GCC would fuse the multiplication and the subtraction of `%`, which rounds differently.
+        .flag("-ffp-contract=off")
         .flag("-fno-semantic-interposition")
         // Without these flags, GCC merges the per-opcode jumps of threaded dispatch back into one.
         .flag_if_supported("-fno-crossjumping")

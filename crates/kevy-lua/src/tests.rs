@@ -80,6 +80,23 @@ fn redis_call_accepts_as_many_arguments_as_lua_can_pass() {
     assert_eq!(run(vm, &script), ":8290");
 }
 
+/// The expected texts are those of redis-server 7.0.15 on x86-64.
+#[test]
+fn conversions_and_remainders_are_the_same_on_every_processor() {
+    let vm = &mut vm();
+    for (expression, expected) in [
+        ("string.format('%x', -1)", "ffffffffffffffff"),
+        ("string.format('%x %x', 2^63, 2^64)", "8000000000000000 0"),
+        ("string.format('%d', 2^63)", "-9223372036854775808"),
+        ("('abc'):sub(1, 1/0)", ""),
+        ("1e17 % 0.3", "-16"),
+        ("1 % 0.1", "0"),
+    ] {
+        let reply = run(vm, &format!("return {{ok = '=' .. {expression}}}"));
+        assert_eq!(reply, format!("+={expected}"), "{expression}");
+    }
+}
+
 #[test]
 fn unpack_refuses_a_range_whose_length_overflows() {
     for range in [
