@@ -5,6 +5,7 @@ use std::process::Command;
 
 fn main() {
     compile_mimalloc();
+    check_headers_for_liburing();
     println!("cargo::rerun-if-env-changed=SOURCE_COMMIT");
     let given = std::env::var("SOURCE_COMMIT")
         .ok()
@@ -28,6 +29,12 @@ fn compile_mimalloc() {
     build.define("MI_BUILD_RELEASE", None);
     build.flag("-ftls-model=initial-exec").file(SOURCE);
     build.warnings(false).compile("mimalloc_internals");
+}
+
+fn check_headers_for_liburing() {
+    const SOURCE: &str = "src/glommio_host/liburing_check.c";
+    println!("cargo::rerun-if-changed={SOURCE}");
+    cc::Build::new().file(SOURCE).expand();
 }
 
 /// The commit that `cargo package` has recorded in the archive.
