@@ -124,6 +124,23 @@ pub fn read(
     Ok(Bytes::from(blocks).slice((offset - first) as usize..(end - first) as usize))
 }
 
+/// Whether a compressed segment lacks its end, as while it is being copied. `stored` is as for [`read`].
+///
+/// # Errors
+/// If `stored` fails.
+pub fn is_cut_short(mut stored: impl FnMut(u64, usize) -> io::Result<Bytes>) -> io::Result<bool> {
+    let start = stored(0, HEADER_BYTES)?;
+    let Some(length) = original_length(&start) else {
+        return Ok(start.len() < HEADER_BYTES);
+    };
+    let last_entry = HEADER_BYTES as u64 + index_bytes(length) - OFFSET_BYTES;
+    match stored(last_entry, OFFSET_BYTES as usize)?.try_get_u64_le() {
+        Ok(end) if (1..u64::MAX / 4).contains(&end) => Ok(stored(end - 1, 1)?.is_empty()),
+        Ok(_) => Ok(false),
+        Err(_) => Ok(true),
+    }
+}
+
 /// The compressed bytes of a block, or none if its entry in the index is missing or implausible.
 fn read_frame(
     number: u64,

@@ -101,7 +101,10 @@ impl Restore {
         } else if !self.is_to_stdout() && output.symlink_metadata().is_ok() {
             return Err(TransferError::Exists(output.into()).into());
         }
-        let sources = Source::open_all(&self.from)?;
+        let mut sources = Source::open_all(&self.from)?;
+        sources
+            .iter_mut()
+            .for_each(Source::skip_unfinished_segments);
         let located = match &self.before {
             Some(position) => locate::before_position(sources, position)?,
             None => locate::at_time(sources, self.until.unwrap_or_default())

@@ -5,11 +5,12 @@ use super::Outcome;
 use super::time::show;
 use crate::transfer::Progress;
 use kevy_log::fs::{FileDisk, read_fault, read_open};
-use kevy_log::history::{Listing, Name, Timeline};
+use kevy_log::history::{Form, Listing, Name, Timeline};
 use kevy_log::{DirectoryFault, Disk, DiskAction, DiskFault, DiskResult, at_once};
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io;
+use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
 /// The file that marks a directory as a backup, and stores the addresses of its servers.
@@ -143,11 +144,38 @@ impl Source {
         at_once(self.listing.bounds(&mut self.files))
     }
 
+    /// Treats the segments of a backup that are only half copied as not copied yet, with a warning.
+    pub(super) fn skip_unfinished_segments(&mut self) {
+        let (path, is_backup) = (&self.files.path, !self.prefix.is_empty());
+        self.listing.names.retain_mut(|name| {
+            let file = path.join(name.to_string());
+            if !is_backup || name.form != Form::Compressed || !is_cut_short(&file).unwrap_or(false)
+            {
+                return true;
+            }
+            let shown = file.display().to_string().replace(char::is_control, "?");
+            eprintln!("kevy: warning: {shown} lacks its end, and is ignored");
+            // The copy may still have the segment from when it was growing.
+            *name = name.with(Form::Live);
+            path.join(name.to_string()).exists()
+        });
+    }
+
     pub(super) fn warn_of_faults(&self, timeline: &Timeline) {
         for fault in timeline.faults.iter().chain(&timeline.torn_tail) {
             eprintln!("kevy: warning: {}", self.files.describe(fault));
         }
     }
+}
+
+fn is_cut_short(path: &Path) -> io::Result<bool> {
+    let file = File::open(path)?;
+    kevy_log::compressed::is_cut_short(|offset, length| {
+        let mut bytes = vec![0; length];
+        let count = file.read_at(&mut bytes, offset)?;
+        bytes.truncate(count);
+        Ok(bytes.into())
+    })
 }
 
 impl Files {

@@ -102,6 +102,31 @@ fn an_unfinished_copy_of_a_backup_is_restored_up_to_its_first_missing_segment_wi
 }
 
 #[test]
+fn a_copy_of_a_backup_with_half_a_segment_is_restored_as_if_that_had_not_been_copied() {
+    let (server, parent) = (Spec::threads(1).durable().start(), TempDir::new().unwrap());
+    let backup = parent.path().join("backup");
+    let process = follow(&backup, server.port(), &[]);
+    write(&server, &backup, "a");
+    let (growing, beginning) = files(&backup, "log").pop_last().unwrap();
+    write(&server, &backup, "b");
+    close_segment(&server, &backup);
+    write(&server, &backup, "c");
+    drop(process);
+    let path = growing.with_extension("log.zst");
+    let whole = fs::read(&path).unwrap();
+    fs::write(growing, beginning).unwrap();
+    for length in [0, 10, 24, whole.len() - 1] {
+        fs::write(&path, &whole[..length]).unwrap();
+        let (keys, said) = latest(&backup);
+        assert!(
+            keys == "a" && said.contains("lacks its end"),
+            "{length} bytes, {keys}: {said}"
+        );
+        assert_eq!(run_kevy(&["check", text(&backup)], &[]).code, Some(1));
+    }
+}
+
+#[test]
 fn a_restore_to_a_time_after_the_end_of_a_log_says_where_that_ends() {
     let server = Spec::threads(1).durable().start();
     server.connect().run("SET a 1");
