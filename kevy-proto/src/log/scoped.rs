@@ -48,7 +48,13 @@ impl<'a> Scoped<'a> {
 
     /// Whether the request applies to `key`.
     pub fn selects(self, key: &[u8]) -> bool {
-        let matching = self.rules().filter(|(prefix, _)| key.starts_with(prefix));
+        Self::rules_select(self.rules(), key)
+    }
+
+    /// As [`Scoped::selects`], for [rules](Scoped::rules) that were kept apart from their effect.
+    #[doc(hidden)]
+    pub fn rules_select<'r>(rules: impl Iterator<Item = (&'r [u8], bool)>, key: &[u8]) -> bool {
+        let matching = rules.filter(|(prefix, _)| key.starts_with(prefix));
         let longest = matching.min_by_key(|(prefix, _)| key.len() - prefix.len());
         longest.is_none_or(|(_, is_spared)| !is_spared)
     }

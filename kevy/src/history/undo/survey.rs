@@ -127,12 +127,8 @@ impl Extent {
     }
 
     pub(super) fn contains(&self, (database, key): Place<'_>) -> bool {
-        let rules = self
-            .rules
-            .iter()
-            .filter(|(prefix, _)| key.starts_with(prefix));
-        let longest = rules.min_by_key(|(prefix, _)| key.len() - prefix.len());
-        self.has_database(database) && longest.is_none_or(|(_, is_spared)| !is_spared)
+        let rules = (self.rules.iter()).map(|(prefix, is_spared)| (&prefix[..], *is_spared));
+        self.has_database(database) && Scoped::rules_select(rules, key)
     }
 }
 
