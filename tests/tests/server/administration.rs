@@ -228,6 +228,26 @@ fn version_7_4_is_reported_with_its_counts_of_watchers_and_subscribers() {
 }
 
 #[test]
+fn info_is_exact_about_the_keys_and_clients_of_shards_that_it_does_not_wake() {
+    let server = Spec::threads(16).start();
+    let mut client = server.connect();
+    let mut others = Vec::new();
+    for number in 1..=100 {
+        others.push(server.connect());
+        others[number / 2 - usize::from(number % 2 == 0)].run(&format!("SET k{number} 1"));
+        others[number - 1].run("GET nothing");
+        let info = client.run("INFO").text();
+        for field in [
+            format!("db0:keys={number},"),
+            format!("keyspace_misses:{number}\r"),
+            format!("connected_clients:{}\r", number + 1),
+        ] {
+            assert!(info.contains(&field), "{field}: {info}");
+        }
+    }
+}
+
+#[test]
 fn info_has_every_field_that_redis_has() {
     let redis = Redis::start_in(TempDir::new().unwrap(), &["--appendonly", "yes"]);
     let server = Spec::threads(2).durable().start();

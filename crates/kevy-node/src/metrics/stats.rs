@@ -197,6 +197,8 @@ pub struct Stats {
     changed_blocks: u128,
     /// Something other than a counter has changed since the shard last shared its statistics with the other shards.
     is_stale: bool,
+    /// In a published copy: the summary around it may have changed since it was made.
+    pub(crate) is_outdated: bool,
 }
 
 impl Stats {
@@ -236,6 +238,7 @@ impl Stats {
             peak_bytes: 0,
             changed_blocks: 0,
             is_stale: true,
+            is_outdated: false,
             blocking_keys: (0, 0),
             databases: Vec::new(),
             pubsub_clients: 0,
@@ -375,6 +378,15 @@ impl Stats {
         std::mem::take(&mut self.is_stale)
     }
 
+    /// A number that changes whenever the shard works for clients.
+    pub(crate) fn activity(&self) -> u64 {
+        self.reads
+            + self.writes
+            + self.commands_processed
+            + self.foreign_parts
+            + self.connections_received
+    }
+
     /// Updates `copy`, the version of these counters that other shards read for `INFO`.
     pub(crate) fn publish_to(&mut self, copy: &mut Self) {
         if copy.commands.len() != self.commands.len() {
@@ -393,6 +405,7 @@ impl Stats {
         *copy = Self {
             commands: std::mem::take(&mut copy.commands),
             errors: std::mem::take(&mut copy.errors),
+            is_outdated: copy.is_outdated || copy.activity() != self.activity(),
             blocking_keys: copy.blocking_keys,
             tracking_bytes: copy.tracking_bytes,
             core: copy.core,

@@ -178,6 +178,11 @@ impl Stores {
         Some(look(&self.shared.table.by_shard[id.index()].lock()))
     }
 
+    /// Calls `run` on a store if no shard has latched it.
+    pub(crate) fn try_with<R>(&self, id: ShardId, run: impl FnOnce(&mut Store) -> R) -> Option<R> {
+        Some(run(&mut *self.shared.table.by_shard[id.index()].try_lock()?))
+    }
+
     /// The requests that create all search indexes. The caller must hold the latch of this shard's store.
     pub(crate) fn index_definitions(&self) -> Vec<kevy_proto::resp::RequestBuffer> {
         self.latched(self.own).keyspace.index_definitions()

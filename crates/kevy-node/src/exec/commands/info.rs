@@ -11,7 +11,7 @@ mod topology;
 use super::{Answered, Outcome};
 use crate::clients::Session;
 use crate::durability::SaveReport;
-use crate::exec::control::query::{Answer, Finish, Query};
+use crate::exec::control::query::{Answer, Finish, Query, Reach};
 use crate::exec::control::summary::Summary;
 use crate::shard::Shard;
 use bytes::BytesMut;
@@ -73,6 +73,7 @@ pub(super) fn info(
     let asks = |name: &str| asked.iter().any(|asked| asked == name);
     let histograms = asks("latencystats") || asks("all") || asks("everything");
     let is_for_sentinel = session.is_sentinel;
+    let reach = reach(&asked);
     let finish = Finish::new(move |shard, _, answers, reply| {
         let total = Total {
             is_for_sentinel,
@@ -97,7 +98,28 @@ pub(super) fn info(
             .collect();
         reply.verbatim(b"txt", sections.join("\r\n").as_bytes());
     });
-    Ok(Outcome::Ask(Query::Summary { histograms }, finish))
+    Ok(Outcome::Ask(
+        Query::Summary { histograms },
+        finish.reaching(reach),
+    ))
+}
+
+/// Which shards these sections need. Clients and probes send `INFO` on each connection, so it should not wake idle ones.
+fn reach(asked: &[String]) -> Reach {
+    let all_are = |names: &str| {
+        asked
+            .iter()
+            .all(|asked| names.split(' ').any(|name| name == asked))
+    };
+    if !asked.is_empty() && all_are("server replication cpu modules cluster") {
+        Reach::First
+    } else if all_are(
+        "server replication cpu modules cluster default clients memory persistence stats errorstats keyspace",
+    ) {
+        Reach::Outdated
+    } else {
+        Reach::All
+    }
 }
 
 impl Shard {

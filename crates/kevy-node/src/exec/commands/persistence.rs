@@ -4,7 +4,7 @@ use super::{ALWAYS, Answered, NodeSpec, Outcome, ROW, is};
 use crate::clients::Session;
 use crate::durability::{FileRead, SaveKind};
 use crate::exec::control::ControlRequest;
-use crate::exec::control::query::{Answer, Finish, Query};
+use crate::exec::control::query::{Answer, Finish, Query, Reach};
 use crate::shard::Shard;
 use bytes::BytesMut;
 use kevy_log::PIECE_BYTES;
@@ -175,7 +175,10 @@ fn last_save(_: &mut Shard, _: &mut Session, _: Args<'_>, _: &mut BytesMut) -> A
         let has_log = !shard.durability.saves_dumps();
         reply.integer(seconds.filter(|_| has_log).unwrap_or(without_log));
     });
-    Ok(Outcome::Ask(Query::Summary { histograms: false }, finish))
+    Ok(Outcome::Ask(
+        Query::Summary { histograms: false },
+        finish.reaching(Reach::First),
+    ))
 }
 
 /// `BACKUP.READ name offset length`. The reply is null if there is no such file.

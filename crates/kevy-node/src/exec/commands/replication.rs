@@ -5,7 +5,7 @@ pub(super) mod roles;
 use super::{ALWAYS, Answered, NodeSpec, Outcome, ROW, integer, is};
 use crate::clients::{Session, State};
 use crate::exec::ControlMessage;
-use crate::exec::control::query::{Answer, Finish, Query};
+use crate::exec::control::query::{Answer, Finish, Query, Reach};
 use crate::replication::{
     ReplicaQuestion, ReplicationReport, ReportedRole, Side, Token, address_of,
 };
@@ -149,7 +149,10 @@ pub(super) fn cut_links(side: Side) -> Outcome {
         }
         reply.length(count);
     });
-    Outcome::Ask(Query::Summary { histograms: false }, finish)
+    Outcome::Ask(
+        Query::Summary { histograms: false },
+        finish.reaching(Reach::First),
+    )
 }
 
 /// `ROLE`.
@@ -198,7 +201,10 @@ fn role(shard: &mut Shard, session: &mut Session, _: Args<'_>, reply: &mut Bytes
             }
         }
     });
-    Ok(Outcome::Ask(Query::Summary { histograms: false }, finish))
+    Ok(Outcome::Ask(
+        Query::Summary { histograms: false },
+        finish.reaching(Reach::First),
+    ))
 }
 
 // ---- waiting ---------------------------------------------------------------------------------------------------------
@@ -329,7 +335,10 @@ fn token(_: &mut Shard, _: &mut Session, _: Args<'_>, _: &mut BytesMut) -> Answe
             )),
         }
     });
-    Ok(Outcome::Ask(Query::Summary { histograms: false }, finish))
+    Ok(Outcome::Ask(
+        Query::Summary { histograms: false },
+        finish.reaching(Reach::First),
+    ))
 }
 
 /// `REPL.WAIT token [TIMEOUT milliseconds]`.

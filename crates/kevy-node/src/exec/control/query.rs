@@ -259,14 +259,28 @@ impl ClientFilter {
 type FinishFn = dyn FnOnce(&mut Shard, Slot, Vec<Answer>, &mut Encoder<'_>);
 
 /// Builds the client's reply from the shards' answers, which are in shard order. It also receives the asking session's slot.
-pub struct Finish(Box<FinishFn>);
+pub struct Finish(Box<FinishFn>, pub(super) Reach);
+
+/// Which shards must wake up to answer a [`Query::Summary`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Reach {
+    All,
+    /// Shard 0, and those whose published summaries may be outdated. The answers of the others are made from those summaries.
+    Outdated,
+    /// Shard 0, which knows the state of the log and of replication. There are no other answers.
+    First,
+}
 
 impl Finish {
     /// Wraps the function.
     pub fn new(
         finish: impl FnOnce(&mut Shard, Slot, Vec<Answer>, &mut Encoder<'_>) + 'static,
     ) -> Self {
-        Self(Box::new(finish))
+        Self(Box::new(finish), Reach::All)
+    }
+
+    pub(crate) fn reaching(self, reach: Reach) -> Self {
+        Self(self.0, reach)
     }
 
     /// Replies `OK` once every shard has answered.

@@ -5,7 +5,7 @@
 
 use super::message::Message;
 use super::observation::Observation;
-use super::query::{Answer, Finish, Query};
+use super::query::{Answer, Finish, Query, Reach};
 use super::summary::StoreFigures;
 use crate::base::Slot;
 use crate::clients::{Session, State, UNBLOCKED};
@@ -50,6 +50,8 @@ pub(in crate::exec) struct Pending {
     /// The remaining queries to the shards. The first has been sent.
     questions: VecDeque<Asking>,
     answers: BTreeMap<ShardId, Answer>,
+    /// How many answers the first query gets.
+    expected: usize,
     /// The part of the reply after the last query's result.
     rest: BytesMut,
 }
@@ -131,15 +133,23 @@ impl Shard {
             scopes: session.all_written_scopes(),
             questions,
             answers: BTreeMap::new(),
+            expected: 0,
             rest,
         });
     }
 
-    fn ask_next(&mut self, pending: Pending) {
+    fn ask_next(&mut self, mut pending: Pending) {
         let Some(asking) = pending.questions.front() else {
             return self.conclude(pending);
         };
         let id = self.env.new_transaction_id();
+        let is_for_first = asking.finish.1 == Reach::First
+            || matches!(&asking.question, Question::Query(query) if query.is_for_stream());
+        pending.expected = if is_for_first {
+            1
+        } else {
+            self.shards().into()
+        };
         match &asking.question {
             Question::Query(Query::AwaitReplicas(question, until))
                 if self.env.has_scopes()
@@ -147,8 +157,18 @@ impl Shard {
             {
                 self.send_control(ShardId(0), ControlMessage::AwaitFollowers(id, wait));
             }
-            Question::Query(query) if query.is_for_stream() => {
+            Question::Query(query) if is_for_first => {
                 self.send(ShardId(0), Message::Ask(id, query.clone()));
+            }
+            Question::Query(query) if asking.finish.1 == Reach::Outdated => {
+                for shard in self.env.all_shards() {
+                    match self.current_summary(shard) {
+                        Some(summary) => {
+                            pending.answers.insert(shard, Answer::Summary(summary));
+                        }
+                        None => self.send(shard, Message::Ask(id, query.clone())),
+                    }
+                }
             }
             // The `Settings` in this query are a frozen public type that lacks newer settings. So tell the shards to read the shared
             // settings instead.
@@ -169,9 +189,7 @@ impl Shard {
             return;
         };
         pending.answers.insert(from, answer);
-        let asked = pending.questions.front().map(|asking| &asking.question);
-        let is_for_all = !matches!(asked, Some(Question::Query(query)) if query.is_for_stream());
-        if is_for_all && pending.answers.len() < usize::from(self.shards()) {
+        if pending.answers.len() < pending.expected {
             self.exec.questions.insert(id.sequence, pending);
         } else if let Some(asking) = pending.questions.pop_front() {
             let answers = std::mem::take(&mut pending.answers).into_values().collect();

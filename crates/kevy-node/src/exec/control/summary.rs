@@ -12,6 +12,7 @@ use crate::scripting::ScriptingReport;
 use crate::shard::Shard;
 use crate::store::Store;
 use bytes::Bytes;
+use kevy_proto::ids::ShardId;
 use kevy_proto::time::Now;
 
 /// A snapshot of one shard's statistics.
@@ -155,21 +156,64 @@ impl Shard {
         }
     }
 
-    /// Publishes the counters for `INFO` in scripts on other shards. Called once per event-loop iteration, before its replies leave.
+    /// Publishes the counters for `INFO` on other shards. Called once per event-loop iteration, before its replies leave.
     pub(crate) fn publish_counters(&mut self) {
         if self.shards() == 1 {
             return;
         }
         if self.metrics.stats().take_stale() || self.clients.has_pause() {
             self.latch_alone(self.env.id());
-            let summary = self.counters();
+            let mut summary = self.counters();
             self.stores.release();
-            *self.shared.summary(self.env.id()).lock() = Some(summary);
+            let mut published = self.shared.summary(self.env.id()).lock();
+            // A shard that is at work still sends replies in this iteration, so only an idle one's summary stays current.
+            summary.stats.is_outdated = (published.as_ref())
+                .is_none_or(|old| old.stats.activity() != summary.stats.activity());
+            *published = Some(summary);
         } else if let Some(summary) = &mut *self.shared.summary(self.env.id()).lock() {
             self.metrics.stats().publish_to(&mut summary.stats);
+            summary.stats.is_outdated |= summary.clients != self.clients.connected();
             summary.clients = self.clients.connected();
             summary.blocked_clients = self.clients.blocked_sessions();
         }
+    }
+
+    /// Makes `INFO` ask this shard until it has published its summary again, at the end of this event-loop iteration.
+    pub(crate) fn withdraw_summary(&mut self) {
+        if self.env.id() != ShardId(0) && self.stores.has_joined() {
+            self.metrics.stats().mark_stale();
+            if let Some(summary) = &mut *self.shared.summary(self.env.id()).lock() {
+                summary.stats.is_outdated = true;
+            }
+        }
+    }
+
+    /// The summary that shard `id` would give, if that can be told without waking it or waiting for its store.
+    pub(super) fn current_summary(&self, id: ShardId) -> Option<Box<Summary>> {
+        if id == ShardId(0)
+            || id == self.env.id()
+            || !self.stores.has_joined()
+            || self.shared.queues.len(id) > 0
+        {
+            return None;
+        }
+        let published = self.shared.summary(id).lock();
+        let mut summary = Box::new(
+            published
+                .as_ref()
+                .filter(|summary| !summary.stats.is_outdated)?
+                .clone(),
+        );
+        drop(published);
+        // Other shards run commands on the store of a sleeping one.
+        let figures = self.stores.try_with(id, |store| {
+            store.waiters.remove_served(id);
+            StoreFigures::of(store, self.env.now())
+        })?;
+        figures.write_to(&mut summary);
+        summary.stats.loaded_keys = figures.loaded_keys as u64;
+        summary.peak_bytes = summary.peak_bytes.max(figures.bytes);
+        Some(summary)
     }
 
     /// As [`Shard::summary`], without the names of channels, which may be many.
