@@ -18,7 +18,7 @@ use crate::startup::cores::Plan;
 use crate::startup::ports::{self, ListenersByShard};
 use crate::startup::server_directory::ServerDirectory;
 use crate::startup::service_manager::{State, notify};
-use crate::startup::{StartError, config_file, logging, signals, usage};
+use crate::startup::{StartError, config_file, container, logging, signals, usage};
 use futures_lite::future::block_on;
 use kevy_log::fs::FileDisk;
 use kevy_node::election::{MemberConfig, read_ballot};
@@ -85,6 +85,7 @@ fn serve(mut settings: Settings, process: Process) -> Result<(), StartError> {
         directory: Arc::new(directory),
         process,
         reclaimer,
+        container_bytes: container::memory_limit(),
         runtime: Runtime::choose(),
     };
 
@@ -100,6 +101,15 @@ fn serve(mut settings: Settings, process: Process) -> Result<(), StartError> {
         );
     }
     warn_if_open(&settings);
+    if let Some(limit_bytes) = common.container_bytes
+        && let Some(warning) = container::warning(
+            settings.server.maxmemory,
+            limit_bytes,
+            settings.server.threads,
+        )
+    {
+        tracing::warn!("{warning}");
+    }
     let disk = &mut FileDisk::new(Path::new(&settings.server.dir));
     block_on(resume_removed_scopes(disk, &mut settings))
         .map_err(|fault| unusable(&settings, &fault))?;
@@ -151,6 +161,7 @@ struct Common {
     directory: Arc<ServerDirectory>,
     process: Process,
     reclaimer: BackgroundReclaimer,
+    container_bytes: Option<u64>,
     board: Option<Board>,
 }
 

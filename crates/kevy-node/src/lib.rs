@@ -52,7 +52,9 @@ pub use shard::{drive, healing, host, switching};
 /// Types that kevy's own hosts use instead of the stable public ones. They may change in any release.
 #[doc(hidden)]
 pub mod internal {
-    pub use crate::base::{ClientFitter, HangUpProbe, ShardConfig, Tuning};
+    pub use crate::base::{
+        ClientFitter, HangUpProbe, ShardConfig, Tuning, fitting_maxmemory, memory_limit,
+    };
     pub use crate::exec::Message;
     pub use crate::jobs::{Task, Worker, worker_count};
     pub use crate::shard::mesh::{Host, Mesh};

@@ -2,10 +2,11 @@
 
 #![expect(unsafe_code, reason = "mimalloc's controls are C functions")]
 
+use super::shared_heap::{self, mi_theap_malloc, mi_theap_malloc_aligned, mi_theap_realloc};
 use super::thread_cache::{self, Class, WORD_BYTES};
 use libmimalloc_sys::{
     mi_collect, mi_free, mi_malloc, mi_malloc_aligned, mi_option_set_default, mi_option_t,
-    mi_realloc, mi_realloc_aligned, mi_zalloc, mi_zalloc_aligned,
+    mi_realloc, mi_realloc_aligned, mi_thread_init, mi_zalloc, mi_zalloc_aligned,
 };
 use std::alloc::{GlobalAlloc, Layout};
 use std::ffi::{c_long, c_uint, c_void};
@@ -25,10 +26,26 @@ struct Allocator;
 #[inline(never)]
 fn allocate(bytes: usize) -> *mut u8 {
     let class = Class::of(bytes);
-    match class.and_then(thread_cache::take) {
-        Some(block) => block.as_ptr(),
-        // SAFETY: any size is allowed.
-        None => unsafe { mi_malloc(class.map_or(bytes, Class::bytes)).cast() },
+    if let Some(block) = class.and_then(thread_cache::take) {
+        return block.as_ptr();
+    }
+    let bytes = class.map_or(bytes, Class::bytes);
+    // SAFETY: any size is allowed, and the heap is lent to this thread.
+    unsafe {
+        let shared = shared_heap::lend(bytes, |heap| mi_theap_malloc(heap, bytes));
+        shared.unwrap_or_else(|| mi_malloc(bytes)).cast()
+    }
+}
+
+#[inline(never)]
+fn allocate_aligned(layout: Layout) -> *mut u8 {
+    let (bytes, align) = (layout.size(), layout.align());
+    // SAFETY: as in `allocate`, and the alignment is a power of two.
+    unsafe {
+        let shared = shared_heap::lend(bytes, |heap| mi_theap_malloc_aligned(heap, bytes, align));
+        shared
+            .unwrap_or_else(|| mi_malloc_aligned(bytes, align))
+            .cast()
     }
 }
 
@@ -53,18 +70,21 @@ unsafe impl GlobalAlloc for Allocator {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         match layout.align() {
             ..=WORD_BYTES => allocate(layout.size()),
-            // SAFETY: any size is allowed, and the alignment is a power of two.
-            align => unsafe { mi_malloc_aligned(layout.size(), align).cast() },
+            _ => allocate_aligned(layout),
         }
     }
 
     // SAFETY: as `alloc`.
     #[inline(never)]
     unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
-        let bytes = Class::of(layout.size()).map_or(layout.size(), Class::bytes);
         unsafe {
             match layout.align() {
-                ..=WORD_BYTES => mi_zalloc(bytes).cast(),
+                _ if layout.size() <= shared_heap::LARGEST_BYTES => {
+                    let block = self.alloc(layout);
+                    NonNull::new(block).inspect(|block| block.write_bytes(0, layout.size()));
+                    block
+                }
+                ..=WORD_BYTES => mi_zalloc(layout.size()).cast(),
                 align => mi_zalloc_aligned(layout.size(), align).cast(),
             }
         }
@@ -78,7 +98,9 @@ unsafe impl GlobalAlloc for Allocator {
                 _ if layout.align() > WORD_BYTES => {
                     mi_realloc_aligned(block.cast(), size, layout.align()).cast()
                 }
-                None => mi_realloc(block.cast(), size).cast(),
+                None => shared_heap::lend(size, |heap| mi_theap_realloc(heap, block.cast(), size))
+                    .unwrap_or_else(|| mi_realloc(block.cast(), size))
+                    .cast(),
                 class if class == Class::of(layout.size()) => block,
                 // The size class changes, so allocate and copy. When shrinking, mimalloc's `realloc` would keep a block of up to
                 // twice the new size.
@@ -129,6 +151,20 @@ pub(super) fn configure() {
         unsafe { mi_option_set_default(option, value) }
     }
     keep_buffers_in_small_pages();
+    limit_c_heap();
+}
+
+/// Zstandard allocates its contexts from the C library, which would keep a freed one of a megabyte for each thread.
+fn limit_c_heap() {
+    #[cfg(target_env = "gnu")]
+    for (option, value) in [
+        (libc::M_ARENA_MAX, 2),
+        (libc::M_MMAP_THRESHOLD, 256 << 10),
+        (libc::M_TRIM_THRESHOLD, 1 << 20),
+    ] {
+        // SAFETY: the options exist, and only tune the allocator.
+        unsafe { libc::mallopt(option, value) };
+    }
 }
 
 /// Disables huge pages for the first two chunks of mimalloc's arena, where it reserves 4 MB for each size class of buffers. Most classes
@@ -161,17 +197,22 @@ pub(super) fn is_on_sparse_page(bytes: &[u8]) -> bool {
     unsafe { kevy_page_usage(bytes.as_ptr().cast()) < 256 / 8 * 7 }
 }
 
-/// Makes the calling thread's empty pages available to all threads, and to [`purge`].
-pub(super) fn collect() {
-    thread_cache::flush();
+/// Makes the calling thread's empty pages available to all threads, and to [`purge`]. `short_bytes` is the memory limit if
+/// that [is short](super::is_short). The thread then keeps less for itself from now on.
+pub(super) fn collect(short_bytes: Option<u64>) {
+    thread_cache::flush(short_bytes.is_some());
+    shared_heap::collect(short_bytes);
     // SAFETY: any thread may call it at any time outside of the allocator.
     unsafe { mi_collect(false) }
 }
 
 /// As [`collect`], and returns all pages that no thread uses to the system.
 pub(super) fn purge() {
-    // SAFETY: as in `collect`.
-    unsafe { mi_collect(true) }
+    // SAFETY: as in `collect`. mimalloc purges nothing for a thread that has no heap of its own yet.
+    unsafe {
+        mi_thread_init();
+        mi_collect(true);
+    }
 }
 
 /// Returns the pages that lie wholly within `buffer` to the system. They hold zeros afterwards.
@@ -220,7 +261,7 @@ mod tests {
 
     #[test]
     fn a_block_keeps_its_bytes_and_fits_its_size_as_it_grows_and_shrinks() {
-        collect();
+        collect(None);
         let mut block: Vec<u8> = Vec::new();
         for length in (1..20_000).step_by(97).chain((1..9000).step_by(61).rev()) {
             block.reserve_exact(length - block.len().min(length));

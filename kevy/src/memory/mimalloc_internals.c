@@ -1,9 +1,12 @@
-// mimalloc with kevy's settings, and two functions that its interface lacks. It is compiled here because `libmimalloc-sys` takes
+// mimalloc with kevy's settings, and the functions that its interface lacks. It is compiled here because `libmimalloc-sys` takes
 // settings only from the environment, which a package cannot set for `cargo install`.
 
 // This gives size classes of 24, 40 and 56 bytes, which short keys and small collections fill. kevy asks explicitly for any
 // alignment beyond 8 bytes.
 #define MI_MAX_ALIGN_SIZE 8
+// Blocks above 64 KB then get memory of their own, and return it when they are freed. A page of 4 MB for each of their size classes
+// would stay resident for the sake of one buffer.
+#define MI_ENABLE_LARGE_PAGES 0
 #include "static.c"
 
 // Returns how full the page that holds `address` is, in 256ths. An address outside the heap yields 256.
@@ -25,4 +28,21 @@ void *kevy_arena_start(const void *address) {
         return NULL;
     }
     return mi_page_slice_start(page) - page->memid.mem.arena.slice_index * MI_ARENA_SLICE_SIZE;
+}
+
+// Creates a heap that belongs to no thread, or returns NULL. mimalloc frees a block without synchronization only on the thread of its
+// heap, so any thread can allocate from this one under a lock. The main thread cannot create one.
+mi_theap_t *kevy_unowned_heap(void) {
+    mi_tld_t *owner = _mi_is_main_thread() ? NULL : mi_tld_alloc();
+    if (owner == NULL) {
+        return NULL;
+    }
+    // The id of a thread is the address of its control block, so no thread has this one.
+    owner->thread_id = (mi_threadid_t)owner;
+    mi_theap_t *heap = _mi_theap_create(mi_heap_main(), owner);
+    if (heap != NULL) {
+        // Frees from other threads reach a full page only once it is abandoned.
+        heap->page_full_retain = 0;
+    }
+    return heap;
 }

@@ -2,6 +2,7 @@
 
 mod allocator;
 mod huge_pages;
+mod shared_heap;
 mod thread_cache;
 
 use crate::startup::usage::anonymous_bytes;
@@ -24,10 +25,19 @@ const PURGE_INTERVAL: Duration = Duration::from_millis(250);
 /// The purge interval while the resident size exceeds `maxmemory`. With the usual one, freed buffers would stay resident too long.
 const TIGHT_PURGE_INTERVAL: Duration = Duration::from_millis(25);
 
+/// Memory [is short](is_short) below this much for each shard.
+const AMPLE_SHARD_BYTES: u64 = 12 << 20;
+
+/// Whether a heap, a cache and an executor for each shard would take much of `limit_bytes`, where 0 means no limit.
+pub(crate) fn is_short(limit_bytes: u64, shards: u16) -> bool {
+    shards > 2 && (1..AMPLE_SHARD_BYTES * u64::from(shards)).contains(&limit_bytes)
+}
+
 /// A shard's handle to the lazy-free thread, which exits when the last handle is dropped.
 #[derive(Clone, Debug)]
 pub(crate) struct BackgroundReclaimer {
     queue: SyncSender<Garbage>,
+    shards: u16,
     shared: Arc<Shared>,
 }
 
@@ -70,7 +80,11 @@ impl BackgroundReclaimer {
         std::thread::Builder::new()
             .name("lazy free".into())
             .spawn(move || reclaim(&queued, &for_thread, shards))?;
-        Ok(Self { queue, shared })
+        Ok(Self {
+            queue,
+            shards,
+            shared,
+        })
     }
 }
 
@@ -111,7 +125,8 @@ impl Reclaimer for BackgroundReclaimer {
     }
 
     fn collect(&self) {
-        allocator::collect();
+        let limit_bytes = self.shared.limit_bytes.load(Relaxed);
+        allocator::collect(is_short(limit_bytes, self.shards).then_some(limit_bytes));
     }
 
     fn purge(&self) {

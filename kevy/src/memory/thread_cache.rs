@@ -17,6 +17,7 @@ pub(super) const WORD_BYTES: usize = 8;
 const LARGEST_BYTES: usize = 8192;
 /// The capacity of each thread's cache: twice the amount that one round of eviction frees.
 const CAPACITY_BYTES: usize = 128 << 10;
+const CAPACITY_BYTES_IF_SHORT: usize = 16 << 10;
 const CLASSES: usize = 36;
 
 thread_local! {
@@ -148,9 +149,15 @@ pub(super) unsafe fn keep(class: Class, block: NonNull<u8>) -> bool {
 
 /// Returns the calling thread's cached blocks to mimalloc. The first call enables the cache, so a thread that
 /// calls this must do so regularly.
-pub(super) fn flush() {
+pub(super) fn flush(is_short: bool) {
     if AT_EXIT.try_with(|_| ()).is_ok() {
-        CACHE.with(|cache| cache.empty(CAPACITY_BYTES));
+        CACHE.with(|cache| {
+            cache.empty(if is_short {
+                CAPACITY_BYTES_IF_SHORT
+            } else {
+                CAPACITY_BYTES
+            });
+        });
     }
 }
 
@@ -171,7 +178,7 @@ mod tests {
 
     #[test]
     fn a_freed_block_serves_the_next_allocation_of_its_class() {
-        flush();
+        flush(false);
         let first = black_box(vec![1_u8; 700]);
         let address = first.as_ptr();
         drop(first);
@@ -194,9 +201,9 @@ mod tests {
         };
         let counts = std::thread::spawn(move || {
             let unopened = kept();
-            flush();
+            flush(false);
             let opened = kept();
-            flush();
+            flush(false);
             (unopened, opened, take(class).is_some())
         });
         assert_eq!(counts.join().unwrap(), (0, 32, false));

@@ -10,20 +10,20 @@ use crate::glommio_host::idleness::Idleness;
 use crate::glommio_host::listener::share_with_first;
 use crate::glommio_host::mesh::{Doorbell, MeshPort};
 use crate::glommio_host::network::ConnectionCount;
-use crate::glommio_host::runtime::Running;
+use crate::glommio_host::runtime::{Running, Runtime};
 use crate::glommio_host::workers::Workers;
 use crate::glommio_host::{GlommioHost, HostParts};
 use crate::import::Preload;
-use crate::memory::BackgroundReclaimer;
+use crate::memory::{BackgroundReclaimer, is_short};
 use crate::metrics::Board;
 use crate::startup::cores::Plan;
 use crate::startup::ports::ListenersByShard;
 use crate::startup::server_directory::ServerDirectory;
 use crate::startup::{StartError, signals};
 use kevy_node::drive::drive;
-use kevy_node::host::{Clock, Entropy};
-use kevy_node::internal::worker_count;
+use kevy_node::host::{Clock, Entropy, Reclaimer};
 use kevy_node::internal::{Message, ShardConfig, Tuning};
+use kevy_node::internal::{memory_limit, worker_count};
 use kevy_node::replication::ReplicationConfig;
 use kevy_node::restart::Restart;
 use kevy_node::settings::internal::Settings;
@@ -44,12 +44,23 @@ pub(super) struct ShardLaunch {
     directory: Arc<ServerDirectory>,
     pub(super) archive: Option<Arc<kevy_log::history::Archive>>,
     reclaimer: BackgroundReclaimer,
+    container_bytes: Option<u64>,
     doorbells: Arc<[Doorbell]>,
     board: Option<Board>,
 }
 
 /// A shard's poller, and its view of which other shards are idle.
 type Poller = (Poll, Idleness);
+
+/// Where memory is short, only shard 0 gets an executor, which costs about 250 KB. The other shards hardly use files.
+fn runtime_of(shard: u16, settings: &Settings, common: &Common) -> Runtime {
+    let limit_bytes = memory_limit(settings, common.container_bytes);
+    if shard > 0 && is_short(limit_bytes.unwrap_or(0), settings.server.threads) {
+        Runtime::Threads
+    } else {
+        common.runtime
+    }
+}
 
 pub(super) fn launches(
     settings: &Arc<Settings>,
@@ -80,7 +91,7 @@ pub(super) fn launches(
     {
         launches.push(ShardLaunch {
             parts: HostParts {
-                runtime: common.runtime,
+                runtime: runtime_of(id, settings, common),
                 poll,
                 listeners,
                 count: count.clone(),
@@ -116,6 +127,7 @@ pub(super) fn launches(
             directory: Arc::clone(&common.directory),
             archive: None,
             reclaimer: common.reclaimer.clone(),
+            container_bytes: common.container_bytes,
             doorbells: Arc::clone(doorbells),
             board: common.board.clone(),
         });
@@ -141,9 +153,14 @@ impl ShardLaunch {
 
     /// The main function of a shard's thread. When the shard exits, other than for a restart, all other shards are stopped too.
     async fn run(self, ready: Sender<()>) -> (io::Result<()>, Outstanding) {
+        // The thread chooses its heap before the shard allocates anything.
+        let limit_bytes = memory_limit(&self.config.settings, self.container_bytes);
+        self.reclaimer.note_limit(limit_bytes.unwrap_or(0));
+        self.reclaimer.collect();
         let mut shard = Shard::create(self.config, &self.group);
         shard.set_commit(env!("BUILD_COMMIT"));
         shard.set_reclaimer(Box::new(self.reclaimer));
+        shard.set_container_bytes(self.container_bytes);
         shard.set_data_directory(self.directory);
         if let Some(archive) = self.archive {
             shard.set_archive(archive);

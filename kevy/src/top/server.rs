@@ -4,6 +4,7 @@ use super::diagnosis::filled;
 use super::group::{Details, Sample};
 use super::health::{keys, lag, role, trouble};
 use super::scopes::unfinished_syncs;
+use crate::startup::container;
 use serde::Serialize;
 
 #[derive(Debug, Serialize)]
@@ -26,6 +27,8 @@ pub(super) struct Server {
     /// The limit that has made the history shorter than `history-seconds`.
     pub(super) history_limited_by: Option<String>,
     pub(super) history_pinned: bool,
+    /// Why `maxmemory` does not fit the server's container.
+    pub(super) memory_warning: Option<String>,
     pub(super) state: String,
 }
 
@@ -47,6 +50,14 @@ impl Server {
             history_oldest_time: whole(info.and_then(|info| info.number("history_oldest_time"))),
             history_limited_by: text("history_limited_by").filter(|limit| limit != "none"),
             history_pinned: info.is_some_and(|info| info.is_set("history_pinned")),
+            memory_warning: info.and_then(|info| {
+                let limit = whole(info.number("container_memory_limit")).filter(|bytes| *bytes > 0);
+                container::warning(
+                    whole(info.number("maxmemory"))?,
+                    limit?,
+                    info.number("shards")? as u16,
+                )
+            }),
             damaged_files: whole(info.and_then(|info| info.number("scrub_damaged_files"))),
             state: match &sample.info {
                 Ok(info) => match trouble(info) {

@@ -138,7 +138,7 @@ fn histories(report: &Report) -> Vec<String> {
     lines
 }
 
-/// Informational lines about data that resyncs have replaced, and about damaged files. They do not count as problems.
+/// Informational lines about memory limits, data that resyncs have replaced, and damaged files. They do not count as problems.
 fn notes(report: &Report) -> Vec<String> {
     let mut lines = Vec::new();
     lines.extend(report.servers.iter().filter_map(|server| {
@@ -149,6 +149,9 @@ fn notes(report: &Report) -> Vec<String> {
     }));
     for server in &report.servers {
         let name = server.name.as_ref().unwrap_or(&server.address);
+        if let Some(warning) = &server.memory_warning {
+            lines.push(format!("Warning about {name}: {warning}"));
+        }
         if let Some(copy) = &server.copy_set_aside {
             lines.push(format!(
                 "A full sync has replaced data of {name}, which kept it in {copy}. It has writes that the primary lacks. They may be acknowledged ones if other members were restored or started on other volumes meanwhile"

@@ -2,6 +2,7 @@
 
 mod config;
 mod connection;
+mod container;
 #[doc(hidden)]
 pub mod events;
 mod hang_up;
@@ -18,6 +19,7 @@ pub use config::{
     ClientFitter, MemberConfig, ReplicationConfig, ScopesConfig, ShardConfig, Tuning,
 };
 pub use connection::{ConnectionKind, Peer, Slot};
+pub use container::{fitting_maxmemory, memory_limit};
 pub(crate) use events::NodeEvent;
 pub use hang_up::HangUpProbe;
 pub(crate) use injection::CHECKS_INVARIANTS;
@@ -82,6 +84,7 @@ pub(crate) struct Env {
     /// The members in `[cluster] peers`, and former members whose removal is still pending.
     membership: Option<Membership>,
     commit: &'static str,
+    container_bytes: Option<u64>,
     map: SlotMap,
     /// `maxmemory-clients`; 0 if there is no limit.
     client_memory_bytes: u64,
@@ -115,6 +118,7 @@ impl Env {
         Self {
             map: SlotMap::new(settings.server.threads),
             commit: "00000000",
+            container_bytes: None,
             had_scopes: memory.had_scopes,
             is_stuck: false,
             shared_settings: Arc::new(Mutex::new(settings.clone())),

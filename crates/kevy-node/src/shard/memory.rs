@@ -32,6 +32,12 @@ impl Shard {
         self.stores.set_reclaimer(reclaimer);
     }
 
+    /// Tells the shard the memory limit of the server's container.
+    #[doc(hidden)]
+    pub fn set_container_bytes(&mut self, bytes: Option<u64>) {
+        self.env.set_container_bytes(bytes);
+    }
+
     /// Shrinks the buffers that a large request or reply may have grown.
     pub(super) fn release_memory_if_due(&mut self) {
         let now = self.env.now().monotonic;
@@ -55,7 +61,7 @@ impl Shard {
         let reclaimer = self
             .stores
             .reclaimer()
-            .inspect(|reclaimer| reclaimer.note_limit(limit));
+            .inspect(|reclaimer| reclaimer.note_limit(self.env.memory_limit_bytes().unwrap_or(0)));
         let Some(resident) = reclaimer.map(Reclaimer::resident_bytes) else {
             return;
         };

@@ -30,7 +30,7 @@ pub trait Reclaimer {
         false
     }
 
-    /// Receives the current `maxmemory`. Called several times a second.
+    /// Receives the current `maxmemory`, or less if the container is too small for it. Called several times a second.
     fn note_limit(&self, _limit_bytes: u64) {}
 
     /// Briefly disables huge pages for new memory. Each step of a snapshot or of a large value's copy calls this:

@@ -38,7 +38,9 @@ impl Shard {
     fn excess_bytes(&self, dataset_bytes: u64) -> u64 {
         // Count the store's own size, so that even an empty server exceeds a `maxmemory` of a few
         // bytes, as Redis does.
-        let bytes = size_of::<Store>() as u64 + self.footprint_bytes(dataset_bytes);
+        let bytes = size_of::<Store>() as u64
+            + self.env.shard_reserve_bytes()
+            + self.footprint_bytes(dataset_bytes);
         bytes.saturating_sub(self.env.settings().server.maxmemory)
     }
 

@@ -20,7 +20,8 @@ impl Shard {
         dataset_bytes: u64,
         other_bytes: u64,
     ) -> (u64, u64) {
-        let allowance_bytes = self.footprint_bytes(dataset_bytes) - dataset_bytes;
+        let reserve_bytes = self.env.shard_reserve_bytes();
+        let allowance_bytes = reserve_bytes + self.footprint_bytes(dataset_bytes) - dataset_bytes;
         let bytes = allowance_bytes.max(self.env.config().process.startup_bytes) + other_bytes;
         let is_limited = self.env.settings().server.maxmemory > 0;
         let foreign_bytes = if is_limited {
@@ -28,7 +29,8 @@ impl Shard {
         } else {
             0
         };
-        let counted_bytes = self.footprint_bytes(dataset_bytes.saturating_sub(foreign_bytes));
+        let counted_bytes =
+            reserve_bytes + self.footprint_bytes(dataset_bytes.saturating_sub(foreign_bytes));
         (bytes, dataset_bytes + bytes - counted_bytes)
     }
 }
