@@ -20,6 +20,8 @@ pub(crate) const MESSAGES_PER_PAIR: usize = 1024;
 pub(crate) const MESSAGES_PER_SHARD: usize = 8192;
 /// The minimum capacity of the message queue between two shards, however many shards there are.
 pub(crate) const FEWEST_MESSAGES_PER_PAIR: usize = 64;
+/// The capacity with which a ring begins. Most pairs of many shards never need more.
+const FIRST_SLOTS: usize = 4;
 /// How many messages are received from one shard before the next shard's queue is served.
 const MESSAGES_PER_PEER: usize = 32;
 
@@ -138,11 +140,18 @@ impl Bell {
     }
 }
 
+/// What a ring holds.
+enum Slot<M> {
+    Message(M),
+    /// The small first ring has filled up, and all later messages are in this one.
+    Successor(Box<Consumer<Slot<M>>>),
+}
+
 /// One shard's endpoints of the message queues to and from all shards.
 pub(crate) struct MeshPort<M> {
     own: ShardId,
-    outgoing: Vec<Producer<M>>,
-    incoming: Vec<Consumer<M>>,
+    outgoing: Vec<Producer<Slot<M>>>,
+    incoming: Vec<Consumer<Slot<M>>>,
     doorbells: Arc<[Doorbell]>,
     /// The senders whose rings may hold messages. The first is being drained.
     to_visit: VecDeque<usize>,
@@ -156,7 +165,7 @@ pub(crate) fn mesh<M>(doorbells: &Arc<[Doorbell]>) -> Vec<MeshPort<M>> {
     let mut readers: Vec<Vec<_>> = (0..shards).map(|_| Vec::with_capacity(shards)).collect();
     for writer in &mut writers {
         for reader in &mut readers {
-            let (producer, consumer) = RingBuffer::new(ring_capacity(shards));
+            let (producer, consumer) = RingBuffer::new(FIRST_SLOTS);
             writer.push(producer);
             reader.push(consumer);
         }
@@ -188,8 +197,17 @@ impl<M> MeshPort<M> {
         let Some(ring) = self.outgoing.get_mut(to.index()) else {
             return Err(message);
         };
-        ring.push(message)
-            .map_err(|rtrb::PushError::Full(message)| message)?;
+        if ring.buffer().capacity() == FIRST_SLOTS && ring.slots() == 1 {
+            let (producer, consumer) = RingBuffer::new(ring_capacity(self.doorbells.len()));
+            let linked = ring.push(Slot::Successor(Box::new(consumer)));
+            assert!(linked.is_ok(), "the last slot is kept for the successor");
+            *ring = producer;
+        }
+        if ring.is_full() {
+            return Err(message);
+        }
+        // Only this shard fills the ring, so it still has room.
+        _ = ring.push(Slot::Message(message));
         let doorbell = &self.doorbells[to.index()];
         doorbell.senders.note(self.own.index());
         doorbell.ring_if_parked();
@@ -206,9 +224,15 @@ impl<M> MeshPort<M> {
             if self.taken_of_current == MESSAGES_PER_PEER {
                 // This sender has used its quota. Flag it again, so that the next round revisits it.
                 self.doorbell().senders.note(from);
-            } else if let Ok(message) = self.incoming[from].pop() {
-                self.taken_of_current += 1;
-                return Some((ShardId(from as u16), message));
+            } else if let Ok(slot) = self.incoming[from].pop() {
+                match slot {
+                    Slot::Message(message) => {
+                        self.taken_of_current += 1;
+                        return Some((ShardId(from as u16), message));
+                    }
+                    Slot::Successor(ring) => self.incoming[from] = *ring,
+                }
+                continue;
             }
             self.to_visit.pop_front();
             self.taken_of_current = 0;
@@ -283,11 +307,13 @@ mod tests {
     #[test]
     fn sending_to_a_full_shard_queue_returns_the_message() {
         let (_polls, mut ports) = ports(2);
-        for number in 0..ring_capacity(2) as u64 {
+        for number in 0..(FIRST_SLOTS - 1 + ring_capacity(2)) as u64 {
             ports[0].send(ShardId(1), number).unwrap();
         }
         assert_eq!(ports[0].send(ShardId(1), 7777), Err(7777));
-        assert_eq!(ports[1].receive(), Some((ShardId(0), 0)));
+        for number in 0..FIRST_SLOTS as u64 {
+            assert_eq!(ports[1].receive(), Some((ShardId(0), number)));
+        }
         assert_eq!(ports[0].send(ShardId(1), 7777), Ok(()));
     }
 

@@ -11,6 +11,8 @@ use std::time::Duration;
 
 /// The memory that each executor locks for direct I/O. kevy does not use it, so this is glommio's minimum.
 const IO_MEMORY_BYTES: usize = 64 * 1024;
+/// The entries of each ring. A shard has few file operations in flight, and glommio queues any more.
+const RING_DEPTH: usize = 32;
 /// Effectively disables preemption, which no task needs. If the preemption timer fired before a shard's task first ran, glommio would
 /// never start that task (decision record 0001).
 const PREEMPT_AFTER: Duration = Duration::from_hours(1);
@@ -64,6 +66,7 @@ impl Runtime {
 fn new_executor() -> Result<LocalExecutor, Unfit> {
     LocalExecutorBuilder::new(Placement::Unbound)
         .io_memory(IO_MEMORY_BYTES)
+        .ring_depth(RING_DEPTH)
         .preempt_timer(PREEMPT_AFTER)
         .make()
         .map_err(|error| Unfit::of_rings(&error))

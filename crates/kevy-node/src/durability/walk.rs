@@ -36,11 +36,13 @@ const QUEUED_BYTES: usize = 512 * 1024;
 const FULL_REST: Duration = Duration::from_millis(1);
 /// The number of buffers that are kept for reuse, and the largest size of one. A new buffer would be reallocated many times as it grows.
 const SPARE: (usize, usize) = (16, 64 * 1024);
+/// One shard at a time may take a step for each this many bytes of the memory limit, and at least two. A step needs about 1 MB.
+const LIMIT_BYTES_PER_STEP: u64 = 32 << 20;
 /// A store saves the old value of a key that changes before the snapshot has reached it. Under `maxmemory` these values are limited to
-/// the keys' memory divided by the first number, but at least the second in bytes. At the limit, writes wait.
-const TIGHT_LIMIT: (usize, usize) = (256, 512 * 1024);
+/// the keys' memory divided by the first number, but at least its share of the second in bytes. At the limit, writes wait.
+const TIGHT_LIMIT: (usize, usize) = (256, 1024 * 1024);
 /// The limit on old values kept for a snapshot when `maxmemory` is not set, in the form of `TIGHT_LIMIT`.
-const LOOSE_LIMIT: (usize, usize) = (8, 16 * 1024 * 1024);
+const LOOSE_LIMIT: (usize, usize) = (8, 32 * 1024 * 1024);
 
 /// The state of the running snapshot that all shards share.
 #[derive(Debug, Default)]
@@ -55,6 +57,9 @@ struct Queue {
     steps: VecDeque<Effects>,
     bytes: usize,
     spare: Vec<Effects>,
+    /// How many shards are taking a step, and the compressors that none of them uses.
+    running: u64,
+    compressors: Vec<Compressor>,
     /// How many stores the snapshot has not finished yet, and the number of keys in the finished ones.
     left: usize,
     keys: u64,
@@ -102,12 +107,10 @@ pub(super) struct Walker {
     last_turn: Duration,
     /// The memory that the store's keys used when the snapshot began.
     used_bytes_before: usize,
-    /// The snapshot's key scan is paused, because the queue of serialized keys was full or the log was creating a segment.
+    /// The snapshot's key scan is paused, because the queue was full, too many shards were taking steps, or the log was creating a segment.
     is_paused: bool,
     /// The scan is paused, and the store's buffer for the old values of changed keys is full.
     is_full: bool,
-    /// The compressor is dropped after each snapshot to free its memory.
-    compressor: Option<Compressor>,
     /// The shard's counter of work for clients when it last advanced the snapshot. If it has not changed, the shard is idle.
     served: u64,
 }
@@ -219,12 +222,20 @@ impl SharedWalk {
         Walk(shared)
     }
 
-    fn add(&self, number: u64, effects: Effects, progress: SnapshotProgress) {
+    fn end_step(
+        &self,
+        number: u64,
+        effects: Effects,
+        progress: SnapshotProgress,
+        compressor: Option<Compressor>,
+    ) {
         let mut queue = self.queue.lock();
         // Drop these keys if their snapshot has ended while they were being serialized.
         if self.number.load(SeqCst) != number {
             return;
         }
+        queue.running -= 1;
+        queue.compressors.extend(compressor);
         queue.bytes += effects.encoded().bytes().len();
         queue.steps.push_back(effects);
         match progress {
@@ -301,7 +312,10 @@ impl Durability {
         // Pause the scan while its output cannot be written. The store still buffers the old values
         // of keys that clients change, so `is_full` makes writes wait once that buffer reaches its
         // limit.
-        walker.is_paused = queue.awaits_segment || queue.bytes >= QUEUED_BYTES;
+        let most_running = (env.memory_limit_bytes())
+            .map_or(u64::MAX, |limit| (limit / LIMIT_BYTES_PER_STEP).max(2));
+        walker.is_paused =
+            queue.awaits_segment || queue.bytes >= QUEUED_BYTES || queue.running >= most_running;
         walker.is_full =
             walker.is_paused && queue.purpose == Purpose::File && is_at_limit(env, store);
         if walker.is_paused {
@@ -309,6 +323,8 @@ impl Durability {
             return false;
         }
         let (mut effects, purpose) = (queue.spare.pop().unwrap_or_else(Effects::on), queue.purpose);
+        let mut compressor = queue.compressors.pop();
+        queue.running += 1;
         drop(queue);
         // Suspend huge pages only if the keyspace is not growing. Snapshots are frequent while it is being filled, and small pages would
         // slow its lookups down.
@@ -323,7 +339,6 @@ impl Durability {
             stores.own().keyspace.is_snapshot_in_pieces()
         });
         let is_running = matches!(progress, SnapshotProgress::Running);
-        let mut compressor = walker.compressor.take();
         if !is_running {
             walker.leave(stores.own());
         }
@@ -334,8 +349,7 @@ impl Durability {
                 .iter_mut()
                 .for_each(|compressor| compressor.compress(&mut effects, env.id(), env.shards()));
         }
-        walker.compressor = compressor.filter(|_| is_running);
-        shared.add(number, effects, progress);
+        shared.end_step(number, effects, progress, compressor);
         env.wake(ShardId(0));
         is_running
             && walker.pace(
@@ -352,7 +366,6 @@ impl Walker {
             store.keyspace.abandon_snapshot();
         }
         (self.due, self.is_paused, self.is_full) = (None, false, false);
-        self.compressor = None;
     }
 
     /// Counts one step of the snapshot's key scan. Returns whether the time budget of this event-loop iteration allows another.
@@ -377,5 +390,6 @@ fn is_at_limit(env: &Env, store: &Store) -> bool {
         0 => LOOSE_LIMIT,
         _ => TIGHT_LIMIT,
     };
+    let least_bytes = least_bytes / usize::from(env.shards().max(2));
     store.keyspace.snapshot_backlog_bytes() >= least_bytes.max(store.keyspace.used_bytes() / part)
 }

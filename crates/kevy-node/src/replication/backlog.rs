@@ -13,6 +13,8 @@ use std::collections::BTreeMap;
 const TAIL_BYTES: usize = 4 * 1024 * 1024;
 /// The in-memory tail is at most the backlog size divided by this number.
 const TAIL_PART: usize = 8;
+/// It shrinks to the memory limit divided by this number, but not below a quarter of its usual size.
+const LIMIT_PART: usize = 64;
 /// The minimum and maximum size of a backlog read. The next read for a replica starts once less than one read's worth is unsent.
 const READ_BYTES: (usize, usize) = (256, 512 * 1024);
 
@@ -34,7 +36,12 @@ pub(super) struct DiskBacklog {
 
 /// How much of the backlog is in memory.
 pub(super) fn tail_bytes(env: &Env) -> usize {
-    TAIL_BYTES.min(backlog_bytes(env) / TAIL_PART)
+    let affordable = env
+        .memory_limit_bytes()
+        .map_or(TAIL_BYTES, |limit| limit as usize / LIMIT_PART);
+    affordable
+        .clamp(TAIL_BYTES / 4, TAIL_BYTES)
+        .min(backlog_bytes(env) / TAIL_PART)
 }
 
 fn read_bytes(env: &Env) -> usize {
