@@ -241,6 +241,11 @@ impl Options {
         self.seed >= 1000 && self.seed % 7 == 3
     }
 
+    /// The memory limit of each node's container. In one so small, a full sync never keeps the old keys in memory.
+    pub(crate) fn container_bytes(&self) -> Option<u64> {
+        (self.seed % 5 == 2).then_some(1)
+    }
+
     /// The database of the clients of several nodes.
     pub(crate) fn database(&self) -> u32 {
         if matches!(self.seed % 11, 4..=6) {

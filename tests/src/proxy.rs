@@ -23,6 +23,8 @@ pub struct Proxy {
 struct Shared {
     /// Nothing gets to the replica. A connection that lost something once never gets anything through again.
     mutes_primary: AtomicBool,
+    /// It is 0 if there is no limit.
+    most_of_primary: AtomicU64,
     /// Nothing gets to the primary.
     mutes_replica: AtomicBool,
     /// The primary is not told when a replica's end is closed.
@@ -94,6 +96,11 @@ impl Proxy {
         }
     }
 
+    /// Loses what the primary says on each connection once that is more than `bytes`.
+    pub fn mute_primary_after(&self, bytes: u64) {
+        self.shared.most_of_primary.store(bytes, Ordering::SeqCst);
+    }
+
     /// From now on what the primary says is lost, or what the replica says, or both; connections stay open.
     pub fn mute(&self, primary: bool, replica: bool) {
         self.shared.mutes_primary.store(primary, Ordering::SeqCst);
@@ -156,10 +163,12 @@ fn carry(mut from: TcpStream, mut to: TcpStream, is_primary: bool, shared: &Shar
     } else {
         &shared.mutes_replica
     };
-    let mut is_mute = false;
+    let (mut is_mute, mut carried) = (false, 0);
     let mut buffer = vec![0; 64 * 1024];
     while let Ok(count @ 1..) = from.read(&mut buffer) {
-        is_mute |= mutes.load(Ordering::SeqCst);
+        let is_spent = (1..carried).contains(&shared.most_of_primary.load(Ordering::SeqCst));
+        is_mute |= mutes.load(Ordering::SeqCst) || (is_primary && is_spent);
+        carried += count as u64;
         if !is_mute && to.write_all(&buffer[..count]).is_err() {
             return;
         }

@@ -115,6 +115,7 @@ impl Seat {
         };
         configure(&mut config);
         let mut shard = Shard::create(config, self.host.group_memory());
+        shard.set_container_bytes(self.options.container_bytes());
         if let Some(archive) = self.host.archive() {
             shard.set_archive(archive);
         }

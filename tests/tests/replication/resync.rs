@@ -1,8 +1,10 @@
 //! A replica's copy outlives a change of shard counts, and a crash while it is replaced.
 
+use kevy_proto::rng::Rng;
 use kevy_tests::binary::repository;
 use kevy_tests::contents::{fill, run, state};
-use kevy_tests::process::Signal;
+use kevy_tests::process::{Signal, poll};
+use kevy_tests::proxy::Proxy;
 use kevy_tests::replicas::{Node, await_same};
 use kevy_tests::reply::Reply;
 use kevy_tests::server::{Spec, run_kevy};
@@ -105,6 +107,76 @@ fn a_crash_before_the_new_copy_is_written_leaves_the_old_copy() {
     old.start_again();
     await_same(&old, &replica);
     assert_eq!(old.count("sync_full"), 0, "its position is valid");
+}
+
+const UNLOADED: &str = "the old one stays only on disk";
+
+/// A server with so many keys of 4 KB that do not compress.
+fn filled(tag: &str, keys: u64, maxmemory: &str) -> Node {
+    let node = Node::standalone(2, "");
+    let (mut client, mut rng) = (node.connect(), Rng::from_seed(keys));
+    for number in 0..keys {
+        let value: Vec<_> = (0..4000).map(|_| rng.next_u64() as u8).collect();
+        client.ask(&[b"SET", format!("{tag}{number}").as_bytes(), &value]);
+    }
+    run(&mut client, &format!("CONFIG SET maxmemory {maxmemory}"));
+    node
+}
+
+#[test]
+fn a_full_sync_frees_the_old_keys_only_if_both_copies_do_not_fit_and_still_sets_them_aside() {
+    let primary = filled("new", 1500, "0");
+    for (maxmemory, is_unloaded) in [("5mb", true), ("64mb", false)] {
+        let mut replica = filled("old", 1000, maxmemory);
+        // The proxy holds back the end of the snapshot, so that it cannot arrive before the old keys are judged.
+        let proxy = Proxy::before(primary.port(), 1);
+        proxy.mute_primary_after(if is_unloaded { 4 << 20 } else { 0 });
+        run(
+            &mut replica.connect(),
+            &format!("REPLICAOF 127.0.0.1 {}", proxy.port_base()),
+        );
+        if is_unloaded {
+            replica.await_log(UNLOADED, 1);
+            proxy.mute_primary_after(0);
+            proxy.cut();
+        }
+        let aside = || {
+            Some(replica.connect().try_ask(&["INFO"]).ok()?.text())
+                .filter(|info| info.contains("kevy.replaced."))
+        };
+        assert!(poll(aside).is_some());
+        await_same(&primary, &replica);
+        assert_eq!(replica.log().contains(UNLOADED), is_unloaded);
+    }
+}
+
+#[test]
+fn a_replica_that_has_freed_its_old_keys_gets_them_back_if_the_full_sync_fails() {
+    let (primary, mut replica) = (filled("new", 1500, "0"), filled("old", 1000, "5mb"));
+    let (before, proxy) = (
+        state(&mut replica.connect()),
+        Proxy::before(primary.port(), 1),
+    );
+    proxy.mute_primary_after(4 << 20);
+    run(
+        &mut replica.connect(),
+        &format!("REPLICAOF 127.0.0.1 {}", proxy.port_base()),
+    );
+    replica.await_log(UNLOADED, 1);
+    assert!(
+        replica
+            .connect()
+            .run("GET old1")
+            .error()
+            .starts_with("LOADING")
+    );
+    drop(proxy);
+    replica.await_log(READY, 2);
+    assert_eq!(state(&mut replica.connect()), before);
+    run(&mut replica.connect(), "REPLICAOF NO ONE");
+    replica.kill();
+    replica.start_again();
+    assert_eq!(state(&mut replica.connect()), before);
 }
 
 #[test]

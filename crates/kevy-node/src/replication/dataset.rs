@@ -1,5 +1,7 @@
 //! What is known about the keys of a replica, and whether clients may read them.
 
+use kevy_proto::time::Instant;
+
 /// Whether reads are served. They are not while the keys may be inconsistent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Reads {
@@ -19,6 +21,10 @@ pub(super) enum Integrity {
     PartiallySynced {
         has_diverged: bool,
     },
+    /// The keys have left memory to make room for a snapshot. If none is arriving at `rollback_at`, they are reloaded from disk.
+    Unloaded {
+        rollback_at: Instant,
+    },
 }
 
 impl Reads {
@@ -35,23 +41,30 @@ impl Integrity {
     pub(super) fn has_diverged(self) -> bool {
         matches!(
             self,
-            Self::Diverged | Self::PartiallySynced { has_diverged: true }
+            Self::Diverged | Self::PartiallySynced { has_diverged: true } | Self::Unloaded { .. }
         )
     }
 
     pub(super) fn is_partially_synced(self) -> bool {
-        matches!(self, Self::PartiallySynced { .. })
+        matches!(self, Self::PartiallySynced { .. } | Self::Unloaded { .. })
+    }
+
+    pub(super) fn is_unloaded(self) -> bool {
+        matches!(self, Self::Unloaded { .. })
     }
 
     pub(super) fn note_divergence(&mut self) {
         match self {
             Self::Intact | Self::Diverged => *self = Self::Diverged,
             Self::PartiallySynced { has_diverged } => *has_diverged = true,
+            Self::Unloaded { .. } => {}
         }
     }
 
     pub(super) fn note_partial_sync(&mut self) {
-        let has_diverged = self.has_diverged();
-        *self = Self::PartiallySynced { has_diverged };
+        if !self.is_unloaded() {
+            let has_diverged = self.has_diverged();
+            *self = Self::PartiallySynced { has_diverged };
+        }
     }
 }

@@ -76,7 +76,7 @@ impl Replication {
     pub(super) fn note_replacement(&self, cx: &mut Context<'_>, new: &Position) {
         match judge(self.history(), self.last_offset(), new) {
             // The local data is unrelated to the primary's but has no keys, so there is nothing to keep.
-            Some(AsideReason::Unrelated) if is_empty(cx) => {}
+            Some(AsideReason::Unrelated) if is_empty(cx) && !self.integrity.is_unloaded() => {}
             Some(reason) => self.shared.discards.note(reason),
             None => {}
         }

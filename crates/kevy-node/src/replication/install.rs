@@ -1,16 +1,18 @@
 //! Installs a snapshot from the primary. It is loaded into a second keyspace, swapped in atomically and written to disk
 //! before the stream resumes.
 //!
-//! Reads are refused while the snapshot arrives. The old keys stay until the new ones are complete.
-//! On disk they stay until the new ones are durable (`visibility`).
+//! Reads are refused while the snapshot arrives. The old keys stay until the new ones are complete, or need their memory
+//! (`unloading`). On disk they stay until the new ones are durable (`visibility`).
 
 use super::dataset::Integrity;
 use super::{Context, Replication};
 use crate::base::{Env, NodeEvent};
 use crate::durability::{ReceivedSnapshot, SaveKind};
 use crate::store::Replacement;
+use kevy_engine::Keyspace;
 use kevy_engine::keyspace::ExpiryMode;
 use kevy_log::{SnapshotReader, changes_libraries};
+use kevy_proto::ids::ShardId;
 use kevy_proto::log::{Entry, Requests};
 use kevy_proto::replication::Position;
 use kevy_proto::resp::RequestBuffer;
@@ -32,6 +34,8 @@ pub(crate) struct IncomingKeys {
     reader: SnapshotReader,
     copy: ReceivedSnapshot,
     libraries: Vec<RequestBuffer>,
+    /// The old keys must leave memory before more of the snapshot is read.
+    lacks_memory: bool,
     /// The key count from the snapshot's last entry.
     keys: Option<u64>,
     fault: Option<String>,
@@ -86,20 +90,34 @@ impl IncomingKeys {
     }
 }
 
+/// Puts `new` in the place of the keys of store `id`, whose latch the caller must hold.
+pub(super) fn replace_keys(cx: &mut Context<'_>, id: ShardId, new: Keyspace) {
+    let store = cx.stores.get(id);
+    store.prepare_for_flush(cx.env.now());
+    let old = std::mem::replace(&mut store.keyspace, new);
+    store.loaded_keys = store.keyspace.len();
+    store.keyspace.set_expiry_mode(ExpiryMode::Hide);
+    store.adopt_injection(cx.env);
+    cx.stores.free_keyspace(old);
+    cx.clients.configure_store(cx.env, cx.stores, id);
+    cx.clients.note_replaced(cx.env, cx.stores, id, |_| true);
+}
+
 impl Replication {
-    /// Prepares to receive a new snapshot, and discards any earlier one.
+    /// Prepares to receive a new snapshot, and discards any earlier one. The caller must hold the latches of all stores.
     pub(crate) fn begin_install(&mut self, cx: &mut Context<'_>) {
         if let Some(copy) = self.received_snapshot() {
             copy.discard(cx.log);
         }
         self.install = Some(Box::new(Install::Loading(IncomingKeys::default())));
+        self.shared.sync_memory.begin(cx);
         self.node.begin_sync();
     }
 
-    /// Whether the snapshot arrives faster than it is written to disk.
+    /// Whether the snapshot arrives faster than it is written to disk, or than the old keys can make room for it.
     pub(super) fn is_install_congested(&self) -> bool {
-        self.reads.allows_replacement()
-            && matches!(self.install.as_deref(), Some(Install::Loading(incoming)) if incoming.copy.is_congested())
+        matches!(self.install.as_deref(), Some(Install::Loading(incoming))
+            if incoming.lacks_memory || (self.reads.allows_replacement() && incoming.copy.is_congested()))
     }
 
     fn received_snapshot(&mut self) -> Option<&mut ReceivedSnapshot> {
@@ -111,6 +129,10 @@ impl Replication {
 
     /// Writes what has arrived of the snapshot to disk.
     pub(crate) fn write_received(&mut self, cx: &mut Context<'_>) {
+        if let Some(Install::Loading(incoming)) = self.install.as_deref_mut() {
+            let is_freeing = self.integrity.is_unloaded() && cx.stores.lazy_free().pending() > 0;
+            incoming.lacks_memory = is_freeing || self.shared.sync_memory.is_short(cx.env);
+        }
         if self.reads.allows_replacement()
             && let Some(copy) = self.received_snapshot()
         {
@@ -132,7 +154,7 @@ impl Replication {
         true
     }
 
-    /// Drops an incomplete snapshot. The old keys stay, and are served again if they are consistent. The caller must hold the latches of
+    /// Drops an incomplete snapshot. The old keys are served again if they are in memory and consistent. The caller must hold the latches of
     /// all stores.
     pub(crate) fn abort_install(&mut self, cx: &mut Context<'_>) {
         cx.stores.drop_replacements(cx.env, Replacement::FullSync);
@@ -140,6 +162,7 @@ impl Replication {
             copy.discard(cx.log);
         }
         self.install = None;
+        self.postpone_rollback(cx.env);
         self.end_sync();
     }
 
@@ -197,22 +220,18 @@ impl Replication {
             unreachable!("the install is due");
         };
         self.note_replacement(cx, &position);
+        if self.integrity.is_unloaded() {
+            self.integrity = Integrity::PartiallySynced { has_diverged: true };
+        }
         // Entries that are still pending because the log was failing apply to the old keys, so they are dropped.
         self.pending.clear();
         let (mut keys, mut data_bytes) = (0, 0);
         for id in cx.env.all_shards() {
-            let store = cx.stores.get(id);
-            let new = store.replacement(Replacement::FullSync).take();
-            store.prepare_for_flush(cx.env.now());
-            let old = std::mem::replace(&mut store.keyspace, *new.expect("every store has loaded"));
-            store.loaded_keys = store.keyspace.len();
-            keys += store.keyspace.len() as u64;
-            data_bytes += store.keyspace.used_bytes() as u64;
-            store.keyspace.set_expiry_mode(ExpiryMode::Hide);
-            store.adopt_injection(cx.env);
-            cx.stores.free_keyspace(old);
-            cx.clients.configure_store(cx.env, cx.stores, id);
-            cx.clients.note_replaced(cx.env, cx.stores, id, |_| true);
+            let new = cx.stores.get(id).replacement(Replacement::FullSync).take();
+            let new = *new.expect("every store has loaded");
+            keys += new.len() as u64;
+            data_bytes += new.used_bytes() as u64;
+            replace_keys(cx, id, new);
         }
         let is_copied = incoming.copy.complete(cx.env, cx.log, keys, data_bytes);
         self.install = Some(Box::new(if is_copied {

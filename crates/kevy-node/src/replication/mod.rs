@@ -40,6 +40,7 @@ pub(crate) mod spool;
 mod start;
 mod steps;
 mod target;
+mod unloading;
 mod upstream;
 mod visibility;
 mod waits;
@@ -168,6 +169,7 @@ pub(crate) struct SharedStreams {
     role: role::SharedRole,
     pub(crate) redis: SharedRedis,
     pub(crate) discards: SharedDiscards,
+    pub(crate) sync_memory: unloading::SyncMemory,
     /// The primary's address, if its `INFO` showed that it serves replication on its client port instead of a separate one.
     client_port: Mutex<Option<Upstream>>,
 }
@@ -342,9 +344,9 @@ impl Replication {
         }
     }
 
-    /// Whether a snapshot is being sent to a replica or received from the primary.
+    /// Whether a snapshot is being sent to a replica or received from the primary, or the keys have made room for one.
     pub(crate) fn uses_snapshot(&self) -> bool {
-        self.full_sync.is_some() || self.install.is_some()
+        self.full_sync.is_some() || self.install.is_some() || self.integrity.is_unloaded()
     }
 
     /// Applies the settings that `CONFIG SET` can change.

@@ -116,11 +116,29 @@ impl Shard {
         }
     }
 
+    /// Frees the old keys if the primary's snapshot needs their memory, and gets them back if it then fails to arrive.
+    fn keep_sync_within_memory(&mut self) {
+        let Some(replication) = self.replication.as_deref() else {
+            return;
+        };
+        if replication.is_unload_due(&self.env) {
+            self.latch_all();
+            self.with_replication(Replication::unload);
+            self.stores.release();
+        } else if replication.is_rollback_due(&self.env) && self.restart(self.settings_with_role())
+        {
+            tracing::warn!(
+                "The full sync has failed: reloading the previous copy from disk. Clients must reconnect"
+            );
+        }
+    }
+
     /// Puts a complete snapshot in place of the keys, and then writes it to disk.
     pub(super) fn go_on_installing(&mut self) {
         if !self.replication_uses_snapshot() || self.stores.is_store_claimed() {
             return;
         }
+        self.keep_sync_within_memory();
         self.with_replication(Replication::write_received);
         if self
             .replication

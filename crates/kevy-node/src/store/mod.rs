@@ -185,6 +185,17 @@ impl fmt::Debug for Stores {
     }
 }
 
+/// A keyspace without keys for store `id`.
+pub(crate) fn empty_keyspace(env: &mut crate::base::Env, id: ShardId) -> kevy_engine::Keyspace {
+    let partition = kevy_engine::keyspace::Partition {
+        index: id.0,
+        count: env.shards(),
+    };
+    let mut keyspace = kevy_engine::Keyspace::with_partition(env.rng().next_u64(), partition);
+    track_access(&mut keyspace, env.settings());
+    keyspace
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

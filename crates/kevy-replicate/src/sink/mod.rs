@@ -436,6 +436,12 @@ impl Sink {
         self.distrust(SinkReport::Doubted, now);
     }
 
+    /// Makes the next sync a full one, without disturbing the snapshot that is arriving.
+    #[doc(hidden)]
+    pub fn forget_position(&mut self) {
+        self.position = None;
+    }
+
     /// Rejects a complete snapshot that the caller cannot install. The old data stays, and another full sync is requested.
     pub fn refuse_snapshot(&mut self, now: Instant) {
         self.installing = None;

@@ -144,14 +144,12 @@ impl Shard {
         self.take_permit();
         let shares = self.push_sorted(sorter);
         self.stores.release();
+        let most = self.env.affordable_per_shard(QUEUED_REPLAYS);
         for (id, _) in shares {
-            if self.shared.queues.len(id) > QUEUED_REPLAYS {
+            if self.shared.queues.len(id) > most {
                 // The queue is too long, so help to apply it. Take only the excess, or the store's own shard would sit idle.
                 self.latch_while_serving(id);
-                self.run_first_parts(
-                    id,
-                    self.shared.queues.len(id).saturating_sub(QUEUED_REPLAYS),
-                );
+                self.run_first_parts(id, self.shared.queues.len(id).saturating_sub(most));
                 self.stores.release();
             }
             // Always wake the store's shard: even a single queued item may be a compressed block of many keys.
@@ -343,7 +341,13 @@ impl Shard {
         let applied = match target {
             Target::Stream(epoch) => self.carry_out_received(id, epoch, requests),
             Target::Start | Target::Beside(_) => {
-                kevy_log::replay(keyspace, self.env.now(), requests)
+                let before = keyspace.used_bytes();
+                let applied = kevy_log::replay(keyspace, self.env.now(), requests);
+                if target == Target::Beside(Replacement::FullSync) {
+                    let memory = &self.shared.streams.sync_memory;
+                    memory.note_loaded(before, keyspace.used_bytes());
+                }
+                applied
             }
         };
         target.keyspace(self.stores.get(id)).set_expiry_mode(mode);
@@ -457,21 +461,11 @@ impl Shard {
         self.take_replay_fault(Target::Beside(why));
         self.stores.drop_replacements(&self.env, why);
         for id in self.env.all_shards() {
-            let store = self.stores.get(id);
             let keyspace = match why {
-                Replacement::Reload => store.keyspace.empty_twin(),
-                Replacement::FullSync => {
-                    let partition = kevy_engine::keyspace::Partition {
-                        index: id.0,
-                        count: self.env.shards(),
-                    };
-                    let mut keyspace =
-                        Keyspace::with_partition(self.env.rng().next_u64(), partition);
-                    crate::store::track_access(&mut keyspace, self.env.settings());
-                    keyspace
-                }
+                Replacement::Reload => self.stores.get(id).keyspace.empty_twin(),
+                Replacement::FullSync => crate::store::empty_keyspace(&mut self.env, id),
             };
-            *store.replacement(why) = Some(Box::new(keyspace));
+            *self.stores.get(id).replacement(why) = Some(Box::new(keyspace));
         }
     }
 }
