@@ -15,6 +15,7 @@ mod documents;
 pub mod error;
 mod eviction;
 mod expiry;
+mod footprint;
 pub mod gate;
 mod group;
 mod growth;

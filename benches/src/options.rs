@@ -11,6 +11,7 @@ use crate::deployed::DeployedOptions;
 use crate::error::{Doing, Error};
 use crate::eviction::EvictionOptions;
 use crate::expiry::ExpiryOptions;
+use crate::footprint::FootprintOptions;
 use crate::gate::{Floor, Metric};
 use crate::growth::GrowthOptions;
 use crate::handover::HandoverOptions;
@@ -221,6 +222,8 @@ pub(crate) struct CommandLine {
     pub(crate) expiry: ExpiryOptions,
     #[command(flatten)]
     pub(crate) eviction: EvictionOptions,
+    #[command(flatten)]
+    pub(crate) footprint: FootprintOptions,
     #[command(flatten)]
     pub(crate) memory: MemoryOptions,
     #[command(flatten)]
@@ -521,6 +524,7 @@ mod tests {
             "--deployed",
             "--eviction",
             "--expiry",
+            "--footprint",
             "--growth",
             "--handover",
             "--hit-rate",

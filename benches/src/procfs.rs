@@ -70,6 +70,16 @@ pub(crate) fn anonymous_bytes(pid: u32) -> Result<u64, Error> {
     Ok(resident_bytes(pid)?.saturating_sub(statm_bytes(pid, 2)?))
 }
 
+/// The most that [`resident_bytes`] has been.
+pub(crate) fn peak_resident_bytes(pid: u32) -> Result<u64, Error> {
+    let path = format!("/proc/{pid}/status");
+    let text = fs::read_to_string(&path).doing(|| path.clone())?;
+    let line = text.lines().find_map(|line| line.strip_prefix("VmHWM:"));
+    let kib = line.and_then(|line| line.split_ascii_whitespace().next()?.parse::<u64>().ok());
+    kib.map(|kib| kib * 1024)
+        .ok_or_else(|| Error::Reply(format!("{path} lacks VmHWM")))
+}
+
 fn statm_bytes(pid: u32, field: usize) -> Result<u64, Error> {
     let path = format!("/proc/{pid}/statm");
     let text = fs::read_to_string(&path).doing(|| path.clone())?;

@@ -33,6 +33,8 @@ pub(crate) fn dispatch(mut line: CommandLine) -> Result<Findings, Error> {
         eviction::run(harness, &line.eviction)
     } else if line.expiry.is_on {
         expiry::run(harness, &line.expiry)
+    } else if line.footprint.is_on {
+        crate::footprint::run(harness, &line.footprint)
     } else if line.growth.is_on {
         growth::run(harness, &line.growth)
     } else if line.handover.is_on {

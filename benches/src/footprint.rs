@@ -1,0 +1,198 @@
+//! `--footprint`: the peak of resident memory under `maxmemory`, through churn, a snapshot and a full sync, by the number of shards.
+
+use kevy_proto::rng::Rng;
+use serde::Serialize;
+use std::time::{Duration, Instant};
+
+use crate::control::{Control, encode};
+use crate::error::Error;
+use crate::harness::{Findings, Harness};
+use crate::launch::{self, KevyArgs, Launch, Running, Target};
+use crate::reply::Reply;
+use crate::table::aligned;
+use crate::{loader, procfs};
+
+const MIB: u64 = 1 << 20;
+/// The promised peak: this many hundredths of `maxmemory`, and so many MiB more.
+const PROMISE: (u64, u64) = (115, 40);
+/// The shortest and the longest value.
+const VALUE_BYTES: (u64, u64) = (100, 4000);
+/// How long a snapshot or a full sync may take.
+const PATIENCE: Duration = Duration::from_mins(5);
+
+/// The options of `--footprint`.
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct FootprintOptions {
+    /// Measure instead: kevy's peak resident memory under maxmemory, and exit 1 if it is above 1.15 times that plus 40 MiB
+    #[arg(id = "footprint", long = "footprint", group = "mode", conflicts_with_all = ["workloads", "commands", "gate", "fsync"])]
+    pub(crate) is_on: bool,
+    /// The values of maxmemory for --footprint, in MiB
+    #[arg(long, default_value = "64,1024", value_name = "MIB", value_delimiter = ',', requires = "footprint", value_parser = clap::value_parser!(u32).range(1..))]
+    footprint_mib: Vec<u32>,
+    /// The numbers of shards for --footprint
+    #[arg(long, default_value = "1,8,64", value_name = "N", value_delimiter = ',', requires = "footprint", value_parser = clap::value_parser!(u16).range(1..))]
+    footprint_shards: Vec<u16>,
+}
+
+/// The peaks are those since the server's start, in MiB.
+#[derive(Debug, Serialize)]
+struct Row {
+    maxmemory_mib: u64,
+    shards: u16,
+    empty_mib: u64,
+    churn_mib: u64,
+    primary_mib: u64,
+    replica_mib: u64,
+    promised_mib: u64,
+}
+
+pub(crate) fn run(harness: &Harness<'_>, options: &FootprintOptions) -> Result<Findings, Error> {
+    let (kevy, mut rows) = (harness.kevy()?, Vec::new());
+    for mib in &options.footprint_mib {
+        for shards in &options.footprint_shards {
+            rows.push(measure(&kevy, (*mib).into(), *shards)?);
+        }
+    }
+    let head = [
+        "maxmemory",
+        "shards",
+        "empty",
+        "churn",
+        "primary",
+        "replica",
+        "promised",
+    ];
+    let mut cells = vec![head.map(String::from).to_vec()];
+    cells.extend(rows.iter().map(|row| {
+        let figures = [
+            row.maxmemory_mib,
+            row.shards.into(),
+            row.empty_mib,
+            row.churn_mib,
+            row.primary_mib,
+            row.replica_mib,
+            row.promised_mib,
+        ];
+        figures.map(|figure| figure.to_string()).to_vec()
+    }));
+    harness.publish(&aligned(&cells, 0), &rows)?;
+    let broken = rows
+        .iter()
+        .filter(|row| row.primary_mib.max(row.replica_mib) > row.promised_mib);
+    let finding = |row: &Row| {
+        format!(
+            "{} shards with {} MiB peak above {} MiB",
+            row.shards, row.maxmemory_mib, row.promised_mib
+        )
+    };
+    Ok(broken.map(finding).collect())
+}
+
+fn measure(kevy: &KevyArgs, mib: u64, shards: u16) -> Result<Row, Error> {
+    let (primary, replica) = (start(kevy, mib, shards)?, start(kevy, mib, shards)?);
+    let peak =
+        |server: &Running| Ok::<_, Error>(procfs::peak_resident_bytes(server.pid())?.div_ceil(MIB));
+    let (empty_mib, mut writer) = (peak(&primary)?, Writer::new());
+    writer.write(&replica, mib * MIB * 6 / 5)?;
+    writer.write(&primary, mib * MIB * 3)?;
+    let churn_mib = peak(&primary)?;
+
+    let mut control = Control::connect(primary.addr)?;
+    control.call(&["BGREWRITEAOF"])?;
+    writer.write_until(
+        &primary,
+        &mut control,
+        ("persistence", "aof_rewrite_in_progress", "0"),
+    )?;
+    let mut control = Control::connect(replica.addr)?;
+    control.call(&["REPLICAOF", "127.0.0.1", &primary.addr.port().to_string()])?;
+    writer.write_until(
+        &primary,
+        &mut control,
+        ("replication", "master_link_status", "up"),
+    )?;
+    writer.write(&primary, mib * MIB)?;
+    Ok(Row {
+        maxmemory_mib: mib,
+        shards,
+        empty_mib,
+        churn_mib,
+        primary_mib: peak(&primary)?,
+        replica_mib: peak(&replica)?,
+        promised_mib: mib * PROMISE.0 / 100 + PROMISE.1,
+    })
+}
+
+/// Starts a cache that routes work as if each shard had a core.
+fn start(kevy: &KevyArgs, mib: u64, shards: u16) -> Result<Running, Error> {
+    let flags = format!(
+        "--port {{port}} --threads {shards} --assumed-cores {shards} --maxmemory {mib}mb --maxmemory-policy allkeys-lru"
+    );
+    let words = [kevy.path.display().to_string()].into_iter();
+    let target = Target {
+        name: "kevy".into(),
+        launch: Launch::Command(words.chain(flags.split(' ').map(String::from)).collect()),
+        fsync: None,
+        role: None,
+    };
+    launch::start(&target, None)
+}
+
+/// Writes new keys with values that do not compress.
+struct Writer {
+    rng: Rng,
+    noise: Vec<u8>,
+    keys: u64,
+}
+
+impl Writer {
+    fn new() -> Self {
+        let mut rng = Rng::from_seed(1);
+        let noise = (0..2 * MIB)
+            .flat_map(|_| rng.next_u64().to_le_bytes())
+            .collect();
+        Self {
+            rng,
+            noise,
+            keys: 0,
+        }
+    }
+
+    fn write(&mut self, server: &Running, bytes: u64) -> Result<(), Error> {
+        let ((shortest, longest), first) = (VALUE_BYTES, self.keys);
+        self.keys += bytes / u64::midpoint(shortest, longest);
+        let write = |number, out: &mut Vec<u8>| {
+            let start = self.rng.below(self.noise.len() as u64 - longest) as usize;
+            let length = (shortest + self.rng.below(longest - shortest + 1)) as usize;
+            let key = format!("key:{number}");
+            out.extend(encode(
+                [b"SET", key.as_bytes(), &self.noise[start..][..length]].into_iter(),
+            ));
+        };
+        loader::fill(server.addr, first..self.keys, write, |reply| {
+            reply == Reply::Status(b"OK")
+        })
+    }
+
+    /// Writes a mebibyte every 20 ms, until a field of the `INFO` of `watched` has a value.
+    fn write_until(
+        &mut self,
+        server: &Running,
+        watched: &mut Control,
+        (section, field, value): (&str, &str, &str),
+    ) -> Result<(), Error> {
+        let began = Instant::now();
+        while began.elapsed() < PATIENCE {
+            self.write(server, MIB)?;
+            std::thread::sleep(Duration::from_millis(20));
+            if watched
+                .info(section)?
+                .get(field)
+                .is_some_and(|found| found == value)
+            {
+                return Ok(());
+            }
+        }
+        Err(Error::Reply(format!("{field} has not become {value}")))
+    }
+}
