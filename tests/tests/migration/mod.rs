@@ -3,6 +3,7 @@
 mod compare;
 mod copies;
 mod differential;
+mod feed;
 mod groups;
 mod module_types;
 mod round_trip;

@@ -124,7 +124,7 @@ fn an_embedded_replica_rebuilds_the_results_from_small_records() {
 }
 
 #[test]
-fn a_redis_gets_values() {
+fn a_redis_gets_the_value_of_a_request_that_it_may_not_know() {
     let (primary, redis) = (Node::primary(2, ""), Redis::start());
     let (mut client, mut reader) = (fill(&primary), redis.connect());
     run(

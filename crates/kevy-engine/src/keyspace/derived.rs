@@ -18,6 +18,8 @@ const LEAST_RESULT_BYTES: usize = 512;
 #[derive(Debug, Default)]
 pub(super) struct Deriving {
     pub(super) is_allowed: bool,
+    /// A Redis replica runs the requests too.
+    is_for_redis: bool,
     /// The input bytes that a log replay must read to rerun commands such as `SUNIONSTORE`, which were logged instead of their results.
     /// `take_derived_bytes` resets it.
     pub(super) read_bytes: u64,
@@ -59,6 +61,18 @@ impl Keyspace {
         self.deriving.is_allowed = is_allowed;
     }
 
+    /// Logs only those requests in place of their results that Redis 7.0 runs with the same result.
+    #[doc(hidden)]
+    pub fn derive_for_redis(&mut self, is_for_redis: bool) {
+        self.deriving.is_for_redis = is_for_redis;
+    }
+
+    /// Whether every replica can copy the value of `key`. A Redis may lack a current one while it awaits a
+    /// [resend](crate::types::StaleKeys).
+    pub(super) fn is_copyable(&self, key: &[u8]) -> bool {
+        !(self.deriving.is_for_redis && self.held(key).is_some_and(crate::types::may_be_stale))
+    }
+
     /// Returns and resets the number of input bytes that a replay must read to recompute the
     /// results that were logged as requests.
     #[doc(hidden)]
@@ -82,7 +96,9 @@ impl Keyspace {
     /// Decides whether to log the command `from` instead of its result of size `bytes`. The caller must have looked up the input keys, so
     /// that the deletion of expired inputs is logged first.
     pub(crate) fn derives(&mut self, bytes: usize, from: Derivation<'_>) -> bool {
-        let derives = self.may_derive(bytes);
+        let is_portable =
+            || from.is_portable() && from.inputs.iter().all(|key| self.is_copyable(key));
+        let derives = self.may_derive(bytes) && (!self.deriving.is_for_redis || is_portable());
         // `read_bytes` estimates how much a restart must read to rerun the logged commands. A command that is being
         // replayed counts too: a replica logs it, and after recovery it is still in the log.
         let is_replayed = self.expiry_mode == ExpiryMode::Ignore && self.is_worth_deriving(bytes);
@@ -118,6 +134,19 @@ impl Keyspace {
 }
 
 impl Derivation<'_> {
+    /// Whether Redis 7.0 knows the request, and stores the same bytes. The result of `PFMERGE` has a cache in its header.
+    fn is_portable(&self) -> bool {
+        let is = |at, word: &str| self.request.at(at).eq_ignore_ascii_case(word.as_bytes());
+        if is(0, "BITOP") {
+            ["AND", "OR", "XOR", "NOT"]
+                .iter()
+                .any(|operation| is(1, operation))
+        } else {
+            let mut options = 1..self.request.len().saturating_sub(1);
+            !(is(0, "PFMERGE") || options.any(|at| is(at, "AGGREGATE") && is(at + 1, "COUNT")))
+        }
+    }
+
     pub(crate) fn emit(&self, key: &[u8], effects: &mut Effects) {
         effects.emit_with_tail(&[DERIVE, key], self.request.iter());
     }

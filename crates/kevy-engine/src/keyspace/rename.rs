@@ -32,15 +32,13 @@ impl Keyspace {
     /// Whether renaming `from` to `to` may be logged as just the two key names, without the value.
     pub(crate) fn renames_by_name(&self, from: &[u8], to: &[u8]) -> bool {
         let bytes = || self.held(from).map_or(0, super::Entry::memory_bytes);
+        let may_derive = || self.may_derive(bytes()) && self.is_copyable(from);
         match self.rename_by_name {
             RenameByName::Never => false,
             RenameByName::WithinSlot => {
-                (bytes() >= self.large_value_bytes && slot_of(from) == slot_of(to))
-                    || self.may_derive(bytes())
+                (bytes() >= self.large_value_bytes && slot_of(from) == slot_of(to)) || may_derive()
             }
-            RenameByName::WithinPartition => {
-                self.is_within_partition(from, to) || self.may_derive(bytes())
-            }
+            RenameByName::WithinPartition => self.is_within_partition(from, to) || may_derive(),
             RenameByName::Always => true,
         }
     }

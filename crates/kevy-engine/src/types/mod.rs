@@ -19,6 +19,7 @@ mod stored;
 pub(crate) use census::Census;
 pub use defaults::BloomDefaults;
 pub use stale::StaleKeys;
+pub(crate) use stale::may_be_stale;
 pub(crate) use stored::Stored;
 
 use crate::mover::Mover;

@@ -1,8 +1,9 @@
-//! Keeps a Redis replica identical when its module would execute a logged command differently from kevy. The command is withheld, and the
-//! whole value is sent instead.
+//! Keeps a Redis replica identical when it would execute a logged command differently from kevy, by sending it the whole value.
+//!
+//! That concerns some commands of modules, and `XSETID` with `MAXDELETEDID 0-0`, an id that Redis ignores.
 
 use super::ModuleType;
-use crate::keyspace::HIDDEN_AT;
+use crate::keyspace::{Entry, HIDDEN_AT};
 use crate::number::parse_i64;
 use crate::rdb::payload;
 use crate::{Effects, Keyspace};
@@ -12,10 +13,15 @@ use kevy_proto::resp::Args;
 
 /// The databases and keys for which a write was withheld from a Redis replica, so that their values must be resent whole.
 ///
-/// A key is normally resent right after its write. It stays longer only while its large value is being logged in chunks, so the limit on
+/// A key is normally resent within milliseconds of its write. It stays longer only while its large value is being logged in chunks, so the limit on
 /// such transfers bounds the set.
 #[derive(Debug, Default)]
 pub struct StaleKeys(BTreeSet<(u32, Vec<u8>)>);
+
+/// Whether the value is of a type that may have to be resent.
+pub(crate) fn may_be_stale(entry: &Entry) -> bool {
+    entry.module().is_some() || entry.type_name() == "stream"
+}
 
 impl StaleKeys {
     /// Whether no value is waiting to be resent to the replica.
@@ -30,11 +36,16 @@ impl StaleKeys {
     pub fn admit(&mut self, database: u32, command: Args<'_>) -> bool {
         let module = ModuleType::of_command(command.at(0));
         let is_portable = module.is_none_or(|module| (module.is_portable)(command));
-        if is_portable && self.is_empty() {
+        let resets_deleted_id =
+            command.at(0) == b"XSETID" && command.iter().skip(3).eq([&b"MAXDELETEDID"[..], b"0-0"]);
+        if is_portable && !resets_deleted_id && self.is_empty() {
             return true;
         }
         let key = (database, command.get(1).unwrap_or_default().to_vec());
-        if module.is_none() {
+        if resets_deleted_id {
+            self.0.insert(key);
+            false
+        } else if module.is_none() {
             self.track(key, command);
             true
         } else if is_portable {
@@ -67,7 +78,7 @@ impl StaleKeys {
         }
     }
 
-    /// Emits a `RESTORE` for each key whose writes were withheld from the replica. `keyspace` must reflect exactly the commands passed to
+    /// Emits the value of each key whose writes were withheld from the replica. `keyspace` must reflect exactly the commands passed to
     /// `admit` so far.
     pub fn resend(&mut self, keyspace: &mut Keyspace, effects: &mut Effects) {
         self.0.retain(|(database, key)| {
@@ -92,6 +103,9 @@ impl StaleKeys {
                         b"REPLACE",
                         b"ABSTTL",
                     ]);
+                } else if may_be_stale(entry) {
+                    effects.set_database(*database);
+                    entry.emit_effects(effects);
                 }
                 false
             })

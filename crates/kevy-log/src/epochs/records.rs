@@ -54,6 +54,22 @@ impl Records {
         }
     }
 
+    /// Calls `visit` with each command in order, and with its number if it is a barrier. A barrier that another store holds has no
+    /// command.
+    #[doc(hidden)]
+    pub fn for_each(&self, mut visit: impl FnMut(Option<u64>, Option<Args<'_>>)) {
+        let (mut marks, mut at) = (self.marks.iter().peekable(), 0);
+        self.requests().walk(|effect, encoded| {
+            while let Some(mark) = marks.next_if(|mark| mark.end == at) {
+                visit(Some(mark.number), None);
+            }
+            let mark = marks.next_if(|mark| mark.start == at);
+            visit(mark.map(|mark| mark.number), Some(effect));
+            at += encoded.len();
+        });
+        marks.for_each(|mark| visit(Some(mark.number), None));
+    }
+
     /// The length of the encoded commands.
     #[inline]
     pub fn len_bytes(&self) -> usize {

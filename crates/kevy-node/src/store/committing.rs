@@ -122,6 +122,11 @@ impl Stores {
         }
     }
 
+    /// The first number that [`Stores::number_barriers`] has reserved.
+    pub(super) fn first_barrier(&self) -> u64 {
+        self.committing.first_barrier
+    }
+
     /// Adds the uncommitted writes of store `id` to a group of commits that is logged as one entry, and returns the group's number
     /// (epoch). `choose` gets the current number and returns the one to use. The caller must hold the store's latch.
     #[inline]

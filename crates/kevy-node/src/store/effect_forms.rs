@@ -53,9 +53,8 @@ impl Store {
         } else {
             RenameByName::WithinPartition
         });
-        // Log the result of a command such as `SUNIONSTORE` for a Redis replica (`tap`) too: it may not know the command, or compute a
-        // different result.
-        let needs_values = forms.has_scopes || forms.needs_values || self.tap.is_some();
+        let needs_values = forms.has_scopes || forms.needs_values;
         self.keyspace.allow_derived_effects(!needs_values);
+        self.keyspace.derive_for_redis(self.tap.is_some());
     }
 }

@@ -1,28 +1,31 @@
 //! While this server has Redis or Valkey replicas, each store also buffers its commits as commands. A *cut* collects
 //! the buffers of all stores at one consistent point, into one transaction of the [`Feed`] (decision 0027).
 
+mod tap;
+
+pub(super) use tap::Tap;
+
 use super::{Store, Stores};
 use crate::base::Env;
-use kevy_config::internal::Settings;
-use kevy_engine::keyspace::ExpiryMode;
-use kevy_engine::types::{ModuleType, StaleKeys};
-use kevy_engine::value::hash::LATEST_DEADLINE_MS;
-use kevy_engine::{Effects, Keyspace};
-use kevy_log::{Effect, Replayer};
 use kevy_proto::ids::ShardId;
-use kevy_proto::log::{DERIVE, Requests, is_label, key_of_effect, split_effect};
 use kevy_proto::mutant;
 use kevy_proto::pacing::Pacer;
-use kevy_proto::resp::{Args, RequestBuffer};
-use kevy_proto::time::{Instant, Now};
-use kevy_replicate::psync::{Feed, Lags, ReplicaReport, Segment};
+use kevy_proto::resp::Args;
+use kevy_proto::time::Instant;
+use kevy_replicate::psync::{Feed, Lags, ReplicaReport};
 use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::time::Duration;
 
 /// The most bytes of one store's commands, or of published messages, that may wait to enter the stream. They pile up during a slow script.
 const UNCUT_BYTES: usize = 2 << 30;
 const TOO_MUCH: &str = "more than 2 GiB were written at once";
+/// Values that are resent whole delay the next cut, so that they take at most this many bytes per microsecond. Further writes to them
+/// then share one resend.
+const RESENT_BYTES_PER_MICROSECOND: usize = 32;
+/// The stream is kept in memory, so a disconnected replica gets at most the memory limit divided by the first number, or else the second.
+const AWAY_BYTES: (u64, u64) = (16, 1 << 20);
 
 /// The process-wide replication stream for Redis replicas.
 #[derive(Debug, Default)]
@@ -42,17 +45,8 @@ pub(crate) struct OpenFeed {
     /// The shards that have served a Redis replica. They are woken when the stream grows.
     readers: Vec<ShardId>,
     pacer: Pacer,
-}
-
-/// One store's commits that have not been moved to the stream for Redis replicas yet.
-#[derive(Debug)]
-pub(super) struct Tap {
-    generation: u64,
-    segment: Segment,
-    stale: StaleKeys,
-    /// The time with which `take_restored` runs a `RESTORE` on a scratch keyspace. The call needs
-    /// one, but its result does not depend on it.
-    now: Now,
+    /// No cut begins before this time, because values were resent.
+    rests_until: Instant,
 }
 
 impl RedisFeed {
@@ -100,13 +94,16 @@ impl RedisFeed {
             .unwrap_or_default()
     }
 
+    /// The memory that the stream takes.
+    pub(crate) fn kept_bytes(&self) -> u64 {
+        let kept = self.lock_current().map(|open| open.feed.kept());
+        kept.map_or(0, |kept| kept.end - kept.start)
+    }
+
     /// Runs the timers of the stream for Redis replicas, and closes the stream once no replica could resume from it.
     pub(crate) fn handle_time(&self, env: &mut Env) {
         self.close_if("no replica could continue it", |open| {
-            if open
-                .feed
-                .handle_time(lags(env.settings()), env.now().monotonic)
-            {
+            if open.feed.handle_time(lags(env), env.now().monotonic) {
                 open.wake_readers(env);
             }
             open.feed.is_unused()
@@ -119,7 +116,8 @@ impl RedisFeed {
     }
 }
 
-fn lags(settings: &Settings) -> Lags {
+fn lags(env: &Env) -> Lags {
+    let settings = env.settings();
     let hard_bytes = settings
         .server
         .client_output_buffer_limit
@@ -130,7 +128,12 @@ fn lags(settings: &Settings) -> Lags {
     } else {
         hard_bytes
     };
-    Lags::new(connected, settings.replication.replication_buffer_size)
+    let affordable = (env.memory_limit_bytes())
+        .map_or(u64::MAX, |limit| (limit / AWAY_BYTES.0).max(AWAY_BYTES.1));
+    Lags::new(
+        connected,
+        settings.replication.replication_buffer_size.min(affordable),
+    )
 }
 
 impl OpenFeed {
@@ -146,76 +149,6 @@ impl OpenFeed {
             .iter()
             .filter(|id| **id != own)
             .for_each(|id| env.wake(*id));
-    }
-}
-
-impl Tap {
-    fn take(&mut self, effect: Args<'_>) {
-        let (database, command) = split_effect(effect);
-        debug_assert_ne!(command.at(0), DERIVE, "a store with a tap logs values");
-        if key_of_effect(effect).is_none() {
-            // Do not send changes of search indexes. The replica got no indexes in its RDB file, and a Redis without the search module
-            // would discard the whole transaction.
-            if !kevy_proto::log::changes_indexes(command) {
-                self.stale.admit(database, command);
-                self.segment.push_barrier(database, command);
-            }
-        } else if command.at(0) == b"RESTORE" {
-            self.take_restored(effect);
-        } else if command.at(0) == b"HPERSIST" {
-            self.take_persisted(database, command);
-        } else if !is_label(command) {
-            self.push(database, command);
-        }
-    }
-
-    fn push(&mut self, database: u32, command: Args<'_>) {
-        if let Some(needed) = ModuleType::of_command(command.at(0)) {
-            self.segment.need_modules(needed.bit());
-        }
-        if self.stale.admit(database, command) {
-            self.segment.push(database, command);
-        }
-    }
-
-    #[cold]
-    fn resend_stale(&mut self, keyspace: &mut Keyspace) {
-        let mut effects = Effects::on();
-        self.stale.resend(keyspace, &mut effects);
-        for (database, command) in effects.iter().map(split_effect) {
-            self.segment.push(database, command);
-        }
-    }
-
-    /// Sends an `HPEXPIREAT` with the latest possible time before an `HPERSIST`. A Redis replica ignores `HPERSIST` for fields that have
-    /// expired by its own clock, so a lagging one would lose them. It does apply `HPEXPIREAT` to such fields.
-    #[cold]
-    fn take_persisted(&mut self, database: u32, command: Args<'_>) {
-        let latest = LATEST_DEADLINE_MS.to_string();
-        let head = [b"HPEXPIREAT", command.at(1), latest.as_bytes()];
-        let postponing = RequestBuffer::from_slices(head.into_iter().chain(command.skip(2).iter()));
-        self.segment.push(database, postponing.args());
-        self.segment.push(database, command);
-    }
-
-    /// Translates a `RESTORE` into the commands that build the value, because the replica may not support the payload's RDB version.
-    #[cold]
-    fn take_restored(&mut self, effect: Args<'_>) {
-        let (mut scratch, mut effects) = (Keyspace::new(0), Effects::on());
-        scratch.set_expiry_mode(ExpiryMode::Ignore);
-        let restore = |effect| {
-            Replayer::default().apply_effect(&mut scratch, &mut Effects::off(), effect, self.now)
-        };
-        Effect::parse(effect)
-            .and_then(restore)
-            .expect("an effect can be replayed");
-        let (database, command) = split_effect(effect);
-        if let Some(entry) = scratch.held(command.at(1)) {
-            entry.emit_effects(&mut effects);
-        }
-        effects
-            .iter()
-            .for_each(|command| self.push(database, command));
     }
 }
 
@@ -254,13 +187,7 @@ impl Stores {
             );
             feed.has_news.store(false, SeqCst);
             for id in env.all_shards() {
-                let segment = Segment::default();
-                self.get(id).set_tap(Some(Tap {
-                    generation,
-                    segment,
-                    stale: StaleKeys::default(),
-                    now,
-                }));
+                self.get(id).set_tap(Some(Tap::new(generation, now)));
             }
         }
         join(open.get_or_insert_with(|| OpenFeed {
@@ -268,6 +195,7 @@ impl Stores {
             epoch: 0,
             readers: Vec::new(),
             pacer: Pacer::default(),
+            rests_until: Instant::default(),
         }));
         feed.generation()
     }
@@ -275,7 +203,7 @@ impl Stores {
     /// Copies a latched store's buffered writes for the Redis replicas, just before they are committed.
     #[inline(never)]
     pub(super) fn tap_staged(&mut self, id: ShardId) {
-        let generation = self.redis_feed().generation();
+        let (generation, first_barrier) = (self.redis_feed().generation(), self.first_barrier());
         let store = self.get(id);
         if store
             .tap
@@ -287,11 +215,7 @@ impl Stores {
         let (Some(tap), true) = (&mut store.tap, store.log.has_staged()) else {
             return;
         };
-        let effects: Requests<'_> = store.log.staged.requests();
-        effects.for_each(|effect| tap.take(effect));
-        if !tap.stale.is_empty() {
-            tap.resend_stale(&mut store.keyspace);
-        }
+        tap.take_commit(&store.log.staged, first_barrier);
         if tap.segment.len_bytes() > UNCUT_BYTES {
             store.set_tap(None);
             self.redis_feed().close(TOO_MUCH);
@@ -306,7 +230,7 @@ impl Stores {
                 .shared
                 .redis_feed
                 .lock_current()
-                .map(|open| open.pacer.ready_at());
+                .map(|open| open.pacer.ready_at().max(open.rests_until));
         }
     }
 
@@ -355,15 +279,19 @@ impl Stores {
         let (commit, Some(tap)) = (store.log.shown.last(), &mut store.tap) else {
             return;
         };
+        debug_assert!(!store.log.has_staged(), "a cut lies between commits");
+        let resent_bytes = tap.resend_stale(&mut store.keyspace);
         let segment = &mut tap.segment;
         mutant!(env, UnevenCut if id.0 == 1 && env.rng().below(2) == 0,
-            segment = &mut Segment::default());
+            segment = &mut kevy_replicate::psync::Segment::default());
         let (generation, segment) = (tap.generation, segment.take());
         let feed = self.redis_feed();
         let Some(mut open) = feed.lock(generation) else {
             return;
         };
         open.epoch = open.epoch.max(commit);
+        let rest = Duration::from_micros((resent_bytes / RESENT_BYTES_PER_MICROSECOND) as u64);
+        open.rests_until = open.rests_until.max(env.now().monotonic) + rest;
         match open
             .feed
             .add_segment(id.index(), segment, env.now().monotonic)

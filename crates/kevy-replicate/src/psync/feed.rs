@@ -6,8 +6,10 @@
 //! ```
 
 mod hello;
+mod report;
 
 pub use hello::ReplicaHello;
+pub use report::ReplicaReport;
 
 use super::segment::{Segment, transaction};
 use super::{TIMEOUT, request};
@@ -81,25 +83,6 @@ impl ModuleEnds {
             .iter()
             .all(|(needed, end)| needed & !modules == 0 || *end <= offset)
     }
-}
-
-/// A connected replica, as `INFO replication` shows it.
-#[derive(Clone, Debug)]
-#[non_exhaustive]
-pub struct ReplicaReport {
-    /// The connection number from the replica's [`ReplicaHello`].
-    #[doc(hidden)]
-    pub connection: u64,
-    /// The replica's client address.
-    pub address: (String, u16),
-    /// `send_bulk` or `online`.
-    pub state: &'static str,
-    /// The offset that the replica has acknowledged.
-    pub offset: u64,
-    /// The bytes of writes that the replica has not acknowledged. Writes that are not in the stream yet add 1.
-    pub lag_bytes: u64,
-    /// The time since the replica last sent anything.
-    pub silence: Duration,
 }
 
 /// The command stream for Redis replicas, and their state. The stream grows by one transaction per *cut*, a point in
@@ -410,6 +393,7 @@ impl Feed {
             }
             State::Dumping | State::Loading | State::Streaming => {
                 self.end - replica.sent <= lags.connected
+                    || lag_without_largest(&self.chunks, replica.sent) <= lags.connected
             }
         });
         // Sent bytes are kept until they are acknowledged, since a disconnect may lose them. The amount is capped for a
@@ -468,6 +452,15 @@ impl Feed {
         };
         self.connected().map(report).collect()
     }
+}
+
+/// The bytes from offset `sent` on, less the largest transaction. That one is in memory anyway, and a full sync would cost more.
+fn lag_without_largest(chunks: &VecDeque<(u64, Bytes)>, sent: u64) -> u64 {
+    let unsent = || {
+        (chunks.iter())
+            .map(|(start, chunk)| (start + chunk.len() as u64).saturating_sub(sent.max(*start)))
+    };
+    unsent().sum::<u64>() - unsent().max().unwrap_or(0)
 }
 
 impl Replica {

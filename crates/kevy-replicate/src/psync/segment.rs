@@ -18,12 +18,25 @@ pub struct Segment {
     /// The database of the last `SELECT` in `bytes`. It is reset wherever the merged stream may insert another shard's commands,
     /// which could select a different database.
     database: Option<u32>,
-    /// The byte ranges of the commands that all stores run together: those on whole databases and on function
-    /// libraries. Every store has the same ones, in the same order.
-    barriers: Vec<Range<usize>>,
+    /// The commands that concern other stores too, in order.
+    marks: Vec<Mark>,
+    /// How many of those are barriers.
+    barriers: usize,
     has_field_deadlines: bool,
     modules: u32,
 }
+
+/// A command that must keep its place among the commands of other stores.
+#[derive(Debug)]
+struct Mark {
+    /// The number of barriers before the command, and its own number, which all stores agree on.
+    order: (usize, u64),
+    /// The range is empty if another store has the command.
+    bytes: Range<usize>,
+}
+
+/// The number of a barrier: a command on whole databases or on function libraries. Every store has the same ones, in the same order.
+const BARRIER: u64 = u64::MAX;
 
 impl Segment {
     /// Adds a command on keys of this store.
@@ -72,12 +85,25 @@ impl Segment {
 
     /// Adds a command such as `FLUSHDB`, which every store records but a replica must run only once.
     pub fn push_barrier(&mut self, database: u32, command: Args<'_>) {
+        self.push_ordered(BARRIER, Some((database, command)));
+        self.barriers += 1;
+    }
+
+    /// Adds a command that uses keys of several stores. Each of them passes the same `number`, and one the command with its database.
+    #[doc(hidden)]
+    pub fn push_ordered(&mut self, number: u64, command: Option<(u32, Args<'_>)>) {
         self.end_run();
         let start = self.bytes.len();
         self.database = None;
-        self.push(database, command);
-        self.database = None;
-        self.barriers.push(start..self.bytes.len());
+        if let Some((database, command)) = command {
+            self.push(database, command);
+            self.end_run();
+            self.database = None;
+        }
+        self.marks.push(Mark {
+            order: (self.barriers, number),
+            bytes: start..self.bytes.len(),
+        });
     }
 
     /// The size of the encoded commands.
@@ -112,21 +138,23 @@ impl Segment {
         self.has_field_deadlines
     }
 
-    /// The commands that precede the `barrier`-th command on all stores (such as `FLUSHDB`), back to the previous such command. After the
-    /// last one, returns the rest.
-    fn before(&self, barrier: usize) -> &[u8] {
-        let start = barrier
-            .checked_sub(1)
-            .map_or(0, |last| self.barriers[last].end);
-        &self.bytes[start
-            ..self
-                .barriers
-                .get(barrier)
-                .map_or(self.bytes.len(), |next| next.start)]
+    /// Splits the commands at the marks. Each piece comes with the order of the next mark, and with whether it is that mark's command.
+    fn pieces(&self) -> impl Iterator<Item = (((usize, u64), bool), &[u8])> {
+        let mut at = 0;
+        let marked = self.marks.iter().flat_map(move |mark| {
+            let before = std::mem::replace(&mut at, mark.bytes.end)..mark.bytes.start;
+            [
+                ((mark.order, false), &self.bytes[before]),
+                ((mark.order, true), &self.bytes[mark.bytes.clone()]),
+            ]
+        });
+        let rest = self.marks.last().map_or(0, |mark| mark.bytes.end);
+        marked.chain([(((self.barriers, BARRIER), false), &self.bytes[rest..])])
     }
 
     fn barriers(&self) -> impl Iterator<Item = &[u8]> {
-        self.barriers.iter().map(|range| &self.bytes[range.clone()])
+        let barriers = self.marks.iter().filter(|mark| mark.order.1 == BARRIER);
+        barriers.map(|mark| &self.bytes[mark.bytes.clone()])
     }
 }
 
@@ -147,13 +175,15 @@ pub(super) fn transaction(segments: &[Segment], tail: &[u8]) -> Option<Vec<u8>> 
     let mut out = Vec::with_capacity(MULTI.len() + length + EXEC.len() + tail.len());
     if length > 0 {
         out.extend_from_slice(MULTI);
-        // Each all-store command is emitted once, after the commands that precede it in any store.
-        for (number, barrier) in first.barriers().chain([EXEC]).enumerate() {
-            segments
-                .iter()
-                .for_each(|segment| out.extend_from_slice(segment.before(number)));
-            out.extend_from_slice(barrier);
+        // Each marked command is emitted once, after the commands that precede it in any store.
+        let pieces = segments.iter().flat_map(Segment::pieces);
+        let mut pieces: Vec<_> = pieces.filter(|(_, bytes)| !bytes.is_empty()).collect();
+        pieces.sort_by_key(|(order, _)| *order);
+        pieces.dedup_by(|(order, _), (before, _)| order.1 && order == before);
+        for (_, bytes) in pieces {
+            out.extend_from_slice(bytes);
         }
+        out.extend_from_slice(EXEC);
     }
     out.extend_from_slice(tail);
     Some(out)

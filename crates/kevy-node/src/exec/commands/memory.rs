@@ -93,6 +93,8 @@ pub(super) struct Counted {
     pub(super) lua: u64,
     pub(super) scripts: u64,
     pub(super) functions: u64,
+    /// What is kept in memory for replicas.
+    pub(super) replication: u64,
     pub(super) used: u64,
     pub(super) peak: u64,
     /// The part of `used` that `maxmemory` leaves out.
@@ -107,9 +109,13 @@ impl Counted {
         let lua = total.sum(|s| s.scripting.lua_bytes as u64);
         let scripts = shard.scripts.scripting_report().script_bytes as u64;
         let functions = total.sum(|s| s.scripting.function_bytes as u64);
+        let feed = shard.stores.redis_feed().kept_bytes();
+        let replication = total.sum(|s| s.replication.backlog.1 as u64) + feed;
         let with_overhead = |dataset: u64| {
-            let (overhead, uncounted) =
-                shard.overhead_bytes(dataset + tracking, clients + lua + scripts + functions);
+            let (overhead, uncounted) = shard.overhead_bytes(
+                dataset + tracking,
+                clients + lua + scripts + functions + feed,
+            );
             (dataset + tracking + overhead, uncounted)
         };
         let (used, uncounted) = with_overhead(dataset);
@@ -121,6 +127,7 @@ impl Counted {
             lua,
             scripts,
             functions,
+            replication,
             used,
             peak,
             uncounted,
@@ -202,7 +209,7 @@ fn figures(shard: &Shard, total: &Total) -> Vec<(&'static str, Figure)> {
         ("peak.allocated", Whole(peak)),
         ("total.allocated", Whole(used)),
         ("startup.allocated", Whole(startup)),
-        ("replication.backlog", Whole(0)),
+        ("replication.backlog", Whole(counted.replication)),
         ("clients.slaves", Whole(0)),
         ("clients.normal", Whole(counted.clients)),
         ("cluster.links", Whole(0)),

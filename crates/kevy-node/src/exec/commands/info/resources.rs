@@ -1,6 +1,7 @@
 //! `INFO memory` and `INFO cpu`.
 
 use super::{Total, lines, section, zeros};
+use crate::base::fitting_maxmemory;
 use crate::exec::commands::memory::{Counted, index_bytes};
 use crate::shard::Shard;
 
@@ -68,10 +69,15 @@ fn memory_details(shard: &Shard, total: &Total, counted: &Counted, resident: u64
     let policy = shard.env.settings().server.maxmemory_policy;
     let deadlines = index_bytes(total).values().map(|(_, bytes)| bytes).sum();
     let is_compacting = total.sum(|s| s.stats.compaction.is_running.into()) > 0;
-    let backlog = total.sum(|s| s.replication.backlog.1 as u64);
+    let container = shard.env.container_bytes();
     let lazy_free = shard.stores.lazy_free();
     let other_fields = [
         ("maxmemory_policy", policy.name().to_owned()),
+        ("container_memory_limit", plain(container.unwrap_or(0))),
+        (
+            "container_maxmemory",
+            plain(container.map_or(0, |bytes| fitting_maxmemory(bytes, shard.shards()))),
+        ),
         // The allocator's pages are not measured separately, so all resident but unused memory counts as its fragmentation.
         ("allocator_frag_ratio", ratio(resident, used)),
         ("allocator_frag_bytes", plain(resident.saturating_sub(used))),
@@ -83,8 +89,8 @@ fn memory_details(shard: &Shard, total: &Total, counted: &Counted, resident: u64
             plain(resident.saturating_sub(used)),
         ),
         ("mem_not_counted_for_evict", plain(counted.uncounted)),
-        ("mem_replication_backlog", plain(backlog)),
-        ("mem_total_replication_buffers", plain(backlog)),
+        ("mem_replication_backlog", plain(counted.replication)),
+        ("mem_total_replication_buffers", plain(counted.replication)),
         ("mem_clients_slaves", plain(0)),
         ("mem_clients_normal", plain(counted.clients)),
         ("mem_tracking_table", plain(counted.tracking)),
