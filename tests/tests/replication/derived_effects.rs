@@ -143,6 +143,11 @@ fn a_redis_gets_the_value_of_a_request_that_it_may_not_know() {
     run(&mut client, "BITOP ONE {t}one {t}bits {t}none");
     let has_result = || (reader.run("STRLEN {t}one") == Reply::Integer(50_003)).then_some(());
     assert!(process::poll(has_result).is_some());
+    run(&mut client, "CONFIG SET job-slower-than 0");
+    run(&mut client, "BITOP ONE {t}job {t}bits {t}none");
+    let has_result = || (reader.run("STRLEN {t}job") == Reply::Integer(50_003)).then_some(());
+    assert!(process::poll(has_result).is_some());
+    assert!(!reader.run("INFO commandstats").text().contains("bitop"));
 }
 
 #[test]

@@ -19,7 +19,7 @@ const LEAST_RESULT_BYTES: usize = 512;
 pub(super) struct Deriving {
     pub(super) is_allowed: bool,
     /// A Redis replica runs the requests too.
-    is_for_redis: bool,
+    pub(super) is_for_redis: bool,
     /// The input bytes that a log replay must read to rerun commands such as `SUNIONSTORE`, which were logged instead of their results.
     /// `take_derived_bytes` resets it.
     pub(super) read_bytes: u64,

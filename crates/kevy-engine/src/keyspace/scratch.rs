@@ -26,6 +26,7 @@ pub struct Scratch {
 struct Terms {
     expiry_mode: ExpiryMode,
     derives: bool,
+    derives_for_redis: bool,
     events: EventClasses,
 }
 
@@ -43,6 +44,7 @@ impl Keyspace {
         Terms {
             expiry_mode: self.expiry_mode,
             derives: self.deriving.is_allowed,
+            derives_for_redis: self.deriving.is_for_redis,
             events: self.events.wanted(),
         }
     }
@@ -56,6 +58,7 @@ impl Scratch {
         keyspace.expiry_mode = model.expiry_mode;
         keyspace.database_count = model.database_count;
         keyspace.deriving.is_allowed = model.deriving.is_allowed;
+        keyspace.deriving.is_for_redis = model.deriving.is_for_redis;
         keyspace.events = model.events.empty_like();
         keyspace.select(model.database);
         Self {
