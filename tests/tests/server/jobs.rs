@@ -29,6 +29,31 @@ fn fill(client: &mut Connection) {
 }
 
 #[test]
+fn the_reads_of_a_transaction_hold_only_a_few_versions_of_a_value_that_it_writes() {
+    let (node, mut client) = eager();
+    run(&mut client, "SETRANGE bits 3000000 x");
+    run(
+        &mut client,
+        "CONFIG SET maxmemory 64mb slowlog-log-slower-than 0",
+    );
+    let before = node.count("slow_commands_as_jobs");
+    run(&mut client, "MULTI");
+    for bit in 0..10 {
+        run(&mut client, &format!("SETBIT bits {bit} 1"));
+        run(&mut client, "BITCOUNT bits");
+    }
+    let replies = client.run("EXEC");
+    let counts = replies
+        .items()
+        .iter()
+        .skip(1)
+        .step_by(2)
+        .map(Reply::integer);
+    assert!(counts.eq(5..15));
+    assert_eq!(node.count("slow_commands_as_jobs") - before, 2);
+}
+
+#[test]
 fn by_default_only_requests_that_go_through_large_values_are_jobs() {
     let node = Node::standalone(2, "");
     let mut client = node.connect();

@@ -80,13 +80,18 @@ pub(crate) struct Completed {
     pub(crate) calls: Vec<Call>,
 }
 
-impl Reading {
-    pub(super) fn shared_bytes(&self) -> usize {
-        let of_read = |read: &Read| match &read.source {
+impl Read {
+    pub(crate) fn shared_bytes(&self) -> usize {
+        match &self.source {
             Source::Values(_, scratch, _) => scratch.shared_bytes(),
             Source::Names(_) | Source::Search(..) => 0,
-        };
-        self.reads.iter().map(of_read).sum()
+        }
+    }
+}
+
+impl Reading {
+    pub(super) fn shared_bytes(&self) -> usize {
+        self.reads.iter().map(Read::shared_bytes).sum()
     }
 
     /// The first read that cannot go on without a store, and that store. Its shard must then take a step of it.

@@ -376,7 +376,10 @@ impl Shard {
     ) -> bool {
         let found = self.commands.found(step.index.into());
         let length = self.assess(unit, found, call.args, Some(id));
-        if let Some(read) = self.defer_read(unit, (found, length), call, (Some(id), 0)) {
+        if (replies.reads.is_empty()
+            || self.may_hold_more(unit, replies.reads.iter().map(|(_, read)| read)))
+            && let Some(read) = self.defer_read(unit, (found, length), call, (Some(id), 0))
+        {
             replies.reads.push((step.start, read));
             return true;
         }

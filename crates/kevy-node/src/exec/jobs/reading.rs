@@ -24,6 +24,9 @@ use std::time::Duration;
 /// How soon a step is tried again when a slow command holds its store.
 const RETRY_INTERVAL: Duration = Duration::from_millis(1);
 
+/// The most bytes of values that the reads of a transaction or a batch with writes may hold, and the part of the memory limit, if less.
+const VERSIONS_BYTES: (u64, u64) = (64 << 20, 16);
+
 impl Read {
     pub(super) fn new(
         (index, hash): (usize, Option<u64>),
@@ -47,6 +50,18 @@ impl Read {
 }
 
 impl Shard {
+    /// Whether a further read may hold its values beside the `earlier` ones of its transaction or batch. If writes come between them,
+    /// each may hold another version of the same value.
+    pub(in crate::exec) fn may_hold_more<'a>(
+        &self,
+        unit: &Unit,
+        earlier: impl Iterator<Item = &'a Read>,
+    ) -> bool {
+        let limit = self.env.memory_limit_bytes().unwrap_or(u64::MAX);
+        let most_bytes = VERSIONS_BYTES.0.min(limit / VERSIONS_BYTES.1);
+        !unit.has_written || earlier.map(Read::shared_bytes).sum::<usize>() as u64 <= most_bytes
+    }
+
     /// Shares the values of a read of this `length`, if it is long and they can be shared. Its reply belongs at `offset`. In a batch,
     /// `only` is its store, and the caller finds the writes that the reply must wait for.
     #[inline]

@@ -159,7 +159,10 @@ impl Shard {
                     version: session.client.version,
                     may_attach: false,
                 };
-                let reads = reads.filter(|_| session.client.reply_mode != ReplyMode::Off);
+                let reads = reads.filter(|reads| {
+                    session.client.reply_mode != ReplyMode::Off
+                        && (reads.is_empty() || self.may_hold_more(unit, reads.iter()))
+                });
                 let deferred =
                     self.run_or_defer(unit, session, (found, call), (reply, reads.is_some()));
                 if let Some((reads, read)) = reads.zip(deferred) {
