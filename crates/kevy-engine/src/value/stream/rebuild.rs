@@ -178,4 +178,19 @@ pub(super) fn emit_ids(stream: &Stream, key: &[u8], effects: &mut Effects) {
     if last != highest {
         effects.emit(&[b"XSETID", key, last.text().as_bytes()]);
     }
+    // Redis 8 lowers a group's count to the entries added so far, and the groups were created before the entries.
+    for (name, group) in stream.groups() {
+        if let Some(read) = group.entries_read.filter(|read| *read > 0) {
+            let (id, read) = (group.last_id.text(), digits.format(read).as_bytes());
+            effects.emit(&[
+                b"XGROUP",
+                b"SETID",
+                key,
+                name,
+                id.as_bytes(),
+                b"ENTRIESREAD",
+                read,
+            ]);
+        }
+    }
 }
