@@ -393,7 +393,8 @@ impl Feed {
             }
             State::Dumping | State::Loading | State::Streaming => {
                 self.end - replica.sent <= lags.connected
-                    || lag_without_largest(&self.chunks, replica.sent) <= lags.connected
+                    || lag_without_oversized(&self.chunks, replica.sent, lags.connected)
+                        <= lags.connected
             }
         });
         // Sent bytes are kept until they are acknowledged, since a disconnect may lose them. The amount is capped for a
@@ -454,13 +455,17 @@ impl Feed {
     }
 }
 
-/// The bytes from offset `sent` on, less the largest transaction. That one is in memory anyway, and a full sync would cost more.
-fn lag_without_largest(chunks: &VecDeque<(u64, Bytes)>, sent: u64) -> u64 {
-    let unsent = || {
-        (chunks.iter())
-            .map(|(start, chunk)| (start + chunk.len() as u64).saturating_sub(sent.max(*start)))
+/// The bytes from offset `sent` on, less the first transaction that exceeds `limit` by itself. That one is in memory anyway, and no
+/// replica could take it within the limit.
+fn lag_without_oversized(chunks: &VecDeque<(u64, Bytes)>, sent: u64, limit: u64) -> u64 {
+    let unsent = |(start, chunk): &(u64, Bytes)| {
+        (start + chunk.len() as u64).saturating_sub(sent.max(*start))
     };
-    unsent().sum::<u64>() - unsent().max().unwrap_or(0)
+    let oversized = chunks
+        .iter()
+        .filter(|(_, chunk)| chunk.len() as u64 > limit);
+    let spared = oversized.map(unsent).find(|bytes| *bytes > 0);
+    chunks.iter().map(unsent).sum::<u64>() - spared.unwrap_or(0)
 }
 
 impl Replica {
