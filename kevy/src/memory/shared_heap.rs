@@ -39,7 +39,7 @@ thread_local! {
     static NUMBER: LazyCell<usize> = const { LazyCell::new(|| SHARDS_SEEN.fetch_add(1, Relaxed)) };
 }
 
-// The first is defined in `mimalloc_internals.c`, and the bindings lack the others.
+// SAFETY: these are the signatures in `mimalloc_internals.c` and in `mimalloc.h`, whose bindings lack them.
 unsafe extern "C" {
     fn kevy_unowned_heap() -> *mut c_void;
     pub(super) fn mi_theap_malloc(heap: *mut c_void, bytes: usize) -> *mut c_void;

@@ -388,6 +388,7 @@ const UNSAFE_LEAVES: &[&str] = &[
     "crates/kevy-lua/src/ffi/",
     "kevy/src/glommio_host/priority.rs",
     "kevy/src/memory/allocator.rs",
+    "kevy/src/memory/shared_heap.rs",
     "kevy/src/memory/thread_cache.rs",
 ];
 

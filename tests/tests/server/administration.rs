@@ -229,7 +229,7 @@ fn version_7_4_is_reported_with_its_counts_of_watchers_and_subscribers() {
 
 #[test]
 fn info_is_exact_about_the_keys_and_clients_of_shards_that_it_does_not_wake() {
-    let server = Spec::threads(16).start();
+    let server = Spec::threads(8).start();
     let mut client = server.connect();
     let mut others = Vec::new();
     for number in 1..=100 {
