@@ -92,6 +92,8 @@ pub enum Mutant {
     UnsettledJob,
     /// A member commits a job to a scope that it does not write.
     UnadmittedJob,
+    /// A replica that has freed its old keys for a full sync serves what is left if the sync fails.
+    ShownUnloaded,
 }
 
 /// Gives `mutant` to the nodes that `simulate` starts on this thread.
@@ -145,6 +147,7 @@ pub(crate) fn injected() -> Option<Mutation> {
         Mutant::UnvalidatedJob => Mutation::UnvalidatedJob,
         Mutant::UnsettledJob => Mutation::UnsettledJob,
         Mutant::UnadmittedJob => Mutation::UnadmittedJob,
+        Mutant::ShownUnloaded => Mutation::ShownUnloaded,
         Mutant::NoKeepAlives | Mutant::ForgottenAddress => return None,
     })
 }

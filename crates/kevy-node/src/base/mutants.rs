@@ -128,6 +128,8 @@ pub enum Mutation {
     UnsettledJob,
     /// A member commits a job to a scope that it does not write.
     UnadmittedJob,
+    /// A replica that has freed its old keys for a full sync serves what is left if the sync fails.
+    ShownUnloaded,
 }
 
 impl Env {

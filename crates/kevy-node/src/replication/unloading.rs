@@ -9,6 +9,7 @@ use super::{Context, Replication};
 use crate::base::Env;
 use crate::store::{allowance_bytes, empty_keyspace};
 use kevy_elect::mark;
+use kevy_proto::mutant;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -73,6 +74,7 @@ impl Replication {
         }
         self.shared.sync_memory.old_bytes.store(0, Relaxed);
         self.pending.clear();
+        mutant!(cx.env, ShownUnloaded => return);
         // No primary may continue from the old position, since its keys are gone.
         if let Some(sink) = self.sink_mut() {
             sink.forget_position();
