@@ -36,12 +36,12 @@ impl Permit {
     /// Takes the lock in shared mode, unless a shard has locked `whole`.
     #[inline]
     pub(super) fn try_share(&self, shard: ShardId) -> Option<Guard> {
-        let share = self.share(shard);
+        let guard = self.share(shard);
         fence(SeqCst);
         let is_free = !self.whole.is_locked();
         // The same holds for the writes of an exclusive holder that has just left.
         fence(Acquire);
-        is_free.then_some(share)
+        is_free.then_some(guard)
     }
 
     /// Takes the lock in shared mode without a check, which only the exclusive holder may do.
