@@ -237,7 +237,7 @@ fn script_kill_stops_every_kind_of_endless_script_and_prevents_further_commands(
 }
 
 #[test]
-fn the_deepest_allowed_recursion_fits_a_2_mib_thread_stack() {
+fn the_deepest_allowed_recursion_fits_the_stack_of_a_thread() {
     let script = "
         cjson.encode_max_depth(1e6) cjson.decode_max_depth(1e6)
         local nested, deepest = {}, 0
@@ -253,7 +253,7 @@ fn the_deepest_allowed_recursion_fits_a_2_mib_thread_stack() {
         end
         xpcall(function() descend(1) end, function() descend(185) end)
         return deepest > 0";
-    let thread = std::thread::Builder::new().stack_size(2 * MIB);
+    let thread = std::thread::Builder::new().stack_size(SCRIPT_STACK_BYTES);
     let reply = thread.spawn(|| run(&mut vm(), script)).unwrap().join();
     assert_eq!(reply.unwrap(), ":1");
 }

@@ -4,6 +4,7 @@ use super::executor::Outstanding;
 use super::probe::{self, Unfit};
 use futures_lite::future::block_on;
 use glommio::{LocalExecutor, LocalExecutorBuilder, Placement};
+use kevy_node::internal::SCRIPT_STACK_BYTES;
 use std::io;
 use std::sync::Once;
 use std::thread::JoinHandle;
@@ -53,6 +54,7 @@ impl Runtime {
         shard: impl FnOnce(Self) -> F + Send + 'static,
     ) -> io::Result<Running> {
         let thread = std::thread::Builder::new().name(name.into());
+        let thread = thread.stack_size(SCRIPT_STACK_BYTES);
         let run = move || match (self == Self::Glommio).then(new_executor) {
             Some(Ok(executor)) => run_on_glommio(executor, shard(Self::Glommio)),
             Some(Err(reason)) => block_on(shard(Self::fall_back(&reason))).0,

@@ -4,7 +4,7 @@ use super::mesh::Bell;
 use super::priority::give_way_to_shards;
 use super::syncer::leave_core_of_shard;
 use kevy_engine::search::Chore;
-use kevy_node::internal::{Task, Worker};
+use kevy_node::internal::{SCRIPT_STACK_BYTES, Task, Worker};
 use std::collections::VecDeque;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -58,6 +58,7 @@ impl Workers {
         }
         let pool = Arc::clone(self);
         let builder = std::thread::Builder::new().name("job".into());
+        let builder = builder.stack_size(SCRIPT_STACK_BYTES);
         if builder.spawn(move || pool.work()).is_ok() {
             state.threads += 1;
         } else if state.threads == 0 {
