@@ -115,6 +115,8 @@ fn seen(connection: &mut Connection, key: &[u8]) -> Vec<String> {
             let all = connection.ask(&[&b"XINFO"[..], b"STREAM", key, b"FULL", b"COUNT", b"0"]);
             format!("{:?}", without_accidents(&all))
         }
+        "MBbloom--" => format!("{:?}", connection.ask(&[b"DUMP", key])),
+        "ReJSON-RL" => format!("{:?}", connection.ask(&[b"JSON.GET", key])),
         other => panic!("{other} of {}", key.escape_ascii()),
     };
     vec![kind, format!("{deadline:?}"), value]

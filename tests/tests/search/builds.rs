@@ -11,7 +11,7 @@ fn progress(info: &Reply) -> f64 {
     info.at("percent_indexed").text().parse().expect("a number")
 }
 
-fn await_built(client: &mut Connection) {
+pub(super) fn await_built(client: &mut Connection) {
     poll(|| (progress(&client.run("FT.INFO i")) >= 1.0).then_some(())).expect("the build ends");
 }
 

@@ -1,5 +1,6 @@
 //! Search indexes: that they agree with the keys, and that their definitions go wherever the keys go.
 
+mod architectures;
 mod budgets;
 mod builds;
 mod definitions;
