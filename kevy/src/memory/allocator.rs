@@ -22,6 +22,9 @@ static ALLOCATOR: Allocator = Allocator;
 /// Invariant: if a block is at most word-aligned and its size has a [`Class`], it is allocated with the full size of that class.
 struct Allocator;
 
+/// Larger zeroed blocks are left to mimalloc, which does not touch fresh memory.
+const CLEARED_BYTES: usize = 64 << 10;
+
 // `allocate` and `free` are not inlined, since that would enlarge the binary by a tenth.
 #[inline(never)]
 fn allocate(bytes: usize) -> *mut u8 {
@@ -79,7 +82,7 @@ unsafe impl GlobalAlloc for Allocator {
     unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
         unsafe {
             match layout.align() {
-                _ if layout.size() <= shared_heap::LARGEST_BYTES => {
+                _ if layout.size() <= CLEARED_BYTES => {
                     let block = self.alloc(layout);
                     NonNull::new(block).inspect(|block| block.write_bytes(0, layout.size()));
                     block
@@ -167,8 +170,8 @@ fn limit_c_heap() {
     }
 }
 
-/// Disables huge pages for the first two chunks of mimalloc's arena, where it reserves 4 MB for each size class of buffers. Most classes
-/// hold only a buffer or two, so huge pages there would waste about 16 MB.
+/// Disables huge pages for the first two chunks of mimalloc's arena, where it reserves 2 MB for each size class of buffers. Most classes
+/// hold only a buffer or two, so huge pages there would waste megabytes.
 fn keep_buffers_in_small_pages() {
     const CHUNK_BYTES: usize = 32 << 20;
     if let Some(start) = arena_start() {

@@ -4,9 +4,13 @@
 // This gives size classes of 24, 40 and 56 bytes, which short keys and small collections fill. kevy asks explicitly for any
 // alignment beyond 8 bytes.
 #define MI_MAX_ALIGN_SIZE 8
-// Blocks above 64 KB then get memory of their own, and return it when they are freed. A page of 4 MB for each of their size classes
-// would stay resident for the sake of one buffer.
-#define MI_ENABLE_LARGE_PAGES 0
+#define _DEFAULT_SOURCE
+#include "mimalloc.h"
+#include "mimalloc/types.h"
+// A page for large blocks stays resident for the sake of one buffer, so it is half the usual size. Blocks above an eighth of it get
+// memory of their own, in steps of 64 KB, which are those of their size classes.
+#undef MI_LARGE_PAGE_SIZE
+#define MI_LARGE_PAGE_SIZE (2 * MI_MiB)
 #include "static.c"
 
 // Returns how full the page that holds `address` is, in 256ths. An address outside the heap yields 256.
