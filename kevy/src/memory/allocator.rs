@@ -170,7 +170,7 @@ fn limit_c_heap() {
     }
 }
 
-/// Disables huge pages for the first two chunks of mimalloc's arena, where it reserves 2 MB for each size class of buffers. Most classes
+/// Disables huge pages for the first two chunks of mimalloc's arena, where it reserves 1 MB for each size class of buffers. Most classes
 /// hold only a buffer or two, so huge pages there would waste megabytes.
 fn keep_buffers_in_small_pages() {
     const CHUNK_BYTES: usize = 32 << 20;

@@ -7,10 +7,10 @@
 #define _DEFAULT_SOURCE
 #include "mimalloc.h"
 #include "mimalloc/types.h"
-// A page for large blocks stays resident for the sake of one buffer, so it is half the usual size. Blocks above an eighth of it get
-// memory of their own, in steps of 64 KB, which are those of their size classes.
+// A page for large blocks stays resident for the sake of one buffer, so it is a quarter of the usual size. Blocks above an eighth of it
+// get memory of their own, in steps of 64 KB.
 #undef MI_LARGE_PAGE_SIZE
-#define MI_LARGE_PAGE_SIZE (2 * MI_MiB)
+#define MI_LARGE_PAGE_SIZE MI_MiB
 #include "static.c"
 
 // Returns how full the page that holds `address` is, in 256ths. An address outside the heap yields 256.

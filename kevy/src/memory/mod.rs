@@ -22,8 +22,9 @@ const GARBAGE_QUEUE_VALUES: usize = 4096;
 const LOOK_INTERVAL: Duration = Duration::from_millis(100);
 /// How often unused memory goes back to the system.
 const PURGE_INTERVAL: Duration = Duration::from_millis(250);
-/// The purge interval while the resident size exceeds `maxmemory`. With the usual one, freed buffers would stay resident too long.
+/// The purge interval while the resident size is near `maxmemory` or above it. With the usual one, freed buffers would stay resident too long.
 const TIGHT_PURGE_INTERVAL: Duration = Duration::from_millis(25);
+const TIGHT_MARGIN_BYTES: u64 = 48 << 20;
 
 /// Memory [is short](is_short) below this much for each shard.
 const AMPLE_SHARD_BYTES: u64 = 12 << 20;
@@ -59,7 +60,9 @@ impl Shared {
     }
 
     fn purge_interval(&self) -> Duration {
-        if (1..self.resident_bytes.load(Relaxed)).contains(&self.limit_bytes.load(Relaxed)) {
+        if (1..self.resident_bytes.load(Relaxed) + TIGHT_MARGIN_BYTES)
+            .contains(&self.limit_bytes.load(Relaxed))
+        {
             TIGHT_PURGE_INTERVAL
         } else {
             PURGE_INTERVAL

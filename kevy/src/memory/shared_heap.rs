@@ -14,7 +14,7 @@ use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 
 /// Larger blocks share no pages.
-const LARGEST_BYTES: usize = 256 << 10;
+const LARGEST_BYTES: usize = 128 << 10;
 /// How many allocations make a thread busy, since it began or last called [`collect`].
 const QUIET_ALLOCATIONS: u32 = 2000;
 /// Where memory is short, the shards have one heap for each this many bytes of its limit.

@@ -48,7 +48,8 @@ impl SyncMemory {
     pub(super) fn is_short(&self, env: &Env) -> bool {
         let old_bytes = self.old_bytes.load(Relaxed);
         let bytes = old_bytes.wrapping_add(self.new_bytes.load(Relaxed));
-        let exceeds = |limit| bytes.saturating_add(allowance_bytes(bytes, true)) > limit;
+        let overhead_bytes = allowance_bytes(bytes, true) + env.shard_reserve_bytes();
+        let exceeds = |limit| bytes.saturating_add(overhead_bytes) > limit;
         old_bytes > 0 && env.memory_limit_bytes().is_some_and(exceeds)
     }
 }
