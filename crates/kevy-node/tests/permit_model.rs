@@ -66,8 +66,8 @@ impl Process {
 
     /// Returns whether the shard got its share.
     fn try_share(&self, shard: u16) -> bool {
-        let share = self.permit.try_share(ShardId(shard));
-        share.inspect(|_| self.add(shard.into())).is_some()
+        let guard = self.permit.try_share(ShardId(shard));
+        guard.inspect(|_| self.add(shard.into())).is_some()
     }
 }
 

@@ -74,8 +74,8 @@ fn explore<L: Send + 'static, S: 'static>(
 ) {
     loom::model(move || {
         let watermark = Arc::new(Watermark::new(2));
-        let shared = Arc::clone(&watermark);
-        let thread = loom::thread::spawn(move || log(&shared));
+        let of_log = Arc::clone(&watermark);
+        let thread = loom::thread::spawn(move || log(&of_log));
         let seen = shard(&watermark);
         check(thread.join().expect("no panic"), seen);
     });
