@@ -49,7 +49,7 @@ impl Pool {
     }
 
     pub fn used_bytes(&self) -> usize {
-        self.used_bytes.load(Relaxed)
+        settled(self.used_bytes.load(Relaxed))
     }
 
     /// How many queries and cursors were refused for lack of memory.
@@ -64,6 +64,11 @@ pub struct Account {
     pool: Arc<Pool>,
     bytes: AtomicUsize,
     is_refused: AtomicBool,
+}
+
+/// The pool's counter is briefly negative if one thread releases a granule before another has added it.
+fn settled(counter: usize) -> usize {
+    counter.cast_signed().max(0).cast_unsigned()
 }
 
 fn granules(bytes: usize) -> usize {
@@ -88,7 +93,12 @@ impl Account {
         let before = self.bytes.fetch_add(bytes, Relaxed);
         let more = granules(before + bytes) - granules(before);
         if more > 0
-            && self.pool.used_bytes.fetch_add(more, Relaxed) + more > self.pool.limit_bytes()
+            && settled(
+                self.pool
+                    .used_bytes
+                    .fetch_add(more, Relaxed)
+                    .wrapping_add(more),
+            ) > self.pool.limit_bytes()
             && before + bytes > exempt_bytes
             && !self.is_refused.swap(true, Relaxed)
         {
