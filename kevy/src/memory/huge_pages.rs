@@ -5,6 +5,7 @@
 //! ones stay. Shards also suspend them while they write a snapshot or copy a large value.
 
 use rustix::thread::{disable_transparent_huge_pages, transparent_huge_pages_are_disabled};
+use std::sync::LazyLock;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -13,6 +14,9 @@ const BASE_BYTES: u64 = 40 << 20;
 const SHARD_BYTES: u64 = 8 << 20;
 /// Huge pages are turned off this far below `maxmemory`, plus [`SHARD_BYTES`] for each shard.
 const MARGIN_BYTES: u64 = 48 << 20;
+
+/// The thresholds assume huge pages of at most this size. Arm hosts with larger base pages have ones of 32 or 512 MB.
+const LARGEST_PAGE_BYTES: u64 = 2 << 20;
 
 /// Whether kevy itself disabled huge pages at startup. If the parent process had already disabled them, kevy never enables them.
 static IS_SWITCHED: AtomicBool = AtomicBool::new(false);
@@ -24,9 +28,15 @@ pub(super) extern "C" fn turn_off() {
     IS_SWITCHED.store(is_switched, Relaxed);
 }
 
-/// Enables or disables huge pages, unless the parent process had disabled them.
+/// Enables or disables huge pages, unless the parent process had disabled them, or they are too large.
 pub(crate) fn allow_huge_pages(are_allowed: bool) {
-    if IS_SWITCHED.load(Relaxed) {
+    static ARE_SMALL: LazyLock<bool> = LazyLock::new(|| {
+        let text = std::fs::read_to_string("/sys/kernel/mm/transparent_hugepage/hpage_pmd_size");
+        let bytes = text.ok().and_then(|text| text.trim().parse().ok());
+        bytes.unwrap_or_else(|| (rustix::param::page_size() as u64).pow(2) / 8)
+            <= LARGEST_PAGE_BYTES
+    });
+    if IS_SWITCHED.load(Relaxed) && *ARE_SMALL {
         // The result is ignored, since the same call succeeded at startup.
         let _ = disable_transparent_huge_pages(!are_allowed);
     }
