@@ -189,6 +189,7 @@ fn arena_start() -> Option<NonNull<c_void>> {
 
 // These functions are defined in `mimalloc_internals.c`.
 unsafe extern "C" {
+    fn kevy_reclaim_pages(is_allowed: bool);
     fn kevy_page_usage(address: *const c_void) -> c_uint;
     fn kevy_arena_start(address: *const c_void) -> *mut c_void;
 }
@@ -200,11 +201,18 @@ pub(super) fn is_on_sparse_page(bytes: &[u8]) -> bool {
     unsafe { kevy_page_usage(bytes.as_ptr().cast()) < 256 / 8 * 7 }
 }
 
+/// Sets whether the calling thread takes over pages on which it frees blocks. That wastes them unless it allocates from its own heap.
+pub(super) fn reclaim_pages(is_allowed: bool) {
+    // SAFETY: it changes only the calling thread's heap.
+    unsafe { kevy_reclaim_pages(is_allowed) }
+}
+
 /// Makes the calling thread's empty pages available to all threads, and to [`purge`]. `short_bytes` is the memory limit if
 /// that [is short](super::is_short). The thread then keeps less for itself from now on.
 pub(super) fn collect(short_bytes: Option<u64>) {
     thread_cache::flush(short_bytes.is_some());
     shared_heap::collect(short_bytes);
+    reclaim_pages(short_bytes.is_none());
     // SAFETY: any thread may call it at any time outside of the allocator.
     unsafe { mi_collect(false) }
 }

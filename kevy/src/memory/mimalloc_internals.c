@@ -50,3 +50,8 @@ mi_theap_t *kevy_unowned_heap(void) {
     }
     return heap;
 }
+
+// Sets whether the calling thread takes over abandoned pages when it frees a block on them. It would keep one of each size class.
+void kevy_reclaim_pages(bool is_allowed) {
+    mi_theap_get_default()->allow_page_reclaim = is_allowed;
+}

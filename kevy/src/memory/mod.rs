@@ -92,6 +92,7 @@ impl BackgroundReclaimer {
 }
 
 fn reclaim(queued: &Receiver<Garbage>, shared: &Shared, shards: u16) {
+    allocator::reclaim_pages(false);
     let (mut next_look, mut next_purge) = (Instant::now(), Instant::now());
     loop {
         let interval = shared.purge_interval();
