@@ -10,7 +10,7 @@ use kevy_sim::simulation::{Run, simulate};
 use kevy_sim::swarm::Options;
 
 /// The default sweep, which has to catch every mutant.
-const SEEDS: u64 = 72;
+const SEEDS: u64 = 96;
 
 /// The seeds with an orchestrator, in order, each without and with scopes.
 fn orchestrated(number: u64) -> Options {
@@ -58,7 +58,7 @@ fn each_check_of_readiness_finds_its_mutant() {
     // The number says where in the sweep the search begins.
     let mutants = [
         (Mutant::ReadyWithoutCopy, "no_lost_ack", 0),
-        (Mutant::ReadyBeforeCatchUp, "ready_has_earlier_writes", 66),
+        (Mutant::ReadyBeforeCatchUp, "ready_has_earlier_writes", 95),
         (Mutant::StalenessByArrival, "staleness_is_bounded", 0),
     ];
     for (mutant, check, first) in mutants {

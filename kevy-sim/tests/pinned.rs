@@ -58,7 +58,7 @@ fn a_slow_command_on_the_shard_that_awaits_a_sync_is_not_taken_for_a_hung_disk()
 
 #[test]
 fn a_message_precedes_the_reply_of_a_later_timeout() {
-    pinned(&serializable(213), "subscriber_times_out_while_mail_waits");
+    pinned(&serializable(497), "subscriber_times_out_while_mail_waits");
 }
 
 #[test]

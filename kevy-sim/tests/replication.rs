@@ -183,3 +183,8 @@ fn a_stream_or_a_dump_for_a_redis_that_tears_transactions_is_found() {
 fn a_replica_that_applies_one_shard_ahead_is_found() {
     mutants::catch(replication, SEEDS, &[("shard-ahead", Run::default())]);
 }
+
+#[test]
+fn a_replica_that_serves_what_a_failed_full_sync_has_left_is_found() {
+    mutants::catch(replication, SEEDS, &[("shown-unloaded", Run::default())]);
+}

@@ -42,6 +42,7 @@ const HINTS: &[(&str, u64)] = &[
     ("skip-records-in-sync", 4),
     ("skip-spool", 8),
     ("stale-discovery", 4),
+    ("shown-unloaded", 21),
     ("take-over-stale", 10),
     ("trust-lower-epochs", 31),
     ("ungrouped-pipeline", 29),
