@@ -207,12 +207,13 @@ pub(super) fn reclaim_pages(is_allowed: bool) {
     unsafe { kevy_reclaim_pages(is_allowed) }
 }
 
-/// Makes the calling thread's empty pages available to all threads, and to [`purge`]. `short_bytes` is the memory limit if
-/// that [is short](super::is_short). The thread then keeps less for itself from now on.
-pub(super) fn collect(short_bytes: Option<u64>) {
-    thread_cache::flush(short_bytes.is_some());
-    shared_heap::collect(short_bytes);
-    reclaim_pages(short_bytes.is_none());
+/// Makes the calling thread's empty pages available to all threads, and to [`purge`]. The memory limit, or 0, decides how much the thread
+/// keeps for itself from now on.
+pub(super) fn collect(limit_bytes: u64, shards: u16) {
+    let heaps = shared_heap::count_for(limit_bytes, shards);
+    thread_cache::flush(super::is_short(limit_bytes, shards));
+    shared_heap::collect(heaps);
+    reclaim_pages(heaps.is_none());
     // SAFETY: any thread may call it at any time outside of the allocator.
     unsafe { mi_collect(false) }
 }
@@ -272,7 +273,7 @@ mod tests {
 
     #[test]
     fn a_block_keeps_its_bytes_and_fits_its_size_as_it_grows_and_shrinks() {
-        collect(None);
+        collect(0, 1);
         let mut block: Vec<u8> = Vec::new();
         for length in (1..20_000).step_by(97).chain((1..9000).step_by(61).rev()) {
             block.reserve_exact(length - block.len().min(length));

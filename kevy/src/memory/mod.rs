@@ -29,7 +29,7 @@ const TIGHT_MARGIN_BYTES: u64 = 48 << 20;
 /// Memory [is short](is_short) below this much for each shard.
 const AMPLE_SHARD_BYTES: u64 = 12 << 20;
 
-/// Whether a heap, a cache and an executor for each shard would take much of `limit_bytes`, where 0 means no limit.
+/// Whether a full cache of blocks and an executor for each shard would take much of `limit_bytes`, where 0 means no limit.
 pub(crate) fn is_short(limit_bytes: u64, shards: u16) -> bool {
     shards > 2 && (1..AMPLE_SHARD_BYTES * u64::from(shards)).contains(&limit_bytes)
 }
@@ -129,8 +129,7 @@ impl Reclaimer for BackgroundReclaimer {
     }
 
     fn collect(&self) {
-        let limit_bytes = self.shared.limit_bytes.load(Relaxed);
-        allocator::collect(is_short(limit_bytes, self.shards).then_some(limit_bytes));
+        allocator::collect(self.shared.limit_bytes.load(Relaxed), self.shards);
     }
 
     fn purge(&self) {

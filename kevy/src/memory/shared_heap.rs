@@ -1,7 +1,7 @@
 //! Heaps that threads share, so that memory follows the load and not the number of shards.
 //!
-//! A heap holds a partly used page of each size class, about a megabyte in all. So a thread uses its own heap only once it is busy. Where
-//! memory [is short](super::is_short), the shards share a few heaps even then.
+//! A heap holds partly used pages of each size class, some megabytes in all. So a thread uses its own heap only once it is busy. Where
+//! `maxmemory` is too small for a heap per shard, the shards share heaps even then.
 
 #![expect(unsafe_code, reason = "mimalloc's heaps are C objects")]
 
@@ -17,7 +17,7 @@ use std::sync::atomic::Ordering::Relaxed;
 const LARGEST_BYTES: usize = 128 << 10;
 /// How many allocations make a thread busy, since it began or last called [`collect`].
 const QUIET_ALLOCATIONS: u32 = 2000;
-/// Where memory is short, the shards have one heap for each this many bytes of its limit.
+/// The shards have at most one heap for each this many bytes of the memory limit, unless there are only two.
 const LIMIT_BYTES_PER_HEAP: u64 = 48 << 20;
 const MOST_HEAPS: usize = 64;
 /// The heap of quiet threads. Some have a low priority, so nobody waits for it.
@@ -84,10 +84,15 @@ pub(super) fn lend(
     with_heap(index, allocate)
 }
 
-/// Releases the empty pages of the calling shard's shared heap, and chooses that anew. `short_bytes` is the memory limit, if it is short.
-pub(super) fn collect(short_bytes: Option<u64>) {
-    let place = short_bytes.map_or((QUIET_HEAP, QUIET_ALLOCATIONS), |bytes| {
-        let heaps = ((bytes / LIMIT_BYTES_PER_HEAP) as usize).clamp(1, MOST_HEAPS);
+/// How many heaps the shards must share under a memory limit, where 0 means none. `None` if each may have its own.
+pub(super) fn count_for(limit_bytes: u64, shards: u16) -> Option<usize> {
+    let heaps = (limit_bytes / LIMIT_BYTES_PER_HEAP) as usize;
+    (limit_bytes > 0 && shards > 2 && heaps < shards.into()).then(|| heaps.clamp(1, MOST_HEAPS))
+}
+
+/// Releases the empty pages of the calling shard's shared heap, and chooses that anew among `heaps`, as [`count_for`] gives them.
+pub(super) fn collect(heaps: Option<usize>) {
+    let place = heaps.map_or((QUIET_HEAP, QUIET_ALLOCATIONS), |heaps| {
         (NUMBER.with(|number| **number) % heaps, u32::MAX)
     });
     let (index, _) = PLACE.replace(place);
@@ -126,6 +131,13 @@ mod tests {
                 });
             }
         });
+    }
+
+    #[test]
+    fn shards_share_heaps_only_if_they_are_many_for_their_memory() {
+        let counts = [(0, 64), (64, 2), (64, 8), (384, 8), (1024, 64)]
+            .map(|(mib, shards)| count_for(mib << 20, shards));
+        assert_eq!(counts, [None, None, Some(1), None, Some(21)]);
     }
 
     #[test]
