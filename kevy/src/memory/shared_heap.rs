@@ -18,7 +18,7 @@ const LARGEST_BYTES: usize = 128 << 10;
 /// How many allocations make a thread busy, since it began or last called [`collect`].
 const QUIET_ALLOCATIONS: u32 = 2000;
 /// The shards have at most one heap for each this many bytes of the memory limit, unless there are only two.
-const LIMIT_BYTES_PER_HEAP: u64 = 48 << 20;
+const LIMIT_BYTES_PER_HEAP: u64 = 96 << 20;
 const MOST_HEAPS: usize = 64;
 /// The heap of quiet threads. Some have a low priority, so nobody waits for it.
 const QUIET_HEAP: usize = MOST_HEAPS;
@@ -135,9 +135,9 @@ mod tests {
 
     #[test]
     fn shards_share_heaps_only_if_they_are_many_for_their_memory() {
-        let counts = [(0, 64), (64, 2), (64, 8), (384, 8), (1024, 64)]
+        let counts = [(0, 64), (64, 2), (64, 8), (768, 8), (1024, 64)]
             .map(|(mib, shards)| count_for(mib << 20, shards));
-        assert_eq!(counts, [None, None, Some(1), None, Some(21)]);
+        assert_eq!(counts, [None, None, Some(1), None, Some(10)]);
     }
 
     #[test]

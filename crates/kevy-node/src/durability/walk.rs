@@ -36,8 +36,8 @@ const QUEUED_BYTES: usize = 512 * 1024;
 const FULL_REST: Duration = Duration::from_millis(1);
 /// The number of buffers that are kept for reuse, and the largest size of one. A new buffer would be reallocated many times as it grows.
 const SPARE: (usize, usize) = (16, 64 * 1024);
-/// One shard at a time may take a step for each this many bytes of the memory limit, and at least two. A step needs about 1 MB.
-const LIMIT_BYTES_PER_STEP: u64 = 32 << 20;
+/// One shard at a time may take a step for each this many bytes of the memory limit, and at least two. A step needs about 2 MB.
+const LIMIT_BYTES_PER_STEP: u64 = 128 << 20;
 /// A store saves the old value of a key that changes before the snapshot has reached it. Under `maxmemory` these values are limited to
 /// the keys' memory divided by the first number, but at least its share of the second in bytes. At the limit, writes wait.
 const TIGHT_LIMIT: (usize, usize) = (256, 1024 * 1024);
