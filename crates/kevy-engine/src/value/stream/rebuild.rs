@@ -180,7 +180,10 @@ pub(super) fn emit_ids(stream: &Stream, key: &[u8], effects: &mut Effects) {
     }
     // Redis 8 lowers a group's count to the entries added so far, and the groups were created before the entries.
     for (name, group) in stream.groups() {
-        if let Some(read) = group.entries_read.filter(|read| *read > 0) {
+        if let Some(read) = group
+            .entries_read
+            .filter(|read| (1..=entries.added()).contains(read))
+        {
             let (id, read) = (group.last_id.text(), digits.format(read).as_bytes());
             effects.emit(&[
                 b"XGROUP",
