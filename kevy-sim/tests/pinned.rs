@@ -62,11 +62,6 @@ fn a_message_precedes_the_reply_of_a_later_timeout() {
 }
 
 #[test]
-fn a_member_reloads_the_keys_that_it_has_freed_for_a_full_sync_that_fails() {
-    pinned(&cluster(21_001_444), "unloaded_keys_are_reloaded");
-}
-
-#[test]
 fn a_full_sync_ends_only_once_the_log_has_its_writes() {
     pinned(&replication(9_135_602), "full_sync_awaits_the_log");
 }

@@ -92,13 +92,14 @@ impl Replication {
         }
     }
 
-    /// Whether the node must restart its shards to get its old keys back.
+    /// Whether the node must restart its shards to get its old keys back. A member does so only when its election needs them, since a
+    /// restart would delay its vote.
     pub(crate) fn is_rollback_due(&self, env: &Env) -> bool {
         let Integrity::Unloaded { rollback_at } = self.integrity else {
             return false;
         };
         // A sync from a Redis must see the old keys, to tell whether they have to be set aside.
         let has_waited = rollback_at <= env.now().monotonic || self.follows_redis();
-        has_waited && self.install.is_none() && !self.is_changing()
+        has_waited && !env.elects() && self.install.is_none() && !self.is_changing()
     }
 }

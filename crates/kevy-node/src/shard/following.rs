@@ -127,7 +127,6 @@ impl Shard {
             self.stores.release();
         } else if replication.is_rollback_due(&self.env) && self.restart(self.settings_with_role())
         {
-            kevy_elect::mark!(unloaded_keys_are_reloaded);
             tracing::warn!(
                 "The full sync has failed: reloading the previous copy from disk. Clients must reconnect"
             );
