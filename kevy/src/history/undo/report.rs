@@ -78,6 +78,11 @@ pub(super) fn effects(survey: &Survey, listed: u64) {
         counted(total, "effect"),
         commands.join(", ")
     ));
+    if survey.is_scoped && first == last {
+        say(format_args!(
+            "This covers only the scopes marked with +. The same command can have further entries for other scopes, which `kevy log` shows. Give a range to undo them all."
+        ));
+    }
 }
 
 /// Warns if so many more bytes exceed the `maxmemory` of a server.

@@ -38,6 +38,8 @@ pub(super) struct Survey {
     pub(super) needs: Needs,
     /// The positions of the first and the last chosen effect.
     pub(super) span: Option<(u64, u64)>,
+    /// A chosen flush or swap covers only some scopes.
+    pub(super) is_scoped: bool,
     /// How many effects are chosen, by command.
     pub(super) commands: BTreeMap<String, u64>,
 }
@@ -150,6 +152,7 @@ impl Survey {
                 self.needs.add_name(key, number);
             }
         } else {
+            self.is_scoped |= Scoped::parse(effect).is_some();
             self.needs.has_definitions |= !choice.filter.has_patterns();
             (self.needs.extents).extend(
                 Extent::of(effect)
