@@ -187,7 +187,8 @@ pub(super) fn at_time(sources: Vec<Source>, time: u64) -> Outcome<Vec<Located>> 
 }
 
 /// Finds the end of each server's log. The logs in a backup end at different times, and with scopes each may be needed.
-fn at_ends(sources: Vec<Source>) -> Outcome<Vec<Located>> {
+fn at_ends(mut sources: Vec<Source>) -> Outcome<Vec<Located>> {
+    Source::skip_unfinished_tracks(&mut sources)?;
     let mut servers: BTreeMap<_, Vec<_>> = BTreeMap::new();
     for source in sources {
         servers
@@ -206,6 +207,9 @@ fn at_ends(sources: Vec<Source>) -> Outcome<Vec<Located>> {
             Some(fault) if end == newest => {
                 return Err(format!("the latest writes cannot be restored: {fault}. For the keys before the damage, give --until {}", show(end)).into());
             }
+            None if newest == 0 => located.extend(at_time(sources, end).map_err(|_| {
+                "the source has no write that can be restored. If it is a copy, finish that. `kevy check` names the files"
+            })?),
             None if end == newest => located.extend(at_time(sources, end)?),
             // `choose` fails if a scope needs a log that is left out here.
             None => located.extend(at_time(sources, end).unwrap_or_default()),

@@ -5,8 +5,9 @@ use super::Outcome;
 use super::time::show;
 use crate::transfer::Progress;
 use kevy_log::fs::{FileDisk, read_fault, read_open};
-use kevy_log::history::{Form, Listing, Name, Timeline};
-use kevy_log::{DirectoryFault, Disk, DiskAction, DiskFault, DiskResult, at_once};
+use kevy_log::history::{Form, Listing, Name, Timeline, verify_snapshots};
+use kevy_log::{DirectoryFault, Disk, DiskAction, DiskFault, DiskResult, LoadReason, at_once};
+use kevy_proto::log::{FrameFault, SEGMENT_HEADER_BYTES, SegmentFault};
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io;
@@ -147,18 +148,55 @@ impl Source {
     /// Treats the segments of a backup that are only half copied as not copied yet, with a warning.
     pub(super) fn skip_unfinished_segments(&mut self) {
         let (path, is_backup) = (&self.files.path, !self.prefix.is_empty());
-        self.listing.names.retain_mut(|name| {
+        let is_unfinished = |name: &Name| {
             let file = path.join(name.to_string());
-            if !is_backup || name.form != Form::Compressed || !is_cut_short(&file).unwrap_or(false)
-            {
+            let is_unfinished =
+                is_backup && name.is_segment && is_cut_short(&file, name.form).unwrap_or(false);
+            if is_unfinished {
+                let shown = file.display().to_string().replace(char::is_control, "?");
+                eprintln!("kevy: warning: {shown} lacks its end, and is ignored");
+            }
+            is_unfinished
+        };
+        self.listing.names.retain_mut(|name| {
+            if !is_unfinished(name) {
                 return true;
             }
-            let shown = file.display().to_string().replace(char::is_control, "?");
-            eprintln!("kevy: warning: {shown} lacks its end, and is ignored");
             // The copy may still have the segment from when it was growing.
-            *name = name.with(Form::Live);
-            path.join(name.to_string()).exists()
+            let was_live = std::mem::replace(name, name.with(Form::Live)).form == Form::Live;
+            !was_live && path.join(name.to_string()).exists() && !is_unfinished(name)
         });
+    }
+
+    /// Drops each server's newest tracks if their snapshots are not completely copied, with a warning.
+    pub(super) fn skip_unfinished_tracks(sources: &mut Vec<Self>) -> Outcome<()> {
+        let mut whole = Vec::new();
+        for at in (0..sources.len()).rev() {
+            let source = &mut sources[at];
+            let server = source.server().to_owned();
+            if source.prefix.is_empty()
+                || source.listing.names.is_empty()
+                || whole.contains(&server)
+            {
+                continue;
+            }
+            let lacks_snapshot = (source.listing.names.first()).is_none_or(|name| name.is_segment)
+                || at_once(verify_snapshots(&mut source.files, &source.listing))
+                    .iter()
+                    .any(is_early_end);
+            if lacks_snapshot {
+                let track = sources.remove(at).prefix;
+                eprintln!(
+                    "kevy: warning: {track} its snapshot is missing or lacks its end, so any writes that only this track has are left out"
+                );
+            } else {
+                whole.push(server);
+            }
+        }
+        if sources.iter().all(|source| source.listing.names.is_empty()) {
+            return Err("no track has a whole snapshot. Finish the copy".into());
+        }
+        Ok(())
     }
 
     pub(super) fn warn_of_faults(&self, timeline: &Timeline) {
@@ -168,8 +206,19 @@ impl Source {
     }
 }
 
-fn is_cut_short(path: &Path) -> io::Result<bool> {
+fn is_early_end(fault: &DirectoryFault) -> bool {
+    matches!(fault, DirectoryFault::Load(fault) if matches!(
+        fault.reason,
+        LoadReason::Header(SegmentFault::Short) | LoadReason::Damaged(FrameFault::Short) | LoadReason::Incomplete
+    ))
+}
+
+/// Whether a segment is too short to be used. Of one that is not compressed, any beginning with a header can be.
+fn is_cut_short(path: &Path, form: Form) -> io::Result<bool> {
     let file = File::open(path)?;
+    if form != Form::Compressed {
+        return Ok(file.metadata()?.len() < SEGMENT_HEADER_BYTES as u64);
+    }
     kevy_log::compressed::is_cut_short(|offset, length| {
         let mut bytes = vec![0; length];
         let count = file.read_at(&mut bytes, offset)?;

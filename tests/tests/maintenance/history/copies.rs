@@ -127,6 +127,47 @@ fn a_copy_of_a_backup_with_half_a_segment_is_restored_as_if_that_had_not_been_co
 }
 
 #[test]
+fn a_copy_of_a_backup_with_half_of_its_newest_snapshot_is_restored_from_the_track_before() {
+    let (server, parent) = (Spec::threads(1).durable().start(), TempDir::new().unwrap());
+    let backup = parent.path().join("backup");
+    let process = follow(&backup, server.port(), &[]);
+    write(&server, &backup, "a");
+    drop(process);
+    let (snapshot, whole) = files(&backup, "kept").pop_last().unwrap();
+    let older = snapshot.parent().unwrap();
+    // The newer track is a copy of the older one under a later name.
+    let newer = backup.join(
+        older
+            .file_name()
+            .unwrap()
+            .to_str()
+            .unwrap()
+            .replacen("track-", "track-9", 1),
+    );
+    assert!(
+        Command::new("cp")
+            .arg("-r")
+            .arg(older)
+            .arg(&newer)
+            .status()
+            .unwrap()
+            .success()
+    );
+    let path = newer.join(snapshot.file_name().unwrap());
+    for length in [Some(0), Some(20), Some(whole.len() - 1), None] {
+        match length {
+            Some(length) => fs::write(&path, &whole[..length]).unwrap(),
+            None => fs::remove_file(&path).unwrap(),
+        }
+        let (keys, said) = latest(&backup);
+        assert!(
+            keys == "a" && said.contains("its snapshot is missing or lacks its end"),
+            "{length:?}, {keys}: {said}"
+        );
+    }
+}
+
+#[test]
 fn a_restore_to_a_time_after_the_end_of_a_log_says_where_that_ends() {
     let server = Spec::threads(1).durable().start();
     server.connect().run("SET a 1");
