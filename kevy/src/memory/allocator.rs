@@ -33,6 +33,17 @@ fn allocate(bytes: usize) -> *mut u8 {
         return block.as_ptr();
     }
     let bytes = class.map_or(bytes, Class::bytes);
+    if shared_heap::is_busy() {
+        // SAFETY: any size is allowed.
+        unsafe { mi_malloc(bytes).cast() }
+    } else {
+        allocate_shared(bytes)
+    }
+}
+
+/// This is a function of its own so that [`allocate`] needs no stack frame.
+#[inline(never)]
+fn allocate_shared(bytes: usize) -> *mut u8 {
     // SAFETY: any size is allowed, and the heap is lent to this thread.
     unsafe {
         let shared = shared_heap::lend(bytes, |heap| mi_theap_malloc(heap, bytes));
@@ -43,7 +54,7 @@ fn allocate(bytes: usize) -> *mut u8 {
 #[inline(never)]
 fn allocate_aligned(layout: Layout) -> *mut u8 {
     let (bytes, align) = (layout.size(), layout.align());
-    // SAFETY: as in `allocate`, and the alignment is a power of two.
+    // SAFETY: as in `allocate_shared`, and the alignment is a power of two.
     unsafe {
         let shared = shared_heap::lend(bytes, |heap| mi_theap_malloc_aligned(heap, bytes, align));
         shared
@@ -212,7 +223,7 @@ pub(super) fn reclaim_pages(is_allowed: bool) {
 pub(super) fn collect(limit_bytes: u64, shards: u16) {
     let heaps = shared_heap::count_for(limit_bytes, shards);
     thread_cache::flush(super::is_short(limit_bytes, shards));
-    shared_heap::collect(heaps);
+    shared_heap::collect(heaps, shards);
     reclaim_pages(heaps.is_none());
     // SAFETY: any thread may call it at any time outside of the allocator.
     unsafe { mi_collect(false) }

@@ -69,6 +69,12 @@ fn with_heap<T>(index: usize, run: impl FnOnce(*mut c_void) -> T) -> Option<T> {
     Some(run(NonNull::new(heap.0)?.as_ptr()))
 }
 
+/// Whether the calling thread makes all its allocations on its own heap for now.
+#[inline]
+pub(super) fn is_busy() -> bool {
+    PLACE.get().1 == 0
+}
+
 /// Lets `allocate` get a block of this size from a heap, which no other thread uses meanwhile. Returns `None` if the calling thread is to
 /// use its own heap.
 #[inline]
@@ -91,8 +97,10 @@ pub(super) fn count_for(limit_bytes: u64, shards: u16) -> Option<usize> {
 }
 
 /// Releases the empty pages of the calling shard's shared heap, and chooses that anew among `heaps`, as [`count_for`] gives them.
-pub(super) fn collect(heaps: Option<usize>) {
-    let place = heaps.map_or((QUIET_HEAP, QUIET_ALLOCATIONS), |heaps| {
+pub(super) fn collect(heaps: Option<usize>, shards: u16) {
+    // The heaps of two shards cost less than sharing does.
+    let allocations = if shards > 2 { QUIET_ALLOCATIONS } else { 0 };
+    let place = heaps.map_or((QUIET_HEAP, allocations), |heaps| {
         (NUMBER.with(|number| **number) % heaps, u32::MAX)
     });
     let (index, _) = PLACE.replace(place);
@@ -117,7 +125,7 @@ mod tests {
                 scope.spawn(move || {
                     for round in 0..20_000_usize {
                         if round % 1000 == 0 {
-                            collect(Some(1));
+                            collect(Some(1), 8);
                         }
                         let mut block = vec![mark; 1 + round * 37 % 9000];
                         block.resize(2 * block.len(), mark);
@@ -143,10 +151,10 @@ mod tests {
     #[test]
     fn a_thread_uses_its_own_heap_once_it_is_busy_unless_memory_is_short() {
         let is_lent = || lend(8, |_| null_mut()).is_some();
-        collect(Some(1));
+        collect(Some(1), 8);
         assert!((0..2 * QUIET_ALLOCATIONS).all(|_| is_lent()));
         assert!(lend(LARGEST_BYTES + 1, |_| null_mut()).is_none());
-        collect(None);
+        collect(None, 8);
         (0..QUIET_ALLOCATIONS).for_each(|_| _ = is_lent());
         assert!(!is_lent());
     }
