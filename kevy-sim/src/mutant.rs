@@ -20,7 +20,7 @@ pub enum Mutant {
     ShardAhead,
     /// Another name for [`Mutant::SplitUnit`].
     SeparateRecovery,
-    /// A pipeline's writes to several shards get different epochs.
+    /// A pipeline's writes to several shards join different commit groups.
     UngroupedPipeline,
     /// A failing disk is reported as a syntax error.
     WrongRefusal,
@@ -58,7 +58,7 @@ pub enum Mutant {
     StaleAddress,
     /// A connection moves while the shards are asked about their clients.
     MoveDuringQuestion,
-    /// A unit commits in an epoch that was read before it had its latches.
+    /// A unit joins a commit group that was chosen before it had its latches. The name was released when those were called epochs.
     EarlyEpoch,
     /// A frame ends between the stores of a unit.
     SplitUnit,

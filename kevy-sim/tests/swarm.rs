@@ -81,7 +81,7 @@ fn every_crash_leaves_a_prefix_of_the_history(tier: Tier) {
 in_both_tiers!(every_crash_leaves_a_prefix_of_the_history);
 
 #[test]
-fn the_checks_find_commits_in_the_wrong_epoch() {
+fn the_checks_find_commits_in_the_wrong_commit_group() {
     let mutants = ["early-epoch", "split-unit", "ungrouped-pipeline"];
     mutants::catch(
         crashing_often,

@@ -25,7 +25,7 @@ const AWAITED_WRITES: f64 = 1.5;
 /// What one request costs.
 #[derive(Clone, Copy, Debug, Default, Serialize)]
 pub(super) struct Counts {
-    /// Takes of the permit and of the tickets' lock.
+    /// Takes of the global lock and of the tickets' lock.
     pub(super) locks: f64,
     pub(super) log_locks: f64,
     pub(super) counter_writes: f64,

@@ -10,7 +10,7 @@ use crate::{KevyError, KevyResult};
 use bytes::{Bytes, BytesMut};
 use kevy_engine::keyspace::RenameByName;
 use kevy_engine::{Command, Effects};
-use kevy_log::epochs::Records;
+use kevy_log::commit_groups::Records;
 use kevy_proto::command::{Flags, Kind};
 use kevy_proto::log::{Requests, key_of_effect, push_encoded_effects};
 use kevy_proto::resp::{Args, RequestBuffer};

@@ -7,7 +7,7 @@ use crate::{KevyError, KevyResult};
 use bytes::BytesMut;
 use kevy_engine::keyspace::{ExpiryMode, Partition, Policy};
 use kevy_engine::{Command, Context, Effects, Keyspace, Wait, executor};
-use kevy_log::epochs::Records;
+use kevy_log::commit_groups::Records;
 use kevy_proto::resp::{Args, Encoder, ErrorReply, RespVersion};
 use kevy_proto::time::Now;
 use std::panic::{AssertUnwindSafe, catch_unwind};

@@ -71,7 +71,7 @@ impl FrameBuffer {
 
     /// Finishes the frame that is being filled, if there is one, by writing its header ([`encode_frame`]). `position` is the log position
     /// of the buffer's first frame.
-    pub(crate) fn close(&mut self, position: u64, synced: u64, epoch: u64) {
+    pub(crate) fn close(&mut self, position: u64, synced: u64, timestamp: u64) {
         if let Some((header, entries)) =
             self.bytes[self.closed..].split_at_mut_checked(FRAME_HEADER_BYTES)
         {
@@ -79,7 +79,7 @@ impl FrameBuffer {
             header.copy_from_slice(&encode_frame(
                 position + self.closed as u64,
                 synced,
-                epoch,
+                timestamp,
                 entries,
             ));
             self.closed = self.bytes.len();
@@ -92,8 +92,8 @@ impl FrameBuffer {
     }
 
     /// As [`FrameBuffer::close`], then removes and returns all frames. The buffer must not be empty.
-    pub(crate) fn seal(&mut self, position: u64, synced: u64, epoch: u64) -> Bytes {
-        self.close(position, synced, epoch);
+    pub(crate) fn seal(&mut self, position: u64, synced: u64, timestamp: u64) -> Bytes {
+        self.close(position, synced, timestamp);
         self.closed = 0;
         // Do not reuse the remainder of an oversized block, since that would keep the whole block allocated.
         if self.bytes.capacity() > LARGE_BLOCK_BYTES {

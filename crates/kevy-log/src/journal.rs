@@ -196,9 +196,9 @@ impl Journal {
 
     // ---- appending -----------------------------------------------------------------------------------------------
 
-    /// Appends the entry that `push` encodes. `epoch` is the timestamp to record in its frame.
-    pub fn append(&mut self, now: Instant, epoch: u64, push: impl FnOnce(&mut BytesMut)) {
-        self.writer.append(now, epoch, push);
+    /// Appends the entry that `push` encodes. `timestamp` is recorded in its frame.
+    pub fn append(&mut self, now: Instant, timestamp: u64, push: impl FnOnce(&mut BytesMut)) {
+        self.writer.append(now, timestamp, push);
     }
 
     /// Reserves buffer space for `bytes` of entries. See [`LogWriter::reserve`].

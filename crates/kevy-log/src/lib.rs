@@ -14,6 +14,8 @@ mod aside;
 mod backlog;
 mod block;
 mod checkpoint;
+#[doc(hidden)]
+pub mod commit_groups;
 mod compat;
 #[doc(hidden)]
 pub mod compressed;
@@ -25,8 +27,6 @@ mod directory;
 mod directory_fault;
 mod directory_writer;
 mod disk;
-#[doc(hidden)]
-pub mod epochs;
 mod expected;
 mod file_inspection;
 mod frame_buffer;

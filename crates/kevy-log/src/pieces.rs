@@ -31,8 +31,8 @@ pub(crate) fn in_frames(entries: &[u8], most_bytes: usize, mut frame: impl FnMut
 }
 
 /// The frame at `position` that carries `entries`, with its header.
-pub(crate) fn framed(position: u64, synced: u64, epoch: u64, entries: &[u8]) -> Bytes {
-    let header = encode_frame(position, synced, epoch, entries);
+pub(crate) fn framed(position: u64, synced: u64, timestamp: u64, entries: &[u8]) -> Bytes {
+    let header = encode_frame(position, synced, timestamp, entries);
     [&header[..], entries].concat().into()
 }
 

@@ -163,7 +163,7 @@ pub fn replay_routed(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::epochs::Records;
+    use crate::commit_groups::Records;
     use kevy_engine::Effects;
     use kevy_engine::keyspace::ExpiryMode;
     use kevy_proto::resp::RequestBuffer;

@@ -81,7 +81,7 @@ pub struct LogWriter {
     long_frames: long_frames::LongFrames,
     next_frame: FrameBuffer,
     /// The timestamp to record in the header of the open frame.
-    epoch: u64,
+    timestamp: u64,
     /// When the first entry of the open frame was appended.
     collecting_since: Option<Instant>,
     /// The position at which the next segment will begin. Nothing beyond it is written until that segment exists.
@@ -123,7 +123,7 @@ impl LogWriter {
             switch: None,
             long_frames: long_frames::LongFrames::default(),
             next_frame: FrameBuffer::default(),
-            epoch: 0,
+            timestamp: 0,
             collecting_since: None,
             roll_at: None,
             frames: VecDeque::new(),
@@ -210,15 +210,15 @@ impl LogWriter {
         self.next_frame.reserve(bytes);
     }
 
-    /// Appends an entry with the timestamp `epoch`, encoded by `push`. All entries of a frame share one timestamp. An entry that is too
+    /// Appends an entry with `timestamp`, encoded by `push`. All entries of a frame share one timestamp. An entry that is too
     /// long for a frame is split over several, and is valid only once the last is written.
-    pub fn append(&mut self, now: Instant, epoch: u64, push: impl FnOnce(&mut BytesMut)) {
-        if epoch != self.epoch {
+    pub fn append(&mut self, now: Instant, timestamp: u64, push: impl FnOnce(&mut BytesMut)) {
+        if timestamp != self.timestamp {
             self.close_frame();
             if self.next_frame.len_bytes() as u64 >= JOINED_BYTES {
                 self.seal();
             }
-            self.epoch = epoch;
+            self.timestamp = timestamp;
         }
         let start = self.next_frame.entries().len();
         self.next_frame.append(push);
@@ -241,7 +241,8 @@ impl LogWriter {
 
     /// Closes the open frame, so that the next entry starts a new one.
     pub(crate) fn close_frame(&mut self) {
-        self.next_frame.close(self.sealed, self.synced, self.epoch);
+        self.next_frame
+            .close(self.sealed, self.synced, self.timestamp);
     }
 
     /// The log position at which the current segment begins.
@@ -321,7 +322,9 @@ impl LogWriter {
             return;
         }
         self.collecting_since = None;
-        let frame = self.next_frame.seal(self.sealed, self.synced, self.epoch);
+        let frame = self
+            .next_frame
+            .seal(self.sealed, self.synced, self.timestamp);
         self.sealed += frame.len() as u64;
         self.frames.push_back(frame);
     }
@@ -332,7 +335,7 @@ impl LogWriter {
             return;
         }
         in_frames(entries, self.frame_bytes, |entries| {
-            let frame = framed(self.sealed, self.synced, self.epoch, entries);
+            let frame = framed(self.sealed, self.synced, self.timestamp, entries);
             self.sealed += frame.len() as u64;
             self.frames.push_back(frame);
         });

@@ -1,5 +1,5 @@
 //! Model-checks the batch queues with loom. It explores the interleavings of shards that queue batches, run them, or
-//! run a single command (a *unit*) directly. The store latches and the process-wide permit are loom locks.
+//! run a single command (a *unit*) directly. The store latches and the global lock are loom locks.
 
 #[path = "../src/exec/batch/queues.rs"]
 mod queues;
@@ -27,7 +27,7 @@ type History = Vec<(char, usize)>;
 enum Fault {
     None,
     QueuedOneByOne,
-    NoPermitForUnits,
+    NoGlobalLockForUnits,
     EarlyClock,
     IgnoredPins,
 }
@@ -35,7 +35,7 @@ enum Fault {
 struct Process {
     queues: Queues<(char, usize)>,
     stores: [Mutex<History>; 2],
-    permit: RwLock<()>,
+    global_lock: RwLock<()>,
     clock: AtomicUsize,
     fault: Fault,
 }
@@ -55,7 +55,7 @@ impl Process {
                 .chunks(1)
                 .for_each(|one| self.queues.push_all(one, || [(name, 0)].into_iter()));
         }
-        let _permit = self.permit.read();
+        let _global_lock = self.global_lock.read();
         let early = (self.fault == Fault::EarlyClock).then(|| self.now());
         self.queues.push_all(&BOTH, || {
             [(name, early.unwrap_or_else(|| self.now())); 2].into_iter()
@@ -67,23 +67,23 @@ impl Process {
     fn read(&self, ids: &[ShardId]) -> Option<(usize, Vec<History>)> {
         let latch = |id: &ShardId| self.stores[id.index()].lock().expect("no panic");
         let mut stores: Vec<_> = ids.iter().map(latch).collect();
-        if ids.len() > 1 && self.fault != Fault::NoPermitForUnits {
+        if ids.len() > 1 && self.fault != Fault::NoGlobalLockForUnits {
             // A command on several stores first drains their queues, so that it usually needs no global lock.
             for (id, store) in ids.iter().zip(&mut stores) {
                 store.extend((0..self.queues.len(*id)).map_while(|_| self.queues.pop(*id)));
             }
         }
-        let (now, mut permit) = (self.now(), None);
+        let (now, mut global_lock) = (self.now(), None);
         if self.queues.has_parts(ids) {
-            let try_permit = || {
-                self.fault == Fault::NoPermitForUnits || {
-                    permit = self.permit.try_write().ok();
-                    permit.is_some()
+            let try_global_lock = || {
+                self.fault == Fault::NoGlobalLockForUnits || {
+                    global_lock = self.global_lock.try_write().ok();
+                    global_lock.is_some()
                 }
             };
             for ((id, count), store) in self
                 .queues
-                .cut(ids, try_permit)?
+                .cut(ids, try_global_lock)?
                 .into_iter()
                 .zip(&mut stores)
             {
@@ -96,7 +96,7 @@ impl Process {
     fn read_one(&self, store: usize) -> History {
         let (_, mut seen) = self
             .read(&BOTH[store..=store])
-            .expect("one store needs no permit");
+            .expect("one store needs no global lock");
         seen.remove(0)
     }
 }
@@ -108,7 +108,7 @@ fn explore(fault: Fault, scenario: fn(&Arc<Process>)) {
         scenario(&Arc::new(Process {
             queues: Queues::new(2),
             stores: [Mutex::new(Vec::new()), Mutex::new(Vec::new())],
-            permit: RwLock::new(()),
+            global_lock: RwLock::new(()),
             clock: AtomicUsize::new(0),
             fault,
         }));
@@ -151,7 +151,9 @@ fn two_senders(process: &Arc<Process>) {
 fn clock_ticks(process: &Arc<Process>) {
     let sender = sender(process, 'a');
     process.clock.store(1, SeqCst);
-    let (now, seen) = process.read(&BOTH[..1]).expect("one store needs no permit");
+    let (now, seen) = process
+        .read(&BOTH[..1])
+        .expect("one store needs no global lock");
     sender.join().expect("no panic");
     assert!(
         !seen[0].is_empty() || process.read_one(0)[0].1 >= now,
@@ -159,32 +161,39 @@ fn clock_ticks(process: &Arc<Process>) {
     );
 }
 
-/// Checks that a batch never joins an earlier group commit (epoch) than a command that ran before it. The
-/// clock stands in for the current epoch, because a batch reads both at the same point.
-fn epoch_closes_during_a_unit(process: &Arc<Process>) {
+/// Checks that a batch never joins an earlier commit group than a command that ran before it. The
+/// clock stands in for the current commit group, because a batch reads both at the same point.
+fn commit_group_closes_during_a_unit(process: &Arc<Process>) {
     let latch = process.stores[0].lock();
     let sender = sender(process, 'a');
     process.clock.store(1, SeqCst);
     let open = process.now();
     let looks = process.fault != Fault::IgnoredPins && process.queues.len(BOTH[0]) > 0;
-    let pinned = looks.then(|| process.queues.find(BOTH[0], |(_, epoch)| Some(*epoch)));
-    let epoch = pinned.flatten().map_or(open, |pinned| pinned.min(open));
+    let pinned = looks.then(|| {
+        process
+            .queues
+            .find(BOTH[0], |(_, commit_group)| Some(*commit_group))
+    });
+    let commit_group = pinned.flatten().map_or(open, |pinned| pinned.min(open));
     drop(latch);
     sender.join().expect("no panic");
-    assert!(process.read_one(0)[0].1 >= epoch, "epochs run backwards");
+    assert!(
+        process.read_one(0)[0].1 >= commit_group,
+        "commit groups run backwards"
+    );
 }
 
 /// A batch is a group of pipelined requests that is queued for the shards of its keys, whereas a single command runs directly.
 #[test]
 fn a_batch_that_runs_after_a_command_is_never_logged_before_it() {
-    explore(Fault::None, epoch_closes_during_a_unit);
+    explore(Fault::None, commit_group_closes_during_a_unit);
 }
 
 /// A batch is a group of pipelined requests that is queued for the shards of its keys, whereas a single command runs directly.
 #[test]
-#[should_panic(expected = "epochs run backwards")]
+#[should_panic(expected = "commit groups run backwards")]
 fn the_model_detects_a_wrong_log_order_if_a_command_ignores_queued_batches() {
-    explore(Fault::IgnoredPins, epoch_closes_during_a_unit);
+    explore(Fault::IgnoredPins, commit_group_closes_during_a_unit);
 }
 
 /// A batch is a group of pipelined requests that is queued for the shards of its keys, whereas a single command runs directly.
@@ -229,7 +238,7 @@ fn loom_detects_shards_running_batches_in_opposite_orders_if_queueing_is_not_ato
 #[test]
 #[should_panic(expected = "half a batch")]
 fn the_model_detects_a_half_visible_batch_if_a_command_skips_the_global_lock() {
-    explore(Fault::NoPermitForUnits, reads_both_stores);
+    explore(Fault::NoGlobalLockForUnits, reads_both_stores);
 }
 
 /// A batch is a group of pipelined requests that is queued for the shards of its keys, whereas a single command runs directly.

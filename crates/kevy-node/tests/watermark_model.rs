@@ -82,14 +82,14 @@ fn explore<L: Send + 'static, S: 'static>(
 }
 
 /// Returns the shards that were woken.
-fn settle(watermark: &Watermark, epoch: u64) -> Vec<ShardId> {
+fn settle(watermark: &Watermark, commit_group: u64) -> Vec<ShardId> {
     let mut woken = Vec::new();
-    watermark.settle(epoch, |shard| woken.push(shard));
+    watermark.settle(commit_group, |shard| woken.push(shard));
     woken
 }
 
 #[test]
-fn a_shard_sees_its_epoch_settled_or_is_woken() {
+fn a_shard_sees_its_commit_group_settled_or_is_woken() {
     explore(
         |watermark| settle(watermark, 1),
         |watermark| watermark.poll(1, SHARD),
@@ -98,7 +98,7 @@ fn a_shard_sees_its_epoch_settled_or_is_woken() {
 }
 
 #[test]
-fn a_shard_that_waits_sees_its_epoch_given_up_or_is_woken() {
+fn a_shard_that_waits_sees_its_commit_group_given_up_or_is_woken() {
     let log = |watermark: &Watermark| {
         let mut is_woken = false;
         watermark.give_up(1, |_| is_woken = true);
@@ -112,7 +112,7 @@ fn a_shard_that_waits_sees_its_epoch_given_up_or_is_woken() {
 }
 
 #[test]
-fn an_epoch_that_is_given_up_and_then_settled_never_looks_acknowledged() {
+fn a_commit_group_that_is_given_up_and_then_settled_never_looks_acknowledged() {
     let logs: [fn(&Watermark) -> Vec<ShardId>; 2] = [
         |watermark| {
             watermark.give_up(1, |_| {});

@@ -364,7 +364,7 @@ fn keys_in_the_slot_of_an_awaited_one_are_written_in_batches() {
 }
 
 #[test]
-fn publishing_and_writing_several_stores_take_no_permit() {
+fn publishing_and_writing_several_stores_take_no_global_lock() {
     let (server, mut client) = start();
     let mut subscriber = server.connect();
     subscriber.run("SUBSCRIBE news");
@@ -374,7 +374,7 @@ fn publishing_and_writing_several_stores_take_no_permit() {
         client.run("MSET a 1 b 2 c 3");
         pipeline(&mut client, &numbered("SET x# 1", 16));
     }
-    // An `MSET` that meets a shard's periodic work waits for its latch under the permit.
+    // An `MSET` that meets a shard's periodic work waits for its latch under the global lock.
     let waits = count(&mut client, "shard_transactions_in_order");
     assert!(count(&mut client, "shard_permit_locks") - before <= waits);
     assert_eq!(count(&mut client, "shard_ticket_locks"), 0);

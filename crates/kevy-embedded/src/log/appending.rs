@@ -115,21 +115,21 @@ impl Log {
         let (lane, staged) = held.stage();
         let note =
             |noted: &mut Changed| scopes.iter().for_each(|(_, changed)| noted.merge(*changed));
-        let (epoch, _) = self.lanes.commit(lane, (staged, 0), |open| open, note);
+        let (commit_group, _) = self.lanes.commit(lane, (staged, 0), |open| open, note);
         let mut state = self.lock();
         let State {
             journal, closed, ..
         } = &mut *state;
-        // Move this call's batch of commits (epoch) from the per-shard buffers to the log, unless another thread has already done so.
-        if closed.epoch() < epoch {
+        // Move this call's commit group from the per-shard buffers to the log, unless another thread has already done so.
+        if closed.commit_group() < commit_group {
             let is_collected = self.lanes.collect(closed, |noted, _| {
                 if let Some((_, changed)) = &mut scopes {
                     changed.merge(std::mem::take(noted));
                 }
             });
             assert!(
-                is_collected && closed.epoch() == epoch,
-                "nothing pins an epoch"
+                is_collected && closed.commit_group() == commit_group,
+                "nothing pins a commit group"
             );
             append_entry(journal, now, scopes, closed.entry_bytes(), |out| {
                 closed.push_entry(out);

@@ -5,7 +5,7 @@ use crate::core::lock;
 use crate::shard::Shard;
 use kevy_engine::Keyspace;
 use kevy_engine::keyspace::ExpiryMode;
-use kevy_log::epochs::Records;
+use kevy_log::commit_groups::Records;
 use kevy_log::fs::FileDisk;
 use kevy_log::routing::{Route, replay_routed, route};
 use kevy_log::{DirectoryFault, DiskAction, Loader, replay};

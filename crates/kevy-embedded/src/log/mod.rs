@@ -24,7 +24,7 @@ use crate::clock::Clock;
 use crate::config::AppendFsync;
 use crate::core::lock;
 use crate::{KevyError, KevyResult};
-use kevy_log::epochs::{Closed, Lanes};
+use kevy_log::commit_groups::{Closed, Lanes};
 use kevy_log::fs::{DirectoryLock, FileDisk};
 use kevy_log::{Journal, SyncPolicy};
 use kevy_member::group::Changed;
@@ -74,7 +74,7 @@ struct Published {
 #[derive(Debug)]
 struct State {
     journal: Journal,
-    /// The last batch of commits (epoch) that was collected from the per-shard buffers. Its emptied buffers are kept for reuse.
+    /// The last commit group that was collected from the per-shard buffers. Its emptied buffers are kept for reuse.
     closed: Closed,
     /// The file access that calling threads use to write the log. The log thread has its own.
     disk: FileDisk,

@@ -13,7 +13,7 @@ use crate::core::random;
 use crate::shard::{Shard, guarded};
 use crate::{KevyError, KevyResult};
 use bytes::Bytes;
-use kevy_log::epochs::{Closed, Lanes};
+use kevy_log::commit_groups::{Closed, Lanes};
 use kevy_log::fs::{DirectoryLock, FileDisk};
 use kevy_log::{DirectoryFault, DiskAction, Journal, Loader, Opener, at_once, open_directory};
 use kevy_proto::replication::Position;

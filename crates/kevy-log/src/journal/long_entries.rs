@@ -7,10 +7,10 @@ use kevy_proto::log::RequestList;
 
 #[doc(hidden)]
 impl Journal {
-    /// Appends the commands in `effects` as one entry with the timestamp `epoch`, reusing their buffer as the frame. Returns the encoded
+    /// Appends the commands in `effects` as one entry with `timestamp`, reusing their buffer as the frame. Returns the encoded
     /// entry, which shares the buffer. The caller must poll [`Journal::take_long_frame`] afterwards.
-    pub fn append_long(&mut self, epoch: u64, effects: RequestList) -> Bytes {
-        self.writer.append_frame(epoch, effects.into_frame())
+    pub fn append_long(&mut self, timestamp: u64, effects: RequestList) -> Bytes {
+        self.writer.append_frame(timestamp, effects.into_frame())
     }
 
     /// The next frame that lacks its checksum. The log is not written beyond it until it is summed and returned.

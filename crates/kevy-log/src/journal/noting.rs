@@ -9,10 +9,10 @@ use kevy_proto::time::Instant;
 impl Journal {
     /// Logs the replication positions of scopes (key prefixes with their own writer). A [`Note::Records`] or [`Note::Written`] describes
     /// the next entry, so the caller must then call [`Journal::count_entry`] and append that entry.
-    pub fn append_note(&mut self, now: Instant, epoch: u64, note: &Note) {
+    pub fn append_note(&mut self, now: Instant, timestamp: u64, note: &Note) {
         assert!(self.notes.pending.is_none(), "an entry follows its note");
         self.offer_seek_point();
-        self.append(now, epoch, |out| push_note(out, note));
+        self.append(now, timestamp, |out| push_note(out, note));
         self.notes.take_note(note.clone());
     }
 

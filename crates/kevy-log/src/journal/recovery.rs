@@ -36,8 +36,8 @@ impl Journal {
     }
 
     /// Logs that crash recovery is final. Call it once the first segment of this run, with any rollbacks, is durable.
-    pub fn settle_earlier_runs(&mut self, now: Instant, epoch: u64) {
-        self.append(now, epoch, push_earlier_runs_settled);
+    pub fn settle_earlier_runs(&mut self, now: Instant, timestamp: u64) {
+        self.append(now, timestamp, push_earlier_runs_settled);
         self.transactions.settle_earlier_runs();
     }
 
@@ -51,14 +51,14 @@ impl Journal {
     ///
     /// The log ends with an empty segment. Only the last segment can be torn, so any change to the data is then detected as damage. In
     /// case the disk has no room for that segment, a final frame first records that all earlier frames are durable.
-    pub fn close(&mut self, now: Instant, epoch: u64) -> bool {
+    pub fn close(&mut self, now: Instant, timestamp: u64) -> bool {
         if self.synced() != self.end() {
             self.request_sync();
             return false;
         }
         if !std::mem::replace(&mut self.is_closed, true) {
             let (may_lack_writes, run) = (self.may_lack_writes, self.config.run);
-            self.append(now, epoch, |out| {
+            self.append(now, timestamp, |out| {
                 if may_lack_writes {
                     return push_dropped(out, run, &[]);
                 }

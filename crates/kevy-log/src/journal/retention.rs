@@ -27,8 +27,8 @@ pub(super) struct Retention {
 #[doc(hidden)]
 impl Journal {
     /// Logs the current replication position.
-    pub fn append_position(&mut self, now: Instant, epoch: u64, position: &Position) {
-        self.append(now, epoch, |out| push_position(out, position));
+    pub fn append_position(&mut self, now: Instant, timestamp: u64, position: &Position) {
+        self.append(now, timestamp, |out| push_position(out, position));
         self.retention.index.note_position(position);
     }
 

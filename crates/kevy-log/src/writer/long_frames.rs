@@ -13,7 +13,7 @@ use std::collections::VecDeque;
 pub struct LongFrame {
     position: u64,
     synced: u64,
-    epoch: u64,
+    timestamp: u64,
     /// The frame's header, followed by that of a piece if the entry is split.
     head: BytesMut,
     body: Bytes,
@@ -27,7 +27,7 @@ impl LongFrame {
         header.copy_from_slice(&encode_frame_of(
             self.position,
             self.synced,
-            self.epoch,
+            self.timestamp,
             &parts,
         ));
     }
@@ -69,12 +69,12 @@ impl LongFrames {
 
 impl LogWriter {
     /// Appends `frame`, which holds space for a header followed by one entry, as a frame of its own. Returns the encoded entry.
-    pub(crate) fn append_frame(&mut self, epoch: u64, mut frame: BytesMut) -> Bytes {
+    pub(crate) fn append_frame(&mut self, timestamp: u64, mut frame: BytesMut) -> Bytes {
         self.seal();
-        self.epoch = epoch;
+        self.timestamp = timestamp;
         let (header, entry) = frame.split_at_mut(FRAME_HEADER_BYTES);
         if entry.len() <= self.frame_bytes.min(JOINED_BYTES as usize) {
-            header.copy_from_slice(&encode_frame(self.sealed, self.synced, epoch, entry));
+            header.copy_from_slice(&encode_frame(self.sealed, self.synced, timestamp, entry));
             let frame = frame.freeze();
             self.sealed += frame.len() as u64;
             self.frames.push_back(frame.clone());
@@ -109,7 +109,7 @@ impl LogWriter {
         self.long_frames.due.push_back(LongFrame {
             position,
             synced: self.synced,
-            epoch: self.epoch,
+            timestamp: self.timestamp,
             head,
             body,
         });

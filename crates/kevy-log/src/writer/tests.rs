@@ -384,9 +384,11 @@ fn entries_reported_as_durable_survive_any_crash() {
 fn frames_with_different_timestamps_are_written_and_listed_in_order() {
     let now = Instant::default();
     let mut writer = writer(SyncPolicy::EverySecond);
-    for epoch in 1..=5 {
-        writer.append(now, epoch, |out| out.extend_from_slice(&[epoch as u8]));
-        if epoch == 3 {
+    for timestamp in 1..=5 {
+        writer.append(now, timestamp, |out| {
+            out.extend_from_slice(&[timestamp as u8]);
+        });
+        if timestamp == 3 {
             let Some(Operation::Write { bytes, .. }) = writer.poll_write(now) else {
                 panic!("a write is due")
             };

@@ -22,7 +22,7 @@ pub enum Mutation {
     ReplyBeforeSync,
     /// Under `everysec` and `no` a reply does not wait until the kernel has its entry.
     ReplyBeforeWrite,
-    /// A command chooses its group commit (epoch) before it latches the stores, so it may be logged before earlier writes.
+    /// A command chooses its commit group before it latches the stores, so it may be logged before earlier writes.
     EarlyEpoch,
     /// A replica skips `SWAPDB`.
     SkippedSwap,
@@ -59,16 +59,16 @@ pub enum Mutation {
     /// A replica counts but skips the entry that exceeds its budget for a turn.
     OverdrawnBudget,
     /// A command overtakes the batched requests that are already queued for its stores.
-    /// Batches then hold no group commit open, so that what clients see reveals the bug before the log's assertion does.
+    /// Batches then hold no commit group open, so that what clients see reveals the bug before the log's assertion does.
     HalfVisibleBatch,
     /// Every second store runs its queued batches in reverse order.
-    /// Batches then hold no group commit open, so that what clients see reveals the bug before the log's assertion does.
+    /// Batches then hold no commit group open, so that what clients see reveals the bug before the log's assertion does.
     OppositeOrders,
     /// A replica applies one store's share of each batch with the next batch.
     ShardAhead,
     /// The writes of one atomic operation on several stores are split across two log frames.
     SplitUnit,
-    /// A batch's writes to different stores may be logged in different group commits, so a crash can keep only some of them.
+    /// A batch's writes to different stores may be logged in different commit groups, so a crash can keep only some of them.
     UngroupedPipeline,
     /// A failing disk is reported as a syntax error.
     WrongRefusal,

@@ -4,8 +4,8 @@
 /// A kind of access to memory that several shards write.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Sharing {
-    /// A shard took the global lock (the permit) exclusively.
-    PermitLocks,
+    /// A shard took the global lock exclusively.
+    GlobalLocks,
     LogLocks,
     TicketLocks,
     /// A shard wrote a process-wide variable: the count of unfinished commits that the next log entry waits for, the list of stores with
@@ -22,6 +22,7 @@ pub(crate) enum Sharing {
 impl Sharing {
     /// The fields of `INFO`, in the order of the variants.
     pub(crate) const FIELDS: [&str; 7] = [
+        // This field was released under an earlier name of the global lock.
         "shard_permit_locks",
         "shard_log_locks",
         "shard_ticket_locks",

@@ -39,7 +39,7 @@ struct Held {
 }
 
 impl Durability {
-    /// Whether another backup may begin. The caller must hold the global lock (the permit).
+    /// Whether another backup may begin. The caller must hold the global lock.
     pub(crate) fn has_room_for_backup(&self) -> bool {
         Arc::strong_count(&self.shared.backup_permits) <= BACKUPS_MAX
     }

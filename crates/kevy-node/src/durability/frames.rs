@@ -1,6 +1,6 @@
 //! Moves commits from the per-store buffers (lanes) into the log, and tracks when their replies may be sent (decision 0021).
 //!
-//! Any shard may do this, under the log's lock. Commits are grouped into epochs. Each closed epoch becomes one entry,
+//! Any shard may do this, under the log's lock. Each closed commit group becomes one entry,
 //! which is atomic on disk and on replicas.
 
 use super::Event;
@@ -11,7 +11,7 @@ use crate::store::Stores;
 use bytes::{Bytes, BytesMut};
 use kevy_config::AppendFsync;
 use kevy_log::DiskFault;
-use kevy_log::epochs::Closed;
+use kevy_log::commit_groups::Closed;
 use kevy_member::group::{Changed, Written};
 use kevy_proto::domain::{Note, Position, Shape};
 use kevy_proto::ids::ShardId;
@@ -27,42 +27,42 @@ const POWER_LOSS_WINDOW: Duration = Duration::from_secs(2);
 /// within this interval share one timestamp.
 const AGE_RESOLUTION: Duration = Duration::from_millis(50);
 
-/// The group commits (epochs) that are in the log, but not yet durable or replicated enough for their replies to be sent.
+/// The commit groups that are in the log, but not yet durable or replicated enough for their replies to be sent.
 #[derive(Debug, Default)]
 pub(super) struct Unsettled {
-    /// The last group commit (epoch) that is in the log.
+    /// The last commit group that is in the log.
     logged: u64,
-    /// The last group commit (epoch) during which an entry bypassed the stores' commit buffers. Replies wait for that group commit, so it
+    /// The last commit group during which an entry bypassed the stores' commit buffers. Replies wait for that commit group, so it
     /// must be completed even if the buffers are empty.
     forced: u64,
-    /// The group commits whose replies still wait, oldest first. Backpressure from the log and from replicas bounds them.
-    epochs: VecDeque<LoggedEpoch>,
+    /// The commit groups whose replies still wait, oldest first. Backpressure from the log and from replicas bounds them.
+    commit_groups: VecDeque<LoggedCommitGroup>,
     /// Under `everysec`: since when the log up to each position has waited to become durable.
     ages: VecDeque<(Instant, u64)>,
     /// Callers to answer once the log is durable up to their position, in order.
     callers: VecDeque<(u64, Caller)>,
-    /// The buffers of the last group commit, kept for the next one.
+    /// The buffers of the last commit group, kept for the next one.
     spare: Closed,
     /// Acknowledgements are held because a sync is overdue.
     is_overdue: bool,
 }
 
 #[derive(Debug)]
-struct LoggedEpoch {
-    epoch: u64,
-    /// The log position after this group commit's entry.
+struct LoggedCommitGroup {
+    commit_group: u64,
+    /// The log position after this commit group's entry.
     end: u64,
 }
 
 impl Unsettled {
     pub(super) fn check(&self, end: u64) {
         assert!(
-            self.epochs
+            self.commit_groups
                 .iter()
-                .is_sorted_by_key(|logged| (logged.epoch, logged.end))
+                .is_sorted_by_key(|logged| (logged.commit_group, logged.end))
         );
-        let last = self.epochs.back();
-        assert!(last.is_none_or(|last| last.end <= end && last.epoch <= self.logged));
+        let last = self.commit_groups.back();
+        assert!(last.is_none_or(|last| last.end <= end && last.commit_group <= self.logged));
     }
 
     pub(super) fn logged(&self) -> u64 {
@@ -108,13 +108,13 @@ impl Log {
         true
     }
 
-    /// Whether all writes committed so far, up to group commit number `epoch`, are in the log.
-    pub(crate) fn has_logged(&self, stores: &Stores, epoch: u64) -> bool {
-        self.unsettled.logged >= epoch || !stores.lanes().has_commits()
+    /// Whether all writes committed so far, up to `commit_group`, are in the log.
+    pub(crate) fn has_logged(&self, stores: &Stores, commit_group: u64) -> bool {
+        self.unsettled.logged >= commit_group || !stores.lanes().has_commits()
     }
 
     fn log_closed(&mut self, env: &Env, stores: &Stores, mut closed: Closed, scopes: Changed) {
-        let epoch = closed.epoch();
+        let commit_group = closed.commit_group();
         if let Some(feeds) = stores.feeds().filter(|_| !closed.is_empty()) {
             let mut entry = Bytes::new();
             let (written, wakes) = feeds.log(scopes, |note| {
@@ -136,8 +136,10 @@ impl Log {
         closed.clear();
         self.unsettled.spare = closed;
         let (end, now, unsettled) = (self.end(), env.now().monotonic, &mut self.unsettled);
-        unsettled.logged = epoch;
-        unsettled.epochs.push_back(LoggedEpoch { epoch, end });
+        unsettled.logged = commit_group;
+        unsettled
+            .commit_groups
+            .push_back(LoggedCommitGroup { commit_group, end });
         if self.fsync == AppendFsync::Everysec {
             // Commits that are close in time share one timestamp, which keeps this queue short.
             match unsettled.ages.back_mut() {
@@ -147,7 +149,7 @@ impl Log {
         }
     }
 
-    /// Appends the writes of a closed group commit to the log as one entry, and returns that entry.
+    /// Appends the writes of a closed commit group to the log as one entry, and returns that entry.
     fn append_closed(&mut self, env: &Env, closed: &mut Closed) -> Bytes {
         if let Some(long) = closed.take_long() {
             self.journal.count_entry();
@@ -182,7 +184,7 @@ impl Log {
     }
 
     /// Logs each entry from the primary as one local entry, so that recovery can find the replication offset
-    /// by counting. Returns the group commit (epoch) that reads of the changed keys must wait for.
+    /// by counting. Returns the commit group that reads of the changed keys must wait for.
     pub(crate) fn log_received<'a>(
         &mut self,
         env: &Env,
@@ -196,7 +198,7 @@ impl Log {
         self.close_with_direct(env, stores)
     }
 
-    /// Logs the no-op entry with which an elected primary begins. Returns the group commit (epoch) that reads of any key must wait for.
+    /// Logs the no-op entry with which an elected primary begins. Returns the commit group that reads of any key must wait for.
     pub(crate) fn log_opening(&mut self, env: &Env, stores: &Stores) -> u64 {
         let mut entry = BytesMut::new();
         push_encoded_effects(&mut entry, &Requests::none());
@@ -205,7 +207,7 @@ impl Log {
         self.close_with_direct(env, stores)
     }
 
-    /// Logs replicated writes to a scope (a key prefix with its own writer) unchanged. Returns the group commit (epoch) that must be
+    /// Logs replicated writes to a scope (a key prefix with its own writer) unchanged. Returns the commit group that must be
     /// durable before their keys are read, and the backlog offset of the last.
     pub(crate) fn log_records(
         &mut self,
@@ -253,7 +255,7 @@ impl Log {
         }
     }
 
-    /// Publishes the last group commit that is durable and replicated enough for its replies to be sent, and wakes the waiting shards.
+    /// Publishes the last commit group that is durable and replicated enough for its replies to be sent, and wakes the waiting shards.
     pub(crate) fn settle(&mut self, env: &mut Env, stores: &Stores) {
         if std::mem::take(&mut self.wakes_member) {
             env.wake(ShardId(0));
@@ -272,13 +274,15 @@ impl Log {
         let (settled, unsettled) = (self.settled(env), &mut self.unsettled);
         let mut last = None;
         while let Some(logged) = unsettled
-            .epochs
+            .commit_groups
             .pop_front_if(|logged| logged.end <= settled)
         {
-            last = Some(logged.epoch);
+            last = Some(logged.commit_group);
         }
-        if let Some(epoch) = last {
-            stores.watermark().settle(epoch, |shard| env.wake(shard));
+        if let Some(commit_group) = last {
+            stores
+                .watermark()
+                .settle(commit_group, |shard| env.wake(shard));
         }
         if self.fault().is_some() {
             self.give_up_if_full(env, stores);
@@ -291,7 +295,7 @@ impl Log {
             |(since, _): &(Instant, u64)| *since + POWER_LOSS_WINDOW <= env.now().monotonic;
         let is_overdue =
             self.fsync == AppendFsync::Everysec && self.unsettled.ages.front().is_some_and(is_old);
-        let is_holding = is_overdue && !self.unsettled.epochs.is_empty();
+        let is_holding = is_overdue && !self.unsettled.commit_groups.is_empty();
         if !std::mem::replace(&mut self.unsettled.is_overdue, is_holding) && is_holding {
             self.syncs.count_delay();
         }
@@ -312,12 +316,12 @@ impl Log {
     /// `appendfsync always` do clients keep waiting.
     #[cold]
     fn give_up_if_full(&self, env: &mut Env, stores: &Stores) {
-        if let Some(last) = self.unsettled.epochs.back()
+        if let Some(last) = self.unsettled.commit_groups.back()
             && self.fault().is_some_and(DiskFault::is_lack_of_room)
             && !self.is_always()
-            && !stores.watermark().is_given_up(last.epoch)
+            && !stores.watermark().is_given_up(last.commit_group)
         {
-            (stores.watermark()).give_up(last.epoch, |shard| env.wake(shard));
+            (stores.watermark()).give_up(last.commit_group, |shard| env.wake(shard));
         }
     }
 }

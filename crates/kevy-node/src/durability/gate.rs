@@ -226,7 +226,7 @@ impl Durability {
 impl Hold {
     fn judge(&self, env: &Env, stores: &Stores, authority: &Authority) -> Verdict {
         let (mut is_settled, scopes) = (true, self.dependencies.shown_scopes());
-        if let Some((first, last)) = self.dependencies.epochs() {
+        if let Some((first, last)) = self.dependencies.commit_groups() {
             let watermark = stores.watermark();
             is_settled = watermark.poll(last, env.id());
             if watermark.is_given_up_for(first, scopes) {

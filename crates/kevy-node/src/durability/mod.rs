@@ -1,6 +1,6 @@
 //! Makes acknowledged writes durable. The effects of commands go to the node's log, and replies wait for the log where necessary.
 //!
-//! * Whichever shard ends a turn moves the commits of all stores into the log, one epoch at a time (`frames`).
+//! * Whichever shard ends a turn moves the commits of all stores into the log, one commit group at a time (`frames`).
 //! * A reply waits until the writes that it reveals survive a kill of the process, and under `appendfsync always` a
 //!   power loss (`gate`). This includes replies to reads.
 //! * While the log cannot be written, writes are refused.

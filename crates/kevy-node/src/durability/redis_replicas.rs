@@ -185,8 +185,8 @@ impl RedisReplica {
             return Ok(false);
         }
         // Like any reply, the stream waits until no crash or failover can undo its writes.
-        if !stores.watermark().is_settled(open.epoch) {
-            session.dependencies.add(open.epoch, None);
+        if !stores.watermark().is_settled(open.commit_group) {
+            session.dependencies.add(open.commit_group, None);
         }
         drop(open);
         pieces

@@ -207,7 +207,7 @@ impl Log {
 
     /// Abandons the writes that wait for replicas. Their clients are disconnected.
     pub(crate) fn abandon_unreplicated(&mut self, env: &mut Env, stores: &Stores) {
-        let epoch = self.unsettled.logged();
+        let commit_group = self.unsettled.logged();
         let replicated = self.replicated.as_mut();
         let Some(replicated) = replicated.filter(|replicated| replicated.oldest().is_some()) else {
             return;
@@ -216,6 +216,8 @@ impl Log {
         tracing::warn!(
             "Disconnecting clients whose writes were not acknowledged within min_replicas_max_lag_ms, or before this server stopped writing. Check the replicas and the quorum"
         );
-        stores.watermark().give_up(epoch, |shard| env.wake(shard));
+        stores
+            .watermark()
+            .give_up(commit_group, |shard| env.wake(shard));
     }
 }

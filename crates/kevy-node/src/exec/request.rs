@@ -24,7 +24,7 @@ use std::time::Duration;
 pub(super) const TIME_SLICE: Duration = Duration::from_micros(500);
 /// A pipeline's time slice is extended by this much while it holds the global lock. Handing that lock to a sleeping shard is slow, and no
 /// shard works meanwhile.
-pub(super) const PERMIT_EXTENSION: Duration = Duration::from_micros(1500);
+pub(super) const GLOBAL_LOCK_EXTENSION: Duration = Duration::from_micros(1500);
 /// A pipeline's time slice ends after this many bytes of replies, so that output limits are checked in time.
 const SLICE_BYTES: usize = 1024 * 1024;
 /// The size from which the memory for a request is prepared while it arrives.
@@ -150,8 +150,8 @@ impl Shard {
         let now = self.metrics.last_reading();
         (now > slice.end
             && (self.shards() == 1
-                || !self.stores.has_permit()
-                || now > slice.end + PERMIT_EXTENSION))
+                || !self.stores.has_global_lock()
+                || now > slice.end + GLOBAL_LOCK_EXTENSION))
             || session.replies.len_bytes() > slice.output_end
     }
 

@@ -141,14 +141,14 @@ impl Replication {
         self.apply_at = env.map(|env| env.now().monotonic + APPLY_AGAIN_AFTER);
     }
 
-    /// Logs entries from the primary, which count as applied from now on. Returns the number of their group commit, which reads of their
+    /// Logs entries from the primary, which count as applied from now on. Returns the number of their commit group, which reads of their
     /// keys must wait for.
     pub(crate) fn log_entries(&mut self, cx: &mut Context<'_>, entries: &[Incoming]) -> u64 {
         self.apply_at = None;
         let received = entries
             .iter()
             .map(|entry| (&entry.payload, entry.requests()));
-        let epoch = cx.log.log_received(cx.env, cx.stores, received);
+        let commit_group = cx.log.log_received(cx.env, cx.stores, received);
         for entry in entries {
             // Keep the entries in the backlog, in case this node becomes a primary.
             self.source
@@ -160,7 +160,7 @@ impl Replication {
                 sink.applied(last);
             }
         }
-        epoch
+        commit_group
     }
 
     /// Requests a full sync, because a store could not apply `request` from the primary's stream.

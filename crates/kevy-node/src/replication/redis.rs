@@ -107,7 +107,7 @@ impl Redis {
         let is_logged = |(_, last)| stores.watermark().poll(last, ShardId(0));
         while let Some((offset, _)) = self
             .unlogged
-            .pop_front_if(|(_, commits)| commits.epochs().is_none_or(is_logged))
+            .pop_front_if(|(_, commits)| commits.commit_groups().is_none_or(is_logged))
         {
             if let (Some(offset), Some(psync)) = (offset, &mut self.psync) {
                 psync.logged(offset);

@@ -70,7 +70,7 @@ pub(super) struct Confined {
 
 impl Scripts {
     /// Locks the Lua state for a function: this shard's own if the function is confined to its declared keys,
-    /// and otherwise the shared one. For the shared state, the caller must hold the global lock (the permit).
+    /// and otherwise the shared one. For the shared state, the caller must hold the global lock.
     pub(crate) fn lock_functions(&mut self, name: &[u8]) -> ArcMutexGuard<RawMutex, FunctionVm> {
         match self.analysis_of_function(name).confinement {
             Confinement::Keys | Confinement::KeysAndClock => self.confined.vm.lock_arc(),

@@ -10,7 +10,7 @@ use kevy_proto::ids::ShardId;
 use kevy_proto::mutant;
 use kevy_scope::ScopeIndex;
 
-/// Commits cannot be logged while queued requests belong to the same group commit, so [`Shard::log_all`] runs the queues up to this many
+/// Commits cannot be logged while queued requests belong to the same commit group, so [`Shard::log_all`] runs the queues up to this many
 /// times: for the previous group, for the current one, and for requests that arrived meanwhile.
 const PIN_ROUNDS: usize = 3;
 
@@ -162,10 +162,10 @@ impl Shard {
 
     /// On shard 0: logs all commits so far, and passes them to replication. May release latches.
     pub(super) fn log_all(&mut self) {
-        let epoch = self.stores.lanes().open();
+        let commit_group = self.stores.lanes().open();
         for _ in 0..PIN_ROUNDS {
             let is_logged = self.with_own_log(|log, env, stores| {
-                log.collect(env, stores) || log.has_logged(stores, epoch)
+                log.collect(env, stores) || log.has_logged(stores, commit_group)
             });
             if is_logged != Some(false) {
                 break;

@@ -251,10 +251,10 @@ impl Shard {
     /// no client reads inherited data before enough replicas have it (decision 0017).
     fn open_epoch(&mut self) {
         self.latch_all();
-        if let Some(epoch) = self.with_log(|log, env, stores| log.log_opening(env, stores)) {
+        if let Some(commit_group) = self.with_log(|log, env, stores| log.log_opening(env, stores)) {
             self.env
                 .all_shards()
-                .for_each(|id| self.stores.get(id).log.shown.add_all(epoch));
+                .for_each(|id| self.stores.get(id).log.shown.add_all(commit_group));
         }
         self.stores.release();
         self.log_all();

@@ -77,14 +77,14 @@ impl Shard {
         let is_last = count == entries.len();
         let logged = self.with_replication(|replication, cx| {
             let rest = entries.split_off(if is_ready { count } else { 0 });
-            let epoch = is_ready.then(|| replication.log_entries(cx, &entries));
+            let commit_group = is_ready.then(|| replication.log_entries(cx, &entries));
             if !rest.is_empty() {
                 replication.return_pending(rest, Some(cx.env));
             }
-            epoch
+            commit_group
         });
-        if let Some(Some(epoch)) = logged {
-            self.apply_entries(sorter, &entries, epoch);
+        if let Some(Some(commit_group)) = logged {
+            self.apply_entries(sorter, &entries, commit_group);
             self.end_replay();
         }
         self.stores.release();

@@ -305,7 +305,7 @@ impl Shard {
         stats.busy += took;
         stats.turns += 1;
         self.durability.note_turn(took);
-        mutant!(self.env, EarlyEpoch | SplitUnit => self.release_pinned_epoch());
+        mutant!(self.env, EarlyEpoch | SplitUnit => self.release_pinned_commit_group());
         if crate::base::CHECKS_INVARIANTS {
             self.check();
         }

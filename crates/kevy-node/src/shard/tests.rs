@@ -160,7 +160,7 @@ impl Process {
 
     pub(super) fn assert_nothing_is_left(&self) {
         for shard in &self.shards {
-            assert!(shard.stores.held().is_empty() && !shard.stores.has_permit());
+            assert!(shard.stores.held().is_empty() && !shard.stores.has_global_lock());
             assert_eq!(shard.stores.claims(), 0);
             assert!(!shard.expects_messages());
         }

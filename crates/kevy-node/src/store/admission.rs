@@ -69,7 +69,7 @@ impl Stores {
         &self.admission.own
     }
 
-    /// Publishes this shard's restrictions on commands. The caller must hold the global lock (the permit).
+    /// Publishes this shard's restrictions on commands. The caller must hold the global lock.
     pub(crate) fn set_admission(&mut self, env: &mut Env, admission: Admission) {
         let own = &self.admission.own;
         let opens = own.writes.is_some() && admission.writes.is_none();

@@ -3,7 +3,7 @@
 use super::{BACKLOG_BYTES, Stores, key_of};
 use crate::base::Env;
 use crate::base::Sharing;
-use kevy_log::epochs::{Closed, Lanes, Records};
+use kevy_log::commit_groups::{Closed, Lanes, Records};
 use kevy_member::group::Changed;
 use kevy_proto::ids::ShardId;
 use kevy_proto::log::{Requests, key_of_effect};
@@ -128,7 +128,7 @@ impl Stores {
     }
 
     /// Adds the uncommitted writes of store `id` to a group of commits that is logged as one entry, and returns the group's number
-    /// (epoch). `choose` gets the current number and returns the one to use. The caller must hold the store's latch.
+    ///. `choose` gets the current number and returns the one to use. The caller must hold the store's latch.
     #[inline]
     pub(crate) fn commit(&mut self, id: ShardId, choose: impl FnOnce(u64) -> u64) -> u64 {
         if self.get(id).tap.is_some() {
@@ -144,14 +144,15 @@ impl Stores {
             }
         };
         let choose = |open, staged: &Records| {
-            let epoch = choose(open);
-            log.shown.add(staged.requests(), epoch, &shared.watermark);
-            epoch
+            let commit_group = choose(open);
+            log.shown
+                .add(staged.requests(), commit_group, &shared.watermark);
+            commit_group
         };
         let staged = (&mut log.staged, committing.first_barrier);
-        let (epoch, before) = shared.lanes.commit_with(id.index(), staged, choose, note);
+        let (commit_group, before) = shared.lanes.commit_with(id.index(), staged, choose, note);
         if has_barriers && std::mem::take(&mut committing.changes_libraries) {
-            shared.watermark.note_library_change(epoch);
+            shared.watermark.note_library_change(commit_group);
         }
         let after = before + added;
         shared.backpressure.note(before, after, BACKLOG_BYTES);
@@ -162,19 +163,19 @@ impl Stores {
             // memory, since it adds the store to the list of those with commits.
             self.count(Sharing::CounterWrites);
         }
-        epoch
+        commit_group
     }
 
-    /// Makes reads of the keys of `effects`, or else of the uncommitted writes of store `id`, wait for group commit `epoch`. This is for
+    /// Makes reads of the keys of `effects`, or else of the uncommitted writes of store `id`, wait for `commit_group`. This is for
     /// writes that are logged without a commit.
-    pub(crate) fn show(&mut self, id: ShardId, effects: Option<Requests<'_>>, epoch: u64) {
+    pub(crate) fn show(&mut self, id: ShardId, effects: Option<Requests<'_>>, commit_group: u64) {
         let (log, watermark) = (
             &mut self.latches[id.index()].store().log,
             &self.shared.watermark,
         );
         match effects {
-            Some(effects) => log.shown.add(effects, epoch, watermark),
-            None => log.show_staged(epoch, watermark),
+            Some(effects) => log.shown.add(effects, commit_group, watermark),
+            None => log.show_staged(commit_group, watermark),
         }
     }
 
@@ -192,15 +193,15 @@ impl Stores {
         store.log.shown.shrink(&self.shared.watermark);
     }
 
-    /// Keeps the current group commit from being written to the log until [`Stores::unpin`]. Returns its number (epoch).
+    /// Keeps the current commit group from being written to the log until [`Stores::unpin`]. Returns its number.
     pub(crate) fn pin(&self) -> u64 {
         self.count(Sharing::CounterWrites);
         self.lanes().pin(1)
     }
 
-    /// Undoes one [`Stores::pin`] of group commit `epoch`. This shard must then try to move the commits to the log.
-    pub(crate) fn unpin(&mut self, epoch: u64) {
-        self.lanes().unpin(epoch);
+    /// Undoes one [`Stores::pin`] of `commit_group`. This shard must then try to move the commits to the log.
+    pub(crate) fn unpin(&mut self, commit_group: u64) {
+        self.lanes().unpin(commit_group);
         self.count(Sharing::CounterWrites);
         self.committing.owes_collection = true;
     }
@@ -228,7 +229,7 @@ impl Stores {
         self.committing.owes_collection = false;
     }
 
-    /// Moves the next group commit from the stores' buffers into `closed`, and the scopes that it changes into `changed`. Returns false
+    /// Moves the next commit group from the stores' buffers into `closed`, and the scopes that it changes into `changed`. Returns false
     /// if it still waits for the writes of unfinished requests. The caller must hold the log's lock.
     #[inline]
     pub(crate) fn collect(&self, closed: &mut Closed, changed: &mut Changed) -> bool {
@@ -251,6 +252,6 @@ impl Stores {
         }
         // Mark all commits as safe to acknowledge. The wake-up callback does nothing, because every
         // shard rechecks its waiting replies when writes resume.
-        self.watermark().settle(closed.epoch(), |_| {});
+        self.watermark().settle(closed.commit_group(), |_| {});
     }
 }

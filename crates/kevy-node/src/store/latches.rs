@@ -1,9 +1,9 @@
 //! The stores of the process, and the latches that one shard holds on them.
 //!
-//! One rule prevents deadlock: only the holder of a process-wide lock, the *permit*, may wait while it holds a latch.
+//! One rule prevents deadlock: only the holder of the *global lock* may wait while it holds a latch.
 //! Every other latch holder keeps running. No latch is held across event-loop iterations.
 //!
-//! The holder of the permit keeps its latches from one command to the next, so a pipeline acquires them only once.
+//! The holder of the global lock keeps its latches from one command to the next, so a pipeline acquires them only once.
 
 use super::Stores;
 use super::data::{Replacement, Store};
@@ -84,8 +84,8 @@ impl Stores {
         !self.held.is_empty() && self.latches[id.index()].is_used
     }
 
-    pub(crate) fn has_permit(&self) -> bool {
-        self.permit.is_some()
+    pub(crate) fn has_global_lock(&self) -> bool {
+        self.global_lock.is_some()
     }
 
     /// Whether [`Stores::get`] may be called for this store.
@@ -100,7 +100,7 @@ impl Stores {
     }
 
     pub(crate) fn become_exclusive(&mut self) {
-        assert!(self.has_permit() && self.held.len() == self.latches.len());
+        assert!(self.has_global_lock() && self.held.len() == self.latches.len());
         self.release_stores();
         self.is_exclusive = true;
     }
@@ -294,8 +294,8 @@ impl Stores {
 
     pub(super) fn assert_may_wait(&self) {
         assert!(
-            self.held.is_empty() || self.has_permit(),
-            "waiting under a latch needs the permit"
+            self.held.is_empty() || self.has_global_lock(),
+            "waiting under a latch needs the global lock"
         );
     }
 
@@ -305,17 +305,17 @@ impl Stores {
         self.shared.clock.now()
     }
 
-    /// Releases all latches and the global lock (the permit).
+    /// Releases all latches and the global lock.
     #[inline]
     pub(crate) fn release(&mut self) {
         self.release_stores();
-        if self.has_permit() {
+        if self.has_global_lock() {
             self.unlock();
-            (self.permit, self.is_exclusive) = (None, false);
+            (self.global_lock, self.is_exclusive) = (None, false);
         }
     }
 
-    /// Marks all stores as unused, and releases their latches unless this shard holds the global lock (the permit).
+    /// Marks all stores as unused, and releases their latches unless this shard holds the global lock.
     #[inline]
     pub(crate) fn release_stores(&mut self) {
         if !self.held.is_empty() {
@@ -344,7 +344,7 @@ impl Stores {
                 hand_over(&mut store.keyspace, reclaimer, &self.shared.lazy_free);
             }
         }
-        if !self.has_permit() {
+        if !self.has_global_lock() {
             self.unlock();
         }
     }

@@ -1,4 +1,4 @@
-//! A store's uncommitted effects, and the group commits (epochs) that have its latest client-visible writes.
+//! A store's uncommitted effects, and the commit groups that have its latest client-visible writes.
 
 use super::watermark::Watermark;
 use foldhash::fast::FixedState;
@@ -6,7 +6,7 @@ use hashbrown::HashTable;
 use kevy_engine::index_requests::deletes_documents;
 use kevy_engine::keyspace::is_hidden_piece;
 use kevy_log::changes_libraries;
-use kevy_log::epochs::Records;
+use kevy_log::commit_groups::Records;
 use kevy_proto::log::{DERIVE, Requests, Scoped, changes_indexes, key_of_effect, split_effect};
 use kevy_proto::number::parse_i64;
 use kevy_proto::resp::{Args, RequestBuffer};
@@ -31,16 +31,16 @@ pub(crate) struct LogBuffer {
     pub(crate) shown: Shown,
 }
 
-/// The group commits (epochs) with the last writes that a client could see. A reply waits until those that it reveals are settled.
+/// The commit groups with the last writes that a client could see. A reply waits until those that it reveals are settled.
 #[derive(Debug, Default)]
 pub(crate) struct Shown {
-    /// The epoch of the last write to any key.
+    /// The commit group of the last write to any key.
     last: u64,
-    /// The epoch of the last write that may have changed every key, such as the start of a primary's epoch.
+    /// The commit group of the last write that may have changed every key, such as the start of a primary's epoch.
     of_all: u64,
     /// The last write to each key. Settled writes are removed from time to time.
     by_key: HashTable<KeyWrite>,
-    /// The recent flushes and swaps, with their epochs.
+    /// The recent flushes and swaps, with their commit groups.
     flushes: Vec<(u64, RequestBuffer)>,
     /// The hashes of the keys that an uncommitted `RENAME` in another store has replaced.
     renamed_to: Vec<u64>,
@@ -48,14 +48,14 @@ pub(crate) struct Shown {
     kept: usize,
     /// The effects that are not in `by_key` yet. Most are settled before any read asks about them, and so are never parsed.
     recent: Vec<u8>,
-    /// For each commit in `recent`: where it ends, how many effects it has, and its epoch.
+    /// For each commit in `recent`: where it ends, how many effects it has, and its commit group.
     commits: Vec<(usize, u64, u64)>,
 }
 
 #[derive(Clone, Copy, Debug)]
 struct KeyWrite {
     hash: u64,
-    epoch: u64,
+    commit_group: u64,
     /// `None` if keys of this name may have been written in several databases.
     database: Option<u32>,
 }
@@ -92,22 +92,23 @@ impl LogBuffer {
         is_hidden_piece(self.staged.requests())
     }
 
-    /// Makes reads of the keys of the uncommitted writes wait for group commit `epoch`.
+    /// Makes reads of the keys of the uncommitted writes wait for `commit_group`.
     #[inline]
-    pub(crate) fn show_staged(&mut self, epoch: u64, watermark: &Watermark) {
-        self.shown.add(self.staged.requests(), epoch, watermark);
+    pub(crate) fn show_staged(&mut self, commit_group: u64, watermark: &Watermark) {
+        self.shown
+            .add(self.staged.requests(), commit_group, watermark);
     }
 }
 
 impl Shown {
-    /// The epoch that a read of the whole store waits for.
+    /// The commit group that a read of the whole store waits for.
     #[inline]
     pub(crate) fn last(&self) -> u64 {
         self.last
     }
 
-    /// The epoch that a read of `key` in `database` waits for, or in any database if that is `None`. Without a preceding [`Shown::index`],
-    /// that may be a later one than necessary.
+    /// The commit group that a read of `key` in `database` waits for, or in any database if that is `None`. Without a preceding
+    /// [`Shown::index`], that may be a later one than necessary.
     #[inline]
     pub(crate) fn of_key(&self, database: Option<u32>, key: &[u8]) -> u64 {
         if !self.commits.is_empty() {
@@ -116,11 +117,11 @@ impl Shown {
         let hash = hash_key(key);
         let found = self.by_key.find(hash, |write| write.hash == hash);
         let found = found.filter(|write| write.database.zip(database).is_none_or(|(a, b)| a == b));
-        let epoch = found.map_or(0, |write| write.epoch).max(self.of_all);
+        let commit_group = found.map_or(0, |write| write.commit_group).max(self.of_all);
         if self.flushes.is_empty() {
-            epoch
+            commit_group
         } else {
-            epoch.max(self.last_flush_of(database, key))
+            commit_group.max(self.last_flush_of(database, key))
         }
     }
 
@@ -128,7 +129,10 @@ impl Shown {
     fn last_flush_of(&self, database: Option<u32>, key: &[u8]) -> u64 {
         let flushes = self.flushes.iter();
         let flushes = flushes.filter(|(_, effect)| is_flushed(effect.args(), database, key));
-        flushes.map(|(epoch, _)| *epoch).max().unwrap_or(0)
+        flushes
+            .map(|(commit_group, _)| *commit_group)
+            .max()
+            .unwrap_or(0)
     }
 
     /// The hashes of the keys with unsettled writes. `None` if that may be any key, or if [`Shown::index`] was not called.
@@ -139,19 +143,19 @@ impl Shown {
         let writes = self
             .by_key
             .iter()
-            .filter(|write| !watermark.is_settled(write.epoch));
+            .filter(|write| !watermark.is_settled(write.commit_group));
         let of_many = self
             .flushes
             .iter()
-            .map(|(epoch, _)| *epoch)
+            .map(|(commit_group, _)| *commit_group)
             .fold(self.of_all, u64::max);
         (self.commits.is_empty() && watermark.is_settled(of_many))
             .then(|| writes.map(|write| write.hash))
     }
 
-    /// Records that group commit `epoch` may have changed every key.
-    pub(crate) fn add_all(&mut self, epoch: u64) {
-        (self.last, self.of_all) = (self.last.max(epoch), self.of_all.max(epoch));
+    /// Records that `commit_group` may have changed every key.
+    pub(crate) fn add_all(&mut self, commit_group: u64) {
+        (self.last, self.of_all) = (self.last.max(commit_group), self.of_all.max(commit_group));
     }
 
     /// Records that the next commit includes `effect`, which another store holds and which uses keys of this one.
@@ -162,9 +166,9 @@ impl Shown {
         }
     }
 
-    /// Records that group commit `epoch` has `effects`.
+    /// Records that `commit_group` has `effects`.
     #[inline]
-    pub(crate) fn add(&mut self, effects: Requests<'_>, epoch: u64, watermark: &Watermark) {
+    pub(crate) fn add(&mut self, effects: Requests<'_>, commit_group: u64, watermark: &Watermark) {
         if watermark.is_settled(self.last) {
             self.recent.clear();
             self.commits.clear();
@@ -175,9 +179,9 @@ impl Shown {
         if self.by_key.len() >= FEW_KEYS.max(2 * self.kept) {
             self.forget_settled(watermark);
         }
-        self.last = self.last.max(epoch);
+        self.last = self.last.max(commit_group);
         while let Some(hash) = self.renamed_to.pop() {
-            self.add_key(hash, None, epoch);
+            self.add_key(hash, None, commit_group);
         }
         let bytes = effects.bytes();
         if self.recent.len() + bytes.len() > RECENT_BYTES {
@@ -185,9 +189,10 @@ impl Shown {
         }
         if bytes.len() < RECENT_BYTES.min(SHORT_EFFECT_BYTES * effects.len() as usize) {
             self.recent.extend_from_slice(bytes);
-            self.commits.push((self.recent.len(), effects.len(), epoch));
+            self.commits
+                .push((self.recent.len(), effects.len(), commit_group));
         } else {
-            self.add_keys(effects, epoch);
+            self.add_keys(effects, commit_group);
         }
     }
 
@@ -200,14 +205,14 @@ impl Shown {
         self
     }
 
-    /// Moves the recent effects to `by_key`, except those of the group commits up to `settled`.
+    /// Moves the recent effects to `by_key`, except those of the commit groups up to `settled`.
     #[inline(never)]
     fn index_after(&mut self, settled: u64) {
         let (mut recent, mut commits) = (take(&mut self.recent), take(&mut self.commits));
         let mut start = 0;
-        for (end, count, epoch) in commits.drain(..) {
-            if epoch > settled {
-                self.add_keys(Requests::encoded(count, &recent[start..end]), epoch);
+        for (end, count, commit_group) in commits.drain(..) {
+            if commit_group > settled {
+                self.add_keys(Requests::encoded(count, &recent[start..end]), commit_group);
             }
             start = end;
         }
@@ -215,7 +220,7 @@ impl Shown {
         (self.recent, self.commits) = (recent, commits);
     }
 
-    fn add_keys(&mut self, effects: Requests<'_>, epoch: u64) {
+    fn add_keys(&mut self, effects: Requests<'_>, commit_group: u64) {
         if self.by_key.len() + effects.len() as usize > MOST_KEYS {
             self.by_key.clear();
             return self.add_all(self.last);
@@ -224,24 +229,24 @@ impl Shown {
         effects.for_each_head(|effect| {
             let (database, request) = split_effect(effect);
             match (key_of_effect(effect), request.at(0)) {
-                (_, b"BLOCK") => self.add_all(epoch),
+                (_, b"BLOCK") => self.add_all(commit_group),
                 (None, _) => has_flush = true,
                 (Some(key), b"RENAME") => {
                     for key in [key, request.get(2).unwrap_or_default()] {
-                        self.add_key(hash_key(key), Some(database), epoch);
+                        self.add_key(hash_key(key), Some(database), commit_group);
                     }
                 }
-                (Some(key), b"MOVE" | DERIVE) => self.add_key(hash_key(key), None, epoch),
-                (Some(key), _) => self.add_key(hash_key(key), Some(database), epoch),
+                (Some(key), b"MOVE" | DERIVE) => self.add_key(hash_key(key), None, commit_group),
+                (Some(key), _) => self.add_key(hash_key(key), Some(database), commit_group),
             }
         });
         if has_flush {
-            effects.for_each(|effect| self.add_if_flush(effect, epoch));
+            effects.for_each(|effect| self.add_if_flush(effect, commit_group));
         }
     }
 
     #[cold]
-    fn add_if_flush(&mut self, effect: Args<'_>, epoch: u64) {
+    fn add_if_flush(&mut self, effect: Args<'_>, commit_group: u64) {
         // Scripts wait for a change of a library, and queries for all writes, by themselves.
         let keeps_keys =
             changes_libraries(effect) || (changes_indexes(effect) && !deletes_documents(effect));
@@ -252,20 +257,21 @@ impl Shown {
             let (oldest, _) = self.flushes.remove(0);
             self.add_all(oldest);
         }
-        self.flushes.push((epoch, RequestBuffer::from_args(effect)));
+        self.flushes
+            .push((commit_group, RequestBuffer::from_args(effect)));
     }
 
     #[inline]
-    fn add_key(&mut self, hash: u64, database: Option<u32>, epoch: u64) {
+    fn add_key(&mut self, hash: u64, database: Option<u32>, commit_group: u64) {
         let entry = (self.by_key).entry(hash, |write| write.hash == hash, |write| write.hash);
         let last = entry
             .or_insert(KeyWrite {
                 hash,
-                epoch,
+                commit_group,
                 database,
             })
             .into_mut();
-        last.epoch = epoch.max(last.epoch);
+        last.commit_group = commit_group.max(last.commit_group);
         last.database = database.filter(|_| last.database == database);
     }
 
@@ -275,9 +281,10 @@ impl Shown {
         if self.last <= settled {
             self.by_key.clear();
         } else {
-            self.by_key.retain(|write| write.epoch > settled);
+            self.by_key.retain(|write| write.commit_group > settled);
         }
-        self.flushes.retain(|(epoch, _)| *epoch > settled);
+        self.flushes
+            .retain(|(commit_group, _)| *commit_group > settled);
         self.kept = self.by_key.len();
         // A table that a stall has grown would make every later pass slow.
         if self.by_key.num_buckets() > 64 * FEW_KEYS.max(self.kept) {
@@ -292,7 +299,7 @@ impl Shown {
         }
     }
 
-    /// Resets the epoch that reads of the whole store wait for to `last`. Later commits changed nothing that clients can see.
+    /// Resets the commit group that reads of the whole store wait for to `last`. Later commits changed nothing that clients can see.
     pub(crate) fn hide_behind(&mut self, last: u64) {
         (self.last, self.of_all) = (last, self.of_all.min(last));
     }
@@ -303,10 +310,10 @@ mod tests {
     use super::*;
     use kevy_engine::Effects;
 
-    fn add(shown: &mut Shown, line: &str, epoch: u64, watermark: &Watermark) {
+    fn add(shown: &mut Shown, line: &str, commit_group: u64, watermark: &Watermark) {
         let mut effects = Effects::on();
         effects.emit(&line.split(' ').map(str::as_bytes).collect::<Vec<_>>());
-        shown.add(effects.encoded(), epoch, watermark);
+        shown.add(effects.encoded(), commit_group, watermark);
     }
 
     #[test]
@@ -318,13 +325,13 @@ mod tests {
             "@3 RENAME b c",
             "XGROUP CREATE d g 0",
         ];
-        for (epoch, line) in (1..).zip(lines) {
-            add(&mut shown, line, epoch, &watermark);
+        for (commit_group, line) in (1..).zip(lines) {
+            add(&mut shown, line, commit_group, &watermark);
         }
         assert_eq!(shown.of_key(None, b"e"), 4);
         shown.index();
-        let epochs = [b"a", b"b", b"c", b"d", b"e"].map(|key| shown.of_key(None, key));
-        assert_eq!((epochs, shown.last()), ([2, 3, 3, 4, 1], 4));
+        let commit_groups = [b"a", b"b", b"c", b"d", b"e"].map(|key| shown.of_key(None, key));
+        assert_eq!((commit_groups, shown.last()), ([2, 3, 3, 4, 1], 4));
     }
 
     #[test]
@@ -338,8 +345,8 @@ mod tests {
             "FUNCTION FLUSH",
             "@5 MOVE m 6",
         ];
-        for (epoch, line) in (1..).zip(lines) {
-            add(&mut shown, line, epoch, &watermark);
+        for (commit_group, line) in (1..).zip(lines) {
+            add(&mut shown, line, commit_group, &watermark);
         }
         shown.index();
         let of = |key: &str| {
@@ -354,9 +361,14 @@ mod tests {
     #[test]
     fn only_settled_writes_are_forgotten_and_too_many_count_for_all_keys() {
         let (mut shown, watermark) = (Shown::default(), Watermark::new(1));
-        for epoch in 1..=10_000 {
-            add(&mut shown, &format!("DEL {epoch}"), epoch, &watermark);
-            let unsettled = epoch.saturating_sub(300) + 1;
+        for commit_group in 1..=10_000 {
+            add(
+                &mut shown,
+                &format!("DEL {commit_group}"),
+                commit_group,
+                &watermark,
+            );
+            let unsettled = commit_group.saturating_sub(300) + 1;
             watermark.settle(unsettled - 1, |_| {});
             let key = unsettled.to_string();
             assert_eq!(shown.index().of_key(None, key.as_bytes()), unsettled);

@@ -11,10 +11,10 @@ mod data;
 mod database_key;
 mod effect_forms;
 mod feeding;
+mod global_lock;
 mod latches;
 mod log_buffer;
 mod ordered_keys;
-mod permit;
 mod ranking;
 mod readers;
 mod reclaiming;
@@ -69,9 +69,9 @@ pub(crate) struct Stores {
     /// The stores that the running command, transaction or script uses, and those whose latches are to be released.
     held: Vec<ShardId>,
     locked: Vec<ShardId>,
-    permit: Option<ArcMutexGuard<RawMutex, CachePadded<()>>>,
+    global_lock: Option<ArcMutexGuard<RawMutex, CachePadded<()>>>,
     is_exclusive: bool,
-    /// Set while this shard holds the global lock (the permit) in shared mode.
+    /// Set while this shard holds the global lock in shared mode.
     share: Option<ArcMutexGuard<RawMutex, CachePadded<()>>>,
     /// Counts of accesses to state shared between shards, indexed by [`Sharing`].
     counts: [Cell<u64>; Sharing::FIELDS.len()],
@@ -98,7 +98,7 @@ impl Stores {
             locked: Vec::new(),
             is_exclusive: false,
             held: Vec::new(),
-            permit: None,
+            global_lock: None,
             share: None,
             counts: Default::default(),
             effects: Effects::off(),
@@ -163,7 +163,7 @@ impl Stores {
         assert!(
             self.held.is_empty()
                 && self.locked.is_empty()
-                && self.permit.is_none()
+                && self.global_lock.is_none()
                 && self.share.is_none(),
             "no latch is held across a turn"
         );
@@ -179,7 +179,7 @@ impl fmt::Debug for Stores {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Stores")
             .field("held", &self.held)
-            .field("has_permit", &self.has_permit())
+            .field("has_global_lock", &self.has_global_lock())
             .field("claims", &self.claims)
             .finish_non_exhaustive()
     }
@@ -208,7 +208,8 @@ mod tests {
         let watermark = Watermark::new(1);
         watermark.give_up_scopes(5, lost, |_| {});
         let replies = [(5, lost), (5, ScopeSet::ALL), (5, kept), (6, lost)];
-        let given_up = replies.map(|(epoch, scopes)| watermark.is_given_up_for(epoch, scopes));
+        let given_up =
+            replies.map(|(commit_group, scopes)| watermark.is_given_up_for(commit_group, scopes));
         assert_eq!(given_up, [true, true, false, false]);
     }
 }

@@ -1,5 +1,5 @@
 //! A counting Bloom filter of the keys with *ordered* waiters: blocked clients that may be served only under
-//! the global lock (the permit). Batches do not write to these keys.
+//! the global lock. Batches do not write to these keys.
 
 use foldhash::quality::FixedState;
 use kevy_proto::ids::{ConnectionId, ShardId};

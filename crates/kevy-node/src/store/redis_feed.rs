@@ -40,8 +40,8 @@ pub(crate) struct RedisFeed {
 #[derive(Debug)]
 pub(crate) struct OpenFeed {
     pub(crate) feed: Feed,
-    /// The latest group commit (epoch) with a write in the stream. Replicas get the stream only once it is safely logged.
-    pub(crate) epoch: u64,
+    /// The latest commit group with a write in the stream. Replicas get the stream only once it is safely logged.
+    pub(crate) commit_group: u64,
     /// The shards that have served a Redis replica. They are woken when the stream grows.
     readers: Vec<ShardId>,
     pacer: Pacer,
@@ -192,7 +192,7 @@ impl Stores {
         }
         join(open.get_or_insert_with(|| OpenFeed {
             feed: Feed::new(env.shards(), env.rng(), now.monotonic),
-            epoch: 0,
+            commit_group: 0,
             readers: Vec::new(),
             pacer: Pacer::default(),
             rests_until: Instant::default(),
@@ -289,7 +289,7 @@ impl Stores {
         let Some(mut open) = feed.lock(generation) else {
             return;
         };
-        open.epoch = open.epoch.max(commit);
+        open.commit_group = open.commit_group.max(commit);
         let rest = Duration::from_micros((resent_bytes / RESENT_BYTES_PER_MICROSECOND) as u64);
         open.rests_until = open.rests_until.max(env.now().monotonic) + rest;
         match open

@@ -2,9 +2,9 @@
 
 use super::admission::{Admission, Admissions};
 use super::data::Store;
+use super::global_lock::GlobalLock;
 use super::latches::Table;
 use super::ordered_keys::OrderedKeys;
-use super::permit::Permit;
 use super::ranking::Ranking;
 use super::reclaiming::LazyFree;
 use super::redis_feed::RedisFeed;
@@ -13,7 +13,7 @@ use crate::base::ShardConfig;
 use crossbeam_utils::CachePadded;
 use kevy_engine::Keyspace;
 use kevy_engine::keyspace::Partition;
-use kevy_log::epochs::Lanes;
+use kevy_log::commit_groups::Lanes;
 use kevy_member::group::{Changed, Feeds};
 use kevy_proto::rng::Rng;
 use kevy_proto::time::UnixMillis;
@@ -31,7 +31,7 @@ pub(crate) struct SharedStores {
     pub(super) table: Table,
     /// The memory budget of search queries and cursors.
     pub(super) query_pool: Arc<kevy_engine::search::Pool>,
-    pub(super) permit: Permit,
+    pub(super) global_lock: GlobalLock,
     pub(super) ranking: Ranking,
     pub(super) admissions: Admissions,
     pub(super) lanes: Lanes<Changed>,
@@ -69,7 +69,7 @@ impl SharedStores {
         Self {
             table: Table::new(stores),
             query_pool,
-            permit: Permit::new(shards),
+            global_lock: GlobalLock::new(shards),
             ranking: Ranking::new(shards),
             admissions: Admissions::new(shards, &Admission::initial(config)),
             lanes: Lanes::new(shards.into()),

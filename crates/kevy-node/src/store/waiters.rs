@@ -37,14 +37,14 @@ pub(crate) struct BlockedRequest {
     pub(crate) is_waiting: Mutex<bool>,
 }
 
-/// The locks needed to serve a blocked client. A waiter that needs the global lock (the permit) or more is called *ordered*.
+/// The locks needed to serve a blocked client. A waiter that needs the global lock or more is called *ordered*.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Needs {
     /// Only the one store that has all of the waiter's keys.
     Store,
     /// The global lock, for a pop whose keys lie in several stores. The other stores need no latch: their
     /// keys stay empty while the client waits, because writing them takes that lock too.
-    Permit,
+    GlobalLock,
     AllStores,
 }
 
@@ -110,7 +110,7 @@ impl Waiters {
             .get(&key)
             .map(|queue| queue.by_needs)
             .unwrap_or_default();
-        [Needs::AllStores, Needs::Permit]
+        [Needs::AllStores, Needs::GlobalLock]
             .into_iter()
             .find(|needs| counts[*needs as usize] > 0)
             .unwrap_or(Needs::Store)
@@ -120,7 +120,7 @@ impl Waiters {
     pub(crate) fn has_wide_pops(&self, key: KeyRef<'_>) -> bool {
         self.queues
             .get(&key)
-            .is_some_and(|queue| queue.by_needs[Needs::Permit as usize] > 0)
+            .is_some_and(|queue| queue.by_needs[Needs::GlobalLock as usize] > 0)
     }
 
     /// Removes the waiters of this store, `id`, that were served from another one.

@@ -1,4 +1,4 @@
-//! Tracks the group commit (epoch) up to which writes may be revealed to clients, and the epochs that a reply depends on.
+//! Tracks the commit group up to which writes may be revealed to clients, and the commit groups that a reply depends on.
 //!
 //! `tests/watermark_model.rs` compiles this file against loom.
 
@@ -10,7 +10,7 @@ use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 /// How far commits are durable and replicated. Written under the log's lock, and read by every shard that holds replies back.
 #[derive(Debug)]
 pub(crate) struct Watermark {
-    /// Commits are logged in numbered groups, called epochs. Those up to this one are as durable and as replicated as the
+    /// Commits are logged in numbered commit groups. Those up to this one are as durable and as replicated as the
     /// settings demand, or will never be acknowledged (see `given_up`).
     settled: CachePadded<AtomicU64>,
     /// Commits are logged in numbered groups. Writes in the groups up to this one must never be acknowledged, for example because they
@@ -20,7 +20,7 @@ pub(crate) struct Watermark {
     given_up_by_scope: [AtomicU64; ScopeSet::BITS],
     /// The highest of those.
     given_up_of_any_scope: AtomicU64,
-    /// The epoch of the last change of a function library.
+    /// The commit group of the last change of a function library.
     libraries: AtomicU64,
     /// A bit for each shard to wake when `settled` or `given_up` advances.
     waiting: Box<[CachePadded<AtomicU64>]>,
@@ -57,23 +57,24 @@ impl Watermark {
     }
 
     #[inline]
-    pub(crate) fn is_settled(&self, epoch: u64) -> bool {
-        epoch <= self.settled()
+    pub(crate) fn is_settled(&self, commit_group: u64) -> bool {
+        commit_group <= self.settled()
     }
 
-    /// Whether the writes of group commit `epoch` must never be acknowledged. Call it after
+    /// Whether the writes of `commit_group` must never be acknowledged. Call it after
     /// [`Watermark::is_settled`], which becomes true for such writes too.
     #[inline]
-    pub(crate) fn is_given_up(&self, epoch: u64) -> bool {
-        epoch <= self.given_up.load(SeqCst)
+    pub(crate) fn is_given_up(&self, commit_group: u64) -> bool {
+        commit_group <= self.given_up.load(SeqCst)
     }
 
     /// As [`Watermark::is_given_up`], for the writes to any of `scopes`.
     #[inline]
-    pub(crate) fn is_given_up_for(&self, epoch: u64, scopes: ScopeSet) -> bool {
-        let is_lost = |bit: usize| epoch <= self.given_up_by_scope[bit].load(SeqCst);
-        self.is_given_up(epoch)
-            || (epoch <= self.given_up_of_any_scope.load(SeqCst) && scopes.bits().any(is_lost))
+    pub(crate) fn is_given_up_for(&self, commit_group: u64, scopes: ScopeSet) -> bool {
+        let is_lost = |bit: usize| commit_group <= self.given_up_by_scope[bit].load(SeqCst);
+        self.is_given_up(commit_group)
+            || (commit_group <= self.given_up_of_any_scope.load(SeqCst)
+                && scopes.bits().any(is_lost))
     }
 
     /// Whether some write that will never be acknowledged could still be undone, and so must stay invisible to clients.
@@ -82,10 +83,10 @@ impl Watermark {
         !self.is_settled(self.given_up.load(SeqCst))
     }
 
-    /// Whether the wait for group commit `epoch` to be durable and replicated is over. If not, `shard` is woken at the next progress.
+    /// Whether the wait for `commit_group` to be durable and replicated is over. If not, `shard` is woken at the next progress.
     #[inline]
-    pub(crate) fn poll(&self, epoch: u64, shard: ShardId) -> bool {
-        if self.is_settled(epoch) {
+    pub(crate) fn poll(&self, commit_group: u64, shard: ShardId) -> bool {
+        if self.is_settled(commit_group) {
             return true;
         }
         // Register for a wake-up and then check again, so that a concurrent advance is not missed.
@@ -93,17 +94,17 @@ impl Watermark {
         if word.load(SeqCst) & bit == 0 {
             word.fetch_or(bit, SeqCst);
         }
-        self.is_settled(epoch)
+        self.is_settled(commit_group)
     }
 
-    pub(super) fn note_library_change(&self, epoch: u64) {
-        self.libraries.fetch_max(epoch, SeqCst);
+    pub(super) fn note_library_change(&self, commit_group: u64) {
+        self.libraries.fetch_max(commit_group, SeqCst);
     }
 
-    /// The epoch that a reply which shows function libraries must wait for, if it is not settled.
+    /// The commit group that a reply which shows function libraries must wait for, if it is not settled.
     #[inline]
     pub(crate) fn unsettled_library_change(&self) -> Option<u64> {
-        Some(self.libraries.load(SeqCst)).filter(|epoch| !self.is_settled(*epoch))
+        Some(self.libraries.load(SeqCst)).filter(|commit_group| !self.is_settled(*commit_group))
     }
 
     pub(crate) fn publish_stream(&self, progress: StreamProgress) {
@@ -117,21 +118,26 @@ impl Watermark {
     }
 
     #[inline]
-    pub(crate) fn settle(&self, epoch: u64, wake: impl FnMut(ShardId)) {
-        self.settled.store(epoch, SeqCst);
+    pub(crate) fn settle(&self, commit_group: u64, wake: impl FnMut(ShardId)) {
+        self.settled.store(commit_group, SeqCst);
         self.wake_waiting(wake);
     }
 
-    pub(crate) fn give_up(&self, epoch: u64, wake: impl FnMut(ShardId)) {
-        self.given_up.store(epoch, SeqCst);
+    pub(crate) fn give_up(&self, commit_group: u64, wake: impl FnMut(ShardId)) {
+        self.given_up.store(commit_group, SeqCst);
         self.wake_waiting(wake);
     }
 
-    pub(crate) fn give_up_scopes(&self, epoch: u64, scopes: ScopeSet, wake: impl FnMut(ShardId)) {
+    pub(crate) fn give_up_scopes(
+        &self,
+        commit_group: u64,
+        scopes: ScopeSet,
+        wake: impl FnMut(ShardId),
+    ) {
         for bit in scopes.bits() {
-            self.given_up_by_scope[bit].fetch_max(epoch, SeqCst);
+            self.given_up_by_scope[bit].fetch_max(commit_group, SeqCst);
         }
-        self.given_up_of_any_scope.fetch_max(epoch, SeqCst);
+        self.given_up_of_any_scope.fetch_max(commit_group, SeqCst);
         self.wake_waiting(wake);
     }
 
@@ -150,7 +156,7 @@ impl Watermark {
 /// The commits that some output reveals, and that must become durable and replicated before it is sent.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Dependencies {
-    /// The numbers (epochs) of the first and the last group commit to wait for; 0 if there are none.
+    /// The numbers of the first and the last commit group to wait for; 0 if there are none.
     first: u64,
     last: u64,
     /// The version of the assignment of scopes (key prefixes) to members when the first of these commits was made or read. Set only on a
@@ -170,15 +176,15 @@ impl Dependencies {
 
     /// Adds a commit of which the output may show any key.
     #[inline]
-    pub(crate) fn add(&mut self, epoch: u64, view: Option<u64>) {
-        self.add_of(ScopeSet::ALL, epoch, view);
+    pub(crate) fn add(&mut self, commit_group: u64, view: Option<u64>) {
+        self.add_of(ScopeSet::ALL, commit_group, view);
     }
 
     /// Adds a commit of which the output shows only keys of `scopes`.
     #[inline]
-    pub(crate) fn add_of(&mut self, scopes: ScopeSet, epoch: u64, view: Option<u64>) {
+    pub(crate) fn add_of(&mut self, scopes: ScopeSet, commit_group: u64, view: Option<u64>) {
         self.shown.add(scopes);
-        self.add_range((epoch, epoch), view);
+        self.add_range((commit_group, commit_group), view);
     }
 
     #[inline]
@@ -203,15 +209,15 @@ impl Dependencies {
     /// Adds the commits that `other` waits for, but not its written scopes.
     #[inline]
     pub(crate) fn merge_commits(&mut self, other: &Self) {
-        if let Some(epochs) = other.epochs() {
+        if let Some(commit_groups) = other.commit_groups() {
             self.shown.add(other.shown);
-            self.add_range(epochs, other.view);
+            self.add_range(commit_groups, other.view);
         }
     }
 
-    /// The numbers of the first and the last group commit to wait for, if any.
+    /// The numbers of the first and the last commit group to wait for, if any.
     #[inline]
-    pub(crate) fn epochs(&self) -> Option<(u64, u64)> {
+    pub(crate) fn commit_groups(&self) -> Option<(u64, u64)> {
         (!self.is_empty()).then_some((self.first, self.last))
     }
 

@@ -143,7 +143,7 @@ impl Shard {
         }
         // Commands are checked against this state under the global lock (batches) or under their store's latch (all others). Taking both
         // locks waits for those that passed the old check.
-        self.take_permit();
+        self.take_global_lock();
         if admission.writes != self.stores.published_admission().writes {
             self.metrics.stats().mark_stale();
         }

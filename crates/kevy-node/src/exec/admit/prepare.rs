@@ -206,7 +206,7 @@ impl Shard {
                     may_take_long: false,
                 }));
             }
-            if command.flags.contains(Flags::RUNS_SCRIPT) && !self.stores.try_permit() {
+            if command.flags.contains(Flags::RUNS_SCRIPT) && !self.stores.try_global_lock() {
                 self.note_contended_script();
             }
             let why = if command.kind().is_script() {
@@ -266,11 +266,11 @@ impl Shard {
             match needs(self, unit) {
                 Needs::Store => return Ok(()),
                 // This briefly releases the latches, so more clients may block and the loop checks again.
-                Needs::Permit if !self.stores.try_permit() => {
+                Needs::GlobalLock if !self.stores.try_global_lock() => {
                     self.acquire_in_order(&unit.wanted)?;
                 }
-                Needs::Permit if !self.stores.ordered_keys().has_wrong_type() => return Ok(()),
-                Needs::Permit | Needs::AllStores => {
+                Needs::GlobalLock if !self.stores.ordered_keys().has_wrong_type() => return Ok(()),
+                Needs::GlobalLock | Needs::AllStores => {
                     return self.acquire_all_for(unit, Exclusive::Waiter);
                 }
             }
@@ -360,7 +360,7 @@ impl Shard {
             (Kind::Publish | Kind::ShardPublish, None)
                 if !session.is_listening() && self.shards() > 1 =>
             {
-                self.share_permit()?;
+                self.share_global_lock()?;
             }
             // Keyspace events of earlier writes must not reach this subscription. Locking all stores runs
             // their queued writes first.
@@ -381,8 +381,8 @@ impl Shard {
                 return Err(Unavailable::Stalled);
             }
             (Kind::Exclusive, None) => self.acquire_all_for(unit, Exclusive::Command)?,
-            // The global lock (the permit) serializes pub/sub commands with scripts and transactions.
-            _ if command.flags.contains(Flags::PUBSUB) => self.acquire_permit()?,
+            // The global lock serializes pub/sub commands with scripts and transactions.
+            _ if command.flags.contains(Flags::PUBSUB) => self.acquire_global_lock()?,
             _ => return Ok(Next::Unlatched),
         }
         Ok(Next::Unit)
@@ -391,7 +391,7 @@ impl Shard {
     /// Takes the global lock and posts the notifications of all earlier batches. A command that changes a
     /// session's subscriptions needs that.
     fn close_tickets(&mut self, unit: &Unit) -> Result<(), Unavailable> {
-        self.acquire_permit()?;
+        self.acquire_global_lock()?;
         if self.clients.has_open_tickets() {
             self.acquire_all_for(unit, Exclusive::Command)?;
         }

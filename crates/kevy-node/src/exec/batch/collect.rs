@@ -107,7 +107,7 @@ impl Shard {
             };
         }
         window.clear();
-        // A pipeline's writes to several stores must be logged in one group commit. Otherwise a crash could
+        // A pipeline's writes to several stores must be logged in one commit group. Otherwise a crash could
         // keep a later write and lose an earlier one.
         let needs_pin = collector.writes && self.durability.has_log() && kind == Kind::Ordered;
         mutant!(self.env, UngroupedPipeline, needs_pin = false);

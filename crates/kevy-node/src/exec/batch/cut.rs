@@ -26,7 +26,7 @@ impl Shard {
         // fill the queue and crowd out clients.
         let has_room = |id: &ShardId| self.shared.queues.len(*id) < QUEUED_PARTS / 2;
         let is_queued = stores.iter().all(has_room)
-            && self.acquire_permit().is_ok()
+            && self.acquire_global_lock().is_ok()
             && self.stores.begin_redis_cut(&self.env);
         if is_queued {
             let cut = |store: &ShardId| Part::for_internal_work(*store, InternalWork::Cut);

@@ -15,7 +15,7 @@ use crate::exec::admit::admission::Allowed;
 use crate::exec::parse::command_table::Class;
 use crate::exec::parse::lookahead::Window;
 use crate::exec::reply::reply_limit::ReplyLimit;
-use crate::exec::request::{PERMIT_EXTENSION, TIME_SLICE};
+use crate::exec::request::{GLOBAL_LOCK_EXTENSION, TIME_SLICE};
 use crate::metrics::Exclusive;
 use crate::shard::Shard;
 use kevy_engine::Command;
@@ -47,7 +47,7 @@ impl Shard {
         input: &[u8],
     ) -> Option<usize> {
         if self.env.id() == RUNNER
-            || self.stores.has_permit()
+            || self.stores.has_global_lock()
             || !self.restrictions(session).allows_delegation()
         {
             return None;
@@ -105,7 +105,7 @@ impl Shard {
     }
 
     fn run_scripts(&mut self, part: &Part, recall: &AtomicBool, replies: &mut Replies) {
-        let end = self.metrics.last_reading() + TIME_SLICE + PERMIT_EXTENSION;
+        let end = self.metrics.last_reading() + TIME_SLICE + GLOBAL_LOCK_EXTENSION;
         let (caller, mut arguments, mut spans) =
             (&part.callers[0], part.arguments.iter(), Vec::new());
         let limit = ReplyLimit {

@@ -195,7 +195,7 @@ impl Shard {
         if let Some(pin) = part.stamp.pin.as_ref().filter(|_| part.needs_pin)
             && pin.missing.fetch_sub(1, SeqCst) == 1
         {
-            self.stores.unpin(pin.epoch);
+            self.stores.unpin(pin.commit_group);
         }
     }
 

@@ -20,7 +20,7 @@ impl Shard {
         self.metrics.grows_with_values(index)
             && self.shards() > 1
             && self.durability.has_log()
-            && !self.stores.has_permit()
+            && !self.stores.has_global_lock()
     }
 
     /// Flags the request's stores as busy if it may run long, so that writes that the log would wait for are not queued behind it. Call

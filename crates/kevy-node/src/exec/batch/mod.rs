@@ -3,7 +3,7 @@
 //! * `select` finds the requests of a pipeline that need nothing from another store, and `collect` sorts them into the open
 //!   *batch*, which has one `part` for each store;
 //! * `submit` admits the batch, and adds its parts to the stores' `queues` in one step, which is its place in the order;
-//! * `long_work` keeps batches that pin an epoch from queueing behind slow commands;
+//! * `long_work` keeps batches that pin a commit group from queueing behind slow commands;
 //! * `execute` runs the parts of a latched store, `observed` gives their mail its positions, and `depending` finds what they wait for;
 //! * `assemble` puts the replies back in the order of the requests;
 //! * `search` sends queries to all stores, and merges their hits;

@@ -45,7 +45,7 @@ pub(crate) struct Part {
     pub(super) writes: bool,
     /// Whether these pipelines also have requests for other stores, so that this store's requests cannot be refused alone.
     pub(super) has_shares: bool,
-    /// Whether one of the pipelines writes and spans several stores, so that all its writes must be logged in one group commit.
+    /// Whether one of the pipelines writes and spans several stores, so that all its writes must be logged in one commit group.
     pub(super) needs_pin: bool,
     pub(super) replies: Replies,
 }
@@ -80,11 +80,11 @@ pub(super) struct Stamp {
     pub(super) recall: Option<Arc<AtomicBool>>,
 }
 
-/// Keeps the log from writing a group commit (epoch) until all stores have added a batch's writes to it. The stores count down here, so
+/// Keeps the log from writing a commit group until all stores have added a batch's writes to it. The stores count down here, so
 /// that only the last one updates the process-wide counter.
 #[derive(Debug)]
 pub(super) struct Pin {
-    pub(super) epoch: u64,
+    pub(super) commit_group: u64,
     /// How many stores have not committed their part of the batch.
     pub(super) missing: AtomicUsize,
 }
@@ -204,14 +204,14 @@ impl Part {
         })
     }
 
-    /// The group commit (epoch) that these requests' writes must join, if they have to be logged together with writes to other stores.
+    /// The commit group that these requests' writes must join, if they have to be logged together with writes to other stores.
     #[inline]
     pub(super) fn pinned(&self) -> Option<u64> {
         self.stamp
             .pin
             .as_ref()
             .filter(|_| self.needs_pin)
-            .map(|pin| pin.epoch)
+            .map(|pin| pin.commit_group)
     }
 
     /// Whether these requests flag their store as busy, so that writes that the log would wait for are not queued behind them. That is
@@ -309,7 +309,7 @@ pub(super) fn fetch<T: Copy>(items: &[T]) {
 }
 
 impl super::Queues {
-    /// The earliest group commit (epoch) that cannot be logged until requests queued for `store` have run. The caller must hold the
+    /// The earliest commit group that cannot be logged until requests queued for `store` have run. The caller must hold the
     /// store's latch.
     #[inline]
     pub(in crate::exec) fn first_pinned(&self, store: ShardId) -> Option<u64> {

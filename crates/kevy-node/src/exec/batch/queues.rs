@@ -43,13 +43,13 @@ impl<T> Queues<T> {
 
     /// Counts, for each of `stores`, the queued groups of requests that must run before the caller's command. The caller must hold the
     /// stores' latches. With several stores this needs the global lock, or a batch could arrive between two counts and be half visible to
-    /// the command. Returns `None` if `try_permit` cannot take that lock.
+    /// the command. Returns `None` if `try_global_lock` cannot take that lock.
     pub(crate) fn cut(
         &self,
         stores: &[ShardId],
-        try_permit: impl FnOnce() -> bool,
+        try_global_lock: impl FnOnce() -> bool,
     ) -> Option<SmallVec<[(ShardId, usize); 8]>> {
-        (stores.len() == 1 || try_permit()).then(|| {
+        (stores.len() == 1 || try_global_lock()).then(|| {
             stores
                 .iter()
                 .map(|store| (*store, self.len(*store)))

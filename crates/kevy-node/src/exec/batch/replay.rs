@@ -10,7 +10,7 @@ use crate::shard::Shard;
 use crate::store::{Dependencies, Replacement, Store, Stores};
 use kevy_engine::Keyspace;
 use kevy_engine::keyspace::{ExpiryMode, is_hidden_piece};
-use kevy_log::epochs::Records;
+use kevy_log::commit_groups::Records;
 use kevy_log::routing::{Keyspaces, Route, route, with_loans};
 use kevy_log::{Effect, Replayer, changes_libraries, prefetcher};
 use kevy_proto::ids::ShardId;
@@ -35,7 +35,7 @@ pub(crate) enum Target {
     Start,
     /// A second keyspace that will replace the live one.
     Beside(Replacement),
-    /// The live keys of a replica. Clients are notified, and their reads wait until the group commit with this number is logged.
+    /// The live keys of a replica. Clients are notified, and their reads wait until the commit group with this number is logged.
     Stream(u64),
 }
 
@@ -130,7 +130,7 @@ impl Shard {
                 .all_shards()
                 .for_each(|id| sorter.push(id, encoded)),
             route @ (Route::One(_) | Route::Borrowing(_)) => {
-                self.take_permit();
+                self.take_global_lock();
                 self.push_sorted(sorter);
                 self.latch_all();
                 self.apply_routed(route, target, effect, encoded);
@@ -141,7 +141,7 @@ impl Shard {
 
     /// Queues each store's share of the replayed commands for it. Leaves no latch held.
     pub(crate) fn queue_sorted(&mut self, sorter: &mut Sorter) {
-        self.take_permit();
+        self.take_global_lock();
         let shares = self.push_sorted(sorter);
         self.stores.release();
         let most = self.env.affordable_per_shard(QUEUED_REPLAYS);
@@ -157,7 +157,7 @@ impl Shard {
         }
     }
 
-    /// Queues the grouped effects as one batch, and returns each store's effect count. The caller must hold the global lock (the permit).
+    /// Queues the grouped effects as one batch, and returns each store's effect count. The caller must hold the global lock.
     fn push_sorted(&mut self, sorter: &mut Sorter) -> SmallVec<[(ShardId, u64); 8]> {
         let all = (0..).map(ShardId).zip(&sorter.by_store);
         let shares: SmallVec<_> = all
@@ -233,14 +233,19 @@ impl Shard {
             // A store whose queue is too long has to be drained first, which bounds the queues.
             let mut stores = (0..sorter.by_store.len() as u16).map(ShardId);
             stores.all(|id| self.shared.queues.len(id) <= QUEUED_REPLAYS || self.try_run_parts(id))
-                && self.stores.try_permit()
+                && self.stores.try_global_lock()
         };
         is_ready && !self.stores.is_store_claimed()
     }
 
-    /// Applies the primary's entries, logged here in group commit `epoch`, after [`Shard::prepare_for_entries`]. Leaves no latch held.
-    pub(crate) fn apply_entries(&mut self, mut sorter: Sorter, entries: &[Incoming], epoch: u64) {
-        sorter.target = Target::Stream(epoch);
+    /// Applies the primary's entries, logged here in `commit_group`, after [`Shard::prepare_for_entries`]. Leaves no latch held.
+    pub(crate) fn apply_entries(
+        &mut self,
+        mut sorter: Sorter,
+        entries: &[Incoming],
+        commit_group: u64,
+    ) {
+        sorter.target = Target::Stream(commit_group);
         if !self.stores.is_exclusive() {
             mutant!(self.env, ShardAhead => self.delay_first_share(&mut sorter.by_store));
             let shares = self.push_sorted(&mut sorter);
@@ -291,9 +296,9 @@ impl Shard {
                 with_loans(&mut Latched(self, target), (map, host), effect, |latched| {
                     latched.0.carry_out_effects(host, target, &requests);
                 });
-                if let Target::Stream(epoch) = target {
+                if let Target::Stream(commit_group) = target {
                     for id in kevy_log::routing::lenders(map, effect) {
-                        self.stores.show(id, Some(requests), epoch);
+                        self.stores.show(id, Some(requests), commit_group);
                     }
                 }
                 if is_rename {
@@ -339,7 +344,7 @@ impl Shard {
         let mode = keyspace.expiry_mode();
         keyspace.set_expiry_mode(ExpiryMode::Ignore);
         let applied = match target {
-            Target::Stream(epoch) => self.carry_out_received(id, epoch, requests),
+            Target::Stream(commit_group) => self.carry_out_received(id, commit_group, requests),
             Target::Start | Target::Beside(_) => {
                 let before = keyspace.used_bytes();
                 let applied = kevy_log::replay(keyspace, self.env.now(), requests);
@@ -360,7 +365,7 @@ impl Shard {
     fn carry_out_received(
         &mut self,
         id: ShardId,
-        epoch: u64,
+        commit_group: u64,
         requests: &Requests<'_>,
     ) -> Result<(), String> {
         let is_lending = self.stores.is_exclusive() && self.shards() > 1;
@@ -369,13 +374,15 @@ impl Shard {
         // Make reads of these keys wait until the writes are logged. Chunks of a large value that is being renamed are exempt, since
         // clients cannot see them before the `RENAME`.
         if !is_hidden_piece(*requests) {
-            self.stores.show(id, Some(*requests), epoch);
+            self.stores.show(id, Some(*requests), commit_group);
         }
         let (mut prefetch, mut applied) = (prefetcher(*requests), Ok(()));
         let (mut replayer, has_replayed) = (Replayer::default(), self.has_replayed());
         requests.for_each(|effect| {
             prefetch(&self.stores.latched(id).keyspace);
-            if key_of_effect(effect).is_none() && !self.prepare_for_keyless(id, epoch, effect) {
+            if key_of_effect(effect).is_none()
+                && !self.prepare_for_keyless(id, commit_group, effect)
+            {
                 return;
             }
             if has_replayed && self.apply_replayed(id, effect) {
@@ -396,9 +403,9 @@ impl Shard {
 
     /// Prepares for a replicated flush or `SWAPDB`, or applies a `FUNCTION` change. Returns whether the store must still run it.
     #[cold]
-    fn prepare_for_keyless(&mut self, id: ShardId, epoch: u64, effect: Args<'_>) -> bool {
+    fn prepare_for_keyless(&mut self, id: ShardId, commit_group: u64, effect: Args<'_>) -> bool {
         if changes_libraries(effect) {
-            self.replay_libraries(Target::Stream(epoch), effect);
+            self.replay_libraries(Target::Stream(commit_group), effect);
             return false;
         }
         let store = self.stores.get(id);

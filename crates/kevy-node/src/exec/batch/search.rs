@@ -127,7 +127,7 @@ impl Shard {
         let is_ready = if (batch.queries.iter()).any(|parsed| parsed.query.needs_statistics()) {
             self.count_words(batch)
         } else {
-            self.share_permit().is_ok()
+            self.share_global_lock().is_ok()
         };
         let expected = self.exec.batches.query_time * batch.queries.len() as u32;
         for part in batch.parts.iter_mut().flatten() {

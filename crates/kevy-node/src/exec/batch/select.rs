@@ -76,7 +76,7 @@ impl Shard {
             _ if is_forced => 1,
             // This shard holds the global lock, and would have to release it for a batch. That pays off only if all decoded requests can
             // be batched.
-            all if self.stores.has_permit() => all.max(FEWEST_REQUESTS),
+            all if self.stores.has_global_lock() => all.max(FEWEST_REQUESTS),
             all if self.is_gathering() || filling.is_some() => all.min(FEWEST_REQUESTS),
             _ => FEWEST_REQUESTS,
         };

@@ -42,12 +42,12 @@ impl Shard {
         if batch.grows && !self.has_room_for_batch(&batch) {
             return self.hand_back_for(batch, Route::Memory);
         }
-        let has_permit = if batch.queries.is_empty() {
-            self.share_permit().is_ok()
+        let has_global_lock = if batch.queries.is_empty() {
+            self.share_global_lock().is_ok()
         } else {
             self.prepare_queries(&mut batch)
         };
-        if !has_permit || !self.admits_batch(&batch) {
+        if !has_global_lock || !self.admits_batch(&batch) {
             self.stores.release();
             return self.hand_back(batch);
         }
@@ -81,7 +81,7 @@ impl Shard {
         self.has_room_for(bytes) || self.may_evict_in_parts()
     }
 
-    /// Whether all requests of the batch may run. The caller must hold the global lock (the permit) in shared
+    /// Whether all requests of the batch may run. The caller must hold the global lock in shared
     /// mode, so no other shard can change the answer.
     fn admits_batch(&mut self, batch: &Batch) -> bool {
         self.stores.refresh_admission();
@@ -136,7 +136,7 @@ impl Shard {
                 ))
             });
             let pin = || Pin {
-                epoch: shard.stores.pin(),
+                commit_group: shard.stores.pin(),
                 missing: AtomicUsize::new(pins),
             };
             let needs_pin = pins > 0;

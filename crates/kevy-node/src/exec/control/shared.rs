@@ -1,6 +1,6 @@
 //! The state that all shards of a process share. Shard 0 creates it and sends it to the others.
 //!
-//! A shard must not wait for a store latch or the permit while it holds one of these locks that another shard may need.
+//! A shard must not wait for a store latch or the global lock while it holds one of these locks that another shard may need.
 
 use super::restart::Restart;
 use super::summary::Summary;

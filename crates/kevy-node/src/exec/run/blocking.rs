@@ -80,10 +80,10 @@ impl Shard {
         let needs = match (self.stores.held().len(), wait.awaited) {
             _ if self.waits_in_order(session, call.command) => Needs::AllStores,
             (0 | 1, _) => Needs::Store,
-            (_, Awaited::List | Awaited::SortedSet) => Needs::Permit,
+            (_, Awaited::List | Awaited::SortedSet) => Needs::GlobalLock,
             (_, Awaited::Stream | Awaited::Group) => Needs::AllStores,
         };
-        debug_assert!(needs == Needs::Store || self.stores.has_permit());
+        debug_assert!(needs == Needs::Store || self.stores.has_global_lock());
         let waiter = Arc::new(BlockedRequest {
             connection: session.id,
             home: self.env.id(),
@@ -185,8 +185,8 @@ impl Shard {
     fn serving_reach(&self) -> Needs {
         if self.stores.is_exclusive() {
             Needs::AllStores
-        } else if self.stores.has_permit() {
-            Needs::Permit
+        } else if self.stores.has_global_lock() {
+            Needs::GlobalLock
         } else {
             Needs::Store
         }

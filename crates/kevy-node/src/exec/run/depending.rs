@@ -26,10 +26,10 @@ impl Shard {
     /// Makes the reply wait for all writes to store `id`.
     #[inline]
     pub(in crate::exec) fn depend_on(&mut self, unit: &mut Unit, id: ShardId) {
-        let epoch = self.stores.get(id).log.shown.last();
-        if !self.stores.watermark().is_settled(epoch) {
+        let commit_group = self.stores.get(id).log.shown.last();
+        if !self.stores.watermark().is_settled(commit_group) {
             let view = self.leased_view(unit);
-            unit.dependencies.add(epoch, view);
+            unit.dependencies.add(commit_group, view);
         }
     }
 
@@ -42,16 +42,16 @@ impl Shard {
         database: Option<u32>,
         key: &[u8],
     ) {
-        let epoch = self.stores.get(id).log.shown.index().of_key(database, key);
+        let commit_group = self.stores.get(id).log.shown.index().of_key(database, key);
         mutant!(
             self.env,
             ReadAwaitsStore,
-            epoch = self.stores.get(id).log.shown.last()
+            commit_group = self.stores.get(id).log.shown.last()
         );
         mutant!(self.env, ReadAwaitsNothing => return);
-        if !self.stores.watermark().is_settled(epoch) {
+        if !self.stores.watermark().is_settled(commit_group) {
             let (scope, view) = (self.stores.scope_of(key), self.leased_view(unit));
-            unit.dependencies.add_of(scope, epoch, view);
+            unit.dependencies.add_of(scope, commit_group, view);
         }
     }
 
@@ -59,8 +59,8 @@ impl Shard {
     #[inline]
     pub(in crate::exec) fn library_dependencies(&self, view: Option<u64>) -> Dependencies {
         let mut dependencies = Dependencies::default();
-        if let Some(epoch) = self.stores.watermark().unsettled_library_change() {
-            dependencies.add(epoch, view);
+        if let Some(commit_group) = self.stores.watermark().unsettled_library_change() {
+            dependencies.add(commit_group, view);
         }
         dependencies
     }
@@ -126,8 +126,8 @@ impl Shard {
         let has_keys = names_all_keys(command, args, &mut positions);
         let reveals = |id: ShardId| {
             let is_hidden = |at: &usize| {
-                let epoch = stores.latched(id).log.shown.of_key(None, args.at(*at));
-                !stores.watermark().is_settled(epoch)
+                let commit_group = stores.latched(id).log.shown.of_key(None, args.at(*at));
+                !stores.watermark().is_settled(commit_group)
             };
             !stores.reaches(id)
                 || (self.is_unsettled(id) && (!has_keys || positions.iter().any(is_hidden)))

@@ -149,7 +149,7 @@ impl kevy_member::group::Host for Lent<'_> {
         // Earlier commits are logged first, because they may touch the same keys.
         self.log_commits();
         let shard = &mut *self.0;
-        let (epoch, offset) =
+        let (commit_group, offset) =
             shard
                 .durability
                 .own_log()?
@@ -162,7 +162,7 @@ impl kevy_member::group::Host for Lent<'_> {
             if log.has_staged_piece() {
                 shard.stores.suspend_huge_pages();
             } else {
-                shard.stores.show(id, None, epoch);
+                shard.stores.show(id, None, commit_group);
                 shard.depend_on(self.1, id);
             }
             shard.stores.drop_logged(id);

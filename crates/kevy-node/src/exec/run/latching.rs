@@ -1,4 +1,4 @@
-//! Acquires store latches and the global lock (the *permit*). A shard that latches a store runs its queued batch work before using it.
+//! Acquires store latches and the global lock. A shard that latches a store runs its queued batch work before using it.
 
 use crate::shard::Shard;
 use crate::store::{Store, Stores};
@@ -35,7 +35,7 @@ impl Shard {
         may_wait: bool,
     ) -> Result<(), Unavailable> {
         let is_wide = wanted.iter().any(|id| *id != wanted[0]);
-        if self.try_acquire(wanted) && (!(is_wide && may_wait) || self.stores.try_permit()) {
+        if self.try_acquire(wanted) && (!(is_wide && may_wait) || self.stores.try_global_lock()) {
             return Ok(());
         }
         if let (false, Some(&id)) = (is_wide, wanted.first()) {
@@ -50,7 +50,7 @@ impl Shard {
         &mut self,
         wanted: &[ShardId],
     ) -> Result<(), Unavailable> {
-        self.acquire_permit()?;
+        self.acquire_global_lock()?;
         for id in wanted {
             self.wait_for_store(*id)?;
         }
@@ -59,7 +59,7 @@ impl Shard {
 
     /// Takes the global lock and latches every store, for a request whose stores are not all known in advance.
     pub(in crate::exec) fn acquire_all(&mut self, wanted: &[ShardId]) -> Result<(), Unavailable> {
-        self.acquire_permit()?;
+        self.acquire_global_lock()?;
         if !self.stores.is_exclusive() {
             self.latch_every_store(Self::wait_for_store)?;
         }
@@ -69,22 +69,22 @@ impl Shard {
         Ok(())
     }
 
-    /// Releases the stores in use, and takes the global lock (the permit).
+    /// Releases the stores in use, and takes the global lock.
     #[inline]
-    pub(in crate::exec) fn acquire_permit(&mut self) -> Result<(), Unavailable> {
+    pub(in crate::exec) fn acquire_global_lock(&mut self) -> Result<(), Unavailable> {
         self.stores.release_stores();
-        if self.stores.try_permit() {
+        if self.stores.try_global_lock() {
             return Ok(());
         }
-        self.wait_unless_busy(|stores| Ok(stores.wait_for_permit()))
+        self.wait_unless_busy(|stores| Ok(stores.wait_for_global_lock()))
     }
 
-    /// Releases all locks, and takes the global lock (the permit) in shared mode.
-    pub(in crate::exec) fn share_permit(&mut self) -> Result<(), Unavailable> {
+    /// Releases all locks, and takes the global lock in shared mode.
+    pub(in crate::exec) fn share_global_lock(&mut self) -> Result<(), Unavailable> {
         self.stores.release();
-        if !self.stores.try_share_permit() {
-            self.acquire_permit()?;
-            self.stores.downgrade_permit();
+        if !self.stores.try_share_global_lock() {
+            self.acquire_global_lock()?;
+            self.stores.downgrade_global_lock();
         }
         Ok(())
     }
@@ -169,17 +169,17 @@ impl Shard {
         self.stores.get(id)
     }
 
-    /// Releases all locks and takes the global lock (the permit). Must not be called during a command.
-    pub(crate) fn take_permit(&mut self) {
+    /// Releases all locks and takes the global lock. Must not be called during a command.
+    pub(crate) fn take_global_lock(&mut self) {
         self.stores.release();
-        if !self.stores.try_permit() {
-            self.wait_while_serving(Stores::wait_for_permit);
+        if !self.stores.try_global_lock() {
+            self.wait_while_serving(Stores::wait_for_global_lock);
         }
     }
 
-    /// Takes the global lock (the permit) and latches every store. Must not be called during a command.
+    /// Takes the global lock and latches every store. Must not be called during a command.
     pub(crate) fn latch_all(&mut self) {
-        self.take_permit();
+        self.take_global_lock();
         let Ok(()) = self.latch_every_store::<std::convert::Infallible>(|shard, id| {
             shard.latch_while_serving(id);
             Ok(())
@@ -194,7 +194,7 @@ impl Shard {
                 .then_some(())
                 .ok_or(())
         };
-        (self.stores.try_permit() || self.stores.wait_for_permit())
+        (self.stores.try_global_lock() || self.stores.wait_for_global_lock())
             && self.latch_every_store(latch).is_ok()
     }
 
@@ -216,7 +216,7 @@ impl Shard {
     fn catch_up(&mut self) -> bool {
         mutant!(self.env, HalfVisibleBatch => return true);
         let held = SmallVec::<[_; 8]>::from_slice(self.stores.held());
-        if held.len() > 1 && !self.stores.has_permit() {
+        if held.len() > 1 && !self.stores.has_global_lock() {
             // Run the queued batches. If no new one has arrived by then, the command needs no global lock to be ordered after them.
             held.iter().for_each(|id| self.run_parts(*id));
             self.env.set_unix(self.stores.time());
@@ -224,7 +224,11 @@ impl Shard {
                 return true;
             }
         }
-        let Some(cut) = self.shared.queues.cut(&held, || self.stores.try_permit()) else {
+        let Some(cut) = self
+            .shared
+            .queues
+            .cut(&held, || self.stores.try_global_lock())
+        else {
             return false;
         };
         for (id, count) in cut {

@@ -4,32 +4,32 @@ use super::keys::Call;
 use crate::exec::Unit;
 use crate::shard::Shard;
 use bytes::BytesMut;
-use kevy_log::epochs::Records;
+use kevy_log::commit_groups::Records;
 use kevy_proto::ids::ShardId;
 use kevy_proto::resp::{Args, Encoder};
 use kevy_proto::time::Instant;
 use std::time::Duration;
 
-/// How long an injected bug keeps a group commit out of the log. It models a descheduled thread.
+/// How long an injected bug keeps a commit group out of the log. It models a descheduled thread.
 const PIN_TIME: Duration = Duration::from_millis(10);
 
 /// The state that injected bugs keep across event-loop iterations.
 #[derive(Debug, Default)]
 pub(in crate::exec) struct Mutants {
-    /// The group commit (epoch) that an injected bug keeps out of the log, and until when.
+    /// The commit group that an injected bug keeps out of the log, and until when.
     pinned: Option<(u64, Instant)>,
     /// The primary's latest effects for one store, which the `ShardAhead` bug applies late.
     withheld: Records,
 }
 
 impl Shard {
-    /// `EarlyEpoch`: commits to a group commit that later commands join, although it was chosen before they took their latches.
-    pub(super) fn commit_to_pinned_epoch(&mut self, unit: &mut Unit) {
-        let epoch = self.pin_for_a_while();
-        self.commit_held(unit, epoch, crate::store::ScopeSet::ALL);
+    /// `EarlyEpoch`: commits to a commit group that later commands join, although it was chosen before they took their latches.
+    pub(super) fn commit_to_pinned_commit_group(&mut self, unit: &mut Unit) {
+        let commit_group = self.pin_for_a_while();
+        self.commit_held(unit, commit_group, crate::store::ScopeSet::ALL);
     }
 
-    /// `SplitUnit`: logs the first store's writes in an earlier group commit than the others. Returns whether it could.
+    /// `SplitUnit`: logs the first store's writes in an earlier commit group than the others. Returns whether it could.
     pub(super) fn split_commit(&mut self, unit: &mut Unit) -> bool {
         let (None, &[first, _, ..]) = (self.exec.mutants.pinned, self.stores.held()) else {
             return false;
@@ -39,7 +39,7 @@ impl Shard {
         if let Some(mut log) = self.durability.log() {
             log.collect(&self.env, &self.stores);
         }
-        self.commit_to_pinned_epoch(unit);
+        self.commit_to_pinned_commit_group(unit);
         true
     }
 
@@ -77,11 +77,13 @@ impl Shard {
         self.exec.mutants.pinned.get_or_insert_with(pin).0
     }
 
-    /// Releases the group commit that an injected bug holds open, once `PIN_TIME` has passed.
-    pub(crate) fn release_pinned_epoch(&mut self) {
+    /// Releases the commit group that an injected bug holds open, once `PIN_TIME` has passed.
+    pub(crate) fn release_pinned_commit_group(&mut self) {
         let now = self.env.now().monotonic;
-        if let Some((epoch, _)) = self.exec.mutants.pinned.take_if(|(_, until)| *until <= now) {
-            self.stores.unpin(epoch);
+        if let Some((commit_group, _)) =
+            self.exec.mutants.pinned.take_if(|(_, until)| *until <= now)
+        {
+            self.stores.unpin(commit_group);
         }
     }
 }

@@ -52,7 +52,7 @@ struct Waiter {
     connection: ConnectionId,
     slot: Slot,
     renames: Vec<Rename>,
-    /// The group commit (epoch) of each chunk of the value that the session logged recently, to limit how many are not durable yet.
+    /// The commit group of each chunk of the value that the session logged recently, to limit how many are not durable yet.
     pieces: VecDeque<u64>,
     replicas: ReplicaWindow<Piece>,
     rests_until: Instant,
@@ -63,7 +63,7 @@ struct Waiter {
 struct Piece {
     /// The stream offset just before the chunk.
     offset: u64,
-    epoch: u64,
+    commit_group: u64,
     scopes: ScopeSet,
     /// The position after the chunk in its scope's replication stream, known once the chunk is logged.
     written: OnceCell<Written>,
@@ -302,7 +302,7 @@ impl Shard {
             piece.offset <= watermark.stream_progress().slowest
                 && self.stores.feeds().is_none_or(|feeds| {
                     let ends = || feeds.ends(|scope| piece.scopes.contains(scope));
-                    watermark.is_settled(piece.epoch)
+                    watermark.is_settled(piece.commit_group)
                         && feeds.is_consumed(piece.written.get_or_init(ends))
                 })
         };
@@ -369,19 +369,19 @@ impl Shard {
                 let shown = log.shown.last();
                 log.staged.extend(effects.encoded());
                 let scopes = self.stores.note_changed_scopes(false);
-                // The chunk can join the current group commit. No queued write is tied to an earlier one, since the global lock is held
+                // The chunk can join the current commit group. No queued write is tied to an earlier one, since the global lock is held
                 // and the stores' queues are empty.
-                let epoch = self.stores.commit(destination, |open| open);
+                let commit_group = self.stores.commit(destination, |open| open);
                 self.stores.get(destination).log.shown.hide_behind(shown);
                 if waiter.pieces.len() == UNSETTLED_PIECES {
                     waiter.pieces.pop_front();
                 }
-                waiter.pieces.push_back(epoch);
+                waiter.pieces.push_back(commit_group);
                 let progress = self.stores.watermark().stream_progress();
                 let (bytes, now) = (effects.encoded().bytes().len(), self.env.now().monotonic);
                 let piece = Piece {
                     offset: progress.last,
-                    epoch,
+                    commit_group,
                     scopes,
                     written: OnceCell::new(),
                 };

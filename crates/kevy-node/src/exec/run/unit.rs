@@ -243,7 +243,7 @@ impl Shard {
     }
 
     /// Finishes the queued requests that have just run on store `id`: serves the clients that they unblocked, and commits their writes,
-    /// to group commit number `pinned` if given. Unlike [`Shard::end_unit`], it keeps the latch and sends no messages.
+    /// to commit group `pinned` if given. Unlike [`Shard::end_unit`], it keeps the latch and sends no messages.
     pub(in crate::exec) fn end_part(
         &mut self,
         unit: &mut Unit,
@@ -252,10 +252,10 @@ impl Shard {
     ) -> Dependencies {
         self.serve_waiters(unit);
         match pinned {
-            Some(epoch) => {
+            Some(commit_group) => {
                 let has_written = std::mem::take(&mut unit.has_written);
                 let scopes = self.note_changed_scopes(unit, has_written);
-                self.commit_held(unit, epoch, scopes);
+                self.commit_held(unit, commit_group, scopes);
             }
             None => self.commit_staged(unit),
         }
@@ -281,10 +281,10 @@ impl Shard {
         }
     }
 
-    /// Adds the uncommitted writes of all stores in use to one group commit (epoch).
+    /// Adds the uncommitted writes of all stores in use to one commit group.
     ///
-    /// That is normally the epoch open at commit time, so a slow command does not delay log writes. But a batch queued at these stores
-    /// runs later, and may hold an earlier epoch open. That epoch is then used, to keep the log in execution order.
+    /// That is normally the commit group open at commit time, so a slow command does not delay log writes. But a batch queued at these
+    /// stores runs later, and may hold an earlier commit group open. That commit group is then used, to keep the log in execution order.
     #[inline]
     pub(in crate::exec) fn commit_staged(&mut self, unit: &mut Unit) {
         let count = self.stores.held().len();
@@ -293,9 +293,9 @@ impl Shard {
             return;
         }
         let scopes = self.note_changed_scopes(unit, has_written);
-        mutant!(self.env, EarlyEpoch => return self.commit_to_pinned_epoch(unit, ));
+        mutant!(self.env, EarlyEpoch => return self.commit_to_pinned_commit_group(unit, ));
         mutant!(self.env, SplitUnit if self.split_commit(unit, ) => return);
-        // The current group commit is read before the queues, so a batch that is queued afterwards cannot join an earlier one.
+        // The current commit group is read before the queues, so a batch that is queued afterwards cannot join an earlier one.
         let queues = &self.shared.queues;
         if let &[id] = self.stores.held() {
             self.stores.number_barriers();
@@ -304,9 +304,9 @@ impl Shard {
                     .first_pinned(id)
                     .map_or(open, |pinned| pinned.min(open))
             };
-            let epoch = self.stores.commit(id, before_queued);
+            let commit_group = self.stores.commit(id, before_queued);
             let view = self.leased_view(unit);
-            return unit.dependencies.add_of(scopes, epoch, view);
+            return unit.dependencies.add_of(scopes, commit_group, view);
         }
         let open = self.stores.pin();
         let pinned = self
@@ -318,16 +318,16 @@ impl Shard {
         self.stores.unpin(open);
     }
 
-    /// Adds the uncommitted writes of the locked stores to group commit number `epoch`. The caller must have kept that group from being
+    /// Adds the uncommitted writes of the locked stores to `commit_group`. The caller must have kept that group from being
     /// logged, with `Lanes::pin`.
-    pub(super) fn commit_held(&mut self, unit: &mut Unit, epoch: u64, scopes: ScopeSet) {
+    pub(super) fn commit_held(&mut self, unit: &mut Unit, commit_group: u64, scopes: ScopeSet) {
         self.stores.number_barriers();
         for at in 0..self.stores.held().len() {
             let id = self.stores.held()[at];
             if self.stores.get(id).log.has_staged() {
-                self.stores.commit(id, |_| epoch);
+                self.stores.commit(id, |_| commit_group);
                 let view = self.leased_view(unit);
-                unit.dependencies.add_of(scopes, epoch, view);
+                unit.dependencies.add_of(scopes, commit_group, view);
             }
         }
     }

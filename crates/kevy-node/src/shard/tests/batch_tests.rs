@@ -212,7 +212,8 @@ fn an_element_moved_by_brpoplpush_reaches_a_blocked_client_before_the_next_pipel
 fn a_script_that_uses_only_declared_keys_runs_while_another_store_is_locked() {
     let (mut process, [client, _], [near, _]) = two_shards();
     assert!(
-        process.shards[1].stores.try_permit() && process.shards[1].stores.try_latch(ShardId(1))
+        process.shards[1].stores.try_global_lock()
+            && process.shards[1].stores.try_latch(ShardId(1))
     );
     process.send(
         client,

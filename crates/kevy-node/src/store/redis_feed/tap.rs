@@ -4,7 +4,7 @@ use kevy_engine::keyspace::ExpiryMode;
 use kevy_engine::types::{ModuleType, StaleKeys};
 use kevy_engine::value::hash::LATEST_DEADLINE_MS;
 use kevy_engine::{Effects, Keyspace};
-use kevy_log::epochs::Records;
+use kevy_log::commit_groups::Records;
 use kevy_log::{Effect, Replayer};
 use kevy_proto::log::{derived_request, is_label, key_of_effect, split_effect};
 use kevy_proto::resp::{Args, RequestBuffer};

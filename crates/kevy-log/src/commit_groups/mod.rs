@@ -1,4 +1,4 @@
-//! Groups the commits of all shards into numbered batches (*epochs*), so that none is logged before one that it depends on (decision
+//! Collects the commits of all shards into numbered commit groups, so that none is logged before one that it depends on (decision
 //! 0021).
 //!
 //! These items are internal to kevy, and may change.
@@ -11,7 +11,7 @@ mod tests;
 pub use lanes::{Closed, Lanes};
 pub use records::Records;
 
-/// The synchronization types that this module uses. `tests/epoch_model.rs` replaces them with loom's.
+/// The synchronization types that this module uses. `tests/commit_group_model.rs` replaces them with loom's.
 mod sync {
     pub(super) use std::sync::atomic::{AtomicBool, AtomicU64};
     pub(super) use std::sync::{Mutex, MutexGuard};

@@ -6,14 +6,14 @@
     unreachable_pub,
     reason = "the model uses a part of the file"
 )]
-#[path = "../src/epochs/lanes.rs"]
+#[path = "../src/commit_groups/lanes.rs"]
 mod lanes;
 #[expect(
     dead_code,
     unreachable_pub,
     reason = "the model uses a part of the file"
 )]
-#[path = "../src/epochs/records.rs"]
+#[path = "../src/commit_groups/records.rs"]
 mod records;
 
 mod sync {
@@ -48,7 +48,7 @@ struct Process {
     lanes: Lanes,
     /// The names of the writes that have run in each store, in order.
     stores: [Mutex<Vec<u8>>; 2],
-    /// The batch number, the shard and the name of each logged commit.
+    /// The commit group number, the shard and the name of each logged commit.
     log: Mutex<Vec<(u64, u8, u8)>>,
     fault: Fault,
 }
@@ -85,8 +85,8 @@ impl Process {
         if self.fault == Fault::NoCollectionAfterUnpin {
             self.collect();
         }
-        if let Some(epoch) = pinned {
-            self.lanes.unpin(epoch);
+        if let Some(commit_group) = pinned {
+            self.lanes.unpin(commit_group);
         }
         drop(latched);
         if self.fault != Fault::NoCollectionAfterUnpin {
@@ -94,18 +94,18 @@ impl Process {
         }
     }
 
-    /// Moves commits to the log, as a shard does after each loop iteration. A batch with an unfinished transaction is left to that
+    /// Moves commits to the log, as a shard does after each loop iteration. A commit group with an unfinished transaction is left to that
     /// transaction's thread.
     fn collect(&self) {
         let mut log = self.log.lock().expect("no panic");
         let (wanted, mut closed) = (self.lanes.open(), Closed::default());
-        while closed.epoch() < wanted
+        while closed.commit_group() < wanted
             && self.lanes.has_commits()
             && self.lanes.collect(&mut closed, |(), _| {})
         {
             for effects in closed.stores() {
                 effects.for_each(|effect| {
-                    log.push((closed.epoch(), effect.at(0)[0], effect.at(0)[1]));
+                    log.push((closed.commit_group(), effect.at(0)[0], effect.at(0)[1]));
                 });
             }
             closed.clear();
@@ -125,11 +125,17 @@ impl Process {
             assert_eq!(logged.len(), history.len(), "a commit is lost or repeated");
             assert_eq!(logged, *history, "out of order");
         }
-        let epochs = |name| log.iter().filter(move |of| of.2 == name).map(|of| of.0);
-        for &(epoch, _, name) in log.iter() {
-            assert!(epochs(name).all(|other| other == epoch), "a unit is split");
+        let commit_groups = |name| log.iter().filter(move |of| of.2 == name).map(|of| of.0);
+        for &(commit_group, _, name) in log.iter() {
+            assert!(
+                commit_groups(name).all(|other| other == commit_group),
+                "a unit is split"
+            );
         }
-        assert!(epochs(b'a').max() <= epochs(b'b').min(), "out of order");
+        assert!(
+            commit_groups(b'a').max() <= commit_groups(b'b').min(),
+            "out of order"
+        );
         assert!(!self.lanes.has_commits(), "an empty lane is listed");
     }
 }
@@ -175,7 +181,7 @@ fn writes_of_one_client_keep_their_order_while_another_thread_logs_them() {
 }
 
 #[test]
-fn a_transaction_on_two_shards_is_logged_in_order_and_in_one_batch() {
+fn a_transaction_on_two_shards_is_logged_in_order_and_in_one_commit_group() {
     explore(Fault::None, transaction, two_turns);
 }
 
@@ -186,13 +192,13 @@ fn commits_that_wait_for_a_cross_shard_transaction_are_logged_when_it_ends() {
 
 #[test]
 #[should_panic(expected = "a unit is split")]
-fn loom_finds_a_transaction_split_over_two_log_entries_if_each_shard_picks_its_own_batch() {
+fn loom_finds_a_transaction_split_over_two_log_entries_if_each_shard_picks_its_own_commit_group() {
     explore(Fault::NoPin, transaction, two_turns);
 }
 
 #[test]
 #[should_panic(expected = "out of order")]
-fn loom_finds_a_wrong_log_order_if_a_transaction_joins_a_commit_batch_before_locking() {
+fn loom_finds_a_wrong_log_order_if_a_transaction_joins_a_commit_group_before_locking() {
     explore(Fault::PinBeforeLatches, transaction, two_turns);
 }
 

@@ -1,4 +1,5 @@
-//! The mutexes of the permit, and how a holder and the sharers see each other. `tests/permit_model.rs` compiles this file against loom.
+//! The mutexes of the global lock, and how a holder and the sharers see each other. `tests/global_lock_model.rs` compiles this file against
+//! loom.
 
 use super::sync::{Guard, Lock, fence};
 use kevy_proto::ids::ShardId;
@@ -6,14 +7,14 @@ use std::sync::atomic::Ordering::{Acquire, SeqCst};
 
 /// The global lock. Only its exclusive holder may wait for a store's latch while holding another.
 #[derive(Debug)]
-pub(crate) struct Permit {
-    /// The exclusive holder locks this, and then calls [`Permit::await_sharers`].
+pub(crate) struct GlobalLock {
+    /// The exclusive holder locks this, and then calls [`GlobalLock::await_sharers`].
     pub(super) whole: Lock,
     /// One mutex for each shard, which it locks to hold the global lock in shared mode.
     shares: Box<[Lock]>,
 }
 
-impl Permit {
+impl GlobalLock {
     pub(crate) fn new(shards: u16) -> Self {
         Self {
             whole: Lock::default(),

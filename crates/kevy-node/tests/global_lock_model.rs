@@ -1,6 +1,6 @@
-//! Model-checks the global lock (the permit) with loom: its holder excludes the sharers, and each sees what the other has written.
+//! Model-checks the global lock with loom: its holder excludes the sharers, and each sees what the other has written.
 
-#[path = "../src/store/permit/locks.rs"]
+#[path = "../src/store/global_lock/locks.rs"]
 mod locks;
 
 /// A mutex with the orderings of `parking_lot`'s. loom's own has no `is_locked`.
@@ -40,14 +40,15 @@ mod sync {
 }
 
 use kevy_proto::ids::ShardId;
-use locks::Permit;
+use locks::GlobalLock;
 use loom::sync::atomic::AtomicUsize;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-/// The holder adds to every counter, and a sharer to its own. They are relaxed, so only the permit keeps an addition from getting lost.
+/// The holder adds to every counter, and a sharer to its own. They are relaxed, so only the global lock keeps an addition from getting
+/// lost.
 struct Process {
-    permit: Permit,
+    global_lock: GlobalLock,
     counters: [AtomicUsize; 2],
 }
 
@@ -58,15 +59,15 @@ impl Process {
     }
 
     fn hold(&self) -> sync::Guard {
-        let whole = self.permit.whole.lock();
-        self.permit.await_sharers();
+        let whole = self.global_lock.whole.lock();
+        self.global_lock.await_sharers();
         (0..2).for_each(|shard| self.add(shard));
         whole
     }
 
     /// Returns whether the shard got its share.
     fn try_share(&self, shard: u16) -> bool {
-        let guard = self.permit.try_share(ShardId(shard));
+        let guard = self.global_lock.try_share(ShardId(shard));
         guard.inspect(|_| self.add(shard.into())).is_some()
     }
 }
@@ -75,7 +76,7 @@ impl Process {
 fn explore(first: fn(&Process) -> [usize; 2], second: fn(&Process) -> [usize; 2]) {
     loom::model(move || {
         let process = Arc::new(Process {
-            permit: Permit::new(2),
+            global_lock: GlobalLock::new(2),
             counters: Default::default(),
         });
         let shared = Arc::clone(&process);
@@ -106,7 +107,7 @@ fn the_holder_and_a_sharer_exclude_each_other() {
 fn a_holder_that_downgrades_excludes_the_next_holder() {
     let downgrading = |process: &Process| {
         let whole = process.hold();
-        let _share = process.permit.share(ShardId(0));
+        let _share = process.global_lock.share(ShardId(0));
         drop(whole);
         process.add(0);
         [2, 1]
@@ -127,7 +128,7 @@ fn sharers_never_refuse_each_other() {
 #[should_panic(expected = "a lost addition")]
 fn the_model_detects_a_holder_that_does_not_wait_for_the_sharers() {
     let hasty = |process: &Process| {
-        let _whole = process.permit.whole.lock();
+        let _whole = process.global_lock.whole.lock();
         process.add(1);
         [0, 1]
     };
