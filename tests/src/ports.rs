@@ -8,7 +8,7 @@ use std::fs::{File, OpenOptions};
 use std::net::{Ipv4Addr, TcpListener};
 
 const FIRST_PORT: u16 = 20_000;
-const BLOCK_PORTS: u16 = 16;
+pub(crate) const BLOCK_PORTS: u16 = 16;
 const BLOCKS: u16 = 600;
 
 /// A range of ports that nobody else in these tests uses while this value lives.

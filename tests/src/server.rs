@@ -109,7 +109,7 @@ impl Spec {
     /// When it does not answer; its log is in the message.
     pub fn start_in(self, directory: TempDir) -> Server {
         for _ in 0..START_TRIES {
-            let ports = ports::free_ports(1 + self.threads);
+            let ports = self.free_ports();
             let mut process = self.spawn(&ports, directory.path());
             match wait_for_pong(&mut process, ports.first()) {
                 Ok(()) => {
@@ -130,7 +130,7 @@ impl Spec {
 
     /// Starts the server in `directory` and kills it after a while, wherever it is then.
     pub fn start_and_kill(self, directory: TempDir, after: Duration) -> TempDir {
-        let ports = ports::free_ports(1 + self.threads);
+        let ports = self.free_ports();
         let mut process = self.spawn(&ports, directory.path());
         std::thread::sleep(after);
         process.signal(Signal::KILL);
@@ -140,8 +140,14 @@ impl Spec {
 
     /// Starts a server in `directory` that is to end by itself, because it cannot start, and waits for its end.
     pub fn end_in(&self, directory: &Path) -> Ended {
-        let mut process = self.spawn(&ports::free_ports(1 + self.threads), directory);
+        let mut process = self.spawn(&self.free_ports(), directory);
         Ended::of(&mut process)
+    }
+
+    /// The main port and one for each shard. A server with more shards than a block has ports gets only the former.
+    fn free_ports(&self) -> PortRange {
+        let fits = self.threads < ports::BLOCK_PORTS;
+        ports::free_ports(if fits { 1 + self.threads } else { 1 })
     }
 
     fn spawn(&self, ports: &PortRange, directory: &Path) -> Process {

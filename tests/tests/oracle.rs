@@ -4,6 +4,8 @@
 //! the one that every change goes through:
 //! `KEVY_ORACLE_SEED=$RANDOM KEVY_ORACLE_COMMANDS=1000000 cargo test -p kevy-tests oracle::`.
 
+mod hot_keys;
+
 use std::collections::BTreeSet;
 
 use kevy_tests::connection::Args;

@@ -26,14 +26,7 @@ const SKIPPED: &[(&[&str], &str)] = &[
         "differ by design",
     ),
     (
-        &[
-            "HOTKEYS",
-            "INCREX",
-            "TRIMSLOTS",
-            "XCFGSET",
-            "XIDMPRECORD",
-            "XNACK",
-        ],
+        &["INCREX", "TRIMSLOTS", "XCFGSET", "XIDMPRECORD", "XNACK"],
         "of Redis 8, and not in kevy",
     ),
     (
@@ -70,6 +63,7 @@ const SKIPPED: &[(&[&str], &str)] = &[
     (
         &[
             "DEBUG",
+            "HOTKEYS",
             "INFO",
             "LATENCY",
             "MEMORY",

@@ -71,6 +71,17 @@ const LATER: &[(&[&str], &str)] = &[
     ),
     (&["hgetdel", "hgetex", "hsetex"], "Redis 8.0"),
     (&["xackdel", "xdelex"], "Redis 8.2"),
+    (
+        &[
+            "hotkeys",
+            "hotkeys|get",
+            "hotkeys|help",
+            "hotkeys|reset",
+            "hotkeys|start",
+            "hotkeys|stop",
+        ],
+        "Redis 8.6",
+    ),
     (&["delex", "digest", "msetex"], "Redis 8.4"),
     (&["client|capa", "delifeq"], "Valkey"),
     (

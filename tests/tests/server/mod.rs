@@ -9,6 +9,7 @@ mod connections;
 mod databases;
 mod dump;
 mod eviction;
+mod hot_keys;
 mod jobs;
 mod module_types;
 mod monitor;

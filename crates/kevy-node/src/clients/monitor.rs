@@ -26,7 +26,12 @@ pub(crate) struct Monitors {
     own: BTreeSet<Slot>,
     /// How many monitors each shard has, if any.
     by_shard: BTreeMap<ShardId, usize>,
+    /// What observes the commands: [`MONITOR`] and [`HOT_KEYS`]. They are bits, so that a request tests for both at once.
+    observers: u8,
 }
+
+const MONITOR: u8 = 1;
+const HOT_KEYS: u8 = 2;
 
 impl Clients {
     /// Makes the session a monitor. The caller must notify the other shards.
@@ -46,6 +51,7 @@ impl Clients {
     /// Records that `shard` has gained a monitor.
     pub(crate) fn count_monitor(&mut self, shard: ShardId) {
         *self.monitors.by_shard.entry(shard).or_default() += 1;
+        self.set_observer(MONITOR, true);
     }
 
     /// Records that `shard` has lost a monitor.
@@ -56,12 +62,29 @@ impl Clients {
                 self.monitors.by_shard.remove(&shard);
             }
         }
+        self.set_observer(MONITOR, !self.monitors.by_shard.is_empty());
+    }
+
+    /// Records whether `HOTKEYS` counts the commands of this shard.
+    pub(crate) fn set_counts_hot_keys(&mut self, is_on: bool) {
+        self.set_observer(HOT_KEYS, is_on);
+    }
+
+    fn set_observer(&mut self, observer: u8, is_on: bool) {
+        self.monitors.observers &= !observer;
+        self.monitors.observers |= if is_on { observer } else { 0 };
+    }
+
+    /// Whether `MONITOR` or `HOTKEYS` needs to see each command.
+    #[inline]
+    pub(crate) fn has_observers(&self) -> bool {
+        self.monitors.observers != 0
     }
 
     /// Whether any shard has a monitor.
     #[inline]
     pub(crate) fn has_monitors(&self) -> bool {
-        !self.monitors.by_shard.is_empty()
+        self.monitors.observers & MONITOR != 0
     }
 
     /// Sends all monitors the line for a command. `sender` is its database and its client's address.

@@ -324,7 +324,9 @@ impl Shard {
         self.metrics.stats().count_call(found.index);
         session.client.last_command = self.commands.all()[found.index].full_name;
         self.metrics.measure(&self.env, found.index, args.len());
-        self.show_before(session.sender(), found, args);
+        if self.clients.has_observers() {
+            self.observe_start(session, found, args, session.replies.len_bytes());
+        }
         match found.handler {
             Handler::Engine(_) => {
                 self.execute_on_keys(unit, session, found, args);
@@ -338,8 +340,11 @@ impl Shard {
                 }
             }
         }
-        if self.clients.has_monitors() {
-            self.show(session.sender(), found, args);
+        if self.clients.has_observers() {
+            // A command that waits for keys or for a job is counted when it gets its reply.
+            let has_replied = !(session.is_blocked() || session.waits_for_shards());
+            let output_bytes = has_replied.then(|| session.replies.len_bytes());
+            self.observe_end(session, found, args, output_bytes);
         }
         if session.waits_for_shards() && !session.has_job {
             self.measure_waiting(found, session, args);
@@ -445,6 +450,8 @@ impl Shard {
     /// Adds an error as the reply of the session's next request.
     pub(super) fn reply_error(&mut self, session: &mut Session, error: &ErrorReply) {
         self.metrics.stats().count_error(error);
+        // A command that is refused or redirected has not used its keys.
+        *self.metrics.lap() = None;
         let mut reply = BytesMut::new();
         Encoder::new(&mut reply, session.client.version).error(error);
         session.finish_reply(reply);

@@ -33,6 +33,7 @@ pub(crate) struct Call {
     /// The hash under which the history knows the request, if its time cannot be estimated.
     pub(crate) hash: Option<u64>,
     pub(crate) took: Duration,
+    pub(crate) reply_bytes: usize,
     pub(crate) error: Option<ErrorReply>,
 }
 
@@ -144,10 +145,12 @@ impl Reading {
         {
             if fits {
                 copy_up_to(offset, &mut out);
+                let start = out.len();
                 let reply = Encoder::new(&mut out, version).with_limit(self.limit_bytes);
                 let ((result, is_over_limit), took) =
                     clock.time(|| source.reply(&call.request, reply));
                 (call.took, call.error, fits) = (call.took + took, result.err(), !is_over_limit);
+                call.reply_bytes = out.len().saturating_sub(start);
             }
             calls.push(call);
         }
@@ -220,6 +223,7 @@ mod tests {
             request,
             hash: None,
             took: Duration::ZERO,
+            reply_bytes: 0,
             error: None,
         };
         Read {

@@ -1,6 +1,8 @@
-//! What a shard counts and measures, for `INFO`, `LATENCY` and `SLOWLOG`.
+//! What a shard counts and measures, for `INFO`, `LATENCY`, `SLOWLOG` and `HOTKEYS`.
 
+mod heavy_keys;
 pub mod histogram;
+pub(crate) mod hot_keys;
 pub mod latency;
 mod routing;
 pub mod slow_log;
@@ -9,6 +11,7 @@ mod stopwatch;
 
 use crate::base::Env;
 pub(crate) use histogram::{Histogram, Histograms};
+use hot_keys::{HotKeys, SharedSurvey};
 use kevy_proto::time::Now;
 pub(crate) use latency::{Event, Latencies, Sample, Series};
 use parking_lot::{Mutex, MutexGuard};
@@ -17,7 +20,7 @@ pub(crate) use slow_log::{SlowLog, SlowRequest, is_slow};
 use stats::MAX_ERROR_CODES;
 pub(crate) use stats::{CommandStats, Failure, Stats, UNKNOWN_COMMAND};
 use std::sync::Arc;
-pub(crate) use stopwatch::{Speed, Stopwatch};
+pub(crate) use stopwatch::{Lap, Speed, Stopwatch};
 
 /// The metrics of one shard.
 #[derive(Debug)]
@@ -30,6 +33,9 @@ pub(crate) struct Metrics {
     speeds: Box<[Speed]>,
     /// The slow log, which all shards share.
     slow_log: Arc<Mutex<SlowLog>>,
+    hot_keys: HotKeys,
+    /// A command with at least this many arguments is timed alone.
+    alone_from_arguments: usize,
 }
 
 impl Metrics {
@@ -41,11 +47,14 @@ impl Metrics {
             latencies: Latencies::default(),
             speeds,
             slow_log: Arc::default(),
+            hot_keys: HotKeys::default(),
+            alone_from_arguments: stopwatch::ALONE_FROM_ARGUMENTS,
         }
     }
 
-    pub(crate) fn join(&mut self, slow_log: Arc<Mutex<SlowLog>>) {
+    pub(crate) fn join(&mut self, slow_log: Arc<Mutex<SlowLog>>, survey: SharedSurvey) {
         self.slow_log = slow_log;
+        self.hot_keys.shared = survey;
     }
 
     #[inline]

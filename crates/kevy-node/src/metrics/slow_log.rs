@@ -145,19 +145,21 @@ fn shortened(args: Args<'_>) -> Vec<Vec<u8>> {
         count
     };
     let shown = (0..kept).map(|at| kevy_config::credentials::redacted(args, at));
-    let mut arguments: Vec<Vec<u8>> = shown.map(shortened_argument).collect();
+    let mut arguments: Vec<Vec<u8>> = shown
+        .map(|of| shortened_to(of, MAX_ARGUMENT_BYTES))
+        .collect();
     if kept < count {
         arguments.push(format!("... ({} more arguments)", count - kept).into_bytes());
     }
     arguments
 }
 
-fn shortened_argument(argument: &[u8]) -> Vec<u8> {
-    if argument.len() <= MAX_ARGUMENT_BYTES {
+pub(super) fn shortened_to(argument: &[u8], most_bytes: usize) -> Vec<u8> {
+    if argument.len() <= most_bytes {
         return argument.to_vec();
     }
-    let mut kept = argument[..MAX_ARGUMENT_BYTES].to_vec();
-    let more = argument.len() - MAX_ARGUMENT_BYTES;
+    let mut kept = argument[..most_bytes].to_vec();
+    let more = argument.len() - most_bytes;
     kept.extend_from_slice(format!("... ({more} more bytes)").as_bytes());
     kept
 }

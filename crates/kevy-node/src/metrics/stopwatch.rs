@@ -14,8 +14,8 @@ use std::time::Duration;
 
 /// Most commands that are measured together.
 const MAX_TOGETHER: usize = 64;
-/// A command with more arguments is timed alone, even if it is flagged as fast.
-const MAX_ARGUMENTS_TOGETHER: usize = 16;
+/// A command with at least this many arguments is timed alone, even if it is flagged as fast.
+pub(super) const ALONE_FROM_ARGUMENTS: usize = 17;
 /// With a `slowlog-log-slower-than` below this, in microseconds, each command is measured alone.
 const EXACT_BELOW_MICROS: i64 = 1000;
 
@@ -46,6 +46,18 @@ pub(crate) struct Stopwatch {
     unsettled: Vec<usize>,
     /// Set if the last of them is a script: when that began.
     script_began: Option<Instant>,
+    /// The start of the running command, while `HOTKEYS` counts it.
+    lap: Option<Lap>,
+}
+
+/// The start of a client's command. Unlike the last clock reading, it stays while a script calls other commands.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Lap {
+    pub(crate) began: Instant,
+    /// The time that the command has taken on a worker thread before.
+    pub(crate) job_time: Duration,
+    /// The size of the output to which the reply is appended.
+    pub(crate) output_bytes: usize,
 }
 
 impl Metrics {
@@ -109,13 +121,22 @@ impl Metrics {
             .count_command_error(self.stopwatch.current, Failure::Failed, error);
     }
 
+    /// Makes every command be timed alone, or only the slow kinds again.
+    pub(super) fn measure_each_alone(&mut self, is_on: bool) {
+        self.alone_from_arguments = if is_on { 0 } else { ALONE_FROM_ARGUMENTS };
+    }
+
+    pub(crate) fn lap(&mut self) -> &mut Option<Lap> {
+        &mut self.stopwatch.lap
+    }
+
     /// Prepares to time a command that is about to run.
     #[inline]
     pub(crate) fn measure(&mut self, env: &Env, index: usize, arguments: usize) {
         let threshold = env.settings().monitoring.slowlog_log_slower_than;
         let exact = (0..EXACT_BELOW_MICROS).contains(&threshold);
         let alone =
-            exact || arguments > MAX_ARGUMENTS_TOGETHER || self.speeds[index] == Speed::Other;
+            exact || arguments >= self.alone_from_arguments || self.speeds[index] == Speed::Other;
         if alone && !self.stopwatch.unsettled.is_empty() {
             self.settle_stopwatch(env);
         }

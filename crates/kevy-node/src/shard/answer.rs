@@ -90,6 +90,7 @@ impl Shard {
 
     pub(super) fn prepare_answer(&mut self, is_summary: bool) {
         self.withdraw_summary();
+        self.follow_survey();
         // First apply pending library changes and log pending commits, so that the answer reflects all that the asking client has
         // written.
         self.scripts.sync_libraries();

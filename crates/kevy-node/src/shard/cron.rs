@@ -15,6 +15,9 @@ impl Shard {
                 self.stores.redis_feed().handle_time(&mut self.env);
             }
         }
+        if self.metrics.counts_hot_keys() {
+            self.follow_survey();
+        }
         self.note_connections_read();
         self.follow_finished_shards();
         self.durability.look_again();

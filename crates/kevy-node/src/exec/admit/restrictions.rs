@@ -35,22 +35,22 @@ impl Restrictions {
     const MAY_REDIRECT: u16 = 1 << 9;
     /// A batch has returned the session's requests, which must now run one by one.
     const HANDED_BACK: u16 = 1 << 10;
+    /// `MONITOR` or `HOTKEYS` needs to see each command.
+    const OBSERVED: u16 = 1 << 11;
 
     /// The fast path checks the port for each key, and nothing is forwarded without `MAY_FORWARD`.
     const HANDLED_BY_ONE_KEY: u16 = Self::MAY_REDIRECT | Self::FORWARDING | Self::HANDED_BACK;
-    /// A batch checks each key, and leaves out the writes of a tracking session.
-    const HANDLED_BY_BATCH: u16 =
-        Self::MAY_REDIRECT | Self::MAY_FORWARD | Self::TRACKING | Self::QUEUED_REPLIES;
+    /// A batch checks each key, leaves out the writes of a tracking session, and times each command for `HOTKEYS`.
+    const HANDLED_BY_BATCH: u16 = Self::MAY_REDIRECT
+        | Self::MAY_FORWARD
+        | Self::TRACKING
+        | Self::QUEUED_REPLIES
+        | Self::OBSERVED;
     const HANDLED_BY_DELEGATION: u16 = Self::QUEUED_REPLIES;
 
     #[inline]
     fn with(self, state: u16, applies: bool) -> Self {
         Self(self.0 | if applies { state } else { 0 })
-    }
-
-    #[inline]
-    pub(in crate::exec) fn is_empty(self) -> bool {
-        self.0 == 0
     }
 
     /// Whether requests with one key may take the fast path. No such request changes that.
@@ -92,6 +92,7 @@ impl Shard {
             .with(Restrictions::PAUSE, self.clients.has_pause())
             .with(Restrictions::SLOW_SCRIPT, is_busy)
             .with(Restrictions::MONITOR, self.clients.has_monitors())
+            .with(Restrictions::OBSERVED, self.clients.has_observers())
     }
 
     #[expect(

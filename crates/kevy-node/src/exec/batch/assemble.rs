@@ -109,7 +109,7 @@ impl Shard {
             .replies(pipeline)
             .any(|replies| !replies.slow.is_empty())
         {
-            self.log_slow_requests(&session, batch, pipeline);
+            self.report_timed_requests(&session, batch, pipeline);
         }
         if session.waits_for_shards() && !session.has_job {
             session.state = State::Open;
@@ -184,8 +184,9 @@ impl Shard {
             .count(route, pipeline.requests.len() as u64);
     }
 
+    /// Passes the requests that were timed one by one to the slow log and to `HOTKEYS`.
     #[cold]
-    fn log_slow_requests(&self, session: &Session, batch: &Batch, pipeline: &Pipeline) {
+    fn report_timed_requests(&mut self, session: &Session, batch: &Batch, pipeline: &Pipeline) {
         let mut slow = BTreeMap::<_, Duration>::new();
         // Batches do not execute `MULTI` itself, so it is added here. It enters the slow log only if the threshold is zero.
         for request in &batch.requests[pipeline.requests.clone()] {
@@ -193,10 +194,23 @@ impl Shard {
                 slow.insert(request.start as usize, Duration::ZERO);
             }
         }
-        for (start, took) in batch.replies(pipeline).flat_map(|replies| &replies.slow) {
-            *slow.entry(*start as usize).or_default() += *took;
+        for timed in batch.replies(pipeline).map(|replies| &replies.slow) {
+            let [first, end] = [pipeline.input.start, pipeline.input.end]
+                .map(|offset| timed.partition_point(|(start, _)| (*start as usize) < offset));
+            for (start, took) in &timed[first..end] {
+                *slow.entry(*start as usize).or_default() += *took;
+            }
         }
-        for (&start, took) in slow.range(pipeline.input.clone()) {
+        let has_replies = batch
+            .replies(pipeline)
+            .all(|replies| !replies.is_abandoned && replies.overflowed.is_empty());
+        let sizes =
+            (self.metrics.counts_hot_keys() && has_replies).then(|| batch.reply_sizes(pipeline));
+        for (at, request) in batch.requests[pipeline.requests.clone()].iter().enumerate() {
+            let start = request.start as usize;
+            let Some(took) = slow.get(&start) else {
+                continue;
+            };
             let mut spans = Vec::new();
             session
                 .decoder
@@ -204,6 +218,9 @@ impl Shard {
             let (args, client) = (Args::new(&batch.input, &spans), &session.client.name);
             self.metrics
                 .log_slow(&self.env, &session.peer.address, client, args, *took);
+            if let Some(sizes) = &sizes {
+                self.count_for_keys(request.index.into(), args, *took, sizes[at]);
+            }
         }
     }
 }
@@ -234,8 +251,19 @@ impl Batch {
         reads
     }
 
-    /// Appends a pipeline's replies. Before the reply of a request that has run in one store, `note` gets the offset of that request in
-    /// the input, and that of its reply in `out`.
+    /// The size of the reply to each request of a pipeline.
+    fn reply_sizes(&self, pipeline: &Pipeline) -> Vec<usize> {
+        let (mut out, mut attached, mut starts) = (BytesMut::new(), Vec::new(), Vec::new());
+        self.write_replies(pipeline, (&mut out, &mut attached), |_, at| starts.push(at));
+        starts.push(out.len());
+        let mut sizes: Vec<_> = starts.windows(2).map(|of| of[1] - of[0]).collect();
+        for Attachment { offset, bytes } in attached {
+            sizes[starts.partition_point(|start| *start <= offset) - 1] += bytes.len();
+        }
+        sizes
+    }
+
+    /// Appends a pipeline's replies. Before each, `note` gets the offset of its request in the input, and its own in `out`.
     fn write_replies(
         &self,
         pipeline: &Pipeline,
@@ -258,11 +286,9 @@ impl Batch {
         }
         let (cursors, mut sources) = (&mut cursors[..], &self.sources[pipeline.first_source..]);
         for request in &self.requests[pipeline.requests.clone()] {
+            note(request.start, out.len());
             match request.reply {
-                Reply::Whole(store) => {
-                    note(request.start, out.len());
-                    cursors[store.index()].copy_next(out, attached);
-                }
+                Reply::Whole(store) => cursors[store.index()].copy_next(out, attached),
                 Reply::Joined(how, count) => {
                     let own: &[ShardId];
                     (own, sources) = sources.split_at(count.into());

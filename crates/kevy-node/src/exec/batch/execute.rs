@@ -401,7 +401,7 @@ impl Shard {
         }
         if self.metrics.is_measurement_due()
             && let Some(took) = self.metrics.settle_stopwatch(&self.env)
-            && crate::metrics::is_slow(&self.env, took)
+            && (crate::metrics::is_slow(&self.env, took) || self.metrics.counts_hot_keys())
         {
             replies.slow.push((step.start, took));
         }

@@ -183,7 +183,7 @@ pub(super) struct Replies {
     pub(super) by_pipeline: Vec<(usize, Dependencies)>,
     /// The input offsets of the requests that were refused.
     pub(super) refused: Vec<u32>,
-    /// The input offsets and durations of the requests for the slow log.
+    /// The input offsets and durations of the requests for the slow log and `HOTKEYS`, in the order of the input.
     pub(super) slow: Vec<(u32, Duration)>,
     /// The pipelines whose replies were truncated at their output limit.
     pub(super) overflowed: Vec<usize>,

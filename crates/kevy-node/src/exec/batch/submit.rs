@@ -98,7 +98,7 @@ impl Shard {
 
     /// Whether batching is possible: there is no reload, pause, monitor or slow script.
     pub(super) fn admits_batches(&self) -> bool {
-        !self.is_closed() && self.node_restrictions().is_empty()
+        !self.is_closed() && self.node_restrictions().allows_batch()
     }
 
     fn admits_part(&self, part: &Part, input: &[u8]) -> bool {

@@ -29,7 +29,7 @@ use std::fmt::Write;
 type Section = fn(&Shard, &Total) -> String;
 
 /// The sections of `INFO`: the name, whether it is shown by default, and the function that gives its fields.
-const SECTIONS: [(&str, bool, Section); 15] = [
+const SECTIONS: [(&str, bool, Section); 16] = [
     ("server", true, server),
     ("clients", true, clients),
     ("memory", true, memory),
@@ -37,6 +37,7 @@ const SECTIONS: [(&str, bool, Section); 15] = [
     ("stats", true, stats),
     ("replication", true, replication),
     ("cpu", true, cpu),
+    ("hotkeys", true, hot_keys),
     ("modules", true, modules),
     ("commandstats", false, command_stats),
     ("errorstats", true, error_stats),
@@ -111,10 +112,10 @@ fn reach(asked: &[String]) -> Reach {
             .iter()
             .all(|asked| names.split(' ').any(|name| name == asked))
     };
-    if !asked.is_empty() && all_are("server replication cpu modules cluster") {
+    if !asked.is_empty() && all_are("server replication cpu hotkeys modules cluster") {
         Reach::First
     } else if all_are(
-        "server replication cpu modules cluster default clients memory persistence stats errorstats keyspace",
+        "server replication cpu hotkeys modules cluster default clients memory persistence stats errorstats keyspace",
     ) {
         Reach::Outdated
     } else {
@@ -335,6 +336,19 @@ fn clients(shard: &Shard, total: &Total) -> String {
             ),
         ],
     )
+}
+
+/// The section is empty unless `HOTKEYS` has results.
+fn hot_keys(shard: &Shard, _: &Total) -> String {
+    let fields = shard.survey().map(|survey| {
+        let is_running = u8::from(survey.is_running(&shard.env));
+        let overhead_ms = survey.totals().overhead.as_millis();
+        vec![
+            ("hotkeys-tracking-active", is_running.to_string()),
+            ("hotkeys-cmd-cpu-time", overhead_ms.to_string()),
+        ]
+    });
+    section("Hotkeys", &fields.unwrap_or_default())
 }
 
 fn modules(_: &Shard, _: &Total) -> String {

@@ -19,6 +19,7 @@ mod config;
 mod connection;
 mod debug;
 pub mod document;
+mod hot_keys;
 mod info;
 mod latency;
 mod memory;
@@ -88,6 +89,7 @@ pub(in crate::exec) fn specs() -> impl Iterator<Item = &'static [NodeSpec]> {
         config::COMMANDS,
         monitor::COMMANDS,
         debug::COMMANDS,
+        hot_keys::COMMANDS,
         latency::COMMANDS,
         memory::COMMANDS,
         persistence::COMMANDS,

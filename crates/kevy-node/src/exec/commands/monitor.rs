@@ -83,7 +83,6 @@ impl Shard {
     }
 
     /// Sends a script's command to the monitors before it runs, so that it precedes the commands that the script calls.
-    #[inline]
     pub(crate) fn show_before(&mut self, sender: (u32, &str), found: Found, args: Args<'_>) {
         let flags = found.handler.flags();
         if self.clients.has_monitors() && flags.contains(Flags::RUNS_SCRIPT) && is_hidden(found) {

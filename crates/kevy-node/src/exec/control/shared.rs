@@ -12,6 +12,7 @@ use crate::exec::batch::{Queues, ReplayFaults};
 use crate::group::Group;
 use crate::jobs::SharedJobs;
 use crate::metrics::SlowLog;
+use crate::metrics::hot_keys::SharedSurvey;
 use crate::replication::SharedStreams;
 use crate::scripting::SharedScripts;
 use crate::store::SharedStores;
@@ -30,6 +31,7 @@ pub struct Shared {
     /// The first request that a store could not replay, until shard 0 takes it.
     pub(in crate::exec) replay_faults: ReplayFaults,
     pub(crate) slow_log: Arc<Mutex<SlowLog>>,
+    pub(crate) survey: SharedSurvey,
     pub(crate) scripts: Arc<SharedScripts>,
     pub(crate) jobs: Arc<SharedJobs>,
     pub(crate) clients: Arc<SharedClients>,
@@ -56,6 +58,7 @@ impl Shared {
             queues: Queues::new(shards),
             replay_faults: ReplayFaults::default(),
             slow_log: Arc::default(),
+            survey: Arc::default(),
             scripts: Arc::default(),
             jobs: Arc::default(),
             clients: Arc::new(SharedClients::new(shards)),

@@ -43,6 +43,7 @@ impl Read {
                 request: RequestBuffer::from_args(call.args),
                 hash,
                 took: Duration::ZERO,
+                reply_bytes: 0,
                 error: None,
             },
         }
@@ -209,7 +210,9 @@ impl Shard {
                     .count_command_error(call.index, Failure::Failed, error);
             }
             self.note_time(call.hash, call.took);
-            self.count_job(&session, call.index, call.request.args(), call.took);
+            let args = call.request.args();
+            self.count_job(&session, call.index, args, call.took);
+            self.count_for_keys(call.index, args, call.took, call.reply_bytes);
         }
         // A reply that is not sent cannot exceed the output limit.
         let muted = || {

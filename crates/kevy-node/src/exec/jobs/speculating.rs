@@ -225,6 +225,9 @@ impl Shard {
         unit.reply_limit.is_exceeded |= outcome.is_over_limit;
         self.note_time(Some(hash_in_history(found, call.args)), outcome.took);
         self.count_job(session, found.index, call.args, outcome.took);
+        if let Some(lap) = self.metrics.lap() {
+            lap.job_time = outcome.took;
+        }
         self.env.emit(NodeEvent::JobCommitted);
         Some(self.count_outcome(found.index, call, outcome))
     }

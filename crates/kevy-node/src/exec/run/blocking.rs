@@ -238,6 +238,7 @@ impl Shard {
             is_refused: false,
         };
         self.measure_by_name(waiter.command.name);
+        let index = self.metrics.current_command();
         // Note the position in the outgoing messages now, so that the client's reply can be
         // inserted before the invalidations that its command causes.
         let place = self.clients.next_mail_place();
@@ -264,6 +265,7 @@ impl Shard {
         let home = waiter.home;
         self.metrics.stats().offers += u64::from(home != self.env.id());
         let took = self.env.clock().saturating_since(began);
+        self.count_for_keys(index, args, took, reply.len());
         self.clients.insert_mail(
             place,
             home,

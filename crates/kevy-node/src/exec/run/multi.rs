@@ -148,7 +148,9 @@ impl Shard {
             reply.len(),
         );
         self.metrics.stats().count_call(found.index);
-        self.show_before(session.sender(), found, args);
+        if self.clients.has_observers() {
+            self.observe_start(session, found, args, mark);
+        }
         self.metrics.measure(&self.env, found.index, args.len());
         let mut asking = None;
         match found.handler {
@@ -167,7 +169,7 @@ impl Shard {
                     self.run_or_defer(unit, session, (found, call), (reply, reads.is_some()));
                 if let Some((reads, read)) = reads.zip(deferred) {
                     reads.push(read);
-                    self.show(session.sender(), found, args);
+                    self.observe_end(session, found, args, None);
                     return None;
                 }
             }
@@ -177,7 +179,9 @@ impl Shard {
                 unit.selection = session.selection;
             }
         }
-        self.show(session.sender(), found, args);
+        if self.clients.has_observers() {
+            self.observe_end(session, found, args, Some(reply.len()));
+        }
         if session.client.reply_mode == ReplyMode::Off {
             reply.truncate(mark);
         }
