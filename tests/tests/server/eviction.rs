@@ -139,12 +139,12 @@ fn access_data_survives_a_snapshot_and_a_dump() {
         ("volatile-lru", "IDLETIME", 11..300),
     ] {
         for has_log in [true, false] {
-            let spec = |threads| {
+            let spec = |threads, policy| {
                 let spec = Spec::spread(threads).arg("--maxmemory-policy").arg(policy);
                 let spec = spec.arg("--lfu-decay-time").arg("0");
                 if has_log { spec.durable() } else { spec }
             };
-            let mut server = spec(2).start();
+            let mut server = spec(2, policy).start();
             let mut client = server.connect();
             run(&mut client, "DEBUG POPULATE 20000");
             run(&mut client, "SET short v");
@@ -161,7 +161,12 @@ fn access_data_survives_a_snapshot_and_a_dump() {
             run(&mut client, "SAVE");
             // With another number of shards, the keys are placed anew.
             for threads in [2, 3] {
-                server = spec(threads).start_in(server.stop(Signal::KILL).1);
+                server = spec(threads, policy).start_in(server.stop(Signal::KILL).1);
+                // This policy does not show its counters, so they are saved again and read under another.
+                if policy == "allkeys-tinylfu" {
+                    run(&mut server.connect(), "SAVE");
+                    server = spec(threads, "allkeys-lfu").start_in(server.stop(Signal::KILL).1);
+                }
                 for key in ["short", "long"] {
                     let found = server.connect().ask(&["OBJECT", option, key]).as_integer();
                     assert!(

@@ -95,6 +95,12 @@ fn freq(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
         cx.reply.null();
         return Ok(());
     }
+    // Its counts stop at about six uses, so `redis-cli --hotkeys` would list ordinary keys as the busiest.
+    if cx.keyspace.has_tiny_lfu() {
+        return Err(ErrorReply::text(
+            "ERR An LFU maxmemory policy is not selected: allkeys-tinylfu does not tell busy keys from the busiest. Use HOTKEYS to find those.",
+        ));
+    }
     let count = cx.keyspace.frequency_of(args.at(2), cx.now.unix).ok_or(ErrorReply::text(
         "ERR An LFU maxmemory policy is not selected, access frequency not tracked. Please note that when switching between policies at runtime LRU and LFU data will take some time to adjust.",
     ))?;

@@ -369,6 +369,10 @@ impl Keyspace {
         }
     }
 
+    pub(crate) fn has_tiny_lfu(&self) -> bool {
+        self.tracker.tiny.is_some()
+    }
+
     /// The LFU counter of a key, or `None` if frequency is not tracked.
     pub(crate) fn frequency_of(&self, key: &[u8], now: UnixMillis) -> Option<u8> {
         match self.tracker.reader(now).read(self.held(key)?) {

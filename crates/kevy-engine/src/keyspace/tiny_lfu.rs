@@ -39,7 +39,7 @@ const REUSED: u32 = 1;
 const STAMP_SHIFT: u32 = HALF_LIFE_BITS - 3;
 /// A key that is re-added after eviction starts afresh if the logarithm of its remembered count has decayed below this.
 const FORGOTTEN_WEIGHT: i32 = -6 * HALF_LIFE;
-/// The amount by which `OBJECT FREQ` falls in one half-life.
+/// The amount by which the counter in a snapshot falls in one half-life.
 const STEPS_PER_HALF_LIFE: i32 = 4;
 
 /// The state of `allkeys-tinylfu` in one keyspace, apart from the counts stored with each key.
@@ -193,7 +193,7 @@ pub(super) fn weight(clock: u32, age: u32) -> i32 {
     (AHEAD + MOST_WEIGHT - behind as i32).min(MOST_WEIGHT)
 }
 
-/// Converts a key's access count to the scale of Redis's LFU counter, as `OBJECT FREQ` shows it.
+/// Converts a key's access count to the scale of Redis's LFU counter, as snapshots and RDB files keep it.
 pub(super) fn frequency(clock: u32, age: u32) -> u8 {
     let steps = weight(clock, age) * STEPS_PER_HALF_LIFE / HALF_LIFE;
     (i32::from(FIRST_COUNT) + steps).max(0) as u8
