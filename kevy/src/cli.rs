@@ -13,7 +13,7 @@ use crate::history::{Log, Restore, Undo};
 use crate::import::Import;
 use crate::reset::Reset;
 use crate::top::{Status, Top};
-use clap::{Parser, Subcommand};
+use clap::{ArgAction, CommandFactory, FromArgMatches, Parser, Subcommand};
 use flags::{DirectiveFlags, join_values};
 use kevy_engine::glob;
 use kevy_node::settings::internal::Configuration;
@@ -66,6 +66,9 @@ struct CommandLine {
     config: Option<PathBuf>,
     #[command(flatten)]
     directives: DirectiveFlags,
+    /// Print help with all flags
+    #[arg(long, action = ArgAction::Help)]
+    help_all: Option<bool>,
     #[command(subcommand)]
     command: Option<Subtask>,
 }
@@ -85,20 +88,30 @@ enum Subtask {
     Backup(Backup),
     /// Rebuild the keys as they were at an earlier time, beside the running server
     Restore(Restore),
-    /// Reverse a mistake on a running server or group: exit code 0 if all is undone, 1 on a failure, 4 if keys were written again since
+    /// Reverse a mistake on a running server or group
+    #[command(
+        after_help = "Exit codes: 0 if all is undone, 1 on a failure, 4 if keys were written again since."
+    )]
     Undo(Undo),
     /// Print the changes of a running server, a data directory or a backup, with their times and positions
     Log(Log),
-    /// Compare the keys and functions of two running servers: exit code 0 if they are equal, 1 if not, 3 if one fails, 4 if keys kept changing
+    /// Compare the keys and functions of two running servers
+    #[command(
+        after_help = "Exit codes: 0 if they are equal, 1 if not, 3 if one fails, 4 if keys kept changing."
+    )]
     Compare(Compare),
-    /// Look through the data directory of a stopped server, or a backup: exit code 0 if it is whole, 1 if not
+    /// Look through the data directory of a stopped server, or a backup
+    #[command(after_help = "Exit codes: 0 if it is whole, 1 if not.")]
     Check(Check),
     /// Set the data of a stopped member aside, so that it joins its peers as a new one
     Reset(Reset),
     /// Show the shards of a running server and the members of its group, live
     #[command(after_help = TOP_KEYS)]
     Top(Top),
-    /// Print a group once, with remedies: exit code 0 if it is healthy, 1 if it has problems, 3 if the server does not answer
+    /// Print the state of a server or a group, and its problems with their remedies
+    #[command(
+        after_help = "Exit codes: 0 if it is healthy, 1 if it has problems, 3 if the server does not answer."
+    )]
     Status(Status),
     /// Print completions for a shell
     Completions {
@@ -116,6 +129,28 @@ const VERSION: &str = concat!(env!("CARGO_PKG_VERSION"), " (", env!("BUILD_COMMI
 
 const AFTER_HELP: &str = "Every setting has a flag, a key in kevy.toml and a variable KEVY_*: docs/CONFIGURATION.md. \
                           Flags override the environment, which overrides the file.";
+
+/// The flags that `--help` lists. `--help-all` and the manual page have all.
+const USUAL_FLAGS: &[&str] = &[
+    "config",
+    "port",
+    "bind",
+    "unixsocket",
+    "dir",
+    "threads",
+    "accept-shards",
+    "maxmemory",
+    "maxmemory-policy",
+    "no-aof",
+    "appendfsync",
+    "replicaof",
+    "cluster",
+    "cluster-node-id",
+    "cluster-peers",
+    "min-replicas-to-write",
+    "metrics-listen",
+    "help-all",
+];
 
 const TOP_KEYS: &str = "Keys: q quits, Tab shows the shards of the next server, p those of the primary, Up and Down scroll.";
 
@@ -177,7 +212,23 @@ fn parse(words: impl IntoIterator<Item = OsString>) -> Result<CommandLine, clap:
     if words.get(1).is_some_and(|word| word == "check-config") && words.iter().any(is_setting) {
         words[1..].rotate_left(1);
     }
-    CommandLine::try_parse_from(join_values(words, is_subcommand))
+    let words = join_values(words, is_subcommand);
+    let has = |flag: &str| words.iter().any(|word| word == flag);
+    let mut command = CommandLine::command();
+    if has("--help") || has("-h") {
+        command = with_usual_flags(command);
+    }
+    CommandLine::from_arg_matches(&command.try_get_matches_from(words)?)
+}
+
+/// Leaves only the usual flags in the help text. The others are still accepted.
+fn with_usual_flags(command: clap::Command) -> clap::Command {
+    command.mut_args(|arg| {
+        let is_usual = arg
+            .get_long()
+            .is_none_or(|flag| USUAL_FLAGS.contains(&flag));
+        arg.hide(!is_usual)
+    })
 }
 
 /// Reports the error of passing server flags to a subcommand that would ignore them.
@@ -307,7 +358,6 @@ fn read(path: &Path, origin: Origin) -> Result<ConfigFile, Fault> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use clap::CommandFactory;
 
     fn parsed(arguments: &[&str]) -> Result<CommandLine, clap::Error> {
         parse(["kevy"].iter().chain(arguments).map(OsString::from))

@@ -68,7 +68,7 @@ const INTRODUCTION: &str = "\
 
 A setting comes from the command line, else from the environment, else from the configuration file, else it has its default.
 
-* **Command line**: `kevy --help` lists the flags. `--cluster` and `--no-aof` take no value (`--cluster=false` overrides the environment).
+* **Command line**: `kevy --help-all` lists the flags. `--cluster` and `--no-aof` take no value (`--cluster=false` overrides the environment).
   Every setting has a flag and a variable under Redis's name, as in `--appendonly yes --save 60 1000 --bind 127.0.0.1 -::1` or `KEVY_APPENDFSYNC=always`.
   A flag and its value may be one argument, as in `\"--maxmemory 1gb\"`.
 * **Environment**: an empty variable counts as unset. Switches are `1`, `yes`, `true`, `on` or `0`, `no`, `false`, `off`. A variable that
@@ -161,7 +161,10 @@ fn markdown_row(row: Row) -> String {
         code(row.env, variable(row.name)),
         row.default_toml()
             .map_or("unset".into(), |value| format!("`{value}`")),
-        row.expects().replace('*', "\\*").replace('|', "\\|"),
+        row.expects()
+            .replace('*', "\\*")
+            .replace('|', "\\|")
+            .replace('<', "\\<"),
         row.name,
         row.about,
     )

@@ -154,7 +154,11 @@ impl Draft {
                 None if redis::is_known(flag) => {
                     self.set_by_name(flag, value, Origin::Flag(format!("--{flag}")));
                 }
-                None => self.fault(origin, "unknown flag".into(), "kevy --help lists the flags"),
+                None => self.fault(
+                    origin,
+                    "unknown flag".into(),
+                    "kevy --help-all lists the flags",
+                ),
             }
         }
     }

@@ -159,6 +159,17 @@ fn it_says_what_it_is() {
 }
 
 #[test]
+fn the_short_help_leaves_rare_flags_to_the_long_one() {
+    let [short, letter, long] = ["--help", "-h", "--help-all"].map(|flag| run_kevy(&[flag], &[]));
+    assert_eq!([short.code, letter.code, long.code], [Some(0); 3]);
+    assert_eq!(short.stdout, letter.stdout);
+    assert!(short.stdout.contains("--help-all") && !short.stdout.contains("--tcp-backlog"));
+    assert!(long.stdout.contains("--port") && long.stdout.contains("--tcp-backlog"));
+    let undo = run_kevy(&["undo", "--help"], &[]).stdout;
+    assert!(undo.contains("--copy-to") && undo.contains("Exit codes"));
+}
+
+#[test]
 fn sighup_is_ignored() {
     let mut server = Spec::threads(2).start();
     server.process().signal(Signal::HUP);
