@@ -184,8 +184,16 @@ mod tests {
             }
         }
         // Expected exceptions: the `GEOSEARCH` syntax makes the center optional, since a polygon needs none. Every
-        // filter of `CLIENT KILL` is optional too.
-        assert_eq!(differing, ["geosearch", "geosearchstore", "client|kill"]);
+        // filter of `CLIENT KILL` is optional too. `HOTKEYS START` has Redis's arity, and an error of its own without `METRICS`.
+        assert_eq!(
+            differing,
+            [
+                "geosearch",
+                "geosearchstore",
+                "client|kill",
+                "hotkeys|start"
+            ]
+        );
     }
 
     #[test]
