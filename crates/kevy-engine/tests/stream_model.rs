@@ -370,3 +370,29 @@ fn replay_and_rebuild_accept_stream_counters_that_clients_may_not_set() {
     ];
     assert_eq!(texts(&Engine::told(&rebuild).rebuild()), expected);
 }
+
+/// Redis 8 lowers a group's counter to the number of entries added so far, so the last command that sets it must follow them.
+#[test]
+fn a_rebuilt_stream_sets_the_read_counter_of_a_group_after_its_entries() {
+    let mut keyspace = Keyspace::new(1);
+    for line in [
+        "XADD s 1-0 f v",
+        "XADD s 2-0 f v",
+        "XGROUP CREATE s g 0",
+        "XREADGROUP GROUP g c NOACK STREAMS s >",
+    ] {
+        let request = RequestBuffer::from_slices(line.split(' ').map(str::as_bytes));
+        assert!(crate::runner::run_args(
+            &mut keyspace,
+            &mut Effects::off(),
+            request.args()
+        ));
+    }
+    let mut effects = Effects::on();
+    keyspace.held(b"s").unwrap().emit_effects(&mut effects);
+    let last = effects
+        .iter()
+        .last()
+        .map(|it| crate::readable::request(it.iter()));
+    assert_eq!(last.unwrap(), "XGROUP SETID s g 2-0 ENTRIESREAD 2");
+}

@@ -17,7 +17,7 @@ pub(crate) use wait::{awaited_group, group_has_news, stream_blocks};
 pub use wait::{claims_idle_entries, has_idle_entries, request_for_stream};
 
 use crate::keyspace::ExpiryMode;
-use crate::value::stream::{Element, Entries, Entry, Group, Pending, StreamId};
+use crate::value::stream::{Element, Entries, Entry, Group, Pending, StreamId, emit_progress};
 use crate::{Context, Effects, EventClasses, Keyspace};
 use alloc::format;
 use alloc::vec::Vec;
@@ -111,7 +111,13 @@ impl GroupChange {
             self.emit_claim(group, consumer, (*id, pending), effects);
         }
         if self.advanced {
-            emit_progress(group, self.last_id, self.entries_read, effects);
+            emit_progress(
+                group.key,
+                group.name,
+                self.last_id,
+                self.entries_read,
+                effects,
+            );
         }
     }
 
@@ -140,25 +146,6 @@ impl GroupChange {
             self.last_id.text().as_bytes(),
         ]);
     }
-}
-
-/// Logs an `XGROUP SETID` with the group's last id and entries-read counter.
-fn emit_progress(
-    group: GroupName<'_>,
-    last_id: StreamId,
-    entries_read: Option<i64>,
-    effects: &mut Effects,
-) {
-    let mut digits = itoa::Buffer::new();
-    effects.emit(&[
-        b"XGROUP",
-        b"SETID",
-        group.key,
-        group.name,
-        last_id.text().as_bytes(),
-        b"ENTRIESREAD",
-        digits.format(entries_read.unwrap_or(-1)).as_bytes(),
-    ]);
 }
 
 /// The error for a missing stream or group. `after` is a suffix that depends on the command.

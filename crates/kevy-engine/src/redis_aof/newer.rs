@@ -6,7 +6,7 @@ use crate::number::parse_i64;
 use crate::rdb::UnsupportedType;
 use crate::types::ModuleType;
 use crate::value::EncodingLimits;
-use crate::value::stream::{Entries, Group, Stream, StreamId};
+use crate::value::stream::{Entries, Group, Stream, StreamId, emit_progress};
 use crate::{Effects, Keyspace};
 use alloc::borrow::ToOwned;
 use alloc::string::{String, ToString};
@@ -111,23 +111,14 @@ pub fn count_delivery(keyspace: &mut Keyspace, now: Now, args: Args<'_>, effects
         stream.edit_group(name, |entries, group| {
             (id > group.last_id).then(|| {
                 group.advance(entries, id);
-                group.entries_read.unwrap_or(-1).to_string()
+                group.entries_read
             })
         })
     };
     // If the group advanced, log its new last id and entries-read counter. A missing group or a wrong type is ignored
     // here, because the `XCLAIM` itself reports it.
     if let Ok(Some(Some(Some(read)))) = keyspace.edit(key, now, effects, advance) {
-        let id = id.text();
-        effects.emit(&[
-            b"XGROUP",
-            b"SETID",
-            key,
-            name,
-            id.as_bytes(),
-            b"ENTRIESREAD",
-            read.as_bytes(),
-        ]);
+        emit_progress(key, name, id, read, effects);
     }
 }
 

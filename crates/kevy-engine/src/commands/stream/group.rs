@@ -1,16 +1,13 @@
 //! Consumer groups: `XGROUP`, and `XACK`.
 
 use super::delete::emit_with_ids;
-use super::{
-    GroupName, bad_subcommand, emit_progress, id, is_replayed, no_group_in_key,
-    note_consumer_created,
-};
+use super::{GroupName, bad_subcommand, id, is_replayed, no_group_in_key, note_consumer_created};
 use crate::commands::columns::{KEY_OF_SUBCOMMAND, in_group};
 use crate::commands::is_option;
 use crate::commands::reply_help;
 use crate::number::integer;
 use crate::value::EncodingLimits;
-use crate::value::stream::{Group, Stream, StreamId};
+use crate::value::stream::{Group, Stream, StreamId, emit_progress};
 use crate::{CommandSpec, Context, EventClasses};
 use alloc::vec::Vec;
 use kevy_proto::command::{Cost, Flags, Keys, Kind};
@@ -242,7 +239,13 @@ fn set_id(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
         Ok((changed == Some(true)).then_some(last_id))
     })??;
     if let Some(last_id) = changed {
-        emit_progress(group, last_id, options.entries_read, cx.effects);
+        emit_progress(
+            group.key,
+            group.name,
+            last_id,
+            options.entries_read,
+            cx.effects,
+        );
     }
     cx.keyspace
         .note_event(EventClasses::STREAM, "xgroup-setid", group.key);

@@ -180,20 +180,29 @@ pub(super) fn emit_ids(stream: &Stream, key: &[u8], effects: &mut Effects) {
     }
     // Redis 8 lowers a group's count to the entries added so far, and the groups were created before the entries.
     for (name, group) in stream.groups() {
-        if let Some(read) = group
-            .entries_read
-            .filter(|read| (1..=entries.added()).contains(read))
-        {
-            let (id, read) = (group.last_id.text(), digits.format(read).as_bytes());
-            effects.emit(&[
-                b"XGROUP",
-                b"SETID",
-                key,
-                name,
-                id.as_bytes(),
-                b"ENTRIESREAD",
-                read,
-            ]);
+        let read = (group.entries_read).filter(|read| (1..=entries.added()).contains(read));
+        if read.is_some() {
+            emit_progress(key, name, group.last_id, read, effects);
         }
     }
+}
+
+/// Emits the `XGROUP SETID` that sets the last id and the entries-read counter of the group `name`.
+pub(crate) fn emit_progress(
+    key: &[u8],
+    name: &[u8],
+    last_id: StreamId,
+    entries_read: Option<i64>,
+    effects: &mut Effects,
+) {
+    let mut digits = itoa::Buffer::new();
+    effects.emit(&[
+        b"XGROUP",
+        b"SETID",
+        key,
+        name,
+        last_id.text().as_bytes(),
+        b"ENTRIESREAD",
+        digits.format(entries_read.unwrap_or(-1)).as_bytes(),
+    ]);
 }
