@@ -24,6 +24,8 @@ pub mod checks;
 pub mod client;
 pub mod cluster;
 mod compat;
+#[doc(hidden)]
+pub mod compression;
 mod events;
 mod faults;
 pub mod history;

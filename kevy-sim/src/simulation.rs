@@ -4,6 +4,7 @@ use crate::checks::Violation;
 use crate::checks::prefix::Witness;
 use crate::client::{Client, Context, Failure, NODE, Player};
 use crate::cluster;
+use crate::compression;
 use crate::faults::Threads;
 use crate::history::{History, Operation};
 use crate::marks::{Mark, Marks};
@@ -94,7 +95,9 @@ pub struct Run {
 /// Runs one simulation of kevy's own shards.
 pub fn simulate(options: Options, run: &Run) -> Report {
     crate::jobs::with_jobs(crate::jobs::is_chosen(&options), || {
-        moving::with_moves(moving::is_chosen(&options), || simulate_kind(options, run))
+        compression::with_compression(compression::is_chosen(&options), || {
+            moving::with_moves(moving::is_chosen(&options), || simulate_kind(options, run))
+        })
     })
 }
 

@@ -3,6 +3,7 @@
 
 mod cache;
 mod cluster;
+mod compression;
 mod connection_moves;
 mod fresh;
 mod jobs;

@@ -29,7 +29,7 @@ fn setting(name: &str, default: u64) -> u64 {
     }
 }
 
-/// Runs a quarter of all commands: there are four combinations of shards and protocol. One of them is repeated with jobs.
+/// Runs a quarter of all commands: there are four combinations of shards and protocol. Some are repeated with jobs or compression.
 ///
 /// Each sequence has a seed of its own, one more than the one before: the one that fails can be run alone.
 fn same_replies(test: &str, shards: u16, protocol: u8) {
@@ -39,6 +39,9 @@ fn same_replies(test: &str, shards: u16, protocol: u8) {
     let pair = Pair::start(shards, protocol);
     if test.ends_with("jobs") {
         pair.use_jobs();
+    }
+    if test.contains("compression") {
+        pair.compress_eagerly();
     }
     let grammar = pair.grammar();
     let (mut found, mut kinds) = (Vec::new(), BTreeSet::new());
@@ -89,6 +92,16 @@ fn four_shards_resp2() {
 #[test]
 fn four_shards_resp3() {
     same_replies("four_shards_resp3", 4, 3);
+}
+
+#[test]
+fn four_shards_with_compression() {
+    same_replies("four_shards_with_compression", 4, 2);
+}
+
+#[test]
+fn two_shards_with_compression_and_jobs() {
+    same_replies("two_shards_with_compression_and_jobs", 2, 3);
 }
 
 #[test]

@@ -222,6 +222,8 @@ pub struct Memory {
     pub lazyfree_lazy_user_del: bool,
     pub lazyfree_lazy_user_flush: bool,
     pub active_defrag: bool,
+    pub value_compression: bool,
+    pub value_compression_eager: bool,
     pub lfu_log_factor: u32,
     /// `lfu-decay-time`, in minutes.
     pub lfu_decay_time: u32,
@@ -240,6 +242,8 @@ impl Default for Memory {
             lazyfree_lazy_user_del: false,
             lazyfree_lazy_user_flush: false,
             active_defrag: true,
+            value_compression: false,
+            value_compression_eager: false,
             lfu_log_factor: 10,
             lfu_decay_time: 1,
             maxmemory_clients: ClientMemory::Bytes(0),

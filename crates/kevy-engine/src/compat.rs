@@ -33,7 +33,7 @@ impl Keyspace {
             ..Compaction::default()
         };
         let is_small =
-            |entry: &Entry| entry.string().is_ok() || entry.memory_bytes() < LARGE_VALUE_BYTES;
+            |entry: &Entry| entry.is_string() || entry.memory_bytes() < LARGE_VALUE_BYTES;
         let mut selects = |entry: &Entry| selects(entry) && is_small(entry);
         // A position cannot say how many parts are done, so a structure that was begun is finished.
         while self.compact_selected(&mut pass, &mut Mover::new(&|_| true), &mut selects) {

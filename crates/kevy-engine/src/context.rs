@@ -51,8 +51,8 @@ impl<'a> Context<'a> {
     pub fn run(&mut self, command: &crate::Command, args: Args<'_>) -> Result<(), ErrorReply> {
         let mark = self.reply.mark();
         self.effects.set_database(self.keyspace.database());
-        let result = if self.keyspace.is_lrm() {
-            self.run_under_lrm(command, args)
+        let result = if self.keyspace.settles_commands() {
+            self.run_and_settle(command, args)
         } else {
             (command.run)(self, args)
         };
@@ -64,7 +64,7 @@ impl<'a> Context<'a> {
     }
 
     #[inline(never)]
-    fn run_under_lrm(
+    fn run_and_settle(
         &mut self,
         command: &crate::Command,
         args: Args<'_>,
@@ -74,6 +74,7 @@ impl<'a> Context<'a> {
         let result = (command.run)(self, args);
         let has_changed = self.effects.changes() != changes;
         self.keyspace.settle_writes(has_changed.then_some(self.now));
+        self.keyspace.settle_compression();
         result
     }
 }

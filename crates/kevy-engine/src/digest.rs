@@ -56,7 +56,7 @@ impl Digest {
         if entry.deadline().is_some_and(is_due) {
             return Self::default();
         }
-        let value = match entry {
+        let value = match &*entry.plain() {
             Entry::String(blob) => string(blob.value()),
             Entry::Object(object) => match object.contents() {
                 ValueRef::String(bytes) => string(bytes),

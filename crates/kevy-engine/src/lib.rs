@@ -20,6 +20,8 @@ extern crate alloc;
 
 pub mod commands;
 mod compat;
+#[doc(hidden)]
+pub mod compression;
 mod context;
 mod deadline_index;
 pub mod digest;

@@ -293,7 +293,7 @@ impl<E: Keyed> SegmentedTable<E> {
     }
 
     /// The entries of the segment that holds `position`, in no order, and the first position after the segment.
-    fn segment_at(&self, position: u64) -> (&[E], u64) {
+    pub(crate) fn segment_at(&self, position: u64) -> (&[E], u64) {
         let index = (position >> (POSITION_BITS - self.depth)) as usize;
         let segment = &self.segments[self.directory[index] as usize];
         let span = 1 << (self.depth - segment.depth());

@@ -1,6 +1,7 @@
 //! The engine through its public interface. One binary links once, and runs the tests of all files side by side.
 #![forbid(unsafe_code)]
 
+mod compression;
 mod derived_effects;
 mod digest;
 mod hash_model;

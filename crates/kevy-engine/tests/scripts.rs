@@ -16,8 +16,10 @@
 //! After every script its effects are replayed into an empty engine, which must then hold the same keys with the same
 //! values, encodings and deadlines, and the same digest.
 
+use crate::compression::RunLengths;
 use crate::readable;
 use bytes::BytesMut;
+use kevy_engine::compression::Mode;
 use kevy_engine::digest::Digest;
 use kevy_engine::keyspace::{AccessTracking, Entry, ExpiryMode, Keyspace};
 use kevy_engine::{Command, Context, Effects};
@@ -32,22 +34,36 @@ const START_MS: i64 = 1_700_000_000_000;
 
 #[test]
 fn every_test_script_gives_its_expected_replies() {
+    run_all(false);
+}
+
+#[test]
+fn every_test_script_gives_the_same_replies_when_all_values_are_compressed() {
+    run_all(true);
+}
+
+fn run_all(compresses: bool) {
     let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/scripts");
     let mut paths: Vec<PathBuf> = std::fs::read_dir(directory)
-        .unwrap()
-        .map(|file| file.unwrap().path())
+        .expect("the directory of scripts")
+        .map(|file| file.expect("a script").path())
         .collect();
     paths.retain(|path| {
         cfg!(feature = "search")
             || !path
                 .file_name()
-                .unwrap()
+                .unwrap_or_default()
                 .as_encoded_bytes()
                 .starts_with(b"ft.")
     });
+    // `MEMORY USAGE` is the one command that shows compression.
+    paths.retain(|path| !(compresses && path.ends_with("memory.txt")));
     paths.sort();
     assert!(!paths.is_empty(), "no scripts found");
-    let failures: Vec<String> = paths.iter().filter_map(|path| run(path).err()).collect();
+    let failures: Vec<String> = paths
+        .iter()
+        .filter_map(|path| run(path, compresses).err())
+        .collect();
     assert!(failures.is_empty(), "\n{}", failures.join("\n"));
 }
 
@@ -121,14 +137,20 @@ fn replies(text: &str, version: RespVersion) -> Vec<(Vec<u8>, BytesMut)> {
     replies
 }
 
-fn run(path: &Path) -> Result<(), String> {
+fn run(path: &Path, compresses: bool) -> Result<(), String> {
     let name = path.file_name().unwrap_or_default().to_string_lossy();
     let text = std::fs::read_to_string(path).map_err(|e| format!("{name}: {e}"))?;
     let mut script = Script::new(&text);
+    if compresses {
+        RunLengths::install(&mut script.engine.keyspace, Mode::Eager);
+    }
     let mut faults = String::new();
     while let Some((number, line)) = script.next_line() {
         if let Err(fault) = script.step(line) {
             let _ = writeln!(faults, "{name}:{number}: {line}\n{fault}");
+        }
+        if script.engine.keyspace.count_cached_values() > 0 {
+            let _ = writeln!(faults, "{name}:{number}: {line}\nleaves an expanded copy");
         }
     }
     if let Err(fault) = script.engine.check_replay() {

@@ -100,6 +100,32 @@ impl Document {
         }
     }
 
+    /// The document as one run of bytes, for compression in memory. A small one keeps its encoding, and a large one becomes text. The last
+    /// byte tells which.
+    #[doc(hidden)]
+    pub fn to_flat(&self) -> Vec<u8> {
+        let Form::Packed(bytes) = &self.0 else {
+            let (mut text, mut pieces) = (Vec::new(), crate::TextPieces::new(self));
+            while !pieces.write(usize::MAX, &mut text) {}
+            text.push(1);
+            return text;
+        };
+        [bytes, &[0][..]].concat()
+    }
+
+    /// The document whose [`Document::to_flat`] these bytes are.
+    ///
+    /// # Panics
+    /// If they are something else.
+    #[doc(hidden)]
+    pub fn from_flat(mut bytes: Vec<u8>) -> Self {
+        if bytes.pop() == Some(0) {
+            return Self::of_packed(bytes);
+        }
+        let parsed = crate::parse(&bytes, crate::Strictness::Stored, None);
+        parsed.expect("a document's text is valid").document
+    }
+
     /// The allocated bytes, whether or not they are shared. This takes constant time.
     #[inline]
     pub fn heap_bytes(&self) -> usize {

@@ -20,6 +20,8 @@
 mod base;
 mod clients;
 mod compat;
+#[doc(hidden)]
+pub mod compression;
 pub mod durability;
 pub mod election;
 mod exec;

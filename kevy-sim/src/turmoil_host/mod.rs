@@ -98,6 +98,7 @@ impl Seat {
         if crate::jobs::has_jobs() {
             settings.server.job_slower_than = 0;
         }
+        crate::compression::configure(&mut settings, self.host.seed_of_process());
         let mut config = ShardConfig {
             id: self.shard,
             settings: Arc::new(settings),

@@ -151,6 +151,10 @@ impl ShardHost {
             .is_some_and(|disk| disk.is_scrubbed.get())
     }
 
+    pub(super) fn seed_of_process(&self) -> u64 {
+        self.process.options.seed
+    }
+
     /// Shows what was said about elections, message by message.
     fn capture(&mut self, slot: Slot, bytes: &[u8]) {
         let Some(listen) = &self.process.hooks.on_election else {

@@ -65,6 +65,9 @@ pub(super) fn lines(samples: &[Sample], chosen: Option<&str>, width: usize) -> V
             sample.label(),
             spread(sample).unwrap_or_default()
         );
+        if let Some(text) = compression(sample) {
+            lines.extend(["", &text].map(|text| line(text, Style::Plain)));
+        }
         lines.extend(["", &title].map(|text| line(text, Style::Plain)));
         let heading = "SHARD,<LOAD,OPS/S,CROSS,CLIENTS,KEYS,MEMORY,SYNC LAG";
         match shard_rows(sample) {
@@ -77,6 +80,22 @@ pub(super) fn lines(samples: &[Sample], chosen: Option<&str>, width: usize) -> V
         }
     }
     lines
+}
+
+/// Describes the values that a server holds compressed, if it has any.
+fn compression(sample: &Sample) -> Option<String> {
+    let info = sample.info.as_ref().ok()?;
+    let values = info.number("compressed_values").filter(|it| *it > 0.0)?;
+    let load = sample.before.as_ref().and_then(|(time, before)| {
+        Some(growth(info, before, "compression_cpu_usec")? / 1e6 / time.as_secs_f64())
+    });
+    Some(format!(
+        "Compression on {}: {} values, {} saved, {} of a core",
+        sample.label(),
+        count(Some(values)),
+        size(info.number("compression_saved_bytes")),
+        percent(load)
+    ))
 }
 
 /// Describes how many shards are active, and why. Returns `None` for older servers, which do not report that.

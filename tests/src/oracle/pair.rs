@@ -61,6 +61,12 @@ impl Pair {
         crate::contents::run(&mut self.kevy.connect(), "CONFIG SET job-slower-than 0");
     }
 
+    /// Makes kevy compress every value that it can, after every command.
+    pub fn compress_eagerly(&self) {
+        let request = "CONFIG SET value-compression-eager yes";
+        crate::contents::run(&mut self.kevy.connect(), request);
+    }
+
     /// The commands of `grammar` that never did anything but fail.
     pub fn never_succeeded(&self, grammar: &Grammar) -> Vec<String> {
         let succeeded = self.succeeded.borrow();

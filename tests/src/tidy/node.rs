@@ -7,7 +7,7 @@ const SOURCES: &str = "crates/kevy-node/src/";
 
 /// The table of crates/kevy-node/README.md, lowest layer first.
 const LAYERS: &[&[&str]] = &[
-    &["base"],
+    &["base", "compression"],
     &["group", "metrics", "scripting", "store"],
     &["clients", "jobs"],
     &["durability"],

@@ -5,6 +5,7 @@ mod administration;
 mod blocking;
 mod cluster;
 mod command_table;
+mod compression;
 mod connections;
 mod databases;
 mod dump;

@@ -93,6 +93,22 @@ pub(super) static ROWS: &[Directive<Settings>] = &[
     },
     Directive {
         section: "server",
+        key: "value_compression",
+        name: "value-compression",
+        kind: Kind::Switch(plain!(memory.value_compression)),
+        about: "Compress strings, small hashes and JSON documents in memory while they are rarely used.",
+        ..ROW
+    },
+    Directive {
+        section: "server",
+        key: "value_compression_eager",
+        name: "value-compression-eager",
+        kind: Kind::Switch(plain!(memory.value_compression_eager)),
+        about: "For tests: compress every such value after every command, however short or busy it is. This is slow.",
+        ..ROW
+    },
+    Directive {
+        section: "server",
         key: "lfu_log_factor",
         name: "lfu-log-factor",
         kind: Kind::Integer {

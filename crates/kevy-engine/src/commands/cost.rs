@@ -34,8 +34,11 @@ impl Extent {
     /// Measures the value of the key at position `at` of a request.
     pub fn of(entry: &Entry, cost: Cost, args: Args<'_>, at: usize) -> Self {
         let mut between = None;
-        let bytes = entry.memory_bytes() as u64;
+        let bytes = entry.plain_bytes() as u64;
         let (len, nanos) = match entry {
+            // The size of a compressed value stands for its length, which only expanding it would tell. That takes a nanosecond a byte.
+            _ if entry.compressed_kind().is_some() && entry.is_string() => (bytes as usize, bytes),
+            _ if entry.compressed_kind().is_some() => (1, bytes * NANOS_PER_BYTE),
             Entry::String(blob) => (blob.value().len(), bytes / STRING_BYTES_PER_NANO),
             Entry::Object(object) => {
                 let len = match object.contents() {

@@ -22,6 +22,8 @@ const HAS_DEADLINE: u64 = 1;
 const ENCODING_SHIFT: u32 = 1;
 const KEY_LENGTH_SHIFT: u32 = 3;
 const CLOCK_SHIFT: u32 = 8;
+/// The encoding of a raw string that was found not to compress. The low bit alone tells it from other raw strings.
+const INCOMPRESSIBLE: u64 = 3 << ENCODING_SHIFT;
 /// Keys of at least this length store this value in the tag, and their real length as a varint.
 const LONG_KEY_BYTES: usize = 31;
 /// Bytes of a deadline.
@@ -280,6 +282,19 @@ impl Blob {
             0 => Encoding::Int,
             1 => Encoding::Embstr,
             _ => Encoding::Raw,
+        }
+    }
+
+    #[inline]
+    pub(super) fn is_incompressible(&self) -> bool {
+        self.0.tag() & INCOMPRESSIBLE == INCOMPRESSIBLE
+    }
+
+    /// Marks a raw string as one that does not compress, or removes the mark. Overwriting the string removes it too.
+    pub(super) fn set_incompressible(&mut self, is_incompressible: bool) {
+        if self.encoding() == Encoding::Raw {
+            let unmarked = self.0.tag() & !(1 << ENCODING_SHIFT);
+            (self.0).set_tag(unmarked | u64::from(is_incompressible) << ENCODING_SHIFT);
         }
     }
 

@@ -15,6 +15,15 @@ fn collection_of<T: Collection>(entry: &Entry) -> Result<&T, ErrorReply> {
     }
 }
 
+impl Entry {
+    /// The value, if it is a hash.
+    #[doc(hidden)]
+    #[inline]
+    pub fn as_hash(&self) -> Option<&crate::value::Hash> {
+        collection_of(self).ok()
+    }
+}
+
 /// The memory limit divided by this number is not available to a single value.
 const RESERVED_PART: u64 = 100;
 
@@ -233,7 +242,7 @@ impl Keyspace {
         let Entry::Object(object) = entry else {
             return Err(ErrorReply::WrongType);
         };
-        if object.is_shared() {
+        if object.is_read_only() {
             // A write of the wrong type must leave the counted size as it is.
             object.collection::<T>().ok_or(ErrorReply::WrongType)?;
             object.unshare();
@@ -248,6 +257,9 @@ impl Keyspace {
         let after = entry.memory_bytes();
         self.used_bytes = (self.used_bytes + after).saturating_sub(before);
         self.part_deadline_changed(hash, part_before, part_after);
+        if T::IS_COMPRESSIBLE {
+            self.note_written(hash, after);
+        }
         let gone = if vacant {
             self.unlink(hash, place)
         } else {

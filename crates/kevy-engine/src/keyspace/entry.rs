@@ -144,7 +144,7 @@ macro_rules! on_collection {
 }
 
 impl ValueRef<'_> {
-    fn type_name(self) -> &'static str {
+    pub(super) fn type_name(self) -> &'static str {
         match self {
             Self::String(_) => "string",
             Self::List(_) => "list",
@@ -156,7 +156,7 @@ impl ValueRef<'_> {
         }
     }
 
-    fn encoding(self) -> Encoding {
+    pub(super) fn encoding(self) -> Encoding {
         on_collection!(Self: self, _bytes => Encoding::Raw, found => found.encoding(), Self::Module(_) => Encoding::Raw)
     }
 }
@@ -215,13 +215,7 @@ impl Entry {
     pub fn string(&self) -> Result<&[u8], ErrorReply> {
         match self {
             Self::String(blob) => Ok(blob.value()),
-            Self::Object(object) => {
-                if let ValueRef::String(bytes) = object.contents() {
-                    Ok(bytes)
-                } else {
-                    Err(ErrorReply::WrongType)
-                }
-            }
+            Self::Object(object) => object.string().ok_or(ErrorReply::WrongType),
         }
     }
 
@@ -254,7 +248,7 @@ impl Entry {
     pub fn type_name(&self) -> &'static str {
         match self {
             Self::String(_) => "string",
-            Self::Object(object) => object.contents().type_name(),
+            Self::Object(object) => object.type_name(),
         }
     }
 
@@ -262,7 +256,7 @@ impl Entry {
     pub fn encoding(&self) -> Encoding {
         match self {
             Self::String(blob) => blob.encoding(),
-            Self::Object(object) => object.contents().encoding(),
+            Self::Object(object) => object.encoding(),
         }
     }
 
@@ -285,7 +279,12 @@ impl Entry {
             Self::String(blob) => blob.memory_bytes(),
             Self::Object(object) => allocated(size_of::<Object>()) + object.heap_bytes(),
         };
-        TABLE_SHARE_BYTES + heap + usize::from(self.has_deadline()) * RECORD_BYTES
+        TABLE_SHARE_BYTES + heap + self.deadline_record_bytes()
+    }
+
+    #[inline]
+    pub(super) fn deadline_record_bytes(&self) -> usize {
+        usize::from(self.has_deadline()) * RECORD_BYTES
     }
 
     #[inline]
@@ -310,7 +309,7 @@ impl Entry {
 
     /// Emits the commands that rebuild this entry, whatever its key held before.
     pub fn emit_effects(&self, effects: &mut Effects) {
-        if self.string().is_err() {
+        if !self.is_string() {
             effects.emit(&[b"DEL", self.key()]);
         }
         self.emit_creation(effects);
@@ -318,6 +317,9 @@ impl Entry {
 
     /// Emits the commands that rebuild this entry, assuming that its key does not exist.
     pub(super) fn emit_creation(&self, effects: &mut Effects) {
+        if let Some(plain) = self.expanded(usize::MAX) {
+            return plain.emit_creation(effects);
+        }
         let mut digits = itoa::Buffer::new();
         let deadline = self.deadline_ms().map(|at| digits.format(at).as_bytes());
         match self.string() {
@@ -343,11 +345,11 @@ impl Entry {
 
     /// The earliest field deadline, if the value is a hash with expiring fields.
     #[inline]
-    pub(super) fn part_deadline_ms(&self) -> Option<i64> {
+    pub(crate) fn part_deadline_ms(&self) -> Option<i64> {
         match self {
             Self::String(_) => None,
             Self::Object(object) => {
-                on_collection!(ValueRef: object.contents(), _bytes => None, found => found.next_deadline(), ValueRef::Module(_) => None)
+                on_collection!(ValueRef: object.plain_contents()?, _bytes => None, found => found.next_deadline(), ValueRef::Module(_) => None)
             }
         }
     }
@@ -355,7 +357,7 @@ impl Entry {
     /// Whether the value is a hash whose fields have all expired.
     #[inline]
     pub(super) fn has_only_expired_fields(&self, now: Now) -> bool {
-        matches!(self, Self::Object(object) if matches!(object.contents(), ValueRef::Hash(hash) if hash.is_all_due(now.unix.0)))
+        matches!(self, Self::Object(object) if matches!(object.plain_contents(), Some(ValueRef::Hash(hash)) if hash.is_all_due(now.unix.0)))
     }
 
     #[inline]
@@ -391,6 +393,12 @@ impl Entry {
 
     /// The same value under another key.
     pub(super) fn with_key(mut self, key: &[u8]) -> Self {
+        if u16::try_from(key.len()).is_err()
+            && let Some(plain) = self.expanded(LARGE_VALUE_BYTES)
+        {
+            // A compressed entry cannot hold so long a key.
+            self = plain;
+        }
         match &mut self {
             Self::String(blob) => blob.set_key(key),
             Self::Object(object) => object.set_key(key),

@@ -96,7 +96,7 @@ impl Keyspace {
     pub(super) fn throw_away(&mut self, entry: Entry) {
         let bytes = entry.memory_bytes();
         // A string is freed at once, since it is a single allocation whatever its size.
-        if bytes >= LARGE_VALUE_BYTES && entry.string().is_err() {
+        if bytes >= LARGE_VALUE_BYTES && !entry.is_string() {
             self.collect(Content::Value { _entry: entry }, bytes);
         }
     }

@@ -90,6 +90,9 @@ impl<'a> KeyAccess<'a> {
             },
             clock: 0,
         };
+        if self.place.is_some() {
+            keyspace.note_written(self.hash, value.len());
+        }
         let Some(entry) = self.place.and_then(|place| keyspace.table.get_mut(place)) else {
             let bytes = STRING_OVERHEAD_BYTES + self.key.len() + value.len();
             parts.clock = keyspace.tracker.fresh(self.hash, bytes, self.now);
@@ -162,6 +165,10 @@ impl<'a> KeyAccess<'a> {
         entry.set_deadline_ms(after);
         keyspace.used_bytes = keyspace.used_bytes - before.1 + entry.memory_bytes();
         keyspace.deadline_changed(self.hash, before.0, after);
+        if before.0 == Some(super::HIDDEN_AT.0) {
+            // The value has arrived in pieces, and is complete now.
+            keyspace.note_written(self.hash, before.1);
+        }
         true
     }
 
@@ -175,10 +182,9 @@ impl<'a> KeyAccess<'a> {
             self.set_encoded(b"", Encoding::Raw, Expiry::Never);
         }
         let keyspace = self.keyspace;
-        let entry = self
-            .place
-            .and_then(|place| keyspace.table.get_mut(place))
-            .ok_or(ErrorReply::NoSuchKey)?;
+        let place = self.place.ok_or(ErrorReply::NoSuchKey)?;
+        keyspace.prepare_string(self.hash, place, more_bytes);
+        let entry = keyspace.table.get_mut(place).ok_or(ErrorReply::NoSuchKey)?;
         let (used_bytes, large_bytes) = (&mut keyspace.used_bytes, keyspace.large_value_bytes);
         StringMut::new(entry, used_bytes, more_bytes, large_bytes)
     }

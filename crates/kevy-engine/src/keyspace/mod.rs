@@ -21,6 +21,8 @@ mod capture;
 mod collections;
 mod compaction;
 mod compat;
+mod compressed;
+mod compressing;
 mod databases;
 mod derived;
 mod detached;
@@ -34,6 +36,7 @@ mod foreign;
 mod frontier;
 mod garbage;
 mod growable;
+mod heat;
 #[cfg_attr(not(feature = "search"), path = "no_indexing.rs")]
 mod indexing;
 mod key_access;
@@ -96,7 +99,7 @@ pub(crate) use stored_value::StoredValue;
 pub(crate) use tables::TableId;
 pub(crate) use transfer::{HIDDEN, HIDDEN_AT};
 pub use transfer::{Transfer, TransferProgress, is_full_piece, is_hidden_piece};
-pub use usage::Usage;
+pub use usage::{KeyspaceStats, Usage};
 pub use victims::Victims;
 pub use walk::{Cursor, Partition, ScanStep};
 
@@ -118,21 +121,6 @@ pub const LONGEST_STRING_BYTES: usize = 512 * 1024 * 1024;
 /// The maximum string length during replay, unless `proto-max-bulk-len` is higher. The log may have
 /// been written under a higher limit than the current one.
 const LONGEST_REPLAYED_BYTES: usize = 4 << 30;
-
-/// Counters of a keyspace since its start.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct KeyspaceStats {
-    /// Reads that found their key.
-    pub hits: u64,
-    /// Reads that did not.
-    pub misses: u64,
-    /// Keys removed by expiry.
-    pub expired: u64,
-    /// Hash fields removed by expiry.
-    pub expired_fields: u64,
-    /// Keys removed because memory was short.
-    pub evicted: u64,
-}
 
 impl Keyed for Entry {
     #[inline]
@@ -200,6 +188,7 @@ pub struct Keyspace {
     stagings: Option<Box<staging::Stagings>>,
     /// The keys temporarily moved here from other shards for the running command.
     borrowed: Vec<lending::Borrowed>,
+    compression: Option<Box<compressing::Compression>>,
 }
 
 impl Keyspace {
@@ -254,6 +243,7 @@ impl Keyspace {
             large_value_bytes: LARGE_VALUE_BYTES,
             stagings: None,
             borrowed: Vec::new(),
+            compression: None,
         }
     }
 
@@ -454,10 +444,11 @@ impl Keyspace {
     }
 
     /// Inserts an entry into the selected table. Its key must not exist yet.
-    fn insert(&mut self, hash: u64, entry: Entry) -> Place {
+    fn insert(&mut self, hash: u64, mut entry: Entry) -> Place {
         debug_assert_eq!(self.table_id_of(entry.key()), self.table_id());
         self.leave_out(hash, entry.key());
         self.indexing.note_change(self.table_id(), &entry);
+        self.note_inserted(hash, &mut entry);
         self.used_bytes += entry.memory_bytes();
         self.census.add(&entry);
         if let Some(deadline) = entry.deadline_ms() {

@@ -2,11 +2,13 @@
 //!
 //! The struct is kept at 48 bytes. A short key is stored inline and a longer one is allocated; a
 //! deadline leaves less inline space. A tiny list is stored inline too, without the box of
-//! [`Value::List`].
+//! [`Value::List`]. A [compressed](super::compressed) value of any type is an object too.
 
 use super::access::{CLOCK_BITS, CLOCK_MASK};
-use super::entry::{Value, ValueRef};
+use super::compressed::{Compressed, Header};
+use super::entry::{Encoding, Value, ValueRef};
 use super::stored_value::StoredValue::{self, Core};
+use crate::compression::Kind;
 use crate::heap::allocated;
 use crate::mover::Mover;
 use crate::raw::CompactBytes;
@@ -17,7 +19,7 @@ use once_cell::race::OnceBox;
 
 /// The longest key that is stored inline in its object.
 const INLINE_KEY_BYTES: usize = 19;
-/// What a [`TinyList`] stores if its key has no deadline.
+/// What a [`TinyList`] or a compressed value stores if its key has no deadline.
 const NO_DEADLINE: i64 = i64::MIN;
 
 /// A key with a value that is edited in place, such as a collection.
@@ -37,6 +39,7 @@ enum Layout {
     Expiring { word: Word, deadline: [u8; 8], key: CompactBytes<10>, value: StoredValue },
     InlineList { word: Word, key: [u8; INLINE_KEY_BYTES], tiny: TinyList },
     AllocatedList { word: Word, key: Box<[u8]>, tiny: TinyList },
+    Compressed { word: Word, header: Header, compressed: Compressed },
 }
 
 /// A very short list, stored inline instead of as a boxed [`Value`].
@@ -49,14 +52,26 @@ struct TinyList {
     lent: OnceBox<Value>,
 }
 
-/// Borrows the value in any `Layout` variant: `Ok` with a regular value, or `Err` with an inline [`TinyList`].
+/// The value of an object, in one of its three forms.
+enum Body<V, T, C> {
+    Regular(V),
+    Tiny(T),
+    Compressed(C),
+}
+
+/// Borrows the [`Body`] of any `Layout` variant.
 macro_rules! body {
     ($layout:expr) => {
         match $layout {
             Layout::Inline { value, .. }
             | Layout::Allocated { value, .. }
-            | Layout::Expiring { value, .. } => Ok(value),
-            Layout::InlineList { tiny, .. } | Layout::AllocatedList { tiny, .. } => Err(tiny),
+            | Layout::Expiring { value, .. } => Body::Regular(value),
+            Layout::InlineList { tiny, .. } | Layout::AllocatedList { tiny, .. } => {
+                Body::Tiny(tiny)
+            }
+            Layout::Compressed {
+                header, compressed, ..
+            } => Body::Compressed((*header, compressed)),
         }
     };
 }
@@ -68,7 +83,8 @@ macro_rules! word {
         | Layout::Allocated { word, .. }
         | Layout::Expiring { word, .. }
         | Layout::InlineList { word, .. }
-        | Layout::AllocatedList { word, .. }) = $layout;
+        | Layout::AllocatedList { word, .. }
+        | Layout::Compressed { word, .. }) = $layout;
         word
     }};
 }
@@ -117,6 +133,29 @@ impl Object {
         })
     }
 
+    pub(super) fn of_compressed(header: Header, compressed: Compressed, clock: u32) -> Self {
+        Self(Layout::Compressed {
+            word: (clock & CLOCK_MASK).to_le_bytes(),
+            header,
+            compressed,
+        })
+    }
+
+    #[inline]
+    pub(super) fn compressed(&self) -> Option<(Header, &Compressed)> {
+        match body!(&self.0) {
+            Body::Compressed(compressed) => Some(compressed),
+            Body::Regular(_) | Body::Tiny(_) => None,
+        }
+    }
+
+    pub(super) fn compressed_mut(&mut self) -> Option<&mut Compressed> {
+        match body!(&mut self.0) {
+            Body::Compressed((_, compressed)) => Some(compressed),
+            Body::Regular(_) | Body::Tiny(_) => None,
+        }
+    }
+
     /// The key.
     #[inline]
     pub fn key(&self) -> &[u8] {
@@ -126,6 +165,9 @@ impl Object {
             }
             Layout::Allocated { key, .. } | Layout::AllocatedList { key, .. } => key,
             Layout::Expiring { key, .. } => key,
+            Layout::Compressed {
+                header, compressed, ..
+            } => compressed.key(*header),
         }
     }
 
@@ -134,53 +176,112 @@ impl Object {
     #[deprecated(note = "use `collection`, or `Entry::string`, which copy nothing")]
     pub fn value(&self) -> &Value {
         static EMPTY: Value = Value::String(Vec::new());
-        match body!(&self.0).map(StoredValue::plain) {
-            Ok(Core(value)) => value,
-            Ok(StoredValue::Module(_) | StoredValue::Shared(_)) => &EMPTY,
-            Err(tiny) => (tiny.lent).get_or_init(|| Box::new(tiny.list.clone().into_value())),
+        let value = match body!(&self.0) {
+            Body::Regular(value) => value.plain(),
+            Body::Compressed((header, compressed)) => compressed.value(header),
+            Body::Tiny(tiny) => {
+                return (tiny.lent).get_or_init(|| Box::new(tiny.list.clone().into_value()));
+            }
+        };
+        match value {
+            Core(value) => value,
+            StoredValue::Module(_) | StoredValue::Shared(_) => &EMPTY,
         }
     }
 
     /// The value, if it is a collection of this type.
     #[inline]
     pub fn collection<T: Collection>(&self) -> Option<&T> {
-        body!(&self.0).map_or_else(|tiny| T::view_list(&tiny.list), StoredValue::collection)
+        match body!(&self.0) {
+            Body::Regular(value) => value.collection(),
+            Body::Tiny(tiny) => T::view_list(&tiny.list),
+            Body::Compressed(_) if T::IS_COMPRESSIBLE => self.expanded(Kind::Hash)?.collection(),
+            Body::Compressed(_) => None,
+        }
     }
 
-    /// Like [`Object::collection`], but mutable. After changing a list, the caller must call [`Object::repack`], since
-    /// the list's size decides whether it is stored inline.
+    /// Like [`Object::collection`], but mutable. The object must not be compressed. After changing a list, the caller must call
+    /// [`Object::repack`], since the list's size decides whether it is stored inline.
     #[inline]
     pub(super) fn collection_mut<T: Collection>(&mut self) -> Option<&mut T> {
         match body!(&mut self.0) {
-            Ok(value) => value.collection_mut(),
-            Err(tiny) => {
+            Body::Regular(value) => value.collection_mut(),
+            Body::Tiny(tiny) => {
                 tiny.lent = OnceBox::new();
                 T::view_list_mut(&mut tiny.list)
             }
+            Body::Compressed(_) => None,
         }
     }
 
     /// The value, whatever its type.
     #[inline]
     pub(crate) fn contents(&self) -> ValueRef<'_> {
-        body!(&self.0).map_or_else(|tiny| ValueRef::List(&tiny.list), StoredValue::contents)
+        match body!(&self.0) {
+            Body::Regular(value) => value.contents(),
+            Body::Tiny(tiny) => ValueRef::List(&tiny.list),
+            Body::Compressed((header, compressed)) => compressed.value(header).contents(),
+        }
+    }
+
+    /// The value, unless it is compressed.
+    #[inline]
+    pub(crate) fn plain_contents(&self) -> Option<ValueRef<'_>> {
+        self.compressed().is_none().then(|| self.contents())
+    }
+
+    /// The value, if it is compressed and of this kind.
+    fn expanded(&self, kind: Kind) -> Option<&StoredValue> {
+        let (header, compressed) = self.compressed()?;
+        (header.kind() == kind).then(|| compressed.value(header))
+    }
+
+    /// The value, unless it is a tiny list, or compressed and of another kind.
+    #[inline]
+    fn stored(&self, kind: Kind) -> Option<&StoredValue> {
+        match body!(&self.0) {
+            Body::Regular(value) => Some(value.plain()),
+            Body::Tiny(_) => None,
+            Body::Compressed(_) => self.expanded(kind),
+        }
+    }
+
+    #[inline]
+    pub(super) fn string(&self) -> Option<&[u8]> {
+        match self.stored(Kind::String)? {
+            Core(Value::String(bytes)) => Some(bytes),
+            Core(_) | StoredValue::Module(_) | StoredValue::Shared(_) => None,
+        }
     }
 
     #[inline]
     pub(super) fn module(&self) -> Option<&crate::types::Stored> {
-        match body!(&self.0).ok()?.plain() {
+        match self.stored(Kind::Json)? {
             StoredValue::Module(stored) => Some(stored),
             Core(_) | StoredValue::Shared(_) => None,
         }
     }
 
-    /// Mutable access to the value, or `None` for a short list that is stored inline as a [`TinyList`].
-    #[inline]
-    pub(super) fn value_mut(&mut self) -> Option<&mut StoredValue> {
-        body!(&mut self.0).ok()
+    pub(super) fn type_name(&self) -> &'static str {
+        self.compressed()
+            .map_or_else(|| self.contents().type_name(), |(it, _)| it.type_name())
     }
 
-    /// An object with the same key, deadline and value. The value is shared, unless it is a short string or list.
+    pub(super) fn encoding(&self) -> Encoding {
+        self.compressed()
+            .map_or_else(|| self.contents().encoding(), |(it, _)| it.encoding())
+    }
+
+    /// Mutable access to the value, or `None` for a [`TinyList`] or a compressed value.
+    #[inline]
+    pub(super) fn value_mut(&mut self) -> Option<&mut StoredValue> {
+        match body!(&mut self.0) {
+            Body::Regular(value) => Some(value),
+            Body::Tiny(_) | Body::Compressed(_) => None,
+        }
+    }
+
+    /// An object with the same key, deadline and value. The value is shared, unless it is compressed, or a short string or list.
     pub(super) fn share(&mut self) -> Self {
         match self.value_mut() {
             Some(Core(Value::String(_))) | None => self.clone(),
@@ -193,18 +294,26 @@ impl Object {
 
     #[inline]
     pub(super) fn is_shared(&self) -> bool {
-        matches!(body!(&self.0), Ok(StoredValue::Shared(_)))
+        matches!(body!(&self.0), Body::Regular(StoredValue::Shared(_)))
+    }
+
+    /// Whether a change needs [`Object::unshare`] first.
+    #[inline]
+    pub(super) fn is_read_only(&self) -> bool {
+        self.is_shared() || self.compressed().is_some()
     }
 
     pub(super) fn is_shared_with(&self, other: &Self) -> bool {
-        matches!((body!(&self.0), body!(&other.0)), (Ok(one), Ok(other)) if one.is_shared_with(other))
+        matches!((body!(&self.0), body!(&other.0)), (Body::Regular(one), Body::Regular(other)) if one.is_shared_with(other))
     }
 
-    /// Prepares the value for a change, by copying it if it is shared. That may alter [`Object::heap_bytes`].
+    /// Prepares the value for a change, by copying it if it is shared, or expanding it if it is compressed. That may alter [`Object::heap_bytes`].
     #[cold]
     pub(super) fn unshare(&mut self) {
         if let Some(value) = self.value_mut() {
             value.unshare();
+        } else if self.compressed().is_some() {
+            self.rebuild(None, self.deadline());
         }
     }
 
@@ -213,21 +322,23 @@ impl Object {
     #[inline]
     pub(super) fn repack(&mut self) {
         let is_misplaced = match body!(&self.0) {
-            Ok(value) => {
+            Body::Regular(value) => {
                 matches!(value, Core(Value::List(list)) if list.is_tiny() && !list.is_empty())
             }
-            Err(tiny) => !tiny.list.is_tiny(),
+            Body::Tiny(tiny) => !tiny.list.is_tiny(),
+            Body::Compressed(_) => false,
         };
         if is_misplaced {
             self.rebuild(None, self.deadline());
         }
     }
 
-    /// Rebuilds the object in the layout that now fits, optionally under a new key.
+    /// Rebuilds the object in the plain layout that now fits, optionally under a new key.
     fn rebuild(&mut self, key: Option<&[u8]>, deadline: Option<i64>) {
         let value = match body!(&mut self.0) {
-            Ok(value) => value.take(),
-            Err(tiny) => Core(core::mem::take(&mut tiny.list).into_value()),
+            Body::Regular(value) => value.take(),
+            Body::Tiny(tiny) => Core(core::mem::take(&mut tiny.list).into_value()),
+            Body::Compressed((header, compressed)) => compressed.to_value(header),
         };
         *self = Self::new(key.unwrap_or(self.key()), value, deadline, self.clock());
     }
@@ -241,6 +352,9 @@ impl Object {
             Layout::InlineList { tiny, .. } | Layout::AllocatedList { tiny, .. } => {
                 Some(tiny.deadline).filter(|at| *at != NO_DEADLINE)
             }
+            Layout::Compressed { compressed, .. } => {
+                Some(compressed.deadline).filter(|at| *at != NO_DEADLINE)
+            }
         }
     }
 
@@ -252,12 +366,20 @@ impl Object {
             (_, Layout::InlineList { tiny, .. } | Layout::AllocatedList { tiny, .. }) => {
                 tiny.deadline = stored(deadline);
             }
+            (_, Layout::Compressed { compressed, .. }) => compressed.deadline = stored(deadline),
             _ => self.rebuild(None, deadline),
         }
     }
 
     pub(super) fn set_key(&mut self, key: &[u8]) {
-        self.rebuild(Some(key), self.deadline());
+        if let Layout::Compressed {
+            header, compressed, ..
+        } = &mut self.0
+        {
+            (*header, *compressed) = compressed.with_key(*header, key);
+        } else {
+            self.rebuild(Some(key), self.deadline());
+        }
     }
 
     #[inline]
@@ -276,32 +398,37 @@ impl Object {
     #[inline(always)]
     pub(super) fn heap_bytes(&self) -> usize {
         let key_bytes = match &self.0 {
-            Layout::Inline { .. } | Layout::InlineList { .. } => 0,
+            Layout::Inline { .. } | Layout::InlineList { .. } | Layout::Compressed { .. } => 0,
             Layout::Allocated { key, .. } | Layout::AllocatedList { key, .. } => {
                 allocated(key.len())
             }
             Layout::Expiring { key, .. } => key.heap_bytes(),
         };
-        let unboxed = |tiny: &TinyList| tiny.list.heap_bytes() - size_of::<List>();
-        key_bytes + body!(&self.0).map_or_else(unboxed, StoredValue::heap_bytes)
+        key_bytes
+            + match body!(&self.0) {
+                Body::Regular(value) => value.heap_bytes(),
+                Body::Tiny(tiny) => tiny.list.heap_bytes() - size_of::<List>(),
+                Body::Compressed((_, compressed)) => compressed.heap_bytes(),
+            }
     }
 
     pub(super) fn relocate(&mut self, mover: &mut Mover<'_>) {
         match &mut self.0 {
-            Layout::Inline { .. } | Layout::InlineList { .. } => {}
+            Layout::Inline { .. } | Layout::InlineList { .. } | Layout::Compressed { .. } => {}
             Layout::Allocated { key, .. } | Layout::AllocatedList { key, .. } => {
                 mover.move_slice(key);
             }
             Layout::Expiring { key, .. } => mover.move_bytes(key),
         }
         match body!(&mut self.0) {
-            Ok(value) => value.relocate(mover),
-            Err(tiny) => tiny.list.relocate(mover),
+            Body::Regular(value) => value.relocate(mover),
+            Body::Tiny(tiny) => tiny.list.relocate(mover),
+            Body::Compressed((_, compressed)) => compressed.relocate(mover),
         }
     }
 }
 
-/// Encodes a deadline for a [`TinyList`]. `i64::MIN` means no deadline, so a real deadline with that value is stored 1 ms later.
+/// Encodes a deadline for a [`TinyList`] or a compressed value. `i64::MIN` means no deadline, so a real deadline with that value is stored 1 ms later.
 fn stored(deadline: Option<i64>) -> i64 {
     deadline.map_or(NO_DEADLINE, |at| at.max(NO_DEADLINE + 1))
 }

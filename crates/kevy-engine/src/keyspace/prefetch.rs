@@ -39,6 +39,7 @@ pub(super) fn with_values(entries: &[Entry]) -> impl Iterator<Item = &Entry> {
 fn flat_bytes(entry: &Entry) -> Option<&[u8]> {
     match entry {
         Entry::String(blob) => Some(blob.value()),
+        Entry::Object(_) if entry.compressed_kind().is_some() => None,
         Entry::Object(object) => (object
             .collection()
             .and_then(crate::value::Hash::packed_bytes))
@@ -143,6 +144,8 @@ impl Keyspace {
         now: Now,
         effects: &mut Effects,
     ) -> Option<&Entry> {
+        // This lookup also serves requests that run without a `Context`, which would drop the values that earlier ones have expanded.
+        self.drop_cached_values();
         let has_key = |hint: &&Prefetch| {
             self.select_table(self.table_id().with_prefix(hint.prefix));
             let entry = self.table.get(hint.place);
@@ -152,6 +155,7 @@ impl Keyspace {
             return self.lookup(key, now, effects);
         };
         self.count(true);
+        self.note_lookup(hint.hash, hint.place);
         self.touch(hint.place, now);
         self.table.get(hint.place)
     }

@@ -86,7 +86,7 @@ impl Scratch {
             if entry.is_captured() {
                 return false;
             }
-            self.shared_bytes += entry.memory_bytes();
+            self.shared_bytes += entry.plain_bytes();
             self.keyspace.in_database(name.0, |keyspace| {
                 let hash = keyspace.locate(key);
                 keyspace.insert(hash, entry.share());
@@ -193,7 +193,7 @@ impl Entry {
         }
     }
 
-    fn is_captured(&mut self) -> bool {
+    pub(super) fn is_captured(&mut self) -> bool {
         match self {
             Self::String(blob) => blob
                 .as_long_mut()
@@ -210,11 +210,13 @@ impl Entry {
             (Self::String(one), Self::String(other)) if one.as_long().is_some() => {
                 core::ptr::eq(one.value(), other.value())
             }
-            (Self::Object(one), Self::Object(other)) if other.is_shared() => {
+            (Self::Object(one), Self::Object(other))
+                if other.is_shared() && one.compressed().is_none() =>
+            {
                 one.is_shared_with(other)
             }
             // The remaining values were copied. They are small, so the commands that rebuild them are compared.
-            _ if self.memory_bytes() > 2 * other.memory_bytes() + SPARE_BYTES => false,
+            _ if self.plain_bytes() > 2 * other.plain_bytes() + SPARE_BYTES => false,
             _ => {
                 let [one, other] = [self, other].map(|entry| {
                     let mut effects = Effects::on();

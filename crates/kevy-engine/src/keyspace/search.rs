@@ -63,6 +63,7 @@ impl Keyspace {
                 .table
                 .get(place)
                 .is_some_and(|e| self.is_hidden(e, now));
+            self.note_lookup(hash, place);
             return (!due).then_some(place);
         }
         self.live(hash, key, now, effects)
@@ -91,6 +92,7 @@ impl Keyspace {
             self.remove_expired(hash, place, now, effects);
             return None;
         }
+        self.note_lookup(hash, place);
         Some(place)
     }
 

@@ -155,13 +155,13 @@ impl Keyspace {
         }
         let (mut large, mut passed, mut bytes) = (Vec::new(), 0, 0);
         let write = |entry: &Entry| {
-            if entry.memory_bytes() < snapshot.large_value_bytes {
+            if entry.plain_bytes() < snapshot.large_value_bytes {
                 write_whole(entry, snapshot.extras, &mut snapshot.effects);
                 snapshot.entries += 1;
             } else {
                 large.push(entry.key().to_vec());
             }
-            (passed, bytes) = (passed + 1, bytes + entry.memory_bytes());
+            (passed, bytes) = (passed + 1, bytes + entry.plain_bytes());
             if by_segment && passed >= count && bytes >= SEGMENT_STEP_BYTES {
                 return ControlFlow::Break(());
             }
@@ -188,7 +188,7 @@ impl Keyspace {
                 snapshot.removed.push((entry, rest));
                 return 0;
             }
-            let written_bytes = entry.memory_bytes().max(snapshot.large_value_bytes);
+            let written_bytes = entry.plain_bytes().max(snapshot.large_value_bytes);
             self.throw_away(entry);
             return bytes.saturating_sub(written_bytes);
         }
@@ -203,7 +203,7 @@ impl Keyspace {
             snapshot.unfinished.insert(key, rest);
             return 0;
         }
-        bytes.saturating_sub(entry.memory_bytes().max(snapshot.large_value_bytes))
+        bytes.saturating_sub(entry.plain_bytes().max(snapshot.large_value_bytes))
     }
 
     /// Lets snapshots and dumps save an entry, and marks it for reindexing. Must be called before the entry is changed.
@@ -350,7 +350,7 @@ impl Snapshot {
         let fits = |entries: &[Entry]| {
             let mut total_bytes = 0;
             super::prefetch::with_values(entries)
-                .map(Entry::memory_bytes)
+                .map(Entry::plain_bytes)
                 .all(|bytes| {
                     total_bytes += bytes;
                     bytes < self.large_value_bytes && total_bytes <= WHOLE_SEGMENT_BYTES
@@ -365,7 +365,7 @@ impl Snapshot {
 
     /// Writes an entry unless it is large; says whether it did.
     fn write_small(&mut self, entry: &Entry) -> bool {
-        let is_small = entry.memory_bytes() < self.large_value_bytes;
+        let is_small = entry.plain_bytes() < self.large_value_bytes;
         if is_small {
             write_whole(entry, self.extras, &mut self.effects);
             self.entries += 1;
@@ -376,8 +376,7 @@ impl Snapshot {
     fn begin_large(&mut self, entry: &mut Entry) {
         let key = Box::<[u8]>::from(entry.key());
         // Split the value into chunks, unless it is a string that fits in one snapshot step: a single `SET` rebuilds that.
-        let is_cut =
-            entry.string().is_err() || entry.has_pieces(self.large_value_bytes * PIECE_FACTOR);
+        let is_cut = !entry.is_string() || entry.has_pieces(self.large_value_bytes * PIECE_FACTOR);
         let transfer = is_cut.then(|| Transfer::begin(entry, &key, &mut self.effects));
         let transfer = transfer.flatten();
         self.unfinished

@@ -196,6 +196,7 @@ impl Keyspace {
 
     /// Moves the contents out of a table, leaving it empty.
     pub(super) fn take_table(&mut self, id: TableId) -> Box<Table> {
+        self.drop_cached_values();
         let table = self.others.take(id, self.is_foreign_table(id));
         self.others.forget_if_empty(id.database);
         let mut table = table.unwrap_or_else(|| Table::new(self.seed));
@@ -207,6 +208,7 @@ impl Keyspace {
 
     /// Fills a table, which must be empty.
     pub(super) fn put_table(&mut self, id: TableId, mut table: Box<Table>) {
+        self.note_tables_moved();
         if id == self.table_id() {
             assert_eq!(self.table.len(), 0, "no keys are overwritten");
             self.exchange_selected(&mut table);

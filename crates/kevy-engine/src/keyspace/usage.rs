@@ -1,7 +1,22 @@
-//! Counts the keys and bytes that this node owns, and those of each prefix of the [`ForeignKeys`](super::ForeignKeys).
+//! Counts hits, misses and removals, the keys and bytes that this node owns, and those of each prefix of the [`ForeignKeys`](super::ForeignKeys).
 
 use super::Keyspace;
 use super::tables::TableRef;
+
+/// Counters of a keyspace since its start.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct KeyspaceStats {
+    /// Reads that found their key.
+    pub hits: u64,
+    /// Reads that did not.
+    pub misses: u64,
+    /// Keys removed by expiry.
+    pub expired: u64,
+    /// Hash fields removed by expiry.
+    pub expired_fields: u64,
+    /// Keys removed because memory was short.
+    pub evicted: u64,
+}
 
 /// The count and size of a set of keys.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

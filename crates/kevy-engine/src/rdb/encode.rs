@@ -26,7 +26,7 @@ impl Encoded {
     /// [`Keyspace::fields_now_ms`](crate::Keyspace::fields_now_ms)) are left out; `None` if that leaves none, or if
     /// the value is of a type that [`Kind`] lacks, such as a JSON document.
     pub fn of(entry: &Entry, fields_now_ms: i64) -> Option<Self> {
-        match entry {
+        match &*entry.plain() {
             Entry::String(blob) => {
                 let mut bytes = Vec::new();
                 let kind = string(&mut bytes, blob.value());
@@ -40,15 +40,11 @@ impl Encoded {
 
     /// As [`Encoded::of`], for Valkey 9.
     fn for_valkey(entry: &Entry, fields_now_ms: i64) -> Option<Self> {
-        let hash = match entry {
-            Entry::Object(object) => object.collection::<Hash>(),
-            Entry::String(_) => None,
-        };
         let expires = |hash: &&Hash| {
             hash.fields(fields_now_ms)
                 .any(|field| field.deadline.is_some())
         };
-        let Some(hash) = hash.filter(expires) else {
+        let Some(hash) = entry.as_hash().filter(expires) else {
             return Self::of(entry, fields_now_ms);
         };
         let mut bytes = Vec::new();
@@ -100,6 +96,7 @@ pub(crate) struct Serialized {
 impl Serialized {
     /// As [`Encoded::of`], for a server that reads files of `version`.
     pub(crate) fn of(entry: &Entry, version: FileVersion, fields_now_ms: i64) -> Option<Self> {
+        let entry = &*entry.plain();
         if let Some(stored) = entry.module() {
             let mut bytes = Vec::new();
             module::encode(&mut bytes, stored);

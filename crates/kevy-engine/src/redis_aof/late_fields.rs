@@ -7,7 +7,6 @@
 
 use crate::Keyspace;
 use crate::commands::DeadlineChange;
-use crate::keyspace::Entry;
 use crate::value::Hash;
 use alloc::collections::BTreeMap;
 use alloc::string::ToString;
@@ -307,10 +306,7 @@ impl LateFields {
 }
 
 fn hash_at<'a>(keyspace: &'a Keyspace, key: &[u8]) -> Option<&'a Hash> {
-    match keyspace.held(key)? {
-        Entry::Object(object) => object.collection::<Hash>(),
-        Entry::String(_) => None,
-    }
+    keyspace.held(key)?.as_hash()
 }
 
 fn request_for(key: &[u8], name: &[u8], deadline: Option<i64>) -> RequestBuffer {

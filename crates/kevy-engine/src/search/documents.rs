@@ -1,6 +1,7 @@
 //! Lets `kevy-search` read the hashes and JSON documents of a keyspace.
 
 use crate::Keyspace;
+use crate::compression::Kind;
 use crate::keyspace::{Entry, HIDDEN_AT, Reader};
 use crate::value::Hash;
 use alloc::borrow::Cow;
@@ -49,7 +50,11 @@ impl<'a> Documents<'a> {
         if entry.deadline() == Some(HIDDEN_AT) {
             return None;
         }
-        if let Some(hash) = hash_of(entry) {
+        if entry.compressed_kind() == Some(Kind::String) {
+            return None;
+        }
+        let entry = &*entry.plain();
+        if let Some(hash) = entry.as_hash() {
             let now_ms = self.now_ms;
             return (hash.len(now_ms) > 0).then(|| visit(Content::Hash(&Fields { hash, now_ms })));
         }
@@ -60,13 +65,9 @@ impl<'a> Documents<'a> {
 
 /// Whether `entry` is a hash or a JSON document.
 pub(super) fn is_document(entry: &Entry) -> bool {
-    hash_of(entry).is_some() || entry.module_value::<Document>().is_ok()
-}
-
-fn hash_of(entry: &Entry) -> Option<&Hash> {
-    match entry {
-        Entry::Object(object) => object.collection(),
-        Entry::String(_) => None,
+    match entry.compressed_kind() {
+        Some(kind) => kind != Kind::String,
+        None => entry.as_hash().is_some() || entry.module_value::<Document>().is_ok(),
     }
 }
 

@@ -1,7 +1,7 @@
 //! Counts the keys of each module type, so that a server can tell at once which modules a Redis
 //! replica needs.
 
-use super::{Stored, TYPES};
+use super::{ModuleType, TYPES};
 use crate::keyspace::Entry;
 use alloc::vec::Vec;
 
@@ -12,17 +12,17 @@ pub(crate) struct Census(Vec<usize>);
 impl Census {
     #[inline]
     pub(crate) fn add(&mut self, entry: &Entry) {
-        if let Some(stored) = entry.module() {
-            *self.count_of(stored) += 1;
+        if let Some(known) = entry.module_type() {
+            *self.count_of(known) += 1;
         }
     }
 
     #[inline]
     pub(crate) fn remove(&mut self, entry: &Entry) {
         if !self.0.is_empty()
-            && let Some(stored) = entry.module()
+            && let Some(known) = entry.module_type()
         {
-            *self.count_of(stored) -= 1;
+            *self.count_of(known) -= 1;
         }
     }
 
@@ -33,8 +33,8 @@ impl Census {
     }
 
     #[inline(never)]
-    fn count_of(&mut self, stored: &Stored) -> &mut usize {
+    fn count_of(&mut self, known: &ModuleType) -> &mut usize {
         self.0.resize(TYPES.len(), 0);
-        &mut self.0[stored.value().module_type().index()]
+        &mut self.0[known.index()]
     }
 }

@@ -11,6 +11,7 @@
 mod bloom;
 mod census;
 mod defaults;
+pub(crate) mod flat;
 #[cfg(feature = "json")]
 mod json;
 mod stale;

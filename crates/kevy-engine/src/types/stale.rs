@@ -20,7 +20,7 @@ pub struct StaleKeys(BTreeSet<(u32, Vec<u8>)>);
 
 /// Whether the value is of a type that may have to be resent.
 pub(crate) fn may_be_stale(entry: &Entry) -> bool {
-    entry.module().is_some() || entry.type_name() == "stream"
+    entry.module_type().is_some() || entry.type_name() == "stream"
 }
 
 impl StaleKeys {
@@ -91,7 +91,10 @@ impl StaleKeys {
                 else {
                     return true;
                 };
-                if let Some(payload) = entry.module().and_then(|_| payload::of(entry, i64::MIN)) {
+                if let Some(payload) = entry
+                    .module_type()
+                    .and_then(|_| payload::of(entry, i64::MIN))
+                {
                     let mut digits = itoa::Buffer::new();
                     let deadline = digits.format(entry.deadline().map_or(0, |at| at.0));
                     effects.set_database(*database);

@@ -124,6 +124,11 @@ impl Hash {
         fits
     }
 
+    /// The hash whose [`Hash::packed_bytes`] these are.
+    pub(crate) fn from_packed_bytes(bytes: Vec<u8>) -> Self {
+        Self(Form::Packed(Packed::from_bytes(bytes)))
+    }
+
     /// The encoded bytes of a small hash, or `None` for a large one.
     pub(crate) fn packed_bytes(&self) -> Option<&[u8]> {
         let Form::Packed(packed) = &self.0 else {
@@ -295,6 +300,8 @@ impl Hash {
 }
 
 impl Collection for Hash {
+    const IS_COMPRESSIBLE: bool = true;
+
     fn view(value: &Value) -> Option<&Self> {
         if let Value::Hash(found) = value {
             Some(found)

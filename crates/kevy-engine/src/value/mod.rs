@@ -28,6 +28,10 @@ use crate::keyspace::{Encoding, Value};
 
 /// A type of value that is a collection.
 pub trait Collection: Sized {
+    /// Whether small collections of this type may be compressed in memory.
+    #[doc(hidden)]
+    const IS_COMPRESSIBLE: bool = false;
+
     /// The collection in `value`, if it is of this type.
     fn view(value: &Value) -> Option<&Self>;
 

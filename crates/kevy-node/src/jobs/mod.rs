@@ -15,6 +15,7 @@ pub(crate) use queue::{JobReport, Owner};
 pub use task::{Task, Worker};
 
 use crate::base::Env;
+use crate::compression::{Dictionaries, Training};
 use history::History;
 use queue::{Entry, Limits, Queue};
 use reading::{Completed, Reading};
@@ -188,6 +189,15 @@ impl Jobs {
         let clock = env.config().process.fine_clock;
         self.tasks
             .push_back(Task::new(owner, work, clock, Arc::clone(&self.inbox)));
+    }
+
+    /// Has a dictionary trained by a worker, or trains it now if the host has none.
+    pub(crate) fn start_training(&mut self, shared: &Arc<Dictionaries>, training: Arc<Training>) {
+        if self.has_workers {
+            (self.tasks).push_back(Task::of_training(Arc::clone(shared), training));
+        } else {
+            shared.train(&training);
+        }
     }
 
     /// The next task that the host must run.

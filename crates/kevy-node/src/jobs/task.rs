@@ -3,6 +3,7 @@
 use super::Owner;
 use super::reading::{Completed, Reading};
 use super::speculation::Speculation;
+use crate::compression::{Dictionaries, Training};
 use crate::scripting::SideVm;
 use kevy_engine::search::{Chore, run_in_turn};
 use kevy_proto::time::Instant;
@@ -15,7 +16,16 @@ use std::time::Duration;
 
 /// A long computation. The host must run it on a thread that serves no clients, and then wake the shard that it came from.
 #[derive(Debug)]
-pub struct Task {
+pub struct Task(Inner);
+
+#[derive(Debug)]
+enum Inner {
+    Job(Job),
+    Training(Arc<Dictionaries>, Arc<Training>),
+}
+
+#[derive(Debug)]
+struct Job {
     owner: Owner,
     work: Work,
     clock: Clock,
@@ -72,16 +82,29 @@ impl Task {
         clock: Option<fn() -> Instant>,
         inbox: Arc<Inbox>,
     ) -> Self {
-        Self {
+        Self(Inner::Job(Job {
             owner,
             work,
             clock: Clock(clock),
             inbox,
-        }
+        }))
+    }
+
+    pub(super) fn of_training(dictionaries: Arc<Dictionaries>, training: Arc<Training>) -> Self {
+        Self(Inner::Training(dictionaries, training))
     }
 
     /// Does the work, and leaves the result for the shard.
     pub fn run(self, worker: &mut Worker) {
+        match self.0 {
+            Inner::Job(job) => job.run(worker),
+            Inner::Training(dictionaries, training) => dictionaries.train(&training),
+        }
+    }
+}
+
+impl Job {
+    fn run(self, worker: &mut Worker) {
         let news = match self.work {
             Work::Read(mut reading) => {
                 reading.compute_searches(worker, self.clock);

@@ -77,6 +77,7 @@ impl Shard {
         let keyspace = &self.own_store().keyspace;
         let (keys, used_bytes) = (keyspace.len(), keyspace.used_bytes());
         self.plan_compaction();
+        self.plan_compression();
         self.stores.refresh_rank(self.env.now());
         self.note_key_count(keys);
         let (now, exceeds_maxmemory) = (self.env.now().monotonic, self.exceeds_maxmemory());

@@ -14,15 +14,16 @@ pub(super) const RELEASE_INTERVAL: Duration = Duration::from_secs(1);
 pub(super) struct Memory {
     next_release: Instant,
     compactor: Compactor,
+    pub(super) compression: super::compressing::Schedule,
     /// The memory that this shard last added to the process-wide total, which is compared with the resident size to estimate
     /// fragmentation.
     published_bytes: u64,
 }
 
 impl Memory {
-    /// When the next step of compaction is due, if a pass is under way.
+    /// When the next step of compaction or compression is due.
     pub(super) fn deadline(&self) -> Option<Instant> {
-        self.compactor.deadline()
+        Instant::earliest(&[self.compactor.deadline(), self.compression.next_step])
     }
 }
 
@@ -80,7 +81,7 @@ impl Shard {
         } else {
             memory.compactor = Compactor::default();
         }
-        self.metrics.stats().compaction.is_running = memory.deadline().is_some();
+        self.metrics.stats().compaction.is_running = memory.compactor.deadline().is_some();
     }
 
     /// Runs the next step of the compaction pass, if one is due. Called once per event-loop iteration.

@@ -11,6 +11,7 @@ mod answer;
 mod broadcast;
 mod claims;
 mod compaction;
+mod compressing;
 mod connections;
 mod cron;
 mod departures;
@@ -230,6 +231,7 @@ impl Shard {
             self.continue_expiry();
         }
         self.continue_compaction();
+        self.continue_compression();
         self.continue_indexing();
         self.handle_local();
     }

@@ -8,10 +8,13 @@ use super::readers::TrackingTable;
 use super::redis_feed::Tap;
 use super::waiters::Waiters;
 use super::watches::Watches;
+use super::{compression_mode, set_compression};
 use crate::base::Env;
+use crate::compression::Dictionaries;
 use hashbrown::HashMap;
 use kevy_config::internal::Settings;
 use kevy_engine::Effects;
+use kevy_engine::compression::Mode;
 use kevy_engine::keyspace::{ExpiryMode, Keyspace, Policy};
 use kevy_member::group::Changed;
 use kevy_proto::log::key_of_effect;
@@ -26,6 +29,8 @@ use std::sync::Arc;
 #[repr(align(128))]
 pub(crate) struct Store {
     pub(crate) keyspace: Keyspace,
+    pub(super) dictionaries: Arc<Dictionaries>,
+    pub(super) compresses: bool,
     pub(crate) log: LogBuffer,
     /// Keyspaces that are being loaded to replace `keyspace`, indexed by [`Replacement`].
     replacements: [Option<Box<Keyspace>>; 2],
@@ -71,9 +76,12 @@ impl Store {
         keyspace: Keyspace,
         settings: &Settings,
         ordered_keys: Arc<OrderedKeys>,
+        dictionaries: Arc<Dictionaries>,
     ) -> Self {
         let mut store = Self {
             keyspace,
+            dictionaries,
+            compresses: false,
             log: LogBuffer::default(),
             replacements: [None, None],
             walk: 0,
@@ -102,8 +110,11 @@ impl Store {
         self.credit_bytes =
             super::ranking::credit_bytes(settings.server.maxmemory, settings.server.threads);
         (self.policy, self.ranked_keys) = (settings.server.maxmemory_policy, None);
+        let mode = compression_mode(settings);
+        self.compresses = mode != Mode::Off;
         let keyspace = &mut self.keyspace;
         track_access(keyspace, settings);
+        set_compression(keyspace, &self.dictionaries, mode);
         keyspace.set_encoding_limits(settings.encoding.limits);
         keyspace.set_bloom_defaults(settings.bloom);
         let capacity_bytes =

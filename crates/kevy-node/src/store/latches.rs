@@ -201,6 +201,19 @@ impl Stores {
         })
     }
 
+    /// Gives every store an empty replacement keyspace. The caller must hold the latches of all stores.
+    pub(crate) fn create_replacements(&mut self, env: &mut Env, why: Replacement) {
+        for id in env.all_shards() {
+            let mut keyspace = match why {
+                Replacement::Reload => self.get(id).keyspace.empty_twin(),
+                Replacement::FullSync => super::empty_keyspace(env, id),
+            };
+            let mode = super::compression_mode(env.settings());
+            super::set_compression(&mut keyspace, self.dictionaries(), mode);
+            *self.get(id).replacement(why) = Some(Box::new(keyspace));
+        }
+    }
+
     /// Frees every store's replacement keyspace that was loaded for `why`. The caller must hold the latches of all stores.
     pub(crate) fn drop_replacements(&mut self, env: &Env, why: Replacement) {
         for id in env.all_shards() {

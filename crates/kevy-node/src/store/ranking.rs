@@ -26,6 +26,8 @@ const LEAD: u64 = TURNOVER / 64;
 /// A store's keys are sampled again for eviction once their number has grown by this fraction (1/32), since the new
 /// keys may be better candidates.
 const GROWTH_PART: usize = 32;
+/// Keys may be evicted while another store has up to this many values left to compress.
+const FEW_VALUES: usize = 64;
 
 /// The memory use and eviction scores of all stores. Maintained only under `maxmemory`.
 #[derive(Debug)]
@@ -46,6 +48,9 @@ struct Published {
     cut: AtomicI64,
     bar: AtomicI64,
     progress: AtomicU64,
+    /// About how many values the store could compress, and the generation of the dictionaries at that time.
+    backlog: AtomicUsize,
+    generation: AtomicU64,
 }
 
 /// A store's published eviction scores.
@@ -105,6 +110,11 @@ impl Ranking {
             store.keyspace.count_evictable(store.policy),
         );
         published.keys.store(keys, Relaxed);
+        if store.compresses {
+            (published.generation).store(store.dictionaries.generation(), Relaxed);
+            let backlog = store.keyspace.compression_backlog(store.urgency());
+            published.backlog.store(backlog, Relaxed);
+        }
         let all = store.keyspace.used_bytes() + store.tracking.heap_bytes();
         published.foreign_bytes.store(all - used, Relaxed);
         if store.ranked_keys.is_none() {
@@ -207,6 +217,22 @@ impl Stores {
         let ranks = self.shared.ranking.ranks();
         let best = ranks.max_by_key(|(_, rank)| (rank.cut, Reverse(rank.progress)));
         best.map(|(id, _)| id)
+    }
+
+    /// A store that can make room by compressing values, preferably this shard's own.
+    pub(crate) fn store_to_compress(&self) -> Option<ShardId> {
+        let (all, generation) = (
+            &self.shared.ranking.by_store,
+            self.dictionaries().generation(),
+        );
+        let ids = (self.own.index()..all.len()).chain(0..self.own.index());
+        ids.map(|index| ShardId(index as u16)).find(|id| {
+            let published = &all[id.index()];
+            // A few values are not worth another store's latch, unless writes would be refused.
+            let is_distant = *id != self.own && published.keys.load(Relaxed) > 0;
+            published.backlog.load(Relaxed) > usize::from(is_distant) * FEW_VALUES
+                || published.generation.load(Relaxed) != generation
+        })
     }
 
     /// Samples a latched store for keys to evict, and publishes their scores to the other shards.

@@ -115,6 +115,11 @@ impl Stores {
             .wrapping_add(change)
     }
 
+    /// The memory that all shards account for, as of their last crons.
+    pub(crate) fn held_bytes(&self) -> u64 {
+        self.shared.held_bytes.load(SeqCst)
+    }
+
     /// See [`Reclaimer::suspend_huge_pages`].
     pub(crate) fn suspend_huge_pages(&self) {
         if let Some(reclaimer) = &self.reclaimer {

@@ -10,6 +10,7 @@ use super::reclaiming::LazyFree;
 use super::redis_feed::RedisFeed;
 use super::watermark::Watermark;
 use crate::base::ShardConfig;
+use crate::compression::Dictionaries;
 use crossbeam_utils::CachePadded;
 use kevy_engine::Keyspace;
 use kevy_engine::keyspace::Partition;
@@ -31,6 +32,7 @@ pub(crate) struct SharedStores {
     pub(super) table: Table,
     /// The memory budget of search queries and cursors.
     pub(super) query_pool: Arc<kevy_engine::search::Pool>,
+    pub(super) dictionaries: Arc<Dictionaries>,
     pub(super) global_lock: GlobalLock,
     pub(super) ranking: Ranking,
     pub(super) admissions: Admissions,
@@ -52,6 +54,7 @@ impl SharedStores {
         let mut rng = Rng::from_seed(config.seed);
         let ordered_keys = Arc::new(OrderedKeys::new(shards));
         let (router, query_pool) = (config.router(""), Arc::default());
+        let dictionaries = Dictionaries::new(config.process.fine_clock);
         let stores = (0..shards).map(|index| {
             let partition = Partition {
                 index,
@@ -63,12 +66,18 @@ impl SharedStores {
                 // With the prefixes known, keys are loaded straight into the tables of their scopes.
                 keyspace.set_foreign_keys(router.foreign_keys(|_| true));
             }
-            Store::new(keyspace, &config.settings, Arc::clone(&ordered_keys))
+            Store::new(
+                keyspace,
+                &config.settings,
+                Arc::clone(&ordered_keys),
+                Arc::clone(&dictionaries),
+            )
         });
 
         Self {
             table: Table::new(stores),
             query_pool,
+            dictionaries,
             global_lock: GlobalLock::new(shards),
             ranking: Ranking::new(shards),
             admissions: Admissions::new(shards, &Admission::initial(config)),

@@ -5,7 +5,6 @@ use crate::import::Import;
 use kevy_engine::digest::Digest;
 use kevy_engine::keyspace::{Entry, ExpiryMode};
 use kevy_engine::rdb::payload;
-use kevy_engine::value::Hash;
 use kevy_engine::{Effects, Keyspace};
 use kevy_log::{Effect, Replayer};
 use kevy_proto::resp::{Args, ErrorReply, RequestBuffer};
@@ -51,13 +50,6 @@ pub(super) fn apply(keyspace: &mut Keyspace, effect: Args<'_>) -> Result<(), Err
     Replayer::default().apply_effect(keyspace, &mut Effects::off(), Effect::parse(effect)?, *NOW)
 }
 
-fn hash_of(entry: &Entry) -> Option<&Hash> {
-    match entry {
-        Entry::Object(object) => object.collection(),
-        Entry::String(_) => None,
-    }
-}
-
 impl OldValue {
     /// The value of `entry` at `time`. `None` if it had expired by then.
     pub(super) fn of(entry: &Entry, time: u64) -> Option<Self> {
@@ -65,7 +57,8 @@ impl OldValue {
         if deadline.is_some_and(|at| at < time) {
             return None;
         }
-        let mut fields = hash_of(entry)
+        let mut fields = entry
+            .as_hash()
             .into_iter()
             .flat_map(|hash| hash.fields(time));
         Some(Self {
@@ -97,7 +90,7 @@ impl OldValue {
         }
         let mut keyspace = load(&self.payload);
         if let Some(at) = extended.map(|at| at.to_string()) {
-            let fields = hash_of(keyspace.held(KEY)?)?.fields(i64::MIN);
+            let fields = keyspace.held(KEY)?.as_hash()?.fields(i64::MIN);
             let passed = fields.filter(|field| field.deadline.is_some_and(|at| at <= clock.now));
             for name in passed.map(|field| field.name.to_vec()).collect::<Vec<_>>() {
                 let words = [b"HPEXPIREAT", KEY, at.as_bytes(), b"FIELDS", b"1", &name];

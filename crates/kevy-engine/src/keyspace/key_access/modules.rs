@@ -35,7 +35,8 @@ impl KeyAccess<'_> {
             return Ok(None);
         };
         if let Entry::Object(object) = entry
-            && object.is_shared()
+            && object.is_read_only()
+            && object.module().is_some()
         {
             let before = object.heap_bytes();
             object.unshare();
@@ -47,7 +48,9 @@ impl KeyAccess<'_> {
         {
             let before = value.heap_bytes();
             let result = change(value);
-            keyspace.used_bytes = keyspace.used_bytes - before + value.heap_bytes();
+            let after = value.heap_bytes();
+            keyspace.used_bytes = keyspace.used_bytes - before + after;
+            keyspace.note_written(self.hash, after);
             Ok(Some(result))
         } else {
             Err(ErrorReply::WrongType)

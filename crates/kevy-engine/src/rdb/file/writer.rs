@@ -3,8 +3,7 @@
 use super::super::pieces::Pieces;
 use super::super::{Serialized, payload, put_length, put_string};
 use super::opcode;
-use crate::keyspace::{Access, AccessReader, Entry, ValueRef};
-use crate::value::Collection;
+use crate::keyspace::{Access, AccessReader, Entry};
 use crate::value::stream::times::{ACTIVE_TIMES, active_times};
 use alloc::vec::Vec;
 use core::mem;
@@ -27,19 +26,7 @@ pub enum FileVersion {
 impl FileVersion {
     /// The lowest version of Redis in which `entry` can be written.
     pub fn needed_by(entry: &Entry) -> Self {
-        let has_deadlines = match entry {
-            Entry::String(_) => false,
-            Entry::Object(object) => match object.contents() {
-                ValueRef::Hash(hash) => hash.next_deadline().is_some(),
-                ValueRef::String(_)
-                | ValueRef::List(_)
-                | ValueRef::Set(_)
-                | ValueRef::SortedSet(_)
-                | ValueRef::Stream(_)
-                | ValueRef::Module(_) => false,
-            },
-        };
-        if has_deadlines {
+        if entry.part_deadline_ms().is_some() {
             Self::Redis7_4
         } else {
             Self::Redis7_0

@@ -40,6 +40,11 @@ impl Packed {
         Self(bytes.into())
     }
 
+    /// The hash whose [`Packed::bytes`] these are.
+    pub(super) fn from_bytes(bytes: Vec<u8>) -> Self {
+        Self(bytes.into())
+    }
+
     /// Number of fields.
     pub(super) fn len(&self) -> usize {
         self.head().0 >> FLAG_BITS

@@ -122,7 +122,7 @@ impl Shard {
 
     /// Whether this node must not originate writes, because it is a replica or is about to become one.
     #[inline]
-    pub(in crate::exec) fn writes_nothing(&self) -> bool {
+    pub(crate) fn writes_nothing(&self) -> bool {
         self.role().writes_nothing()
     }
 

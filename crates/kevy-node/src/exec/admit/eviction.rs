@@ -1,10 +1,13 @@
-//! Enforces `maxmemory`, which is one limit for the process. Keys are evicted in batches, from one store at a time.
+//! Enforces `maxmemory`, which is one limit for the process. Keys are evicted in batches, from one store at a time, once no value
+//! is left to compress.
 
 use crate::clients::Asker;
 use crate::exec::Intent;
 use crate::exec::Unit;
 use crate::shard::Shard;
+use crate::store::compression_mode;
 use crate::store::{Dependencies, Store};
+use kevy_engine::compression::Mode;
 use kevy_engine::keyspace::Policy;
 use kevy_proto::ids::ShardId;
 use kevy_proto::mutant;
@@ -12,6 +15,10 @@ use kevy_proto::mutant;
 /// Pipelines still run as parallel batches until the keys exceed `maxmemory` by `maxmemory` divided by this number. Such an excess arises
 /// because a batch evicts only from the store that it is running on.
 const OVERSHOOT_PART: u64 = 256;
+/// The most steps of compression that run before one command. Later commands run the rest.
+const COMPRESSION_STEPS: usize = 8;
+/// While compression saves nothing, the keys may exceed `maxmemory` by `maxmemory` divided by this number.
+const FRUITLESS_PART: u64 = 16;
 
 impl Shard {
     /// Whether the keys that this node writes cost more than `maxmemory`, by estimate.
@@ -62,6 +69,14 @@ impl Shard {
     /// Evicts keys from store `id` between the commands of a batch. Returns false if another store should evict instead.
     #[inline(never)]
     pub(in crate::exec) fn make_room_in(&mut self, unit: &mut Unit, id: ShardId) -> bool {
+        if self.compresses() {
+            let is_short = |shard: &Self| shard.wanted_bytes(shard.stores.own_bytes_with(id)) > 0;
+            let mut steps = 0..COMPRESSION_STEPS;
+            while is_short(self) && self.stores.compress_for_room(id) && steps.next().is_some() {}
+            if !is_short(self) || self.stores.store_to_compress().is_some() {
+                return !is_short(self);
+            }
+        }
         let mut evicted = 0;
         while evicted < self.most_evictions()
             && self.wanted_bytes(self.stores.own_bytes_with(id)) > 0
@@ -87,10 +102,46 @@ impl Shard {
 
     /// Whether `maxmemory` is exceeded and no key can be evicted. Growth of store `id` that is not in the shared total yet counts too.
     /// The caller must hold that store's latch.
-    pub(in crate::exec) fn has_run_out_of_memory(&self, id: ShardId) -> bool {
-        self.may_run_out_of_memory()
-            && self.exceeds_maxmemory_with(id)
-            && self.stores.evictable_keys() == 0
+    pub(in crate::exec) fn has_run_out_of_memory(&mut self, id: ShardId) -> bool {
+        let is_short = |shard: &Self| {
+            shard.may_run_out_of_memory()
+                && shard.exceeds_maxmemory_with(id)
+                && shard.stores.evictable_keys() == 0
+        };
+        if !is_short(self) || !self.compresses() {
+            return is_short(self);
+        }
+        self.stores.compress_for_room(id);
+        is_short(self) && self.stores.store_to_compress().is_none()
+    }
+
+    fn compresses(&self) -> bool {
+        compression_mode(self.env.settings()) != Mode::Off
+    }
+
+    /// Compresses a bounded number of values while `maxmemory` is exceeded. Returns whether that may still make enough room, so that
+    /// nothing must be evicted or refused yet.
+    fn compress_for_room(&mut self) -> bool {
+        let before = self.stores.own_bytes();
+        for _ in 0..COMPRESSION_STEPS {
+            if self.wanted_bytes(self.stores.own_bytes()) == 0 {
+                return false;
+            }
+            let id = self.stores.store_to_compress().or_else(|| {
+                self.stores.dictionaries().hurry();
+                self.stores.store_to_compress()
+            });
+            let Some(id) = id else { return false };
+            self.latch_alone(id);
+            self.stores.compress_for_room(id);
+            self.stores.release();
+        }
+        // A scan of many keys may find nothing for a long time, and writes must not take all memory meanwhile.
+        let (after, limit) = (
+            self.stores.own_bytes(),
+            self.env.settings().server.maxmemory,
+        );
+        after < before || self.excess_bytes(after) <= limit / FRUITLESS_PART
     }
 
     fn most_evictions(&self) -> usize {
@@ -103,9 +154,12 @@ impl Shard {
         !self.exceeds_maxmemory() || self.evict().is_some()
     }
 
-    /// Evicts a bounded number of keys and returns how many. Returns `None` if `maxmemory` is exceeded and no key is evictable.
+    /// Evicts a bounded number of keys and returns how many, or 1 if it has compressed values instead and more are left. Returns `None` if `maxmemory` is exceeded and no key is evictable.
     #[cold]
     pub(crate) fn evict(&mut self) -> Option<usize> {
+        if self.compresses() && !self.durability.is_starting() && self.compress_for_room() {
+            return Some(1);
+        }
         // Sampling one store's keys may show that another store has better keys to evict, which takes another pass. The passes are
         // bounded, because other shards could keep changing that choice.
         let (mut evicted, mut passes) = (0, 0);

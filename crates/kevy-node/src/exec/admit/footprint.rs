@@ -6,7 +6,7 @@ use crate::store::allowance_bytes;
 impl Shard {
     /// The memory charged against `maxmemory` for a dataset of this size, including overhead.
     #[inline]
-    pub(in crate::exec) fn footprint_bytes(&self, dataset_bytes: u64) -> u64 {
+    pub(crate) fn footprint_bytes(&self, dataset_bytes: u64) -> u64 {
         dataset_bytes + allowance_bytes(dataset_bytes, self.durability.has_log())
     }
 

@@ -347,7 +347,9 @@ impl Shard {
             Target::Stream(commit_group) => self.carry_out_received(id, commit_group, requests),
             Target::Start | Target::Beside(_) => {
                 let before = keyspace.used_bytes();
+                keyspace.set_loading(true);
                 let applied = kevy_log::replay(keyspace, self.env.now(), requests);
+                keyspace.set_loading(false);
                 if target == Target::Beside(Replacement::FullSync) {
                     let memory = &self.shared.streams.sync_memory;
                     memory.note_loaded(before, keyspace.used_bytes());
@@ -467,13 +469,7 @@ impl Shard {
         self.latch_all();
         self.take_replay_fault(Target::Beside(why));
         self.stores.drop_replacements(&self.env, why);
-        for id in self.env.all_shards() {
-            let keyspace = match why {
-                Replacement::Reload => self.stores.get(id).keyspace.empty_twin(),
-                Replacement::FullSync => crate::store::empty_keyspace(&mut self.env, id),
-            };
-            *self.stores.get(id).replacement(why) = Some(Box::new(keyspace));
-        }
+        self.stores.create_replacements(&mut self.env, why);
     }
 }
 

@@ -200,6 +200,7 @@ fn reset_stat(shard: &mut Shard, _: &mut Session, _: Args<'_>, _: &mut BytesMut)
     shard.stores.lazy_free().reset_stats();
     shard.scripts.reset_stats();
     shard.jobs.reset_stats();
+    shard.stores.dictionaries().reset_stats();
     shard.metrics.slow_log().counts = [0; 2];
     for id in (0..shard.shards()).map(ShardId) {
         shard.stores.get(id).keyspace.reset_stats();

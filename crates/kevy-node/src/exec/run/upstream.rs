@@ -307,6 +307,7 @@ impl Shard {
         if let Some(entry) = keyspace.held(&item.key) {
             entry.emit_effects(effects);
         }
+        keyspace.compress_loaded();
         // Discard the recorded events: as in Redis, loading sends no keyspace notifications.
         keyspace.take_events();
         self.record_effects(unit, id);

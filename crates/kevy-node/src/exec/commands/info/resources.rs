@@ -4,6 +4,7 @@ use super::{Total, lines, section, zeros};
 use crate::base::fitting_maxmemory;
 use crate::exec::commands::memory::{Counted, index_bytes};
 use crate::shard::Shard;
+use kevy_engine::compression::Totals;
 
 /// Redis's memory fields that are always 0 in kevy. The rehashing overhead is among them, as kevy's tables grow without a second copy.
 const UNUSED_MEMORY: &str = "allocator_muzzy allocator_rss_bytes rss_overhead_bytes \
@@ -101,7 +102,30 @@ fn memory_details(shard: &Shard, total: &Total, counted: &Counted, resident: u64
         ("lazyfree_pending_objects", plain(lazy_free.pending())),
         ("lazyfreed_objects", plain(lazy_free.freed())),
     ];
-    lines(&other_fields) + &zeros(UNUSED_MEMORY)
+    lines(&other_fields) + &compression(shard) + &zeros(UNUSED_MEMORY)
+}
+
+fn compression(shard: &Shard) -> String {
+    let report = shard.stores.dictionaries().report();
+    let Totals {
+        values,
+        plain_bytes,
+        stored_bytes,
+    } = report.totals;
+    let fields = [
+        ("compressed_values", values),
+        ("compressed_bytes", stored_bytes),
+        (
+            "compression_saved_bytes",
+            plain_bytes.saturating_sub(stored_bytes),
+        ),
+        ("compression_running", report.is_running.into()),
+        ("compression_dictionaries", report.dictionaries as u64),
+        ("compression_trainings", report.trainings),
+        ("compression_expansions", report.expansions),
+        ("compression_cpu_usec", report.time.as_micros() as u64),
+    ];
+    lines(&fields.map(|(name, number)| (name, number.to_string())))
 }
 
 fn human(bytes: u64) -> String {

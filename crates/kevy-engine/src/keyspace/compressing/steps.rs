@@ -1,0 +1,219 @@
+//! One bounded step of compression: samples for the codec, then queued values, and a part of the scan if the queue is empty.
+
+use super::{Compression, Name, Position};
+use crate::compression::{
+    LONGEST_BYTES, Mode, SHORTEST_BYTES, Urgency, is_worthwhile, looks_random,
+};
+use crate::keyspace::{Entry, HIDDEN_AT, Keyspace, LARGE_VALUE_BYTES, is_staging_key};
+use crate::segmented::{POSITIONS, Place};
+
+/// A step ends after work that takes as long as compressing this many bytes, which is about 0.2 ms.
+const STEP_BYTES: usize = 40 * 1024;
+/// Finding a queued key takes as long as compressing this many bytes, and so does passing eight entries in a scan.
+const VISIT_BYTES: usize = 64;
+/// For each value that is loaded, this many may be compressed. So a backlog shrinks, but never stops the loading for long.
+const VALUES_PER_LOADED: usize = 4;
+/// The search for samples ends after this many values. A class that is rarer than that takes little memory.
+const MOST_OFFERED: usize = 200_000;
+
+/// What a step has done so far.
+#[derive(Default)]
+struct Work {
+    /// The time spent, measured in bytes compressed.
+    spent_bytes: usize,
+    /// The part of that time that has changed the form of a value, or found samples.
+    useful_bytes: usize,
+}
+
+impl Keyspace {
+    /// Runs one step of compression. Returns how many hundredths of its work were useful. Looking for values and failing to compress them
+    /// are not.
+    #[doc(hidden)]
+    pub fn continue_compression(&mut self, urgency: Urgency) -> usize {
+        self.drop_cached_values();
+        self.with_compression(|state, keyspace| {
+            let mut work = Work::default();
+            while work.spent_bytes < STEP_BYTES && state.backlog(urgency) > 0 {
+                work.spent_bytes += VISIT_BYTES;
+                state.advance(keyspace, urgency, &mut work);
+            }
+            100 * work.useful_bytes / work.spent_bytes.max(1)
+        })
+    }
+
+    /// Compresses the value that was just loaded, and a few more if there is a backlog.
+    #[doc(hidden)]
+    pub fn compress_loaded(&mut self) {
+        self.with_compression(|state, keyspace| {
+            for _ in 0..VALUES_PER_LOADED {
+                if state.backlog(Urgency::Memory) > 0 {
+                    state.advance(keyspace, Urgency::Memory, &mut Work::default());
+                }
+            }
+        });
+    }
+
+    /// The longest value that is compressed. Simulations scale it down together with the size of a large value.
+    fn longest_compressed_bytes(&self) -> usize {
+        (self.large_value_bytes)
+            .saturating_mul(LONGEST_BYTES / LARGE_VALUE_BYTES)
+            .min(LONGEST_BYTES)
+    }
+
+    /// Visits the entries of the segment at `position`, and returns the next position, unless that was the last segment.
+    fn visit_segment(
+        &self,
+        position: Position,
+        work: &mut Work,
+        mut visit: impl FnMut(Name, &Entry, &mut Work),
+        selects: impl Fn(&Entry) -> bool,
+    ) -> Option<Position> {
+        let mut tables = self.tables_from(position.table);
+        let table = tables.next()?;
+        let from = if table.id == position.table {
+            position.next
+        } else {
+            0
+        };
+        let (entries, next) = table.entries.segment_at(from);
+        work.spent_bytes += entries.len() * VISIT_BYTES / 8;
+        for entry in entries.iter().filter(|entry| selects(entry)) {
+            visit((table.id, table.entries.hash(entry.key())), entry, work);
+        }
+        if next < POSITIONS {
+            return Some(Position {
+                table: table.id,
+                next,
+            });
+        }
+        let table = tables.next()?.id;
+        Some(Position { table, next: 0 })
+    }
+}
+
+impl Compression {
+    fn advance(&mut self, keyspace: &mut Keyspace, urgency: Urgency, work: &mut Work) {
+        if let Some(class) = (self.codec.wanted_class()).filter(|_| self.mode != Mode::Off) {
+            let before = work.spent_bytes;
+            self.offer_samples(keyspace, class, work);
+            work.useful_bytes += work.spent_bytes - before;
+        } else if let Some(name) = self.queue.pop_front() {
+            self.convert(keyspace, name, urgency, work);
+        } else if let Some(position) = self.scan {
+            self.continue_scan(keyspace, position, work);
+        } else if self.needs_scan || self.generation != self.codec.generation() {
+            (self.needs_scan, self.generation) = (false, self.codec.generation());
+            self.scan = Some(Position::default());
+        } else if let Some(name) = self.warm.pop_first() {
+            debug_assert_eq!(urgency, Urgency::LastResort);
+            self.convert(keyspace, name, urgency, work);
+        }
+        if urgency > Urgency::Background {
+            self.codec.hurry();
+        }
+    }
+
+    /// Offers the values of one segment to the codec. The order of hashes is a random order of values.
+    fn offer_samples(&mut self, keyspace: &Keyspace, class: u8, work: &mut Work) {
+        let (sizes, codec) = (self.sizes(keyspace), &mut self.codec);
+        let (position, mut offered) = self.sampling;
+        let offer = |_, entry: &Entry, work: &mut Work| {
+            offered += 1;
+            if codec.wanted_class().is_some()
+                && let Some((kind, plain)) = entry.flat(*sizes.end())
+                && sizes.contains(&plain.len())
+                && !looks_random(&plain)
+            {
+                work.spent_bytes += VISIT_BYTES;
+                codec.offer(kind, &plain);
+            }
+        };
+        let selects = |entry: &Entry| match entry.dictionary() {
+            Some(dictionary) => dictionary.class() == class,
+            None => entry.memory_bytes() >= *sizes.start() && !entry.is_incompressible(),
+        };
+        let next = keyspace.visit_segment(position, work, offer, selects);
+        let next = next.filter(|_| offered < MOST_OFFERED && self.codec.wanted_class().is_some());
+        self.sampling = next.map(|next| (next, offered)).unwrap_or_default();
+        if next.is_none() {
+            self.codec.end_samples();
+        }
+    }
+
+    /// Queues the entries of one segment that may need another form.
+    fn continue_scan(&mut self, keyspace: &Keyspace, position: Position, work: &mut Work) {
+        let (shortest_bytes, is_off) = (*self.sizes(keyspace).start(), self.mode == Mode::Off);
+        let selects = |entry: &Entry| match entry.dictionary() {
+            Some(dictionary) => is_off || dictionary.is_outdated(),
+            None => !is_off && entry.memory_bytes() >= shortest_bytes && !entry.is_incompressible(),
+        };
+        let queue = |name, _: &Entry, _: &mut Work| self.queue.push_back(name);
+        self.scan = keyspace.visit_segment(position, work, queue, selects);
+    }
+
+    fn sizes(&self, keyspace: &Keyspace) -> core::ops::RangeInclusive<usize> {
+        let shortest_bytes = match self.mode {
+            Mode::Eager => 0,
+            Mode::Off | Mode::RarelyUsed => SHORTEST_BYTES,
+        };
+        shortest_bytes..=keyspace.longest_compressed_bytes()
+    }
+
+    /// Gives the value of `name` the form that it should have.
+    fn convert(&mut self, keyspace: &mut Keyspace, name: Name, urgency: Urgency, work: &mut Work) {
+        let Some(place) = keyspace.find_named(name) else {
+            return;
+        };
+        if self.mode == Mode::Off {
+            let bytes = keyspace.expand_at(place);
+            self.spare_bytes = self.spare_bytes.saturating_sub(bytes);
+            work.spent_bytes += bytes / 2;
+            work.useful_bytes += bytes / 2;
+            return;
+        }
+        let entry = keyspace.table.get_mut(place).expect("it was just found");
+        if let Some(dictionary) = entry.dictionary() {
+            if dictionary.is_outdated() {
+                self.compress(keyspace, place, work);
+            }
+        } else if entry.is_captured() {
+            // A snapshot or a transfer is in the middle of the value. The next cooling queues it again.
+            self.captured.insert(name);
+        } else if self.spares(name.1, urgency) {
+            self.warm.insert(name);
+        } else if entry.deadline() != Some(HIDDEN_AT)
+            && !entry.is_incompressible()
+            && !is_staging_key(entry.key())
+        {
+            self.compress(keyspace, place, work);
+        }
+    }
+
+    fn compress(&mut self, keyspace: &mut Keyspace, place: Place, work: &mut Work) {
+        let sizes = self.sizes(keyspace);
+        let entry = keyspace.table.get_mut(place).expect("it was just found");
+        let flat = entry.flat(*sizes.end());
+        let Some((kind, plain)) = flat.filter(|(_, plain)| sizes.contains(&plain.len())) else {
+            return;
+        };
+        let is_eager = self.mode == Mode::Eager;
+        let is_new = entry.compressed_kind().is_none();
+        if is_new && !is_eager && looks_random(&plain) {
+            return entry.set_incompressible(true);
+        }
+        let length = plain.len();
+        work.spent_bytes += length;
+        self.output.clear();
+        let dictionary = self.codec.compress(kind, &plain, is_new, &mut self.output);
+        let plain_bytes = entry.plain_bytes();
+        let compressed = entry.with_compressed(kind, &self.output, dictionary);
+        match compressed.filter(|new| is_eager || is_worthwhile(plain_bytes, new.memory_bytes())) {
+            Some(new) => {
+                keyspace.replace_form(place, new);
+                work.useful_bytes += length;
+            }
+            // The old dictionary is about to go, so a value that the new one does not suit becomes plain.
+            None => _ = keyspace.expand_at(place),
+        }
+    }
+}
