@@ -8,6 +8,7 @@
 #![forbid(unsafe_code)]
 
 mod application;
+mod compression;
 pub mod control;
 pub mod cores;
 mod deployed;

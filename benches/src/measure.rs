@@ -131,9 +131,25 @@ fn measure_running(
     setup: &Setup,
     seed: u64,
 ) -> Result<Sample, Error> {
-    let mut control = Control::connect(running.addr)?;
-    let keys = key_space(target, cell, setup.keys, &mut control)?;
+    let keys = key_space(
+        target,
+        cell,
+        setup.keys,
+        &mut Control::connect(running.addr)?,
+    )?;
     prepare(running.addr, cell, &keys)?;
+    measure_prepared(running, cell, setup, &keys, seed)
+}
+
+/// Measures one cell on a server that has its data already.
+pub(crate) fn measure_prepared(
+    running: &Running,
+    cell: &Cell,
+    setup: &Setup,
+    keys: &KeySpace,
+    seed: u64,
+) -> Result<Sample, Error> {
+    let mut control = Control::connect(running.addr)?;
     let count_at = if let Command::Application(workload) = cell.command
         && workload.is_compound()
     {
@@ -141,7 +157,7 @@ fn measure_running(
     } else {
         setup.count_at
     };
-    let work = Work::start(running, cell, setup, &keys, seed)?;
+    let work = Work::start(running, cell, setup, keys, seed)?;
     interrupt::pause(setup.warm_up)?;
     work.begin_window();
     let begin = Mark::take(&mut control, running, &work, count_at)?;

@@ -1,11 +1,14 @@
 //! The command line, and what it means once defaults are in and contradictions are out.
 
+mod contradictions;
+
 use crate::many_cores::ManyCoresOptions;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Parser;
 
+use crate::compression::CompressionOptions;
 use crate::cores::{self, Cores};
 use crate::deployed::DeployedOptions;
 use crate::error::{Doing, Error};
@@ -224,6 +227,8 @@ pub(crate) struct CommandLine {
     pub(crate) eviction: EvictionOptions,
     #[command(flatten)]
     pub(crate) footprint: FootprintOptions,
+    #[command(flatten)]
+    pub(crate) compression: CompressionOptions,
     #[command(flatten)]
     pub(crate) memory: MemoryOptions,
     #[command(flatten)]
@@ -454,38 +459,6 @@ impl Options {
             .or_else(|| Cores::new(left).filter(|_| !unpinned));
         Ok((servers, loads))
     }
-
-    /// Refuses options that contradict each other.
-    ///
-    /// # Errors
-    /// [`Error::Usage`] saying which.
-    pub fn check(&self) -> Result<(), Error> {
-        let usage = |text: &str| Err(Error::Usage(text.to_owned()));
-        if self.generator == Generator::RedisBenchmark {
-            if self.count_at == CountAt::Client {
-                return usage("redis-benchmark's replies are not counted: use --count-at server");
-            }
-            let foreign = |command: &Command| !matches!(command, Command::Set | Command::Get);
-            if !self.hop.is_empty() || self.commands().iter().any(foreign) {
-                return usage("redis-benchmark serves set and get without --hop only");
-            }
-            if self.p99_budget_us.is_some() {
-                return usage("no latencies are known with redis-benchmark: no --p99-budget-us");
-            }
-        }
-        if !self.hop.is_empty() {
-            if !self.accept_shards.is_empty() {
-                return usage("--hop implies --accept-shards 1: give only one of them");
-            }
-            if self.kevy_threads() < 2 {
-                return usage("--hop needs --threads of at least 2");
-            }
-        }
-        if !self.hop_floor.is_empty() && !self.hop.contains(&0) {
-            return usage("--hop-floor compares with --hop 0: add it to the list");
-        }
-        Ok(())
-    }
 }
 
 fn beside_perfgate() -> Result<PathBuf, Error> {
@@ -521,6 +494,7 @@ mod tests {
     #[test]
     fn each_mode_is_accepted_alone_and_refused_with_another() {
         let modes = [
+            "--compression",
             "--deployed",
             "--eviction",
             "--expiry",

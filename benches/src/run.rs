@@ -33,6 +33,8 @@ pub(crate) fn dispatch(mut line: CommandLine) -> Result<Findings, Error> {
         eviction::run(harness, &line.eviction)
     } else if line.expiry.is_on {
         expiry::run(harness, &line.expiry)
+    } else if line.compression.is_on {
+        crate::compression::run(harness, &line.compression)
     } else if line.footprint.is_on {
         crate::footprint::run(harness, &line.footprint)
     } else if line.growth.is_on {
