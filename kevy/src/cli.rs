@@ -5,6 +5,7 @@
 mod flags;
 mod manual;
 
+use crate::analyze::Analyze;
 use crate::backup::Backup;
 use crate::check::Check;
 use crate::compare::Compare;
@@ -42,6 +43,8 @@ pub(crate) enum Task {
     Log(Log),
     /// Compare two running servers.
     Compare(Compare),
+    /// Tell where the memory of a running server goes.
+    Analyze(Analyze),
     /// Verify or repair a data directory.
     Check(Check),
     /// Move a stopped member's data out of the way, so that it rejoins its group as a new member.
@@ -100,6 +103,8 @@ enum Subtask {
         after_help = "Exit codes: 0 if they are equal, 1 if not, 3 if one fails, 4 if keys kept changing."
     )]
     Compare(Compare),
+    /// Tell which keys take the memory of a running kevy, Redis or Valkey, and what compression would save
+    Analyze(Analyze),
     /// Look through the data directory of a stopped server, or a backup
     #[command(after_help = "Exit codes: 0 if it is whole, 1 if not.")]
     Check(Check),
@@ -181,6 +186,7 @@ pub(crate) fn task() -> Task {
         Some(Subtask::Export(export)) => return Task::Export(export),
         Some(Subtask::Backup(backup)) => return Task::Backup(backup),
         Some(Subtask::Compare(compare)) => return Task::Compare(compare),
+        Some(Subtask::Analyze(analyze)) => return Task::Analyze(analyze),
         Some(Subtask::Check(check)) => return Task::Check(check),
         Some(Subtask::Reset(reset)) => return Task::Reset(reset),
         Some(Subtask::Status(status)) => return Task::Status(status),

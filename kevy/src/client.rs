@@ -1,4 +1,5 @@
-//! A blocking connection to a server, for `kevy compare` and `kevy undo`. Requests are pipelined, and replies are read one at a time.
+//! A blocking connection to a server, for `kevy analyze`, `kevy compare` and `kevy undo`. Requests are pipelined, and replies are
+//! read one at a time.
 
 use crate::endpoint::{Connection, Endpoint, unexpected};
 use crate::info::Info;
@@ -23,6 +24,10 @@ pub(crate) struct Server {
     /// Whether the server supports these commands, which were added in Redis 7.0 and 6.2 respectively.
     pub(crate) has_pexpiretime: bool,
     pub(crate) has_smismember: bool,
+    /// Whether reads leave the LRU and LFU data of keys as it is.
+    pub(crate) has_no_touch: bool,
+    /// The database that [`Server::select`] has chosen.
+    database: u32,
 }
 
 impl fmt::Display for Server {
@@ -45,9 +50,7 @@ impl Server {
         let connection = endpoint.connect(CONNECT_TIMEOUT, timeout);
         let mut server = Self {
             connection: connection.map_err(|error| {
-                io::Error::other(format!(
-                    "{endpoint}: {error}. Name a running server as HOST:PORT"
-                ))
+                io::Error::other(format!("{endpoint}: {error}. Name a running server"))
             })?,
             endpoint: endpoint.clone(),
             output: BytesMut::new(),
@@ -55,6 +58,8 @@ impl Server {
             piece: vec![0; READ_BYTES].into(),
             has_pexpiretime: false,
             has_smismember: false,
+            has_no_touch: false,
+            database: 0,
         };
         if matches!(server.ask(&[b"PING"])?, Reply::Error(text) if text.starts_with(b"NOAUTH")) {
             let password = std::env::var_os("REDISCLI_AUTH");
@@ -70,11 +75,14 @@ impl Server {
                 server.fault("it refuses the password: check REDISCLI_AUTH and --user")
             })?;
         }
-        // Keep the comparison from updating the keys' LRU and LFU data, which would affect eviction. The reply is ignored,
-        // because Redis before 7.2 lacks this command.
-        server.ask(&[b"CLIENT", b"NO-TOUCH", b"ON"])?;
-        server.has_pexpiretime = !is_unknown_command(&server.ask(&[b"PEXPIRETIME", b""])?);
-        server.has_smismember = !is_unknown_command(&server.ask(&[b"SMISMEMBER", b"", b""])?);
+        // Keep reads from updating the keys' LRU and LFU data, which would affect eviction. Redis before 7.2 lacks this command.
+        server.has_no_touch = !matches!(
+            server.ask(&[b"CLIENT", b"NO-TOUCH", b"ON"])?,
+            Reply::Error(_)
+        );
+        // These requests lack their arguments, so that they use no key.
+        server.has_pexpiretime = !is_unknown_command(&server.ask(&[b"PEXPIRETIME"])?);
+        server.has_smismember = !is_unknown_command(&server.ask(&[b"SMISMEMBER"])?);
         Ok(server)
     }
 
@@ -130,12 +138,27 @@ impl Server {
     /// Sends one request, and fails on an error reply.
     pub(crate) fn call(&mut self, words: &[&[u8]]) -> io::Result<Reply> {
         let reply = self.ask(words)?;
-        self.success(words, reply)
+        self.success(words[0].escape_ascii(), reply)
     }
 
-    fn success(&self, words: &[&[u8]], reply: Reply) -> io::Result<Reply> {
+    /// Reads the reply to a request that was sent before, and fails if that is an error.
+    pub(crate) fn read_success(&mut self, command: &str) -> io::Result<Reply> {
+        let reply = self.read()?;
+        self.success(command, reply)
+    }
+
+    /// Changes the database. It sends nothing if that is the selected one, since a Redis Cluster refuses `SELECT`.
+    pub(crate) fn select(&mut self, database: u32) -> io::Result<()> {
+        if self.database != database {
+            self.call(&[b"SELECT", database.to_string().as_bytes()])?;
+            self.database = database;
+        }
+        Ok(())
+    }
+
+    pub(crate) fn success(&self, request: impl fmt::Display, reply: Reply) -> io::Result<Reply> {
         if let Reply::Error(text) = &reply {
-            return Err(self.fault(format!("{}: {}", words[0].escape_ascii(), unexpected(text))));
+            return Err(self.fault(format!("{request}: {}", unexpected(text))));
         }
         Ok(reply)
     }
@@ -169,7 +192,7 @@ impl Server {
         if is_unknown_command(&reply) {
             return Ok(BTreeMap::new());
         }
-        let reply = self.success(&words, reply)?;
+        let reply = self.success("FUNCTION", reply)?;
         let library = |reply| {
             (
                 text(field(reply, "library_name")),

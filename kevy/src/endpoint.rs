@@ -48,6 +48,18 @@ impl Endpoint {
             .ok_or("give a host and a port, such as 10.0.0.1:6004")
     }
 
+    /// The port, unless this is a Unix socket.
+    pub(crate) fn port(&self) -> Option<u16> {
+        self.unixsocket.is_none().then_some(self.port)
+    }
+
+    pub(crate) fn with_port(&self, port: u16) -> Self {
+        Self {
+            port,
+            ..self.clone()
+        }
+    }
+
     /// Opens a blocking connection. `timeout` applies to each read and write.
     pub(crate) fn connect(
         &self,

@@ -2,6 +2,7 @@
 
 #![deny(unsafe_code)]
 
+mod analyze;
 mod backup;
 mod check;
 mod cli;
@@ -35,6 +36,7 @@ fn main() -> ExitCode {
         Task::Export(export) => export.run(),
         Task::Backup(backup) => backup.run(),
         Task::Compare(compare) => compare.run(),
+        Task::Analyze(analyze) => analyze.run(),
         Task::Restore(restore) => restore.run(),
         Task::Undo(undo) => undo.run(),
         Task::Log(log) => log.run(),

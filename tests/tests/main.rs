@@ -1,6 +1,7 @@
 //! The real binary under real clients. One binary links once, and runs the tests of all files side by side.
 #![forbid(unsafe_code)]
 
+mod analyze;
 mod chaos;
 mod clients;
 mod consistency;

@@ -108,7 +108,10 @@ const EMBEDDING: Walkthrough = ("guides/embedding",
     &["This is visit 1.\nThis is visit 2.\nalice\n"]);
 
 #[rustfmt::skip]
-const REFERENCE: [Walkthrough; 12] = [
+const REFERENCE: [Walkthrough; 13] = [
+    ("ANALYZE", &[SERVE, Shell("await 6004; redis-cli -p 6004 mset order:1 a order:2 b"), Block("Where the memory goes", 0),
+        Shell("grep -c order: memory.html; (while :; do redis-cli -p 6004 get order:1 > /dev/null; sleep 0.1; done) &"), Block("Which keys are busy", 0)],
+        &["order:*", "1\n", "by-net-bytes\norder:1\n"]),
     ("CLUSTER", &[Block("Cluster mode", 0)], &["0-8191", "8192-16383", "MOVED 12182 127.0.0.1:6006", "OK\nOK\n"]),
     (
         "AVAILABILITY",

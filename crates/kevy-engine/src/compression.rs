@@ -10,6 +10,8 @@ use core::fmt::Debug;
 use core::panic::{RefUnwindSafe, UnwindSafe};
 use core::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 
+pub use crate::keyspace::compressed::stored_bytes;
+
 /// Shorter values are not compressed, because the gain would hardly pay for the header.
 pub const SHORTEST_BYTES: usize = 128;
 /// Longer values are not compressed, because each read would delay the shard's other clients.

@@ -128,10 +128,9 @@ impl Comparison {
     }
 
     fn compare_database(&mut self, database: u32) -> io::Result<()> {
-        if std::mem::replace(&mut self.database, database) != database {
-            for server in &mut self.servers {
-                server.call(&[b"SELECT", database.to_string().as_bytes()])?;
-            }
+        self.database = database;
+        for server in &mut self.servers {
+            server.select(database)?;
         }
         // Scan each server in turn. The first server's keys are compared in full, so the scan of the second only has to find keys
         // that the first lacks.

@@ -10,6 +10,7 @@ mod server;
 mod status;
 mod terminal;
 
+pub(crate) use screen::size;
 pub(crate) use status::Status;
 
 use crate::endpoint::Endpoint;

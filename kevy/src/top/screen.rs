@@ -218,7 +218,7 @@ fn count(number: Option<f64>) -> String {
     scaled(number, 1000.0, ["", "k", "M", "G", "T"])
 }
 
-pub(super) fn size(bytes: Option<f64>) -> String {
+pub(crate) fn size(bytes: Option<f64>) -> String {
     scaled(bytes, 1024.0, ["B", "K", "M", "G", "T"])
 }
 

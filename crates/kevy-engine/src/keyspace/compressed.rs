@@ -8,6 +8,7 @@ use super::blob::{Blob, Parts};
 use super::entry::{TABLE_SHARE_BYTES, ValueRef};
 use super::{Encoding, Entry, Object, StoredValue, Value};
 use crate::compression::{Dictionary, Kind};
+use crate::deadline_index::RECORD_BYTES;
 use crate::heap::allocated;
 use crate::mover::Mover;
 use crate::types::{ModuleType, flat};
@@ -20,6 +21,13 @@ use once_cell::race::OnceBox;
 
 /// The memory that a compressed key takes in addition to [`Compressed::heap_bytes`].
 const OVERHEAD_BYTES: usize = TABLE_SHARE_BYTES + size_of::<Object>();
+
+/// The memory of a key whose value the codec has made `output_len` bytes long, as `MEMORY USAGE` reports it.
+#[doc(hidden)]
+pub fn stored_bytes(key_len: usize, output_len: usize, has_deadline: bool) -> usize {
+    let deadline_bytes = usize::from(has_deadline) * RECORD_BYTES;
+    OVERHEAD_BYTES + allocated(key_len + output_len + size_of::<u32>()) + deadline_bytes
+}
 
 /// The fields of a compressed value that fit beside its object's discriminant.
 #[derive(Clone, Copy, Debug)]

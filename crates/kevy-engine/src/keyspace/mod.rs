@@ -21,7 +21,7 @@ mod capture;
 mod collections;
 mod compaction;
 mod compat;
-mod compressed;
+pub(crate) mod compressed;
 mod compressing;
 mod databases;
 mod derived;

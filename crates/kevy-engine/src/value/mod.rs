@@ -84,8 +84,10 @@ pub trait Collection: Sized {
 /// A hash, set or sorted set that exceeds Redis's listpack limits reports `hashtable` or `skiplist`
 /// from then on. But a table costs hundreds of bytes, so it is still stored compactly up to this
 /// many elements and bytes.
-const OUTGROWN_ELEMENTS: usize = 32;
-const OUTGROWN_BYTES: usize = 8192;
+#[doc(hidden)]
+pub const OUTGROWN_ELEMENTS: usize = 32;
+#[doc(hidden)]
+pub const OUTGROWN_BYTES: usize = 8192;
 
 /// Whether a collection beyond Redis's listpack limits is still stored in one allocation.
 /// `most_len` is its `*-max-listpack-entries` setting.

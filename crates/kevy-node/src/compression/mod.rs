@@ -11,7 +11,7 @@ mod zstandard;
 pub(crate) use codec::StoreCodec;
 pub(crate) use dictionaries::{Dictionaries, Training};
 pub use kevy_engine::compression::{
-    Kind, LONGEST_BYTES, SHORTEST_BYTES, is_worthwhile, looks_random,
+    Kind, LONGEST_BYTES, SHORTEST_BYTES, is_worthwhile, looks_random, stored_bytes,
 };
 pub use zstandard::{Encoder, Samples};
 
