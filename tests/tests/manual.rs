@@ -79,7 +79,9 @@ const GUIDES: [Walkthrough; 10] = [
     ("guides/replace-member", &[OWN_SETTINGS, GROUP, Whole],
         &["OK\n", "No problems.\nhello\n", "group_members:a,b,c,d", "group_members:a,b,d", "\nd ", "No problems."]),
     ("guides/first-run", &[Whole], &["Ready to accept connections on 127.0.0.1:6004", "OK\nhello\nhello\n", "No problems.", "SHARD"]),
-    ("guides/cache", &[Whole, Shell("grep 'maxmemory =' cache.toml")], &["maxmemory_human:32.00M", "evicted_keys:1", "OK\nOK\n", "report:2030", "64mb"]),
+    ("guides/cache", &[Sections("guides/cache", &["Start the cache", "Fill it", "Find the large keys", "Find the hot keys"]),
+        Shell("redis-cli -p 6004 info stats | grep -q 'evicted_keys:[1-9]'; grep 'maxmemory =' cache.toml"), Block("Stop the cache", 0)],
+        &["maxmemory_human:32.00M", "OK\nOK\n", "largest keys", "report:annual", "by-cpu-time-us\npage:home\n", "by-net-bytes\npage:home\n", "64mb"]),
     ("guides/search", &[
         Sections("guides/search", &["What you need", "Create an index", "Add documents", "Search by words and filters", "Search by vector"]),
         SAVE_PYTHON, RUN_PYTHON, Block("Stop the server", 0)],

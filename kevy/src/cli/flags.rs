@@ -11,8 +11,8 @@ use std::ffi::OsString;
 const TLS: &str = "tls-*";
 /// The TLS flags that are parsed individually, because a value that disables TLS is accepted.
 const TLS_SWITCHES: [&str; 3] = ["tls-port", "tls-replication", "tls-cluster"];
-/// The setting that only tests and benchmarks need. No help text lists it.
-const FOR_TESTS: &str = "assumed-cores";
+/// The settings that only tests and benchmarks need. No help text lists them.
+const FOR_TESTS: [&str; 2] = ["assumed-cores", "value-compression-eager"];
 /// The settings whose flag may be given more than once. The last value counts.
 const REPEATABLE: &[&str] = &[
     "activedefrag",
@@ -61,7 +61,7 @@ impl Args for DirectiveFlags {
         for row in rows() {
             command = command.args(row.flag.map(|flag| own_argument(row, flag)));
             for name in redis_names(row) {
-                let is_hidden = name != row.name || name == FOR_TESTS;
+                let is_hidden = name != row.name || FOR_TESTS.contains(&name);
                 let arg = argument(name).help(help(row)).hide(is_hidden);
                 let may_repeat = REPEATABLE.contains(&row.name).then_some(name);
                 command = command.arg(
