@@ -47,13 +47,13 @@ pub(crate) struct CompressionOptions {
     prose_texts: PathBuf,
 }
 
-/// What one server did with one kind of values.
-#[derive(Clone, Copy, Debug)]
-struct Sample {
-    resident_mib: f64,
-    writes_per_s: f64,
-    uniform_per_s: f64,
-    hot_per_s: f64,
+/// What one server did with one kind of values. The rates have a figure for each round.
+#[derive(Debug, Default)]
+struct Figures {
+    resident_mib: Vec<f64>,
+    writes_per_s: Vec<f64>,
+    uniform_per_s: Vec<f64>,
+    hot_per_s: Vec<f64>,
 }
 
 #[derive(Debug, Serialize)]
@@ -67,7 +67,8 @@ struct Row {
 }
 
 pub(crate) fn run(harness: &Harness<'_>, options: &CompressionOptions) -> Result<Findings, Error> {
-    let [kevy, peer, ..] = harness.targets() else {
+    let find = |is_kevy| (harness.targets().iter()).find(|it| it.kevy().is_some() == is_kevy);
+    let (Some(kevy), Some(peer)) = (find(true), find(false)) else {
         return Err(Error::Usage(
             "--compression needs kevy and a --server".into(),
         ));
@@ -79,26 +80,26 @@ pub(crate) fn run(harness: &Harness<'_>, options: &CompressionOptions) -> Result
     let mut rows = Vec::new();
     for (name, text, most_memory) in [("JSON", json, 0.5), ("prose", prose, 0.6)] {
         let servers = [(kevy, true), (kevy, false), (peer, false)];
-        let [on, off, peer] = &measure_all(harness, servers, &text)?;
+        let [on, off, peer] = &measure_all(harness, servers, &text, false)?;
         let mut add = |what, base, figure, promise| {
             rows.push(row(format!("{name}: {what}"), (on, base), figure, promise));
         };
         add(
             "resident MiB, to the peer",
             peer,
-            |it| it.resident_mib,
+            |it| &it.resident_mib,
             (0.0, most_memory),
         );
         add(
             "uniform GET/s, to the peer",
             peer,
-            |it| it.uniform_per_s,
+            |it| &it.uniform_per_s,
             (0.8, f64::MAX),
         );
         add(
             "hot GET/s, to off",
             off,
-            |it| it.hot_per_s,
+            |it| &it.hot_per_s,
             (0.95, f64::MAX),
         );
     }
@@ -106,6 +107,7 @@ pub(crate) fn run(harness: &Harness<'_>, options: &CompressionOptions) -> Result
         harness,
         [(kevy, true), (kevy, false)],
         &noise.collect::<Vec<_>>(),
+        true,
     )?;
     let mut add = |what, figure, promise| {
         rows.push(row(
@@ -115,9 +117,9 @@ pub(crate) fn run(harness: &Harness<'_>, options: &CompressionOptions) -> Result
             promise,
         ));
     };
-    add("resident MiB", |it| it.resident_mib, (0.0, 1.03));
-    add("uniform GET/s", |it| it.uniform_per_s, (0.97, f64::MAX));
-    add("pipelined SET/s", |it| it.writes_per_s, (0.97, f64::MAX));
+    add("resident MiB", |it| &it.resident_mib, (0.0, 1.03));
+    add("uniform GET/s", |it| &it.uniform_per_s, (0.97, f64::MAX));
+    add("pipelined SET/s", |it| &it.writes_per_s, (0.97, f64::MAX));
 
     let mut cells = vec![
         ["", "compressing", "baseline", "ratio"]
@@ -138,16 +140,16 @@ pub(crate) fn run(harness: &Harness<'_>, options: &CompressionOptions) -> Result
 
 fn row(
     name: String,
-    samples: (&Vec<Sample>, &Vec<Sample>),
-    figure: fn(&Sample) -> f64,
+    servers: (&Figures, &Figures),
+    figure: fn(&Figures) -> &[f64],
     promise: (f64, f64),
 ) -> Row {
-    let [on, base] = [samples.0, samples.1].map(|all| all.iter().map(figure).collect::<Vec<_>>());
+    let (on, base) = (figure(servers.0), figure(servers.1));
     Row {
         name,
-        compressing: stats::median(&on).unwrap_or_default(),
-        baseline: stats::median(&base).unwrap_or_default(),
-        ratio: stats::paired_ratio(&on, &base).unwrap_or(f64::NAN),
+        compressing: stats::median(on).unwrap_or_default(),
+        baseline: stats::median(base).unwrap_or_default(),
+        ratio: stats::paired_ratio(on, base).unwrap_or(f64::NAN),
         promise,
     }
 }
@@ -181,68 +183,75 @@ fn read_texts(directory: &Path, extensions: &[&str]) -> Result<Vec<u8>, Error> {
     Ok(text)
 }
 
-/// Measures each server in each round. The flag says whether it compresses.
+/// Fills the servers, and lets them take turns. They all keep running, so that the turns of a round are close in time. The flag of a
+/// server says whether it compresses.
 fn measure_all<const N: usize>(
     harness: &Harness<'_>,
-    servers: [(&Target, bool); N],
+    targets: [(&Target, bool); N],
     text: &[u8],
-) -> Result<[Vec<Sample>; N], Error> {
-    let mut samples = [const { Vec::new() }; N];
-    for (_, at) in turns(N, harness.options.rounds()) {
-        let (target, compresses) = servers[at];
-        let sample = measure(target, compresses, text, &harness.setup);
-        samples[at].push(sample.map_err(|error| error.of_server(&target.name))?);
+    measures_writes: bool,
+) -> Result<[Figures; N], Error> {
+    let (setup, rounds) = (&harness.setup, harness.options.rounds());
+    let mut servers = Vec::new();
+    for (target, compresses) in targets {
+        let target = target.logging(Fsync::Everysec);
+        let server = launch::start(&target, setup.server_cores.as_ref())?;
+        if compresses {
+            let request = ["CONFIG", "SET", "value-compression", "yes"];
+            Control::connect(server.addr)?.expect_ok(&request)?;
+        }
+        write(&server, text)?;
+        servers.push(server);
     }
-    Ok(samples)
+    await_rest(&servers, REST)?;
+    let mut figures = [(); N].map(|()| Figures::default());
+    for (_, at) in turns(N, rounds) {
+        let resting_bytes = procfs::resident_bytes(servers[at].pid())?;
+        let (rate, reading_bytes) = read(&servers[at], KEYS, setup)?;
+        figures[at].uniform_per_s.push(rate);
+        let mib = resting_bytes.max(reading_bytes) as f64 / f64::from(1 << 20);
+        figures[at].resident_mib.push(mib);
+    }
+    for (_, at) in turns(N, rounds) {
+        if measures_writes {
+            figures[at].writes_per_s.push(write(&servers[at], text)?);
+            await_rest(&servers, REST / 20)?;
+        } else {
+            let (rate, _) = read(&servers[at], HOT_KEYS, setup)?;
+            figures[at].hot_per_s.push(rate);
+        }
+    }
+    Ok(figures)
 }
 
-fn measure(target: &Target, compresses: bool, text: &[u8], setup: &Setup) -> Result<Sample, Error> {
-    let server = launch::start(
-        &target.logging(Fsync::Everysec),
-        setup.server_cores.as_ref(),
-    )?;
-    let mut control = Control::connect(server.addr)?;
-    if compresses {
-        control.call(&["CONFIG", "SET", "value-compression", "yes"])?;
-    }
+/// Sets all keys with pipelined requests, and returns the rate.
+fn write(server: &Running, text: &[u8]) -> Result<f64, Error> {
     // The values are evenly spaced excerpts, so they overlap unless there is much text. The multiplier shuffles them.
     let step = (text.len() - VALUE_BYTES) / KEYS;
-    let write = |number: usize, out: &mut Vec<u8>| {
+    let request = |number: usize, out: &mut Vec<u8>| {
         let value = &text[number * 7919 % KEYS * step..][..VALUE_BYTES];
-        out.extend(encode(
-            [b"SET", &key((number % KEYS) as u64)[..], value].into_iter(),
-        ));
+        out.extend(encode([b"SET", &key(number as u64)[..], value].into_iter()));
     };
-    let (began, writes) = (Instant::now(), 3 * KEYS);
-    loader::fill(server.addr, 0..writes, write, |reply| {
+    let began = Instant::now();
+    loader::fill(server.addr, 0..KEYS, request, |reply| {
         reply == Reply::Status(b"OK")
     })?;
-    let writes_per_s = writes as f64 / began.elapsed().as_secs_f64();
-    await_rest(&mut control)?;
-    let resting_bytes = procfs::resident_bytes(server.pid())?;
-    let (uniform_per_s, reading_bytes) = read(&server, KEYS, setup)?;
-    Ok(Sample {
-        resident_mib: resting_bytes.max(reading_bytes) as f64 / f64::from(1 << 20),
-        writes_per_s,
-        uniform_per_s,
-        hot_per_s: read(&server, HOT_KEYS, setup)?.0,
-    })
+    Ok(KEYS as f64 / began.elapsed().as_secs_f64())
 }
 
-/// Waits until the server has had no background work for a while.
-fn await_rest(control: &mut Control) -> Result<(), Error> {
+/// Waits until no server has had background work for the time of `rest`.
+fn await_rest(servers: &[Running], rest: Duration) -> Result<(), Error> {
     let (began, mut busy_at) = (Instant::now(), Instant::now());
-    while busy_at.elapsed() < REST {
-        let info = control.info("everything")?;
-        let is_set = |field| info.get(field).is_some_and(|value| value != "0");
-        if ["compression_running", "aof_rewrite_in_progress"]
-            .into_iter()
-            .any(is_set)
-        {
-            busy_at = Instant::now();
+    while busy_at.elapsed() < rest {
+        for server in servers {
+            let info = Control::connect(server.addr)?.info("everything")?;
+            let is_set = |field| info.get(field).is_some_and(|value| value != "0");
+            if is_set("compression_running") || is_set("aof_rewrite_in_progress") {
+                busy_at = Instant::now();
+            }
         }
         if began.elapsed() > PATIENCE {
-            return Err(Error::Reply("its background work does not end".into()));
+            return Err(Error::Reply("the background work does not end".into()));
         }
         interrupt::pause(Duration::from_millis(100))?;
     }

@@ -98,6 +98,17 @@ impl Control {
         self.receive()
     }
 
+    /// Sends a request that must be answered with `OK`.
+    pub(crate) fn expect_ok(&mut self, words: &[&str]) -> Result<(), Error> {
+        match self.call(words)? {
+            Value::Text(text) if text == b"OK" => Ok(()),
+            reply => Err(Error::Reply(format!(
+                "{} answered {reply}",
+                words.join(" ")
+            ))),
+        }
+    }
+
     /// Sends encoded requests without waiting for their replies.
     pub(crate) fn send(&mut self, requests: &[u8]) -> Result<(), Error> {
         (self.stream.get_mut().write_all(requests)).doing(|| "send requests".to_owned())

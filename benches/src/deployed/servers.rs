@@ -165,14 +165,7 @@ fn with_log(command: &[String]) -> Vec<String> {
 }
 
 fn expect_ok(server: &Running, words: &[&str]) -> Result<(), Error> {
-    let reply = Control::connect(server.addr)?.call(words)?;
-    if reply == Value::Text(b"OK".into()) {
-        return Ok(());
-    }
-    Err(Error::Reply(format!(
-        "{} answered {reply}",
-        words.join(" ")
-    )))
+    Control::connect(server.addr)?.expect_ok(words)
 }
 
 fn retry<T>(
