@@ -278,3 +278,19 @@ fn turning_compression_off_expands_values_as_far_as_memory_allows() {
     store.pass(0);
     assert_eq!(store.codec.values(), 0);
 }
+
+#[test]
+fn steady_writes_of_other_values_do_not_keep_old_ones_plain() {
+    let mut store = Store::new();
+    // These overflow the queue, so that only a scan finds the last of them.
+    (0..5000).for_each(|key| store.run(&format!("SET {key} LONG")));
+    for step in 0..200 {
+        // A step takes fewer keys than these from the queue.
+        for key in 0..700 {
+            store.run(&format!("SET brief:{step}:{key} LONG"));
+            store.run(&format!("DEL brief:{step}:{key}"));
+        }
+        store.keyspace.continue_compression(Urgency::Background);
+    }
+    assert_eq!(store.codec.values(), 5000);
+}

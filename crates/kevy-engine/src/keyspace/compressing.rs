@@ -42,6 +42,8 @@ pub(super) struct Compression {
     /// The position of the running scan, and whether a further one must follow it.
     scan: Option<Position>,
     needs_scan: bool,
+    /// How many keys are taken from the queue before the scan goes on.
+    scan_delay: usize,
     /// The position of the next samples for the codec, and how many values were offered so far.
     sampling: (Position, usize),
     /// The codec's generation when the last scan was ordered.
@@ -178,12 +180,13 @@ impl Keyspace {
         if (bytes < SHORTEST_BYTES && state.mode != Mode::Eager) || state.mode == Mode::Off {
             return;
         }
-        if state.spares(hash, Urgency::Background) {
-            state.warm.insert(name);
-        } else if state.queue.len() < (keys / 8).clamp(QUEUED_KEYS.0, QUEUED_KEYS.1) {
-            state.queue.push_back(name);
-        } else {
+        // The full queue is tested first, because the key's score is a cache miss that heavy writes should not pay.
+        if state.queue.len() >= (keys / 8).clamp(QUEUED_KEYS.0, QUEUED_KEYS.1) {
             state.needs_scan = true;
+        } else if state.spares(hash, Urgency::Background) {
+            state.warm.insert(name);
+        } else {
+            state.queue.push_back(name);
         }
     }
 
@@ -306,6 +309,7 @@ impl Compression {
             captured: BTreeSet::new(),
             scan: None,
             needs_scan: true,
+            scan_delay: 0,
             sampling: Default::default(),
             looked_up: Vec::new(),
             uncached: 0,
@@ -315,16 +319,17 @@ impl Compression {
         })
     }
 
+    fn wants_scan(&self) -> bool {
+        self.scan.is_some() || self.needs_scan || self.generation != self.codec.generation()
+    }
+
     fn backlog(&self, urgency: Urgency) -> usize {
-        let is_scanning = self.scan.is_some() || self.needs_scan;
+        let is_scanning = self.wants_scan();
         if self.mode == Mode::Off {
             let may_expand = urgency == Urgency::Background && self.spare_bytes > 0;
             return usize::from(may_expand && (is_scanning || !self.queue.is_empty()));
         }
-        if is_scanning
-            || self.codec.wanted_class().is_some()
-            || self.generation != self.codec.generation()
-        {
+        if is_scanning || self.codec.wanted_class().is_some() {
             return QUEUED_KEYS.1;
         }
         self.queue.len() + usize::from(urgency == Urgency::LastResort) * self.warm.len()

@@ -1,4 +1,4 @@
-//! One bounded step of compression: samples for the codec, then queued values, and a part of the scan if the queue is empty.
+//! One bounded step of compression: samples for the codec, or else queued values in turn with parts of the scan.
 
 use super::{Compression, Name, Position};
 use crate::compression::{
@@ -13,6 +13,8 @@ const STEP_BYTES: usize = 40 * 1024;
 const VISIT_BYTES: usize = 64;
 /// For each value that is loaded, this many may be compressed. So a backlog shrinks, but never stops the loading for long.
 const VALUES_PER_LOADED: usize = 4;
+/// While the queue has keys, at least this many are taken from it between two segments of a scan.
+const LEAST_SCAN_DELAY: usize = 64;
 /// The search for samples ends after this many values. A class that is rarer than that takes little memory.
 const MOST_OFFERED: usize = 200_000;
 
@@ -97,13 +99,11 @@ impl Compression {
             let before = work.spent_bytes;
             self.offer_samples(keyspace, class, work);
             work.useful_bytes += work.spent_bytes - before;
+        } else if self.wants_scan() && (self.scan_delay == 0 || self.queue.is_empty()) {
+            self.continue_scan(keyspace, work);
         } else if let Some(name) = self.queue.pop_front() {
+            self.scan_delay = self.scan_delay.saturating_sub(1);
             self.convert(keyspace, name, urgency, work);
-        } else if let Some(position) = self.scan {
-            self.continue_scan(keyspace, position, work);
-        } else if self.needs_scan || self.generation != self.codec.generation() {
-            (self.needs_scan, self.generation) = (false, self.codec.generation());
-            self.scan = Some(Position::default());
         } else if let Some(name) = self.warm.pop_first() {
             debug_assert_eq!(urgency, Urgency::LastResort);
             self.convert(keyspace, name, urgency, work);
@@ -140,15 +140,22 @@ impl Compression {
         }
     }
 
-    /// Queues the entries of one segment that may need another form.
-    fn continue_scan(&mut self, keyspace: &Keyspace, position: Position, work: &mut Work) {
+    /// Queues the entries of one segment that may need another form. They go first, and as many written keys follow before the next
+    /// segment, so that neither the scan nor steady writes keep the other waiting.
+    fn continue_scan(&mut self, keyspace: &Keyspace, work: &mut Work) {
+        let position = self.scan.unwrap_or_else(|| {
+            (self.needs_scan, self.generation) = (false, self.codec.generation());
+            Position::default()
+        });
         let (shortest_bytes, is_off) = (*self.sizes(keyspace).start(), self.mode == Mode::Off);
         let selects = |entry: &Entry| match entry.dictionary() {
             Some(dictionary) => is_off || dictionary.is_outdated(),
             None => !is_off && entry.memory_bytes() >= shortest_bytes && !entry.is_incompressible(),
         };
-        let queue = |name, _: &Entry, _: &mut Work| self.queue.push_back(name);
+        let queued = self.queue.len();
+        let queue = |name, _: &Entry, _: &mut Work| self.queue.push_front(name);
         self.scan = keyspace.visit_segment(position, work, queue, selects);
+        self.scan_delay = (2 * (self.queue.len() - queued)).max(LEAST_SCAN_DELAY);
     }
 
     fn sizes(&self, keyspace: &Keyspace) -> core::ops::RangeInclusive<usize> {
@@ -199,6 +206,8 @@ impl Compression {
         let is_eager = self.mode == Mode::Eager;
         let is_new = entry.compressed_kind().is_none();
         if is_new && !is_eager && looks_random(&plain) {
+            // The test misses the cache in four places of the value.
+            work.spent_bytes += 4 * VISIT_BYTES;
             return entry.set_incompressible(true);
         }
         let length = plain.len();

@@ -154,7 +154,8 @@ impl Shard {
         !self.exceeds_maxmemory() || self.evict().is_some()
     }
 
-    /// Evicts a bounded number of keys and returns how many, or 1 if it has compressed values instead and more are left. Returns `None` if `maxmemory` is exceeded and no key is evictable.
+    /// Evicts a bounded number of keys and returns how many, or 1 if it has compressed values instead and more are left.
+    /// Returns `None` if `maxmemory` is exceeded and no key is evictable.
     #[cold]
     pub(crate) fn evict(&mut self) -> Option<usize> {
         if self.compresses() && !self.durability.is_starting() && self.compress_for_room() {
