@@ -1,22 +1,24 @@
-//! Reads the process's memory and CPU usage from `/proc`.
+//! Reads the process's memory and CPU usage.
 
 use kevy_node::process::Usage;
+use nix::sys::resource::{UsageWho, getrusage};
+use nix::sys::time::{TimeVal, TimeValLike};
 use std::fs::File;
 use std::io::Read;
 use std::sync::LazyLock;
 
-/// Linux shows 100 ticks a second in `/proc`.
-const MICROS_PER_TICK: u64 = 10_000;
-
 /// The current resource usage. Values that cannot be read are zero.
 pub(crate) fn usage() -> Usage {
     static MACHINE_BYTES: LazyLock<u64> = LazyLock::new(|| field(&read("/proc/meminfo"), 1) * 1024);
-    let (user_ticks, system_ticks) = ticks(&read("/proc/self/stat"));
+    // `/proc/self/stat` has these too, but takes several times as long for each thread, and every `INFO` asks.
+    let times = getrusage(UsageWho::RUSAGE_SELF).map(|it| [it.user_time(), it.system_time()]);
+    let micros = |time: TimeVal| time.num_microseconds() as u64;
+    let [user_micros, system_micros] = times.map_or([0, 0], |times| times.map(micros));
     Usage {
         resident_bytes: resident_bytes(),
         machine_bytes: *MACHINE_BYTES,
-        user_micros: user_ticks * MICROS_PER_TICK,
-        system_micros: system_ticks * MICROS_PER_TICK,
+        user_micros,
+        system_micros,
     }
 }
 
@@ -49,21 +51,15 @@ fn field(text: &str, index: usize) -> u64 {
     word.and_then(|word| word.parse().ok()).unwrap_or(0)
 }
 
-/// The user and system CPU ticks: fields 14 and 15 of `/proc/self/stat`. Parsing starts after field 2, the
-/// process name, which may contain spaces and parentheses.
-fn ticks(stat: &str) -> (u64, u64) {
-    let after_name = stat.rsplit_once(')').map_or("", |(_, rest)| rest);
-    (field(after_name, 11), field(after_name, 12))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn the_memory_usage_of_this_process_is_reported_as_nonzero() {
+    fn the_usage_of_this_process_is_reported_as_nonzero() {
         let usage = usage();
         assert!(usage.resident_bytes > 1 << 16 && usage.machine_bytes > usage.resident_bytes);
+        assert!(usage.user_micros + usage.system_micros > 0);
     }
 
     #[test]
@@ -73,12 +69,5 @@ mod tests {
             (size(status, "VmRSS:"), size(status, "RssAnon:")),
             (65536, 0)
         );
-    }
-
-    #[test]
-    fn cpu_ticks_are_parsed_when_the_process_name_has_spaces_and_parentheses() {
-        let stat = "7 (a) b) S 1 2 3 4 5 6 7 8 9 10 111 222 13";
-        assert_eq!(ticks(stat), (111, 222));
-        assert_eq!(ticks(""), (0, 0));
     }
 }
