@@ -44,9 +44,9 @@ pub(crate) const POSITIONS: u64 = 1 << POSITION_BITS;
 /// The most bits of a hash that the directory uses: more segments than memory holds.
 const MAX_DEPTH: u32 = 32;
 
-/// The vector of segments skips these allocation sizes when it grows. mimalloc reserves 4 MB for a block in this range,
+/// The vector of segments skips these allocation sizes when it grows. The server's allocator reserves 1 MB for a block in this range,
 /// and huge pages make all of that resident.
-const SPARSE_BYTES: Range<usize> = 80 * 1024..572 * 1024;
+const SPARSE_BYTES: Range<usize> = 80 * 1024..144 * 1024;
 
 /// Loops over a segment's keys prefetch this many keys ahead, so that the cache misses overlap.
 const KEYS_AHEAD: usize = 16;
