@@ -30,9 +30,9 @@ pub struct Inspection {
     pub shards: Vec<ShardInspection>,
     /// The incomplete transactions that the next startup will roll back, each with the id of its server run.
     pub dropped: Vec<(u64, TransactionId)>,
-    /// The commit epoch (logical time) after which the next startup rolls back all entries, if any.
+    /// The logical time after which the next startup rolls back all entries, if any.
     pub above: Option<u64>,
-    /// How many entries the next start skips, because they are above that epoch or depend on writes that another log has lost.
+    /// How many entries the next start skips, because they are later than that or depend on writes that another log has lost.
     pub skipped_entries: u64,
     /// The files that startup does not load, sorted by name.
     pub leftovers: Vec<(String, Leftover)>,

@@ -1,7 +1,7 @@
 //! Collects entries into frames, requests their writes and syncs, and tracks how much of the log is durable.
 //!
 //! At most one write and one sync are in flight. Entries that arrive meanwhile share the next frame, so under load one
-//! sync covers many requests (group commit), without a timer. Unsynced frames stay in memory: after a failed sync it is
+//! sync covers many requests, without a timer. Unsynced frames stay in memory: after a failed sync it is
 //! unknown which bytes reached the disk, so they are written again.
 
 pub(crate) mod long_frames;

@@ -43,10 +43,10 @@ pub enum Entry<'a> {
         /// The ids of the transactions.
         transactions: Vec<TransactionId>,
     },
-    /// Rolls back the earlier entries of this log whose epoch (logical commit time) is later than `above`. They may depend on a
+    /// Rolls back the earlier entries of this log whose logical time is later than `above`. They may depend on a
     /// transaction that another shard lacks.
     Skipped {
-        /// The last epoch whose entries are kept.
+        /// The last logical time whose entries are kept.
         above: u64,
     },
     /// Every shard has durably logged the outcome of all transactions from earlier process runs, so recovery need not check them again.
@@ -101,8 +101,8 @@ pub struct TransactionPart {
     pub settled_below: u64,
     /// The shards whose logs must contain their share of the transaction, this one included.
     pub participants: Vec<ShardId>,
-    /// The logical commit time (epoch) of the transaction. Shards count epochs by one clock and exchange them, so nothing has an earlier
-    /// epoch than what it depends on. The entries up to any epoch therefore form a consistent state.
+    /// The logical time of the commit, under its released name. Shards exchange their logical times, so nothing has an earlier
+    /// one than what it depends on. The entries up to any logical time therefore form a consistent state.
     pub epoch: u64,
     /// No client saw the transaction's changes before they were durable on all its shards. So recovery can drop it without also dropping
     /// the later log entries.
@@ -194,7 +194,7 @@ pub fn push_dropped(out: &mut BytesMut, run: u64, transactions: &[TransactionId]
     transactions.iter().for_each(|id| push_id(out, *id));
 }
 
-/// Appends a rollback of the earlier entries whose epoch (logical commit time) is later than `above`.
+/// Appends a rollback of the earlier entries whose logical time is later than `above`.
 pub fn push_skipped(out: &mut BytesMut, above: u64) {
     out.extend_from_slice(&[SKIPPED]);
     push_number(out, above);

@@ -22,6 +22,11 @@ pub struct Frame<'a> {
 }
 
 impl Frame<'_> {
+    /// When the entries were logged. The field keeps its released name, but has nothing to do with the epochs of elections.
+    pub fn time(&self) -> u64 {
+        self.epoch
+    }
+
     /// Length with the header, in bytes.
     pub fn len_bytes(&self) -> usize {
         FRAME_HEADER_BYTES + self.entries.len()
@@ -55,17 +60,17 @@ pub enum Verdict {
 }
 
 /// Builds the header to write before `entries` at `position` of the log. `synced` is the position up to which the log is known to
-/// be durable, and `epoch` is the timestamp of the entries ([`Frame::epoch`]).
+/// be durable, and `time` is when the entries were logged.
 ///
 /// # Panics
 /// If the entries are longer than 4 GiB. The length field would overflow and corrupt the log.
 pub fn encode_frame(
     position: u64,
     synced: u64,
-    epoch: u64,
+    time: u64,
     entries: &[u8],
 ) -> [u8; FRAME_HEADER_BYTES] {
-    encode_frame_of(position, synced, epoch, &[entries])
+    encode_frame_of(position, synced, time, &[entries])
 }
 
 /// As [`encode_frame`], for entries that lie in several buffers.
@@ -74,7 +79,7 @@ pub fn encode_frame(
 pub fn encode_frame_of(
     position: u64,
     synced: u64,
-    epoch: u64,
+    time: u64,
     parts: &[&[u8]],
 ) -> [u8; FRAME_HEADER_BYTES] {
     let length: usize = parts.iter().map(|part| part.len()).sum();
@@ -88,7 +93,7 @@ pub fn encode_frame_of(
     header[4..8].copy_from_slice(&(length as u32).to_le_bytes());
     header[8..16].copy_from_slice(&position.to_le_bytes());
     header[16..24].copy_from_slice(&synced.to_le_bytes());
-    header[24..32].copy_from_slice(&epoch.to_le_bytes());
+    header[24..32].copy_from_slice(&time.to_le_bytes());
     let sum = sum_of(&header, parts);
     header[..4].copy_from_slice(&sum.to_le_bytes());
     header

@@ -164,7 +164,7 @@ impl FrameReader {
         let Some(frame) = self.next(disk).await? else {
             return Ok(Stamp::default());
         };
-        let (mut joiner, time) = (Joiner::default(), frame.epoch);
+        let (mut joiner, time) = (Joiner::default(), frame.time());
         joiner
             .read(frame.entries, |_| Ok(()))
             .map_err(|fault| self.fault(LoadReason::Entry(fault)))?;

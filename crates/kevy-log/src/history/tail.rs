@@ -225,7 +225,7 @@ impl Tail {
                 && goes_on
                 && let Some(frame) = reader.next(server).await?
             {
-                let (time, mut position, state) = (frame.epoch, frame.position, &mut self.state);
+                let (time, mut position, state) = (frame.time(), frame.position, &mut self.state);
                 let read = self.joiner.read_items(frame.entries, |item| {
                     let mut before = None;
                     if let Item::Entry(Entry::Effects(requests) | Entry::Part(_, requests)) = item {

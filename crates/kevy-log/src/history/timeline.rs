@@ -217,7 +217,7 @@ impl Scan {
             let (mut position, mut is_loading, mut flushes) =
                 (frame.position, self.is_loading, false);
             // `is_partial` is set if the requested position lies within the load of a snapshot.
-            let (time, mut is_partial) = (frame.epoch, false);
+            let (time, mut is_partial) = (frame.time(), false);
             let mut joiner = std::mem::take(&mut self.joiner);
             let read = joiner.read_items(frame.entries, |item| {
                 if let Item::Note(note) = item {
@@ -326,7 +326,7 @@ impl Scan {
 
     fn pass_frame(&mut self, frame: &Frame<'_>) {
         let earlier_cuts = self.timeline.cuts.len();
-        self.pass(frame.epoch);
+        self.pass(frame.time());
         // Count the `EarlierRunsSettled` markers at the start of the frame: a startup logs one, and a clean shutdown logs two.
         let entries = || Entries::of(frame.entries).map_while(Result::ok);
         let settled = entries()
@@ -342,7 +342,7 @@ impl Scan {
         if let Some(Moment::Before(position)) = self.moment
             && (frame.position..self.next.1).contains(&position)
         {
-            self.cut(position, frame.epoch.saturating_sub(1));
+            self.cut(position, frame.time().saturating_sub(1));
         }
     }
 

@@ -105,7 +105,7 @@ pub struct Track {
 type Identity = (u64, u64, u32);
 
 fn identity(frame: &Frame<'_>) -> Identity {
-    (frame.position, frame.epoch, checksum(frame.entries))
+    (frame.position, frame.time(), checksum(frame.entries))
 }
 
 /// Returns the time of a segment's first frame, and the identity of its last intact one.
@@ -118,7 +118,7 @@ async fn read_to_end(
         match reader.next(disk).await {
             Ok(Some(frame)) => {
                 found = Some((
-                    found.map_or(frame.epoch, |(since, _)| since),
+                    found.map_or(frame.time(), |(since, _)| since),
                     identity(&frame),
                 ));
             }
@@ -406,14 +406,14 @@ impl Track {
         disk: &mut impl Disk,
         frame: &Frame<'_>,
     ) -> Result<(), DirectoryFault> {
-        let bytes = framed(frame.position, frame.synced, frame.epoch, frame.entries);
-        if self.is_due(frame.epoch) {
+        let bytes = framed(frame.position, frame.synced, frame.time(), frame.entries);
+        if self.is_due(frame.time()) {
             self.roll(disk, self.next_header(), &bytes).await?;
         } else {
             self.unwritten.extend_from_slice(&bytes);
         }
         self.position += bytes.len() as u64;
-        (self.since, self.time) = (self.since.or(Some(frame.epoch)), frame.epoch);
+        (self.since, self.time) = (self.since.or(Some(frame.time())), frame.time());
         if self.unwritten.len() >= PIECE_BYTES {
             self.write(disk).await?;
         }
