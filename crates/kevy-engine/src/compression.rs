@@ -16,6 +16,8 @@ pub use crate::keyspace::compressed::stored_bytes;
 pub const SHORTEST_BYTES: usize = 128;
 /// Longer values are not compressed, because each read would delay the shard's other clients.
 pub const LONGEST_BYTES: usize = 256 * 1024;
+/// A step ends after work that takes as long as compressing this many bytes, which is about 0.2 ms.
+pub const STEP_BYTES: usize = 40 * 1024;
 /// A value stays compressed only if that saves its memory divided by this number.
 const SAVED_PART: usize = 8;
 
@@ -60,6 +62,9 @@ pub trait Codec: Debug + Send + Sync + UnwindSafe + RefUnwindSafe {
         out: &mut Vec<u8>,
     ) -> Arc<Dictionary>;
 
+    /// Does periodic work. The codec may want samples afterwards.
+    fn tend(&mut self);
+
     /// A number that changes whenever a dictionary is replaced by a better one.
     fn generation(&self) -> u64;
 
@@ -72,7 +77,7 @@ pub trait Codec: Debug + Send + Sync + UnwindSafe + RefUnwindSafe {
     /// Tells the codec that the keyspace offers no more values.
     fn end_samples(&mut self);
 
-    /// Trains at once if values would otherwise be compressed without a useful dictionary.
+    /// Trains at once if samples wait for it, because memory is short.
     fn hurry(&mut self);
 }
 

@@ -40,6 +40,8 @@ impl Codec for RunLengths {
         Arc::clone(&self.dictionary)
     }
 
+    fn tend(&mut self) {}
+
     fn generation(&self) -> u64 {
         0
     }

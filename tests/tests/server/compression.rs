@@ -1,5 +1,6 @@
 //! `value-compression`: the memory that it saves, with limits, restarts and replicas, and its dictionaries.
 
+use kevy_tests::binary::repository;
 use kevy_tests::connection::{Connection, request};
 use kevy_tests::contents::run;
 use kevy_tests::process::poll;
@@ -150,6 +151,50 @@ fn data_that_fits_only_compressed_survives_its_writing_a_restart_and_a_full_sync
             [0, 0]
         );
     }
+}
+
+#[test]
+fn no_key_is_evicted_when_the_data_changes_its_kind_nor_when_that_log_is_replayed() {
+    let config = format!("{ON}maxmemory = \"8mb\"\nmaxmemory_policy = \"allkeys-lru\"\n");
+    let mut node = Node::standalone(2, &config);
+    for is_read in [false, true] {
+        // Each subject has a database of its own, and needs its words in the dictionaries.
+        let mut client = node.connect();
+        run(&mut client, "CLIENT NO-TOUCH ON");
+        for subject in 0..4 {
+            run(&mut client, &format!("SELECT {subject}"));
+            exchange(&mut client, subject, 0..5000, is_read);
+        }
+        assert_eq!(node.count("evicted_keys"), 0);
+        node.stop();
+        node.start_again();
+    }
+}
+
+#[test]
+fn a_server_that_was_filled_to_its_limit_evicts_nothing_after_a_restart() {
+    let mut node = Node::standalone(
+        2,
+        &format!("{ON}maxmemory = \"4mb\"\nmaxmemory_policy = \"allkeys-lru\"\n"),
+    );
+    let text = std::fs::read(repository().join("docs/COMMANDS.md")).expect("the page");
+    let mut client = node.connect();
+    for number in 0..20_000 {
+        let value = &text[number * 7919 % (text.len() - 1000)..][..1000];
+        client
+            .send(&request(&[b"SET", number.to_string().as_bytes(), value]))
+            .expect("it is sent");
+        client.read().expect("a reply");
+    }
+    assert!(node.count("evicted_keys") > 0);
+    let keys = client.run("DBSIZE");
+    node.stop();
+    node.start_again();
+    node.await_info("compression_running", "0");
+    assert_eq!(
+        (node.connect().run("DBSIZE"), node.count("evicted_keys")),
+        (keys, 0)
+    );
 }
 
 #[test]

@@ -17,6 +17,9 @@ use kevy_proto::time::Instant;
 
 /// The queue of written keys holds an eighth of all keys, but a number within these bounds. A scan finds the keys that did not fit.
 const QUEUED_KEYS: (usize, usize) = (2048, 64 * 1024);
+/// Before keys are evicted, values that are used often are compressed down to this part of all keys, or to `LEAST_WARM`.
+const WARM_PART: usize = 32;
+const LEAST_WARM: usize = 64;
 /// A command keeps this many expanded values cached at a time.
 const CACHED_VALUES: usize = 16;
 /// The scores of all keys are halved this often, so that keys cool down in an idle server too.
@@ -37,6 +40,7 @@ pub(super) struct Compression {
     queue: VecDeque<Name>,
     /// The keys that stay plain only because they are used often.
     warm: BTreeSet<Name>,
+    most_warm: usize,
     /// The keys that stay plain because a snapshot or a transfer was in the middle of their values.
     captured: BTreeSet<Name>,
     /// The position of the running scan, and whether a further one must follow it.
@@ -44,7 +48,7 @@ pub(super) struct Compression {
     needs_scan: bool,
     /// How many keys are taken from the queue before the scan goes on.
     scan_delay: usize,
-    /// The position of the next samples for the codec, and how many values were offered so far.
+    /// The position of the next samples for the codec, and how many entries were visited for them so far.
     sampling: (Position, usize),
     /// The codec's generation when the last scan was ordered.
     generation: u64,
@@ -99,6 +103,8 @@ impl Keyspace {
             return 0;
         };
         state.spare_bytes = spare_bytes;
+        state.most_warm = (keys / WARM_PART).max(LEAST_WARM);
+        state.codec.tend();
         state.heat.fit(keys);
         if now >= state.next_cooling {
             state.next_cooling = now + COOLING_INTERVAL;
@@ -306,6 +312,7 @@ impl Compression {
             next_cooling: Instant::default(),
             queue: VecDeque::new(),
             warm: BTreeSet::new(),
+            most_warm: LEAST_WARM,
             captured: BTreeSet::new(),
             scan: None,
             needs_scan: true,
@@ -332,7 +339,12 @@ impl Compression {
         if is_scanning || self.codec.wanted_class().is_some() {
             return QUEUED_KEYS.1;
         }
-        self.queue.len() + usize::from(urgency == Urgency::LastResort) * self.warm.len()
+        let spared = match urgency {
+            Urgency::Background => usize::MAX,
+            Urgency::Memory => self.most_warm,
+            Urgency::LastResort => 0,
+        };
+        self.queue.len() + self.warm.len().saturating_sub(spared)
     }
 
     /// Whether a plain value stays so because it is used often.

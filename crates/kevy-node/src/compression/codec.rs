@@ -7,17 +7,17 @@ use kevy_engine::compression::{Codec, Dictionary, Kind, Mode};
 use std::sync::Arc;
 
 /// A class gets its first dictionary after this many bytes of values. The eager mode of tests has few and short values, and needs less.
-const LEAST_WINDOW_BYTES: u64 = 128 * 1024;
-const EAGER_WINDOW_BYTES: u64 = 8 * 1024;
-/// A store reports its compressed values this many times in the shortest window.
-const REPORTS_PER_WINDOW: u64 = 8;
+const LEAST_BYTES: u64 = 128 * 1024;
+const EAGER_LEAST_BYTES: u64 = 8 * 1024;
+/// A store reports its compressed values this many times within those bytes.
+const REPORTS: u64 = 8;
 
 #[derive(Debug)]
 pub(crate) struct StoreCodec {
     shared: Arc<Dictionaries>,
-    least_window_bytes: u64,
-    /// The values of each class that are not reported yet.
-    turnover: [Turnover; Class::COUNT],
+    least_bytes: u64,
+    /// The values of each class that are not reported yet, or `None` if this store has not compressed any.
+    turnover: [Option<Turnover>; Class::COUNT],
     /// The training that this store collects samples for. Keys are spread by their hashes, so one store's values stand for all.
     collecting: Option<Training>,
 }
@@ -29,14 +29,22 @@ impl StoreCodec {
             shared.note_use();
             Box::new(Self {
                 shared: Arc::clone(shared),
-                least_window_bytes: match mode {
-                    Mode::Eager => EAGER_WINDOW_BYTES,
-                    Mode::Off | Mode::RarelyUsed => LEAST_WINDOW_BYTES,
+                least_bytes: match mode {
+                    Mode::Eager => EAGER_LEAST_BYTES,
+                    Mode::Off | Mode::RarelyUsed => LEAST_BYTES,
                 },
                 turnover: Default::default(),
                 collecting: None,
             })
         });
+    }
+
+    /// Reports the turnover of a class, and begins to collect its samples if a training is due.
+    fn report(&mut self, class: Class) {
+        if let (None, Some(turnover)) = (&self.collecting, &mut self.turnover[class as usize]) {
+            let new = std::mem::take(turnover);
+            self.collecting = self.shared.note_turnover(class, new, self.least_bytes);
+        }
     }
 }
 
@@ -49,19 +57,20 @@ impl Codec for StoreCodec {
         out: &mut Vec<u8>,
     ) -> Arc<Dictionary> {
         let (class, start) = (Class::of(kind, plain), out.len());
-        let dictionary = self.shared.compress(class, plain, out);
-        let turnover = &mut self.turnover[class as usize];
-        if is_new {
-            turnover.plain_bytes += plain.len() as u64;
-            turnover.compressed_bytes += (out.len() - start) as u64;
-        }
-        if turnover.plain_bytes >= self.least_window_bytes / REPORTS_PER_WINDOW
-            && self.collecting.is_none()
-        {
-            let new = std::mem::take(turnover);
-            self.collecting = (self.shared).note_turnover(class, new, self.least_window_bytes);
+        let dictionary = self.shared.compress(class, plain, is_new, out);
+        let turnover = self.turnover[class as usize].get_or_insert_default();
+        turnover.plain_bytes += plain.len() as u64;
+        turnover.compressed_bytes += (out.len() - start) as u64;
+        turnover.new_bytes += u64::from(is_new) * plain.len() as u64;
+        if turnover.plain_bytes >= self.least_bytes / REPORTS {
+            self.report(class);
         }
         dictionary
+    }
+
+    fn tend(&mut self) {
+        // A training may have become due while the last one ran, with no value written since.
+        Class::ALL.into_iter().for_each(|class| self.report(class));
     }
 
     fn generation(&self) -> u64 {

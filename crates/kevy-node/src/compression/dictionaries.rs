@@ -2,7 +2,7 @@
 
 use super::Class;
 use super::renewal::{Renewal, Turnover};
-use super::zstandard::{Decoder, Encoder, SAMPLES_BYTES, Samples};
+use super::zstandard::{Decoder, Encoder, Samples};
 use kevy_elect::mark;
 use kevy_engine::compression::{Dictionary, Expander, Totals};
 use kevy_proto::time::Instant;
@@ -11,8 +11,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, Weak};
 use std::time::Duration;
 
-/// A new dictionary must make values smaller by their size divided by this number, since all of its class are compressed again.
-const GAIN_PART: usize = 20;
+/// A new dictionary must make values at least this much smaller, since all of its class are compressed again.
+const LEAST_GAIN: f64 = 0.05;
 /// No dictionary is trained while this many are in use. An outdated one goes as soon as each store has scanned its keys.
 const MOST_DICTIONARIES: usize = 32;
 /// The workers get one training in this time.
@@ -28,6 +28,10 @@ pub(crate) struct Dictionaries {
     /// Counts the dictionaries that were replaced by better ones.
     generation: AtomicU64,
     has_trainings: AtomicBool,
+    /// Held by a shard that trains because memory is short.
+    hurrying: Mutex<()>,
+    /// Whether [`Dictionaries::spend_reserve`] may act.
+    has_reserve: AtomicBool,
     was_used: AtomicBool,
     meter: Arc<Meter>,
 }
@@ -35,7 +39,9 @@ pub(crate) struct Dictionaries {
 /// What a class compresses with.
 #[derive(Debug)]
 struct Current {
-    encoder: Encoder,
+    encoder: Arc<Encoder>,
+    /// Compresses the values of the outdated dictionary again, if the reserve was spent.
+    strong_encoder: Option<Encoder>,
     dictionary: Arc<Dictionary>,
 }
 
@@ -56,8 +62,6 @@ struct ClassState {
     dictionaries: Vec<(Weak<Dictionary>, bool)>,
     /// Alive from the decision to train until the end of that training.
     claim: Weak<()>,
-    /// The most bytes of samples that a training has had.
-    tried_bytes: usize,
     /// Whether no value used the current dictionary at the last look.
     was_unused: bool,
 }
@@ -118,12 +122,14 @@ impl Meter {
 }
 
 impl ClassState {
-    fn add(&mut self, encoder: Encoder, decoder: Decoder, meter: &Arc<Meter>) -> Current {
-        let dictionary = Dictionary::new(self.number, MeteredDecoder(decoder, Arc::clone(meter)));
+    fn add(&mut self, encoder: Arc<Encoder>, meter: &Arc<Meter>) -> Current {
+        let decoder = MeteredDecoder(encoder.decoder(), Arc::clone(meter));
+        let dictionary = Dictionary::new(self.number, decoder);
         self.dictionaries.retain(|(it, _)| it.strong_count() > 0);
         (self.dictionaries).push((Arc::downgrade(&dictionary), encoder.has_dictionary()));
         Current {
             encoder,
+            strong_encoder: None,
             dictionary,
         }
     }
@@ -150,13 +156,14 @@ impl Dictionaries {
         });
         let mut state = State::default();
         ((0..).zip(&mut state.classes)).for_each(|(number, class)| class.number = number);
-        let none =
-            |class: &mut ClassState| class.add(Encoder::default(), Decoder::default(), &meter);
+        let none = |class: &mut ClassState| class.add(Arc::default(), &meter);
         Arc::new(Self {
             current: state.classes.each_mut().map(none).map(RwLock::new),
             state: Mutex::new(state),
             generation: AtomicU64::new(0),
             has_trainings: AtomicBool::new(false),
+            hurrying: Mutex::new(()),
+            has_reserve: AtomicBool::new(true),
             was_used: AtomicBool::new(false),
             meter,
         })
@@ -198,10 +205,13 @@ impl Dictionaries {
         &self,
         class: Class,
         plain: &[u8],
+        is_new: bool,
         out: &mut Vec<u8>,
     ) -> Arc<Dictionary> {
         self.read(class as usize, |current| {
-            self.meter.time(1, || current.encoder.compress(plain, out));
+            let strong = current.strong_encoder.as_ref().filter(|_| !is_new);
+            let encoder = strong.unwrap_or(&current.encoder);
+            self.meter.time(1, || encoder.compress(plain, out));
             Arc::clone(&current.dictionary)
         })
     }
@@ -211,14 +221,15 @@ impl Dictionaries {
         &self,
         class: Class,
         new: Turnover,
-        least_window_bytes: u64,
+        least_bytes: u64,
     ) -> Option<Training> {
         let mut state = self.state();
         let has_room = state.count_trained() < MOST_DICTIONARIES;
         let of_class = &mut state.classes[class as usize];
-        let class_bytes = of_class.totals().plain_bytes;
+        let stored_bytes = of_class.totals().stored_bytes;
+        of_class.renewal.add(new);
         let may_train = has_room && of_class.claim.strong_count() == 0;
-        (may_train && of_class.renewal.add(new, class_bytes, least_window_bytes)).then(|| {
+        (may_train && of_class.renewal.take_due(stored_bytes, least_bytes)).then(|| {
             let claim = Arc::new(());
             of_class.claim = Arc::downgrade(&claim);
             Training {
@@ -250,37 +261,72 @@ impl Dictionaries {
         })
     }
 
-    /// Runs the trainings that have twice the samples of any before in their class, even if a worker is at them: workers have a low
-    /// priority, and may get no processor while the shards are busy. This happens a few times in a class's life.
+    /// Runs a training that waits, even if a worker is at it: workers have a low priority, and may get no processor while the shards are
+    /// busy. Other shards that are short of memory wait for the result.
     pub(crate) fn hurry(&self) {
         if !self.has_trainings.load(SeqCst) {
             return;
         }
-        let urgent = {
-            let State {
-                trainings, classes, ..
-            } = &mut *self.state();
-            trainings.iter().find_map(|(training, _)| {
-                let tried_bytes = &mut classes[training.class as usize].tried_bytes;
-                let bytes = training.samples.len_bytes();
-                (bytes > 2 * *tried_bytes && *tried_bytes < SAMPLES_BYTES / 2).then(|| {
-                    *tried_bytes = bytes;
-                    Arc::clone(training)
-                })
-            })
-        };
-        if let Some(training) = urgent {
+        let _turn = self.hurrying.lock().unwrap_or_else(PoisonError::into_inner);
+        let waiting = (self.state().trainings.first()).map(|(training, _)| Arc::clone(training));
+        if let Some(training) = waiting {
             self.train(&training);
         }
+    }
+
+    /// Sets whether the data still is as it was loaded or replicated. Its dictionaries may then be a little worse than those with which it
+    /// fitted into memory before.
+    pub(crate) fn set_reserve(&self, has_reserve: bool) {
+        self.has_reserve.store(has_reserve, SeqCst);
+    }
+
+    /// Has all values compressed again with more effort, if there is a reserve. Later values get the usual effort, so that the data
+    /// does not grow into the room that the next load may need.
+    pub(crate) fn spend_reserve(&self) {
+        // The flag is cleared last, so that other shards wait at the lock for the new generation.
+        let has_reserve = || self.has_reserve.load(SeqCst);
+        let Some(mut state) = has_reserve()
+            .then(|| self.state())
+            .filter(|_| has_reserve())
+        else {
+            return;
+        };
+        for (class, of_class) in state.classes.iter_mut().enumerate() {
+            let encoder = self.read(class, |current| Arc::clone(&current.encoder));
+            let strong_encoder = encoder.stronger();
+            if strong_encoder.is_some() {
+                let new = of_class.add(encoder, &self.meter);
+                self.renew(
+                    class,
+                    Current {
+                        strong_encoder,
+                        ..new
+                    },
+                );
+            }
+        }
+        self.set_reserve(false);
+    }
+
+    /// Makes `new` the current dictionary of a class, and has the values of the old one compressed again.
+    fn renew(&self, class: usize, new: Current) {
+        self.replace(class, new).dictionary.mark_outdated();
+        self.generation.fetch_add(1, SeqCst);
     }
 
     /// Trains a dictionary, and makes it the current one of its class if it is clearly better.
     pub(crate) fn train(&self, training: &Arc<Training>) {
         let (class, samples) = (training.class as usize, &training.samples);
-        let better = self.meter.time(1, || {
-            let old_bytes = self.read(class, |current| samples.held_out_bytes(&current.encoder));
-            let most_bytes = old_bytes - old_bytes / GAIN_PART;
-            (samples.train()).filter(|(encoder, _)| samples.held_out_bytes(encoder) < most_bytes)
+        let (better, part) = self.meter.time(1, || {
+            let old = self.read(class, |current| Arc::clone(&current.encoder));
+            let (old_part, new) = (samples.held_out_part(&old), samples.train());
+            match (
+                old_part,
+                new.as_ref().and_then(|new| samples.held_out_part(new)),
+            ) {
+                (Some(old), Some(part)) if part < old * (1.0 - LEAST_GAIN) => (new, Some(part)),
+                _ => (None, old_part),
+            }
         });
         let mut state = self.state();
         let is_it = |(other, _): &(_, _)| Arc::ptr_eq(other, training);
@@ -290,12 +336,13 @@ impl Dictionaries {
         };
         state.trained += 1;
         let of_class = &mut state.classes[class];
-        of_class.tried_bytes = of_class.tried_bytes.max(samples.len_bytes());
-        if let Some((encoder, decoder)) = better {
+        // A worker may still hold the training.
+        of_class.claim = Weak::new();
+        let class_bytes = of_class.totals().plain_bytes;
+        (of_class.renewal).note_trained(better.is_some(), part, class_bytes);
+        if let Some(encoder) = better {
             of_class.was_unused = false;
-            let old = self.replace(class, of_class.add(encoder, decoder, &self.meter));
-            old.dictionary.mark_outdated();
-            self.generation.fetch_add(1, SeqCst);
+            self.renew(class, of_class.add(Arc::new(encoder), &self.meter));
         }
         state.trainings.remove(position);
         (self.has_trainings).store(!state.trainings.is_empty(), SeqCst);
@@ -308,8 +355,8 @@ impl Dictionaries {
             let is_trained = self.read(class, |current| current.encoder.has_dictionary());
             let is_unused = is_trained && of_class.totals().values == 0;
             if std::mem::replace(&mut of_class.was_unused, is_unused) && is_unused {
-                (of_class.renewal, of_class.tried_bytes) = (Renewal::default(), 0);
-                let none = of_class.add(Encoder::default(), Decoder::default(), &self.meter);
+                of_class.renewal = Renewal::default();
+                let none = of_class.add(Arc::default(), &self.meter);
                 self.replace(class, none);
             }
         }

@@ -27,7 +27,15 @@ pub enum Class {
 }
 
 impl Class {
-    const COUNT: usize = Self::Document as usize + 1;
+    const ALL: [Self; 6] = [
+        Self::JsonText,
+        Self::Markup,
+        Self::Text,
+        Self::Binary,
+        Self::Hash,
+        Self::Document,
+    ];
+    const COUNT: usize = Self::ALL.len();
 
     /// Classifies a value by its type and its first bytes.
     pub fn of(kind: Kind, value: &[u8]) -> Self {

@@ -2,10 +2,13 @@
 
 use std::cell::RefCell;
 use std::fmt;
+use std::sync::Arc;
 use zstd::zstd_safe::{self, CCtx, CDict, DCtx, DDict};
 
 /// With a dictionary, level 3 makes values an eighth smaller than level 1 in about the same time. Higher levels gain little.
 const LEVEL: i32 = 3;
+/// This level makes values about a tenth smaller still, but takes six times as long.
+const STRONG_LEVEL: i32 = 9;
 /// The largest dictionary. Zstandard's tables for it take five times as much.
 const DICTIONARY_BYTES: usize = 110 * 1024;
 /// Training on this many bytes takes about 50 ms, and more hardly improve the dictionary.
@@ -46,36 +49,46 @@ impl Samples {
         self.bytes.len() >= SAMPLES_BYTES
     }
 
-    pub(super) fn len_bytes(&self) -> usize {
-        self.bytes.len()
-    }
-
-    /// The compressed size of the samples that training does not see.
-    pub(super) fn held_out_bytes(&self, encoder: &Encoder) -> usize {
+    /// The compressed size of the samples that training does not see, as a part of their size. `None` if there are none.
+    pub(super) fn held_out_part(&self, encoder: &Encoder) -> Option<f64> {
         let mut out = Vec::new();
         (self.held_out.iter()).for_each(|value| encoder.compress(value, &mut out));
-        out.len()
+        let plain_bytes: usize = self.held_out.iter().map(Vec::len).sum();
+        (plain_bytes > 0).then(|| out.len() as f64 / plain_bytes as f64)
     }
 
     /// Returns a dictionary, or `None` if the samples are too few.
-    pub(super) fn train(&self) -> Option<(Encoder, Decoder)> {
+    pub(super) fn train(&self) -> Option<Encoder> {
         let mut dictionary = Vec::with_capacity(DICTIONARY_BYTES.min(self.bytes.len() / 8));
         zstd_safe::train_from_buffer(&mut dictionary, &self.bytes, &self.sizes).ok()?;
         // Bytes 4 to 7 are the dictionary's id, which each frame would repeat unless it is 0.
         dictionary.get_mut(4..8)?.fill(0);
-        let encoder = Encoder(Some(CDict::try_create(&dictionary, LEVEL)?));
-        Some((encoder, Decoder(Some(DDict::try_create(&dictionary)?))))
+        Encoder::new(dictionary.into(), LEVEL)
     }
 }
 
 /// Compresses with one dictionary, or by default without any.
 #[derive(Default)]
-pub struct Encoder(Option<CDict<'static>>);
+pub struct Encoder(Option<(CDict<'static>, Arc<[u8]>)>);
 
 impl Encoder {
     /// An encoder with a dictionary for these samples, unless they are too few.
     pub fn trained(samples: &Samples) -> Self {
-        samples.train().map(|(it, _)| it).unwrap_or_default()
+        samples.train().unwrap_or_default()
+    }
+
+    fn new(dictionary: Arc<[u8]>, level: i32) -> Option<Self> {
+        let tables = CDict::try_create(&dictionary, level)?;
+        Some(Self(Some((tables, dictionary))))
+    }
+
+    /// An encoder with the same dictionary that is slower, but saves more. `None` if there is no dictionary.
+    pub(super) fn stronger(&self) -> Option<Self> {
+        Self::new(Arc::clone(&self.0.as_ref()?.1), STRONG_LEVEL)
+    }
+
+    pub(super) fn decoder(&self) -> Decoder {
+        Decoder((self.0.as_ref()).map(|(_, dictionary)| DDict::create(dictionary)))
     }
 
     /// Appends the compressed form of `plain` to `out`.
@@ -88,7 +101,7 @@ impl Encoder {
         let length = COMPRESSING.with_borrow_mut(|kept| {
             let (context, room) = (kept.get_or_insert_with(CCtx::create), &mut out[start..]);
             let length = match &self.0 {
-                Some(dictionary) => context.compress_using_cdict(room, plain, dictionary),
+                Some((tables, _)) => context.compress_using_cdict(room, plain, tables),
                 None => context.compress(room, plain, LEVEL),
             };
             kept.take_if(|context| context.sizeof() > KEPT_CONTEXT_BYTES);
@@ -103,7 +116,6 @@ impl Encoder {
 }
 
 /// Expands what the [`Encoder`] with the same dictionary has compressed.
-#[derive(Default)]
 pub(super) struct Decoder(Option<DDict<'static>>);
 
 impl Decoder {

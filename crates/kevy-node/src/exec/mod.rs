@@ -73,6 +73,8 @@ pub(crate) struct Exec {
     member_time: std::time::Duration,
     /// On shard 0: the state last broadcast to the shards: whether the node replicates, and whether expiry is suspended.
     node_state: (bool, bool),
+    /// The least that memory has been above `maxmemory` since compression last made enough room.
+    least_excess_bytes: Option<u64>,
     mutants: run::mutants::Mutants,
 
     prefetcher: run::prefetch::Prefetcher,

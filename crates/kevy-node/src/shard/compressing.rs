@@ -44,12 +44,25 @@ impl Shard {
             schedule.next_look = now + UNUSED_INTERVAL;
             dictionaries.drop_unused();
         }
+        if self.env.id().0 == 0 {
+            self.review_reserve();
+        }
         let spare_bytes = self.spare_bytes(mode) / u64::from(self.shards());
         let keyspace = &mut self.stores.own().keyspace;
         set_compression(keyspace, &dictionaries, mode);
         dictionaries.count_expansions(keyspace.tend_compression(now, spare_bytes as usize));
         let next_step = self.lifecycle.memory.compression.next_step;
         self.schedule_compression(next_step.unwrap_or(now));
+    }
+
+    /// Keeps the reserve of compression for data that was loaded or replicated, until the server has had room to spare by itself.
+    fn review_reserve(&self) {
+        let limit = self.env.settings().server.maxmemory;
+        if self.writes_nothing() || self.durability.is_starting() {
+            self.stores.dictionaries().set_reserve(true);
+        } else if self.has_room_for(limit / FREE_PART / 2) {
+            self.stores.dictionaries().set_reserve(false);
+        }
     }
 
     /// How much memory all shards together may spend on making values plain, until their next crons.

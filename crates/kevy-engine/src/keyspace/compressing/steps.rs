@@ -2,21 +2,21 @@
 
 use super::{Compression, Name, Position};
 use crate::compression::{
-    LONGEST_BYTES, Mode, SHORTEST_BYTES, Urgency, is_worthwhile, looks_random,
+    LONGEST_BYTES, Mode, SHORTEST_BYTES, STEP_BYTES, Urgency, is_worthwhile, looks_random,
 };
 use crate::keyspace::{Entry, HIDDEN_AT, Keyspace, LARGE_VALUE_BYTES, is_staging_key};
-use crate::segmented::{POSITIONS, Place};
+use crate::segmented::{POSITIONS, Place, position};
 
-/// A step ends after work that takes as long as compressing this many bytes, which is about 0.2 ms.
-const STEP_BYTES: usize = 40 * 1024;
 /// Finding a queued key takes as long as compressing this many bytes, and so does passing eight entries in a scan.
 const VISIT_BYTES: usize = 64;
 /// For each value that is loaded, this many may be compressed. So a backlog shrinks, but never stops the loading for long.
 const VALUES_PER_LOADED: usize = 4;
 /// While the queue has keys, at least this many are taken from it between two segments of a scan.
 const LEAST_SCAN_DELAY: usize = 64;
-/// The search for samples ends after this many values. A class that is rarer than that takes little memory.
-const MOST_OFFERED: usize = 200_000;
+/// The search for samples ends after visiting this many entries. A class that is rarer than that takes little memory.
+const MOST_VISITED: usize = 1_000_000;
+/// Samples are taken from a range of hashes in all tables, and then from the next range. A range has up to this many keys.
+const KEYS_PER_RANGE: usize = 256;
 
 /// What a step has done so far.
 #[derive(Default)]
@@ -61,36 +61,6 @@ impl Keyspace {
             .saturating_mul(LONGEST_BYTES / LARGE_VALUE_BYTES)
             .min(LONGEST_BYTES)
     }
-
-    /// Visits the entries of the segment at `position`, and returns the next position, unless that was the last segment.
-    fn visit_segment(
-        &self,
-        position: Position,
-        work: &mut Work,
-        mut visit: impl FnMut(Name, &Entry, &mut Work),
-        selects: impl Fn(&Entry) -> bool,
-    ) -> Option<Position> {
-        let mut tables = self.tables_from(position.table);
-        let table = tables.next()?;
-        let from = if table.id == position.table {
-            position.next
-        } else {
-            0
-        };
-        let (entries, next) = table.entries.segment_at(from);
-        work.spent_bytes += entries.len() * VISIT_BYTES / 8;
-        for entry in entries.iter().filter(|entry| selects(entry)) {
-            visit((table.id, table.entries.hash(entry.key())), entry, work);
-        }
-        if next < POSITIONS {
-            return Some(Position {
-                table: table.id,
-                next,
-            });
-        }
-        let table = tables.next()?.id;
-        Some(Position { table, next: 0 })
-    }
 }
 
 impl Compression {
@@ -105,37 +75,56 @@ impl Compression {
             self.scan_delay = self.scan_delay.saturating_sub(1);
             self.convert(keyspace, name, urgency, work);
         } else if let Some(name) = self.warm.pop_first() {
-            debug_assert_eq!(urgency, Urgency::LastResort);
-            self.convert(keyspace, name, urgency, work);
+            debug_assert_ne!(urgency, Urgency::Background);
+            self.convert(keyspace, name, Urgency::LastResort, work);
         }
         if urgency > Urgency::Background {
             self.codec.hurry();
         }
     }
 
-    /// Offers the values of one segment to the codec. The order of hashes is a random order of values.
+    /// Offers the values of one table in one range of hashes to the codec. So the samples are a random choice among all databases.
     fn offer_samples(&mut self, keyspace: &Keyspace, class: u8, work: &mut Work) {
-        let (sizes, codec) = (self.sizes(keyspace), &mut self.codec);
-        let (position, mut offered) = self.sampling;
-        let offer = |_, entry: &Entry, work: &mut Work| {
-            offered += 1;
-            if codec.wanted_class().is_some()
-                && let Some((kind, plain)) = entry.flat(*sizes.end())
-                && sizes.contains(&plain.len())
-                && !looks_random(&plain)
-            {
-                work.spent_bytes += VISIT_BYTES;
-                codec.offer(kind, &plain);
+        let (sizes, (at, visited)) = (self.sizes(keyspace), self.sampling);
+        let end = at.next
+            + POSITIONS / keyspace.len().div_ceil(KEYS_PER_RANGE).next_power_of_two() as u64;
+        let mut tables = keyspace.tables_from(at.table);
+        let entries = tables.next().map_or(&[][..], |table| {
+            let entries = table.entries.segment_at(at.next).0;
+            let is_of_class = |entry: &&Entry| match entry.dictionary() {
+                Some(dictionary) => dictionary.class() == class,
+                None => entry.memory_bytes() >= *sizes.start() && !entry.is_incompressible(),
+            };
+            for entry in entries.iter().filter(is_of_class) {
+                if (at.next..end).contains(&position(table.entries.hash(entry.key())))
+                    && self.codec.wanted_class().is_some()
+                    && let Some((kind, plain)) = entry.flat(*sizes.end())
+                    && sizes.contains(&plain.len())
+                    && !looks_random(&plain)
+                {
+                    work.spent_bytes += VISIT_BYTES;
+                    self.codec.offer(kind, &plain);
+                }
             }
+            entries
+        });
+        work.spent_bytes += entries.len() * VISIT_BYTES / 8;
+        let next = match tables.next() {
+            Some(table) => Position {
+                table: table.id,
+                ..at
+            },
+            None => Position {
+                next: end,
+                ..Position::default()
+            },
         };
-        let selects = |entry: &Entry| match entry.dictionary() {
-            Some(dictionary) => dictionary.class() == class,
-            None => entry.memory_bytes() >= *sizes.start() && !entry.is_incompressible(),
-        };
-        let next = keyspace.visit_segment(position, work, offer, selects);
-        let next = next.filter(|_| offered < MOST_OFFERED && self.codec.wanted_class().is_some());
-        self.sampling = next.map(|next| (next, offered)).unwrap_or_default();
-        if next.is_none() {
+        self.sampling = (next, visited + entries.len());
+        if next.next >= POSITIONS
+            || self.sampling.1 >= MOST_VISITED
+            || self.codec.wanted_class().is_none()
+        {
+            self.sampling = Default::default();
             self.codec.end_samples();
         }
     }
@@ -143,18 +132,35 @@ impl Compression {
     /// Queues the entries of one segment that may need another form. They go first, and as many written keys follow before the next
     /// segment, so that neither the scan nor steady writes keep the other waiting.
     fn continue_scan(&mut self, keyspace: &Keyspace, work: &mut Work) {
-        let position = self.scan.unwrap_or_else(|| {
+        let at = self.scan.take().unwrap_or_else(|| {
             (self.needs_scan, self.generation) = (false, self.codec.generation());
             Position::default()
         });
+        let mut tables = keyspace.tables_from(at.table);
+        let Some(table) = tables.next() else { return };
+        let from = if table.id == at.table { at.next } else { 0 };
+        let (entries, next) = table.entries.segment_at(from);
+        work.spent_bytes += entries.len() * VISIT_BYTES / 8;
         let (shortest_bytes, is_off) = (*self.sizes(keyspace).start(), self.mode == Mode::Off);
         let selects = |entry: &Entry| match entry.dictionary() {
             Some(dictionary) => is_off || dictionary.is_outdated(),
             None => !is_off && entry.memory_bytes() >= shortest_bytes && !entry.is_incompressible(),
         };
         let queued = self.queue.len();
-        let queue = |name, _: &Entry, _: &mut Work| self.queue.push_front(name);
-        self.scan = keyspace.visit_segment(position, work, queue, selects);
+        for entry in entries.iter().filter(|entry| selects(entry)) {
+            self.queue
+                .push_front((table.id, table.entries.hash(entry.key())));
+        }
+        self.scan = match next < POSITIONS {
+            true => Some(Position {
+                table: table.id,
+                next,
+            }),
+            false => tables.next().map(|table| Position {
+                table: table.id,
+                next: 0,
+            }),
+        };
         self.scan_delay = (2 * (self.queue.len() - queued)).max(LEAST_SCAN_DELAY);
     }
 

@@ -7,7 +7,7 @@ use crate::exec::Unit;
 use crate::shard::Shard;
 use crate::store::compression_mode;
 use crate::store::{Dependencies, Store};
-use kevy_engine::compression::Mode;
+use kevy_engine::compression::{Mode, STEP_BYTES};
 use kevy_engine::keyspace::Policy;
 use kevy_proto::ids::ShardId;
 use kevy_proto::mutant;
@@ -15,10 +15,12 @@ use kevy_proto::mutant;
 /// Pipelines still run as parallel batches until the keys exceed `maxmemory` by `maxmemory` divided by this number. Such an excess arises
 /// because a batch evicts only from the store that it is running on.
 const OVERSHOOT_PART: u64 = 256;
-/// The most steps of compression that run before one command. Later commands run the rest.
-const COMPRESSION_STEPS: usize = 8;
-/// While compression saves nothing, the keys may exceed `maxmemory` by `maxmemory` divided by this number.
-const FRUITLESS_PART: u64 = 16;
+/// The most steps of compression that run before one command: usually, and when writes have outrun it. Later commands run the rest.
+const COMPRESSION_STEPS: (usize, usize) = (8, 256);
+/// Writes have outrun compression once the excess has grown by `maxmemory` divided by this number.
+const OUTRUN_PART: u64 = 16;
+/// More effort in compression cannot make up for an excess of more than `maxmemory` divided by this number.
+const RESERVE_PART: u64 = 8;
 
 impl Shard {
     /// Whether the keys that this node writes cost more than `maxmemory`, by estimate.
@@ -29,7 +31,7 @@ impl Shard {
 
     /// Whether the keys could grow by `bytes` without exceeding `maxmemory`.
     #[inline]
-    pub(in crate::exec) fn has_room_for(&self, bytes: u64) -> bool {
+    pub(crate) fn has_room_for(&self, bytes: u64) -> bool {
         self.env.settings().server.maxmemory == 0
             || self.excess_bytes(self.stores.own_bytes() + bytes) == 0
     }
@@ -70,11 +72,9 @@ impl Shard {
     #[inline(never)]
     pub(in crate::exec) fn make_room_in(&mut self, unit: &mut Unit, id: ShardId) -> bool {
         if self.compresses() {
-            let is_short = |shard: &Self| shard.wanted_bytes(shard.stores.own_bytes_with(id)) > 0;
-            let mut steps = 0..COMPRESSION_STEPS;
-            while is_short(self) && self.stores.compress_for_room(id) && steps.next().is_some() {}
-            if !is_short(self) || self.stores.store_to_compress().is_some() {
-                return !is_short(self);
+            let has_room = self.compress_in(id, COMPRESSION_STEPS.0);
+            if has_room || self.store_to_compress().is_some() {
+                return has_room;
             }
         }
         let mut evicted = 0;
@@ -112,36 +112,80 @@ impl Shard {
             return is_short(self);
         }
         self.stores.compress_for_room(id);
-        is_short(self) && self.stores.store_to_compress().is_none()
+        is_short(self) && self.store_to_compress().is_none()
     }
 
     fn compresses(&self) -> bool {
         compression_mode(self.env.settings()) != Mode::Off
     }
 
+    /// Runs up to this many steps of compression in the latched store `id` while memory is short. Returns whether there is room.
+    fn compress_in(&mut self, id: ShardId, mut steps: usize) -> bool {
+        while self.wanted_bytes(self.stores.own_bytes_with(id)) > 0 {
+            if steps == 0 || !self.stores.compress_for_room(id) {
+                return false;
+            }
+            steps -= 1;
+        }
+        true
+    }
+
+    /// Makes up for replicated writes that have added `bytes` to the latched store `id`, as far as compression can. A replica evicts nothing,
+    /// so this is what keeps a burst of the stream within `maxmemory`.
+    #[inline]
+    pub(in crate::exec) fn compress_after_replay(&mut self, id: ShardId, bytes: usize) {
+        if self.compresses() && self.env.settings().server.maxmemory > 0 {
+            self.compress_in(id, (2 * bytes).div_ceil(STEP_BYTES));
+        }
+    }
+
+    /// A store that can make room by compressing values. If there is none, this first tries to get better dictionaries.
+    fn store_to_compress(&self) -> Option<ShardId> {
+        let find = || self.stores.store_to_compress();
+        let after_training = || {
+            self.stores.dictionaries().hurry();
+            find()
+        };
+        // A replica keeps the reserve for its promotion, since it evicts and refuses nothing before.
+        let with_reserve = || {
+            let most_bytes = self.env.settings().server.maxmemory / RESERVE_PART;
+            if !self.writes_nothing() && self.excess_bytes(self.stores.own_bytes()) <= most_bytes {
+                self.stores.dictionaries().spend_reserve();
+            }
+            find()
+        };
+        find().or_else(after_training).or_else(with_reserve)
+    }
+
     /// Compresses a bounded number of values while `maxmemory` is exceeded. Returns whether that may still make enough room, so that
     /// nothing must be evicted or refused yet.
     fn compress_for_room(&mut self) -> bool {
-        let before = self.stores.own_bytes();
-        for _ in 0..COMPRESSION_STEPS {
-            if self.wanted_bytes(self.stores.own_bytes()) == 0 {
-                return false;
+        let before = self.wanted_bytes(self.stores.own_bytes());
+        let least = self
+            .exec
+            .least_excess_bytes
+            .map_or(before, |least| least.min(before));
+        self.exec.least_excess_bytes = Some(least);
+        let tolerated = least + self.env.settings().server.maxmemory / OUTRUN_PART;
+        let mut wanted = before;
+        for step in 0..COMPRESSION_STEPS.1 {
+            if step >= COMPRESSION_STEPS.0 && wanted <= tolerated {
+                return true;
             }
-            let id = self.stores.store_to_compress().or_else(|| {
-                self.stores.dictionaries().hurry();
-                self.stores.store_to_compress()
-            });
-            let Some(id) = id else { return false };
+            let Some(id) = self.store_to_compress() else {
+                return false;
+            };
             self.latch_alone(id);
             self.stores.compress_for_room(id);
             self.stores.release();
+            wanted = self.wanted_bytes(self.stores.own_bytes());
+            if wanted == 0 {
+                self.exec.least_excess_bytes = None;
+                return false;
+            }
         }
         // A scan of many keys may find nothing for a long time, and writes must not take all memory meanwhile.
-        let (after, limit) = (
-            self.stores.own_bytes(),
-            self.env.settings().server.maxmemory,
-        );
-        after < before || self.excess_bytes(after) <= limit / FRUITLESS_PART
+        wanted < before
     }
 
     fn most_evictions(&self) -> usize {

@@ -343,10 +343,15 @@ impl Shard {
         let keyspace = target.keyspace(self.stores.get(id));
         let mode = keyspace.expiry_mode();
         keyspace.set_expiry_mode(ExpiryMode::Ignore);
+        let before = keyspace.used_bytes();
         let applied = match target {
-            Target::Stream(commit_group) => self.carry_out_received(id, commit_group, requests),
+            Target::Stream(commit_group) => {
+                let applied = self.carry_out_received(id, commit_group, requests);
+                let after = self.stores.get(id).keyspace.used_bytes();
+                self.compress_after_replay(id, after.saturating_sub(before));
+                applied
+            }
             Target::Start | Target::Beside(_) => {
-                let before = keyspace.used_bytes();
                 keyspace.set_loading(true);
                 let applied = kevy_log::replay(keyspace, self.env.now(), requests);
                 keyspace.set_loading(false);
