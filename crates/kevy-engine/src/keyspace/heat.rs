@@ -4,6 +4,7 @@
 //! half as many lookups as it has counters, so an average key scores about one, however fast the requests come. A key is hot if it scores
 //! several times that. Reading all keys evenly therefore makes none of them hot, unless they are few.
 
+use crate::raw::prefetch;
 use alloc::vec;
 use alloc::vec::Vec;
 
@@ -21,6 +22,8 @@ pub(super) struct Heat {
     /// Invariant: the length is a power of two.
     counters: Vec<u8>,
     draw: u32,
+    /// The hash of the last sampled lookup. It is counted at the next, when its counter has arrived in the cache.
+    pending: u64,
     /// The lookups that were counted since the last halving.
     counted: usize,
     has_cooled: bool,
@@ -31,6 +34,7 @@ impl Default for Heat {
         Self {
             counters: vec![0; COUNTERS.0],
             draw: 0,
+            pending: 0,
             counted: 0,
             has_cooled: false,
         }
@@ -45,7 +49,9 @@ impl Heat {
         if self.draw > u32::MAX / 4 {
             return;
         }
-        let at = self.index(hash);
+        prefetch(&self.counters[self.index(hash)]);
+        let earlier = core::mem::replace(&mut self.pending, hash);
+        let at = self.index(earlier);
         self.counters[at] = self.counters[at].saturating_add(1);
         self.counted += 1;
         if self.counted >= self.counters.len() / 2 {
