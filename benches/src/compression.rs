@@ -2,6 +2,7 @@
 
 use kevy_proto::rng::Rng;
 use serde::Serialize;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
@@ -17,6 +18,8 @@ use crate::{interrupt, loader, procfs, stats};
 
 const KEYS: usize = 200_000;
 const HOT_KEYS: usize = 2_000;
+/// Snapshots and syncs make the rate of writes vary much, so each round of writes has this many short turns.
+const WRITE_TURNS: usize = 10;
 const VALUE_BYTES: usize = 1000;
 /// A server's memory is read after it has been idle for this long.
 const REST: Duration = Duration::from_secs(4);
@@ -200,10 +203,10 @@ fn measure_all<const N: usize>(
             let request = ["CONFIG", "SET", "value-compression", "yes"];
             Control::connect(server.addr)?.expect_ok(&request)?;
         }
-        write(&server, text)?;
+        write(&server, text, 0..KEYS)?;
         servers.push(server);
     }
-    await_rest(&servers, REST)?;
+    await_rest(&servers)?;
     let mut figures = [(); N].map(|()| Figures::default());
     for (_, at) in turns(N, rounds) {
         let resting_bytes = procfs::resident_bytes(servers[at].pid())?;
@@ -212,11 +215,14 @@ fn measure_all<const N: usize>(
         let mib = resting_bytes.max(reading_bytes) as f64 / f64::from(1 << 20);
         figures[at].resident_mib.push(mib);
     }
-    for (_, at) in turns(N, rounds) {
-        if measures_writes {
-            figures[at].writes_per_s.push(write(&servers[at], text)?);
-            await_rest(&servers, REST / 20)?;
-        } else {
+    if measures_writes {
+        for (turn, at) in turns(N, rounds * WRITE_TURNS) {
+            let [first, end] = [0, 1].map(|more| (turn % WRITE_TURNS + more) * KEYS / WRITE_TURNS);
+            let rate = write(&servers[at], text, first..end)?;
+            figures[at].writes_per_s.push(rate);
+        }
+    } else {
+        for (_, at) in turns(N, rounds) {
             let (rate, _) = read(&servers[at], HOT_KEYS, setup)?;
             figures[at].hot_per_s.push(rate);
         }
@@ -224,25 +230,25 @@ fn measure_all<const N: usize>(
     Ok(figures)
 }
 
-/// Sets all keys with pipelined requests, and returns the rate.
-fn write(server: &Running, text: &[u8]) -> Result<f64, Error> {
+/// Sets these keys with pipelined requests, and returns the rate.
+fn write(server: &Running, text: &[u8], keys: Range<usize>) -> Result<f64, Error> {
     // The values are evenly spaced excerpts, so they overlap unless there is much text. The multiplier shuffles them.
     let step = (text.len() - VALUE_BYTES) / KEYS;
     let request = |number: usize, out: &mut Vec<u8>| {
         let value = &text[number * 7919 % KEYS * step..][..VALUE_BYTES];
         out.extend(encode([b"SET", &key(number as u64)[..], value].into_iter()));
     };
-    let began = Instant::now();
-    loader::fill(server.addr, 0..KEYS, request, |reply| {
+    let (began, count) = (Instant::now(), keys.len());
+    loader::fill(server.addr, keys, request, |reply| {
         reply == Reply::Status(b"OK")
     })?;
-    Ok(KEYS as f64 / began.elapsed().as_secs_f64())
+    Ok(count as f64 / began.elapsed().as_secs_f64())
 }
 
-/// Waits until no server has had background work for the time of `rest`.
-fn await_rest(servers: &[Running], rest: Duration) -> Result<(), Error> {
+/// Waits until no server has had background work for a while.
+fn await_rest(servers: &[Running]) -> Result<(), Error> {
     let (began, mut busy_at) = (Instant::now(), Instant::now());
-    while busy_at.elapsed() < rest {
+    while busy_at.elapsed() < REST {
         for server in servers {
             let info = Control::connect(server.addr)?.info("everything")?;
             let is_set = |field| info.get(field).is_some_and(|value| value != "0");
