@@ -63,15 +63,14 @@ impl Renewal {
         expected: Option<f64>,
         class_bytes: u64,
     ) {
-        self.failures = if is_better { 0 } else { self.failures + 1 };
         self.expected = expected;
-        self.routine_bytes = match is_better {
-            true => class_bytes / ROUTINE_PART,
-            false => (2 * self.routine_bytes).max(class_bytes / ROUTINE_PART),
-        };
+        let least_routine_bytes = class_bytes / ROUTINE_PART;
         if is_better {
             // All values are compressed again, so what is left of the excess is counted anew.
-            self.excess_bytes = 0;
+            (self.failures, self.routine_bytes, self.excess_bytes) = (0, least_routine_bytes, 0);
+        } else {
+            self.failures += 1;
+            self.routine_bytes = (2 * self.routine_bytes).max(least_routine_bytes);
         }
     }
 }

@@ -151,16 +151,9 @@ impl Compression {
             self.queue
                 .push_front((table.id, table.entries.hash(entry.key())));
         }
-        self.scan = match next < POSITIONS {
-            true => Some(Position {
-                table: table.id,
-                next,
-            }),
-            false => tables.next().map(|table| Position {
-                table: table.id,
-                next: 0,
-            }),
-        };
+        let rest = (next < POSITIONS).then_some((table.id, next));
+        let following = rest.or_else(|| Some((tables.next()?.id, 0)));
+        self.scan = following.map(|(table, next)| Position { table, next });
         self.scan_delay = (2 * (self.queue.len() - queued)).max(LEAST_SCAN_DELAY);
     }
 
