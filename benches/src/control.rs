@@ -100,13 +100,12 @@ impl Control {
 
     /// Sends a request that must be answered with `OK`.
     pub(crate) fn expect_ok(&mut self, words: &[&str]) -> Result<(), Error> {
-        match self.call(words)? {
-            Value::Text(text) if text == b"OK" => Ok(()),
-            reply => Err(Error::Reply(format!(
-                "{} answered {reply}",
-                words.join(" ")
-            ))),
+        let reply = self.call(words)?;
+        if reply == Value::Text(b"OK".into()) {
+            return Ok(());
         }
+        let request = words.join(" ");
+        Err(Error::Reply(format!("{request} answered {reply}")))
     }
 
     /// Sends encoded requests without waiting for their replies.

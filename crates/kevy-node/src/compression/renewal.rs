@@ -15,6 +15,7 @@ const MOST_DOUBLINGS: u32 = 9;
 
 /// The sizes of some values before and after compression.
 #[derive(Clone, Copy, Debug, Default)]
+#[expect(clippy::struct_field_names, reason = "the suffix is the unit")]
 pub(super) struct Turnover {
     pub(super) plain_bytes: u64,
     pub(super) compressed_bytes: u64,
