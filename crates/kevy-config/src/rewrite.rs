@@ -289,6 +289,8 @@ mod tests {
             ("history-seconds", "60"),
             ("history-max-size", "5mb"),
             ("history-pinned", "yes"),
+            ("value-compression", "yes"),
+            ("value-compression-eager", "yes"),
         ];
         for text in [
             "hz 5\n",
