@@ -336,10 +336,12 @@ mod tests {
         settings
     }
 
-    /// Binds at a port that was free a moment ago; if somebody has taken it meanwhile, at another one.
+    /// Binds at a random port; if that or one of the others that the settings need is taken, at another one.
     fn bound(threads: u16, change: impl Fn(&mut Settings)) -> (Settings, ListenersByShard) {
         let mut attempts = (0..20).map(|_| {
             let mut settings = settings(threads);
+            // The ports that follow one in the ephemeral range are often taken by closed connections.
+            settings.server.port = 7_000 + settings.server.port % 2_000;
             change(&mut settings);
             let listeners = bind(&settings)?;
             Ok::<_, StartError>((settings, listeners))
