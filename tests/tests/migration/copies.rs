@@ -4,6 +4,7 @@
 use super::differential::seeds;
 use super::*;
 use kevy_tests::oracle::{Generator, Grammar, LONGEST_LAPSE_MS, perform};
+use kevy_tests::process::poll;
 use kevy_tests::replicas::{Node, await_same};
 use kevy_tests::reply::Reply;
 use kevy_tests::server::Spec;
@@ -213,6 +214,8 @@ fn a_kevy_replica_equals_its_redis_primary() {
         await_offset(stock.port(), source.port());
         if kevy.count("master_link_ambiguous_commands") == ambiguous {
             let measures = [source.port(), stock.port()];
+            // A field that had expired on kevy when its new deadline arrived returns only after kevy has asked the Redis about it.
+            poll(|| differences(kevy.port(), &measures).is_empty().then_some(()));
             assert_none(&differences(kevy.port(), &measures), "kevy", seed);
         }
     }
