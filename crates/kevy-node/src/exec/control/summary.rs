@@ -197,11 +197,12 @@ impl Shard {
         {
             return None;
         }
+        // A blocked client may have been served, with its reply still on the way to its shard. A question arrives after that reply.
         let published = self.shared.summary(id).lock();
         let mut summary = Box::new(
             published
                 .as_ref()
-                .filter(|summary| !summary.stats.is_outdated)?
+                .filter(|summary| !summary.stats.is_outdated && summary.blocked_clients == 0)?
                 .clone(),
         );
         drop(published);
