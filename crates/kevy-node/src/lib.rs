@@ -14,7 +14,7 @@
 //! The path of a request: [`session`] -> decoder -> [`command_table`] -> `exec`, on the latched `store`s of its keys ->
 //! [`reply_order`] -> the client.
 
-#![forbid(unsafe_code)]
+#![deny(unsafe_code)]
 #![cfg_attr(test, expect(deprecated, reason = "retired items keep their tests"))]
 
 mod base;

@@ -386,6 +386,7 @@ const UNSAFE_LEAVES: &[&str] = &[
     "crates/kevy-engine/src/raw.rs",
     "crates/kevy-engine/src/raw/",
     "crates/kevy-lua/src/ffi/",
+    "crates/kevy-node/src/compression/trainer.rs",
     "kevy/src/glommio_host/priority.rs",
     "kevy/src/memory/allocator.rs",
     "kevy/src/memory/shared_heap.rs",

@@ -6,6 +6,7 @@
 mod codec;
 mod dictionaries;
 mod renewal;
+mod trainer;
 mod zstandard;
 
 pub(crate) use codec::StoreCodec;

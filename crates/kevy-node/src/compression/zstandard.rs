@@ -1,5 +1,6 @@
 //! Trains, compresses and expands with the Zstandard library.
 
+use super::trainer;
 use std::cell::RefCell;
 use std::fmt;
 use std::sync::Arc;
@@ -11,7 +12,7 @@ const LEVEL: i32 = 3;
 const STRONG_LEVEL: i32 = 9;
 /// The largest dictionary. Zstandard's tables for it take five times as much.
 const DICTIONARY_BYTES: usize = 110 * 1024;
-/// Training on this many bytes takes about 50 ms, and more hardly improve the dictionary.
+/// Training on this many bytes takes about 15 ms, and more hardly improve the dictionary.
 pub(super) const SAMPLES_BYTES: usize = 1024 * 1024;
 /// Only the start of a long value is a sample, since the rest of it refers to that and not to the dictionary.
 const SAMPLE_BYTES: usize = 16 * 1024;
@@ -39,6 +40,11 @@ impl Samples {
         if self.sizes.len() >= (self.held_out.len() + 1) * (HELD_OUT - 1) {
             self.held_out.push(sample.to_vec());
         } else {
+            // The buffer must not double when it is nearly full.
+            if self.bytes.len() >= SAMPLES_BYTES / 4 {
+                let rest = (SAMPLES_BYTES + SAMPLE_BYTES).saturating_sub(self.bytes.len());
+                self.bytes.reserve_exact(rest);
+            }
             self.bytes.extend_from_slice(sample);
             self.sizes.push(sample.len());
         }
@@ -59,8 +65,8 @@ impl Samples {
 
     /// Returns a dictionary, or `None` if the samples are too few.
     pub(super) fn train(&self) -> Option<Encoder> {
-        let mut dictionary = Vec::with_capacity(DICTIONARY_BYTES.min(self.bytes.len() / 8));
-        zstd_safe::train_from_buffer(&mut dictionary, &self.bytes, &self.sizes).ok()?;
+        let most_bytes = DICTIONARY_BYTES.min(self.bytes.len() / 8);
+        let mut dictionary = trainer::train(&self.bytes, &self.sizes, most_bytes, LEVEL)?;
         // Bytes 4 to 7 are the dictionary's id, which each frame would repeat unless it is 0.
         dictionary.get_mut(4..8)?.fill(0);
         Encoder::new(dictionary.into(), LEVEL)
