@@ -142,9 +142,10 @@ impl Dictionary {
         }
     }
 
-    /// Asks all keyspaces to compress this dictionary's values again. The codec must change its generation afterwards.
-    pub fn mark_outdated(&self) {
-        self.is_outdated.store(true, Relaxed);
+    /// Asks all keyspaces to compress this dictionary's values again, or withdraws that request. After asking, the codec must change its
+    /// generation.
+    pub fn set_outdated(&self, is_outdated: bool) {
+        self.is_outdated.store(is_outdated, Relaxed);
     }
 
     pub(crate) fn class(&self) -> u8 {

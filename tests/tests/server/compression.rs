@@ -172,29 +172,33 @@ fn no_key_is_evicted_when_the_data_changes_its_kind_nor_when_that_log_is_replaye
 }
 
 #[test]
-fn a_server_that_was_filled_to_its_limit_evicts_nothing_after_a_restart() {
+fn a_server_that_was_filled_to_its_limit_evicts_nothing_after_any_restart() {
     let mut node = Node::standalone(
         2,
         &format!("{ON}maxmemory = \"4mb\"\nmaxmemory_policy = \"allkeys-lru\"\n"),
     );
     let text = std::fs::read(repository().join("docs/COMMANDS.md")).expect("the page");
-    let mut client = node.connect();
-    for number in 0..20_000 {
-        let value = &text[number * 7919 % (text.len() - 1000)..][..1000];
-        client
-            .send(&request(&[b"SET", number.to_string().as_bytes(), value]))
-            .expect("it is sent");
-        client.read().expect("a reply");
+    // Each round also fills whatever room the restart before it has made.
+    for numbers in [0..20_000, 20_000..21_500, 21_500..23_000, 23_000..24_500] {
+        let mut client = node.connect();
+        for number in numbers {
+            let value = &text[number * 7919 % (text.len() - 1000)..][..1000];
+            client
+                .send(&request(&[b"SET", number.to_string().as_bytes(), value]))
+                .expect("it is sent");
+            client.read().expect("a reply");
+        }
+        node.await_info("compression_running", "0");
+        let keys = client.run("DBSIZE");
+        assert!(keys.as_integer() < Some(20_000), "{keys:?}");
+        node.stop();
+        node.start_again();
+        node.await_info("compression_running", "0");
+        assert_eq!(
+            (node.connect().run("DBSIZE"), node.count("evicted_keys")),
+            (keys, 0)
+        );
     }
-    assert!(node.count("evicted_keys") > 0);
-    let keys = client.run("DBSIZE");
-    node.stop();
-    node.start_again();
-    node.await_info("compression_running", "0");
-    assert_eq!(
-        (node.connect().run("DBSIZE"), node.count("evicted_keys")),
-        (keys, 0)
-    );
 }
 
 #[test]

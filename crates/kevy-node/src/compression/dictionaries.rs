@@ -3,6 +3,7 @@
 use super::Class;
 use super::renewal::{Renewal, Turnover};
 use super::zstandard::{Decoder, Encoder, Samples};
+use crossbeam_utils::atomic::AtomicCell;
 use kevy_elect::mark;
 use kevy_engine::compression::{Dictionary, Expander, Totals};
 use kevy_proto::time::Instant;
@@ -30,17 +31,26 @@ pub(crate) struct Dictionaries {
     has_trainings: AtomicBool,
     /// Held by a shard that trains because memory is short.
     hurrying: Mutex<()>,
-    /// Whether [`Dictionaries::spend_reserve`] may act.
-    has_reserve: AtomicBool,
+    /// Changes only under the lock of `state`.
+    reserve: AtomicCell<Reserve>,
     was_used: AtomicBool,
     meter: Arc<Meter>,
+}
+
+/// The stronger level of compression, which makes up for dictionaries that are a little worse than those before a load.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Reserve {
+    Held,
+    /// The stores are compressing their values again at that level.
+    InUse,
+    Gone,
 }
 
 /// What a class compresses with.
 #[derive(Debug)]
 struct Current {
     encoder: Arc<Encoder>,
-    /// Compresses the values of the outdated dictionary again, if the reserve was spent.
+    /// Compresses the values again while the reserve is in use.
     strong_encoder: Option<Encoder>,
     dictionary: Arc<Dictionary>,
 }
@@ -163,7 +173,7 @@ impl Dictionaries {
             generation: AtomicU64::new(0),
             has_trainings: AtomicBool::new(false),
             hurrying: Mutex::new(()),
-            has_reserve: AtomicBool::new(true),
+            reserve: AtomicCell::new(Reserve::Held),
             was_used: AtomicBool::new(false),
             meter,
         })
@@ -274,44 +284,39 @@ impl Dictionaries {
         }
     }
 
-    /// Sets whether the data still is as it was loaded or replicated. Its dictionaries may then be a little worse than those with which it
-    /// fitted into memory before.
-    pub(crate) fn set_reserve(&self, has_reserve: bool) {
-        self.has_reserve.store(has_reserve, SeqCst);
+    pub(crate) fn reserve(&self) -> Reserve {
+        self.reserve.load()
     }
 
-    /// Has all values compressed again with more effort, if there is a reserve. Later values get the usual effort, so that the data
-    /// does not grow into the room that the next load may need.
-    pub(crate) fn spend_reserve(&self) {
-        // The flag is cleared last, so that other shards wait at the lock for the new generation.
-        let has_reserve = || self.has_reserve.load(SeqCst);
-        let Some(mut state) = has_reserve()
-            .then(|| self.state())
-            .filter(|_| has_reserve())
-        else {
+    /// Puts the reserve to use, if it is held.
+    pub(crate) fn use_reserve(&self) {
+        self.change_reserve(|old| old == Reserve::Held, Reserve::InUse);
+    }
+
+    /// Holds the reserve for data that is being loaded, or gives it up. Either ends its use.
+    pub(crate) fn hold_reserve(&self, is_held: bool) {
+        let new = if is_held {
+            Reserve::Held
+        } else {
+            Reserve::Gone
+        };
+        self.change_reserve(|old| old != new, new);
+    }
+
+    fn change_reserve(&self, applies_to: impl Fn(Reserve) -> bool, new: Reserve) {
+        // The state changes last, so that other shards wait at the lock for the new generation.
+        let applies = || applies_to(self.reserve());
+        let Some(_state) = applies().then(|| self.state()).filter(|_| applies()) else {
             return;
         };
-        for (class, of_class) in state.classes.iter_mut().enumerate() {
-            let encoder = self.read(class, |current| Arc::clone(&current.encoder));
-            let strong_encoder = encoder.stronger();
-            if strong_encoder.is_some() {
-                let new = of_class.add(encoder, &self.meter);
-                self.renew(
-                    class,
-                    Current {
-                        strong_encoder,
-                        ..new
-                    },
-                );
-            }
+        let is_used = new == Reserve::InUse;
+        for current in &self.current {
+            let mut current = current.write().unwrap_or_else(PoisonError::into_inner);
+            current.strong_encoder = is_used.then(|| current.encoder.stronger()).flatten();
+            (current.dictionary).set_outdated(current.strong_encoder.is_some());
         }
-        self.set_reserve(false);
-    }
-
-    /// Makes `new` the current dictionary of a class, and has the values of the old one compressed again.
-    fn renew(&self, class: usize, new: Current) {
-        self.replace(class, new).dictionary.mark_outdated();
-        self.generation.fetch_add(1, SeqCst);
+        self.generation.fetch_add(is_used.into(), SeqCst);
+        self.reserve.store(new);
     }
 
     /// Trains a dictionary, and makes it the current one of its class if it is clearly better.
@@ -342,7 +347,9 @@ impl Dictionaries {
         (of_class.renewal).note_trained(better.is_some(), part, class_bytes);
         if let Some(encoder) = better {
             of_class.was_unused = false;
-            self.renew(class, of_class.add(Arc::new(encoder), &self.meter));
+            let old = self.replace(class, of_class.add(Arc::new(encoder), &self.meter));
+            old.dictionary.set_outdated(true);
+            self.generation.fetch_add(1, SeqCst);
         }
         state.trainings.remove(position);
         (self.has_trainings).store(!state.trainings.is_empty(), SeqCst);

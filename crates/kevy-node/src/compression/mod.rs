@@ -10,7 +10,7 @@ mod trainer;
 mod zstandard;
 
 pub(crate) use codec::StoreCodec;
-pub(crate) use dictionaries::{Dictionaries, Training};
+pub(crate) use dictionaries::{Dictionaries, Reserve, Training};
 pub use kevy_engine::compression::{
     Kind, LONGEST_BYTES, SHORTEST_BYTES, is_worthwhile, looks_random, stored_bytes,
 };

@@ -1,8 +1,11 @@
 //! Schedules the background steps that compress this shard's values (`value-compression`).
 
 use super::Shard;
+use crate::compression::Reserve;
 use crate::store::{compression_mode, set_compression};
 use kevy_engine::compression::{Mode, Urgency};
+use kevy_engine::keyspace::Policy;
+use kevy_member::health::Readiness;
 use kevy_proto::time::Instant;
 use std::sync::Arc;
 use std::time::Duration;
@@ -55,13 +58,28 @@ impl Shard {
         self.schedule_compression(next_step.unwrap_or(now));
     }
 
-    /// Keeps the reserve of compression for data that was loaded or replicated, until the server has had room to spare by itself.
+    /// Holds the reserve of compression for data that was loaded or replicated, until that data has been seen to fit.
     fn review_reserve(&self) {
         let limit = self.env.settings().server.maxmemory;
-        if self.writes_nothing() || self.durability.is_starting() {
-            self.stores.dictionaries().set_reserve(true);
-        } else if self.has_room_for(limit / FREE_PART / 2) {
-            self.stores.dictionaries().set_reserve(false);
+        // The readiness is that of the last cron, which has also begun to watch the builds of indexes if the loading is over.
+        if self.writes_nothing() || *self.readiness() == Readiness::Loading {
+            self.stores.dictionaries().hold_reserve(true);
+        } else if self.has_room_for(limit / FREE_PART / 2) || self.has_used_enough_reserve() {
+            self.give_up_reserve();
+        }
+    }
+
+    /// Whether the reserve is in use, and has made as much room as eviction would.
+    pub(crate) fn has_used_enough_reserve(&self) -> bool {
+        self.stores.dictionaries().reserve() == Reserve::InUse
+            && self.has_room_for(Policy::headroom_bytes(self.env.settings().server.maxmemory))
+    }
+
+    /// Gives up the rest of the reserve, unless the indexes of the loaded data may still need it. New keys would fill any more room
+    /// that it made, and would then not fit after the next load.
+    pub(crate) fn give_up_reserve(&self) {
+        if self.shared.index_builds.is_last_complete() {
+            self.stores.dictionaries().hold_reserve(false);
         }
     }
 
@@ -93,6 +111,12 @@ impl Shard {
 
     #[inline(never)]
     fn run_compression_step(&mut self) {
+        // A step would draw on the reserve, which the cron has not given up yet.
+        if self.has_used_enough_reserve() {
+            let due = self.env.now().monotonic + LONGEST_PAUSE;
+            self.lifecycle.memory.compression.next_step = Some(due);
+            return;
+        }
         self.own_store();
         let began = self.env.time_at_work();
         let useful = (self.stores.own().keyspace).continue_compression(Urgency::Background) as u32;

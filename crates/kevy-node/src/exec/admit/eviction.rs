@@ -111,7 +111,7 @@ impl Shard {
         if !is_short(self) || !self.compresses() {
             return is_short(self);
         }
-        self.stores.compress_for_room(id);
+        self.compress_step(id);
         is_short(self) && self.store_to_compress().is_none()
     }
 
@@ -119,10 +119,19 @@ impl Shard {
         compression_mode(self.env.settings()) != Mode::Off
     }
 
+    /// Runs one step of compression in the latched store `id`. Returns false if the store had nothing to do.
+    fn compress_step(&mut self, id: ShardId) -> bool {
+        let had_backlog = self.stores.compress_for_room(id);
+        if self.has_used_enough_reserve() {
+            self.give_up_reserve();
+        }
+        had_backlog
+    }
+
     /// Runs up to this many steps of compression in the latched store `id` while memory is short. Returns whether there is room.
     fn compress_in(&mut self, id: ShardId, mut steps: usize) -> bool {
         while self.wanted_bytes(self.stores.own_bytes_with(id)) > 0 {
-            if steps == 0 || !self.stores.compress_for_room(id) {
+            if steps == 0 || !self.compress_step(id) {
                 return false;
             }
             steps -= 1;
@@ -150,7 +159,7 @@ impl Shard {
         let with_reserve = || {
             let most_bytes = self.env.settings().server.maxmemory / RESERVE_PART;
             if !self.writes_nothing() && self.excess_bytes(self.stores.own_bytes()) <= most_bytes {
-                self.stores.dictionaries().spend_reserve();
+                self.stores.dictionaries().use_reserve();
             }
             find()
         };
@@ -176,7 +185,7 @@ impl Shard {
                 return false;
             };
             self.latch_alone(id);
-            self.stores.compress_for_room(id);
+            self.compress_step(id);
             self.stores.release();
             wanted = self.wanted_bytes(self.stores.own_bytes());
             if wanted == 0 {

@@ -60,6 +60,11 @@ impl IndexBuilds {
     pub(crate) fn is_complete(&self, round: u64) -> bool {
         (self.confirmed.iter()).all(|confirmed| confirmed.load(SeqCst) >= round)
     }
+
+    /// Whether the indexes of the keys that were loaded last are built.
+    pub(crate) fn is_last_complete(&self) -> bool {
+        self.is_complete(self.round.load(SeqCst))
+    }
 }
 
 impl Shard {
