@@ -178,19 +178,22 @@ fn a_server_that_was_filled_to_its_limit_evicts_nothing_after_any_restart() {
         &format!("{ON}maxmemory = \"4mb\"\nmaxmemory_policy = \"allkeys-lru\"\n"),
     );
     let text = std::fs::read(repository().join("docs/COMMANDS.md")).expect("the page");
+    let mut numbers = 0..100_000;
     // Each round also fills whatever room the restart before it has made.
-    for numbers in [0..20_000, 20_000..21_500, 21_500..23_000, 23_000..24_500] {
+    for _ in 0..4 {
         let mut client = node.connect();
-        for number in numbers {
-            let value = &text[number * 7919 % (text.len() - 1000)..][..1000];
-            client
-                .send(&request(&[b"SET", number.to_string().as_bytes(), value]))
-                .expect("it is sent");
-            client.read().expect("a reply");
+        while node.count("evicted_keys") < 500 {
+            for _ in 0..500 {
+                let number = numbers.next().expect("the server becomes full");
+                let value = &text[number * 7919 % (text.len() - 1000)..][..1000];
+                client
+                    .send(&request(&[b"SET", number.to_string().as_bytes(), value]))
+                    .expect("it is sent");
+                client.read().expect("a reply");
+            }
         }
         node.await_info("compression_running", "0");
         let keys = client.run("DBSIZE");
-        assert!(keys.as_integer() < Some(20_000), "{keys:?}");
         node.stop();
         node.start_again();
         node.await_info("compression_running", "0");

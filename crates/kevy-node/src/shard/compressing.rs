@@ -1,10 +1,8 @@
 //! Schedules the background steps that compress this shard's values (`value-compression`).
 
 use super::Shard;
-use crate::compression::Reserve;
 use crate::store::{compression_mode, set_compression};
 use kevy_engine::compression::{Mode, Urgency};
-use kevy_engine::keyspace::Policy;
 use kevy_member::health::Readiness;
 use kevy_proto::time::Instant;
 use std::sync::Arc;
@@ -66,20 +64,6 @@ impl Shard {
             self.stores.dictionaries().hold_reserve(true);
         } else if self.has_room_for(limit / FREE_PART / 2) || self.has_used_enough_reserve() {
             self.give_up_reserve();
-        }
-    }
-
-    /// Whether the reserve is in use, and has made as much room as eviction would.
-    pub(crate) fn has_used_enough_reserve(&self) -> bool {
-        self.stores.dictionaries().reserve() == Reserve::InUse
-            && self.has_room_for(Policy::headroom_bytes(self.env.settings().server.maxmemory))
-    }
-
-    /// Gives up the rest of the reserve, unless the indexes of the loaded data may still need it. New keys would fill any more room
-    /// that it made, and would then not fit after the next load.
-    pub(crate) fn give_up_reserve(&self) {
-        if self.shared.index_builds.is_last_complete() {
-            self.stores.dictionaries().hold_reserve(false);
         }
     }
 

@@ -2,6 +2,7 @@
 //! is left to compress.
 
 use crate::clients::Asker;
+use crate::compression::Reserve;
 use crate::exec::Intent;
 use crate::exec::Unit;
 use crate::shard::Shard;
@@ -126,6 +127,20 @@ impl Shard {
             self.give_up_reserve();
         }
         had_backlog
+    }
+
+    /// Whether the reserve is in use, and has made as much room as eviction would.
+    pub(crate) fn has_used_enough_reserve(&self) -> bool {
+        self.stores.dictionaries().reserve() == Reserve::InUse
+            && self.wanted_bytes(self.stores.own_bytes()) == 0
+    }
+
+    /// Gives up the rest of the reserve, unless the indexes of the loaded data may still need it. New keys would fill any more room
+    /// that it made, and would then not fit after the next load.
+    pub(crate) fn give_up_reserve(&self) {
+        if self.shared.index_builds.is_last_complete() {
+            self.stores.dictionaries().hold_reserve(false);
+        }
     }
 
     /// Runs up to this many steps of compression in the latched store `id` while memory is short. Returns whether there is room.
