@@ -17,6 +17,10 @@ const PROGRESS_PART: u64 = 64;
 const PAUSES: (Duration, Duration) = (Duration::from_millis(400), Duration::from_secs(1000));
 /// After a step the shard waits this many times as long as it took.
 const STEP_PAUSE_FACTOR: u32 = 3;
+/// Compaction is urgent once the process exceeds `maxmemory` by a fraction of it, plus a number of bytes.
+const URGENT_EXCESS: (u64, u64) = (16, 12 << 20);
+/// An urgent step is followed at once by the next if it has moved more than one in this many allocations.
+const FRUITFUL_PART: usize = 8;
 
 /// The memory of the process, in bytes.
 #[derive(Clone, Copy, Debug)]
@@ -32,6 +36,12 @@ pub(super) struct Heap {
 impl Heap {
     fn waste(self) -> u64 {
         self.grown.saturating_sub(self.held)
+    }
+
+    fn is_urgent(self) -> bool {
+        self.limit.is_some_and(|limit| {
+            self.grown.saturating_sub(limit) > limit / URGENT_EXCESS.0 + URGENT_EXCESS.1
+        })
     }
 
     fn tolerated_waste(self) -> u64 {
@@ -50,6 +60,8 @@ pub(super) struct Compactor {
     pass: Option<(Compaction, Instant)>,
     /// The previous pass. It is forgotten when fragmentation grows, which resets the backoff.
     last: Option<LastPass>,
+    /// Whether writes open gaps so fast that the process is about to outgrow the memory that was planned for it.
+    is_urgent: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -70,7 +82,9 @@ impl Compactor {
     /// Begins a pass if one is due.
     pub(super) fn plan(&mut self, heap: Heap, now: Instant) {
         let (waste, tolerated) = (heap.waste(), heap.tolerated_waste());
-        if self.pass.is_some() || self.last.is_some_and(|last| now < last.ended + PAUSES.0) {
+        self.is_urgent = heap.is_urgent();
+        let is_recent = self.last.is_some_and(|last| now < last.ended + PAUSES.0);
+        if self.pass.is_some() || (is_recent && !self.is_urgent) {
             return;
         }
         self.last.take_if(|last| {
@@ -90,7 +104,16 @@ impl Compactor {
 
     /// Stores the progress of a step that began at `now`, and schedules the next step.
     pub(super) fn note_step(&mut self, pass: Compaction, now: Instant, took: Duration) {
-        self.pass = Some((pass, now + took * (1 + STEP_PAUSE_FACTOR)));
+        let factor = self.pause_factor(pass.step_counts());
+        self.pass = Some((pass, now + took * (1 + factor)));
+    }
+
+    fn pause_factor(&self, (moved, stayed): (usize, usize)) -> u32 {
+        if self.is_urgent && moved > (moved + stayed) / FRUITFUL_PART {
+            0
+        } else {
+            STEP_PAUSE_FACTOR
+        }
     }
 
     /// Ends the pass, and chooses the pause before the next one from how many bytes it moved.
@@ -158,6 +181,26 @@ mod tests {
     fn new_fragmentation_ends_the_defragmentation_backoff() {
         let grown = |tenth| if tenth < 200 { 200 } else { 210 };
         assert_eq!(passes(None, grown, |_| 0)[..5], [0, 16, 80, 200, 216]);
+    }
+
+    #[test]
+    fn far_above_maxmemory_passes_follow_at_once_but_only_while_the_waste_grows() {
+        let growing = |tenth| 150 + 2 * tenth;
+        assert_eq!(passes(None, growing, |_| 50)[..3], [0, 4, 13]);
+        assert_eq!(passes(Some(105), growing, |_| 50)[..3], [0, 2, 4]);
+        assert_eq!(passes(Some(105), |_| 200, |_| 50), [0, 4, 20, 84, 340]);
+    }
+
+    #[test]
+    fn far_above_maxmemory_a_step_that_moves_much_needs_no_pause() {
+        let factor = |grown: u64, counts| {
+            let (mut compactor, held, limit) = (Compactor::default(), 60 << 20, Some(64 << 20));
+            let grown = grown << 20;
+            compactor.plan(Heap { grown, held, limit }, Instant::default());
+            compactor.pause_factor(counts)
+        };
+        assert_eq!([factor(80, (500, 500)), factor(81, (500, 500))], [3, 0]);
+        assert_eq!(factor(81, (100, 900)), 3);
     }
 
     #[test]
