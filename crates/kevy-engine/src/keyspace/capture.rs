@@ -69,6 +69,17 @@ impl Keyspace {
         snapshots.map(|snapshot| snapshot.backlog_bytes()).sum()
     }
 
+    /// The memory of the large values and flushed tables that are gone from the keyspace, but kept until the snapshot has written them.
+    #[doc(hidden)]
+    pub fn snapshot_retained_bytes(&self) -> usize {
+        let flushed = self.capture.iter().flat_map(|capture| &capture.flushed);
+        let tables = self.others.iter().map(|(_, table)| table);
+        let snapshots = tables.chain(flushed.clone()).map(|table| &table.snapshot);
+        let snapshots = snapshots.chain([&self.snapshot]).flatten();
+        let removed = snapshots.map(|snapshot| snapshot.removed_bytes());
+        removed.chain(flushed.map(|table| table.used_bytes)).sum()
+    }
+
     /// Cancels the running snapshot, if any.
     pub fn abandon_snapshot(&mut self) {
         let Some(capture) = self.capture.take() else {

@@ -34,8 +34,10 @@ pub(super) struct Snapshot {
     /// Large values that are not completely written, by their current key. The table scan pauses
     /// until they are done.
     unfinished: BTreeMap<Box<[u8]>, Rest>,
-    /// Unfinished large values that were removed from the table.
-    removed: Vec<(Entry, Rest)>,
+    /// Unfinished large values that were removed from the table, each with its size at that time.
+    removed: Vec<(Entry, Rest, usize)>,
+    /// The sum of those sizes.
+    removed_bytes: usize,
     /// Output that `advance_snapshot` has not returned yet.
     effects: Effects,
     entries: u64,
@@ -94,6 +96,7 @@ impl Keyspace {
             frontier: Frontier::new(&self.table),
             unfinished: BTreeMap::new(),
             removed: Vec::new(),
+            removed_bytes: 0,
             effects,
             entries: 0,
             extras,
@@ -111,7 +114,7 @@ impl Keyspace {
                 transfer.abandon(entry);
             }
         }
-        for (entry, _) in snapshot.removed {
+        for (entry, ..) in snapshot.removed {
             self.throw_away(entry);
         }
     }
@@ -183,11 +186,12 @@ impl Keyspace {
     /// Writes about `bytes` of one of the large values that the snapshot has started but not finished. Returns how many
     /// of the `bytes` are left for the next value.
     fn write_unfinished(&mut self, snapshot: &mut Snapshot, bytes: usize) -> usize {
-        if let Some((mut entry, mut rest)) = snapshot.removed.pop() {
+        if let Some((mut entry, mut rest, size)) = snapshot.removed.pop() {
             if !snapshot.write_piece(&mut entry, &mut rest, bytes) {
-                snapshot.removed.push((entry, rest));
+                snapshot.removed.push((entry, rest, size));
                 return 0;
             }
+            snapshot.removed_bytes -= size;
             let written_bytes = entry.plain_bytes().max(snapshot.large_value_bytes);
             self.throw_away(entry);
             return bytes.saturating_sub(written_bytes);
@@ -272,6 +276,10 @@ impl Snapshot {
         self.effects.encoded().bytes().len()
     }
 
+    pub(super) fn removed_bytes(&self) -> usize {
+        self.removed_bytes
+    }
+
     /// Moves the snapshot's buffered output to `effects`.
     pub(super) fn hand_out(&mut self, effects: &mut Effects) {
         effects.append(&mut self.effects);
@@ -318,7 +326,9 @@ impl Snapshot {
         let Some(rest) = self.unfinished.remove(entry.key()) else {
             return Some(entry);
         };
-        self.removed.push((entry, rest));
+        let size = entry.memory_bytes();
+        self.removed_bytes += size;
+        self.removed.push((entry, rest, size));
         None
     }
 

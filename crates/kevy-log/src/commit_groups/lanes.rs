@@ -240,6 +240,14 @@ impl Closed {
         Records::push_entry(&self.stores[..self.used], out);
     }
 
+    /// Calls [`Records::keep_at_most`] on the buffers of this commit group, which go back to the lanes.
+    #[doc(hidden)]
+    pub fn keep_at_most(&mut self, bytes: usize) {
+        for records in &mut self.stores[..self.used] {
+            records.keep_at_most(bytes);
+        }
+    }
+
     /// Empties the commit group, so that it can be reused.
     pub fn clear(&mut self) {
         self.stores[..self.used].iter_mut().for_each(Records::clear);

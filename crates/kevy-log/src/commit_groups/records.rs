@@ -4,14 +4,14 @@ use bytes::BytesMut;
 use kevy_proto::log::{RequestList, Requests, push_request};
 use kevy_proto::resp::Args;
 
-/// The largest buffer that is kept for reuse.
+/// The largest buffer that is kept for reuse, unless memory is short.
 const KEPT_BYTES: usize = 1024 * 1024;
 
 /// The encoded write commands (*effects*) of one shard's store, waiting to be logged.
 ///
 /// Effects of different stores have different keys, so a log may have them in any order. The exception is a *barrier*: an effect
 /// that concerns several stores, such as `FLUSHALL`. Each of these stores has a mark for it, and the log has it once.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct Records {
     bytes: BytesMut,
     /// The number of buffered commands, including those in `long`.
@@ -20,6 +20,20 @@ pub struct Records {
     /// Further commands go into its spare capacity. If they do not fit, its content is first copied to `bytes`.
     long: Option<RequestList>,
     marks: Vec<Mark>,
+    /// The largest allocation that [`Records::clear`] keeps.
+    kept_bytes: usize,
+}
+
+impl Default for Records {
+    fn default() -> Self {
+        Self {
+            bytes: BytesMut::new(),
+            count: 0,
+            long: None,
+            marks: Vec::new(),
+            kept_bytes: KEPT_BYTES,
+        }
+    }
 }
 
 /// The position of a barrier (a command on several shards, such as `FLUSHALL`) among the writes of one shard.
@@ -112,10 +126,16 @@ impl Records {
         self.marks.push(Mark { number, start, end });
     }
 
+    /// Lowers the size of the allocations that [`Records::clear`] keeps.
+    #[doc(hidden)]
+    pub fn keep_at_most(&mut self, bytes: usize) {
+        self.kept_bytes = bytes.min(KEPT_BYTES);
+    }
+
     /// Empties the buffer, and keeps its allocation unless that is large.
     #[inline]
     pub fn clear(&mut self) {
-        if self.bytes.capacity() > KEPT_BYTES {
+        if self.bytes.capacity() > self.kept_bytes {
             (self.bytes, self.marks) = Default::default();
         }
         self.bytes.clear();

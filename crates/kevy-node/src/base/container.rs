@@ -10,6 +10,8 @@ const OTHER_BYTES: u64 = 40 << 20;
 const SHARD_BYTES: (u16, u64) = (8, 384 << 10);
 /// A buffer of a snapshot has about 128 KB, so these take 3 % of the limit.
 const LIMIT_BYTES_PER_BUFFER: u64 = 4 << 20;
+/// The empty buffers of one kind that all shards keep for reuse take at most the limit divided by this number.
+const KEPT_BUFFERS_PART: u64 = 32;
 
 #[inline]
 fn further_shard_bytes(shards: u16) -> u64 {
@@ -57,6 +59,15 @@ impl Env {
         self.memory_limit_bytes()
             .map_or(wanted, count)
             .clamp(1, wanted)
+    }
+
+    /// How large an empty buffer may be to be kept for reuse, if each shard has `count` of its kind.
+    #[inline]
+    pub(crate) fn kept_buffer_bytes(&self, count: usize) -> usize {
+        let buffers = usize::from(self.shards()) * count;
+        self.memory_limit_bytes().map_or(usize::MAX, |limit| {
+            (limit / KEPT_BUFFERS_PART) as usize / buffers
+        })
     }
 
     /// What a cache takes out of `maxmemory` for its many shards, at most a third. Other policies would have to refuse writes for it.

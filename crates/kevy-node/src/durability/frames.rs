@@ -7,7 +7,7 @@ use super::Event;
 use super::log::{Appended, Log};
 use super::replicated::Replicated;
 use crate::base::{Caller, Env, NodeEvent, Reply};
-use crate::store::Stores;
+use crate::store::{COMMIT_BUFFERS, Stores};
 use bytes::{Bytes, BytesMut};
 use kevy_config::AppendFsync;
 use kevy_log::DiskFault;
@@ -133,6 +133,7 @@ impl Log {
             self.begin_entry(closed.entry_bytes());
             self.append(env, |out| closed.push_entry(out));
         }
+        closed.keep_at_most(env.kept_buffer_bytes(COMMIT_BUFFERS));
         closed.clear();
         self.unsettled.spare = closed;
         let (end, now, unsettled) = (self.end(), env.now().monotonic, &mut self.unsettled);

@@ -5,7 +5,7 @@
 
 use super::Durability;
 use crate::base::{Env, NodeEvent};
-use crate::store::{Store, Stores};
+use crate::store::{Store, Stores, capacity_bytes};
 use kevy_engine::Effects;
 use kevy_engine::keyspace::SnapshotProgress;
 use kevy_log::Compressor;
@@ -43,6 +43,8 @@ const LIMIT_BYTES_PER_STEP: u64 = 128 << 20;
 const TIGHT_LIMIT: (usize, usize) = (256, 1024 * 1024);
 /// The limit on old values kept for a snapshot when `maxmemory` is not set, in the form of `TIGHT_LIMIT`.
 const LOOSE_LIMIT: (usize, usize) = (8, 32 * 1024 * 1024);
+/// Removed values that a snapshot keeps may exceed the room for keys by that room divided by this number.
+const RETAINED_PART: u64 = 64;
 
 /// The state of the running snapshot that all shards share.
 #[derive(Debug, Default)]
@@ -69,6 +71,8 @@ struct Queue {
     purpose: Purpose,
     /// The memory that the keys used when the snapshot began.
     data_bytes: u64,
+    /// The sum of `Walker::retained_bytes`.
+    retained_bytes: u64,
 }
 
 /// The destination of a snapshot.
@@ -109,7 +113,9 @@ pub(super) struct Walker {
     used_bytes_before: usize,
     /// The snapshot's key scan is paused, because the queue was full, too many shards were taking steps, or the log was creating a segment.
     is_paused: bool,
-    /// The scan is paused, and the store's buffer for the old values of changed keys is full.
+    /// The memory of the removed values that the store keeps for the snapshot, as of the last step.
+    retained_bytes: u64,
+    /// The store keeps too many old values for the snapshot, so writes must wait.
     is_full: bool,
     /// The shard's counter of work for clients when it last advanced the snapshot. If it has not changed, the shard is idle.
     served: u64,
@@ -226,7 +232,7 @@ impl SharedWalk {
         &self,
         number: u64,
         effects: Effects,
-        progress: SnapshotProgress,
+        (progress, retained_bytes): (SnapshotProgress, u64),
         compressor: Option<Compressor>,
     ) {
         let mut queue = self.queue.lock();
@@ -242,6 +248,7 @@ impl SharedWalk {
             SnapshotProgress::Running => {}
             SnapshotProgress::Complete(keys) => {
                 (queue.left, queue.keys) = (queue.left - 1, queue.keys + keys);
+                queue.retained_bytes -= retained_bytes;
             }
             SnapshotProgress::Gone => queue.is_gone = true,
         }
@@ -302,7 +309,7 @@ impl Durability {
         let (used_bytes, mut queue) = (store.keyspace.used_bytes(), shared.queue.lock());
         let number = shared.number.load(SeqCst);
         if std::mem::replace(&mut walker.seen, number) != number {
-            walker.used_bytes_before = used_bytes;
+            (walker.used_bytes_before, walker.retained_bytes) = (used_bytes, 0);
         }
         if store.walk != number || number == 0 {
             drop(queue);
@@ -316,8 +323,12 @@ impl Durability {
             .map_or(u64::MAX, |limit| (limit / LIMIT_BYTES_PER_STEP).max(2));
         walker.is_paused =
             queue.awaits_segment || queue.bytes >= QUEUED_BYTES || queue.running >= most_running;
-        walker.is_full =
-            walker.is_paused && queue.purpose == Purpose::File && is_at_limit(env, store);
+        let has_full_buffer = walker.is_paused && is_at_limit(env, store);
+        let retained_bytes = store.keyspace.snapshot_retained_bytes() as u64;
+        queue.retained_bytes += retained_bytes;
+        queue.retained_bytes -= std::mem::replace(&mut walker.retained_bytes, retained_bytes);
+        walker.is_full = queue.purpose == Purpose::File
+            && (has_full_buffer || (retained_bytes > 0 && lacks_room(env, stores, &queue)));
         if walker.is_paused {
             walker.due = Some(env.clock() + FULL_REST);
             return false;
@@ -349,13 +360,13 @@ impl Durability {
                 .iter_mut()
                 .for_each(|compressor| compressor.compress(&mut effects, env.id(), env.shards()));
         }
-        shared.end_step(number, effects, progress, compressor);
+        shared.end_step(number, effects, (progress, retained_bytes), compressor);
         env.wake(ShardId(0));
         is_running
             && walker.pace(
                 env,
                 walk_budget,
-                purpose == Purpose::File && !walk_budget.is_idle,
+                purpose == Purpose::File && !walk_budget.is_idle && !walker.is_full,
             )
     }
 }
@@ -392,4 +403,15 @@ fn is_at_limit(env: &Env, store: &Store) -> bool {
     };
     let least_bytes = least_bytes / usize::from(env.shards().max(2));
     store.keyspace.snapshot_backlog_bytes() >= least_bytes.max(store.keyspace.used_bytes() / part)
+}
+
+/// Whether new keys have taken the room of values that are gone from the keyspace, but that the snapshot still keeps. Removing a large
+/// value does not make writes wait by itself, since that needs no more memory.
+fn lacks_room(env: &Env, stores: &Stores, queue: &Queue) -> bool {
+    let (limit, foreign) = (env.settings().server.maxmemory, stores.foreign_bytes());
+    let capacity = capacity_bytes(limit - env.shard_reserve_bytes(), true);
+    // The keys may have exceeded the limit from the start, as on a replica.
+    let room = capacity.saturating_add(foreign).max(queue.data_bytes);
+    let bytes = stores.own_bytes() + foreign + queue.retained_bytes;
+    limit > 0 && bytes.saturating_sub(room) > room / RETAINED_PART
 }

@@ -1,6 +1,7 @@
 //! A shard's periodic work.
 
 use super::Shard;
+use crate::store::COMMIT_BUFFERS;
 use std::time::Duration;
 
 impl Shard {
@@ -62,6 +63,8 @@ impl Shard {
         self.look_after_databases();
         self.own_store().keyspace.end_abandoned_dumps();
         self.own_store().shrink_tables();
+        let kept_bytes = self.env.kept_buffer_bytes(COMMIT_BUFFERS);
+        self.own_store().log.staged.keep_at_most(kept_bytes);
         self.look_after_indexes();
         self.update_figures();
         if self

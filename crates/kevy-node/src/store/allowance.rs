@@ -20,7 +20,7 @@ pub(crate) fn allowance_bytes(dataset_bytes: u64, has_log: bool) -> u64 {
 }
 
 /// The size of the largest dataset that fits into `maxmemory` with its overhead.
-pub(super) fn capacity_bytes(maxmemory: u64, has_log: bool) -> u64 {
+pub(crate) fn capacity_bytes(maxmemory: u64, has_log: bool) -> u64 {
     // The overhead grows with the dataset, so the size can be found bit by bit.
     (0..u64::BITS).rev().fold(0, |fitting, bit| {
         let larger: u64 = fitting | 1 << bit;

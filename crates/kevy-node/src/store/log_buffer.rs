@@ -22,6 +22,8 @@ const MOST_FLUSHES: usize = 16;
 /// The most bytes of effects that are kept unparsed, and their largest average size. Copying larger ones costs more than parsing them.
 const RECENT_BYTES: usize = 32 * 1024;
 const SHORT_EFFECT_BYTES: usize = 256;
+/// Each store has this many buffers for commits: `LogBuffer::staged`, two in its lane, and one in the commit group that is being logged.
+pub(crate) const COMMIT_BUFFERS: usize = 4;
 
 /// The per-store state for logging.
 #[derive(Debug, Default)]

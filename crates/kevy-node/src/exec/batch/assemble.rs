@@ -61,7 +61,7 @@ impl Shard {
         if batch.missing > 0 {
             batches.submitted[place] = Some(batch);
         } else {
-            batches.recycle(batch);
+            batches.recycle(batch, &self.env);
         }
     }
 

@@ -31,7 +31,7 @@ mod sync {
     pub(super) use std::sync::{Mutex, MutexGuard};
 }
 
-use crate::base::Slot;
+use crate::base::{Env, Slot};
 use crate::metrics::Route;
 use crate::shard::Shard;
 use crate::store::ScopeSet;
@@ -235,7 +235,7 @@ impl Batches {
         place
     }
 
-    fn recycle(&mut self, mut batch: Batch) {
+    fn recycle(&mut self, mut batch: Batch, env: &Env) {
         batch.is_marked = false;
         if self.spare.len() == SPARE_BATCHES {
             return;
@@ -252,6 +252,13 @@ impl Batches {
 
         (batch.extra_cost, batch.grows) = (0, false);
         (batch.input, batch.script_version, batch.recall) = (Bytes::new(), None, None);
+        // The next batch keeps a buffer of any size. `try_reclaim` sees a whole allocation, whereas `capacity` omits the part that earlier
+        // requests have used.
+        if let Some(older) = self.spare.last_mut()
+            && (older.buffer).try_reclaim(env.kept_buffer_bytes(SPARE_BATCHES).saturating_add(1))
+        {
+            older.buffer = BytesMut::new();
+        }
         self.spare.push(batch);
     }
 

@@ -225,7 +225,7 @@ impl Shard {
             }
             self.exec.batches.released.push_back(session.slot);
         }
-        self.exec.batches.recycle(batch);
+        self.exec.batches.recycle(batch, &self.env);
     }
 
     /// Blocks until all of this shard's batched requests have run or were returned to their sessions.
