@@ -1,4 +1,5 @@
-//! `--footprint`: the peak of resident memory under `maxmemory`, through churn, a snapshot and a full sync, by the number of shards.
+//! `--footprint`: the peak of resident memory under `maxmemory`, through churn, a snapshot, a full sync and shifts of the values' size, by
+//! the number of shards.
 
 use kevy_proto::rng::Rng;
 use serde::Serialize;
@@ -17,6 +18,10 @@ const MIB: u64 = 1 << 20;
 const PROMISE: (u64, u64) = (115, 40);
 /// The shortest and the longest value.
 const VALUE_BYTES: (u64, u64) = (100, 4000);
+/// The sizes of the values that replace the whole cache, one after another. They leave gaps on each kind of the allocator's pages.
+const SHIFTS: [u64; 7] = [1000, 700, 2000, 300, 30_000, 20_000, 300_000];
+/// How many clients write those values at the same time.
+const SHIFTING_CLIENTS: u64 = 4;
 /// How long a snapshot or a full sync may take.
 const PATIENCE: Duration = Duration::from_mins(5);
 
@@ -43,6 +48,7 @@ struct Row {
     churn_mib: u64,
     primary_mib: u64,
     replica_mib: u64,
+    shifts_mib: u64,
     promised_mib: u64,
 }
 
@@ -60,6 +66,7 @@ pub(crate) fn run(harness: &Harness<'_>, options: &FootprintOptions) -> Result<F
         "churn",
         "primary",
         "replica",
+        "shifts",
         "promised",
     ];
     let mut cells = vec![head.map(String::from).to_vec()];
@@ -71,6 +78,7 @@ pub(crate) fn run(harness: &Harness<'_>, options: &FootprintOptions) -> Result<F
             row.churn_mib,
             row.primary_mib,
             row.replica_mib,
+            row.shifts_mib,
             row.promised_mib,
         ];
         figures.map(|figure| figure.to_string()).to_vec()
@@ -78,7 +86,7 @@ pub(crate) fn run(harness: &Harness<'_>, options: &FootprintOptions) -> Result<F
     harness.publish(&aligned(&cells, 0), &rows)?;
     let broken = rows
         .iter()
-        .filter(|row| row.primary_mib.max(row.replica_mib) > row.promised_mib);
+        .filter(|row| row.primary_mib.max(row.replica_mib).max(row.shifts_mib) > row.promised_mib);
     let finding = |row: &Row| {
         format!(
             "{} shards with {} MiB peak above {} MiB",
@@ -89,10 +97,9 @@ pub(crate) fn run(harness: &Harness<'_>, options: &FootprintOptions) -> Result<F
 }
 
 fn measure(kevy: &KevyArgs, mib: u64, shards: u16) -> Result<Row, Error> {
+    let shifts_mib = measure_shifts(&start(kevy, mib, shards)?, mib)?;
     let (primary, replica) = (start(kevy, mib, shards)?, start(kevy, mib, shards)?);
-    let peak =
-        |server: &Running| Ok::<_, Error>(procfs::peak_resident_bytes(server.pid())?.div_ceil(MIB));
-    let (empty_mib, mut writer) = (peak(&primary)?, Writer::new());
+    let (empty_mib, mut writer) = (peak(&primary)?, Writer::new(0));
     writer.write(&replica, mib * MIB * 6 / 5)?;
     writer.write(&primary, mib * MIB * 3)?;
     let churn_mib = peak(&primary)?;
@@ -119,8 +126,30 @@ fn measure(kevy: &KevyArgs, mib: u64, shards: u16) -> Result<Row, Error> {
         churn_mib,
         primary_mib: peak(&primary)?,
         replica_mib: peak(&replica)?,
+        shifts_mib,
         promised_mib: mib * PROMISE.0 / 100 + PROMISE.1,
     })
+}
+
+fn measure_shifts(server: &Running, mib: u64) -> Result<u64, Error> {
+    let mut writers: Vec<_> = (0..SHIFTING_CLIENTS).map(Writer::new).collect();
+    for length in SHIFTS {
+        let write = |writer: &mut Writer| {
+            writer.lengths = (length, length);
+            writer.write(server, mib * MIB * 3 / 2 / SHIFTING_CLIENTS)
+        };
+        std::thread::scope(|scope| {
+            let threads: Vec<_> = (writers.iter_mut())
+                .map(|writer| scope.spawn(|| write(writer)))
+                .collect();
+            (threads.into_iter()).try_for_each(|thread| thread.join().expect("no panic"))
+        })?;
+    }
+    peak(server)
+}
+
+fn peak(server: &Running) -> Result<u64, Error> {
+    Ok(procfs::peak_resident_bytes(server.pid())?.div_ceil(MIB))
 }
 
 /// Starts a cache that routes work as if each shard had a core.
@@ -142,24 +171,29 @@ fn start(kevy: &KevyArgs, mib: u64, shards: u16) -> Result<Running, Error> {
 struct Writer {
     rng: Rng,
     noise: Vec<u8>,
+    /// The shortest and the longest value.
+    lengths: (u64, u64),
+    /// The number of the next key.
     keys: u64,
 }
 
 impl Writer {
-    fn new() -> Self {
-        let mut rng = Rng::from_seed(1);
+    /// Writers with different numbers write different keys.
+    fn new(number: u64) -> Self {
+        let mut rng = Rng::from_seed(1 + number);
         let noise = (0..2 * MIB)
             .flat_map(|_| rng.next_u64().to_le_bytes())
             .collect();
         Self {
             rng,
             noise,
-            keys: 0,
+            lengths: VALUE_BYTES,
+            keys: number << 32,
         }
     }
 
     fn write(&mut self, server: &Running, bytes: u64) -> Result<(), Error> {
-        let ((shortest, longest), first) = (VALUE_BYTES, self.keys);
+        let ((shortest, longest), first) = (self.lengths, self.keys);
         self.keys += bytes / u64::midpoint(shortest, longest);
         let write = |number, out: &mut Vec<u8>| {
             let start = self.rng.below(self.noise.len() as u64 - longest) as usize;
