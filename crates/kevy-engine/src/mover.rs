@@ -28,6 +28,7 @@ pub(crate) struct Mover<'a> {
     visits: usize,
     stayed: usize,
     moved_bytes: usize,
+    inspected_bytes: usize,
     /// The progress within the data structure being defragmented, in chunks (calls of `part`). `parts_done` were finished by earlier
     /// steps, and this step has reached `parts_passed`. `is_unfinished` is set if a chunk was left for a later step.
     parts_done: usize,
@@ -43,6 +44,7 @@ impl<'a> Mover<'a> {
             visits: 0,
             stayed: 0,
             moved_bytes: 0,
+            inspected_bytes: 0,
             parts_done: 0,
             parts_passed: 0,
             is_unfinished: false,
@@ -51,6 +53,10 @@ impl<'a> Mover<'a> {
 
     pub(crate) fn moved_bytes(&self) -> usize {
         self.moved_bytes
+    }
+
+    pub(crate) fn inspected_bytes(&self) -> usize {
+        self.inspected_bytes
     }
 
     /// The numbers of inspected allocations that were moved and left in place.
@@ -104,6 +110,7 @@ impl<'a> Mover<'a> {
     pub(crate) fn wants<T: ?Sized>(&mut self, content: &T) -> bool {
         let bytes = size_of_val(content);
         self.visits += usize::from(bytes > 0);
+        self.inspected_bytes += bytes;
         let is_wanted = (1..=LARGEST_MOVED_BYTES).contains(&bytes)
             && self.moved_bytes < MOST_STEP_BYTES
             && (self.is_sparse)(address_of(content));

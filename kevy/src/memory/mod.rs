@@ -18,13 +18,20 @@ use std::time::{Duration, Instant};
 
 /// The capacity of the lazy-free queue. When it is full, a shard frees values itself.
 const GARBAGE_QUEUE_VALUES: usize = 4096;
-/// The interval between measurements of the resident size.
+/// The longest interval between measurements of the resident size, and the interval between decisions on huge pages.
 const LOOK_INTERVAL: Duration = Duration::from_millis(100);
 /// How often unused memory goes back to the system.
 const PURGE_INTERVAL: Duration = Duration::from_millis(250);
 /// The purge interval while the resident size is near `maxmemory` or above it. With the usual one, freed buffers would stay resident too long.
 const TIGHT_PURGE_INTERVAL: Duration = Duration::from_millis(25);
 const TIGHT_MARGIN_BYTES: u64 = 48 << 20;
+/// The purge interval while the resident size grows well beyond `maxmemory`. Each purge is followed by a measurement, and those pace
+/// compaction. It costs about a tenth of the throughput, because buffers must be faulted in again.
+const URGENT_PURGE_INTERVAL: Duration = Duration::from_millis(5);
+/// That interval applies for a [`LOOK_INTERVAL`] after the resident size has grown by this many bytes from one measurement to the next,
+/// if it exceeds `maxmemory` by a fraction of it, plus a number of bytes.
+const URGENT_GROWTH_BYTES: u64 = 512 << 10;
+const URGENT_EXCESS: (u64, u64) = (8, 4 << 20);
 
 /// Memory [is short](is_short) below this much for each shard.
 const AMPLE_SHARD_BYTES: u64 = 12 << 20;
@@ -57,6 +64,14 @@ impl Shared {
     fn huge_pages(&self) -> MutexGuard<'_, HugePages> {
         let locked = self.huge_pages.lock();
         locked.unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Measures the resident size. Returns whether it has grown, and is well beyond `maxmemory`.
+    fn measure(&self) -> bool {
+        let (bytes, limit_bytes) = (anonymous_bytes(), self.limit_bytes.load(Relaxed));
+        bytes > self.resident_bytes.swap(bytes, Relaxed) + URGENT_GROWTH_BYTES
+            && limit_bytes > 0
+            && bytes.saturating_sub(limit_bytes) > limit_bytes / URGENT_EXCESS.0 + URGENT_EXCESS.1
     }
 
     fn purge_interval(&self) -> Duration {
@@ -93,23 +108,30 @@ impl BackgroundReclaimer {
 
 fn reclaim(queued: &Receiver<Garbage>, shared: &Shared, shards: u16) {
     allocator::reclaim_pages(false);
-    let (mut next_look, mut next_purge) = (Instant::now(), Instant::now());
+    let start = Instant::now();
+    let (mut next_look, mut purged, mut urgent_until) = (start, start, start);
     loop {
-        let interval = shared.purge_interval();
+        let interval = if purged < urgent_until {
+            URGENT_PURGE_INTERVAL
+        } else {
+            shared.purge_interval()
+        };
         match queued.recv_timeout(interval.min(LOOK_INTERVAL)) {
             Ok(garbage) => drop(garbage),
             Err(RecvTimeoutError::Timeout) => {}
             Err(RecvTimeoutError::Disconnected) => return,
         }
         let now = Instant::now();
-        if now >= next_purge {
-            next_purge = now + interval;
+        if now >= purged + interval {
+            purged = now;
             allocator::purge();
+        }
+        if (now == purged || now >= next_look) && shared.measure() {
+            urgent_until = now + LOOK_INTERVAL;
         }
         if now >= next_look {
             next_look = now + LOOK_INTERVAL;
-            let resident_bytes = anonymous_bytes();
-            shared.resident_bytes.store(resident_bytes, Relaxed);
+            let resident_bytes = shared.resident_bytes.load(Relaxed);
             let limit_bytes = shared.limit_bytes.load(Relaxed);
             let mut huge_pages = shared.huge_pages();
             huge_pages.adjust(resident_bytes, limit_bytes, shards);

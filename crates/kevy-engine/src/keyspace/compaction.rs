@@ -16,6 +16,7 @@ pub struct Compaction {
     /// Where to resume within that entry or the deadline indexes: the number of their chunks that are already defragmented.
     pub(crate) parts: usize,
     pub(crate) moved_bytes: u64,
+    pub(crate) inspected_bytes: u64,
     pub(crate) step_counts: (usize, usize),
 }
 
@@ -23,6 +24,12 @@ impl Compaction {
     /// The bytes that the pass has moved so far.
     pub fn moved_bytes(&self) -> u64 {
         self.moved_bytes
+    }
+
+    /// The bytes that the pass has moved or left in place so far.
+    #[doc(hidden)]
+    pub fn inspected_bytes(&self) -> u64 {
+        self.inspected_bytes
     }
 
     /// The numbers of allocations that the last step moved and left in place.
@@ -55,6 +62,7 @@ impl Keyspace {
                 && keyspace.relocate_deadlines(pass, mover)
         });
         pass.moved_bytes += mover.moved_bytes() as u64;
+        pass.inspected_bytes += mover.inspected_bytes() as u64;
         pass.step_counts = mover.counts();
         if !is_done {
             return true;

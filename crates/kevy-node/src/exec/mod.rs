@@ -61,6 +61,8 @@ pub(crate) struct Exec {
     /// For replies of the node's own commands; kept to reuse the allocation.
     reply: Option<BytesMut>,
     parking: admit::parking::Parking,
+    /// Writes wait until this time, so that compaction or eviction can catch up.
+    writes_wait_until: kevy_proto::time::Instant,
     batches: batch::Batches,
     barrier: admit::barrier::Barrier,
     verdict: admit::readiness::Verdict,
@@ -75,6 +77,8 @@ pub(crate) struct Exec {
     node_state: (bool, bool),
     /// The least that memory has been above `maxmemory` since compression last made enough room.
     least_excess_bytes: Option<u64>,
+    /// While eviction is unfinished: `maxmemory`, and the least that memory has been above that limit.
+    eviction_backlog: Option<(u64, u64)>,
     mutants: run::mutants::Mutants,
 
     prefetcher: run::prefetch::Prefetcher,
@@ -101,6 +105,10 @@ impl Exec {
     /// From now on long strings in replies are shared with the keyspace, not copied.
     pub(crate) fn allow_attachments(&mut self) {
         self.allows_attachments = true;
+    }
+
+    pub(crate) fn hold_writes(&mut self, until: kevy_proto::time::Instant) {
+        self.writes_wait_until = self.writes_wait_until.max(until);
     }
 
     /// Frees the buffers that a request with many keys has grown.

@@ -2,6 +2,9 @@
 //!
 //! The difference, the *waste*, may be fragmentation or uncounted buffers, and only a compaction pass can show which.
 //! So passes repeat quickly while they make progress or the waste grows, and back off otherwise.
+//!
+//! Pages become free only near the end of a pass, and writes open new gaps meanwhile. So once the process has outgrown `maxmemory`,
+//! compaction is *urgent* and takes no pauses. If the process grows even so, writes are slowed down.
 
 use kevy_engine::keyspace::Compaction;
 use kevy_proto::time::Instant;
@@ -18,9 +21,17 @@ const PAUSES: (Duration, Duration) = (Duration::from_millis(400), Duration::from
 /// After a step the shard waits this many times as long as it took.
 const STEP_PAUSE_FACTOR: u32 = 3;
 /// Compaction is urgent once the process exceeds `maxmemory` by a fraction of it, plus a number of bytes.
-const URGENT_EXCESS: (u64, u64) = (16, 12 << 20);
-/// An urgent step is followed at once by the next if it has moved more than one in this many allocations.
-const FRUITFUL_PART: usize = 8;
+const URGENT_EXCESS: (u64, u64) = (16, 8 << 20);
+/// An urgent pass follows the last one at once when the waste has grown by a fraction of the limit, plus a number of bytes.
+const URGENT_GROWTH: (u64, u64) = (64, 1 << 20);
+/// Passes are *fruitful* while they move more than the bytes that they inspect divided by this number. Otherwise the waste is not gaps.
+const FRUITFUL_PART: u64 = 256;
+/// Writes are slowed down above this excess, in the form of `URGENT_EXCESS`, whenever the process grows by `THROTTLED_GROWTH_BYTES` from
+/// one measurement to the next.
+const THROTTLED_EXCESS: (u64, u64) = (10, 9 << 20);
+const THROTTLED_GROWTH_BYTES: u64 = 256 << 10;
+/// How long writes then wait, and how long they run at least before they wait again.
+const WRITE_PAUSE: (Duration, Duration) = (Duration::from_millis(16), Duration::from_millis(2));
 
 /// The memory of the process, in bytes.
 #[derive(Clone, Copy, Debug)]
@@ -38,10 +49,10 @@ impl Heap {
         self.grown.saturating_sub(self.held)
     }
 
-    fn is_urgent(self) -> bool {
-        self.limit.is_some_and(|limit| {
-            self.grown.saturating_sub(limit) > limit / URGENT_EXCESS.0 + URGENT_EXCESS.1
-        })
+    /// Whether the process exceeds the limit by more than a fraction of it, plus a number of bytes.
+    fn exceeds(self, (part, bytes): (u64, u64)) -> bool {
+        self.limit
+            .is_some_and(|limit| self.grown.saturating_sub(limit) > limit / part + bytes)
     }
 
     fn tolerated_waste(self) -> u64 {
@@ -62,6 +73,11 @@ pub(super) struct Compactor {
     last: Option<LastPass>,
     /// Whether writes open gaps so fast that the process is about to outgrow the memory that was planned for it.
     is_urgent: bool,
+    /// Whether the previous pass was fruitful, or the current one has been.
+    is_fruitful: bool,
+    /// `Heap::grown` at the last call of `plan`.
+    grown: u64,
+    writes_wait_until: Instant,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -79,20 +95,45 @@ impl Compactor {
         self.pass.map(|(_, due)| due)
     }
 
-    /// Begins a pass if one is due.
-    pub(super) fn plan(&mut self, heap: Heap, now: Instant) {
-        let (waste, tolerated) = (heap.waste(), heap.tolerated_waste());
-        self.is_urgent = heap.is_urgent();
-        let is_recent = self.last.is_some_and(|last| now < last.ended + PAUSES.0);
-        if self.pass.is_some() || (is_recent && !self.is_urgent) {
-            return;
+    /// The time until which writes must wait, so that compaction can catch up.
+    pub(super) fn writes_wait_until(&self) -> Instant {
+        self.writes_wait_until
+    }
+
+    /// Begins a pass if one is due, and decides whether writes must wait. Returns whether an urgent pass has begun for new waste.
+    pub(super) fn plan(&mut self, heap: Heap, now: Instant) -> bool {
+        self.is_urgent = heap.exceeds(URGENT_EXCESS);
+        let before = std::mem::replace(&mut self.grown, heap.grown);
+        // If what the shards hold exceeds the limit by itself, the cause is not gaps, but for example the output of a slow client.
+        if self.is_fruitful
+            && heap.limit.is_some_and(|limit| heap.held <= limit)
+            && heap.exceeds(THROTTLED_EXCESS)
+            && heap.grown > before + THROTTLED_GROWTH_BYTES
+            && now >= self.writes_wait_until + WRITE_PAUSE.1
+        {
+            self.writes_wait_until = now + WRITE_PAUSE.0;
         }
+        if self.pass.is_some() {
+            return false;
+        }
+        let (waste, tolerated) = (heap.waste(), heap.tolerated_waste());
+        let urgent_growth = heap.limit.unwrap_or(0) / URGENT_GROWTH.0 + URGENT_GROWTH.1;
         self.last.take_if(|last| {
             last.least_waste = last.least_waste.min(waste);
-            waste - last.least_waste > tolerated / 2
+            let growth = waste - last.least_waste;
+            (self.is_urgent && growth > urgent_growth)
+                || (now >= last.ended + PAUSES.0 && growth > tolerated / 2)
         });
         if waste > tolerated && self.last.is_none_or(|last| now >= last.ended + last.pause) {
             self.pass = Some((Compaction::default(), now));
+        }
+        self.is_urgent && self.pass.is_some() && self.last.is_none()
+    }
+
+    /// Begins a pass because another shard has begun an urgent one, unless one is under way.
+    pub(super) fn join(&mut self, now: Instant) {
+        if self.pass.is_none() {
+            (self.pass, self.last) = (Some((Compaction::default(), now)), None);
         }
     }
 
@@ -104,16 +145,19 @@ impl Compactor {
 
     /// Stores the progress of a step that began at `now`, and schedules the next step.
     pub(super) fn note_step(&mut self, pass: Compaction, now: Instant, took: Duration) {
-        let factor = self.pause_factor(pass.step_counts());
-        self.pass = Some((pass, now + took * (1 + factor)));
-    }
-
-    fn pause_factor(&self, (moved, stayed): (usize, usize)) -> u32 {
-        if self.is_urgent && moved > (moved + stayed) / FRUITFUL_PART {
+        let factor = if self.is_urgent && self.is_fruitful {
             0
         } else {
             STEP_PAUSE_FACTOR
-        }
+        };
+        self.pass = Some((pass, now + took * (1 + factor)));
+    }
+
+    /// Takes note of how many bytes the pass has moved and inspected so far. Only a whole pass can show that there are no gaps, since
+    /// they may all be in one database or one large value.
+    pub(super) fn note_yield(&mut self, moved_bytes: u64, inspected_bytes: u64, has_more: bool) {
+        self.is_fruitful =
+            moved_bytes > inspected_bytes / FRUITFUL_PART || (has_more && self.is_fruitful);
     }
 
     /// Ends the pass, and chooses the pause before the next one from how many bytes it moved.
@@ -186,21 +230,73 @@ mod tests {
     #[test]
     fn far_above_maxmemory_passes_follow_at_once_but_only_while_the_waste_grows() {
         let growing = |tenth| 150 + 2 * tenth;
-        assert_eq!(passes(None, growing, |_| 50)[..3], [0, 4, 13]);
+        assert_eq!(passes(None, growing, |_| 50)[..3], [0, 4, 10]);
         assert_eq!(passes(Some(105), growing, |_| 50)[..3], [0, 2, 4]);
         assert_eq!(passes(Some(105), |_| 200, |_| 50), [0, 4, 20, 84, 340]);
     }
 
+    fn heap(grown_mib: u64) -> Heap {
+        let (grown, held, limit) = (grown_mib << 20, 60 << 20, Some(64 << 20));
+        Heap { grown, held, limit }
+    }
+
+    fn at(millis: u64) -> Instant {
+        Instant::from_nanos(millis * 1_000_000)
+    }
+
     #[test]
-    fn far_above_maxmemory_a_step_that_moves_much_needs_no_pause() {
-        let factor = |grown: u64, counts| {
-            let (mut compactor, held, limit) = (Compactor::default(), 60 << 20, Some(64 << 20));
-            let grown = grown << 20;
-            compactor.plan(Heap { grown, held, limit }, Instant::default());
-            compactor.pause_factor(counts)
+    fn far_above_maxmemory_steps_need_no_pause_until_a_whole_pass_moves_little() {
+        let next_step = |grown, yields: &[(u64, bool)]| {
+            let mut compactor = Compactor::default();
+            compactor.plan(heap(grown), at(0));
+            for (moved, has_more) in yields {
+                compactor.note_yield(*moved, 1000, *has_more);
+            }
+            compactor.note_step(Compaction::default(), at(0), Duration::from_millis(1));
+            compactor.deadline().unwrap()
         };
-        assert_eq!([factor(80, (500, 500)), factor(81, (500, 500))], [3, 0]);
-        assert_eq!(factor(81, (100, 900)), 3);
+        assert_eq!(next_step(76, &[(500, true)]), at(4));
+        assert_eq!(next_step(77, &[(500, true)]), at(1));
+        assert_eq!(next_step(77, &[(500, false), (2, true)]), at(1));
+        assert_eq!(next_step(77, &[(500, true), (2, false)]), at(4));
+    }
+
+    #[test]
+    fn writes_wait_at_intervals_while_gaps_make_the_process_grow_far_beyond_maxmemory() {
+        let waiting_millis = |moved, grown: fn(u64) -> u64| {
+            let mut compactor = Compactor::default();
+            compactor.plan(heap(grown(0)), at(100));
+            compactor.note_yield(moved, 1000, true);
+            let waits = |millis: &u64| {
+                compactor.plan(heap(grown(*millis)), at(100 + millis));
+                at(100 + millis) < compactor.writes_wait_until()
+            };
+            (1..=90).filter(waits).count()
+        };
+        assert_eq!(waiting_millis(500, |millis| 90 + millis), 80);
+        assert_eq!(waiting_millis(2, |millis| 90 + millis), 0);
+        assert_eq!(waiting_millis(500, |_| 500), 0);
+        assert_eq!(waiting_millis(500, |millis| 70 + millis / 10), 0);
+    }
+
+    #[test]
+    fn writes_do_not_wait_for_compaction_while_the_buffers_of_clients_make_the_process_grow() {
+        let mut compactor = Compactor::default();
+        compactor.note_yield(500, 1000, true);
+        let held = 90 << 20;
+        compactor.plan(Heap { held, ..heap(120) }, at(100));
+        assert!(compactor.writes_wait_until() < at(100));
+    }
+
+    #[test]
+    fn other_shards_are_called_only_to_an_urgent_pass_for_new_waste() {
+        assert!(!Compactor::default().plan(heap(70), at(0)));
+        let mut compactor = Compactor::default();
+        assert!(compactor.plan(heap(80), at(0)));
+        assert!(!compactor.plan(heap(90), at(0)));
+        compactor.note_end(at(0), 0, 60 << 20);
+        assert!(!compactor.plan(heap(80), at(10_000)));
+        assert!(compactor.deadline().is_some());
     }
 
     #[test]

@@ -18,6 +18,8 @@ pub(super) struct Memory {
     /// The memory that this shard last added to the process-wide total, which is compared with the resident size to estimate
     /// fragmentation.
     published_bytes: u64,
+    /// The resident size, and the number of urgent passes in the process, when this shard last planned compaction.
+    seen: (u64, u64),
 }
 
 impl Memory {
@@ -58,34 +60,68 @@ impl Shard {
 
     /// Decides whether to start defragmenting this shard's store. The caller must hold the store's latch.
     pub(super) fn plan_compaction(&mut self) {
-        let limit = self.env.settings().server.maxmemory;
-        let reclaimer = self
-            .stores
-            .reclaimer()
-            .inspect(|reclaimer| reclaimer.note_limit(self.env.memory_limit_bytes().unwrap_or(0)));
-        let Some(resident) = reclaimer.map(Reclaimer::resident_bytes) else {
+        let Some(reclaimer) = self.stores.reclaimer() else {
             return;
         };
+        reclaimer.note_limit(self.env.memory_limit_bytes().unwrap_or(0));
+        let resident = reclaimer.resident_bytes();
         let store = self.stores.own();
         let bytes =
             store.keyspace.used_bytes() + store.tracking.heap_bytes() + self.clients.buffers().all;
-        let memory = &mut self.lifecycle.memory;
-        let before = std::mem::replace(&mut memory.published_bytes, bytes as u64);
+        let before = std::mem::replace(&mut self.lifecycle.memory.published_bytes, bytes as u64);
+        self.stores.publish_held_bytes(before, bytes as u64);
+        self.plan_pass(resident);
+    }
+
+    /// Plans compaction between crons, once the process has outgrown `maxmemory`. Fast writes can open gaps of tens of megabytes from
+    /// one cron to the next.
+    #[inline(never)]
+    fn watch_resident_size(&mut self) {
+        let Some(resident) = self.stores.reclaimer().map(Reclaimer::resident_bytes) else {
+            return;
+        };
+        if resident > self.env.settings().server.maxmemory
+            && self.stores.has_joined()
+            && self.lifecycle.memory.seen != (resident, self.stores.urgent_passes())
+        {
+            self.plan_pass(resident);
+        }
+    }
+
+    fn plan_pass(&mut self, resident: u64) {
+        let (limit, now) = (
+            self.env.settings().server.maxmemory,
+            self.env.now().monotonic,
+        );
         let heap = Heap {
             grown: resident.saturating_sub(self.env.config().process.startup_bytes),
-            held: self.stores.publish_held_bytes(before, bytes as u64),
+            held: self.stores.held_bytes(),
             limit: (limit > 0).then(|| limit.saturating_add(self.stores.foreign_bytes())),
         };
+        let (memory, urgent_passes) = (&mut self.lifecycle.memory, self.stores.urgent_passes());
+        let (_, passes_before) = std::mem::replace(&mut memory.seen, (resident, urgent_passes));
         if self.env.settings().memory.active_defrag && !self.durability.is_starting() {
-            memory.compactor.plan(heap, self.env.now().monotonic);
+            // A page holds keys of many stores, and is free only when all have left it. So all shards join an urgent pass.
+            if passes_before != urgent_passes {
+                memory.compactor.join(now);
+            }
+            if memory.compactor.plan(heap, now) {
+                self.stores.count_urgent_pass();
+                memory.seen.1 += 1;
+                (self.env.other_shards()).for_each(|shard| self.env.wake(shard));
+            }
         } else {
             memory.compactor = Compactor::default();
         }
         self.metrics.stats().compaction.is_running = memory.compactor.deadline().is_some();
+        self.exec.hold_writes(memory.compactor.writes_wait_until());
     }
 
     /// Runs the next step of the compaction pass, if one is due. Called once per event-loop iteration.
     pub(super) fn continue_compaction(&mut self) {
+        if self.env.settings().server.maxmemory > 0 {
+            self.watch_resident_size();
+        }
         let now = self.env.now().monotonic;
         let Some(mut pass) = self.lifecycle.memory.compactor.due_pass(now) else {
             return;
@@ -96,6 +132,7 @@ impl Shard {
         self.stores.release();
         let took = self.env.time_at_work().saturating_sub(began);
         let compactor = &mut self.lifecycle.memory.compactor;
+        compactor.note_yield(pass.moved_bytes(), pass.inspected_bytes(), has_more);
         if has_more {
             compactor.note_step(pass, now, took);
         } else {

@@ -106,13 +106,19 @@ impl Stores {
         has_more
     }
 
-    /// Publishes this shard's accounted memory in place of `before`. Returns the sum over all shards.
-    pub(crate) fn publish_held_bytes(&self, before: u64, bytes: u64) -> u64 {
+    /// Publishes this shard's accounted memory in place of `before`.
+    pub(crate) fn publish_held_bytes(&self, before: u64, bytes: u64) {
         let change = bytes.wrapping_sub(before);
-        self.shared
-            .held_bytes
-            .fetch_add(change, SeqCst)
-            .wrapping_add(change)
+        self.shared.held_bytes.fetch_add(change, SeqCst);
+    }
+
+    /// How many urgent passes of compaction the shards have begun.
+    pub(crate) fn urgent_passes(&self) -> u64 {
+        self.shared.urgent_passes.load(SeqCst)
+    }
+
+    pub(crate) fn count_urgent_pass(&self) {
+        self.shared.urgent_passes.fetch_add(1, SeqCst);
     }
 
     /// The memory that all shards account for, as of their last crons.

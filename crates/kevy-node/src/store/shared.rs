@@ -43,6 +43,7 @@ pub(crate) struct SharedStores {
     pub(super) lazy_free: Arc<LazyFree>,
     /// The memory that all shards account for, as of their last crons.
     pub(super) held_bytes: AtomicU64,
+    pub(super) urgent_passes: AtomicU64,
     /// The replication backlogs of the scopes, if scopes are configured.
     pub(super) feeds: Option<Arc<Feeds>>,
     pub(super) redis_feed: CachePadded<RedisFeed>,
@@ -87,6 +88,7 @@ impl SharedStores {
             ordered_keys,
             lazy_free: Arc::default(),
             held_bytes: AtomicU64::new(0),
+            urgent_passes: AtomicU64::new(0),
             feeds: router.map(|router| Arc::new(Feeds::new(router.table().clone()))),
             redis_feed: CachePadded::default(),
             watermark: Watermark::new(shards),

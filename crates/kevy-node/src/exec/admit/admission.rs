@@ -31,18 +31,18 @@ impl Shard {
     /// which finds the error to return.
     #[inline]
     pub(in crate::exec) fn allowed(&self) -> Allowed {
-        if !self.may_refuse() && !self.is_disk_behind() {
+        if !self.may_refuse() && !self.has_write_backpressure() {
             return Allowed::Writes;
         }
-        match self.allowed_apart_from_disk() {
-            Allowed::Writes if self.is_disk_behind() => Allowed::Reads,
+        match self.allowed_apart_from_backpressure() {
+            Allowed::Writes if self.has_write_backpressure() => Allowed::Reads,
             allowed @ (Allowed::Nothing | Allowed::Reads | Allowed::Writes) => allowed,
         }
     }
 
-    /// Like [`Shard::allowed`], for a request that has waited for the disk already if it had to.
+    /// Like [`Shard::allowed`], for a request that has already waited out any backpressure.
     #[inline]
-    pub(in crate::exec) fn allowed_apart_from_disk(&self) -> Allowed {
+    pub(in crate::exec) fn allowed_apart_from_backpressure(&self) -> Allowed {
         // While the log is stalled, each read is checked separately, so that reads of unchanged keys need not wait.
         let is_stalled = self.durability.has_log_fault()
             || self.stores.watermark().hides_abandoned()
@@ -56,10 +56,12 @@ impl Shard {
         }
     }
 
-    /// Whether the log or a snapshot has buffered so much that writes must wait.
+    /// Whether writes must wait, because the log, a snapshot, eviction or compaction cannot keep up with them.
     #[inline]
-    pub(in crate::exec) fn is_disk_behind(&self) -> bool {
-        self.durability.is_log_congested() || self.stores.admission_elsewhere().is_congested
+    pub(in crate::exec) fn has_write_backpressure(&self) -> bool {
+        self.durability.is_log_congested()
+            || self.stores.admission_elsewhere().is_congested
+            || self.env.now().monotonic < self.exec.writes_wait_until
     }
 
     /// Whether this member may read, or write, `key`. That depends on its role for the key's scope (a key prefix with its own writer).

@@ -12,6 +12,7 @@ use kevy_engine::compression::{Mode, STEP_BYTES};
 use kevy_engine::keyspace::Policy;
 use kevy_proto::ids::ShardId;
 use kevy_proto::mutant;
+use std::time::Duration;
 
 /// Pipelines still run as parallel batches until the keys exceed `maxmemory` by `maxmemory` divided by this number. Such an excess arises
 /// because a batch evicts only from the store that it is running on.
@@ -22,6 +23,8 @@ const COMPRESSION_STEPS: (usize, usize) = (8, 256);
 const OUTRUN_PART: u64 = 16;
 /// More effort in compression cannot make up for an excess of more than `maxmemory` divided by this number.
 const RESERVE_PART: u64 = 8;
+/// Writes have outrun eviction once the excess has grown by `maxmemory` divided by this number. They then wait for this long.
+const OUTRUN_EVICTION: (u64, Duration) = (64, Duration::from_millis(1));
 
 impl Shard {
     /// Whether the keys that this node writes cost more than `maxmemory`, by estimate.
@@ -234,11 +237,13 @@ impl Shard {
         let (mut evicted, mut passes) = (0, 0);
         while evicted < self.most_evictions() && passes <= 4 * u32::from(self.shards()) {
             // Replicas leave eviction to their primary. During loading, later entries of the log
-            // may need any key.
+            // may need any key. A snapshot that is behind would have to keep the evicted values.
             if self.wanted_bytes(self.stores.own_bytes()) == 0
                 || self.durability.is_starting()
                 || self.clients.has_pause()
                 || self.writes_nothing()
+                || self.durability.is_walk_congested()
+                || self.stores.admission_elsewhere().is_congested
             {
                 break;
             }
@@ -257,7 +262,22 @@ impl Shard {
             evicted += count;
             passes = if count == 0 { passes + 1 } else { 0 };
         }
+        self.pace_writes(evicted >= self.most_evictions());
         Some(evicted)
+    }
+
+    /// Makes writes wait if they add more than eviction frees, as large values do in a cache of small ones. An excess that does not grow,
+    /// as after `maxmemory` was lowered, holds up nobody.
+    fn pace_writes(&mut self, is_unfinished: bool) {
+        let limit = self.env.settings().server.maxmemory;
+        let excess = self.excess_bytes(self.stores.own_bytes());
+        let before = self.exec.eviction_backlog.filter(|(of, _)| *of == limit);
+        let least = before.map_or(excess, |(_, least)| least.min(excess));
+        self.exec.eviction_backlog = is_unfinished.then_some((limit, least));
+        if is_unfinished && excess - least > limit / OUTRUN_EVICTION.0 {
+            let until = self.env.now().monotonic + OUTRUN_EVICTION.1;
+            self.exec.hold_writes(until);
+        }
     }
 
     /// Samples the keys of store `id` and evicts the best candidates, unless another store has better ones. `is_forced` evicts

@@ -8,8 +8,8 @@ use kevy_proto::command::{Flags, Kind};
 use kevy_proto::resp::Args;
 use kevy_proto::time::Instant;
 
-/// How often a write is retried while the disk is behind.
-const DISK_RETRY_INTERVAL: std::time::Duration = std::time::Duration::from_millis(2);
+/// How often a write is retried while there is backpressure.
+const BACKPRESSURE_RETRY_INTERVAL: std::time::Duration = std::time::Duration::from_millis(2);
 
 impl Shard {
     /// Begins a pause. If one is active already, the later deadline and the stricter mode apply.
@@ -114,9 +114,9 @@ impl Shard {
         true
     }
 
-    /// Makes the session retry later if its request writes, because the disk is behind. Returns whether it waits.
+    /// Makes the session retry later if its request writes, because of backpressure. Returns whether it waits.
     #[cold]
-    pub(in crate::exec) fn wait_for_disk(
+    pub(in crate::exec) fn wait_for_backpressure(
         &mut self,
         session: &mut Session,
         found: Found,
@@ -126,13 +126,13 @@ impl Shard {
         self.scripts.sync_libraries();
         let flags = found.handler.flags();
         // While the disk is full or fails, writes are refused instead.
-        let waits = self.is_disk_behind()
+        let waits = self.has_write_backpressure()
             && !self.durability.has_log_fault()
             && !flags.contains(Flags::PUBSUB)
             && (session.queue.is_none() || flags.kind() == Kind::Exec)
             && writes(self, session, found, args);
         if waits {
-            self.park_for(session, DISK_RETRY_INTERVAL);
+            self.park_for(session, BACKPRESSURE_RETRY_INTERVAL);
         }
         waits
     }

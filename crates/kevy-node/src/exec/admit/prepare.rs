@@ -60,7 +60,7 @@ impl Shard {
         if self.exec.is_serving_while_busy || self.env.config().process.scripts.is_busy() {
             return Next::Busy;
         }
-        if self.is_disk_behind() && self.wait_for_disk(session, found, args) {
+        if self.has_write_backpressure() && self.wait_for_backpressure(session, found, args) {
             return Next::Wait;
         }
         if self.may_forward(session)
@@ -80,7 +80,14 @@ impl Shard {
         if self.clients.has_leftovers() {
             self.remove_leftovers();
         }
-        unit.is_out_of_memory = !self.make_room();
+        unit.is_out_of_memory = false;
+        if self.exceeds_maxmemory() {
+            unit.is_out_of_memory = self.evict().is_none();
+            // Eviction may have found that it is behind.
+            if self.has_write_backpressure() && self.wait_for_backpressure(session, found, args) {
+                return Next::Wait;
+            }
+        }
         unit.unix_micros = None;
         unit.selection = session.selection;
 

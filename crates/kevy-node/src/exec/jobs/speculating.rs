@@ -140,8 +140,8 @@ impl Shard {
         (command, args): (&Command, Args<'_>),
         writes: bool,
     ) -> bool {
-        mutant!(self.env, UnadmittedJob => return self.allowed_apart_from_disk().includes(writes));
-        self.allowed_apart_from_disk().includes(writes)
+        mutant!(self.env, UnadmittedJob => return self.allowed_apart_from_backpressure().includes(writes));
+        self.allowed_apart_from_backpressure().includes(writes)
             && !(writes && unit.is_out_of_memory)
             && (keys_of(command, args).into_iter()).all(|key| self.scope_admits(key, writes))
     }

@@ -121,6 +121,54 @@ fn a_fragmented_heap_is_compacted_unless_activedefrag_is_off() {
 }
 
 #[test]
+fn far_above_maxmemory_all_shards_begin_compaction_before_their_next_cron() {
+    let mut process = Process::new(3, 2);
+    let (host, client) = (
+        record(&mut process),
+        process.connect(0, 0, ConnectionKind::Main),
+    );
+    process.ask(client, "CONFIG SET maxmemory 64mb\r\nDEBUG POPULATE 30000");
+    let mut now = Now::default();
+    now.monotonic = now.monotonic + std::time::Duration::from_secs(1);
+    let has_compacted = |process: &mut Process, index: usize| {
+        let before = host.asked_pages.get();
+        process.shards[index].handle_time(now);
+        host.asked_pages.get() > before
+    };
+    assert!(!(0..3).any(|index| has_compacted(&mut process, index)));
+    host.resident_bytes.set(100 << 20);
+    assert!(has_compacted(&mut process, 0));
+    assert!(process.shards[0].has_output(), "it wakes the others");
+    // The others join although they have not seen that size.
+    host.resident_bytes.set(65 << 20);
+    assert!((1..3).all(|index| has_compacted(&mut process, index)));
+    assert_eq!(process.shards[1].stores.urgent_passes(), 1);
+}
+
+#[test]
+fn while_gaps_outgrow_compaction_writes_wait_briefly_and_reads_go_on() {
+    let mut process = Process::new(1, 2);
+    let host = record(&mut process);
+    let [writer, reader] = [0, 1].map(|slot| process.connect(0, slot, ConnectionKind::Main));
+    process.ask(writer, "CONFIG SET maxmemory 64mb\r\nDEBUG POPULATE 30000");
+    let turn = |process: &mut Process, millis: u64, resident_mib: u64| {
+        host.resident_bytes.set(resident_mib << 20);
+        let mut now = Now::default();
+        now.monotonic = now.monotonic + std::time::Duration::from_millis(millis);
+        process.shards[0].handle_time(now);
+        process.settle();
+    };
+    turn(&mut process, 1000, 100);
+    assert_eq!(process.ask(writer, "SET a 1"), "+OK\r\n");
+    turn(&mut process, 1005, 101);
+    assert_eq!(process.ask(writer, "SET a 2"), "");
+    turn(&mut process, 1015, 102);
+    assert_eq!(process.ask(reader, "GET a"), "$1\r\n1\r\n");
+    turn(&mut process, 1022, 103);
+    assert_eq!(process.ask(reader, "GET a"), "$1\r\n2\r\n");
+}
+
+#[test]
 fn tracked_keys_count_towards_maxmemory() {
     let mut process = Process::new(2, 2);
     let [client, reader] = [0, 1].map(|slot| process.connect(0, slot, ConnectionKind::Main));
@@ -200,6 +248,35 @@ fn eviction_keeps_used_memory_at_the_limit() {
 }
 
 #[test]
+fn large_writes_wait_until_enough_small_keys_are_evicted() {
+    let mut process = Process::new(1, 2);
+    let [writer, reader] = [0, 1].map(|slot| process.connect(0, slot, ConnectionKind::Main));
+    process.ask(
+        writer,
+        "DEBUG POPULATE 200000\r\nCONFIG SET maxmemory 8mb maxmemory-policy allkeys-lru",
+    );
+    let mut now = Now::default();
+    let mut turn = |process: &mut Process| {
+        now.monotonic = now.monotonic + std::time::Duration::from_millis(2);
+        process.shards[0].handle_time(now);
+        process.settle();
+    };
+    // Writes do not wait for the evictions that a lower limit causes.
+    assert_eq!(process.ask(writer, "SET small v"), "+OK\r\n");
+    (0..300).for_each(|_| turn(&mut process));
+    for n in 0..20 {
+        process.ask(writer, &format!("SETRANGE large:{n} 300000 v"));
+    }
+    let mut most_bytes = 0;
+    for _ in 0..300 {
+        most_bytes = most_bytes.max(process.shards[0].stores.own_bytes());
+        turn(&mut process);
+    }
+    assert!(most_bytes < 9 << 20, "{most_bytes}");
+    assert_eq!(process.ask(reader, "STRLEN large:19"), ":300001\r\n");
+}
+
+#[test]
 fn huge_pages_are_off_during_a_snapshot_until_it_ends_or_the_dataset_grows() {
     let mut durable = Durable::start(1, AppendFsync::Everysec, MemoryDisk::default(), 2);
     let host = record(&mut durable.process);
@@ -223,6 +300,66 @@ fn huge_pages_are_off_during_a_snapshot_until_it_ends_or_the_dataset_grows() {
     }
 }
 
+/// Begins a snapshot that cannot go on until the test runs the disk.
+fn stall_snapshot(durable: &mut Durable, client: Client) {
+    durable.process.ask(client, "BGSAVE");
+    // Without a prepared segment the snapshot pauses until the disk has begun one, which it does not do here.
+    let shard = &mut durable.process.shards[0];
+    let prepare = shard.poll_disk().expect("a segment is prepared");
+    shard.handle_disk(prepare.task, Err(std::io::Error::other("simulated").into()));
+}
+
+/// Sends a request while the disk is stalled, and returns whether it has run.
+fn has_run(durable: &mut Durable, client: Client, request: &str) -> bool {
+    durable.process.ask(client, request);
+    let now = durable.process.shards[0].env.now();
+    (0..3).for_each(|_| durable.process.shards[0].handle_time(now));
+    durable.process.settle();
+    let session = durable.process.shards[0].clients.session(Slot(0));
+    session.is_some_and(|session| session.input.is_empty())
+}
+
+#[test]
+fn writes_wait_once_they_have_taken_the_room_of_removed_values_that_a_snapshot_keeps() {
+    let keys = (0..30).fold("DEL".to_owned(), |line, n| format!("{line} key:{n}"));
+    for removal in [&keys, "FLUSHDB"] {
+        let mut durable = Durable::start(1, AppendFsync::Everysec, MemoryDisk::default(), 2);
+        let client = durable.process.connect(0, 0, ConnectionKind::Main);
+        durable.ask(
+            client,
+            "CONFIG SET maxmemory 16mb\r\nSET other v\r\nSELECT 1\r\nDEBUG POPULATE 30 key 320000",
+        );
+        stall_snapshot(&mut durable, client);
+        assert!(has_run(&mut durable, client, "PING") && has_run(&mut durable, client, removal));
+        let value = "v".repeat(60_000);
+        let written = (0..200)
+            .take_while(|n| has_run(&mut durable, client, &format!("SET new:{n} {value}")))
+            .count();
+        // The snapshot keeps about 10 of the 16 MB.
+        assert!((70..120).contains(&written), "{written}");
+        durable.run();
+        durable.received(client);
+        assert_eq!(
+            durable.ask(client, "DEBUG LOADAOF\r\nDBSIZE"),
+            format!("+OK\r\n:{}\r\n", written + 1)
+        );
+    }
+}
+
+#[test]
+fn eviction_waits_while_a_stalled_snapshot_buffers_too_many_old_values() {
+    let mut durable = Durable::start(1, AppendFsync::Everysec, MemoryDisk::default(), 2);
+    let client = durable.process.connect(0, 0, ConnectionKind::Main);
+    durable.ask(client, "DEBUG POPULATE 20000 key 1000");
+    stall_snapshot(&mut durable, client);
+    let lower = "CONFIG SET maxmemory 2mb maxmemory-policy allkeys-lru";
+    assert!(has_run(&mut durable, client, lower));
+    assert!((0..30).all(|_| has_run(&mut durable, client, "GET none")));
+    assert!(durable.process.shards[0].stores.own_bytes() > 15 << 20);
+    durable.run();
+    assert!(durable.process.shards[0].stores.own_bytes() < 2 << 20);
+}
+
 #[test]
 fn writes_wait_while_a_stalled_snapshot_buffers_too_many_old_values() {
     let mut durable = Durable::start(1, AppendFsync::Everysec, MemoryDisk::default(), 2);
@@ -232,20 +369,8 @@ fn writes_wait_while_a_stalled_snapshot_buffers_too_many_old_values() {
         "CONFIG SET maxmemory 1gb\r\nDEBUG POPULATE 800 key 10000",
     );
     let digest = durable.ask(client, "DEBUG DIGEST");
-    durable.process.ask(client, "BGSAVE");
-    // Without a prepared segment the snapshot pauses until the disk has begun one, which it does not do here.
-    let shard = &mut durable.process.shards[0];
-    let prepare = shard.poll_disk().expect("a segment is prepared");
-    shard.handle_disk(prepare.task, Err(std::io::Error::other("simulated").into()));
-    // Sends a request while the disk is stalled, and returns whether it has run.
-    let mut has_run = |request: &str| {
-        durable.process.ask(client, request);
-        let now = durable.process.shards[0].env.now();
-        (0..3).for_each(|_| durable.process.shards[0].handle_time(now));
-        durable.process.settle();
-        let session = durable.process.shards[0].clients.session(Slot(0));
-        session.is_some_and(|session| session.input.is_empty())
-    };
+    stall_snapshot(&mut durable, client);
+    let mut has_run = |request: &str| has_run(&mut durable, client, request);
     assert!(has_run("PING"));
     let touched = (0..400).take_while(|n| has_run(&format!("SETRANGE key:{n} 0 v")));
     // Writes stop after about half a megabyte of writes to keys that the snapshot has not reached.
