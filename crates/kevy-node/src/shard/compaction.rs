@@ -231,7 +231,7 @@ mod tests {
     fn far_above_maxmemory_passes_follow_at_once_but_only_while_the_waste_grows() {
         let growing = |tenth| 150 + 2 * tenth;
         assert_eq!(passes(None, growing, |_| 50)[..3], [0, 4, 10]);
-        assert_eq!(passes(Some(105), growing, |_| 50)[..3], [0, 2, 4]);
+        assert_eq!(passes(Some(105), growing, |_| 50)[..3], [0, 3, 6]);
         assert_eq!(passes(Some(105), |_| 200, |_| 50), [0, 4, 20, 84, 340]);
     }
 

@@ -138,7 +138,7 @@ fn far_above_maxmemory_all_shards_begin_compaction_before_their_next_cron() {
     assert!(!(0..3).any(|index| has_compacted(&mut process, index)));
     host.resident_bytes.set(100 << 20);
     assert!(has_compacted(&mut process, 0));
-    assert!(process.shards[0].has_output(), "it wakes the others");
+    assert!((1..3).all(|to| process.shards[0].next_message(ShardId(to)).is_some()));
     // The others join although they have not seen that size.
     host.resident_bytes.set(65 << 20);
     assert!((1..3).all(|index| has_compacted(&mut process, index)));
