@@ -19,7 +19,8 @@ const PROMISE: (u64, u64) = (115, 40);
 /// The shortest and the longest value.
 const VALUE_BYTES: (u64, u64) = (100, 4000);
 /// The sizes of the values that replace the whole cache, one after another. They leave gaps on each kind of the allocator's pages.
-const SHIFTS: [u64; 7] = [1000, 700, 2000, 300, 30_000, 20_000, 300_000];
+/// The last step is the hardest, since each write evicts thousands of keys from as many pages.
+const SHIFTS: [u64; 8] = [1000, 700, 2000, 300, 30_000, 20_000, 100, 300_000];
 /// How many clients write those values at the same time.
 const SHIFTING_CLIENTS: u64 = 4;
 /// How long a snapshot or a full sync may take.

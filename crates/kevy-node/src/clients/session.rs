@@ -63,6 +63,9 @@ pub struct Session {
     pub(crate) is_throttled: bool,
     /// When input last arrived, or reading was last resumed.
     pub(crate) heard_at: Instant,
+    /// While the rate of writes is limited: the time up to which the session has used up its own, and the number of the request that
+    /// it last did so for.
+    pub(crate) spent_write_rate: (Instant, Option<u64>),
     /// Whether the client has closed its side. Requests that it sent earlier still run.
     pub(crate) is_input_closed: bool,
     /// Nothing can be sent to the client any more.
@@ -262,6 +265,7 @@ impl Session {
             has_failed_watch: false,
             is_throttled: false,
             heard_at: now.monotonic,
+            spent_write_rate: (now.monotonic, None),
             is_input_closed: false,
             is_output_closed: false,
             has_overflowed: false,

@@ -61,8 +61,7 @@ pub(crate) struct Exec {
     /// For replies of the node's own commands; kept to reuse the allocation.
     reply: Option<BytesMut>,
     parking: admit::parking::Parking,
-    /// Writes wait until this time, so that compaction or eviction can catch up.
-    writes_wait_until: kevy_proto::time::Instant,
+    pacing: admit::pacing::Pacing,
     batches: batch::Batches,
     barrier: admit::barrier::Barrier,
     verdict: admit::readiness::Verdict,
@@ -107,8 +106,9 @@ impl Exec {
         self.allows_attachments = true;
     }
 
-    pub(crate) fn hold_writes(&mut self, until: kevy_proto::time::Instant) {
-        self.writes_wait_until = self.writes_wait_until.max(until);
+    /// Sets whether the clients that write much are slowed down, so that compaction can catch up.
+    pub(crate) fn limit_write_rate(&mut self, is_limited: bool, now: kevy_proto::time::Instant) {
+        self.pacing.set_rate_limited(is_limited, now);
     }
 
     /// Frees the buffers that a request with many keys has grown.

@@ -4,7 +4,8 @@
 //! So passes repeat quickly while they make progress or the waste grows, and back off otherwise.
 //!
 //! Pages become free only near the end of a pass, and writes open new gaps meanwhile. So once the process has outgrown `maxmemory`,
-//! compaction is *urgent* and takes no pauses. If the process grows even so, writes are slowed down.
+//! compaction is *urgent* and takes no pauses. If the process grows even so, it may do so only in step with the pass. Whenever it is
+//! ahead of that, writes are slowed down.
 
 use kevy_engine::keyspace::Compaction;
 use kevy_proto::time::Instant;
@@ -26,12 +27,10 @@ const URGENT_EXCESS: (u64, u64) = (16, 8 << 20);
 const URGENT_GROWTH: (u64, u64) = (64, 1 << 20);
 /// Passes are *fruitful* while they move more than the bytes that they inspect divided by this number. Otherwise the waste is not gaps.
 const FRUITFUL_PART: u64 = 256;
-/// Writes are slowed down above this excess, in the form of `URGENT_EXCESS`, whenever the process grows by `THROTTLED_GROWTH_BYTES` from
-/// one measurement to the next.
-const THROTTLED_EXCESS: (u64, u64) = (10, 9 << 20);
-const THROTTLED_GROWTH_BYTES: u64 = 256 << 10;
-/// How long writes then wait, and how long they run at least before they wait again.
-const WRITE_PAUSE: (Duration, Duration) = (Duration::from_millis(16), Duration::from_millis(2));
+/// Above this excess, in the form of `URGENT_EXCESS`, the growth of the process is paced.
+const PACED_EXCESS: (u64, u64) = (10, 9 << 20);
+/// It may then grow by the bytes that the pass inspects divided by this number, and by at most this many bytes at once.
+const PACED_GROWTH: (u64, u64) = (64, 1 << 20);
 
 /// The memory of the process, in bytes.
 #[derive(Clone, Copy, Debug)]
@@ -77,7 +76,8 @@ pub(super) struct Compactor {
     is_fruitful: bool,
     /// `Heap::grown` at the last call of `plan`.
     grown: u64,
-    writes_wait_until: Instant,
+    /// The size up to which the process may grow without slowing writes down.
+    ceiling: u64,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -95,36 +95,38 @@ impl Compactor {
         self.pass.map(|(_, due)| due)
     }
 
-    /// The time until which writes must wait, so that compaction can catch up.
-    pub(super) fn writes_wait_until(&self) -> Instant {
-        self.writes_wait_until
+    /// Whether the process has grown faster than the pass goes on, so that writes must be slowed down.
+    pub(super) fn is_behind(&self) -> bool {
+        self.is_fruitful && self.grown > self.ceiling
     }
 
-    /// Begins a pass if one is due, and decides whether writes must wait. Returns whether an urgent pass has begun for new waste.
+    /// Begins a pass if one is due. Returns whether an urgent pass has begun for new waste.
     pub(super) fn plan(&mut self, heap: Heap, now: Instant) -> bool {
-        self.is_urgent = heap.exceeds(URGENT_EXCESS);
-        let before = std::mem::replace(&mut self.grown, heap.grown);
-        // If what the shards hold exceeds the limit by itself, the cause is not gaps, but for example the output of a slow client.
-        if self.is_fruitful
-            && heap.limit.is_some_and(|limit| heap.held <= limit)
-            && heap.exceeds(THROTTLED_EXCESS)
-            && heap.grown > before + THROTTLED_GROWTH_BYTES
-            && now >= self.writes_wait_until + WRITE_PAUSE.1
-        {
-            self.writes_wait_until = now + WRITE_PAUSE.0;
-        }
+        (self.grown, self.is_urgent) = (heap.grown, heap.exceeds(URGENT_EXCESS));
+        // If what the shards hold is too much by itself, the cause is not gaps, but for example the output of a slow client.
+        let without_gaps = Heap {
+            grown: heap.held,
+            ..heap
+        };
+        let is_paced =
+            self.is_fruitful && heap.exceeds(PACED_EXCESS) && !without_gaps.exceeds(URGENT_EXCESS);
+        let before = if is_paced { self.ceiling } else { u64::MAX };
+        self.ceiling = before.min(heap.grown + PACED_GROWTH.1);
         if self.pass.is_some() {
             return false;
         }
+        let is_behind = self.is_behind();
         let (waste, tolerated) = (heap.waste(), heap.tolerated_waste());
         let urgent_growth = heap.limit.unwrap_or(0) / URGENT_GROWTH.0 + URGENT_GROWTH.1;
         self.last.take_if(|last| {
             last.least_waste = last.least_waste.min(waste);
             let growth = waste - last.least_waste;
-            (self.is_urgent && growth > urgent_growth)
+            is_behind
+                || (self.is_urgent && growth > urgent_growth)
                 || (now >= last.ended + PAUSES.0 && growth > tolerated / 2)
         });
-        if waste > tolerated && self.last.is_none_or(|last| now >= last.ended + last.pause) {
+        let is_due = self.last.is_none_or(|last| now >= last.ended + last.pause);
+        if is_behind || (waste > tolerated && is_due) {
             self.pass = Some((Compaction::default(), now));
         }
         self.is_urgent && self.pass.is_some() && self.last.is_none()
@@ -151,6 +153,12 @@ impl Compactor {
             STEP_PAUSE_FACTOR
         };
         self.pass = Some((pass, now + took * (1 + factor)));
+    }
+
+    /// Lets the process grow, now that all shards together have inspected about this many more bytes.
+    pub(super) fn note_progress(&mut self, inspected_bytes: u64) {
+        let raised = self.ceiling + inspected_bytes / PACED_GROWTH.0;
+        self.ceiling = raised.min(self.grown + PACED_GROWTH.1);
     }
 
     /// Takes note of how many bytes the pass has moved and inspected so far. Only a whole pass can show that there are no gaps, since
@@ -261,31 +269,51 @@ mod tests {
         assert_eq!(next_step(77, &[(500, true), (2, false)]), at(4));
     }
 
-    #[test]
-    fn writes_wait_at_intervals_while_gaps_make_the_process_grow_far_beyond_maxmemory() {
-        let waiting_millis = |moved, grown: fn(u64) -> u64| {
-            let mut compactor = Compactor::default();
-            compactor.plan(heap(grown(0)), at(100));
-            compactor.note_yield(moved, 1000, true);
-            let waits = |millis: &u64| {
-                compactor.plan(heap(grown(*millis)), at(100 + millis));
-                at(100 + millis) < compactor.writes_wait_until()
-            };
-            (1..=90).filter(waits).count()
-        };
-        assert_eq!(waiting_millis(500, |millis| 90 + millis), 80);
-        assert_eq!(waiting_millis(2, |millis| 90 + millis), 0);
-        assert_eq!(waiting_millis(500, |_| 500), 0);
-        assert_eq!(waiting_millis(500, |millis| 70 + millis / 10), 0);
+    /// A compactor in the middle of a pass that has moved this many thousandths, and began at this size.
+    fn in_pass(moved: u64, grown_mib: u64) -> Compactor {
+        let mut compactor = Compactor::default();
+        compactor.plan(heap(grown_mib), at(0));
+        compactor.note_yield(moved, 1000, true);
+        compactor
     }
 
     #[test]
-    fn writes_do_not_wait_for_compaction_while_the_buffers_of_clients_make_the_process_grow() {
-        let mut compactor = Compactor::default();
-        compactor.note_yield(500, 1000, true);
+    fn compaction_is_behind_only_while_gaps_make_the_process_grow_far_beyond_maxmemory() {
+        let is_behind = |moved, before, after| {
+            let mut compactor = in_pass(moved, before);
+            compactor.plan(after, at(1));
+            compactor.is_behind()
+        };
+        assert!(is_behind(500, 90, heap(92)));
+        assert!(!is_behind(2, 90, heap(92)));
+        assert!(!is_behind(500, 500, heap(500)));
+        assert!(!is_behind(500, 70, heap(79)));
         let held = 90 << 20;
-        compactor.plan(Heap { held, ..heap(120) }, at(100));
-        assert!(compactor.writes_wait_until() < at(100));
+        assert!(!is_behind(500, 90, Heap { held, ..heap(120) }));
+    }
+
+    #[test]
+    fn the_progress_of_a_pass_makes_up_for_growth_but_cannot_be_saved_up() {
+        let mut compactor = in_pass(500, 90);
+        compactor.note_progress(1 << 30);
+        compactor.plan(heap(93), at(1));
+        compactor.note_progress(127 << 20);
+        assert!(compactor.is_behind());
+        compactor.note_progress(1 << 20);
+        assert!(!compactor.is_behind());
+    }
+
+    #[test]
+    fn while_compaction_is_behind_passes_follow_at_once_until_one_moves_little() {
+        let mut compactor = in_pass(500, 90);
+        compactor.plan(heap(99), at(1));
+        for (moved, is_behind) in [(500, true), (2, false)] {
+            compactor.note_yield(moved, 1000, false);
+            compactor.note_end(at(1), moved, 1000);
+            compactor.plan(heap(99), at(2));
+            let has_pass = compactor.deadline().is_some();
+            assert_eq!((compactor.is_behind(), has_pass), (is_behind, is_behind));
+        }
     }
 
     #[test]

@@ -114,7 +114,8 @@ impl Shard {
             memory.compactor = Compactor::default();
         }
         self.metrics.stats().compaction.is_running = memory.compactor.deadline().is_some();
-        self.exec.hold_writes(memory.compactor.writes_wait_until());
+        self.exec
+            .limit_write_rate(memory.compactor.is_behind(), now);
     }
 
     /// Runs the next step of the compaction pass, if one is due. Called once per event-loop iteration.
@@ -127,17 +128,21 @@ impl Shard {
             return;
         };
         let keyspace_bytes = self.own_store().keyspace.used_bytes() as u64;
-        let began = self.env.time_at_work();
+        let (began, inspected_before) = (self.env.time_at_work(), pass.inspected_bytes());
         let has_more = self.stores.compact(&mut pass);
         self.stores.release();
         let took = self.env.time_at_work().saturating_sub(began);
         let compactor = &mut self.lifecycle.memory.compactor;
         compactor.note_yield(pass.moved_bytes(), pass.inspected_bytes(), has_more);
+        compactor.note_progress(
+            (pass.inspected_bytes() - inspected_before) * u64::from(self.env.shards()),
+        );
         if has_more {
             compactor.note_step(pass, now, took);
         } else {
             compactor.note_end(now, pass.moved_bytes(), keyspace_bytes);
         }
+        self.exec.limit_write_rate(compactor.is_behind(), now);
         let (stats, (moved, stayed)) = (&mut self.metrics.stats().compaction, pass.step_counts());
         (stats.is_running, stats.time) = (has_more, stats.time + took);
         (stats.moved, stats.stayed) = (stats.moved + moved as u64, stats.stayed + stayed as u64);

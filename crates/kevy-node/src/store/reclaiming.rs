@@ -97,12 +97,17 @@ impl Stores {
         else {
             return false;
         };
+        // The allocator hands out recently freed blocks first, which are on sparse pages. So it must collect them before a step, when they
+        // come from evictions, and after it. One block that lands on such a page would keep all of it.
+        let collect = |pass: &keyspace::Compaction| {
+            if pass.step_counts().0 > 0 {
+                reclaimer.collect();
+            }
+        };
+        collect(pass);
         let has_more =
             (store.keyspace).continue_compaction(pass, &|bytes| reclaimer.is_on_sparse_page(bytes));
-        if pass.step_counts().0 > 0 {
-            // Let the allocator collect the freed blocks now, or the next step would move values back onto the sparse pages.
-            reclaimer.collect();
-        }
+        collect(pass);
         has_more
     }
 

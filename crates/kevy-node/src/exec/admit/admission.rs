@@ -56,12 +56,16 @@ impl Shard {
         }
     }
 
-    /// Whether writes must wait, because the log, a snapshot, eviction or compaction cannot keep up with them.
+    /// Whether writes may have to wait, because the log, a snapshot, eviction or compaction cannot keep up with them.
     #[inline]
     pub(in crate::exec) fn has_write_backpressure(&self) -> bool {
-        self.durability.is_log_congested()
-            || self.stores.admission_elsewhere().is_congested
-            || self.env.now().monotonic < self.exec.writes_wait_until
+        self.is_disk_behind() || self.exec.pacing.is_active(self.env.now().monotonic)
+    }
+
+    /// Whether the log or a snapshot has buffered so much that all writes must wait.
+    #[inline]
+    pub(super) fn is_disk_behind(&self) -> bool {
+        self.durability.is_log_congested() || self.stores.admission_elsewhere().is_congested
     }
 
     /// Whether this member may read, or write, `key`. That depends on its role for the key's scope (a key prefix with its own writer).

@@ -12,7 +12,6 @@ use kevy_engine::compression::{Mode, STEP_BYTES};
 use kevy_engine::keyspace::Policy;
 use kevy_proto::ids::ShardId;
 use kevy_proto::mutant;
-use std::time::Duration;
 
 /// Pipelines still run as parallel batches until the keys exceed `maxmemory` by `maxmemory` divided by this number. Such an excess arises
 /// because a batch evicts only from the store that it is running on.
@@ -23,8 +22,8 @@ const COMPRESSION_STEPS: (usize, usize) = (8, 256);
 const OUTRUN_PART: u64 = 16;
 /// More effort in compression cannot make up for an excess of more than `maxmemory` divided by this number.
 const RESERVE_PART: u64 = 8;
-/// Writes have outrun eviction once the excess has grown by `maxmemory` divided by this number. They then wait for this long.
-const OUTRUN_EVICTION: (u64, Duration) = (64, Duration::from_millis(1));
+/// Writes have outrun eviction once the excess has grown by `maxmemory` divided by this number.
+const OUTRUN_EVICTION_PART: u64 = 64;
 
 impl Shard {
     /// Whether the keys that this node writes cost more than `maxmemory`, by estimate.
@@ -219,12 +218,6 @@ impl Shard {
         evictions_per_command(self.env.settings().memory.maxmemory_eviction_tenacity).max(1)
     }
 
-    /// Evicts keys between commands while `maxmemory` is exceeded. Returns false if it is exceeded and nothing can be evicted.
-    #[inline]
-    pub(crate) fn make_room(&mut self) -> bool {
-        !self.exceeds_maxmemory() || self.evict().is_some()
-    }
-
     /// Evicts a bounded number of keys and returns how many, or 1 if it has compressed values instead and more are left.
     /// Returns `None` if `maxmemory` is exceeded and no key is evictable.
     #[cold]
@@ -274,9 +267,8 @@ impl Shard {
         let before = self.exec.eviction_backlog.filter(|(of, _)| *of == limit);
         let least = before.map_or(excess, |(_, least)| least.min(excess));
         self.exec.eviction_backlog = is_unfinished.then_some((limit, least));
-        if is_unfinished && excess - least > limit / OUTRUN_EVICTION.0 {
-            let until = self.env.now().monotonic + OUTRUN_EVICTION.1;
-            self.exec.hold_writes(until);
+        if is_unfinished && excess - least > limit / OUTRUN_EVICTION_PART {
+            self.exec.pacing.pause(self.env.now().monotonic);
         }
     }
 

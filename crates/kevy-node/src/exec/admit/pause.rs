@@ -130,11 +130,18 @@ impl Shard {
             && !self.durability.has_log_fault()
             && !flags.contains(Flags::PUBSUB)
             && (session.queue.is_none() || flags.kind() == Kind::Exec)
-            && writes(self, session, found, args);
+            && writes(self, session, found, args)
+            && (self.is_disk_behind() || !self.admit_at_pace(session, args));
         if waits {
             self.park_for(session, BACKPRESSURE_RETRY_INTERVAL);
         }
         waits
+    }
+
+    fn admit_at_pace(&self, session: &mut Session, args: Args<'_>) -> bool {
+        let queued_bytes = session.queue.as_ref().map_or(0, |queue| queue.len_bytes());
+        let bytes = queued_bytes + args.iter().map(<[u8]>::len).sum::<usize>();
+        (self.exec.pacing).admit(session, bytes, self.env.now().monotonic)
     }
 }
 

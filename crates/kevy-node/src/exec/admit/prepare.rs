@@ -83,8 +83,12 @@ impl Shard {
         unit.is_out_of_memory = false;
         if self.exceeds_maxmemory() {
             unit.is_out_of_memory = self.evict().is_none();
+            // The time slice must see how long that took, or a pipeline would evict for each of its commands in one turn.
+            self.metrics.settle_stopwatch(&self.env);
             // Eviction may have found that it is behind.
-            if self.has_write_backpressure() && self.wait_for_backpressure(session, found, args) {
+            if self.exec.pacing.is_paused(self.env.now().monotonic)
+                && self.wait_for_backpressure(session, found, args)
+            {
                 return Next::Wait;
             }
         }

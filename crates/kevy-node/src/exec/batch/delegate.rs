@@ -154,7 +154,7 @@ impl Shard {
     /// Locks all stores for a script that another shard has sent. Returns false if the script would be refused or have to wait, which is
     /// left to the sending shard.
     fn admit_script(&mut self, database: u32, command: &Command, args: Args<'_>) -> bool {
-        self.make_room()
+        (!self.exceeds_maxmemory() || self.evict().is_some())
             && self.acquire_all(&[]).is_ok()
             && self.begin_unit()
             && self.admits_batches()

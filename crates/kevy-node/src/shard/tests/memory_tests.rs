@@ -146,10 +146,10 @@ fn far_above_maxmemory_all_shards_begin_compaction_before_their_next_cron() {
 }
 
 #[test]
-fn while_gaps_outgrow_compaction_writes_wait_briefly_and_reads_go_on() {
+fn while_gaps_outgrow_compaction_only_the_clients_that_write_much_wait() {
     let mut process = Process::new(1, 2);
     let host = record(&mut process);
-    let [writer, reader] = [0, 1].map(|slot| process.connect(0, slot, ConnectionKind::Main));
+    let [writer, other] = [0, 1].map(|slot| process.connect(0, slot, ConnectionKind::Main));
     process.ask(writer, "CONFIG SET maxmemory 64mb\r\nDEBUG POPULATE 30000");
     let turn = |process: &mut Process, millis: u64, resident_mib: u64| {
         host.resident_bytes.set(resident_mib << 20);
@@ -158,14 +158,22 @@ fn while_gaps_outgrow_compaction_writes_wait_briefly_and_reads_go_on() {
         process.shards[0].handle_time(now);
         process.settle();
     };
+    let large = format!("SET large {}", "v".repeat(50_000));
     turn(&mut process, 1000, 100);
     assert_eq!(process.ask(writer, "SET a 1"), "+OK\r\n");
-    turn(&mut process, 1005, 101);
-    assert_eq!(process.ask(writer, "SET a 2"), "");
-    turn(&mut process, 1015, 102);
-    assert_eq!(process.ask(reader, "GET a"), "$1\r\n1\r\n");
-    turn(&mut process, 1022, 103);
-    assert_eq!(process.ask(reader, "GET a"), "$1\r\n2\r\n");
+    turn(&mut process, 1005, 110);
+    assert_eq!(process.ask(writer, &large), "");
+    turn(&mut process, 1105, 110);
+    assert_eq!(
+        process.ask(other, "SET a 2\r\nGET a\r\nEXISTS large"),
+        "+OK\r\n$1\r\n2\r\n:0\r\n"
+    );
+    turn(&mut process, 1210, 110);
+    assert_eq!(process.ask(other, "EXISTS large"), ":1\r\n");
+    // The limit ends as soon as the process has shrunk.
+    turn(&mut process, 1215, 70);
+    assert!(process.ask(writer, &large).ends_with("+OK\r\n"));
+    assert_eq!(process.ask(writer, &large), "+OK\r\n");
 }
 
 #[test]
@@ -274,6 +282,31 @@ fn large_writes_wait_until_enough_small_keys_are_evicted() {
     }
     assert!(most_bytes < 9 << 20, "{most_bytes}");
     assert_eq!(process.ask(reader, "STRLEN large:19"), ":300001\r\n");
+}
+
+#[test]
+fn a_pipeline_yields_once_eviction_has_used_up_its_time_slice() {
+    thread_local!(static NANOS: Cell<u64> = const { Cell::new(0) });
+    // Each reading takes a fifth of a time slice.
+    let clock = || Instant::from_nanos(NANOS.replace(NANOS.get() + 100_000));
+    let (settings, disk) = (Settings::default(), MemoryDisk::default());
+    let mut durable = Durable::with_fine_clock(settings, 1, AppendFsync::No, disk, 2, Some(clock));
+    durable.run();
+    let client = durable.process.connect(0, 0, ConnectionKind::Main);
+    durable.ask(client, "DEBUG POPULATE 50000");
+    let process = &mut durable.process;
+    process.ask(
+        client,
+        "CONFIG SET maxmemory 100kb maxmemory-policy allkeys-lru",
+    );
+    let before = process.shards[0].stores.own_bytes();
+    let requests = "GET missing\r\n".repeat(32);
+    process.send(client, requests.as_bytes());
+    let after = process.shards[0].stores.own_bytes();
+    assert!(
+        (before * 3 / 4..before).contains(&after),
+        "{before} {after}"
+    );
 }
 
 #[test]
