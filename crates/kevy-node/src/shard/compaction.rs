@@ -22,15 +22,16 @@ const PAUSES: (Duration, Duration) = (Duration::from_millis(400), Duration::from
 /// After a step the shard waits this many times as long as it took.
 const STEP_PAUSE_FACTOR: u32 = 3;
 /// Compaction is urgent once the process exceeds `maxmemory` by a fraction of it, plus a number of bytes.
-const URGENT_EXCESS: (u64, u64) = (16, 8 << 20);
+const URGENT_EXCESS: (u64, u64) = (16, 6 << 20);
 /// An urgent pass follows the last one at once when the waste has grown by a fraction of the limit, plus a number of bytes.
 const URGENT_GROWTH: (u64, u64) = (64, 1 << 20);
 /// Passes are *fruitful* while they move more than the bytes that they inspect divided by this number. Otherwise the waste is not gaps.
-const FRUITFUL_PART: u64 = 256;
+const FRUITFUL_PART: u64 = 1024;
 /// Above this excess, in the form of `URGENT_EXCESS`, the growth of the process is paced.
-const PACED_EXCESS: (u64, u64) = (10, 9 << 20);
-/// It may then grow by the bytes that the pass inspects divided by this number, and by at most this many bytes at once.
-const PACED_GROWTH: (u64, u64) = (64, 1 << 20);
+const PACED_EXCESS: (u64, u64) = (10, 6 << 20);
+/// It may then grow by the bytes that the pass inspects divided by this number, and by at most this many bytes at once. Some
+/// growth must be allowed, because buffers may be its cause, and then no pass would take it back.
+const PACED_GROWTH: (u64, u64) = (256, 1 << 20);
 
 /// The memory of the process, in bytes.
 #[derive(Clone, Copy, Debug)]
@@ -258,22 +259,22 @@ mod tests {
             let mut compactor = Compactor::default();
             compactor.plan(heap(grown), at(0));
             for (moved, has_more) in yields {
-                compactor.note_yield(*moved, 1000, *has_more);
+                compactor.note_yield(*moved, 10_000, *has_more);
             }
             compactor.note_step(Compaction::default(), at(0), Duration::from_millis(1));
             compactor.deadline().unwrap()
         };
-        assert_eq!(next_step(76, &[(500, true)]), at(4));
-        assert_eq!(next_step(77, &[(500, true)]), at(1));
-        assert_eq!(next_step(77, &[(500, false), (2, true)]), at(1));
-        assert_eq!(next_step(77, &[(500, true), (2, false)]), at(4));
+        assert_eq!(next_step(74, &[(500, true)]), at(4));
+        assert_eq!(next_step(75, &[(500, true)]), at(1));
+        assert_eq!(next_step(75, &[(500, false), (2, true)]), at(1));
+        assert_eq!(next_step(75, &[(500, true), (2, false)]), at(4));
     }
 
-    /// A compactor in the middle of a pass that has moved this many thousandths, and began at this size.
+    /// A compactor in the middle of a pass that has moved this many of 10,000 bytes, and began at this size.
     fn in_pass(moved: u64, grown_mib: u64) -> Compactor {
         let mut compactor = Compactor::default();
         compactor.plan(heap(grown_mib), at(0));
-        compactor.note_yield(moved, 1000, true);
+        compactor.note_yield(moved, 10_000, true);
         compactor
     }
 
@@ -287,7 +288,7 @@ mod tests {
         assert!(is_behind(500, 90, heap(92)));
         assert!(!is_behind(2, 90, heap(92)));
         assert!(!is_behind(500, 500, heap(500)));
-        assert!(!is_behind(500, 70, heap(79)));
+        assert!(!is_behind(500, 70, heap(76)));
         let held = 90 << 20;
         assert!(!is_behind(500, 90, Heap { held, ..heap(120) }));
     }
@@ -297,7 +298,7 @@ mod tests {
         let mut compactor = in_pass(500, 90);
         compactor.note_progress(1 << 30);
         compactor.plan(heap(93), at(1));
-        compactor.note_progress(127 << 20);
+        compactor.note_progress(511 << 20);
         assert!(compactor.is_behind());
         compactor.note_progress(1 << 20);
         assert!(!compactor.is_behind());
@@ -308,7 +309,7 @@ mod tests {
         let mut compactor = in_pass(500, 90);
         compactor.plan(heap(99), at(1));
         for (moved, is_behind) in [(500, true), (2, false)] {
-            compactor.note_yield(moved, 1000, false);
+            compactor.note_yield(moved, 10_000, false);
             compactor.note_end(at(1), moved, 1000);
             compactor.plan(heap(99), at(2));
             let has_pass = compactor.deadline().is_some();
