@@ -65,9 +65,15 @@ impl Shard {
         };
         reclaimer.note_limit(self.env.memory_limit_bytes().unwrap_or(0));
         let resident = reclaimer.resident_bytes();
+        let scripting = self.scripts.scripting_report();
+        // The shards share the sources of scripts, so only one counts them.
+        let source_bytes = usize::from(self.env.id().index() == 0) * scripting.script_bytes;
         let store = self.stores.own();
-        let bytes =
-            store.keyspace.used_bytes() + store.tracking.heap_bytes() + self.clients.buffers().all;
+        let bytes = store.keyspace.used_bytes()
+            + store.tracking.heap_bytes()
+            + self.clients.buffers().all
+            + scripting.lua_bytes
+            + source_bytes;
         let before = std::mem::replace(&mut self.lifecycle.memory.published_bytes, bytes as u64);
         self.stores.publish_held_bytes(before, bytes as u64);
         self.plan_pass(resident);

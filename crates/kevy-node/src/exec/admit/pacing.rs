@@ -11,6 +11,12 @@ use std::time::Duration;
 const EVICTION_PAUSE: Duration = Duration::from_millis(1);
 /// While compaction is behind, each client may write 250 KB/s.
 const NANOS_PER_BYTE: u64 = 4000;
+/// The clients of a shard together may write this many times as much.
+const SHARD_RATE_FACTOR: u32 = 8;
+/// A client that stays within its rate divided by this number need not wait for the others.
+const LIGHT_RATE_PART: u32 = 32;
+/// The shard's rate can be used this far in advance, since waiting writes are retried only at intervals.
+const SHARD_BURST: Duration = Duration::from_millis(4);
 /// A write counts with this many bytes more than its arguments have, as its key does in memory.
 const WRITE_OVERHEAD_BYTES: u64 = 64;
 const NEVER: Instant = Instant::from_nanos(u64::MAX);
@@ -22,6 +28,8 @@ pub(crate) struct Pacing {
     until: Instant,
     paused_until: Instant,
     limited_since: Option<Instant>,
+    /// The time up to which the clients have used up the shard's rate.
+    spent_until: Instant,
 }
 
 impl Pacing {
@@ -47,12 +55,13 @@ impl Pacing {
         (self.limited_since, self.until) = if is_limited {
             (self.limited_since.or(Some(now)), NEVER)
         } else {
+            self.spent_until = now;
             (None, self.paused_until)
         };
     }
 
     /// Whether the session's next request, a write of this size, may run now.
-    pub(super) fn admit(&self, session: &mut Session, bytes: usize, now: Instant) -> bool {
+    pub(super) fn admit(&mut self, session: &mut Session, bytes: usize, now: Instant) -> bool {
         if self.is_paused(now) {
             return false;
         }
@@ -64,10 +73,16 @@ impl Pacing {
         };
         let cost = Duration::from_nanos((bytes as u64 + WRITE_OVERHEAD_BYTES) * NANOS_PER_BYTE);
         // A client saves nothing up from before the limit began, so that its first large write waits too.
-        let due = since.max(spent_until) + cost;
-        if due <= now {
-            session.spent_write_rate = (due, request);
+        let from = since.max(spent_until);
+        let charged_until = if from + cost <= now && self.spent_until <= now + SHARD_BURST {
+            self.spent_until = self.spent_until.max(now) + cost / SHARD_RATE_FACTOR;
+            from + cost
+        } else {
+            from + cost.saturating_mul(LIGHT_RATE_PART)
+        };
+        if charged_until <= now {
+            session.spent_write_rate = (charged_until, request);
         }
-        due <= now
+        charged_until <= now
     }
 }

@@ -138,7 +138,7 @@ impl Shard {
         waits
     }
 
-    fn admit_at_pace(&self, session: &mut Session, args: Args<'_>) -> bool {
+    fn admit_at_pace(&mut self, session: &mut Session, args: Args<'_>) -> bool {
         let queued_bytes = session.queue.as_ref().map_or(0, |queue| queue.len_bytes());
         let bytes = queued_bytes + args.iter().map(<[u8]>::len).sum::<usize>();
         (self.exec.pacing).admit(session, bytes, self.env.now().monotonic)

@@ -177,6 +177,27 @@ fn while_gaps_outgrow_compaction_only_the_clients_that_write_much_wait() {
 }
 
 #[test]
+fn while_compaction_is_behind_many_clients_share_one_rate_but_a_light_writer_goes_on() {
+    let mut process = Process::new(1, 2);
+    let host = record(&mut process);
+    let light = process.connect(0, 0, ConnectionKind::Main);
+    process.ask(light, "CONFIG SET maxmemory 64mb\r\nDEBUG POPULATE 30000");
+    let heavy: Vec<_> = (1..=100)
+        .map(|slot| process.connect(0, slot, ConnectionKind::Main))
+        .collect();
+    for (millis, resident_mib) in [(1000, 100), (1005, 110), (1105, 110)] {
+        host.resident_bytes.set(resident_mib << 20);
+        let mut now = Now::default();
+        now.monotonic = now.monotonic + std::time::Duration::from_millis(millis);
+        process.shards[0].handle_time(now);
+    }
+    let request = format!("SET a {}", "v".repeat(2000));
+    let answered = (heavy.iter()).filter(|client| !process.ask(**client, &request).is_empty());
+    assert_eq!(answered.count(), 4);
+    assert_eq!(process.ask(light, "SET b v"), "+OK\r\n");
+}
+
+#[test]
 fn tracked_keys_count_towards_maxmemory() {
     let mut process = Process::new(2, 2);
     let [client, reader] = [0, 1].map(|slot| process.connect(0, slot, ConnectionKind::Main));
