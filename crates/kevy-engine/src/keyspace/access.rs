@@ -364,8 +364,10 @@ impl Keyspace {
 
     /// Initializes a new collection's LRU or LFU data, after its first elements have been added.
     pub(super) fn start_clock(&mut self, hash: u64, place: Place, now: Now) {
+        let needs_size = self.has_tiny_lfu();
         if let Some(entry) = self.table.get_mut(place) {
-            entry.set_clock(self.tracker.fresh(hash, entry.memory_bytes(), now));
+            let bytes = if needs_size { entry.memory_bytes() } else { 0 };
+            entry.set_clock(self.tracker.fresh(hash, bytes, now));
         }
     }
 
