@@ -165,9 +165,21 @@ impl Domain {
             return None;
         };
         let timing = peers.timing();
-        let for_successor = match self.awaited_successor(peers) {
-            Some(index) if index == peers.own() => return Some(since),
-            Some(index) if peers.is_healthy(index) => timing.election_timeout,
+        if self.awaited_successor(peers) == Some(peers.own()) {
+            return Some(since);
+        }
+        // The successor's term can arrive through one of its voters before its own heartbeat does, so the wait applies in that term too.
+        let successor = self
+            .successor()
+            .filter(|_| {
+                self.leader
+                    .is_none_or(|leader| leader.term <= self.resignation.term)
+            })
+            .and_then(|successor| peers.index_of(&successor.id));
+        let for_successor = match successor {
+            Some(index) if index != peers.own() && peers.is_healthy(index) => {
+                timing.election_timeout
+            }
             Some(_) | None => Duration::ZERO,
         };
         let own = (
