@@ -120,6 +120,15 @@ impl Domain {
             .filter(|_| self.term().saturating_sub(1) <= self.resignation.term)
     }
 
+    /// The index of the chosen successor, as long as this member has heard of no later writer. The successor's term can arrive through
+    /// one of its voters before its own heartbeat does, so the others must wait for the successor in that term too.
+    fn pending_successor(&self, peers: &Peers) -> Option<usize> {
+        let has_later_writer = self
+            .leader
+            .is_some_and(|leader| leader.term > self.resignation.term);
+        peers.index_of(&self.successor().filter(|_| !has_later_writer)?.id)
+    }
+
     /// The index of the chosen successor, as long as no new election has started.
     fn awaited_successor(&self, peers: &Peers) -> Option<usize> {
         peers.index_of(
@@ -168,15 +177,7 @@ impl Domain {
         if self.awaited_successor(peers) == Some(peers.own()) {
             return Some(since);
         }
-        // The successor's term can arrive through one of its voters before its own heartbeat does, so the wait applies in that term too.
-        let successor = self
-            .successor()
-            .filter(|_| {
-                self.leader
-                    .is_none_or(|leader| leader.term <= self.resignation.term)
-            })
-            .and_then(|successor| peers.index_of(&successor.id));
-        let for_successor = match successor {
+        let for_successor = match self.pending_successor(peers) {
             Some(index) if index != peers.own() && peers.is_healthy(index) => {
                 timing.election_timeout
             }
