@@ -102,13 +102,13 @@ impl Default for Tracker {
 }
 
 impl Tracker {
-    /// The initial LRU or LFU data of a new key.
+    /// The initial LRU or LFU data of a new key. The key's size is computed only if the policy needs it.
     #[inline]
-    pub(super) fn fresh(&mut self, hash: u64, bytes: usize, now: Now) -> u32 {
+    pub(super) fn fresh(&mut self, hash: u64, bytes: impl FnOnce() -> usize, now: Now) -> u32 {
         match (self.tracking, &mut self.tiny) {
             (AccessTracking::Lru, _) => ticks(now.unix),
             (AccessTracking::Lfu, None) => lfu::pack(FIRST_COUNT, now.unix),
-            (AccessTracking::Lfu, Some(tiny)) => tiny.fresh(hash, bytes),
+            (AccessTracking::Lfu, Some(tiny)) => tiny.fresh(hash, bytes()),
         }
     }
 
@@ -364,10 +364,8 @@ impl Keyspace {
 
     /// Initializes a new collection's LRU or LFU data, after its first elements have been added.
     pub(super) fn start_clock(&mut self, hash: u64, place: Place, now: Now) {
-        let needs_size = self.has_tiny_lfu();
         if let Some(entry) = self.table.get_mut(place) {
-            let bytes = if needs_size { entry.memory_bytes() } else { 0 };
-            entry.set_clock(self.tracker.fresh(hash, bytes, now));
+            entry.set_clock(self.tracker.fresh(hash, || entry.memory_bytes(), now));
         }
     }
 

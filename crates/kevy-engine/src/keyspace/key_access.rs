@@ -94,7 +94,7 @@ impl<'a> KeyAccess<'a> {
             keyspace.note_written(self.hash, value.len());
         }
         let Some(entry) = self.place.and_then(|place| keyspace.table.get_mut(place)) else {
-            let bytes = STRING_OVERHEAD_BYTES + self.key.len() + value.len();
+            let bytes = || STRING_OVERHEAD_BYTES + self.key.len() + value.len();
             parts.clock = keyspace.tracker.fresh(self.hash, bytes, self.now);
             let entry = Entry::String(Blob::new(parts, keyspace.large_value_bytes));
             self.place = Some(keyspace.insert(self.hash, entry));
