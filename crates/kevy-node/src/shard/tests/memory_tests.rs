@@ -198,6 +198,31 @@ fn while_compaction_is_behind_many_clients_share_one_rate_but_a_light_writer_goe
 }
 
 #[test]
+fn the_source_of_a_cached_script_counts_once_as_held_memory() {
+    let mut process = Process::new(3, 2);
+    record(&mut process);
+    let client = process.connect(0, 0, ConnectionKind::Main);
+    let mut now = Now::default();
+    let mut held_bytes = |process: &mut Process| {
+        now.monotonic = now.monotonic + std::time::Duration::from_secs(1);
+        (process.shards.iter_mut()).for_each(|shard| shard.handle_time(now));
+        process.shards[0].stores.held_bytes()
+    };
+    let load = |process: &mut Process, letter: &str| {
+        let reply = process.ask(client, &format!("SCRIPT LOAD --{}", letter.repeat(10_000)));
+        assert!(reply.starts_with("$40"), "{reply}");
+    };
+    // The first script also starts Lua and fills the client's buffers.
+    load(&mut process, "a");
+    let before = held_bytes(&mut process);
+    for letter in ["b", "c", "d", "e"] {
+        load(&mut process, letter);
+    }
+    let added = held_bytes(&mut process) - before;
+    assert!((40_000..80_000).contains(&added), "{added}");
+}
+
+#[test]
 fn tracked_keys_count_towards_maxmemory() {
     let mut process = Process::new(2, 2);
     let [client, reader] = [0, 1].map(|slot| process.connect(0, slot, ConnectionKind::Main));
