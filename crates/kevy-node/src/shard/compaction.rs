@@ -29,9 +29,11 @@ const URGENT_GROWTH: (u64, u64) = (64, 1 << 20);
 const FRUITFUL_PART: u64 = 1024;
 /// Above this excess, in the form of `URGENT_EXCESS`, the growth of the process is paced.
 const PACED_EXCESS: (u64, u64) = (10, 6 << 20);
-/// It may then grow by the bytes that the pass inspects divided by this number, and by at most this many bytes at once. Some
+/// A paced process may grow by the bytes that the pass inspects divided by this number, and by at most this many bytes at once. Some
 /// growth must be allowed, because buffers may be its cause, and then no pass would take it back.
 const PACED_GROWTH: (u64, u64) = (256, 1 << 20);
+/// A smaller limit may be exceeded by as many bytes as this one, because the buffers of a busy server do not shrink with the limit.
+const SMALL_LIMIT: u64 = 64 << 20;
 
 /// The memory of the process, in bytes.
 #[derive(Clone, Copy, Debug)]
@@ -51,8 +53,9 @@ impl Heap {
 
     /// Whether the process exceeds the limit by more than a fraction of it, plus a number of bytes.
     fn exceeds(self, (part, bytes): (u64, u64)) -> bool {
-        self.limit
-            .is_some_and(|limit| self.grown.saturating_sub(limit) > limit / part + bytes)
+        self.limit.is_some_and(|limit| {
+            self.grown.saturating_sub(limit) > limit.max(SMALL_LIMIT) / part + bytes
+        })
     }
 
     fn tolerated_waste(self) -> u64 {
@@ -291,6 +294,18 @@ mod tests {
         assert!(!is_behind(500, 70, heap(76)));
         let held = 90 << 20;
         assert!(!is_behind(500, 90, Heap { held, ..heap(120) }));
+    }
+
+    #[test]
+    fn a_small_limit_may_be_exceeded_by_as_much_as_one_of_64_mib() {
+        let is_paced = |limit_mib: u64, excess_mib: u64| {
+            let limit = Some(limit_mib << 20);
+            let heap = heap(limit_mib + excess_mib);
+            Heap { limit, ..heap }.exceeds(PACED_EXCESS)
+        };
+        for (limit_mib, most_mib) in [(8, 12), (24, 12), (64, 12), (256, 31)] {
+            assert!(!is_paced(limit_mib, most_mib) && is_paced(limit_mib, most_mib + 1));
+        }
     }
 
     #[test]

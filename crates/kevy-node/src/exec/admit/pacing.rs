@@ -24,7 +24,7 @@ const NEVER: Instant = Instant::from_nanos(u64::MAX);
 /// A shard's limits on writes.
 #[derive(Debug, Default)]
 pub(crate) struct Pacing {
-    /// The end of all limits. It makes the check that every request needs a single comparison.
+    /// The end of all limits. With this field, the check that every request needs is a single comparison.
     until: Instant,
     paused_until: Instant,
     limited_since: Option<Instant>,
