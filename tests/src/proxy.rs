@@ -5,8 +5,11 @@ use std::net::{Ipv4Addr, Shutdown, SocketAddrV4, TcpListener, TcpStream};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::{self, JoinHandle};
+use std::time::Duration;
 
 use crate::ports::{self, PortRange};
+
+const BUFFER_BYTES: usize = 64 * 1024;
 
 /// A proxy. Dropping it closes every connection and ends its threads.
 #[derive(Debug)]
@@ -25,6 +28,8 @@ struct Shared {
     mutes_primary: AtomicBool,
     /// It is 0 if there is no limit.
     most_of_primary: AtomicU64,
+    /// What the primary says is carried at about 50 KB/s.
+    is_slow: AtomicBool,
     /// Nothing gets to the primary.
     mutes_replica: AtomicBool,
     /// The primary is not told when a replica's end is closed.
@@ -101,6 +106,11 @@ impl Proxy {
         self.shared.most_of_primary.store(bytes, Ordering::SeqCst);
     }
 
+    /// Begins or ends carrying what the primary says at about 50 KB/s.
+    pub fn set_slow(&self, is_slow: bool) {
+        self.shared.is_slow.store(is_slow, Ordering::SeqCst);
+    }
+
     /// From now on what the primary says is lost, or what the replica says, or both; connections stay open.
     pub fn mute(&self, primary: bool, replica: bool) {
         self.shared.mutes_primary.store(primary, Ordering::SeqCst);
@@ -164,8 +174,15 @@ fn carry(mut from: TcpStream, mut to: TcpStream, is_primary: bool, shared: &Shar
         &shared.mutes_replica
     };
     let (mut is_mute, mut carried) = (false, 0);
-    let mut buffer = vec![0; 64 * 1024];
-    while let Ok(count @ 1..) = from.read(&mut buffer) {
+    let mut buffer = vec![0; BUFFER_BYTES];
+    let room = || {
+        if is_primary && shared.is_slow.load(Ordering::SeqCst) {
+            thread::sleep(Duration::from_millis(20));
+            return 1024;
+        }
+        BUFFER_BYTES
+    };
+    while let Ok(count @ 1..) = from.read(&mut buffer[..room()]) {
         let is_spent = (1..carried).contains(&shared.most_of_primary.load(Ordering::SeqCst));
         is_mute |= mutes.load(Ordering::SeqCst) || (is_primary && is_spent);
         carried += count as u64;

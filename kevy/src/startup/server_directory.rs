@@ -7,6 +7,7 @@ use kevy_log::fs::{DirectoryLock, FileDisk};
 use kevy_log::{AsideReason, LAYOUT_FILE, Layout, at_once, set_aside};
 use kevy_node::durability::{DataDirectory, Listing, UNFINISHED_FILE};
 use kevy_node::host::Clock;
+use kevy_node::replication::{SENDING_FILE, SPOOL_FILE};
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -38,8 +39,10 @@ impl ServerDirectory {
         let mut lock = self.lock.lock().unwrap_or_else(PoisonError::into_inner);
         if lock.is_none() {
             *lock = Some(data_directory::lock(&self.path)?);
-            // Remove the temporary file of a full sync that a crash may have left. If that fails, the next full sync removes it.
-            let _ = fs::remove_file(self.path.join(kevy_node::replication::SPOOL_FILE));
+            // Remove the temporary files of full syncs that a crash may have left. If that fails, the next use of each removes it.
+            for name in [SPOOL_FILE, SENDING_FILE] {
+                let _ = fs::remove_file(self.path.join(name));
+            }
         }
         Ok(())
     }

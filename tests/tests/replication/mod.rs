@@ -15,6 +15,7 @@ mod publications;
 mod refusals;
 mod renames;
 mod resync;
+mod slow_links;
 mod standalone;
 mod views;
 mod waiting;

@@ -83,6 +83,14 @@ impl Durability {
         is_free.then(|| self.own_log().filter(|log| !log.is_reloading()))?
     }
 
+    /// Whether no operation with `DiskTask::Load` is running. Unlike a backlog read, the spool of a full sync must not wait for a whole
+    /// `DEBUG RELOAD`, because that waits for the full sync.
+    pub(crate) fn may_spool_now(&self) -> bool {
+        !(self.is_reading_backlog || self.is_scrubbing() || self.is_starting())
+            && (self.own_log()).is_none_or(|log| !log.is_reading_for_reload())
+    }
+
+    /// Records that an operation for replicas has begun, either on the backlog or on the spool of a full sync.
     pub(crate) fn begin_backlog_read(&mut self) {
         self.is_reading_backlog = true;
     }

@@ -90,6 +90,12 @@ impl Log {
         !self.reloads.is_empty()
     }
 
+    /// Whether a disk read for a reload is running.
+    pub(super) fn is_reading_for_reload(&self) -> bool {
+        let step = self.reloads.front().map(|reload| &reload.step);
+        matches!(step, Some(Step::Reading(reading)) if reading.is_busy)
+    }
+
     fn reload_mut(&mut self) -> Option<&mut Reload> {
         self.reloads.front_mut()
     }

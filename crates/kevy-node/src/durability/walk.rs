@@ -69,6 +69,8 @@ struct Queue {
     /// The log is creating a new segment, and client writes wait for that. The snapshot's key scan pauses, so as not to slow it down.
     awaits_segment: bool,
     purpose: Purpose,
+    /// A store has kept too many old values for a snapshot for replicas. The flag stays set until the snapshot ends.
+    is_outrun: bool,
     /// The memory that the keys used when the snapshot began.
     data_bytes: u64,
     /// The sum of `Walker::retained_bytes`.
@@ -163,6 +165,11 @@ impl Walk {
 
     pub(crate) fn data_bytes(&self) -> u64 {
         self.0.queue.lock().data_bytes
+    }
+
+    /// Whether keys change so much faster than the replicas take the snapshot that it should no longer wait for them.
+    pub(crate) fn is_outrun(&self) -> bool {
+        self.0.queue.lock().is_outrun
     }
 
     pub(crate) fn has_steps(&self) -> bool {
@@ -327,8 +334,13 @@ impl Durability {
         let retained_bytes = store.keyspace.snapshot_retained_bytes() as u64;
         queue.retained_bytes += retained_bytes;
         queue.retained_bytes -= std::mem::replace(&mut walker.retained_bytes, retained_bytes);
-        walker.is_full = queue.purpose == Purpose::File
-            && (has_full_buffer || (retained_bytes > 0 && lacks_room(env, stores, &queue)));
+        let keeps_too_much =
+            has_full_buffer || (retained_bytes > 0 && lacks_room(env, stores, &queue));
+        walker.is_full = keeps_too_much && queue.purpose == Purpose::File;
+        // Writes never wait for a replica. Instead, shard 0 spools the rest of the snapshot.
+        if keeps_too_much && !walker.is_full && !std::mem::replace(&mut queue.is_outrun, true) {
+            env.wake(ShardId(0));
+        }
         if walker.is_paused {
             walker.due = Some(env.clock() + FULL_REST);
             return false;

@@ -2,16 +2,25 @@
 //!
 //! All replicas that are waiting when a snapshot begins share it, and the slowest sets the pace. `Source` removes a replica from the
 //! transfer if it falls out of the backlog meanwhile. A snapshot for replicas and a snapshot to disk never run at the same time.
+//!
+//! The stores keep the old values of keys that change before the snapshot has reached them. If that takes too much memory while a replica
+//! is slow, the rest of the snapshot is produced as fast as the disk takes it, and the replicas get it from a spool file.
 
+use super::spool_file::{PIECE_BYTES, SpoolFile};
 use super::{Context, Replication};
 use crate::base::{Env, NodeEvent};
 use crate::durability::{Purpose, Walk, Walked};
 use crate::metrics::Metrics;
 use kevy_elect::mark;
-use kevy_log::SnapshotFrames;
+use kevy_log::{DiskOperation, DiskResult, DiskTask, SnapshotFrames};
 use kevy_proto::ids::ShardId;
 use kevy_proto::time::Instant;
 use kevy_replicate::{SnapshotTransfer, SourceEvent};
+
+/// The name of the spool file in the data directory. A file left by a crash is never reused.
+pub const SENDING_FILE: &str = "kevy.sending";
+/// How many bytes go from the spool to the replicas at a time.
+const CHUNK_BYTES: usize = 128 * 1024;
 
 /// A snapshot on its way to replicas.
 #[derive(Debug)]
@@ -19,6 +28,32 @@ pub(super) struct FullSync {
     transfer: SnapshotTransfer,
     frames: SnapshotFrames,
     walk: Walk,
+    /// Whether the spool file may be used. A server without its log is expected to leave the disk alone.
+    may_spool: bool,
+}
+
+/// The part of the snapshot that the replicas could not take yet. It outlives a transfer, so that its file can be removed.
+#[derive(Debug)]
+pub(super) struct Unsent {
+    spool: SpoolFile,
+    /// The disk has failed the spool, so the next snapshot does without it.
+    has_failed: bool,
+}
+
+impl Default for Unsent {
+    fn default() -> Self {
+        Self {
+            spool: SpoolFile::new(SENDING_FILE),
+            has_failed: false,
+        }
+    }
+}
+
+impl FullSync {
+    /// Whether the snapshot goes on without waiting for the replicas.
+    fn is_spooling(&self) -> bool {
+        self.may_spool && self.walk.is_outrun()
+    }
 }
 
 impl Replication {
@@ -49,56 +84,104 @@ impl Replication {
                 transfer,
                 frames,
                 walk,
+                may_spool: !std::mem::take(&mut self.unsent.has_failed)
+                    && cx.env.settings().persistence.aof,
             }));
         }
     }
 
-    /// Sends the next part of the snapshot, as far as the replicas have room.
+    /// Sends the next part of the snapshot, as far as the replicas or the spool have room.
     pub(crate) fn drive_full_sync(&mut self) {
-        let source = &mut self.source;
-        while let Some(FullSync {
-            transfer,
-            frames,
-            walk,
-        }) = self.full_sync.as_deref_mut()
-            && transfer.has_room(source)
-        {
-            if transfer.is_abandoned(source) {
-                self.full_sync = None;
+        let (source, unsent) = (&mut self.source, &mut self.unsent.spool);
+        while let Some(full_sync) = self.full_sync.as_deref_mut() {
+            if full_sync.transfer.is_abandoned(source) {
+                return self.end_full_sync();
+            }
+            let has_room = full_sync.transfer.has_room(source);
+            if has_room && let Some(chunk) = unsent.pop(CHUNK_BYTES) {
+                full_sync.transfer.send(source, &[chunk]);
+                continue;
+            }
+            let is_direct = has_room && unsent.is_empty();
+            if !(is_direct || (full_sync.is_spooling() && unsent.has_room())) {
                 return;
             }
-            match walk.poll(|effects| transfer.send(source, &frames.push(effects.iter()))) {
+            let (transfer, frames) = (&full_sync.transfer, &mut full_sync.frames);
+            let walked = full_sync.walk.poll(|effects| {
+                let frames = frames.push(effects.iter());
+                if is_direct {
+                    transfer.send(source, &frames);
+                } else {
+                    frames.iter().for_each(|frame| unsent.push(frame));
+                }
+            });
+            match walked {
                 Walked::Step => {}
                 // The snapshot ends only once its writes are logged, so that a replica gets nothing that the primary
                 // could lose in a restart.
-                Walked::Complete(keys) if transfer.is_sendable(source) => {
+                Walked::Complete(keys) if is_direct && transfer.is_sendable(source) => {
                     mark!(full_sync_ends);
                     transfer.send(source, &frames.end(keys));
                     transfer.end(source);
-                    self.full_sync = None;
+                    return self.end_full_sync();
                 }
-                Walked::Complete(_) => {
+                Walked::Complete(_) if is_direct => {
                     mark!(full_sync_awaits_the_log);
                     return;
                 }
-                Walked::Nothing => return,
+                Walked::Complete(_) | Walked::Nothing => return,
                 Walked::Gone => return self.abandon_full_sync(),
             }
         }
     }
 
-    /// Abandons the snapshot transfer, because all keys were removed or will be replaced, or this node is no longer primary.
-    pub(super) fn abandon_full_sync(&mut self) {
-        if let Some(full_sync) = self.full_sync.take() {
-            full_sync.transfer.restart(&mut self.source);
+    fn end_full_sync(&mut self) {
+        if (self.full_sync.take()).is_some_and(|full_sync| full_sync.is_spooling()) {
+            self.unsent.spool.clear();
         }
     }
 
-    /// When the snapshot for replicas next has something to send.
+    /// Abandons the snapshot transfer, because all keys were removed or will be replaced, this node is no longer primary, or the spool
+    /// has failed.
+    pub(super) fn abandon_full_sync(&mut self) {
+        if let Some(full_sync) = &self.full_sync {
+            full_sync.transfer.restart(&mut self.source);
+        }
+        self.end_full_sync();
+    }
+
+    /// When the snapshot for replicas next has something to send or to spool.
     pub(super) fn full_sync_deadline(&self, env: &Env) -> Option<Instant> {
-        let FullSync { transfer, walk, .. } = self.full_sync.as_deref()?;
-        let has_work = walk.has_steps() || (walk.is_over() && transfer.is_sendable(&self.source));
-        (has_work && transfer.has_room(&self.source)).then_some(env.now().monotonic)
+        let full_sync @ FullSync { transfer, walk, .. } = self.full_sync.as_deref()?;
+        let can_send = if self.unsent.spool.is_empty() {
+            walk.has_steps() || (walk.is_over() && transfer.is_sendable(&self.source))
+        } else {
+            !self.unsent.spool.awaits_read()
+        };
+        let can_spool = full_sync.is_spooling() && self.unsent.spool.has_room() && walk.has_steps();
+        ((can_send && transfer.has_room(&self.source)) || can_spool).then_some(env.now().monotonic)
+    }
+
+    /// The next operation on the spool file. It shares its `DiskTask` with reads of the log, and `is_free` tells that none is running.
+    #[inline]
+    pub(crate) fn poll_unsent(&mut self, is_free: impl FnOnce() -> bool) -> Option<DiskOperation> {
+        (self.unsent.spool).poll_disk(DiskTask::Load, (Some(PIECE_BYTES), PIECE_BYTES), is_free)
+    }
+
+    /// Whether an operation on the spool file is running.
+    pub(crate) fn is_unsent_busy(&self) -> bool {
+        self.unsent.spool.is_busy()
+    }
+
+    /// Handles a completed operation on the spool file.
+    pub(crate) fn handle_unsent(&mut self, result: DiskResult) {
+        if let Err(reason) = self.unsent.spool.handle_disk(result) {
+            tracing::warn!(
+                "Cannot keep the snapshot for a slow replica in {reason}. The full sync begins again, and keeps changed keys in memory. Check the disk"
+            );
+            self.unsent.has_failed = true;
+            self.abandon_full_sync();
+        }
     }
 
     /// Whether some replica needs the results of commands such as `COPY` instead of the commands. `None` if that is

@@ -37,6 +37,7 @@ mod requests;
 mod role;
 mod signature;
 pub(crate) mod spool;
+mod spool_file;
 mod start;
 mod steps;
 mod target;
@@ -56,6 +57,8 @@ pub(crate) use config::backlog_bytes;
 #[doc(hidden)]
 pub use cut_over::is_half_loaded;
 pub(crate) use events::Notice;
+#[doc(hidden)]
+pub use full_sync::SENDING_FILE;
 pub(crate) use links::Side;
 #[doc(hidden)]
 pub use links::needs_fresh_address;
@@ -126,6 +129,7 @@ pub(crate) struct Replication {
     pacing: pacing::Pacing,
     /// A snapshot on its way to replicas.
     full_sync: Option<Box<FullSync>>,
+    unsent: full_sync::Unsent,
     /// A snapshot on its way from the primary.
     install: Option<Box<Install>>,
     /// The job that moves the old data files to a separate directory after a full sync.
@@ -247,6 +251,7 @@ impl Replication {
             marks: Marks::default(),
             pacing: pacing::Pacing::default(),
             full_sync: None,
+            unsent: full_sync::Unsent::default(),
             install: None,
             aside: None,
             pending: VecDeque::new(),

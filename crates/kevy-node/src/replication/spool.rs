@@ -1,46 +1,43 @@
 //! Spools a snapshot from a Redis to a file, and validates it as it arrives. No key is replaced until the snapshot is
 //! complete and known to be loadable.
 
-use bytes::{Bytes, BytesMut};
+use super::spool_file::SpoolFile;
 use kevy_engine::rdb::file::{FileReader, Item, KeyStep, Step};
 use kevy_engine::rdb::is_newer;
 use kevy_engine::value::EncodingLimits;
-use kevy_log::{DiskAction, DiskFault, DiskOperation, DiskResult, DiskTask};
+use kevy_log::{DiskOperation, DiskResult, DiskTask};
 use kevy_replicate::psync::Work;
 
 /// The name of the spool file in the data directory. A file left by a crash is never reused.
 pub const SPOOL_FILE: &str = "kevy.syncing";
-/// No more of the snapshot is accepted while this many bytes wait to be written.
-const PIECE_BYTES: usize = 1 << 20;
 /// Each disk read fetches as much of the snapshot as this many event-loop iterations load.
 const TURNS_PER_READ: usize = 8;
 /// The most bytes of a key or other text from the Redis that are quoted in an error message.
 const QUOTED_BYTES: usize = 128;
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 enum Phase {
-    #[default]
     Idle,
     Receiving(Box<FileReader>),
     Received,
-    /// The spool is being loaded. Holds the number of bytes read back so far.
-    Loading(u64),
+    /// The spool is being loaded. Holds the number of bytes that are read back at a time.
+    Loading(usize),
 }
 
 /// Buffers one Redis snapshot at a time in a file.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct Spool {
     phase: Phase,
-    unwritten: BytesMut,
-    written_bytes: u64,
-    /// Bytes read back from the file and not yet handed out.
-    read: Bytes,
-    /// How much is read back at a time.
-    read_bytes: usize,
-    /// An old spool file has to be removed before any other operation.
-    is_stale: bool,
-    /// `Some` while a disk operation is running. The flag is false if the operation is for a discarded snapshot, so its result is ignored.
-    operation: Option<bool>,
+    file: SpoolFile,
+}
+
+impl Default for Spool {
+    fn default() -> Self {
+        Self {
+            phase: Phase::Idle,
+            file: SpoolFile::new(SPOOL_FILE),
+        }
+    }
 }
 
 impl Spool {
@@ -58,7 +55,7 @@ impl Spool {
             (Work::Chunk(chunk), Phase::Receiving(reader)) => {
                 reader.push(chunk);
                 check(reader, databases)?;
-                self.unwritten.extend_from_slice(chunk);
+                self.file.push(chunk);
             }
             (Work::SnapshotEnd, Phase::Receiving(reader)) => {
                 reader.end().map_err(unreadable)?;
@@ -70,7 +67,7 @@ impl Spool {
     }
 
     pub(super) fn has_room(&self) -> bool {
-        self.unwritten.len() < PIECE_BYTES
+        self.file.has_room()
     }
 
     pub(super) fn is_idle(&self) -> bool {
@@ -81,7 +78,7 @@ impl Spool {
     pub(super) fn is_whole(&self) -> bool {
         match self.phase {
             Phase::Idle | Phase::Receiving(_) => false,
-            Phase::Received => self.unwritten.is_empty() && !self.is_busy(),
+            Phase::Received => self.file.is_written(),
             Phase::Loading(_) => true,
         }
     }
@@ -89,7 +86,7 @@ impl Spool {
     /// Whether [`Spool::poll_work`] can return more of the buffered snapshot now.
     pub(super) fn has_work(&self) -> bool {
         match self.phase {
-            Phase::Loading(read_bytes) => !self.read.is_empty() || read_bytes == self.written_bytes,
+            Phase::Loading(_) => !self.file.awaits_read(),
             Phase::Idle | Phase::Receiving(_) | Phase::Received => self.is_whole(),
         }
     }
@@ -99,68 +96,39 @@ impl Spool {
         if !self.has_work() {
             None
         } else if matches!(self.phase, Phase::Received) {
-            (self.phase, self.read_bytes) = (Phase::Loading(0), TURNS_PER_READ * most_bytes);
+            self.phase = Phase::Loading(TURNS_PER_READ * most_bytes);
             Some(Work::SnapshotBegin)
-        } else if self.read.is_empty() {
+        } else if let Some(chunk) = self.file.pop(most_bytes) {
+            Some(Work::Chunk(chunk))
+        } else {
             self.clear();
             Some(Work::SnapshotEnd)
-        } else {
-            Some(Work::Chunk(
-                self.read.split_to(most_bytes.min(self.read.len())),
-            ))
         }
     }
 
     /// Drops the snapshot.
     pub(super) fn clear(&mut self) {
-        *self = Self {
-            is_stale: true,
-            operation: self.operation.map(|_| false),
-            ..Self::default()
-        };
+        self.phase = Phase::Idle;
+        self.file.clear();
     }
 
     pub(super) fn is_busy(&self) -> bool {
-        self.operation.is_some()
+        self.file.is_busy()
     }
 
     #[inline]
     pub(super) fn poll_disk(&mut self, task: DiskTask) -> Option<DiskOperation> {
-        let action = match self.phase {
-            _ if self.is_busy() => return None,
-            _ if std::mem::take(&mut self.is_stale) => DiskAction::Remove,
-            Phase::Receiving(_) | Phase::Received if !self.unwritten.is_empty() => {
-                let (offset, bytes) = (self.written_bytes, self.unwritten.split().freeze());
-                self.written_bytes += bytes.len() as u64;
-                DiskAction::Write { offset, bytes }
-            }
-            Phase::Loading(offset) if !self.has_work() => {
-                let length = (self.written_bytes - offset).min(self.read_bytes as u64) as usize;
-                DiskAction::Read { offset, length }
-            }
-            Phase::Idle | Phase::Receiving(_) | Phase::Received | Phase::Loading(_) => return None,
+        let read_bytes = match self.phase {
+            Phase::Loading(read_bytes) => Some(read_bytes),
+            Phase::Idle | Phase::Receiving(_) | Phase::Received => None,
         };
-        self.operation = Some(!self.is_idle());
-        let file = SPOOL_FILE.into();
-        Some(DiskOperation { task, file, action })
+        self.file.poll_disk(task, (read_bytes, 1), || true)
     }
 
     /// Handles a completed disk operation. An error means that the current snapshot is lost.
     pub(super) fn handle_disk(&mut self, result: DiskResult) -> Result<(), String> {
-        if self.operation.take() != Some(true) {
-            return Ok(());
-        }
-        let lost =
-            |fault: DiskFault| format!("its snapshot cannot be kept in {SPOOL_FILE}: {fault}");
-        let bytes = result.map_err(lost)?;
-        if let Phase::Loading(read_bytes) = &mut self.phase {
-            if bytes.is_empty() {
-                return Err(format!("{SPOOL_FILE} has lost a part of its snapshot"));
-            }
-            *read_bytes += bytes.len() as u64;
-            self.read = bytes;
-        }
-        Ok(())
+        let handled = self.file.handle_disk(result);
+        handled.map_err(|reason| format!("its snapshot cannot be kept in {reason}"))
     }
 }
 

@@ -38,17 +38,23 @@ impl Shard {
 
     fn poll_backlog(&mut self) -> Option<DiskOperation> {
         let replication = self.replication.as_mut()?;
-        let operation =
-            replication.poll_backlog(&self.env, || self.durability.log_for_backlog())?;
+        let operation = replication
+            .poll_backlog(&self.env, || self.durability.log_for_backlog())
+            .or_else(|| replication.poll_unsent(|| self.durability.may_spool_now()))?;
         self.durability.begin_backlog_read();
         Some(operation)
     }
 
-    /// Handles a completed backlog read. The frames are verified without the log's lock, which the other shards need for their writes.
+    /// Handles a completed backlog read, or an operation on the spool of a full sync.
+    ///
+    /// The frames are verified without the log's lock, which the other shards need for their writes.
     fn handle_backlog(&mut self, result: DiskResult) {
-        if let Some(replication) = &mut self.replication
-            && let Some(position) = replication.handle_backlog(&self.env, result)
-        {
+        let Some(replication) = &mut self.replication else {
+            return;
+        };
+        if replication.is_unsent_busy() {
+            replication.handle_unsent(result);
+        } else if let Some(position) = replication.handle_backlog(&self.env, result) {
             self.with_own_log(|log, _, _| log.forget_backlog_before(position));
         }
     }
