@@ -32,7 +32,7 @@ const PACED_EXCESS: (u64, u64) = (10, 6 << 20);
 /// A paced process may grow by the bytes that the pass inspects divided by this number, and by at most this many bytes at once. Some
 /// growth must be allowed, because buffers may be its cause, and then no pass would take it back.
 const PACED_GROWTH: (u64, u64) = (256, 1 << 20);
-/// A smaller limit may be exceeded by as many bytes as this one, because the buffers of a busy server do not shrink with the limit.
+/// All fractions of a smaller limit are taken of this one, because the buffers of a busy server do not shrink with the limit.
 const SMALL_LIMIT: u64 = 64 << 20;
 
 /// The memory of the process, in bytes.
@@ -51,19 +51,24 @@ impl Heap {
         self.grown.saturating_sub(self.held)
     }
 
+    fn part_of_limit(self, part: u64) -> u64 {
+        self.limit.unwrap_or(0).max(SMALL_LIMIT) / part
+    }
+
     /// Whether the process exceeds the limit by more than a fraction of it, plus a number of bytes.
     fn exceeds(self, (part, bytes): (u64, u64)) -> bool {
         self.limit.is_some_and(|limit| {
-            self.grown.saturating_sub(limit) > limit.max(SMALL_LIMIT) / part + bytes
+            self.grown.saturating_sub(limit) > self.part_of_limit(part) + bytes
         })
     }
 
     fn tolerated_waste(self) -> u64 {
         let usual = self.held / TOLERATED.0 + TOLERATED.1;
-        let exceeded = self
-            .limit
-            .filter(|limit| self.grown.saturating_sub(*limit) > limit / LIMIT_PART);
-        exceeded.map_or(usual, |limit| usual.min(limit / LIMIT_PART))
+        if self.exceeds((LIMIT_PART, 0)) {
+            usual.min(self.part_of_limit(LIMIT_PART))
+        } else {
+            usual
+        }
     }
 }
 
@@ -121,7 +126,7 @@ impl Compactor {
         }
         let is_behind = self.is_behind();
         let (waste, tolerated) = (heap.waste(), heap.tolerated_waste());
-        let urgent_growth = heap.limit.unwrap_or(0) / URGENT_GROWTH.0 + URGENT_GROWTH.1;
+        let urgent_growth = heap.part_of_limit(URGENT_GROWTH.0) + URGENT_GROWTH.1;
         self.last.take_if(|last| {
             last.least_waste = last.least_waste.min(waste);
             let growth = waste - last.least_waste;
