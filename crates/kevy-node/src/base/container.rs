@@ -81,6 +81,11 @@ impl Env {
             _ => 0,
         }
     }
+
+    /// The memory that the many shards need on top of `maxmemory`.
+    pub(crate) fn unreserved_shard_bytes(&self) -> u64 {
+        further_shard_bytes(self.settings.server.threads) - self.shard_reserve_bytes()
+    }
 }
 
 #[cfg(test)]

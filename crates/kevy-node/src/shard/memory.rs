@@ -99,10 +99,11 @@ impl Shard {
             self.env.settings().server.maxmemory,
             self.env.now().monotonic,
         );
+        let uncounted = self.stores.foreign_bytes() + self.env.unreserved_shard_bytes();
         let heap = Heap {
             grown: resident.saturating_sub(self.env.config().process.startup_bytes),
             held: self.stores.held_bytes(),
-            limit: (limit > 0).then(|| limit.saturating_add(self.stores.foreign_bytes())),
+            limit: (limit > 0).then(|| limit.saturating_add(uncounted)),
         };
         let (memory, urgent_passes) = (&mut self.lifecycle.memory, self.stores.urgent_passes());
         let (_, passes_before) = std::mem::replace(&mut memory.seen, (resident, urgent_passes));

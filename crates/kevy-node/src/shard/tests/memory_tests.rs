@@ -198,6 +198,25 @@ fn while_compaction_is_behind_many_clients_share_one_rate_but_a_light_writer_goe
 }
 
 #[test]
+fn the_memory_of_many_shards_slows_no_writes_if_it_comes_on_top_of_maxmemory() {
+    for (policy, is_slowed) in [("allkeys-lru", true), ("volatile-lru", false)] {
+        let mut process = Process::new(40, 2);
+        let host = record(&mut process);
+        let client = process.connect(0, 0, ConnectionKind::Main);
+        let settings = format!("CONFIG SET maxmemory 64mb maxmemory-policy {policy}");
+        process.ask(client, &format!("{settings}\r\nDEBUG POPULATE 30000"));
+        for (millis, resident_mib) in [(1000, 80), (1005, 85), (1105, 85)] {
+            host.resident_bytes.set(resident_mib << 20);
+            let mut now = Now::default();
+            now.monotonic = now.monotonic + std::time::Duration::from_millis(millis);
+            process.shards[0].handle_time(now);
+        }
+        let reply = process.ask(client, &format!("SET large {}", "v".repeat(50_000)));
+        assert_eq!(reply.is_empty(), is_slowed, "{policy}");
+    }
+}
+
+#[test]
 fn the_source_of_a_cached_script_counts_once_as_held_memory() {
     let mut process = Process::new(3, 2);
     record(&mut process);
