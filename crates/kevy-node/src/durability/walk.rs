@@ -69,8 +69,7 @@ struct Queue {
     /// The log is creating a new segment, and client writes wait for that. The snapshot's key scan pauses, so as not to slow it down.
     awaits_segment: bool,
     purpose: Purpose,
-    /// A store has kept too many old values for a snapshot for replicas. The flag stays set until the snapshot ends.
-    is_outrun: bool,
+    spooling: Spooling,
     /// The memory that the keys used when the snapshot began.
     data_bytes: u64,
     /// The sum of `Walker::retained_bytes`.
@@ -85,6 +84,17 @@ pub(crate) enum Purpose {
     Replicas,
     /// Replicas of which at least one cannot read compressed blocks.
     PlainReplicas,
+}
+
+/// Whether a snapshot for replicas goes through a file.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Spooling {
+    #[default]
+    Never,
+    /// The snapshot waits for the replicas, until a store keeps too many old values.
+    Allowed,
+    /// The snapshot waits only for the disk from now on.
+    Begun,
 }
 
 /// Shard 0's handle to the running snapshot scan. Dropping it ends the scan.
@@ -167,9 +177,13 @@ impl Walk {
         self.0.queue.lock().data_bytes
     }
 
-    /// Whether keys change so much faster than the replicas take the snapshot that it should no longer wait for them.
-    pub(crate) fn is_outrun(&self) -> bool {
-        self.0.queue.lock().is_outrun
+    pub(crate) fn allow_spooling(&self) {
+        self.0.queue.lock().spooling = Spooling::Allowed;
+    }
+
+    /// Whether keys change so much faster than the replicas take the snapshot that it must no longer wait for them.
+    pub(crate) fn is_spooling(&self) -> bool {
+        self.0.queue.lock().spooling == Spooling::Begun
     }
 
     pub(crate) fn has_steps(&self) -> bool {
@@ -334,11 +348,11 @@ impl Durability {
         let retained_bytes = store.keyspace.snapshot_retained_bytes() as u64;
         queue.retained_bytes += retained_bytes;
         queue.retained_bytes -= std::mem::replace(&mut walker.retained_bytes, retained_bytes);
-        let keeps_too_much =
-            has_full_buffer || (retained_bytes > 0 && lacks_room(env, stores, &queue));
-        walker.is_full = keeps_too_much && queue.purpose == Purpose::File;
-        // Writes never wait for a replica. Instead, shard 0 spools the rest of the snapshot.
-        if keeps_too_much && !walker.is_full && !std::mem::replace(&mut queue.is_outrun, true) {
+        // Writes may wait for the disk, but never for a replica.
+        walker.is_full = (queue.purpose == Purpose::File || queue.spooling != Spooling::Never)
+            && (has_full_buffer || (retained_bytes > 0 && lacks_room(env, stores, &queue)));
+        if walker.is_full && queue.spooling == Spooling::Allowed {
+            queue.spooling = Spooling::Begun;
             env.wake(ShardId(0));
         }
         if walker.is_paused {

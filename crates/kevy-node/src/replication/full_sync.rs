@@ -28,8 +28,6 @@ pub(super) struct FullSync {
     transfer: SnapshotTransfer,
     frames: SnapshotFrames,
     walk: Walk,
-    /// Whether the spool file may be used. A server without its log is expected to leave the disk alone.
-    may_spool: bool,
 }
 
 /// The part of the snapshot that the replicas could not take yet. It outlives a transfer, so that its file can be removed.
@@ -46,13 +44,6 @@ impl Default for Unsent {
             spool: SpoolFile::new(SENDING_FILE),
             has_failed: false,
         }
-    }
-}
-
-impl FullSync {
-    /// Whether the snapshot goes on without waiting for the replicas.
-    fn is_spooling(&self) -> bool {
-        self.may_spool && self.walk.is_outrun()
     }
 }
 
@@ -78,14 +69,16 @@ impl Replication {
                 Purpose::PlainReplicas
             };
             let walk = begin(cx, transfer.view().map(|view| view.shard), purpose);
+            // A server without its log is expected to leave the disk alone.
+            if !std::mem::take(&mut self.unsent.has_failed) && cx.env.settings().persistence.aof {
+                walk.allow_spooling();
+            }
             let head = [cx.scripts.library_effects(), cx.stores.index_definitions()];
             let frames = SnapshotFrames::begin(&[], &head.concat());
             self.full_sync = Some(Box::new(FullSync {
                 transfer,
                 frames,
                 walk,
-                may_spool: !std::mem::take(&mut self.unsent.has_failed)
-                    && cx.env.settings().persistence.aof,
             }));
         }
     }
@@ -103,7 +96,7 @@ impl Replication {
                 continue;
             }
             let is_direct = has_room && unsent.is_empty();
-            if !(is_direct || (full_sync.is_spooling() && unsent.has_room())) {
+            if !(is_direct || (full_sync.walk.is_spooling() && unsent.has_room())) {
                 return;
             }
             let (transfer, frames) = (&full_sync.transfer, &mut full_sync.frames);
@@ -136,7 +129,7 @@ impl Replication {
     }
 
     fn end_full_sync(&mut self) {
-        if (self.full_sync.take()).is_some_and(|full_sync| full_sync.is_spooling()) {
+        if (self.full_sync.take()).is_some_and(|full_sync| full_sync.walk.is_spooling()) {
             self.unsent.spool.clear();
         }
     }
@@ -152,13 +145,13 @@ impl Replication {
 
     /// When the snapshot for replicas next has something to send or to spool.
     pub(super) fn full_sync_deadline(&self, env: &Env) -> Option<Instant> {
-        let full_sync @ FullSync { transfer, walk, .. } = self.full_sync.as_deref()?;
+        let FullSync { transfer, walk, .. } = self.full_sync.as_deref()?;
         let can_send = if self.unsent.spool.is_empty() {
             walk.has_steps() || (walk.is_over() && transfer.is_sendable(&self.source))
         } else {
             !self.unsent.spool.awaits_read()
         };
-        let can_spool = full_sync.is_spooling() && self.unsent.spool.has_room() && walk.has_steps();
+        let can_spool = walk.is_spooling() && self.unsent.spool.has_room() && walk.has_steps();
         ((can_send && transfer.has_room(&self.source)) || can_spool).then_some(env.now().monotonic)
     }
 
