@@ -40,7 +40,8 @@ impl SlowSync {
         proxy.set_slow(true);
         let command = format!("REPLICAOF 127.0.0.1 {}", proxy.port_base());
         run(&mut replica.connect(), &command);
-        poll(|| (primary.count("total_net_repl_output_bytes") > 64 * 1024).then_some(())).unwrap();
+        let has_begun = || (primary.count("total_net_repl_output_bytes") > 64 * 1024).then_some(());
+        poll(has_begun).expect("the full sync begins");
         let spool = primary.server().directory().join("kevy.sending");
         Self {
             primary,

@@ -154,7 +154,10 @@ mod tests {
                 return file[offset as usize..][..length].to_vec().into();
             }
             DiskAction::Remove => file.clear(),
-            other => panic!("{other:?}"),
+            DiskAction::Sync
+            | DiskAction::Replace(_)
+            | DiskAction::Cut { .. }
+            | DiskAction::Rename { .. } => panic!("{action:?}"),
         }
         Bytes::new()
     }
