@@ -29,9 +29,14 @@ const URGENT_GROWTH: (u64, u64) = (64, 1 << 20);
 const FRUITFUL_PART: u64 = 1024;
 /// Above this excess, in the form of `URGENT_EXCESS`, the growth of the process is paced.
 const PACED_EXCESS: (u64, u64) = (10, 6 << 20);
-/// A paced process may grow by the bytes that the pass inspects divided by this number, and by at most this many bytes at once. Some
-/// growth must be allowed, because buffers may be its cause, and then no pass would take it back.
-const PACED_GROWTH: (u64, u64) = (256, 1 << 20);
+/// A paced process may grow by the bytes that the pass inspects divided by this number. Some growth must be allowed, because buffers may
+/// be its cause, and then no pass would take it back.
+const PACED_GROWTH_PART: u64 = 256;
+/// A paced process may be ahead of the pass by a fraction of the limit, and at least by a number of bytes. The resident size varies by
+/// about so much without any new gaps, and that must not begin one pass after another.
+const PACED_SLACK: (u64, u64) = (256, 1 << 20);
+/// How long a step is put off while writes wait for a snapshot.
+const SNAPSHOT_PAUSE: Duration = Duration::from_millis(2);
 /// All fractions of a smaller limit are taken of this one, because the buffers of a busy server do not shrink with the limit.
 const SMALL_LIMIT: u64 = 64 << 20;
 
@@ -87,6 +92,8 @@ pub(super) struct Compactor {
     grown: u64,
     /// The size up to which the process may grow without slowing writes down.
     ceiling: u64,
+    /// How far `ceiling` may be above `grown`.
+    slack: u64,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -120,7 +127,8 @@ impl Compactor {
         let is_paced =
             self.is_fruitful && heap.exceeds(PACED_EXCESS) && !without_gaps.exceeds(URGENT_EXCESS);
         let before = if is_paced { self.ceiling } else { u64::MAX };
-        self.ceiling = before.min(heap.grown + PACED_GROWTH.1);
+        self.slack = heap.part_of_limit(PACED_SLACK.0).max(PACED_SLACK.1);
+        self.ceiling = before.min(heap.grown + self.slack);
         if self.pass.is_some() {
             return false;
         }
@@ -154,6 +162,13 @@ impl Compactor {
         (now >= due).then_some(pass)
     }
 
+    /// Puts the next step off, because writes wait for a snapshot. They open no gaps meanwhile, and the snapshot needs the processor.
+    pub(super) fn yield_to_snapshot(&mut self, now: Instant) {
+        if let Some((_, due)) = &mut self.pass {
+            *due = now + SNAPSHOT_PAUSE;
+        }
+    }
+
     /// Stores the progress of a step that began at `now`, and schedules the next step.
     pub(super) fn note_step(&mut self, pass: Compaction, now: Instant, took: Duration) {
         let factor = if self.is_urgent && self.is_fruitful {
@@ -166,8 +181,8 @@ impl Compactor {
 
     /// Lets the process grow, now that all shards together have inspected about this many more bytes.
     pub(super) fn note_progress(&mut self, inspected_bytes: u64) {
-        let raised = self.ceiling + inspected_bytes / PACED_GROWTH.0;
-        self.ceiling = raised.min(self.grown + PACED_GROWTH.1);
+        let raised = self.ceiling + inspected_bytes / PACED_GROWTH_PART;
+        self.ceiling = raised.min(self.grown + self.slack);
     }
 
     /// Takes note of how many bytes the pass has moved and inspected so far. Only a whole pass can show that there are no gaps, since
@@ -322,6 +337,23 @@ mod tests {
         assert!(compactor.is_behind());
         compactor.note_progress(1 << 20);
         assert!(!compactor.is_behind());
+    }
+
+    #[test]
+    fn small_changes_in_the_resident_size_of_a_large_cache_begin_no_pass() {
+        let heap = |grown_mib: u64| Heap {
+            grown: grown_mib << 20,
+            held: 1024 << 20,
+            limit: Some(1024 << 20),
+        };
+        let mut compactor = Compactor::default();
+        assert!(compactor.plan(heap(1140), at(0)));
+        compactor.note_yield(500, 10_000, false);
+        compactor.note_end(at(1), 500, 10_000);
+        for grown_mib in [1143, 1139, 1143] {
+            assert!(!compactor.plan(heap(grown_mib), at(2)) && !compactor.is_behind());
+        }
+        assert!(compactor.plan(heap(1144), at(2)) && compactor.is_behind());
     }
 
     #[test]

@@ -134,6 +134,9 @@ impl Shard {
         let Some(mut pass) = self.lifecycle.memory.compactor.due_pass(now) else {
             return;
         };
+        if self.durability.is_walk_congested() || self.stores.admission_elsewhere().is_congested {
+            return self.lifecycle.memory.compactor.yield_to_snapshot(now);
+        }
         let keyspace_bytes = self.own_store().keyspace.used_bytes() as u64;
         let (began, inspected_before) = (self.env.time_at_work(), pass.inspected_bytes());
         let has_more = self.stores.compact(&mut pass);

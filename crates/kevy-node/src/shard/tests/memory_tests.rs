@@ -485,6 +485,29 @@ fn writes_wait_while_a_stalled_snapshot_buffers_too_many_old_values() {
 }
 
 #[test]
+fn compaction_takes_no_step_while_writes_wait_for_a_snapshot() {
+    let mut durable = Durable::start(1, AppendFsync::Everysec, MemoryDisk::default(), 2);
+    let host = record(&mut durable.process);
+    let client = durable.process.connect(0, 0, ConnectionKind::Main);
+    let fill = "CONFIG SET maxmemory 1gb\r\nDEBUG POPULATE 800 key 10000";
+    durable.ask(client, fill);
+    stall_snapshot(&mut durable, client);
+    assert!(!(0..400).all(|n| has_run(&mut durable, client, &format!("SETRANGE key:{n} 0 v"))));
+    host.resident_bytes.set(2 << 30);
+    let has_compacted = |durable: &mut Durable| {
+        for _ in 0..3 {
+            let mut now = durable.process.shards[0].env.now();
+            now.monotonic = now.monotonic + std::time::Duration::from_millis(200);
+            durable.process.shards[0].handle_time(now);
+        }
+        host.asked_pages.get() > 0
+    };
+    assert!(!has_compacted(&mut durable));
+    durable.run();
+    assert!(has_compacted(&mut durable));
+}
+
+#[test]
 fn a_large_value_in_its_own_log_frame_survives_a_reload() {
     let mut durable = Durable::start(2, AppendFsync::Always, MemoryDisk::default(), 2);
     let client = durable.process.connect(0, 0, ConnectionKind::Main);
