@@ -94,6 +94,8 @@ pub enum Mutant {
     UnadmittedJob,
     /// A replica that has freed its old keys for a full sync serves what is left if the sync fails.
     ShownUnloaded,
+    /// A full sync goes on directly although earlier parts of its snapshot are still in the spool file.
+    OvertakenSpool,
 }
 
 /// Gives `mutant` to the nodes that `simulate` starts on this thread.
@@ -148,6 +150,7 @@ pub(crate) fn injected() -> Option<Mutation> {
         Mutant::UnsettledJob => Mutation::UnsettledJob,
         Mutant::UnadmittedJob => Mutation::UnadmittedJob,
         Mutant::ShownUnloaded => Mutation::ShownUnloaded,
+        Mutant::OvertakenSpool => Mutation::OvertakenSpool,
         Mutant::NoKeepAlives | Mutant::ForgottenAddress => return None,
     })
 }

@@ -229,6 +229,11 @@ impl Options {
         self.replication.is_some() && Rng::from_seed(self.seed).below(3) == 0
     }
 
+    /// Whether the snapshot of each full sync that this node sends goes through its spool file.
+    pub(crate) fn forces_spooling(&self) -> bool {
+        matches!(self.seed % 13, 1..=3)
+    }
+
     /// From which size on a value is large, unless that is as in production.
     pub(crate) fn large_value_bytes(&self) -> Option<usize> {
         let has_collections = self.replication.is_some() || self.scopes.is_some();

@@ -106,6 +106,11 @@ fn a_replica_that_skips_what_exceeds_its_budget_is_found() {
     );
 }
 
+#[test]
+fn a_full_sync_that_overtakes_its_spool_is_found() {
+    mutants::catch(replication, SEEDS, &[("overtaken-spool", Run::default())]);
+}
+
 /// The default sweep of a node that follows a Redis.
 const MIGRATIONS: u64 = 16;
 

@@ -19,6 +19,7 @@ pub struct Injection {
     listener: Option<fn(NodeEvent<'_>)>,
     large_value_bytes: Option<usize>,
     needs_values: bool,
+    forces_spooling: bool,
 }
 
 impl Injection {
@@ -34,6 +35,7 @@ impl Injection {
             listener: None,
             large_value_bytes: None,
             needs_values: false,
+            forces_spooling: false,
         }
     }
 
@@ -48,6 +50,13 @@ impl Injection {
     #[must_use]
     pub fn needing_values(mut self, needs_values: bool) -> Self {
         self.needs_values = needs_values;
+        self
+    }
+
+    /// Makes a primary treat every full sync as one over a slow link, so that even a small snapshot goes through the spool file.
+    #[must_use]
+    pub fn forcing_spooling(mut self, forces_spooling: bool) -> Self {
+        self.forces_spooling = forces_spooling;
         self
     }
 
@@ -91,6 +100,11 @@ impl Env {
 
     pub(crate) fn needs_values(&self) -> bool {
         cfg!(feature = "mutations") && self.injection.needs_values
+    }
+
+    #[inline]
+    pub(crate) fn forces_spooling(&self) -> bool {
+        cfg!(feature = "mutations") && self.injection.forces_spooling
     }
 
     pub(crate) fn large_value_bytes(&self) -> Option<usize> {

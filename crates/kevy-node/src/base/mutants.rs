@@ -130,6 +130,8 @@ pub enum Mutation {
     UnadmittedJob,
     /// A replica that has freed its old keys for a full sync serves what is left if the sync fails.
     ShownUnloaded,
+    /// A full sync goes on directly although earlier parts of its snapshot are still in the spool file.
+    OvertakenSpool,
 }
 
 impl Env {

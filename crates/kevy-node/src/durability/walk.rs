@@ -177,8 +177,12 @@ impl Walk {
         self.0.queue.lock().data_bytes
     }
 
-    pub(crate) fn allow_spooling(&self) {
-        self.0.queue.lock().spooling = Spooling::Allowed;
+    pub(crate) fn allow_spooling(&self, env: &Env) {
+        self.0.queue.lock().spooling = if env.forces_spooling() {
+            Spooling::Begun
+        } else {
+            Spooling::Allowed
+        };
     }
 
     /// Whether keys change so much faster than the replicas take the snapshot that it must no longer wait for them.

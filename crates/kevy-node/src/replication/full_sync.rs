@@ -14,13 +14,16 @@ use crate::metrics::Metrics;
 use kevy_elect::mark;
 use kevy_log::{DiskOperation, DiskResult, DiskTask, SnapshotFrames};
 use kevy_proto::ids::ShardId;
+use kevy_proto::mutant;
 use kevy_proto::time::Instant;
-use kevy_replicate::{SnapshotTransfer, SourceEvent};
+use kevy_replicate::{SnapshotTransfer, Source, SourceEvent};
 
 /// The name of the spool file in the data directory. A file left by a crash is never reused.
 pub const SENDING_FILE: &str = "kevy.sending";
 /// How many bytes go from the spool to the replicas at a time.
 const CHUNK_BYTES: usize = 128 * 1024;
+/// The size of the spool's reads in the simulator, whose snapshots are small.
+const FORCED_READ_BYTES: usize = 256;
 
 /// A snapshot on its way to replicas.
 #[derive(Debug)]
@@ -28,6 +31,15 @@ pub(super) struct FullSync {
     transfer: SnapshotTransfer,
     frames: SnapshotFrames,
     walk: Walk,
+}
+
+impl FullSync {
+    /// Whether the replicas can take more. If the simulator forces spooling, they take nothing until all keys are in the file.
+    fn has_room(&self, env: &Env, source: &Source, spool: &SpoolFile) -> bool {
+        let is_spooled = || self.walk.is_over() && !self.walk.has_steps() && spool.is_written();
+        let is_stalled = env.forces_spooling() && self.walk.is_spooling() && !is_spooled();
+        !is_stalled && self.transfer.has_room(source)
+    }
 }
 
 /// The part of the snapshot that the replicas could not take yet. It outlives a transfer, so that its file can be removed.
@@ -71,7 +83,7 @@ impl Replication {
             let walk = begin(cx, transfer.view().map(|view| view.shard), purpose);
             // A server without its log is expected to leave the disk alone.
             if !std::mem::take(&mut self.unsent.has_failed) && cx.env.settings().persistence.aof {
-                walk.allow_spooling();
+                walk.allow_spooling(cx.env);
             }
             let head = [cx.scripts.library_effects(), cx.stores.index_definitions()];
             let frames = SnapshotFrames::begin(&[], &head.concat());
@@ -84,28 +96,33 @@ impl Replication {
     }
 
     /// Sends the next part of the snapshot, as far as the replicas or the spool have room.
-    pub(crate) fn drive_full_sync(&mut self) {
+    pub(crate) fn drive_full_sync(&mut self, env: &Env) {
         let (source, unsent) = (&mut self.source, &mut self.unsent.spool);
         while let Some(full_sync) = self.full_sync.as_deref_mut() {
             if full_sync.transfer.is_abandoned(source) {
                 return self.end_full_sync();
             }
-            let has_room = full_sync.transfer.has_room(source);
+            let has_room = full_sync.has_room(env, source, unsent);
             if has_room && let Some(chunk) = unsent.pop(CHUNK_BYTES) {
                 full_sync.transfer.send(source, &[chunk]);
                 continue;
             }
             let is_direct = has_room && unsent.is_empty();
+            mutant!(env, OvertakenSpool, is_direct = has_room);
             if !(is_direct || (full_sync.walk.is_spooling() && unsent.has_room())) {
                 return;
             }
             let (transfer, frames) = (&full_sync.transfer, &mut full_sync.frames);
             let walked = full_sync.walk.poll(|effects| {
-                let frames = frames.push(effects.iter());
+                let mut ready = frames.push(effects.iter());
+                // The simulator's snapshots would not fill a single frame.
+                if env.forces_spooling() {
+                    ready.extend(frames.seal(0));
+                }
                 if is_direct {
-                    transfer.send(source, &frames);
+                    transfer.send(source, &ready);
                 } else {
-                    frames.iter().for_each(|frame| unsent.push(frame));
+                    ready.iter().for_each(|frame| unsent.push(frame));
                 }
             });
             match walked {
@@ -145,20 +162,30 @@ impl Replication {
 
     /// When the snapshot for replicas next has something to send or to spool.
     pub(super) fn full_sync_deadline(&self, env: &Env) -> Option<Instant> {
-        let FullSync { transfer, walk, .. } = self.full_sync.as_deref()?;
+        let full_sync @ FullSync { transfer, walk, .. } = self.full_sync.as_deref()?;
         let can_send = if self.unsent.spool.is_empty() {
             walk.has_steps() || (walk.is_over() && transfer.is_sendable(&self.source))
         } else {
             !self.unsent.spool.awaits_read()
         };
         let can_spool = walk.is_spooling() && self.unsent.spool.has_room() && walk.has_steps();
-        ((can_send && transfer.has_room(&self.source)) || can_spool).then_some(env.now().monotonic)
+        let has_room = || full_sync.has_room(env, &self.source, &self.unsent.spool);
+        ((can_send && has_room()) || can_spool).then_some(env.now().monotonic)
     }
 
     /// The next operation on the spool file. It shares its `DiskTask` with reads of the log, and `is_free` tells that none is running.
     #[inline]
-    pub(crate) fn poll_unsent(&mut self, is_free: impl FnOnce() -> bool) -> Option<DiskOperation> {
-        (self.unsent.spool).poll_disk(DiskTask::Load, (Some(PIECE_BYTES), PIECE_BYTES), is_free)
+    pub(crate) fn poll_unsent(
+        &mut self,
+        env: &Env,
+        is_free: impl FnOnce() -> bool,
+    ) -> Option<DiskOperation> {
+        let sizes = if env.forces_spooling() {
+            (Some(FORCED_READ_BYTES), 1)
+        } else {
+            (Some(PIECE_BYTES), PIECE_BYTES)
+        };
+        (self.unsent.spool).poll_disk(DiskTask::Load, sizes, is_free)
     }
 
     /// Whether an operation on the spool file is running.
@@ -172,6 +199,7 @@ impl Replication {
             tracing::warn!(
                 "Cannot keep the snapshot for a slow replica in {reason}. The full sync begins again, and keeps changed keys in memory. Check the disk"
             );
+            mark!(spool_of_a_full_sync_fails);
             self.unsent.has_failed = true;
             self.abandon_full_sync();
         }

@@ -40,7 +40,7 @@ impl Shard {
         let replication = self.replication.as_mut()?;
         let operation = replication
             .poll_backlog(&self.env, || self.durability.log_for_backlog())
-            .or_else(|| replication.poll_unsent(|| self.durability.may_spool_now()))?;
+            .or_else(|| replication.poll_unsent(&self.env, || self.durability.may_spool_now()))?;
         self.durability.begin_backlog_read();
         Some(operation)
     }

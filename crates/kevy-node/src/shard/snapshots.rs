@@ -133,7 +133,7 @@ impl Shard {
         let Some(replication) = self.replication.as_deref_mut() else {
             return;
         };
-        replication.drive_full_sync();
+        replication.drive_full_sync(&self.env);
         // If a replica needs the results of commands such as `COPY`, start logging those before its snapshot, so that
         // it can apply all later entries.
         if let Some(needs_values) = replication.poll_needs_values() {

@@ -33,6 +33,7 @@ impl ShardHost {
         Injection::new(self.process.queues.mutation(), is_contended)
             .with_listener(crate::events::dispatch)
             .needing_values(self.process.options.needs_values())
+            .forcing_spooling(self.process.options.forces_spooling())
             .with_large_value_bytes(self.process.options.large_value_bytes())
     }
 

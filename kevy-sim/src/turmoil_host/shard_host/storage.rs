@@ -15,7 +15,7 @@ impl Storage for ShardHost {
         let Some(mut disk) = self.process.disk.clone() else {
             return;
         };
-        if task == DiskTask::Load {
+        if task == DiskTask::Load && &*file != kevy_node::replication::SENDING_FILE {
             // A node that cannot read its files does not start, which is right and teaches nothing.
             disk = disk.reliable();
         }
