@@ -23,6 +23,7 @@ mod accounting_tests;
 mod administration_tests;
 mod batch_tests;
 mod blocking_tests;
+mod compaction_tests;
 mod digest_tests;
 mod gate_tests;
 mod gather_tests;
