@@ -367,6 +367,9 @@ fn replay_and_rebuild_accept_stream_counters_that_clients_may_not_set() {
         "XGROUP CREATE s g 0-0 MKSTREAM ENTRIESREAD 9",
         "XSETID s 7-0 ENTRIESADDED 1 MAXDELETEDID 7-0",
         "XSETID s 2-0",
+        "XSETID s 2-0 ENTRIESADDED 9",
+        "XGROUP SETID s g 0-0 ENTRIESREAD 9",
+        "XSETID s 2-0 ENTRIESADDED 1",
     ];
     assert_eq!(texts(&Engine::told(&rebuild).rebuild()), expected);
 }

@@ -109,6 +109,25 @@ fn trimming_acknowledged_entries_leaves_the_same_stream_on_a_redis() {
 }
 
 #[test]
+fn a_group_that_has_read_more_entries_than_were_added_is_the_same_on_a_redis() {
+    let (kevy, redis) = followed(2);
+    run_all(
+        kevy.port(),
+        "XADD s 1-0 f 1; XADD s 2-0 f 1; XGROUP CREATE s g 1-0 ENTRIESREAD 2; XREADGROUP GROUP g c STREAMS s >; COPY s t",
+    );
+    assert_follows(&kevy, &redis);
+    for key in ["s", "t"] {
+        let info = redis.connect().run(&format!("XINFO STREAM {key} FULL"));
+        assert_eq!(info.at("entries-added").integer(), 2, "{key}");
+        assert_eq!(
+            info.at("groups").items()[0].at("entries-read").integer(),
+            3,
+            "{key}"
+        );
+    }
+}
+
+#[test]
 fn what_is_kept_for_a_redis_that_has_left_is_reported_and_bounded_by_maxmemory() {
     let (kevy, redis) = followed(2);
     let (port, value) = (kevy.port(), "v".repeat(1 << 20));

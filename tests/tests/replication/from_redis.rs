@@ -267,6 +267,21 @@ fn what_redis_8_propagates_for_streams_is_applied_and_logged() {
 }
 
 #[test]
+fn a_delivery_by_redis_7_0_is_counted_as_on_that_primary() {
+    let (kevy, mut primary) = (Node::primary(2, ""), Scripted::listen());
+    primary.attach(&kevy);
+    primary.send_snapshot(SNAPSHOT.len());
+    primary.send(
+        "XGROUP CREATE s g 0 MKSTREAM ENTRIESREAD 0; XADD s 1-0 f v; XADD s 2-0 f v; XTRIM s MAXLEN 1; \
+         XCLAIM s g me 0 2-0 TIME 5 RETRYCOUNT 1 FORCE JUSTID LASTID 2-0; SET done 1",
+    );
+    let mut client = kevy.connect();
+    process::poll(|| (client.run("GET done") == Reply::bulk("1")).then_some(())).unwrap();
+    let groups = client.run("XINFO GROUPS s");
+    assert_eq!(groups.items()[0].at("entries-read").integer(), 1);
+}
+
+#[test]
 fn the_earlier_data_stays_usable_until_a_snapshot_is_whole_and_can_be_loaded() {
     let (mut kevy, mut primary) = (Node::primary(2, ""), Scripted::listen());
     let restart = |end: fn(&mut Node)| move |kevy: &mut Node| (end(kevy), kevy.start_again()).1;

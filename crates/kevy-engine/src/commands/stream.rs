@@ -17,7 +17,7 @@ pub(crate) use wait::{awaited_group, group_has_news, stream_blocks};
 pub use wait::{claims_idle_entries, has_idle_entries, request_for_stream};
 
 use crate::keyspace::ExpiryMode;
-use crate::value::stream::{Element, Entries, Entry, Group, Pending, StreamId, emit_progress};
+use crate::value::stream::{Element, Entries, Entry, Group, Pending, Progress, StreamId};
 use crate::{Context, Effects, EventClasses, Keyspace};
 use alloc::format;
 use alloc::vec::Vec;
@@ -83,15 +83,13 @@ struct GroupChange {
     released: Vec<StreamId>,
     /// Whether the group's last delivered id increased.
     advanced: bool,
-    last_id: StreamId,
-    entries_read: Option<i64>,
+    progress: Progress,
 }
 
 impl GroupChange {
     /// Records the group's current last id and entries-read counter.
-    fn at(mut self, group: &Group) -> Self {
-        self.last_id = group.last_id;
-        self.entries_read = group.entries_read;
+    fn at(mut self, entries: &Entries, group: &Group) -> Self {
+        self.progress = Progress::of(entries, group);
         self
     }
 
@@ -111,13 +109,7 @@ impl GroupChange {
             self.emit_claim(group, consumer, (*id, pending), effects);
         }
         if self.advanced {
-            emit_progress(
-                group.key,
-                group.name,
-                self.last_id,
-                self.entries_read,
-                effects,
-            );
+            self.progress.emit(key, name, effects);
         }
     }
 
@@ -143,7 +135,7 @@ impl GroupChange {
             b"FORCE",
             b"JUSTID",
             b"LASTID",
-            self.last_id.text().as_bytes(),
+            self.progress.last_id.text().as_bytes(),
         ]);
     }
 }

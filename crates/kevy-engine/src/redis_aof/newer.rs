@@ -6,7 +6,7 @@ use crate::number::parse_i64;
 use crate::rdb::UnsupportedType;
 use crate::types::ModuleType;
 use crate::value::EncodingLimits;
-use crate::value::stream::{Entries, Group, Stream, StreamId, emit_progress};
+use crate::value::stream::{Entries, Group, Progress, Stream, StreamId};
 use crate::{Effects, Keyspace};
 use alloc::borrow::ToOwned;
 use alloc::string::{String, ToString};
@@ -110,15 +110,19 @@ pub fn count_delivery(keyspace: &mut Keyspace, now: Now, args: Args<'_>, effects
     let advance = |stream: &mut Stream, _: &EncodingLimits| {
         stream.edit_group(name, |entries, group| {
             (id > group.last_id).then(|| {
+                // Unlike later versions, Redis 7.0 also counts on if the group's last id is below the first entry.
+                let counted = group.entries_read.filter(|_| !entries.deleted_since(id));
                 group.advance(entries, id);
-                group.entries_read
+                let counted = counted.map(|read| read.saturating_add(1));
+                group.entries_read = counted.or(group.entries_read);
+                Progress::of(entries, group)
             })
         })
     };
     // If the group advanced, log its new last id and entries-read counter. A missing group or a wrong type is ignored
     // here, because the `XCLAIM` itself reports it.
-    if let Ok(Some(Some(Some(read)))) = keyspace.edit(key, now, effects, advance) {
-        emit_progress(key, name, id, read, effects);
+    if let Ok(Some(Some(Some(progress)))) = keyspace.edit(key, now, effects, advance) {
+        progress.emit(key, name, effects);
     }
 }
 

@@ -22,7 +22,7 @@ pub use block::Entry;
 pub use entries::{Entries, Keep, Trim};
 pub use group::{Consumer, ConsumerNumber, Group, Pending};
 pub use id::{IdText, StreamId};
-pub(crate) use rebuild::emit_progress;
+pub(crate) use rebuild::Progress;
 
 use super::Collection;
 use crate::Effects;

@@ -180,7 +180,7 @@ fn xclaim(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
                 );
             }
             claim.reply(reply, entries, &change);
-            change.at(group)
+            change.at(entries, group)
         })
     };
     let change = cx.keyspace.edit(key, cx.now, cx.effects, change)?;
@@ -267,7 +267,7 @@ fn xautoclaim(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
             for id in &change.released {
                 reply_id(reply, *id);
             }
-            change.at(group)
+            change.at(entries, group)
         })
     };
     let change = cx.keyspace.edit(key, cx.now, cx.effects, change)?;

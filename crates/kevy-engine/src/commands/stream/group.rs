@@ -7,7 +7,7 @@ use crate::commands::is_option;
 use crate::commands::reply_help;
 use crate::number::integer;
 use crate::value::EncodingLimits;
-use crate::value::stream::{Group, Stream, StreamId, emit_progress};
+use crate::value::stream::{Group, Progress, Stream, StreamId};
 use crate::{CommandSpec, Context, EventClasses};
 use alloc::vec::Vec;
 use kevy_proto::command::{Cost, Flags, Keys, Kind};
@@ -230,22 +230,16 @@ fn set_id(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
             b"$" => last_id(Some(stream)),
             text => id::parse_bound(text, 0)?,
         };
-        let changed = stream.edit_group(group.name, |_, group| {
+        let changed = stream.edit_group(group.name, |entries, group| {
             let before = (group.last_id, group.entries_read);
             group.last_id = last_id;
             group.entries_read = options.entries_read;
-            before != (last_id, options.entries_read)
+            (before != (last_id, options.entries_read)).then(|| Progress::of(entries, group))
         });
-        Ok((changed == Some(true)).then_some(last_id))
+        Ok(changed.flatten())
     })??;
-    if let Some(last_id) = changed {
-        emit_progress(
-            group.key,
-            group.name,
-            last_id,
-            options.entries_read,
-            cx.effects,
-        );
+    if let Some(progress) = changed {
+        progress.emit(group.key, group.name, cx.effects);
     }
     cx.keyspace
         .note_event(EventClasses::STREAM, "xgroup-setid", group.key);

@@ -271,7 +271,7 @@ fn xreadgroup(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
                     None => turn.deliver_new(entries, group, || parts.next(key)),
                     Some(start) => turn.deliver_again(entries, group, start, parts.next(key)),
                 }
-                turn.change.at(group)
+                turn.change.at(entries, group)
             })
         };
         let change = cx.keyspace.edit(key, cx.now, cx.effects, deliver)?;

@@ -5,7 +5,7 @@
 //! trace. Then the last id is reset, and the real entries are added.
 
 use super::group::Consumer;
-use super::{Entry, Group, Pending, Stream, StreamId};
+use super::{Entries, Entry, Group, Pending, Stream, StreamId};
 use crate::Effects;
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
@@ -180,29 +180,64 @@ pub(super) fn emit_ids(stream: &Stream, key: &[u8], effects: &mut Effects) {
     }
     // Redis 8 lowers a group's count to the entries added so far, and the groups were created before the entries.
     for (name, group) in stream.groups() {
-        let read = (group.entries_read).filter(|read| (1..=entries.added()).contains(read));
-        if read.is_some() {
-            emit_progress(key, name, group.last_id, read, effects);
+        if group.entries_read > Some(0) {
+            Progress::of(entries, group).emit(key, name, effects);
         }
     }
 }
 
-/// Emits the `XGROUP SETID` that sets the last id and the entries-read counter of the group `name`.
-pub(crate) fn emit_progress(
-    key: &[u8],
-    name: &[u8],
-    last_id: StreamId,
+/// How far a group has read, in the form that the log and replicas need.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Progress {
+    /// The group's last delivered id.
+    pub(crate) last_id: StreamId,
     entries_read: Option<i64>,
-    effects: &mut Effects,
-) {
-    let mut digits = itoa::Buffer::new();
-    effects.emit(&[
-        b"XGROUP",
-        b"SETID",
-        key,
-        name,
-        last_id.text().as_bytes(),
-        b"ENTRIESREAD",
-        digits.format(entries_read.unwrap_or(-1)).as_bytes(),
-    ]);
+    stream_last_id: StreamId,
+    entries_added: i64,
+}
+
+impl Progress {
+    pub(crate) fn of(entries: &Entries, group: &Group) -> Self {
+        Self {
+            last_id: group.last_id,
+            entries_read: group.entries_read,
+            stream_last_id: entries.last_id(),
+            entries_added: entries.added(),
+        }
+    }
+
+    /// Emits the `XGROUP SETID` that sets the last id and the entries-read counter of the group `name`.
+    pub(crate) fn emit(self, key: &[u8], name: &[u8], effects: &mut Effects) {
+        // The counter passes the number of entries added if a client has given it too high a start. Redis 8 would lower it, so the
+        // stream's own counter is raised for the duration of the command.
+        let excessive = self.entries_read.filter(|read| *read > self.entries_added);
+        if let Some(read) = excessive {
+            self.emit_entries_added(key, read, effects);
+        }
+        let mut digits = itoa::Buffer::new();
+        effects.emit(&[
+            b"XGROUP",
+            b"SETID",
+            key,
+            name,
+            self.last_id.text().as_bytes(),
+            b"ENTRIESREAD",
+            digits.format(self.entries_read.unwrap_or(-1)).as_bytes(),
+        ]);
+        if excessive.is_some() {
+            self.emit_entries_added(key, self.entries_added, effects);
+        }
+    }
+
+    fn emit_entries_added(self, key: &[u8], added: i64, effects: &mut Effects) {
+        effects.labelled(key, "", |effects| {
+            effects.emit_unnoticed(&[
+                b"XSETID",
+                key,
+                self.stream_last_id.text().as_bytes(),
+                b"ENTRIESADDED",
+                itoa::Buffer::new().format(added).as_bytes(),
+            ]);
+        });
+    }
 }
