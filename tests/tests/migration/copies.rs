@@ -178,6 +178,18 @@ fn a_restart_and_a_replica_equal_their_primary() {
     }
 }
 
+#[test]
+fn a_hyperloglog_becomes_dense_on_a_replica_when_it_does_on_its_primary() {
+    let primary = Node::primary(3, "");
+    let replica = Node::replica_of(&primary, "");
+    run_all(
+        primary.port(),
+        "CONFIG SET hll-sparse-max-bytes 1; PFADD p a b",
+    );
+    await_same(&primary, &replica);
+    assert!(connect(replica.port()).run("STRLEN p").integer() > 12_000);
+}
+
 /// Leaves the configuration file behind, whose ports are taken.
 fn copy_into(from: &std::path::Path, directory: &std::path::Path) {
     if from.is_file() && !from.ends_with("kevy.toml") {

@@ -101,9 +101,12 @@ fn pfadd(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
     let access = cx.keyspace.lookup_for_write(key, cx.now, cx.effects);
     let found = access.string()?;
     let was_raw = is_raw(&access) || !access.exists();
-    let changed = match found.map(encoding).transpose()? {
-        Some(Encoding::Dense) => add_dense(access, observations)?,
-        Some(Encoding::Sparse) | None => add_sparse(access, observations, limit)?,
+    let (changed, became_dense) = match found.map(encoding).transpose()? {
+        Some(Encoding::Dense) => (add_dense(access, observations)?, false),
+        Some(Encoding::Sparse) | None => {
+            let (changed, after) = add_sparse(access, observations, limit)?;
+            (changed, after == Encoding::Dense)
+        }
     };
     if changed {
         cx.effects
@@ -111,6 +114,10 @@ fn pfadd(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
         cx.keyspace.note_event(EventClasses::STRING, "pfadd", key);
     } else if !was_raw {
         cx.effects.emit_unnoticed(&[b"PFADD", key]);
+    }
+    // The conversion is logged because `hll-sparse-max-bytes` may be higher on replay.
+    if became_dense {
+        cx.effects.emit_unnoticed(&[b"PFDEBUG", b"TODENSE", key]);
     }
     cx.reply.integer(i64::from(changed));
     Ok(())
@@ -133,12 +140,12 @@ fn add_dense(
     Ok(changed)
 }
 
-/// Adds to a sparse or new `HyperLogLog`, which may become dense.
+/// Adds to a sparse or new `HyperLogLog`, which may become dense. Returns whether it changed, and its encoding afterwards.
 fn add_sparse(
     mut access: KeyAccess<'_>,
     observations: impl Iterator<Item = Observation>,
     limit: usize,
-) -> Result<bool, ErrorReply> {
+) -> Result<(bool, Encoding), ErrorReply> {
     let mut changed = !access.exists();
     let mut bytes = access
         .string()?
@@ -153,7 +160,7 @@ fn add_sparse(
     if changed || !is_raw(&access) {
         store(&mut access, &bytes);
     }
-    Ok(changed)
+    Ok((changed, encoding(&bytes)?))
 }
 
 /// Stores `bytes` as a raw string and keeps the key's expiry, as Redis does.
