@@ -69,9 +69,11 @@ impl Settings {
         patterns: &[&[u8]],
         matches: impl Fn(&[u8], &[u8]) -> bool,
     ) -> Vec<(String, String)> {
+        // As in Redis, the first pattern that matches a name decides how the reply spells it.
         let as_written = |name: &'static str| {
-            let same = |p: &&&[u8]| p.eq_ignore_ascii_case(name.as_bytes());
-            let written = patterns.iter().find(same).copied();
+            let first = (patterns.iter().copied())
+                .find(|p| matches(&p.to_ascii_lowercase(), name.as_bytes()));
+            let written = first.filter(|p| p.eq_ignore_ascii_case(name.as_bytes()));
             String::from_utf8_lossy(written.unwrap_or(name.as_bytes())).into_owned()
         };
         let patterns: Vec<Vec<u8>> = patterns.iter().map(|p| p.to_ascii_lowercase()).collect();
@@ -283,6 +285,10 @@ mod tests {
         };
         assert_eq!(
             names(&["maxmemory-p*", "MAXMEMORY-Policy"]),
+            ["maxmemory-policy"]
+        );
+        assert_eq!(
+            names(&["MAXMEMORY-Policy", "maxmemory-p*"]),
             ["MAXMEMORY-Policy"]
         );
         assert_eq!(
