@@ -96,6 +96,13 @@ const REDIS_7_0: &[Rule] = &[
             && ours.is_some()
             && ours == decode(case.redis).and_then(items)
     }),
+    // Its COMMAND GETKEYS needs an argument behind the command, so it refuses a transaction that lacks one.
+    (Known::State, |case| {
+        case.args.len() == 3
+            && case
+                .redis
+                .starts_with(b"-ERR wrong number of arguments for 'command|getkeys'")
+    }),
     // It keeps the last id above deleted ones.
     (Known::State, |case| {
         case.kevy_says("-ERR The ID specified in XSETID is smaller than current max_deleted")
@@ -117,10 +124,6 @@ const REDIS_8: &[Rule] = &[
     // A small hash has one encoding in kevy, whether or not its fields have had deadlines.
     (Known::Reply, |case| {
         case.redis == b"listpackex, a hash" && case.kevy == b"listpack, a hash"
-    }),
-    // kevy's COMMAND GETKEYS has the arity of Redis 7.0, and so another error for a command without arguments.
-    (Known::Reply, |case| {
-        case.is(&["COMMAND"]) && case.args.len() == 3 && case.redis.starts_with(b"-ERR")
     }),
     // kevy also has Valkey's options.
     (Known::State, |case| {

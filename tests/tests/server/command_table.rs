@@ -115,8 +115,13 @@ const OF_MODULES: [(&str, &str); 3] = [
         numincrby nummultby numpowby objkeys objlen resp set strappend strlen toggle type"),
 ];
 
-/// Commands that take more than in redis-server 7.0: WITHSCORE came with 7.2.
-const LATER_ARITY: &[(&str, i64)] = &[("zrank", -3), ("zrevrank", -3)];
+/// Commands that take more than in redis-server 7.0: WITHSCORE came with 7.2, and Redis 8 looks for keys in a command without arguments.
+const LATER_ARITY: &[(&str, i64)] = &[
+    ("zrank", -3),
+    ("zrevrank", -3),
+    ("command|getkeys", -3),
+    ("command|getkeysandflags", -3),
+];
 
 /// Commands that cannot be had without their target, which Redis finds by itself.
 const OTHERS: &[&str] = &["failover"];
@@ -209,6 +214,30 @@ fn columns(row: &[Reply]) -> Vec<Reply> {
         columns[unordered] = Reply::Array(words.into_iter().map(Reply::Simple).collect());
     }
     columns
+}
+
+#[test]
+fn getkeys_reads_an_odd_count_of_keys_as_redis_does() {
+    let (redis, server) = (Redis::start(), Spec::threads(1).start());
+    for request in [
+        "ZUNIONSTORE a 0 b",
+        "ZUNIONSTORE a -1 b",
+        "ZUNIONSTORE a 2 b",
+        "SINTERCARD 1.5 a",
+        "SINTERCARD +1 a",
+        "SINTERCARD 01 a",
+        "BLMPOP 0 1x a LEFT",
+        "EVAL s 1.5 a",
+        "EVAL s 0 a",
+        "EVAL s x a",
+    ] {
+        let line = format!("COMMAND GETKEYS {request}");
+        assert_eq!(
+            server.connect().run(&line),
+            redis.connect().run(&line),
+            "{request}"
+        );
+    }
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! `COMMAND` and its subcommands, which report the command metadata.
 
-use super::command_tags::{Uses, categories, flag_names, module_of, uses, uses_of};
+use super::command_keys::{get_keys, get_keys_and_flags};
+use super::command_tags::{categories, flag_names, module_of, uses};
 use super::{
     ALWAYS, Answered, HELP, NodeSpec, Outcome, ROW, command_arguments, command_tips, help, is, text,
 };
@@ -67,21 +68,21 @@ pub(super) const COMMANDS: &[NodeSpec] = &[NodeSpec {
         },
         NodeSpec {
             name: "getkeys",
-            arity: -4,
+            arity: -3,
             flags: ALWAYS,
             group: "server",
             summary: "Finds the keys of a command.",
-            syntax: "command arg+",
+            syntax: "command [arg]+",
             run: get_keys,
             ..ROW
         },
         NodeSpec {
             name: "getkeysandflags",
-            arity: -4,
+            arity: -3,
             flags: ALWAYS,
             group: "server",
             summary: "Finds the keys of a command and how it uses them.",
-            syntax: "command arg+",
+            syntax: "command [arg]+",
             run: get_keys_and_flags,
             ..ROW
         },
@@ -97,10 +98,10 @@ pub(super) const COMMANDS: &[NodeSpec] = &[NodeSpec {
 .with(Flags::SENTINEL)];
 
 /// The metadata common to engine commands and node commands.
-struct Columns {
+pub(super) struct Columns {
     arity: i32,
-    flags: Flags,
-    keys: Keys,
+    pub(super) flags: Flags,
+    pub(super) keys: Keys,
     group: &'static str,
     since: &'static str,
     complexity: &'static str,
@@ -108,7 +109,7 @@ struct Columns {
 }
 
 impl Columns {
-    fn of(handler: Handler) -> Self {
+    pub(super) fn of(handler: Handler) -> Self {
         macro_rules! columns {
             ($row:expr) => {
                 Self {
@@ -155,7 +156,7 @@ fn count(shard: &mut Shard, session: &mut Session, _: Args<'_>, reply: &mut Byte
 }
 
 /// Looks a command up by its full name, such as `get` or `client|id`.
-fn named<'a>(shard: &'a Shard, name: &[u8]) -> Option<&'a Named> {
+pub(super) fn named<'a>(shard: &'a Shard, name: &[u8]) -> Option<&'a Named> {
     shard
         .commands
         .all()
@@ -406,72 +407,6 @@ fn list(
     names
         .into_iter()
         .for_each(|name| reply.bulk(name.as_bytes()));
-    Ok(Outcome::Replied)
-}
-
-/// The key flags of the first key and of the other keys.
-type Both = [Uses; 2];
-
-/// Returns the keys of the command passed to `COMMAND GETKEYS`, with their key flags.
-fn keys_of<'a>(shard: &mut Shard, args: Args<'a>) -> Result<(Vec<&'a [u8]>, Both), ErrorReply> {
-    let inner = args.skip(2);
-    // The error for a command without keys takes precedence over that for a wrong arity.
-    let (described, arity_fits) = match shard.commands.find(inner) {
-        Ok(found) => (shard.commands.all().get(found.index), true),
-        Err(ErrorReply::WrongArity(name)) => (named(shard, name.as_bytes()), false),
-        Err(_) => (None, false),
-    };
-    let described = described.ok_or(ErrorReply::text("ERR Invalid command specified"))?;
-    let columns = Columns::of(described.handler);
-    if columns.keys == Keys::None {
-        return Err(ErrorReply::text("ERR The command has no key arguments"));
-    }
-    if !arity_fits {
-        return Err(ErrorReply::text(
-            "ERR Invalid number of arguments specified for command",
-        ));
-    }
-    let mut positions = Vec::new();
-    columns.keys.positions(inner, &mut positions);
-    if positions.is_empty() && !columns.flags.contains(Flags::NO_MANDATORY_KEYS) {
-        return Err(ErrorReply::text(
-            "ERR Invalid arguments specified for command",
-        ));
-    }
-    let uses = uses_of(columns.flags, inner);
-    let keys = positions.into_iter().map(|position| inner.at(position));
-    Ok((keys.collect(), uses))
-}
-
-fn get_keys(
-    shard: &mut Shard,
-    session: &mut Session,
-    args: Args<'_>,
-    reply: &mut BytesMut,
-) -> Answered {
-    let (keys, _) = keys_of(shard, args)?;
-    let mut reply = Encoder::new(reply, session.client.version);
-    reply.array(keys.len());
-    keys.into_iter().for_each(|key| reply.bulk(key));
-    Ok(Outcome::Replied)
-}
-
-fn get_keys_and_flags(
-    shard: &mut Shard,
-    session: &mut Session,
-    args: Args<'_>,
-    reply: &mut BytesMut,
-) -> Answered {
-    let (keys, [first, others]) = keys_of(shard, args)?;
-    let mut reply = Encoder::new(reply, session.client.version);
-    reply.array(keys.len());
-    for (index, key) in keys.into_iter().enumerate() {
-        let flags = if index == 0 { first } else { others };
-        reply.array(2);
-        reply.bulk(key);
-        reply.set(flags.len());
-        flags.iter().for_each(|flag| reply.simple(flag));
-    }
     Ok(Outcome::Replied)
 }
 

@@ -13,6 +13,7 @@ mod client_line;
 mod cluster;
 mod command;
 mod command_arguments;
+mod command_keys;
 mod command_tags;
 mod command_tips;
 mod config;
