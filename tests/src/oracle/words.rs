@@ -50,14 +50,21 @@ const ELEMENTS: [&str; 26] = [
     "edge",
 ];
 
-/// Members of one score, among which ranges by member are told.
-pub(super) const ROWS: &[Row] = &[(6, |rng| {
-    let mut args = args!["ZADD", key_for(rng, "sorted-set", Range::Lex)];
-    for _ in 0..rng.u8(1..6) {
-        args.extend(args!["0", element(rng)]);
-    }
-    args
-})];
+/// Commands that the grammar rarely makes.
+pub(super) const ROWS: &[Row] = &[
+    // Members of one score, among which ranges by member are told.
+    (6, |rng| {
+        let mut args = args!["ZADD", key_for(rng, "sorted-set", Range::Lex)];
+        for _ in 0..rng.u8(1..6) {
+            args.extend(args!["0", element(rng)]);
+        }
+        args
+    }),
+    // A random id is nearly always below the stream's last one, which `XSETID` refuses.
+    (2, |rng| {
+        args!["XSETID", key(rng, "stream"), "9999999999999-0"]
+    }),
+];
 
 /// How the borders of a sorted set's range are written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
