@@ -33,8 +33,13 @@ impl SnapshotFrames {
 
     /// Adds requests that rebuild keys. Returns the frames that are ready.
     pub fn push<'a>(&mut self, effects: impl Iterator<Item = Args<'a>>) -> Vec<Bytes> {
-        effects.for_each(|effect| push_effects(&mut self.entries, std::iter::once(effect)));
-        self.seal(KEYS_FRAME_BYTES)
+        let mut frames = Vec::new();
+        // A replica buffers a whole frame, so many requests at once must not make a long one.
+        for effect in effects {
+            push_effects(&mut self.entries, std::iter::once(effect));
+            frames.extend(self.seal(KEYS_FRAME_BYTES));
+        }
+        frames
     }
 
     /// Ends a snapshot of the given number of keys. Returns its last frames.
@@ -127,6 +132,14 @@ impl SnapshotReader {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn many_requests_at_once_make_short_frames() {
+        let request = RequestBuffer::from_slices([&b"SET"[..], b"k", &[b'v'; 1000]]);
+        let frames = SnapshotFrames::default().push(std::iter::repeat_n(request.args(), 1000));
+        assert_eq!(frames.len(), 15);
+        assert!(frames.iter().all(|it| it.len() < KEYS_FRAME_BYTES + 2000));
+    }
 
     #[test]
     fn streamed_entries_round_trip_with_any_frame_and_chunk_size() {
