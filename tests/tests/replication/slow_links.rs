@@ -82,6 +82,18 @@ fn old_values_that_a_slow_replica_needs_go_to_a_file_and_a_reload_waits_for_the_
 }
 
 #[test]
+fn a_background_save_that_waits_for_a_full_sync_is_reported_as_in_progress() {
+    let sync = SlowSync::begin();
+    let saves = sync.primary.count("rdb_saves");
+    run(&mut sync.primary.connect(), "BGSAVE");
+    assert_eq!(sync.primary.count("rdb_bgsave_in_progress"), 1);
+    assert_eq!(sync.primary.count("aof_rewrite_scheduled"), 0);
+    sync.complete();
+    poll(|| (sync.primary.count("rdb_bgsave_in_progress") == 0).then_some(())).expect("it ends");
+    assert_eq!(sync.primary.count("rdb_saves"), saves + 1);
+}
+
+#[test]
 fn the_spool_file_of_a_full_sync_is_removed_when_the_link_fails_and_after_a_crash() {
     let mut sync = SlowSync::begin();
     sync.outrun();

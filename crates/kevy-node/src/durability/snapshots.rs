@@ -120,11 +120,14 @@ impl Log {
         let control = &self.snapshots;
         let (log_bytes, base_bytes) = self.journal.sizes();
         let now = env.now().monotonic;
-        let running = control.running;
+        // A save that still waits, for the disk or for a full sync, is reported as running. A client that polls after `BGSAVE` would
+        // otherwise take it for complete.
+        let is_waiting = control.running.is_none() && control.wanted == Some(SaveKind::Save);
+        let running = (control.running).or(is_waiting.then_some((SaveKind::Save, now)));
         SaveReport {
             changes_since: changes.saturating_sub(control.changes_saved),
             running: running.map(|(kind, since)| (kind, now.saturating_since(since))),
-            is_scheduled: control.wanted.is_some(),
+            is_scheduled: control.wanted.is_some() && !is_waiting,
             log_bytes,
             base_bytes,
             held_bytes: self.journal.held_bytes(),
