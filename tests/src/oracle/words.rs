@@ -50,21 +50,14 @@ const ELEMENTS: [&str; 26] = [
     "edge",
 ];
 
-/// Commands that the grammar rarely makes.
-pub(super) const ROWS: &[Row] = &[
-    // Members of one score, among which ranges by member are told.
-    (6, |rng| {
-        let mut args = args!["ZADD", key_for(rng, "sorted-set", Range::Lex)];
-        for _ in 0..rng.u8(1..6) {
-            args.extend(args!["0", element(rng)]);
-        }
-        args
-    }),
-    // A random id is nearly always below the stream's last one, which `XSETID` refuses.
-    (2, |rng| {
-        args!["XSETID", key(rng, "stream"), "9999999999999-0"]
-    }),
-];
+/// Members of one score, among which ranges by member are told.
+pub(super) const ROWS: &[Row] = &[(6, |rng| {
+    let mut args = args!["ZADD", key_for(rng, "sorted-set", Range::Lex)];
+    for _ in 0..rng.u8(1..6) {
+        args.extend(args!["0", element(rng)]);
+    }
+    args
+})];
 
 /// How the borders of a sorted set's range are written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -293,6 +286,10 @@ fn stream_word(rng: &mut Rng, syntax: &Syntax, name: &str, step: u64) -> Option<
         "id" if command == b"XREADGROUP" && rng.u8(..4) > 0 => b">".to_vec(),
         "id" if command == b"XREAD" && rng.u8(..4) > 0 => of(rng, &["0", "$", "0-0"]),
         "id" if command == b"XGROUP" && rng.bool() => of(rng, &["0", "$"]),
+        // An old id is nearly always below the stream's last one, which `XSETID` refuses.
+        "last-id" if command == b"XSETID" && rng.u8(..4) > 0 => {
+            format!("{}-99", epoch(step)).into_bytes()
+        }
         "start" if command == b"XAUTOCLAIM" => old_id(rng, step),
         "start" | "end" => id_border(rng, step),
         "threshold" if rng.bool() => count(rng),
