@@ -59,11 +59,11 @@ fn every_script_at(shards: u16) {
 }
 
 #[test]
-fn bug_35_the_replica_has_every_effect_of_every_script_on_one_shard() {
+fn the_replica_has_every_effect_of_every_script_on_one_shard() {
     every_script_at(1);
 }
 
 #[test]
-fn bug_35_the_replica_has_every_effect_of_every_script_on_four_shards() {
+fn the_replica_has_every_effect_of_every_script_on_four_shards() {
     every_script_at(4);
 }

@@ -60,7 +60,7 @@ fn a_killed_replica_that_missed_too_much_gets_a_snapshot() {
 }
 
 #[test]
-fn bug_28_replicas_that_die_harm_no_client() {
+fn killed_replicas_do_not_disturb_the_clients_of_the_primary() {
     let primary = Node::primary(2, "");
     let load = Load::start(&primary, 2);
     for _ in 0..4 {
@@ -96,7 +96,7 @@ fn a_replica_that_stood_still_catches_up() {
 }
 
 #[test]
-fn bug_27_a_replica_that_takes_nothing_costs_no_memory_and_stops_nobody() {
+fn a_stopped_replica_costs_bounded_memory_and_blocks_no_write() {
     let mut primary = Node::primary(1, "replication_buffer_size = \"2mb\"\n");
     let mut replica = Node::replica_of(&primary, "");
     await_same(&primary, &replica);
@@ -155,7 +155,7 @@ fn a_killed_primary_comes_back_and_its_replica_equals_it() {
 }
 
 #[test]
-fn bug_29_what_a_primary_has_not_on_disk_no_replica_has_before_it() {
+fn under_appendfsync_always_a_replica_is_never_ahead_of_its_restarted_primary() {
     for shards in [1, 2] {
         let (_primary, mut replica) = kill_primary(shards, ALWAYS);
         assert!(!replica.log().contains("discarded"), "{}", replica.log());
@@ -189,7 +189,7 @@ fn both_are_killed_and_come_back_in_either_order() {
 }
 
 #[test]
-fn bug_32_a_replica_without_its_primary_shows_what_its_snapshot_brought() {
+fn a_replica_restarted_without_its_primary_keeps_the_keys_of_its_full_sync() {
     for shards in [1, 4] {
         let mut primary = Node::primary(shards, SHORT);
         let mut client = primary.connect();

@@ -65,7 +65,7 @@ fn a_link_that_is_cut_is_made_again() {
 }
 
 #[test]
-fn bug_29_a_link_that_says_nothing_is_given_up() {
+fn a_replica_reconnects_when_its_link_is_silent_in_both_directions() {
     let linked = linked(1);
     let before = linked.proxy.accepted();
     linked.proxy.mute(true, true);
@@ -86,7 +86,7 @@ fn a_link_of_which_the_replica_hears_nothing_is_given_up() {
 }
 
 #[test]
-fn bug_33_a_link_of_which_the_primary_hears_nothing_confirms_nothing() {
+fn wait_does_not_count_a_replica_whose_acknowledgements_are_lost() {
     let linked = linked(1);
     linked.proxy.mute(false, true);
     let mut client = linked.primary.connect();

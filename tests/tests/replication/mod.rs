@@ -2,9 +2,9 @@
 
 mod backlog;
 mod basics;
-mod bug_classes;
 mod commands;
 mod derived_effects;
+mod edge_cases;
 mod events;
 mod failures;
 mod from_redis;

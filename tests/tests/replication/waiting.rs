@@ -71,7 +71,7 @@ fn tries_to_write(primary: &Node) -> Option<String> {
 }
 
 #[test]
-fn bug_33_a_replica_that_stands_still_confirms_nothing() {
+fn a_stopped_replica_counts_neither_for_wait_nor_for_min_replicas() {
     let primary = Node::primary(2, "min_replicas_max_lag_ms = 1500\n");
     let mut replica = Node::replica_of(&primary, "");
     await_same(&primary, &replica);
@@ -167,7 +167,7 @@ fn a_push_that_no_replica_gets_is_told_neither_to_who_pushed_nor_to_who_waited()
 }
 
 #[test]
-fn bug_40_a_token_that_nobody_here_knows_names_the_port_of_the_writers_clients() {
+fn repl_wait_with_a_foreign_token_redirects_to_the_client_port_of_the_primary() {
     let (primary, other) = (Node::primary(2, ""), Node::primary(2, ""));
     let replica = Node::replica_of(&primary, "");
     await_same(&primary, &replica);

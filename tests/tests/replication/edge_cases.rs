@@ -1,4 +1,4 @@
-//! Kinds of faults that others had, as far as only real processes can show them. The rest is tested beside the machines
+//! Races and bad input in replication that only real processes can show. The other edge cases are tested beside the state machines
 //! (`crates/kevy-replicate/tests/conversations`).
 
 use kevy_tests::connection::Connection;
@@ -28,7 +28,7 @@ fn large_primary(shards: u16, keys: usize) -> Node {
 }
 
 #[test]
-fn bug_31_nobody_reads_a_part_of_a_snapshot() {
+fn a_replica_serves_no_partly_loaded_snapshot() {
     let keys = 20_000;
     for shards in [1, 4] {
         let primary = large_primary(shards, keys);
@@ -56,7 +56,7 @@ fn bug_31_nobody_reads_a_part_of_a_snapshot() {
 }
 
 #[test]
-fn bug_30_a_flush_at_any_moment_leaves_replicas_on_their_way() {
+fn a_replica_converges_despite_flushes_under_load() {
     for (shards, config) in [(1, ""), (4, ""), (2, SHORT)] {
         let primary = Node::primary(shards, config);
         fill(&mut primary.connect(), "first:", 400);
@@ -74,7 +74,7 @@ fn bug_30_a_flush_at_any_moment_leaves_replicas_on_their_way() {
 }
 
 #[test]
-fn bug_35_what_a_waiting_client_pops_is_popped_on_the_replica() {
+fn pops_of_blocked_clients_reach_the_replica() {
     for shards in [1, 4] {
         let primary = Node::primary(shards, "");
         let replica = Node::replica_of(&primary, "");
@@ -131,7 +131,7 @@ fn misbehave(port: u16, words: &[u8]) -> TcpStream {
 }
 
 #[test]
-fn bug_36_nobody_gets_memory_for_what_he_merely_announces() {
+fn huge_lengths_on_the_replication_port_allocate_no_memory() {
     let mut primary = Node::primary(2, "");
     let replica = Node::replica_of(&primary, "");
     fill(&mut primary.connect(), "", 40);
@@ -163,7 +163,7 @@ fn bug_36_nobody_gets_memory_for_what_he_merely_announces() {
 }
 
 #[test]
-fn bug_29_a_write_at_the_moment_of_a_promotion_reaches_a_fresh_replica() {
+fn a_write_at_the_moment_of_a_promotion_reaches_a_fresh_replica() {
     for shards in [1, 2] {
         let mut primary = Node::primary(shards, "");
         let promoted = Node::replica_of(&primary, "");
@@ -188,7 +188,7 @@ fn bug_29_a_write_at_the_moment_of_a_promotion_reaches_a_fresh_replica() {
 }
 
 #[test]
-fn bug_34_a_replica_that_is_turned_around_quickly_equals_the_last_it_was_given() {
+fn a_replica_that_switches_primaries_quickly_equals_the_last_one() {
     let shards = 2;
     let (one, two) = (Node::primary(shards, ""), Node::primary(shards, ""));
     fill(&mut one.connect(), "one:", 20);
