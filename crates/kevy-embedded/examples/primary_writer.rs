@@ -2,7 +2,7 @@
 //! default address is 127.0.0.1:6105.
 //!
 //! It writes for a few seconds, while another thread reads the replication stream. Other replicas can connect meanwhile: the `replica`
-//! example with this address, or a server with `[replication] role = "replica"`, `upstream = "127.0.0.1:6105"` and `single_source = true`.
+//! example with this address, or a server with `[replication] role = "replica"` and `upstream = "127.0.0.1:6105"`.
 
 use kevy_embedded::{Config, KevyError, KevyResult, Store};
 use kevy_proto::log::Entry;
