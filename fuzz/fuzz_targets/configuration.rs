@@ -1,7 +1,7 @@
 //! `redis.conf` and `kevy.toml`: no text panics, and what is accepted gives the same settings when converted or rewritten.
 #![no_main]
 
-use kevy_config::internal::{Configuration, Launch, Settings};
+use kevy_config::{Configuration, Launch, Settings};
 use kevy_config::{ConfigFile, Inputs};
 
 /// A file that is included has the first lines of the same text.

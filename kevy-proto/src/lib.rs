@@ -18,14 +18,12 @@
 
 #![no_std]
 #![forbid(unsafe_code)]
-#![cfg_attr(test, expect(deprecated, reason = "retired items keep their tests"))]
 
 extern crate alloc;
 
 #[doc(hidden)]
 pub mod block_queue;
 pub mod command;
-mod compat;
 mod contact;
 #[doc(hidden)]
 pub mod domain;

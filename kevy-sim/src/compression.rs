@@ -1,7 +1,7 @@
 //! Values that are compressed in memory. In some seeds the servers compress them, and the checks of every workload must hold.
 
 use crate::swarm::Options;
-use kevy_node::settings::internal::Settings;
+use kevy_config::Settings;
 use kevy_proto::rng::Rng;
 use std::cell::Cell;
 

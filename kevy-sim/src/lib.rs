@@ -16,14 +16,12 @@
 //! * [`moving`] lets connections move between shards, in any kind of run.
 
 #![forbid(unsafe_code)]
-#![cfg_attr(test, expect(deprecated, reason = "retired items keep their tests"))]
 
 pub mod cache;
 mod changes;
 pub mod checks;
 pub mod client;
 pub mod cluster;
-mod compat;
 #[doc(hidden)]
 pub mod compression;
 mod events;

@@ -4,7 +4,7 @@
 
 use crate::tiers::{Tier, in_both_tiers};
 use crate::{mutants, seeds};
-use kevy_node::settings::AppendFsync;
+use kevy_config::AppendFsync;
 use kevy_sim::marks::Mark;
 use kevy_sim::simulation::{Report, Run, simulate};
 use kevy_sim::swarm::Options;

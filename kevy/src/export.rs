@@ -12,8 +12,8 @@ use futures_lite::future::block_on;
 use kevy_engine::Keyspace;
 use kevy_engine::keyspace::Entry;
 use kevy_engine::rdb::file::{FileVersion, FileWriter};
+use kevy_log::{LAYOUT_FILE, Opener, load_with_scopes};
 use kevy_node::host::{Clock, Entropy};
-use kevy_node::log::{LAYOUT_FILE, Opener, load_with_scopes};
 use kevy_node::scripting::LibrarySet;
 use kevy_proto::time::UnixMillis;
 use std::collections::BTreeSet;
@@ -97,7 +97,6 @@ impl Export {
         }
         let _lock = data_directory::lock(&self.dir)?;
         let opener = Opener {
-            shards: 1,
             run: HostEntropy.next_u64(),
             seed: HostEntropy.next_u64(),
             now: HostClock::start().now(),

@@ -20,15 +20,15 @@ use crate::startup::server_directory::ServerDirectory;
 use crate::startup::service_manager::{State, notify};
 use crate::startup::{StartError, config_file, container, logging, signals, usage};
 use futures_lite::future::block_on;
+use kevy_config::{Configuration, Settings};
 use kevy_log::fs::FileDisk;
+use kevy_log::{JournalConfig, Opener, open_directory};
 use kevy_node::election::{MemberConfig, read_ballot};
 use kevy_node::healing::{DataSource, set_damaged_files_aside};
 use kevy_node::host::{Clock, ConnectionKind, Entropy};
 use kevy_node::internal::Message;
-use kevy_node::log::{JournalConfig, Opener, open_directory};
 use kevy_node::restart::Restart;
 use kevy_node::scopes::{ScopesConfig, read_scopes};
-use kevy_node::settings::internal::{Configuration, Settings};
 use kevy_node::shard::GroupMemory;
 use kevy_node::shard::Process;
 use kevy_node::switching::{prepare_restart, resume_removed_scopes};
@@ -176,7 +176,7 @@ fn open_and_run(mut settings: Settings, common: &Common) -> Result<Option<Restar
     // The files are loaded only after the ports are bound, because a Redis that still has the port
     // may still be writing its files.
     let preload = load_at_start(&settings, &common.directory)?;
-    let journals = open_data(&settings)?;
+    let journal = open_data(&settings)?;
     let member = Memories {
         election: remember_elections(&settings)?,
         scopes: remember_scopes(&settings)?,
@@ -186,19 +186,18 @@ fn open_and_run(mut settings: Settings, common: &Common) -> Result<Option<Restar
     };
     settings.replication.role = role;
     let settings = Arc::new(settings);
-    let result = run_shards(&settings, common, listeners, (journals, preload), &member);
+    let result = run_shards(&settings, common, listeners, (journal, preload), &member);
     ports::remove_unix_socket(&settings);
     result
 }
 
-/// Opens the data directory, and returns each shard's configuration for the shared log. The result is empty if the log is off.
-fn open_data(settings: &Settings) -> Result<Vec<JournalConfig>, StartError> {
+/// Opens the data directory, and returns the configuration of the log, unless that is off.
+fn open_data(settings: &Settings) -> Result<Option<JournalConfig>, StartError> {
     if !settings.persistence.aof {
-        return Ok(Vec::new());
+        return Ok(None);
     }
     let directory = Path::new(&settings.server.dir);
     let opener = Opener {
-        shards: settings.server.threads,
         run: HostEntropy.next_u64(),
         seed: HostEntropy.next_u64(),
         now: HostClock::start().now(),
@@ -208,8 +207,10 @@ fn open_data(settings: &Settings) -> Result<Vec<JournalConfig>, StartError> {
         // Errors are ignored here, because opening the directory meets and reports the same ones.
         _ = block_on(kevy_log::history::adopt_superseded(&mut disk));
     }
-    let journals = block_on(open_directory(&mut disk, &opener));
-    journals.map_err(|fault| unusable(settings, &fault))
+    let journal = block_on(open_directory(&mut disk, &opener));
+    journal
+        .map(Some)
+        .map_err(|fault| unusable(settings, &fault))
 }
 
 /// Reads the stored election state, or returns `None` if this node is not in a group that elects.
@@ -269,7 +270,7 @@ fn run_shards(
     settings: &Arc<Settings>,
     common: &Common,
     listeners: ListenersByShard,
-    (journals, preload): (Vec<JournalConfig>, Vec<Preload>),
+    (journal, preload): (Option<JournalConfig>, Vec<Preload>),
     member: &Memories,
 ) -> Result<Option<Restart>, StartError> {
     let addresses_for_replicas = addresses(&listeners, |door| door == ConnectionKind::Replication);
@@ -296,9 +297,7 @@ fn run_shards(
         launch.config.election = member.election;
         launch.group.clone_from(&member.group);
         launch.config.scopes.clone_from(&member.scopes);
-    }
-    for (launch, journal) in launches.iter_mut().zip(journals) {
-        launch.config.journal = Some(journal);
+        launch.config.journal.clone_from(&journal);
     }
     launches[0].preload = preload;
     let (ready, all_ready) = channel();

@@ -1,6 +1,6 @@
 //! Checks that docs/CONFIGURATION.md and kevy.toml.example match the table of settings. `KEVY_BLESS=1` regenerates them.
 
-use kevy_node::settings::document;
+use kevy_config::document;
 use std::path::Path;
 
 fn assert_generated(name: &str, rendered: &str) {

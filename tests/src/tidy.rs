@@ -6,7 +6,6 @@
 //! The most telling rules say what a crate must *not* know: [`layers`] holds the table of who may import
 //! whom, and of who may touch sockets, files, clocks and threads.
 
-pub mod compat;
 pub mod layers;
 pub mod manifest;
 pub mod mutants;

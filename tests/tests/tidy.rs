@@ -5,7 +5,6 @@ mod violations;
 use std::path::Path;
 
 use kevy_tests::binary::repository;
-use kevy_tests::tidy::compat::{Retired, USES_OF_COMPAT, missing_deprecation};
 use kevy_tests::tidy::text::{LONG_LINES, LONGEST_LINES, LongFile};
 use kevy_tests::tidy::{SourceFile, layers, manifest, mutants, node, text, tracked_files};
 
@@ -53,17 +52,6 @@ fn imports_follow_the_layers() {
 #[test]
 fn the_folders_of_the_node_are_layers() {
     hold(node::broken_layers, is_source);
-}
-
-#[test]
-fn live_code_does_not_use_compat() {
-    let retired = Retired::in_files(&tracked_files(repository()));
-    hold(|file| retired.uses(file, USES_OF_COMPAT), is_source);
-}
-
-#[test]
-fn retired_items_are_deprecated() {
-    hold(missing_deprecation, is_source);
 }
 
 #[test]

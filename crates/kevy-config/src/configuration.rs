@@ -6,7 +6,7 @@ use super::fault::{Fault, Origin};
 use super::redis::is_redis_conf;
 use super::sources::{ConfigFile, Draft, Inputs};
 use super::value::toml_string;
-use crate::internal::{Settings, rows};
+use crate::{Settings, rows};
 use core::fmt::Write as _;
 use toml::de::DeValue;
 
@@ -141,5 +141,14 @@ impl Draft {
             _ => return false,
         }
         true
+    }
+}
+
+#[cfg(test)]
+impl Settings {
+    /// The settings that `inputs` ask for, where no file can be included.
+    pub(crate) fn resolve(inputs: &Inputs, usable_cores: usize) -> Result<Self, Vec<Fault>> {
+        let include = |_: &str| Err("no file is read here".into());
+        Configuration::resolve(inputs, usable_cores, &include).map(|resolved| resolved.settings)
     }
 }

@@ -3,43 +3,7 @@
 use super::directive::{Live, RESTART};
 
 /// The Redis settings with fixed values.
-pub const CONSTANTS: [Constant; 12] = [
-    Constant {
-        name: "databases",
-        value: "16",
-        live: Live::Immutable,
-        about: "The default. In a server, the row of this name takes its place.",
-        ..CONSTANT
-    },
-    Constant {
-        name: "activedefrag",
-        value: "no",
-        live: Live::Fixed("Active defragmentation cannot be enabled: kevy has no such setting"),
-        about: "In a server, the row of this name takes its place.",
-        ..CONSTANT
-    },
-    Constant {
-        name: "lfu-log-factor",
-        value: "10",
-        live: Live::Fixed("kevy supports only the default factor"),
-        about: "The default. In a server, the row of this name takes its place.",
-        ..CONSTANT
-    },
-    Constant {
-        name: "lfu-decay-time",
-        value: "1",
-        live: Live::Fixed("kevy supports only the default decay time"),
-        about: "The default. In a server, the row of this name takes its place.",
-        ..CONSTANT
-    },
-    Constant {
-        name: "maxmemory-clients",
-        value: "0",
-        live: Live::Fixed("kevy does not evict clients"),
-        about: "The default. In a server, the row of this name takes its place.",
-        is_percentage: true,
-        ..CONSTANT
-    },
+pub const CONSTANTS: [Constant; 7] = [
     Constant {
         name: "requirepass",
         value: "",
@@ -105,8 +69,6 @@ pub struct Constant {
     pub about: &'static str,
     /// Whether `CONFIG GET` returns the setting only for its exact name and not for patterns, as in Redis.
     pub is_hidden: bool,
-    /// Whether the value may be a percentage of `maxmemory`.
-    pub is_percentage: bool,
 }
 
 /// The default values for the entries of `CONSTANTS`.
@@ -116,20 +78,4 @@ const CONSTANT: Constant = Constant {
     live: Live::Immutable,
     about: "",
     is_hidden: false,
-    is_percentage: false,
 };
-
-impl Constant {
-    /// Checks whether Redis would accept the value.
-    ///
-    /// # Errors
-    /// Redis's error text for the value.
-    pub fn judge(&self, value: &str) -> Result<(), String> {
-        match value.strip_suffix('%').map(str::parse::<u64>) {
-            Some(Ok(101..)) if self.is_percentage => {
-                Err("percentage argument must be less or equal to 100".into())
-            }
-            Some(_) | None => Ok(()),
-        }
-    }
-}

@@ -133,10 +133,19 @@ mod tests {
             "primaryauth old\nmasteruser me\n",
             "[replication]\nmasteruser = 'me'\n",
         ] {
-            assert_eq!(resolved(text).startup.credentials.user(), b"me");
+            assert_eq!(
+                resolved(text).settings.replication.credentials.user(),
+                b"me"
+            );
             let rewritten = resolved(&set.rewritten(text).unwrap());
-            assert_eq!(rewritten.startup.credentials, set);
-            assert_eq!(resolved(&rewritten.to_toml()).startup.credentials, set);
+            assert_eq!(rewritten.settings.replication.credentials, set);
+            assert_eq!(
+                resolved(&rewritten.to_toml())
+                    .settings
+                    .replication
+                    .credentials,
+                set
+            );
         }
         assert_eq!(Credentials::default().rewritten("hz 5").unwrap(), "hz 5");
     }

@@ -17,9 +17,6 @@ mod runtime;
 mod search;
 mod server;
 
-#[expect(deprecated, reason = "released items keep their paths")]
-pub use crate::compat::{Directive, Row, SECTIONS, directives, rows};
-
 use super::value::Kind;
 
 /// Whether `CONFIG SET` changes a setting while the server runs.
@@ -71,7 +68,7 @@ pub(super) fn sections() -> impl Iterator<Item = (&'static str, &'static str)> +
 pub(super) const RESTART: &str = "can't set immutable config";
 
 /// The default values for the rows of the settings table.
-const ROW: definition::Directive<crate::internal::Settings> = definition::Directive {
+const ROW: definition::Directive = definition::Directive {
     section: "",
     key: "",
     flag: None,
@@ -95,7 +92,7 @@ const I64_MAX: i64 = i64::MAX;
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::kind::Kind;
+    use crate::{Directive, rows};
     use std::collections::BTreeSet;
 
     fn distinct<'a>(names: impl Iterator<Item = &'a str>) -> bool {
@@ -105,20 +102,20 @@ mod tests {
 
     #[test]
     fn no_two_settings_share_a_name_flag_or_environment_variable() {
-        let names = rows().flat_map(Row::names);
+        let names = rows().flat_map(Directive::names);
         assert!(distinct(names));
-        assert!(distinct(rows().filter_map(Row::flag)));
-        assert!(distinct(rows().filter_map(Row::env)));
-        for row in directives() {
-            let found = Directive::by_key(row.section, row.key).unwrap();
-            assert_eq!(found.name, row.name);
+        assert!(distinct(rows().filter_map(|row| row.flag)));
+        assert!(distinct(rows().filter_map(|row| row.env)));
+        for row in rows() {
+            let found = rows().find(|other| (other.section, other.key) == (row.section, row.key));
+            assert_eq!(found.unwrap().name, row.name);
         }
     }
 
     #[test]
     fn flags_and_variables_are_named_after_the_toml_key_with_listed_exceptions() {
-        for row in directives() {
-            assert!(SECTIONS.iter().any(|(section, _)| *section == row.section));
+        for row in rows() {
+            assert!(TABLES.iter().any(|(section, _)| *section == row.section));
             let kebab = format!("--{}", row.key.replace('_', "-"));
             let flags = [kebab.as_str(), "--cluster", "--no-aof"];
             assert!(
@@ -163,15 +160,12 @@ mod tests {
             Kind::Notation { .. } if row.key == "upstream" => "kevy.example:16004",
             Kind::Notation { .. } => "10 20",
         };
-        for row in directives() {
+        for row in rows() {
             let mut settings = crate::Settings::default();
             row.kind.set(&mut settings, other_value(row)).unwrap();
             let changed =
                 |other: &&Directive| other.kind.toml_text(&settings) != other.default_toml();
-            let names: Vec<&str> = directives()
-                .filter(changed)
-                .map(|other| other.name)
-                .collect();
+            let names: Vec<&str> = rows().filter(changed).map(|other| other.name).collect();
             assert_eq!(names, [row.name]);
         }
     }

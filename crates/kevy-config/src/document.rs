@@ -3,8 +3,7 @@
 use super::constants::CONSTANTS;
 use super::directive::{Live, sections};
 use super::sources::variable;
-use crate::directive::row::row_named;
-use crate::internal::{Row, Settings, rows};
+use crate::{Row, Settings, rows};
 use core::fmt::Write as _;
 
 /// The text of `docs/CONFIGURATION.md`.
@@ -17,10 +16,7 @@ pub fn configuration_markdown() -> String {
         }
     }
     text.push_str(CONSTANTS_HEAD);
-    for constant in CONSTANTS
-        .iter()
-        .filter(|constant| !constant.is_hidden && row_named(constant.name).is_none())
-    {
+    for constant in CONSTANTS.iter().filter(|constant| !constant.is_hidden) {
         let _ = writeln!(
             text,
             "| `{}` | `\"{}\"` | {} |",
@@ -205,7 +201,6 @@ fn comment(text: &str) -> String {
 mod tests {
     use super::super::{ConfigFile, Inputs};
     use super::*;
-    use crate::{Settings, directives};
 
     fn resolved(text: &str) -> Settings {
         let (name, text) = ("kevy.toml".into(), text.into());
@@ -220,7 +215,7 @@ mod tests {
     fn the_example_file_yields_the_defaults_and_stays_valid_when_uncommented() {
         assert_eq!(resolved(&example_toml()), resolved(""));
         let is_setting =
-            |line: &str| directives().any(|row| line.starts_with(&format!("# {} = ", row.key)));
+            |line: &str| rows().any(|row| line.starts_with(&format!("# {} = ", row.key)));
         let uncommented: Vec<String> = example_toml()
             .lines()
             .map(|line| {
@@ -232,7 +227,7 @@ mod tests {
             })
             .collect();
         let settings = resolved(&uncommented.join("\n"));
-        assert!(directives().all(|row| row.kind.toml_text(&settings).is_some()));
+        assert!(rows().all(|row| row.kind.toml_text(&settings).is_some()));
     }
 
     #[test]
@@ -241,13 +236,18 @@ mod tests {
             "[server]\nbind = '::1 127.0.0.1'\nmaxmemory = '3gb'\naccept_shards = 2\ndir = '/a \"b\"'\nunixsocketperm = 750\n\
              client_output_buffer_limit = 'normal 1 2 3'\n[cluster]\nenabled = true\nport_base = 7000",
         );
-        assert_eq!(resolved(&settings.to_toml()), settings);
+        let configuration = crate::Configuration {
+            settings,
+            warnings: Vec::new(),
+            has_threads_of_machine: false,
+        };
+        assert_eq!(resolved(&configuration.to_toml()), configuration.settings);
     }
 
     #[test]
     fn every_directive_is_documented() {
         let text = configuration_markdown();
-        for row in directives() {
+        for row in rows() {
             assert!(text.contains(&format!("| `{}` |", row.key)), "{}", row.key);
             assert!(!row.about.contains('|'), "{}", row.key);
         }

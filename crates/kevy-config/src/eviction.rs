@@ -1,7 +1,5 @@
 //! The values of `maxmemory-clients`.
 
-#[expect(deprecated, reason = "released items keep their paths")]
-pub use crate::compat::{Eviction, TINY_LFU};
 use crate::value::{Invalid, parse_memory};
 use core::fmt;
 
@@ -58,9 +56,9 @@ impl fmt::Display for ClientMemory {
 
 #[cfg(test)]
 mod tests {
-    use crate::{Configuration, MaxmemoryPolicy, Settings};
+    use crate::{Policy, Settings};
 
-    fn set(all: &mut Configuration, name: &str, value: &str) -> String {
+    fn set(all: &mut Settings, name: &str, value: &str) -> String {
         let set = all.config_set(&[name.as_bytes(), value.as_bytes()]);
         let shown = all.config_get(&[name.as_bytes()], |pattern, name| pattern == name);
         set.map_or_else(
@@ -70,47 +68,24 @@ mod tests {
     }
 
     #[test]
-    fn maxmemory_policy_accepts_and_reports_allkeys_tinylfu() {
-        let mut all = Configuration::from(Settings::default());
-        assert_eq!(
-            set(&mut all, "maxmemory-policy", "ALLKEYS-tinylfu"),
-            "allkeys-tinylfu"
-        );
-        assert_eq!(
-            all.settings.server.maxmemory_policy,
-            MaxmemoryPolicy::AllkeysLfu
-        );
-        assert!(
-            all.to_toml()
-                .contains("maxmemory_policy = \"allkeys-tinylfu\"")
-        );
-        assert!(set(&mut all, "maxmemory-policy", "other").starts_with("ERR"));
-        assert!(all.startup.eviction.is_tiny_lfu);
-        assert_eq!(
-            set(&mut all, "maxmemory-policy", "allkeys-lfu"),
-            "allkeys-lfu"
-        );
-    }
-
-    #[test]
-    fn least_recently_modified_policies_are_stored_as_lru_with_a_flag() {
-        let mut all = Configuration::from(Settings::default());
-        for (name, base) in [
-            ("allkeys-lrm", "allkeys-lru"),
-            ("volatile-lrm", "volatile-lru"),
+    fn maxmemory_policy_accepts_and_reports_the_policies_that_redis_7_lacks() {
+        let mut all = Settings::default();
+        let row = crate::directive::row::row_named("maxmemory-policy").unwrap();
+        for (name, policy) in [
+            ("allkeys-tinylfu", Policy::AllKeysTinyLfu),
+            ("allkeys-lrm", Policy::AllKeysLrm),
+            ("volatile-lrm", Policy::VolatileLrm),
         ] {
-            assert_eq!(set(&mut all, "maxmemory-policy", name), name);
-            assert_eq!(all.settings.server.maxmemory_policy.name(), base);
-            assert!(
-                all.startup.eviction.is_lrm && all.to_toml().contains(&format!("= \"{name}\""))
-            );
-            assert_eq!(set(&mut all, "maxmemory-policy", base), base);
+            assert_eq!(set(&mut all, row.name, &name.to_uppercase()), name);
+            assert!(set(&mut all, row.name, "other").starts_with("ERR"));
+            assert_eq!(all.server.maxmemory_policy, policy);
+            assert_eq!(row.toml_text(&all), Some(format!("\"{name}\"")));
         }
     }
 
     #[test]
     fn maxmemory_clients_accepts_a_size_or_a_percentage() {
-        let mut all = Configuration::from(Settings::default());
+        let mut all = Settings::default();
         for (value, shown, bytes) in [
             ("1mb", "1048576", 1 << 20),
             ("5", "5", 1 << 17),
@@ -118,7 +93,7 @@ mod tests {
             ("0%", "0", 0),
         ] {
             assert_eq!(set(&mut all, "maxmemory-clients", value), shown);
-            assert_eq!(all.startup.eviction.clients.bytes(100_000_000), bytes);
+            assert_eq!(all.memory.maxmemory_clients.bytes(100_000_000), bytes);
         }
         assert!(set(&mut all, "maxmemory-clients", "101%").ends_with("less or equal to 100"));
         assert!(set(&mut all, "maxmemory-clients", "-1").ends_with("memory or percent value"));

@@ -5,7 +5,7 @@ use super::directive::{self};
 use super::fault::{Origin, nearest, plain};
 use super::sources::{ConfigFile, Draft, key_of};
 use super::value::Kind;
-use crate::internal::{Row, rows};
+use crate::{Row, rows};
 use core::ops::Range;
 use std::collections::BTreeSet;
 use toml::de::{DeTable, DeValue};
@@ -68,6 +68,9 @@ impl Draft {
                     value.get_ref(),
                     lines.origin(line),
                 ) => {}
+                None if section == "replication" && key.get_ref() == "single_source" => {
+                    self.ignore(crate::redis::SINGLE_SOURCE, lines.origin(line));
+                }
                 None => self.unknown_key(section, key.get_ref(), lines.origin(line)),
             }
         }
@@ -177,7 +180,7 @@ fn article(noun: &str) -> &'static str {
 }
 
 /// Converts a TOML value to the text that [`Kind`] parses. Returns `None` if its type does not suit the kind.
-fn toml_value_text<S>(kind: &Kind<S>, value: &DeValue<'_>) -> Option<String> {
+fn toml_value_text(kind: &Kind, value: &DeValue<'_>) -> Option<String> {
     match kind {
         Kind::Integer { .. } => integer_text(value),
         Kind::Memory { .. } => integer_text(value).or_else(|| value.as_str().map(Into::into)),

@@ -25,7 +25,6 @@
 //! ```
 
 #![forbid(unsafe_code)]
-#![cfg_attr(test, expect(deprecated, reason = "retired items keep their tests"))]
 
 /// An enum whose variants have the names that a user writes.
 macro_rules! named_choices {
@@ -50,7 +49,6 @@ macro_rules! named_choices {
     };
 }
 
-mod compat;
 mod configuration;
 pub mod constants;
 #[doc(hidden)]
@@ -78,38 +76,20 @@ pub mod text;
 mod together;
 mod value;
 
-#[expect(deprecated, reason = "released items keep their paths")]
-pub use compat::{
-    Change, Cluster, Configuration, Directive, Encoding, MaxmemoryPolicy, Memory, Monitoring,
-    Persistence, Replication, Row, Server, Settings, Startup, directives, rows,
-};
-pub use configuration::{DEFAULT_DATABASES, Include, Permission};
+pub use configuration::{Configuration, DEFAULT_DATABASES, Include, Permission};
 pub use directive::Live;
+pub use directive::definition::Directive;
+pub use directive::row::{Row, rows};
 pub use fault::{Fault, Origin};
+pub use kevy_engine::keyspace::Policy;
 pub use replication::ReplicationRole;
 pub use save_points::SavePoint;
+pub use settings::{
+    Cluster, Encoding, Launch, Memory, Metrics, Monitoring, Persistence, Replication, Search,
+    Server, Settings,
+};
 pub use sources::{ConfigFile, Inputs};
-
-/// The value types of settings.
-pub mod kind {
-    #[expect(deprecated, reason = "released items keep their paths")]
-    pub use crate::compat::{Field, Kind};
-    pub use crate::value::Invalid;
-}
-
-/// The settings as kevy's own crates use them. These items may change in any release.
-#[doc(hidden)]
-pub mod internal {
-    pub use crate::configuration::Configuration;
-    pub use crate::directive::definition::Directive;
-    pub use crate::directive::row::{Row, rows};
-    pub use crate::settings::{
-        Cluster, Encoding, Launch, Memory, Metrics, Monitoring, Persistence, Replication, Search,
-        Server, Settings,
-    };
-    pub use crate::value::Kind;
-    pub use kevy_engine::keyspace::Policy;
-}
+pub use value::{Invalid, Kind};
 
 /// The maximum number of shards in one process.
 pub const MAX_SHARDS: u16 = 1024;

@@ -3,9 +3,7 @@
 use super::constants::{CONSTANTS, Constant};
 use super::directive::Live;
 use super::value::Invalid;
-#[expect(deprecated, reason = "released items keep their paths")]
-pub use crate::compat::Change;
-use crate::internal::{Row, Settings, rows};
+use crate::{Row, Settings, rows};
 use kevy_proto::resp::ErrorReply;
 
 impl Settings {
@@ -25,7 +23,7 @@ impl Settings {
             .credentials
             .iter()
             .filter(|(name, _)| is_wanted(name));
-        let others = self.get_of(rows(), patterns, &matches).into_iter();
+        let others = self.get_of(patterns, &matches).into_iter();
         secrets
             .map(|(name, value)| (name.into(), value.into()))
             .chain(others.map(|(name, value)| (name, value.into())))
@@ -39,7 +37,7 @@ impl Settings {
     pub fn config_set(&mut self, arguments: &[&[u8]]) -> Result<Vec<&'static str>, ErrorReply> {
         let (mut changed, mut arguments) = (self.clone(), arguments.to_vec());
         changed.replication.credentials.extract(&mut arguments)?;
-        let names = changed.set_of(&rows(), &arguments)?;
+        let names = changed.set_of(&arguments)?;
         *self = changed;
         Ok(names)
     }
@@ -63,9 +61,8 @@ impl Settings {
         }
     }
 
-    pub(crate) fn get_of(
+    fn get_of(
         &self,
-        rows: impl Iterator<Item = Row> + Clone,
         patterns: &[&[u8]],
         matches: impl Fn(&[u8], &[u8]) -> bool,
     ) -> Vec<(String, String)> {
@@ -79,30 +76,22 @@ impl Settings {
         let patterns: Vec<Vec<u8>> = patterns.iter().map(|p| p.to_ascii_lowercase()).collect();
         let wanted = |name: &str| patterns.iter().any(|p| matches(p, name.as_bytes()));
         let asked_for = |name: &str| patterns.iter().any(|p| p == name.as_bytes());
-        let rows = rows.flat_map(|row| row.names().map(move |name| (name, row)));
-        let names: Vec<&str> = rows.clone().map(|(name, _)| name).collect();
+        let rows = rows().flat_map(|row| row.names().map(move |name| (name, row)));
         let rows = rows.filter(|(name, _)| wanted(name));
-        let constants = CONSTANTS
-            .iter()
-            .filter(|constant| !names.contains(&constant.name))
-            .filter(|constant| {
-                asked_for(constant.name) || !constant.is_hidden && wanted(constant.name)
-            });
+        let constants = CONSTANTS.iter().filter(|constant| {
+            asked_for(constant.name) || !constant.is_hidden && wanted(constant.name)
+        });
         rows.map(|(name, row)| (as_written(name), row.config_text(self, name)))
             .chain(constants.map(|constant| (as_written(constant.name), constant.value.into())))
             .collect()
     }
 
-    pub(crate) fn set_of(
-        &mut self,
-        rows: &(impl Iterator<Item = Row> + Clone),
-        arguments: &[&[u8]],
-    ) -> Result<Vec<&'static str>, ErrorReply> {
+    fn set_of(&mut self, arguments: &[&[u8]]) -> Result<Vec<&'static str>, ErrorReply> {
         let (pairs, rest) = arguments.as_chunks::<2>();
         if !rest.is_empty() {
             return Err(ErrorReply::Syntax);
         }
-        let targets = targets(rows, pairs)?;
+        let targets = targets(pairs)?;
         for (target, [_, value]) in targets.iter().zip(pairs) {
             target
                 .set(self, &String::from_utf8_lossy(value))
@@ -120,13 +109,10 @@ enum Target {
 }
 
 /// Resolves the setting names of a `CONFIG SET`. As in Redis, all names are checked before any value.
-fn targets(
-    rows: &(impl Iterator<Item = Row> + Clone),
-    pairs: &[[&[u8]; 2]],
-) -> Result<Vec<Target>, ErrorReply> {
+fn targets(pairs: &[[&[u8]; 2]]) -> Result<Vec<Target>, ErrorReply> {
     let mut targets: Vec<Target> = Vec::new();
     for [name, _] in pairs {
-        let target = settable(rows.clone(), name)?;
+        let target = settable(name)?;
         // Duplicates are rejected, so the number of settings bounds this linear search.
         if targets
             .iter()
@@ -139,8 +125,8 @@ fn targets(
     Ok(targets)
 }
 
-fn settable(rows: impl Iterator<Item = Row>, name: &[u8]) -> Result<Target, ErrorReply> {
-    let target = Target::by_name(rows, name).ok_or_else(|| {
+fn settable(name: &[u8]) -> Result<Target, ErrorReply> {
+    let target = Target::by_name(name).ok_or_else(|| {
         let before = "ERR Unknown option or number of arguments for CONFIG SET - '";
         ErrorReply::quoting(before, name, "'")
     })?;
@@ -152,8 +138,8 @@ fn settable(rows: impl Iterator<Item = Row>, name: &[u8]) -> Result<Target, Erro
 }
 
 impl Target {
-    fn by_name(rows: impl Iterator<Item = Row>, name: &[u8]) -> Option<Self> {
-        let rows = rows.flat_map(|row| row.names().map(move |name| Self::Directive(row, name)));
+    fn by_name(name: &[u8]) -> Option<Self> {
+        let rows = rows().flat_map(|row| row.names().map(move |name| Self::Directive(row, name)));
         let mut all = rows.chain(CONSTANTS.iter().map(Self::Constant));
         all.find(|target| target.name().as_bytes().eq_ignore_ascii_case(name))
     }
@@ -188,10 +174,7 @@ impl Target {
                 set.map_err(|invalid| invalid.to_string())?;
                 before == row.config_text(all, row.name)
             }
-            Self::Constant(constant) => {
-                constant.judge(value)?;
-                constant.value == value
-            }
+            Self::Constant(constant) => constant.value == value,
         };
         match self.live() {
             Live::Fixed(reason) if !same => Err(reason.into()),
@@ -216,11 +199,11 @@ pub fn failed(name: &str, reason: &str) -> ErrorReply {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{Settings, directives};
 
-    fn set(arguments: &[&str]) -> Result<Change, ErrorReply> {
+    fn set(arguments: &[&str]) -> Result<Settings, ErrorReply> {
         let arguments: Vec<&[u8]> = arguments.iter().map(|a| a.as_bytes()).collect();
-        Settings::default().config_set(&arguments)
+        let mut settings = Settings::default();
+        settings.config_set(&arguments).map(|_| settings)
     }
 
     fn get(settings: &Settings, patterns: &[&str]) -> Vec<(String, String)> {
@@ -229,7 +212,10 @@ mod tests {
             Some(prefix) => name.starts_with(prefix),
             None => name == pattern,
         };
-        settings.config_get(&patterns, prefix)
+        let pairs = settings.config_get(&patterns, prefix).into_iter();
+        pairs
+            .map(|(name, value)| (name, String::from_utf8(value).unwrap()))
+            .collect()
     }
 
     fn value(settings: &Settings, name: &str) -> String {
@@ -296,11 +282,11 @@ mod tests {
             ["hash-max-listpack-value", "hash-max-ziplist-value"]
         );
         assert_eq!(names(&["nope"]), Vec::<String>::new());
-        let aliases = directives().filter(|row| row.alias.is_some()).count();
+        let aliases = rows().filter(|row| row.alias.is_some()).count();
         let constants = CONSTANTS.iter().filter(|constant| !constant.is_hidden);
         assert_eq!(
             names(&["*"]).len(),
-            directives().count() + aliases + constants.count()
+            rows().count() + aliases + constants.count()
         );
     }
 
@@ -329,10 +315,11 @@ mod tests {
             ("min-replicas-max-lag", "3", "3"),
             ("replica-read-only", "yes", "yes"),
         ] {
-            let change = set(&[name, written]).unwrap();
+            let mut settings = Settings::default();
+            let names = settings.config_set(&[name.as_bytes(), written.as_bytes()]);
             let lower = name.to_lowercase();
-            assert_eq!(value(&change.settings, &lower), shown, "{name} {written}");
-            assert_eq!(change.names, [lower]);
+            assert_eq!(value(&settings, &lower), shown, "{name} {written}");
+            assert_eq!(names.unwrap(), [lower]);
         }
     }
 
@@ -502,7 +489,7 @@ mod tests {
     #[test]
     fn the_replica_lag_is_in_seconds_under_its_redis_name() {
         let lag = |arguments: &[&str]| {
-            let settings = set(arguments).unwrap().settings;
+            let settings = set(arguments).unwrap();
             let millis = settings.replication.min_replicas_max_lag_ms;
             (millis, value(&settings, "min-replicas-max-lag"))
         };
@@ -516,9 +503,10 @@ mod tests {
 
     #[test]
     fn one_config_set_changes_several_settings() {
-        let change = set(&["maxmemory", "1mb", "timeout", "5"]).unwrap();
-        let server = &change.settings.server;
+        let mut settings = Settings::default();
+        let names = settings.config_set(&[b"maxmemory", b"1mb", b"timeout", b"5"]);
+        let server = &settings.server;
         assert_eq!((server.maxmemory, server.timeout), (1 << 20, 5));
-        assert_eq!(change.names, ["maxmemory", "timeout"]);
+        assert_eq!(names.unwrap(), ["maxmemory", "timeout"]);
     }
 }

@@ -2,7 +2,7 @@
 
 use super::ReplicationRole;
 use super::sources::Draft;
-use crate::internal::Settings;
+use crate::Settings;
 use kevy_elect::{Membership, MembershipFault};
 use kevy_proto::election::NodeId;
 use kevy_scope::{Duties, ScopeFault, ScopeTable};

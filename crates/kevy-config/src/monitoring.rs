@@ -1,8 +1,6 @@
 //! `[monitoring]`: slow commands, latencies, notifications.
 
 use super::value::Invalid;
-#[expect(deprecated, reason = "released items keep their paths")]
-pub use crate::compat::Monitoring;
 
 /// A percentile from 0 to 100. It is never NaN, so it is stored and compared as bits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

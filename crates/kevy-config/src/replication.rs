@@ -1,9 +1,7 @@
 //! `[replication]`: the node's role, its replication ports, and its requirements on replicas.
 
 use super::value::Invalid;
-#[expect(deprecated, reason = "released items keep their paths")]
-pub use crate::compat::Replication;
-use crate::internal::Settings;
+use crate::Settings;
 
 /// The default replication port is the client port plus this offset.
 #[doc(hidden)]

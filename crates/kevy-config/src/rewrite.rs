@@ -1,9 +1,7 @@
 //! `CONFIG REWRITE`: writes the current settings into the existing configuration file. Comments, order and unchanged values are preserved.
 
 use super::{ConfigFile, Inputs, redis};
-#[expect(deprecated, reason = "released items keep their paths")]
-pub use crate::compat::rewritten;
-use crate::internal::{Configuration, Row, Settings, rows};
+use crate::{Configuration, Row, Settings, rows};
 use toml_edit::{DocumentMut, Item, Table, Value};
 
 impl Settings {
@@ -137,13 +135,9 @@ fn put(document: &mut DocumentMut, row: Row, value: Option<String>) -> Result<()
 
 #[cfg(test)]
 mod tests {
-    use super::super::kind::Kind;
     use super::*;
-    use crate::{Directive, Settings, directives};
-
-    fn resolved(text: &str, settings: &Settings) -> Result<Settings, String> {
-        super::resolved(text, &settings.into()).map(|live| Settings::from(&live))
-    }
+    use crate::Directive;
+    use crate::Kind;
 
     /// A non-default value for the setting.
     fn other_value(row: &Directive) -> String {
@@ -178,7 +172,7 @@ mod tests {
     #[test]
     fn every_directive_round_trips_through_a_rewrite() {
         let mut all = base();
-        for row in directives() {
+        for row in rows() {
             // Skip the settings whose test value is unsupported, or is not valid without other settings.
             if matches!(
                 row.name,
@@ -198,7 +192,9 @@ mod tests {
             }
             let mut settings = base();
             row.kind.set(&mut settings, &other_value(row)).unwrap();
-            let text = rewritten("", &settings).unwrap_or_else(|e| panic!("{}: {e}", row.name));
+            let text = settings
+                .rewritten("")
+                .unwrap_or_else(|e| panic!("{}: {e}", row.name));
             assert!(text.contains(row.key), "{text}");
             assert_eq!(resolved(&text, &settings).unwrap(), settings, "{text}");
             row.kind.set(&mut all, &other_value(row)).unwrap();
@@ -213,10 +209,10 @@ mod tests {
         (all.cluster.forward, all.cluster.sentinel_port) = (true, 7200);
         all.cluster.service_name = "orders".into();
         all.cluster.announce_host = Some("host".into());
-        let text = rewritten("", &all).unwrap();
+        let text = all.rewritten("").unwrap();
         assert_eq!(resolved(&text, &all).unwrap(), all, "{text}");
         assert_eq!(
-            rewritten(&text, &base()).map(|t| resolved(&t, &base())),
+            base().rewritten(&text).map(|t| resolved(&t, &base())),
             Ok(Ok(base()))
         );
     }
@@ -231,19 +227,22 @@ mod tests {
         settings.monitoring.slowlog_max_len = 6;
         settings.encoding.limits.hash_max_listpack_entries = 7;
         assert_eq!(
-            rewritten(before, &settings).unwrap(),
+            settings.rewritten(before).unwrap(),
             "# mine\n[monitoring]\nslowlog_max_len = 6 # few\n\n[server]\n# much\nmaxmemory = \"1024mb\"\nhz = 30\ntimeout = 9\n\n\
              [encoding]\nhash_max_listpack_entries = 7\n"
         );
         assert_eq!(
-            rewritten(before, &resolved(before, &base()).unwrap()).unwrap(),
+            resolved(before, &base())
+                .unwrap()
+                .rewritten(before)
+                .unwrap(),
             before
         );
         let inline = "server = { hz = 20 }";
         settings = base();
         settings.server.hz = 30;
         assert_eq!(
-            rewritten(inline, &settings).unwrap().trim_end(),
+            settings.rewritten(inline).unwrap().trim_end(),
             "server = { hz = 30 }"
         );
     }
@@ -252,15 +251,15 @@ mod tests {
     fn a_rewrite_removes_a_cleared_setting_from_the_file() {
         let before = "[replication]\nrole = \"replica\"\nupstream = \"a:1\"\n";
         assert_eq!(
-            rewritten(before, &base()).unwrap(),
+            base().rewritten(before).unwrap(),
             "[replication]\nrole = \"standalone\"\n"
         );
     }
 
     #[test]
     fn rewriting_an_invalid_file_fails() {
-        assert!(rewritten("[server\n", &base()).is_err());
-        assert!(rewritten("[server]\nprot = 1\n", &base()).is_err());
+        assert!(base().rewritten("[server\n").is_err());
+        assert!(base().rewritten("[server]\nprot = 1\n").is_err());
     }
 
     #[test]
@@ -310,15 +309,17 @@ mod tests {
             wanted
                 .config_set(&changes.split(' ').map(str::as_bytes).collect::<Vec<_>>())
                 .unwrap();
-            let after = super::resolved(&wanted.rewritten(text).unwrap(), &wanted).unwrap();
-            let all = |settings: &super::Settings| settings.config_get(&[b"*"], |_, _| true);
+            let after = resolved(&wanted.rewritten(text).unwrap(), &wanted).unwrap();
+            let all = |settings: &Settings| settings.config_get(&[b"*"], |_, _| true);
             assert_eq!(all(&after), all(&wanted));
             assert_eq!(
                 after.config_get(&[b"bind"], |pattern, name| pattern == name)[0].1,
                 b"127.0.0.1 -::1"
             );
             assert_eq!(after.replication.credentials.password(), b"secret");
-            for row in rows().filter(|row| Directive::by_name(row.name.as_bytes()).is_none()) {
+            for row in rows().filter(|row| {
+                flags.iter().any(|(name, _)| *name == row.name) || changes.contains(row.name)
+            }) {
                 assert_ne!(row.toml_text(&after), row.default_toml(), "{}", row.name);
             }
         }

@@ -15,7 +15,7 @@ use kevy_engine::keyspace::Policy;
 use kevy_engine::types::BloomDefaults;
 use kevy_engine::value::EncodingLimits;
 
-/// All settings, validated together by [`Configuration::resolve`](crate::internal::Configuration::resolve).
+/// All settings, validated together by [`Configuration::resolve`](crate::Configuration::resolve).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Settings {
     /// `[server]`.
@@ -419,7 +419,6 @@ pub struct Replication {
     /// 0 disables the check.
     pub min_replicas_to_write: u32,
     pub min_replicas_max_lag_ms: u64,
-    pub single_source: bool,
     /// `masterauth` and `masteruser`.
     pub credentials: Credentials,
     /// `replica-priority`, if it is set.
@@ -438,7 +437,6 @@ impl Default for Replication {
             replica_max_staleness_ms: 0,
             min_replicas_to_write: 0,
             min_replicas_max_lag_ms: 10_000,
-            single_source: false,
             credentials: Credentials::default(),
             replica_priority: None,
         }

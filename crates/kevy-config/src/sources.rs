@@ -5,7 +5,7 @@ use super::fault::{Fault, Origin, nearest, plain, quoted};
 use super::redis::{self, DeferredDirectives};
 use super::value::Invalid;
 use super::{Include, MAX_SHARDS};
-use crate::internal::{Row, Settings, rows};
+use crate::{Row, Settings, rows};
 use std::collections::BTreeMap;
 
 /// The unparsed configuration from all sources.

@@ -48,7 +48,6 @@ fn escaped_byte(character: char) -> Option<u8> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::rewrite::rewritten;
     use crate::{ConfigFile, Inputs, Settings};
 
     fn resolve(bytes: &[u8]) -> Result<Settings, String> {
@@ -77,10 +76,7 @@ mod tests {
         for [before, after] in files {
             let mut settings = resolve(before).unwrap();
             settings.server.hz = 30;
-            assert_eq!(
-                encode(&rewritten(&decode(before), &settings).unwrap()),
-                after
-            );
+            assert_eq!(encode(&settings.rewritten(&decode(before)).unwrap()), after);
         }
     }
 

@@ -3,12 +3,13 @@
 //! The messages of [`Invalid`] match redis-server 7.0 wherever Redis has the same error.
 
 use super::{OutputLimit, OutputLimits};
+use crate::Settings;
 use core::fmt;
 use core::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 /// How a directive's value is written, what bounds it, and which field it sets.
 #[derive(Debug)]
-pub enum Kind<S> {
+pub enum Kind {
     /// A decimal number.
     Integer {
         /// Smallest value.
@@ -18,7 +19,7 @@ pub enum Kind<S> {
         /// The unit, in the plural; empty for a plain number.
         unit: &'static str,
         /// The field.
-        field: Field<i64, S>,
+        field: Field<i64>,
     },
     /// A number of bytes, perhaps with a unit: `64mb`, `1gb`, `1k`.
     Memory {
@@ -27,21 +28,21 @@ pub enum Kind<S> {
         /// Largest value in bytes.
         max: u64,
         /// The field.
-        field: Field<u64, S>,
+        field: Field<u64>,
     },
     /// Permission bits in octal: `770`.
-    Mode(Field<u32, S>),
+    Mode(Field<u32>),
     /// True or false.
-    Switch(Field<bool, S>),
+    Switch(Field<bool>),
     /// One of several names.
     Choice {
         /// The names, as a user writes them.
         names: &'static [&'static str],
         /// The field, as a position in `names`.
-        field: Field<usize, S>,
+        field: Field<usize>,
     },
     /// IP addresses to listen on.
-    Addresses(Field<Vec<IpAddr>, S>),
+    Addresses(Field<Vec<IpAddr>>),
     /// A path or a host: any text without control characters.
     Text {
         /// Longest text in bytes.
@@ -49,16 +50,16 @@ pub enum Kind<S> {
         /// A description for error messages, such as "a path".
         what: &'static str,
         /// The field.
-        field: Field<String, S>,
+        field: Field<String>,
     },
     /// Limits on waiting output, one class after another: `normal 0 0 0 pubsub 32mb 8mb 60`.
-    OutputLimits(Field<OutputLimits, S>),
+    OutputLimits(Field<OutputLimits>),
     /// A value with a notation of its own.
     Notation {
         /// Stores the value that the text stands for.
-        parse: fn(&mut S, &str) -> Result<(), Invalid>,
+        parse: fn(&mut Settings, &str) -> Result<(), Invalid>,
         /// The value in its canonical form, which `parse` reads.
-        show: fn(&S) -> String,
+        show: fn(&Settings) -> String,
         /// A description of the valid values.
         expects: &'static str,
     },
@@ -66,11 +67,11 @@ pub enum Kind<S> {
 
 /// A field of `S`, read and written as a `T`.
 #[derive(Debug)]
-pub struct Field<T, S> {
+pub struct Field<T> {
     /// The value; `None`: not set.
-    pub read: fn(&S) -> Option<T>,
+    pub read: fn(&Settings) -> Option<T>,
     /// Stores a value that its kind has checked.
-    pub write: fn(&mut S, T),
+    pub write: fn(&mut Settings, T),
 }
 
 /// Why a value could not be parsed. It displays as the reason in the error of `CONFIG SET`.
@@ -116,12 +117,12 @@ impl fmt::Display for Invalid {
     }
 }
 
-impl<S> Kind<S> {
+impl Kind {
     /// Sets the field of `settings` to the value that `text` stands for.
     ///
     /// # Errors
     /// If `text` is not a valid value of this kind. `settings` is then unchanged.
-    pub fn set(&self, settings: &mut S, text: &str) -> Result<(), Invalid> {
+    pub fn set(&self, settings: &mut Settings, text: &str) -> Result<(), Invalid> {
         match self {
             Self::Integer {
                 min, max, field, ..
@@ -148,7 +149,7 @@ impl<S> Kind<S> {
     }
 
     /// The field's value as `CONFIG GET` shows it; empty if it is not set.
-    pub fn redis_text(&self, settings: &S) -> String {
+    pub fn redis_text(&self, settings: &Settings) -> String {
         match self {
             Self::Integer { field, .. } => shown(field, settings, i64::to_string),
             Self::Memory { field, .. } => shown(field, settings, u64::to_string),
@@ -169,7 +170,7 @@ impl<S> Kind<S> {
     }
 
     /// The field's value as a TOML literal; `None` if it is not set.
-    pub fn toml_text(&self, settings: &S) -> Option<String> {
+    pub fn toml_text(&self, settings: &Settings) -> Option<String> {
         match self {
             Self::Integer { field, .. } => (field.read)(settings).map(|n| n.to_string()),
             Self::Memory { field, .. } => (field.read)(settings).map(memory_literal),
@@ -204,7 +205,7 @@ impl<S> Kind<S> {
     }
 }
 
-fn shown<T, S>(field: &Field<T, S>, settings: &S, show: impl Fn(&T) -> String) -> String {
+fn shown<T>(field: &Field<T>, settings: &Settings, show: impl Fn(&T) -> String) -> String {
     (field.read)(settings)
         .as_ref()
         .map(show)

@@ -15,7 +15,6 @@
 
 extern crate alloc;
 
-mod compat;
 mod effect;
 #[doc(hidden)]
 pub mod group;
@@ -25,10 +24,6 @@ mod mutants;
 mod reconfiguration;
 mod timing;
 
-#[expect(deprecated, reason = "released items keep their paths")]
-pub use compat::{
-    Catching, Config, Election, Handing, HandoverRefused, Leader, MAX_QUEUED_EFFECTS, Role,
-};
 pub use effect::{Effect, Missing, Report};
 pub use membership::{MAX_MEMBERS, Member, Membership, MembershipFault, MembershipWarning};
 pub use memory::Memory;

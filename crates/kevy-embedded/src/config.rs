@@ -2,10 +2,10 @@
 
 mod members;
 
+use crate::EvictionPolicy;
 use crate::replica::RECONNECT;
 use crate::writer::BACKLOG_BYTES;
 use crate::{KevyError, KevyResult};
-pub use kevy_engine::keyspace::EvictionPolicy;
 use kevy_engine::keyspace::Partition;
 use kevy_engine::keyspace::Policy;
 use kevy_proto::replication::MAX_REPLICA_ID_BYTES;

@@ -41,6 +41,7 @@ mod clock;
 mod config;
 mod core;
 mod error;
+mod eviction;
 #[cfg(test)]
 mod explored;
 mod figures;
@@ -71,8 +72,9 @@ mod primitives {
 }
 
 pub use call::Call;
-pub use config::{AppendFsync, Config, EvictionPolicy};
+pub use config::{AppendFsync, Config};
 pub use error::{KevyError, KevyResult};
+pub use eviction::EvictionPolicy;
 pub use info::Info;
 pub use kevy_proto::resp::{FromReply, Page, Reply, StreamEntry};
 pub use log::{LogInfo, OpenReport};

@@ -19,7 +19,6 @@
 extern crate alloc;
 
 pub mod commands;
-mod compat;
 #[doc(hidden)]
 pub mod compression;
 mod context;

@@ -70,12 +70,6 @@ impl<'a> Mover<'a> {
         self.visits >= STEP_VISITS || self.moved_bytes >= STEP_BYTES
     }
 
-    /// Charges one unit of work to the step's budget without inspecting an allocation.
-    #[inline]
-    pub(crate) fn note_visit(&mut self) {
-        self.visits += 1;
-    }
-
     /// Resumes defragmenting a data structure with `visit`, skipping the `parts_done` chunks (calls of `part`) that earlier steps
     /// finished. Returns the number of finished parts, or `None` once all are finished.
     #[inline]

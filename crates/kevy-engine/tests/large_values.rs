@@ -9,7 +9,7 @@ mod pieces;
 use crate::runner::{NOW, empty, replay, run_args};
 use kevy_engine::digest::Digest;
 use kevy_engine::keyspace::{Entry, Partition};
-use kevy_engine::keyspace::{EvictionPolicy, Garbage, RenameByName, SnapshotProgress};
+use kevy_engine::keyspace::{Garbage, Policy, RenameByName, SnapshotProgress};
 use kevy_engine::{Effects, Keyspace};
 use kevy_proto::resp::{Args, RequestBuffer};
 use kevy_proto::rng::Rng;
@@ -279,7 +279,10 @@ fn removed_large_collections_are_queued_for_lazy_freeing() {
         |keyspace| _ = run(keyspace, "SUNIONSTORE big small"),
         |keyspace| _ = run(keyspace, "PEXPIREAT big 1"),
         |keyspace| _ = keyspace.expire_due(LATER, 10, &mut Effects::off()),
-        |keyspace| _ = keyspace.evict(EvictionPolicy::VolatileTtl, NOW, &mut Effects::off()),
+        |keyspace| {
+            let victims = keyspace.sample_victims(Policy::VolatileTtl, NOW).unwrap();
+            keyspace.evict_victims(&victims, 1, &mut Effects::off());
+        },
     ];
     for (kind, (number, remove)) in COLLECTIONS.iter().cycle().zip(removals.iter().enumerate()) {
         let mut keyspace = Keyspace::new(1);
@@ -317,49 +320,6 @@ fn the_lazy_free_queue_is_bounded_when_it_is_not_drained() {
         run(&mut keyspace, "DEL big");
     }
     assert_eq!(garbage_values(&mut keyspace), 1 + (64 << 20) / value_bytes);
-}
-
-#[test]
-#[expect(deprecated, reason = "released items have to keep working")]
-fn defragmentation_moves_small_entries_and_changes_none() {
-    let mut keyspace = keyspace_of_every_type(1, 20);
-    fill(&mut keyspace, "list", "big", 1000);
-    (0..3000).for_each(|key| _ = run(&mut keyspace, &format!("SET {key} v PXAT 1800000000000")));
-    let addresses = |keyspace: &Keyspace| -> Vec<_> {
-        keyspace.iter().map(|entry| entry.key().as_ptr()).collect()
-    };
-    let (before, old) = (state(&keyspace), addresses(&keyspace));
-    let steps = std::iter::successors(Some(0), |from| keyspace.compact(*from)).count();
-    assert_eq!(steps, 3);
-    let stayed = old.iter().zip(addresses(&keyspace));
-    assert_eq!(stayed.filter(|(old, new)| **old == *new).count(), 1);
-    assert_eq!(state(&keyspace), before);
-    let bytes: usize = keyspace.iter().map(Entry::memory_bytes).sum();
-    assert_eq!(keyspace.used_bytes(), bytes);
-}
-
-#[test]
-#[expect(deprecated, reason = "released items have to keep working")]
-fn defragmentation_moves_only_selected_entries_and_about_a_megabyte_per_step() {
-    let mut keyspace = Keyspace::new(1);
-    let value = "v".repeat(100_000);
-    for key in 0..30 {
-        run(
-            &mut keyspace,
-            &format!("MSET long{key} {value} short{key} v"),
-        );
-    }
-    let addresses = |keyspace: &Keyspace| -> Vec<_> {
-        keyspace.iter().map(|entry| entry.key().as_ptr()).collect()
-    };
-    let (before, old) = (state(&keyspace), addresses(&keyspace));
-    let mut is_long = |entry: &Entry| entry.key().starts_with(b"long");
-    let step = |from: &u64| keyspace.compact_where(*from, &mut is_long);
-    assert_eq!(std::iter::successors(Some(0), step).count(), 3);
-    for (entry, old) in keyspace.iter().zip(old) {
-        assert_eq!(entry.key().as_ptr() != old, is_long(entry));
-    }
-    assert_eq!(state(&keyspace), before);
 }
 
 /// `RenameByName` sets when the log may hold a plain `RENAME` instead of the value: never, within a hash slot, or within a shard.

@@ -3,7 +3,7 @@
 use crate::runner::{NOW, divide};
 use bytes::BytesMut;
 use kevy_engine::commands::CommandIndex;
-use kevy_engine::keyspace::{Cursor, Expiry, ExpiryMode, ForeignKeys, Garbage};
+use kevy_engine::keyspace::{Compaction, Cursor, Expiry, ExpiryMode, ForeignKeys, Garbage};
 use kevy_engine::{Context, Effects, Keyspace};
 use kevy_proto::resp::{Encoder, RequestBuffer, RespVersion};
 use kevy_proto::rng::Rng;
@@ -176,18 +176,17 @@ fn a_random_key_is_found_among_many_expired_ones() {
 }
 
 #[test]
-#[expect(deprecated, reason = "released items have to keep working")]
 fn a_compaction_visits_every_table() {
-    let (mut keyspace, mut visited, mut next) = (filled([900, 1, 900, 900]), 0, Some(0));
-    for _ in 0..keyspace.len() {
-        next = next.and_then(|from| {
-            keyspace.compact_where(from, &mut |_| {
-                visited += 1;
-                true
-            })
-        });
-    }
-    assert_eq!((visited, next), (keyspace.len(), None));
+    let mut keyspace = filled([900, 1, 900, 900]);
+    let addresses = |keyspace: &Keyspace| -> Vec<_> {
+        keyspace.iter().map(|entry| entry.key().as_ptr()).collect()
+    };
+    let (before, mut pass) = (addresses(&keyspace), Compaction::default());
+    let steps =
+        (0..keyspace.len()).position(|_| !keyspace.continue_compaction(&mut pass, &|_| true));
+    assert!(steps.is_some(), "the pass ends");
+    let pairs = before.iter().zip(addresses(&keyspace));
+    assert_eq!(pairs.filter(|(old, new)| **old != *new).count(), 2701);
 }
 
 #[test]

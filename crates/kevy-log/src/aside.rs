@@ -321,7 +321,7 @@ fn path(number: u64, file: &str) -> String {
 mod tests {
     use super::*;
     use crate::memory_disk::MemoryDisk;
-    use crate::{Checkpoint, Manifest, Opener, at_once, open_directory};
+    use crate::{Checkpoint, Manifest, Opener, at_once};
     use kevy_proto::time::Now;
 
     const LAYOUT: Layout = Layout {
@@ -331,13 +331,17 @@ mod tests {
 
     fn open(disk: &mut MemoryDisk) {
         let opener = Opener {
-            shards: LAYOUT.shards,
             run: 1,
             seed: 1,
             now: Now::default(),
         };
         disk.changes_left = None;
-        at_once(open_directory(disk, &opener)).expect("it opens");
+        at_once(crate::directory::open_old_directory(
+            disk,
+            &opener,
+            LAYOUT.shards,
+        ))
+        .expect("it opens");
     }
 
     /// The data files in the subdirectory `prefix`, or at the top level if `prefix` is empty. Omits markers and checkpoints.

@@ -17,7 +17,7 @@ use super::successor;
 use super::texts::{read_layout, read_manifests};
 use crate::Disk;
 use crate::backlog::file::kept_files;
-use crate::conversion::{convert, survey_logs};
+use crate::old::conversion::{convert, survey_logs};
 use bytes::Bytes;
 use kevy_engine::Keyspace;
 use kevy_engine::keyspace::ExpiryMode;
@@ -31,8 +31,6 @@ use kevy_proto::time::Now;
 /// The parameters of the process that opens a directory.
 #[derive(Clone, Copy, Debug)]
 pub struct Opener {
-    /// How many shards the process has.
-    pub shards: u16,
     /// A unique id for this run of the process.
     pub run: u64,
     /// The seed of the hash tables.
@@ -41,27 +39,54 @@ pub struct Opener {
     pub now: Now,
 }
 
-/// Creates the data directory's files, or cleans up after a crash. Returns the files to load and append to, in shard order.
+/// Creates the data directory's files, or cleans up after a crash. Returns the files to load and append to.
 ///
 /// # Errors
 /// If the directory cannot be opened. Its data is then unchanged.
 pub async fn open_directory(
     disk: &mut impl Disk,
     opener: &Opener,
+) -> Result<JournalConfig, DirectoryFault> {
+    let mut layout = prepare(disk, opener, 1).await?;
+    if layout.shards != 1 {
+        layout = convert(disk, layout, opener).await?;
+    }
+    Ok(open_logs(disk, layout, opener).await?.remove(0))
+}
+
+/// Opens a directory with several `logs` as the releases before 0.2.0 did.
+#[cfg(test)]
+pub(crate) async fn open_old_directory(
+    disk: &mut impl Disk,
+    opener: &Opener,
+    logs: u16,
 ) -> Result<Vec<JournalConfig>, DirectoryFault> {
+    let layout = prepare(disk, opener, logs).await?;
+    open_logs(disk, layout, opener).await
+}
+
+/// Finishes or undoes what a crash has interrupted. A new directory gets this many `logs`.
+async fn prepare(
+    disk: &mut impl Disk,
+    opener: &Opener,
+    logs: u16,
+) -> Result<Layout, DirectoryFault> {
     let layout = match read_layout(disk).await? {
         Some(layout) => layout,
-        None => make(disk, opener).await?,
+        None => make(disk, opener, logs).await?,
     };
     clean(disk, layout).await?;
     finish_interrupted(disk, layout).await?;
     roll_back(disk, layout).await?;
     set_aside(disk, layout, opener.now).await?;
-    let layout = if layout.shards == opener.shards {
-        layout
-    } else {
-        convert(disk, layout, opener).await?
-    };
+    Ok(layout)
+}
+
+async fn open_logs(
+    disk: &mut impl Disk,
+    layout: Layout,
+    opener: &Opener,
+) -> Result<Vec<JournalConfig>, DirectoryFault> {
     let mut configs = Vec::new();
     for manifest in read_manifests(disk, layout).await? {
         successor::recover(disk, layout, &manifest, opener.now).await?;
@@ -154,10 +179,10 @@ pub(super) async fn replace(
 }
 
 /// Initializes an empty data directory.
-async fn make(disk: &mut impl Disk, opener: &Opener) -> Result<Layout, DirectoryFault> {
+async fn make(disk: &mut impl Disk, opener: &Opener, logs: u16) -> Result<Layout, DirectoryFault> {
     let layout = Layout {
         generation: 1,
-        shards: opener.shards,
+        shards: logs,
     };
     for index in 0..layout.shards {
         let manifest = Manifest {
@@ -280,7 +305,7 @@ pub(super) async fn load(
         images.iter().map(|image| image.manifest).collect()
     };
     let mut loaders = match manifests[..] {
-        [only] => vec![Loader::of_only_log(files(layout), only)],
+        [only] => vec![Loader::new(files(layout), only)],
         _ => survey_logs(disk, files(layout), &manifests, end_of).await?,
     };
     let mut loaded = Loaded::default();

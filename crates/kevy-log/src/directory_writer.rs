@@ -180,7 +180,6 @@ mod tests {
     use kevy_proto::time::Now;
 
     const OPENER: Opener = Opener {
-        shards: 3,
         run: 1,
         seed: 7,
         now: Now {

@@ -2,10 +2,6 @@
 //!
 //! It follows the rules of the [`Loader`](super::Loader), which is authoritative at startup. Unlike the loader, it continues past damage,
 //! so that an operator can see what is intact before it and readable after it. See [`repair`](super::repair) for the fixes.
-#![expect(
-    deprecated,
-    reason = "a directory of an earlier release has a log for each shard"
-)]
 
 use super::aside::parse_commit;
 use super::directory::{DirectoryFault, is_unfinished, list};
@@ -16,8 +12,8 @@ use super::rollback::{read_checkpoint, read_images};
 use super::texts::{read_layout, read_manifest};
 use crate::Disk;
 use crate::backlog::file::kept_files;
-use crate::compat::decisions::{Decided, Decision};
-use crate::compat::survey::{Judgement, Survey, judge, short_ends, truncation};
+use crate::old::decisions::{Decided, Decision};
+use crate::old::survey::{Judgement, Survey, judge, short_ends, truncation};
 use kevy_proto::ids::{ShardId, TransactionId};
 use kevy_proto::log::{Entry, FileKind, Frame, SEGMENT_HEADER_BYTES, SegmentHeader, SurveyedRun};
 

@@ -10,7 +10,6 @@
 
 mod archiving;
 mod backoff;
-mod compat;
 mod endings;
 mod health;
 mod long_entries;
@@ -70,7 +69,8 @@ pub struct Journal {
     is_spare_reserved: bool,
     /// How long a segment grows before the next begins.
     segment_bytes: u64,
-    transactions: compat::Transactions,
+    /// This run has logged that the recovery of the earlier runs is final.
+    has_settled_earlier_runs: bool,
     file_job: FileJob,
     /// A disk operation for `file_job` is running.
     is_file_job_busy: bool,
@@ -166,7 +166,7 @@ impl Journal {
             spare: rolling::Spare::None,
             is_spare_reserved: false,
             segment_bytes: SEGMENT_BYTES,
-            transactions: compat::Transactions::none(config.run),
+            has_settled_earlier_runs: false,
             config,
             writer,
             file_job: FileJob::Drain,

@@ -8,7 +8,6 @@
 //! blocking the event loop. Decision record 0008 explains the design, and `kevy_proto::log` documents the byte format.
 
 #![forbid(unsafe_code)]
-#![cfg_attr(test, expect(deprecated, reason = "retired items keep their tests"))]
 
 mod aside;
 mod backlog;
@@ -16,10 +15,8 @@ mod block;
 mod checkpoint;
 #[doc(hidden)]
 pub mod commit_groups;
-mod compat;
 #[doc(hidden)]
 pub mod compressed;
-mod conversion;
 mod counting;
 #[cfg(test)]
 mod damage;
@@ -42,6 +39,7 @@ mod manifest;
 #[doc(hidden)]
 pub mod memory_disk;
 mod notes;
+mod old;
 mod operation;
 mod piece;
 mod pieces;
@@ -70,11 +68,6 @@ pub use backlog::{BacklogRange, BacklogReader};
 pub use block::{Compressor, compress_entries, compress_unsorted, expand_entries};
 #[doc(hidden)]
 pub use checkpoint::{CHECKPOINT_FILE, Checkpoint, ShardImage};
-pub use compat::names::JournalNews;
-#[doc(hidden)]
-pub use compat::names::ScrubNews;
-#[expect(deprecated, reason = "released items keep their paths")]
-pub use compat::{IncomingSnapshot, Judgement, OpenParts, ReceivedSnapshot, Survey, judge};
 pub use directory::{
     DirectoryFault, Opener, load_directory, load_with_libraries, load_with_scopes, open_directory,
     run_pass,

@@ -1,14 +1,14 @@
 //! Loads and validates a snapshot and the segments that follow it.
 //!
 //! The loader does no I/O: it requests chunks of files, the caller reads them, and the loader yields the effects to apply. It reads
-//! each file once. Only the per-shard logs of earlier releases need a pass before that one, which `compat` adds.
+//! each file once. Only the per-shard logs of earlier releases need a pass before that one, which `two_passes` adds.
 //!
 //! Nothing is repaired by guessing. Invalid bytes after the last durable frame are a torn tail, and the loader reports
 //! where to truncate. Any other inconsistency is damage, and loading fails with the file name and offset.
 
-mod compat;
 mod entries;
 mod indexing;
+mod two_passes;
 mod unsynced;
 
 use super::backlog::Index;
@@ -17,6 +17,7 @@ use super::expected::Expected;
 use super::load_fault::{LoadFault, LoadReason};
 use super::manifest::{Files, Manifest};
 use super::notes::Notes;
+use super::old::recovery::Recovery;
 use super::piece::{LoadProgress, Piece, TornTail};
 use super::pieces::Joiner;
 use bytes::{Buf, BytesMut};
@@ -39,7 +40,7 @@ pub struct Loader {
     reader: Reader,
     /// The log position at which the next segment must begin, once known.
     position: Option<u64>,
-    recovery: compat::Recovery,
+    recovery: Recovery,
     torn: Option<TornTail>,
     unsynced: unsynced::Unsynced,
     /// The id of the server run that wrote the current segment.
@@ -77,8 +78,7 @@ struct Reader {
 
 impl Loader {
     /// A loader for the files that `manifest` names, which must be those of the directory's only log.
-    #[doc(hidden)]
-    pub fn of_only_log(files: Files, manifest: Manifest) -> Self {
+    pub fn new(files: Files, manifest: Manifest) -> Self {
         let shard = manifest.shard;
         let snapshot = manifest.snapshot.map(|snapshot| {
             let name = files.snapshot(shard, snapshot.number);
@@ -95,7 +95,7 @@ impl Loader {
             at: 0,
             reader: Reader::default(),
             position: manifest.snapshot.map(|snapshot| snapshot.position),
-            recovery: compat::Recovery::default(),
+            recovery: Recovery::default(),
             torn: None,
             unsynced: unsynced::Unsynced::default(),
             run: 0,

@@ -11,10 +11,6 @@
 //! [`plan_repair`] also truncates the other logs where they depend on the lost entries. Earlier rollback
 //! [`decisions`](super::decisions) that the truncation would remove are logged again, atomically with it and before the
 //! manifest is replaced. If they cannot be read from any log, the repair is refused.
-#![expect(
-    deprecated,
-    reason = "a directory of an earlier release has a log for each shard"
-)]
 
 mod plan;
 
@@ -27,7 +23,7 @@ use super::loader::PIECE_BYTES;
 use super::manifest::{Files, Manifest};
 use super::operation::DiskAction;
 use crate::Disk;
-use crate::compat::decisions::{self, Decision};
+use crate::old::decisions::{self, Decision};
 use bytes::{Bytes, BytesMut};
 use kevy_proto::ids::ShardId;
 use kevy_proto::log::{FileKind, SEGMENT_HEADER_BYTES, SegmentHeader, encode_frame, push_position};

@@ -95,29 +95,29 @@ pub(super) async fn roll_back(disk: &mut impl Disk, layout: Layout) -> Result<()
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::Opener;
     use crate::at_once;
+    use crate::directory::open_old_directory;
     use crate::memory_disk::MemoryDisk;
-    use crate::{Opener, open_directory};
     use kevy_proto::time::Now;
 
     /// Returns `disk` after opening it, and checks that a crash at any step followed by a retry gives the same result.
     fn opened(disk: &MemoryDisk) -> MemoryDisk {
         let opener = Opener {
-            shards: 2,
             run: 1,
             seed: 1,
             now: Now::default(),
         };
         let mut whole = disk.clone();
-        at_once(open_directory(&mut whole, &opener)).expect("it opens");
+        at_once(open_old_directory(&mut whole, &opener, 2)).expect("it opens");
         for changes in 0..20 {
             let mut disk = MemoryDisk {
                 changes_left: Some(changes),
                 ..disk.clone()
             };
-            let is_done = at_once(open_directory(&mut disk, &opener)).is_ok();
+            let is_done = at_once(open_old_directory(&mut disk, &opener, 2)).is_ok();
             disk.changes_left = None;
-            at_once(open_directory(&mut disk, &opener)).expect("it opens after a crash");
+            at_once(open_old_directory(&mut disk, &opener, 2)).expect("it opens after a crash");
             assert_eq!(disk, whole, "after {changes} changes");
             if is_done {
                 return whole;

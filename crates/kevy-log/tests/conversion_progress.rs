@@ -47,7 +47,6 @@ fn a_conversion_logs_its_progress_every_250_000_keys() {
     let (sender, lines) = channel();
     tracing::subscriber::set_global_default(Lines(sender)).unwrap();
     let opener = Opener {
-        shards: 1,
         run: 2,
         seed: 7,
         now,

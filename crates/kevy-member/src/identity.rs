@@ -175,17 +175,6 @@ impl Identity {
         }
     }
 
-    /// The group id to send to `member`, unless it runs a release without group ids.
-    pub(crate) fn group_for(&self, member: usize) -> Option<GroupId> {
-        self.group()
-            .filter(|_| self.peers[member].group_claim != GroupClaim::NoHello)
-    }
-
-    /// Whether `member` is known to have the group id, and so must send it.
-    pub(crate) fn is_known_to(&self, member: usize) -> bool {
-        self.peers[member].group_claim == GroupClaim::OurId
-    }
-
     /// Adds the group id and member list to the announcement `own`, for a message to member `to`. Returns the member list's checksum to
     /// send, or `None` if nothing may be sent.
     pub fn announce(&self, to: usize, own: &mut Announcement, now: Instant) -> Option<u32> {

@@ -91,11 +91,6 @@ impl Cursor {
         self.store == usize::MAX
     }
 
-    /// Locks the store that the scan visits next.
-    pub(crate) fn lock(&self, stores: &mut dyn Stores) {
-        stores.get(self.store);
-    }
-
     /// Whether the scan has passed the position of the key `name`, whether or not the key existed then.
     pub(crate) fn has_passed(&self, stores: &mut dyn Stores, name: &Name) -> bool {
         let store = stores.index_of(&name.key);
@@ -123,20 +118,6 @@ pub(crate) struct Keys<'a> {
 }
 
 impl Keys<'_> {
-    /// Accesses the same stores, but selects the keys of `scope` in a different `table`.
-    pub(crate) fn of_region<'a>(
-        &'a mut self,
-        table: &'a ScopeTable,
-        scope: ScopeIndex,
-    ) -> Keys<'a> {
-        Keys {
-            stores: self.stores,
-            table,
-            scope,
-            now: self.now,
-        }
-    }
-
     /// Scans the scope's next keys in one database of one store, until `visit` returns false or the step's limit is reached.
     pub(crate) fn walk(&mut self, cursor: &mut Cursor, mut visit: impl FnMut(&Entry) -> bool) {
         let (table, scope) = (self.table, self.scope);

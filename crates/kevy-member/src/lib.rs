@@ -10,10 +10,8 @@
 //! The design is in docs/decisions/0015-scopes.md.
 
 #![forbid(unsafe_code)]
-#![cfg_attr(test, expect(deprecated, reason = "retired items keep their tests"))]
 
 mod action;
-mod compat;
 mod config;
 #[doc(hidden)]
 pub mod group;
@@ -29,8 +27,6 @@ mod router;
 mod state_file;
 
 pub use action::{Action, Durability, LinkId, Notice};
-#[expect(deprecated, reason = "released items keep their paths")]
-pub use compat::{Feeds, Member, Recorder, Written};
 pub use config::{MemberConfig, Policy};
 #[doc(hidden)]
 pub use identity::{Identity, read_former_peers};

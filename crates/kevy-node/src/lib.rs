@@ -15,11 +15,9 @@
 //! [`reply_order`] -> the client.
 
 #![deny(unsafe_code)]
-#![cfg_attr(test, expect(deprecated, reason = "retired items keep their tests"))]
 
 mod base;
 mod clients;
-mod compat;
 #[doc(hidden)]
 pub mod compression;
 pub mod durability;
@@ -27,7 +25,6 @@ pub mod election;
 mod exec;
 mod group;
 mod jobs;
-pub mod log;
 mod metrics;
 mod peers;
 pub mod replication;
@@ -44,10 +41,7 @@ use base::mutants;
 pub use base::events;
 pub use base::process;
 pub use clients::{pause, reply_order, session, subscriptions, tracking};
-#[expect(deprecated, reason = "released items keep their paths")]
-pub use compat::{lock_table, message};
 pub use exec::{command_table, commands, observation, query, restart};
-pub use kevy_config as settings;
 pub use metrics::{histogram, latency, slow_log};
 pub use shard::{drive, healing, host, switching};
 
@@ -77,20 +71,5 @@ pub mod reporting {
 
 /// Limits of clients that wait for keys.
 pub mod blocking {
-    #[doc(hidden)]
-    #[expect(deprecated, reason = "released items keep their paths")]
-    pub use crate::compat::{OFFERS_PER_HOLD, Offer, Registration, Served, Waiter};
     pub use crate::exec::AWAITED_KEYS_PER_CONNECTION;
-}
-
-/// Where a request runs.
-pub mod route {
-    #[expect(deprecated, reason = "released items keep their paths")]
-    pub use crate::compat::{Route, route};
-}
-
-#[doc(hidden)]
-pub mod scan {
-    #[expect(deprecated, reason = "released items keep their paths")]
-    pub use crate::compat::ScanOn;
 }

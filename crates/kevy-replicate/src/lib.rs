@@ -13,12 +13,10 @@
 //! This crate's README.md describes the protocol and its guarantees, and [`kevy_proto::replication`] the wire format.
 
 #![forbid(unsafe_code)]
-#![cfg_attr(test, expect(deprecated, reason = "retired items keep their tests"))]
 
 mod backlog;
 mod backoff;
 pub mod client;
-mod compat;
 mod finder;
 mod freshness;
 mod mutants;
@@ -36,9 +34,6 @@ pub use backlog::{Backlog, ENTRY_OVERHEAD_BYTES, Missing, StoredEntry};
 #[doc(hidden)]
 pub use backoff::Backoff;
 pub use client::{ConnectOptions, ReplicaClient, ReplicaError, ReplicaEvent};
-pub use compat::names::Aim;
-#[expect(deprecated, reason = "released items keep their paths")]
-pub use compat::{Contained, Release, ReleasedPart, Together};
 pub use finder::{Finder, FinderEffect};
 #[doc(hidden)]
 pub use freshness::Freshness;
@@ -49,7 +44,6 @@ pub use sink::{
     ACK_INTERVAL, Incoming, Position, Sink, SinkConfig, SinkEffect, SinkReport, SinkStatus,
     UpstreamFilter,
 };
-#[expect(deprecated, reason = "released items keep their paths")]
 pub use sink::{MAX_HELD_PARTS, PartNotice, TransactionKey};
 #[doc(hidden)]
 pub use source::Logged;

@@ -3,7 +3,6 @@
 #![forbid(unsafe_code)]
 
 mod client;
-mod compat;
 mod conversations;
 mod lossy;
 mod world;

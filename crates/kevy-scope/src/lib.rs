@@ -11,12 +11,10 @@
 
 #![no_std]
 #![forbid(unsafe_code)]
-#![cfg_attr(test, expect(deprecated, reason = "retired items keep their tests"))]
 
 extern crate alloc;
 
 mod answer;
-mod compat;
 mod config;
 mod effect;
 pub mod moving;
@@ -27,9 +25,6 @@ mod table;
 #[doc(hidden)]
 pub use answer::ScopeView;
 pub use answer::{Answer, ScopeRole, Split, View};
-pub use compat::names::Posture;
-#[expect(deprecated, reason = "released items keep their paths")]
-pub use compat::{Config, Fetch, Ingest, MAX_QUEUED_EFFECTS, MoveStatus, Ownership};
 pub use config::{Duties, Handback, Mutation, Timing};
 pub use effect::{Effect, MoveReport, Report, Ticket};
 pub use refusal::{MoveRefusal, TakeoverRefusal};

@@ -1,8 +1,5 @@
 //! The phases and errors of moving a scope to another writer (`MOVE-SCOPE`).
 
-#[expect(deprecated, reason = "released items keep their paths")]
-pub use crate::compat::{CHUNK_BYTES, MoveSource, MoveTarget, SourceStep, TargetStep};
-
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::fmt;

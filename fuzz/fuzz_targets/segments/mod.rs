@@ -47,7 +47,7 @@ pub fn check_backlog(text: &str) {
         }),
         segments: (7, 7),
     };
-    Loader::of_only_log(Files { generation: 1 }, manifest).index_backlog(4096, text.as_bytes());
+    Loader::new(Files { generation: 1 }, manifest).index_backlog(4096, text.as_bytes());
 }
 
 fn segment(frames: impl Iterator<Item = BytesMut>) -> Vec<u8> {
@@ -80,14 +80,13 @@ fn load(file: &[u8]) {
         snapshot: None,
         segments: (1, 1),
     };
-    replay(Loader::of_only_log(Files { generation: 1 }, manifest), file);
+    replay(Loader::new(Files { generation: 1 }, manifest), file);
     replay_as_old_log(manifest, file);
 }
 
 /// The conversion of an old directory surveys each log before it loads it.
-#[expect(deprecated, reason = "old directories have to keep opening")]
 fn replay_as_old_log(manifest: Manifest, file: &[u8]) {
-    let mut loader = Loader::new(Files { generation: 1 }, manifest);
+    let mut loader = Loader::surveying(Files { generation: 1 }, manifest);
     if loader.handle_piece(file, |_| {}).is_ok() {
         loader.recover(&[loader.survey().clone()]);
         replay(loader, file);

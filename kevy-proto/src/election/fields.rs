@@ -28,28 +28,3 @@ pub fn sender_of_old_frame(buffer: &[u8]) -> Option<NodeId> {
     };
     NodeId::from_bytes(take_field(&mut fields)?).ok()
 }
-
-#[expect(deprecated, reason = "the old encoder writes the frames")]
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::domain::PREAMBLE;
-    use crate::election::{Envelope, Message, encode_frame};
-
-    #[test]
-    fn a_frame_of_an_old_release_names_its_sender() {
-        let [from, to] = ["old", "new"].map(|name| NodeId::new(name).unwrap());
-        let envelope = Envelope {
-            from,
-            to,
-            table: 7,
-            message: Message::Unknown,
-        };
-        let mut frame = BytesMut::new();
-        encode_frame(&envelope, &mut frame);
-        assert_eq!(sender_of_old_frame(&frame), Some(from));
-        for other in [&frame[..10], &PREAMBLE, b"*1\r\n$4\r\nPING\r\n"] {
-            assert_eq!(sender_of_old_frame(other), None);
-        }
-    }
-}

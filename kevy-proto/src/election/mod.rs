@@ -12,10 +12,6 @@ mod id;
 mod message;
 mod position;
 
-#[expect(deprecated, reason = "released items keep their paths")]
-pub use crate::compat::election::{
-    FrameFault, MAX_FRAME_BYTES, VERSION, decode_frame, encode_frame,
-};
 pub use announcement::Announcement;
 pub use ballot::{BALLOT_FILE, Ballot, BallotFault, MAX_BALLOT_BYTES, Vote};
 pub use discovery::Discovery;

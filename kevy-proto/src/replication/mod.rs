@@ -26,6 +26,7 @@
 //! kind among its [`Capabilities`].
 
 mod capabilities;
+mod cut;
 mod decode;
 mod echo;
 mod handshake;
@@ -36,9 +37,8 @@ mod message;
 mod publications;
 pub(crate) mod push;
 
-#[expect(deprecated, reason = "released items keep their paths")]
-pub use crate::compat::cut::{CutRange, push_ordered};
 pub use capabilities::Capabilities;
+pub use cut::{CutRange, push_ordered};
 pub use decode::{StreamFault, StreamLimits, decode_message, decode_push};
 #[doc(hidden)]
 pub use echo::Echo;

@@ -1,5 +1,4 @@
 //! Out-of-band messages from a primary. They have no replication offset, and are not acknowledged.
-#![expect(deprecated, reason = "the released `Push::Cut` holds a `CutRange`")]
 
 use super::message::push_line;
 use super::{CutRange, Echo, LINE_END, Members, Publications, StreamFault};

@@ -16,12 +16,6 @@ mod prefix;
 mod region;
 mod writers;
 
-#[expect(deprecated, reason = "released items keep their paths")]
-pub use crate::compat::scope::{
-    Beat, BeatEnvelope, CopyStatus, Heartbeat, LINK_PREAMBLE, LinkFault, LinkFrame,
-    MAX_CONTROL_FRAME_BYTES, Standing, Subscription, Word, decode_beat, decode_link_frame,
-    decode_link_preamble, encode_beat, is_beat, peek_announcement,
-};
 pub use copies::{CopyState, Generation, MAX_SCOPE_STATE_BYTES, ScopeState};
 pub use ingest::{
     ITEM_HEAD_BYTES, IngestFrame, Item, MAX_FRAME_OF_ITEMS_BYTES, MAX_ITEMS_PER_FRAME, MoveId,

@@ -4,7 +4,7 @@
 use super::Violation;
 use crate::turmoil_host::Node;
 use crate::world::simulated_time;
-use kevy_node::settings::AppendFsync;
+use kevy_config::AppendFsync;
 use kevy_proto::scope::StreamPosition;
 use std::cell::RefCell;
 use std::time::Duration;

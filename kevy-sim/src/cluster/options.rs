@@ -3,9 +3,9 @@
 use super::aims::Aim;
 use crate::swarm::{DiskOptions, pick};
 use crate::turmoil_host::DiskFaults;
+use kevy_config::AppendFsync;
+use kevy_config::Settings;
 use kevy_elect::Timing;
-use kevy_node::settings::AppendFsync;
-use kevy_node::settings::internal::Settings;
 use kevy_proto::rng::Rng;
 use std::fmt;
 use std::time::Duration;

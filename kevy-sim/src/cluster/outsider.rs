@@ -8,7 +8,7 @@ use crate::simulation::Run;
 use crate::swarm::{DiskOptions, Options};
 use crate::turmoil_host::{Crash, DiskFaults, Node, Seat, SimulatedDisk, replication_port};
 use crate::world::{World, sleep};
-use kevy_node::settings::ReplicationRole;
+use kevy_config::ReplicationRole;
 use kevy_proto::ids::ShardId;
 use std::cell::{Cell, OnceCell};
 use std::rc::Rc;

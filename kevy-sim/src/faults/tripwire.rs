@@ -1,6 +1,6 @@
 //! Halts a disk between two chosen operations. Hosts crash only between steps, which would miss most of these points.
 
-use kevy_node::log::DiskAction;
+use kevy_log::DiskAction;
 use kevy_proto::log::{Entries, Entry, FRAME_HEADER_BYTES};
 use std::cell::Cell;
 

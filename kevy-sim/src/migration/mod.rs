@@ -17,7 +17,7 @@ use crate::trace::Trace;
 use crate::turmoil_host::{Crash, DiskFaults, Node, NodeClock, Seat};
 use crate::world::{World, WorldConfig, simulated_time, sleep, timeout};
 use crate::{events, node_log};
-use kevy_node::settings::ReplicationRole;
+use kevy_config::ReplicationRole;
 use kevy_proto::rng::Rng;
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;

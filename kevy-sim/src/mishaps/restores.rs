@@ -12,8 +12,8 @@ use crate::reply::Reply;
 use crate::reply::request;
 use crate::swarm::pick;
 use crate::world::{simulated_time, sleep};
-use kevy_node::log::history::{Listing, Moment, Timeline, restore};
-use kevy_node::log::{Opener, at_once};
+use kevy_log::history::{Listing, Moment, Timeline, restore};
+use kevy_log::{Opener, at_once};
 use kevy_proto::time::Now;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -134,7 +134,6 @@ impl Operator {
     fn check_restore(&self, Probe { member, time, keys }: &Probe) -> Result<(), Violation> {
         let (image, mut found) = (self.disk(*member).copy(false), Vec::new());
         let opener = Opener {
-            shards: 1,
             run: 0,
             seed: 0,
             now: Now::default(),
@@ -143,7 +142,7 @@ impl Operator {
         for directory in image
             .files
             .keys()
-            .filter_map(|name| name.strip_suffix(kevy_node::log::LAYOUT_FILE))
+            .filter_map(|name| name.strip_suffix(kevy_log::LAYOUT_FILE))
         {
             let disk = &mut crate::members::within(&image, directory);
             let mut listing =

@@ -7,7 +7,7 @@ use crate::marks::Operation;
 use crate::members::{Scene, What};
 use crate::scopes::ScopesOptions;
 use crate::swarm::pick;
-use kevy_node::log::memory_disk::MemoryDisk;
+use kevy_log::memory_disk::MemoryDisk;
 use kevy_proto::election::BALLOT_FILE;
 use kevy_proto::scope::SCOPE_MEMORY_FILE;
 

@@ -2,7 +2,7 @@
 
 use crate::swarm::{DiskOptions, pick};
 use crate::turmoil_host::DiskFaults;
-use kevy_node::settings::AppendFsync;
+use kevy_config::AppendFsync;
 use kevy_proto::rng::Rng;
 use std::fmt;
 use std::time::Duration;

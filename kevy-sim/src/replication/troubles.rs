@@ -9,7 +9,7 @@ use crate::swarm::pick;
 use crate::trace::Event;
 use crate::turmoil_host::{Crash, DiskFaults, Node};
 use crate::world::World;
-use kevy_node::settings::AppendFsync;
+use kevy_config::AppendFsync;
 use kevy_proto::rng::Rng;
 use std::rc::Rc;
 use std::time::Duration;

@@ -2,7 +2,7 @@
 
 use crate::cluster::ClusterOptions;
 use crate::swarm::pick;
-use kevy_node::settings::HandbackChoice;
+use kevy_config::HandbackChoice;
 use kevy_proto::rng::Rng;
 use kevy_scope::Timing;
 use std::fmt;

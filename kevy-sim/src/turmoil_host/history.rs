@@ -2,7 +2,7 @@
 
 use super::Process;
 use crate::world::sleep;
-use kevy_node::log::history::{Archive, Space, adopt_superseded};
+use kevy_log::history::{Archive, Space, adopt_superseded};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};

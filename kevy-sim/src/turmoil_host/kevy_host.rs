@@ -1,12 +1,12 @@
 //! The host of kevy's own shards, which exchange the same messages as in the server.
 
 use super::ShardHost;
+use kevy_log::DiskOperation;
 use kevy_node::host::{
     Clock, Event, KeepAlive, Load, Peer, Received, Sent, Slot, Spread, Storage, Transport,
     WaitLimit,
 };
 use kevy_node::internal::{ClientFitter, Host, Mesh, Message, Task};
-use kevy_node::log::DiskOperation;
 use kevy_node::shard::Injection;
 use kevy_proto::ids::ShardId;
 use kevy_proto::time::Now;

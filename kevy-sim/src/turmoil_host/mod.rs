@@ -19,8 +19,6 @@ mod shard_host;
 mod starting;
 mod table;
 
-#[expect(deprecated, reason = "released items keep their paths")]
-pub use crate::compat::kind;
 pub use clock::{NodeClock, SeededEntropy, UNIX_START_MILLIS};
 pub(crate) use connection::segment_bytes;
 pub use disk::{Crash, DiskFaults, SimulatedDisk};
@@ -35,16 +33,16 @@ use crate::swarm::Options;
 use crate::trace::Trace;
 use crate::world::{Bell, Task, TaskSet, simulated_time, sleep, spawn};
 use connection::{Connection, Inbox};
+use kevy_config::Settings;
 use kevy_elect::Memory;
 use kevy_host::KevyHost;
+use kevy_log::{JournalConfig, Opener, open_directory};
 use kevy_node::election::{MemberConfig, is_of_election, read_ballot};
 use kevy_node::host::{Clock, Entropy};
 use kevy_node::internal::{ShardConfig, Tuning};
-use kevy_node::log::{JournalConfig, Opener, open_directory};
 use kevy_node::replication::ReplicationConfig;
 use kevy_node::restart::Restart;
 use kevy_node::scopes::{ScopesConfig, read_scopes};
-use kevy_node::settings::internal::Settings;
 use kevy_node::shard::{GroupMemory, Shard};
 use kevy_proto::election::Envelope;
 use kevy_proto::ids::ShardId;
@@ -221,7 +219,7 @@ pub struct Hooks {
 /// What the shards of one node share.
 pub(crate) struct Process {
     group_memory: GroupMemory,
-    archive: Option<Arc<kevy_node::log::history::Archive>>,
+    archive: Option<Arc<kevy_log::history::Archive>>,
     options: Rc<Options>,
     trace: Rc<Trace>,
     marks: Rc<Marks>,
@@ -321,7 +319,7 @@ impl Node {
         let is_due = process.begin_history().await;
         let process = Rc::new(process);
         self.starts.set(self.starts.get() + 1);
-        let mut journals = self.open_data(process.now()).await?.into_iter();
+        let journal = self.open_data(process.now()).await?;
         let memory = self.remember().await?;
         let scopes = self.remember_scopes().await?;
         let branch = self.draw_branch();
@@ -335,7 +333,7 @@ impl Node {
                 host: ShardHost::new(Rc::clone(&process), shard, Rng::from_seed(seed)),
                 entropy: SeededEntropy::from_seed(seed ^ 0xd1ce),
                 options: Rc::clone(&self.options),
-                journal: journals.next(),
+                journal: journal.clone(),
                 branch,
                 memory,
                 scopes: scopes.clone(),
@@ -370,9 +368,9 @@ impl Node {
     }
 
     /// Makes the node's files ready for its shards.
-    async fn open_data(&self, now: Now) -> io::Result<Vec<JournalConfig>> {
+    async fn open_data(&self, now: Now) -> io::Result<Option<JournalConfig>> {
         let Some(disk) = &self.disk else {
-            return Ok(Vec::new());
+            return Ok(None);
         };
         if disk.look(CHECKPOINT_FILE, |bytes| {
             bytes.is_some_and(|bytes| !bytes.is_empty())
@@ -381,13 +379,12 @@ impl Node {
         }
         let seed = self.seed_for(0xd15c + self.starts.get());
         let opener = Opener {
-            shards: self.options.shards,
             run: seed,
             seed,
             now,
         };
-        let journals = open_directory(&mut disk.reliable(), &opener).await;
-        journals.map_err(io::Error::other)
+        let journal = open_directory(&mut disk.reliable(), &opener).await;
+        journal.map(Some).map_err(io::Error::other)
     }
 
     /// What a member of a cluster finds on its disk about elections.

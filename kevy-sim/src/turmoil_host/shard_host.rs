@@ -60,7 +60,7 @@ impl Drop for ShardHost {
 }
 
 impl ShardHost {
-    pub(super) fn archive(&self) -> Option<std::sync::Arc<kevy_node::log::history::Archive>> {
+    pub(super) fn archive(&self) -> Option<std::sync::Arc<kevy_log::history::Archive>> {
         self.process.archive.clone()
     }
 

@@ -11,12 +11,12 @@ use crate::history;
 use crate::startup::{StartError, data_directory};
 use futures_lite::future::block_on;
 use kevy_log::fs::{FileDisk, original_length, sync_directory};
+use kevy_log::{
+    Cut, DirectoryFault, Files, Inspection, LAYOUT_FILE, check_rollback, inspect_directory,
+};
 use kevy_log::{KeptCopy, cut_log_with, forget_position, plan_repair};
 use kevy_node::healing::mark_incomplete;
 use kevy_node::host::{Clock, Entropy};
-use kevy_node::log::{
-    Cut, DirectoryFault, Files, Inspection, LAYOUT_FILE, check_rollback, inspect_directory,
-};
 use std::fmt::Write as _;
 use std::fs::File;
 use std::io::{self, Write as _};

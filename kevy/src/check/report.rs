@@ -1,8 +1,6 @@
 //! Formats the findings of `kevy check`, with one line for each file.
 
-use kevy_node::log::{
-    Cut, FileInspection, FileState, Inspection, Leftover, Manifest, ShardInspection,
-};
+use kevy_log::{Cut, FileInspection, FileState, Inspection, Leftover, Manifest, ShardInspection};
 use kevy_proto::ids::ShardId;
 use kevy_proto::log::FileKind;
 use std::fmt::Write;

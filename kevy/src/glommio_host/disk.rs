@@ -11,10 +11,8 @@ use glommio::executor;
 use glommio::io::{BufferedFile, Directory, remove, rename};
 use kevy_log::compressed;
 use kevy_log::fs::{FileDisk, expand_in_place};
+use kevy_log::{DiskAction, DiskFault, DiskOperation, DiskResult, DiskTask, TEMPORARY_SUFFIX};
 use kevy_node::host::Event;
-use kevy_node::log::{
-    DiskAction, DiskFault, DiskOperation, DiskResult, DiskTask, TEMPORARY_SUFFIX,
-};
 use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
 use std::future::poll_fn;

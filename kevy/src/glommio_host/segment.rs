@@ -3,7 +3,7 @@
 
 use super::syncer::SyncThread;
 use bytes::Bytes;
-use kevy_node::log::{DiskAction, DiskFault, DiskOperation, DiskResult, DiskTask};
+use kevy_log::{DiskAction, DiskFault, DiskOperation, DiskResult, DiskTask};
 use std::fs::File;
 use std::os::unix::fs::FileExt;
 use std::path::Path;

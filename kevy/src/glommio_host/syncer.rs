@@ -7,8 +7,8 @@
 use super::mesh::Bell;
 use super::page_cache;
 use bytes::Bytes;
+use kevy_log::{DiskFault, DiskTask};
 use kevy_node::host::Event;
-use kevy_node::log::{DiskFault, DiskTask};
 use rustix::process::getpid;
 use rustix::thread::{sched_getaffinity, sched_setaffinity};
 use std::fs::File;

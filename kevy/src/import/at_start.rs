@@ -9,14 +9,14 @@ use crate::glommio_host::entropy::HostEntropy;
 use crate::startup::StartError;
 use crate::startup::data_directory::file_names;
 use crate::transfer::TransferError;
+use kevy_config::Settings;
 use kevy_elect::Memory;
 use kevy_engine::Keyspace;
+use kevy_log::LAYOUT_FILE;
 use kevy_log::at_once;
 use kevy_log::fs::FileDisk;
 use kevy_node::election::read_ballot;
 use kevy_node::host::Entropy;
-use kevy_node::log::LAYOUT_FILE;
-use kevy_node::settings::internal::Settings;
 use kevy_node::shard::Shard;
 use kevy_proto::election::BALLOT_FILE;
 use kevy_proto::group::GROUP_FILE;
@@ -186,7 +186,6 @@ pub(super) fn load(settings: &Settings, source: PathBuf) -> Result<Option<Preloa
         bloom: settings.bloom,
         source,
         dir: PathBuf::from(&settings.server.dir),
-        threads: None,
         database: None,
         skip_unsupported: false,
     };

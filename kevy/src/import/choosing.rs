@@ -6,6 +6,7 @@ use crate::glommio_host::entropy::HostEntropy;
 use crate::startup::StartError;
 use crate::startup::server_directory::ServerDirectory;
 use futures_lite::future::block_on;
+use kevy_config::Settings;
 use kevy_engine::number::parse_i64;
 use kevy_engine::rdb::file::{FileReader, Item, Step};
 use kevy_engine::value::EncodingLimits;
@@ -13,7 +14,6 @@ use kevy_log::fs::FileDisk;
 use kevy_log::{CHECKPOINT_FILE, LAYOUT_FILE, Opener, is_shard_file, load_with_libraries};
 use kevy_node::durability::SWITCHED_FILE;
 use kevy_node::host::{Clock, Entropy};
-use kevy_node::settings::internal::Settings;
 use std::fs::File;
 use std::io::Read;
 use std::path::Path;
@@ -52,7 +52,6 @@ pub(crate) fn load_at_start(
     directory.lock()?;
     tracing::info!("Loading the log, which has the newest data; the first save takes its place");
     let opener = Opener {
-        shards: settings.server.threads,
         run: HostEntropy.next_u64(),
         seed: HostEntropy.next_u64(),
         now: HostClock::start().now(),

@@ -32,9 +32,8 @@ use crate::glommio_host::entropy::HostEntropy;
 use crate::startup::data_directory;
 use crate::transfer::{Progress, TransferError, say};
 use kevy_engine::types::BloomDefaults;
+use kevy_log::Opener;
 use kevy_node::host::{Clock, Entropy};
-use kevy_node::log::Opener;
-use kevy_node::settings::MAX_SHARDS;
 use kevy_proto::replication::Position;
 use loader::{Loaded, Loader};
 use placing::Placing;
@@ -52,9 +51,6 @@ pub(crate) struct Import {
     /// The data directory to make; it must be empty, not exist, or be the one that holds the source
     #[arg(long, value_name = "DIR")]
     dir: PathBuf,
-    /// Has no effect: a server opens the directory with any number of threads
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=i64::from(MAX_SHARDS)))]
-    threads: Option<u16>,
     /// Take the keys of this database only, as database 0 [default: all databases, under their numbers]
     #[arg(long, value_name = "N")]
     database: Option<u64>,
@@ -122,7 +118,6 @@ impl Import {
 
     pub(crate) fn opener() -> Opener {
         Opener {
-            shards: 1,
             run: HostEntropy.next_u64(),
             seed: HostEntropy.next_u64(),
             now: HostClock::start().now(),

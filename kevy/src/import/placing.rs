@@ -9,7 +9,7 @@ use futures_lite::future::block_on;
 use kevy_engine::Keyspace;
 use kevy_engine::keyspace::{Cursor, Detached};
 use kevy_log::fs::FileDisk;
-use kevy_node::log::{DirectoryWriter, Opener};
+use kevy_log::{DirectoryWriter, Opener};
 use kevy_proto::replication::Position;
 use kevy_proto::resp::RequestBuffer;
 use kevy_proto::time::UnixMillis;
@@ -37,7 +37,7 @@ impl Placing {
         Self {
             directory: directory.to_owned(),
             disk: FileDisk::new(directory),
-            writer: DirectoryWriter::at_position(opener.shards, opener.run, position),
+            writer: DirectoryWriter::at_position(1, opener.run, position),
             hashes: [opener.seed, opener.run].map(FixedState::with_seed),
             fingerprints: Vec::new(),
             indexes: Vec::new(),

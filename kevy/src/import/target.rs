@@ -3,8 +3,8 @@
 use crate::startup::StartError;
 use crate::transfer::TransferError;
 use kevy_log::fs::LOCK_FILE;
+use kevy_log::{LAYOUT_FILE, TEMPORARY_SUFFIX, is_shard_file};
 use kevy_node::durability::UNFINISHED_FILE as MARKER_FILE;
-use kevy_node::log::{LAYOUT_FILE, TEMPORARY_SUFFIX, is_shard_file};
 use std::fs::{self, File};
 use std::io;
 use std::path::Path;

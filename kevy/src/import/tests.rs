@@ -8,7 +8,7 @@ use crate::transfer::{Progress, TransferError};
 use futures_lite::future::block_on;
 use kevy_engine::Keyspace;
 use kevy_log::fs::FileDisk;
-use kevy_node::log::{Opener, load_directory};
+use kevy_log::{Opener, load_directory};
 use kevy_proto::time::{Instant, Now, UnixMillis};
 use std::fs;
 use std::path::Path;
@@ -109,7 +109,6 @@ fn streamed(bytes: &[u8]) -> Result<Vec<String>, TransferError> {
     let source = directory(&[("file", bytes)]);
     let target = tempfile::tempdir().unwrap();
     let opener = Opener {
-        shards: 3,
         run: 1,
         seed: 1,
         now: NOW,

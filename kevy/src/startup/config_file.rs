@@ -1,6 +1,6 @@
 //! Replaces the configuration file (`CONFIG REWRITE`).
 
-use kevy_node::settings::text::{decode, encode};
+use kevy_config::text::{decode, encode};
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::Path;

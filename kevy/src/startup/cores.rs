@@ -1,6 +1,6 @@
 //! Which core each shard runs on.
 
-use kevy_node::settings::internal::Settings;
+use kevy_config::Settings;
 use rustix::thread::{CpuSet, sched_getaffinity};
 use std::io;
 use std::os::linux::net::SocketAddrExt;

@@ -1,6 +1,6 @@
 //! Logs on standard error.
 
-use kevy_node::settings::{LogFormat, LogLevel};
+use kevy_config::{LogFormat, LogLevel};
 use std::io::{self, IsTerminal};
 use std::sync::OnceLock;
 use tracing_subscriber::filter::LevelFilter;

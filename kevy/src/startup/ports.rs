@@ -7,9 +7,9 @@
 
 use super::StartError;
 use crate::glommio_host::listener::{ListenAddress, Listener, set_tcp_options};
+use kevy_config::ReplicationRole;
+use kevy_config::Settings;
 use kevy_node::host::ConnectionKind;
-use kevy_node::settings::ReplicationRole;
-use kevy_node::settings::internal::Settings;
 use kevy_proto::ids::ShardId;
 use rustix::fd::OwnedFd;
 use socket2::{Domain, Protocol, SockAddr, Socket, Type};

@@ -1,7 +1,7 @@
 //! The product's code injects a deliberate bug only by a `mutant!` statement, so that its conditions read as if no bug existed.
 
 use super::SourceFile;
-use super::compat::live_module;
+use super::node::module_of;
 use super::source::{code_only, without_tests};
 
 /// The simulator's other hooks, which also depend on the feature `mutations`.
@@ -18,8 +18,7 @@ const QUESTIONS: &[&str] = &[
 
 /// Where a live file other than a `mutants.rs` tests for a bug or the feature `mutations`, or uses `mutant!` inside an expression.
 pub fn woven_mutants(file: &SourceFile) -> Vec<String> {
-    let is_product = live_module(&file.path).is_some_and(|module| module[0] != "kevy_sim");
-    if !is_product || file.path.ends_with("/mutants.rs") {
+    if !is_product(&file.path) || file.path.ends_with("/mutants.rs") {
         return Vec::new();
     }
     let source = without_tests(&file.text);
@@ -39,4 +38,13 @@ pub fn woven_mutants(file: &SourceFile) -> Vec<String> {
         }
     }
     broken
+}
+
+/// Whether `file` is a source of a `kevy` crate other than the simulator, and not a file of tests.
+fn is_product(file: &str) -> bool {
+    let Some((package, inside)) = file.trim_start_matches("crates/").split_once("/src/") else {
+        return false;
+    };
+    let is_test = module_of(inside).iter().any(|name| name.ends_with("tests"));
+    package.starts_with("kevy") && package != "kevy-sim" && !is_test
 }

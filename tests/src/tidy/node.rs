@@ -17,9 +17,6 @@ const LAYERS: &[&[&str]] = &[
     &["shard"],
 ];
 
-/// The files outside of folders. They only give public paths to what is in the folders, or was once.
-const ROOT_FILES: &[&str] = &["lib.rs", "log.rs"];
-
 /// The type that `exec` implements together with `shard`.
 const SHARD: &str = "crate::shard::Shard";
 
@@ -27,15 +24,14 @@ fn layer_of(folder: &str) -> Option<usize> {
     LAYERS.iter().position(|layer| layer.contains(&folder))
 }
 
-/// Where a file of kevy-node names a folder that is not below its own, or `Shard` from below `exec`. Who may name
-/// `compat` is a [rule of its own](super::compat).
+/// Where a file of kevy-node names a folder that is not below its own, or `Shard` from below `exec`.
 pub fn broken_layers(file: &SourceFile) -> Vec<String> {
     let Some(inside) = file.path.strip_prefix(SOURCES) else {
         return Vec::new();
     };
     let module = module_of(inside);
     let is_test = module.iter().any(|name| name.ends_with("tests"));
-    if ROOT_FILES.contains(&inside) || is_test || module[0] == "compat" {
+    if inside == "lib.rs" || is_test {
         return Vec::new();
     }
     let Some(layer) = layer_of(module[0]) else {
@@ -48,7 +44,6 @@ pub fn broken_layers(file: &SourceFile) -> Vec<String> {
             folder == module[0]
                 || layer_of(folder).is_some_and(|other| other < layer)
                 || (module[0] == "exec" && path == SHARD)
-                || folder == "compat"
         });
         if !is_allowed {
             broken.push(format!("{}:{line}: may not name {path}", file.path));

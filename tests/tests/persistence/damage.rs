@@ -2,7 +2,7 @@
 //! kept aside at the next start; damage to what was durable keeps a server from starting, with exit code 1 and a message that
 //! names file and offset. `kevy check` shows it, and `--repair` makes the server start with everything before it.
 //!
-//! The same, at every byte, is tested without a process in `kevy_node::log`.
+//! The same, at every byte, is tested without a process in `kevy_log`.
 
 use kevy_proto::log::{SegmentHeader, decode_frame};
 use kevy_tests::binary::repository;

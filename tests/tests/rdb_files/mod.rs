@@ -97,11 +97,11 @@ fn succeeds(arguments: &[&str]) -> Ended {
     ended
 }
 
-/// Imports `source` for `threads` shards; what a kevy that is started with it shows, and what the import said.
+/// Imports `source`, and returns what a kevy with `threads` shards shows of it, and what the import said.
 fn imported(source: &Path, threads: u16) -> (State, String) {
     let data = directory();
-    let (source, dir, count) = (text(source), text(data.path()), threads.to_string());
-    let arguments = ["import", &source, "--dir", &dir, "--threads", &count];
+    let (source, dir) = (text(source), text(data.path()));
+    let arguments = ["import", &source, "--dir", &dir];
     let said = succeeds(&arguments).stdout;
     let server = Spec::threads(threads).durable().start_in(data);
     (state(&mut server.connect()), said)
@@ -376,7 +376,7 @@ fn nothing_is_overwritten() {
     let source = text(&files.path().join("dump.rdb"));
     let data = directory();
     let dir = text(data.path());
-    let into = ["import", &source, "--dir", &dir, "--threads", "1"];
+    let into = ["import", &source, "--dir", &dir];
     succeeds(&into);
     let again = kevy(&into);
     assert_eq!(again.code, Some(1));
@@ -435,7 +435,7 @@ fn a_wrong_command_line_exits_with_two() {
     for arguments in [
         &["import"][..],
         &["import", "dump.rdb"],
-        &["import", "dump.rdb", "--dir", "d", "--threads", "0"],
+        &["import", "dump.rdb", "--dir", "d", "--threads", "2"],
         &["import", "dump.rdb", "--dir", "d", "--database", "x"],
         &["export", "--dir", "d"],
         &["export", "--rdb", "f"],

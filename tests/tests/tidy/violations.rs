@@ -94,44 +94,6 @@ fn layers_of_the_node() {
 }
 
 #[test]
-fn retired_items_are_found_under_any_path() {
-    let retired = Retired::in_files(&[SourceFile {
-        path: "crates/kevy-config/src/lib.rs".into(),
-        text: "pub use compat::{\n    Old,\n};\npub mod m {\n    pub use crate::compat::A;\n}"
-            .into(),
-    }]);
-    let path = "crates/kevy-config/src/file.rs";
-    check(
-        |file| retired.uses(file, &[]),
-        path,
-        &[
-            "use crate::compat::Batch;",
-            "use super::{New, Old};",
-            "use crate::m::A;",
-            "pub use crate::compat::Old;\nfn f(old: Old) {}",
-            "fn f() { kevy_node::settings::Old::new() }",
-        ],
-        &["use crate::internal::Old;", "pub use crate::compat::Old;"],
-    );
-    check(
-        |file| retired.uses(file, &[(path, &["Old"])]),
-        path,
-        &["use crate::New;"],
-        &["use crate::Old;"],
-    );
-}
-
-#[test]
-fn a_compat_module_that_is_not_deprecated_is_found() {
-    check(
-        missing_deprecation,
-        "crates/kevy-log/src/compat/mod.rs",
-        &["#[deprecated(note = \"old\")]\npub struct Old;"],
-        &["#![deprecated(note = \"old\")]\npub struct Old;"],
-    );
-}
-
-#[test]
 fn mutants_in_conditions_are_found() {
     let woven = [
         "if is_due && !env.is_mutant(bug) {}",
@@ -150,7 +112,6 @@ fn mutants_in_conditions_are_found() {
     let rule = mutants::woven_mutants;
     check(rule, "crates/kevy-node/src/exec/a.rs", &woven, &separate);
     check(rule, "crates/kevy-node/src/base/mutants.rs", &[], &woven);
-    check(rule, "crates/kevy-elect/src/compat/a.rs", &[], &woven);
 }
 
 #[test]

@@ -3,10 +3,10 @@
 use super::ROW;
 use super::definition::Directive;
 use super::fields::number;
-use crate::internal::Settings;
+use crate::Settings;
 use crate::value::{Field, Invalid, Kind};
 
-pub(super) static ROWS: &[Directive<Settings>] = &[
+pub(super) static ROWS: &[Directive] = &[
     Directive {
         section: "server",
         key: "bf_error_rate",

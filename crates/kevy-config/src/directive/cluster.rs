@@ -4,7 +4,6 @@ use super::super::HandbackChoice;
 use super::definition::Directive;
 use super::fields::{choice, number, optional_number, optional_text, plain};
 use super::{Live, RESTART, ROW};
-use crate::internal::Settings;
 use crate::value::{Field, Kind};
 use kevy_proto::election::MAX_NODE_ID_BYTES;
 
@@ -20,7 +19,7 @@ const SCOPES_MAX_BYTES: usize = 16 * 1024;
 /// Longest name of a Sentinel service.
 const SERVICE_NAME_MAX_BYTES: usize = 255;
 
-pub(super) static ROWS: &[Directive<Settings>] = &[
+pub(super) static ROWS: &[Directive] = &[
     Directive {
         section: "cluster",
         key: "enabled",

@@ -1,12 +1,13 @@
 //! The columns of a row in the table of settings.
 
 use super::Live;
+use crate::Settings;
 use crate::value::Kind;
 use std::borrow::Cow;
 
-/// One setting, whose value is kept in an `S`.
+/// One setting.
 #[derive(Debug)]
-pub struct Directive<S> {
+pub struct Directive {
     /// The TOML table that contains the setting.
     pub section: &'static str,
     /// The key in that table.
@@ -22,7 +23,7 @@ pub struct Directive<S> {
     /// The factor from the alias's unit to the setting's own: 1000 where Redis counts seconds and kevy milliseconds.
     pub alias_factor: i64,
     /// How its value is written, bounded and stored.
-    pub kind: Kind<S>,
+    pub kind: Kind,
     /// A description of the valid values, if the one derived from `kind` is not good enough.
     pub expects: Option<&'static str>,
     /// Whether `CONFIG SET` changes it.
@@ -31,9 +32,9 @@ pub struct Directive<S> {
     pub about: &'static str,
 }
 
-impl<S: Default> Directive<S> {
+impl Directive {
     /// The value as `CONFIG GET` shows it for one of the row's names.
-    pub fn redis_text(&self, settings: &S, name: &str) -> String {
+    pub fn redis_text(&self, settings: &Settings, name: &str) -> String {
         let text = self.kind.redis_text(settings);
         match text.parse::<u64>() {
             // Round up, so that a small value does not show as 0 in the alias's larger unit.
@@ -60,7 +61,7 @@ impl<S: Default> Directive<S> {
     }
 
     /// The setting's names in `CONFIG`. Each is also a `redis.conf` directive, a flag and, in upper case, an environment variable.
-    pub fn names(&self) -> impl Iterator<Item = &'static str> + Clone + use<S> {
+    pub fn names(&self) -> impl Iterator<Item = &'static str> + Clone + use<> {
         core::iter::once(self.name).chain(self.alias)
     }
 
@@ -71,7 +72,7 @@ impl<S: Default> Directive<S> {
 
     /// Its default as a TOML literal; `None` if it is unset by default.
     pub fn default_toml(&self) -> Option<String> {
-        self.kind.toml_text(&S::default())
+        self.kind.toml_text(&Settings::default())
     }
 
     /// The value its flag stands for when no value follows; `None` if a value must follow.

@@ -3,7 +3,6 @@
 use super::definition::Directive;
 use super::fields::number;
 use super::{I32_MAX, I64_MAX, ROW};
-use crate::internal::Settings;
 use crate::value::{Field, Kind};
 
 /// Accessors for a numeric encoding limit.
@@ -26,7 +25,7 @@ macro_rules! limit_bytes {
     };
 }
 
-pub(super) static ROWS: &[Directive<Settings>] = &[
+pub(super) static ROWS: &[Directive] = &[
     Directive {
         section: "encoding",
         key: "hash_max_listpack_entries",

@@ -3,11 +3,10 @@
 use super::definition::Directive;
 use super::fields::{choice, number, plain};
 use super::{I32_MAX, Live, ROW};
-use crate::internal::Settings;
 use crate::value::{Field, Kind};
 use kevy_engine::keyspace::Policy;
 
-pub(super) static ROWS: &[Directive<Settings>] = &[
+pub(super) static ROWS: &[Directive] = &[
     Directive {
         section: "server",
         key: "maxmemory",

@@ -2,11 +2,10 @@
 
 use super::definition::Directive;
 use super::{Live, RESTART, ROW};
-use crate::internal::Settings;
 use crate::metrics;
 use crate::value::{Invalid, Kind};
 
-pub(super) static ROWS: &[Directive<Settings>] = &[Directive {
+pub(super) static ROWS: &[Directive] = &[Directive {
     section: "metrics",
     key: "listen",
     name: metrics::NAME,

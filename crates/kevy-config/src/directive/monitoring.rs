@@ -5,10 +5,9 @@ use super::super::notification;
 use super::definition::Directive;
 use super::fields::{number, plain};
 use super::{I64_MAX, ROW};
-use crate::internal::Settings;
 use crate::value::{Field, Kind};
 
-pub(super) static ROWS: &[Directive<Settings>] = &[
+pub(super) static ROWS: &[Directive] = &[
     Directive {
         section: "monitoring",
         key: "slowlog_log_slower_than",

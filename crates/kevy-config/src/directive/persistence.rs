@@ -6,10 +6,9 @@ use super::definition::Directive;
 use super::fields::{choice, number, plain};
 use super::{I32_MAX, I64_MAX, Live, ROW};
 use crate::configuration::is_file_name;
-use crate::internal::Settings;
 use crate::value::{Field, Invalid, Kind};
 
-pub(super) static ROWS: &[Directive<Settings>] = &[
+pub(super) static ROWS: &[Directive] = &[
     Directive {
         section: "persistence",
         key: "aof",

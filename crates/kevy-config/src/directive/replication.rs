@@ -5,10 +5,9 @@ use super::super::replication::parse_upstream;
 use super::definition::Directive;
 use super::fields::{choice, number, optional_number, plain};
 use super::{I32_MAX, I64_MAX, Live, RESTART, ROW};
-use crate::internal::Settings;
 use crate::value::{Field, Kind};
 
-pub(super) static ROWS: &[Directive<Settings>] = &[
+pub(super) static ROWS: &[Directive] = &[
     Directive {
         section: "replication",
         key: "role",
@@ -125,15 +124,6 @@ pub(super) static ROWS: &[Directive<Settings>] = &[
             field: number!(replication.min_replicas_max_lag_ms: u64),
         },
         about: "The largest lag at which a replica counts for min_replicas_to_write.",
-        ..ROW
-    },
-    Directive {
-        section: "replication",
-        key: "single_source",
-        name: "replication-single-source",
-        kind: Kind::Switch(plain!(replication.single_source)),
-        live: Live::Fixed(RESTART),
-        about: "Has no effect: every replica reads one stream, whatever its number of threads.",
         ..ROW
     },
     Directive {

@@ -5,11 +5,11 @@ use super::{
     bloom, cluster, encoding, memory, metrics, monitoring, persistence, replication, runtime,
     search, server,
 };
-use crate::internal::Settings;
+use crate::Settings;
 use crate::value::{Invalid, Kind, optional_addresses};
 
 /// One row of the table.
-pub type Row = &'static Directive<Settings>;
+pub type Row = &'static Directive;
 
 /// Every setting, in the order of the documentation.
 pub fn rows() -> impl Iterator<Item = Row> + Clone {
@@ -34,7 +34,7 @@ pub(crate) fn row_named(name: &str) -> Option<Row> {
     rows().find(|row| row.names().any(|own| own == name))
 }
 
-impl Directive<Settings> {
+impl Directive {
     pub(crate) fn is_switch(&self) -> bool {
         matches!(self.kind, Kind::Switch(_))
     }

@@ -5,11 +5,10 @@ use super::fields::{number, plain};
 use super::{I32_MAX, Live, RESTART, ROW};
 use crate::Permission;
 use crate::eviction::ClientMemory;
-use crate::internal::Settings;
 use crate::value::{Field, Kind};
 use kevy_proto::log::MAX_DATABASES;
 
-pub(super) static ROWS: &[Directive<Settings>] = &[
+pub(super) static ROWS: &[Directive] = &[
     Directive {
         section: "server",
         key: "adaptive_shards",

@@ -3,7 +3,6 @@
 use super::ROW;
 use super::definition::Directive;
 use super::fields::{number, plain};
-use crate::internal::Settings;
 use crate::value::{Field, Kind};
 
 const SCORERS: &[&str] = &[
@@ -15,7 +14,7 @@ const SCORERS: &[&str] = &[
     "DOCSCORE",
 ];
 
-pub(super) static ROWS: &[Directive<Settings>] = &[
+pub(super) static ROWS: &[Directive] = &[
     Directive {
         section: "server",
         key: "search_timeout",

@@ -4,7 +4,6 @@ use super::super::{LogFormat, LogLevel, MAX_SHARDS};
 use super::definition::Directive;
 use super::fields::{choice, number, optional_number, optional_text, plain};
 use super::{I32_MAX, I64_MAX, Live, RESTART, ROW};
-use crate::internal::Settings;
 use crate::value::{Field, Kind};
 
 /// Longest path of a Unix socket: `sun_path` holds 108 bytes, the last of them zero (unix(7)).
@@ -14,7 +13,7 @@ const DIR_MAX_BYTES: usize = 1024;
 /// The minimum of `proto-max-bulk-len` and `client-query-buffer-limit`, as in Redis.
 const MIN_CLIENT_LIMIT_BYTES: u64 = 1 << 20;
 
-pub(super) static ROWS: &[Directive<Settings>] = &[
+pub(super) static ROWS: &[Directive] = &[
     Directive {
         section: "server",
         key: "port",

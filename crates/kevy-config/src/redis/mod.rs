@@ -15,12 +15,14 @@ use super::replication::CLIENT_PORT_SCHEME;
 use super::sources::Draft;
 use super::value::Kind;
 use crate::directive::row::row_named;
-use crate::internal::rows;
+use crate::rows;
 pub(super) use file::is_redis_conf;
 pub(super) use rewrite::{has_includes, rewritten_conf, with_text};
 
 /// Directives of Redis 7 and 8 and Valkey 9 that have no meaning in kevy.
 const IGNORED: &str = include_str!("ignored.txt");
+/// The name of `[replication] single_source`, which is ignored like those directives, because a replica always reads one stream.
+pub(crate) const SINGLE_SOURCE: &str = "replication-single-source";
 /// The directive, and the flag, that names further files.
 pub const INCLUDE: &str = "include";
 /// Security directives that kevy cannot honour. Every `tls-*` is treated the same way.
@@ -65,6 +67,7 @@ pub fn other_names() -> impl Iterator<Item = &'static str> {
         .chain(PROTECTIONS)
         .chain(FILE_NAMES)
         .chain(IGNORED.split_ascii_whitespace())
+        .chain([SINGLE_SOURCE])
         .filter(|name| row_named(name).is_none())
 }
 
@@ -173,7 +176,7 @@ impl Draft {
         );
     }
 
-    fn ignore(&mut self, name: &str, origin: Origin) {
+    pub(crate) fn ignore(&mut self, name: &str, origin: Origin) {
         let Some(name) = known_name(name) else {
             let names = rows().map(|row| row.name).chain(other_names());
             let advice = nearest(name, names).map_or_else(

@@ -4,9 +4,9 @@
 use super::file::{KEVY_ONLY, lines, split_line};
 use super::takes_several_words;
 use crate::ReplicationRole;
-use crate::internal::{Row, Settings, rows};
 use crate::replication::CLIENT_PORT_SCHEME;
 use crate::rewrite::{must_write, resolved};
+use crate::{Row, Settings, rows};
 use core::fmt::Write as _;
 
 /// The settings that Redis 7.0 has under the same name and with the same meaning.

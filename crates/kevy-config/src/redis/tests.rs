@@ -1,7 +1,6 @@
 use super::*;
-use crate::rewrite::rewritten;
 use crate::{AppendFsync, ConfigFile, Configuration, Inputs, SavePoint, Settings};
-use crate::{Directive, directives};
+use crate::{Directive, rows};
 
 fn file(name: &str, text: &str) -> ConfigFile {
     let (name, text) = (name.into(), text.into());
@@ -87,8 +86,11 @@ fn lines_are_read_as_redis_reads_them() {
     assert_eq!(replication.min_replicas_max_lag_ms, 3000);
     assert_eq!(replication.role, ReplicationRole::Replica);
     assert_eq!(replication.upstream.as_deref(), Some("redis://[::1]:7000"));
-    assert_eq!(resolved.startup.optional_addresses, server.bind[1..]);
-    assert_eq!(resolved.startup.shutdown_timeout, 0);
+    assert_eq!(
+        resolved.settings.server.optional_addresses,
+        server.bind[1..]
+    );
+    assert_eq!(resolved.settings.server.shutdown_timeout, 0);
 }
 
 #[test]
@@ -98,10 +100,7 @@ fn a_redis_conf_converted_to_toml_gives_the_same_settings() {
     let text = first.to_toml();
     assert!(text.contains("\nthreads = 0\n"), "{text}");
     let second = resolve(&named("kevy.toml", &text)).unwrap();
-    assert_eq!(
-        (second.settings, second.startup),
-        (first.settings, first.startup)
-    );
+    assert_eq!(second.settings, first.settings);
 }
 
 #[test]
@@ -110,7 +109,7 @@ fn rewriting_changed_save_points_leaves_appendonly_unchanged() {
     let mut settings = read(text).settings;
     settings.persistence.save[0].seconds = 10;
     assert_eq!(
-        rewritten(text, &settings).unwrap(),
+        settings.rewritten(text).unwrap(),
         "appendonly no\nsave 10 1\n"
     );
 }
@@ -133,8 +132,14 @@ fn aof_is_enabled_by_appendonly_yes_or_for_a_primary_with_save_points() {
 
 #[test]
 fn redis_conf_selects_the_same_rdb_and_aof_files_to_import_as_redis_would_load() {
-    assert_eq!(read("dbfilename a.rdb").startup.redis_files, ["a.rdb"]);
-    let files = read("appendonly yes\nappenddirname d").startup.redis_files;
+    assert_eq!(
+        read("dbfilename a.rdb").settings.persistence.redis_files,
+        ["a.rdb"]
+    );
+    let files = read("appendonly yes\nappenddirname d")
+        .settings
+        .persistence
+        .redis_files;
     assert_eq!(files, ["d", "appendonly.aof", "dump.rdb"]);
 }
 
@@ -191,7 +196,7 @@ fn protected_mode_never_accepts_clients_that_redis_would_refuse() {
             .iter()
             .all(std::net::IpAddr::is_unspecified)
     );
-    assert_eq!(open.startup.optional_addresses.len(), 1);
+    assert_eq!(open.settings.server.optional_addresses.len(), 1);
     assert!(
         !read("bind ::1\nprotected-mode no")
             .settings
@@ -229,7 +234,7 @@ fn parsing_stops_after_too_many_errors() {
 #[test]
 fn every_setting_is_accepted_as_a_flag_and_as_an_environment_variable() {
     let defaults = resolve(&Inputs::default()).unwrap();
-    for row in directives().filter(|row| row.default_toml().is_some()) {
+    for row in rows().filter(|row| row.default_toml().is_some()) {
         for name in row.names() {
             let value = row.redis_text(&defaults.settings, name);
             let inputs = Inputs {
@@ -260,7 +265,7 @@ fn every_setting_is_accepted_as_a_flag_and_as_an_environment_variable() {
 
 #[test]
 fn no_redis_conf_directive_is_listed_as_both_supported_and_ignored() {
-    let mut names: Vec<&str> = directives()
+    let mut names: Vec<&str> = rows()
         .flat_map(Directive::names)
         .chain(other_names())
         .collect();
@@ -277,12 +282,13 @@ fn a_rewritten_file_keeps_its_comments_and_parses_to_the_current_settings() {
     settings.server.dir = "/a \"b\"".into();
     (settings.replication.role, settings.replication.upstream) = (ReplicationRole::Primary, None);
     assert_eq!(
-        rewritten(text, &settings).unwrap(),
+        settings.rewritten(text).unwrap(),
         "# cache\nsave \"\"\nlogfile x\n#@kevy replication-role primary\nbusy-reply-threshold 8\n\
          dir \"/a \\\"b\\\"\"\nappendonly yes\n"
     );
     assert!(
-        rewritten("include other.conf", &settings)
+        settings
+            .rewritten("include other.conf")
             .unwrap_err()
             .contains("includes others")
     );
@@ -311,7 +317,8 @@ fn a_file_is_not_rewritten_if_an_include_flag_is_given() {
     };
     let all = Configuration::resolve(&inputs, 2, &|_| Ok(Vec::new())).unwrap();
     assert!(
-        all.rewritten("save 20 2")
+        all.settings
+            .rewritten("save 20 2")
             .unwrap_err()
             .contains("--include")
     );
@@ -343,10 +350,10 @@ fn a_rewrite_writes_kevy_only_settings_as_lines_that_redis_treats_as_comments() 
         ),
     ] {
         let wanted = read(&format!("{old}{setting}"));
-        let new = wanted.rewritten(old).unwrap();
+        let new = wanted.settings.rewritten(old).unwrap();
         assert_eq!(new, format!("{old}{written}\n"));
-        assert_eq!(wanted.rewritten(&new).unwrap(), new);
-        let restored = read(old).rewritten(&new).unwrap();
+        assert_eq!(wanted.settings.rewritten(&new).unwrap(), new);
+        let restored = read(old).settings.rewritten(&new).unwrap();
         assert_eq!(read(&restored).settings, read(old).settings);
     }
 }
@@ -357,7 +364,7 @@ fn the_arguments_of_the_bloom_module_set_the_defaults_of_filters() {
         "redis.conf",
         "loadmodule /lib/redisbloom.so error_rate 0.001 INITIAL_SIZE 400",
     );
-    let configuration = crate::internal::Configuration::resolve(&inputs, 4, &|_| Ok(Vec::new()));
+    let configuration = Configuration::resolve(&inputs, 4, &|_| Ok(Vec::new()));
     let bloom = configuration.unwrap().settings.bloom;
     assert_eq!((bloom.error_rate, bloom.capacity), (0.001, 400));
 }

@@ -63,16 +63,12 @@ pub(crate) fn open(
     let mut disk = FileDisk::new(directory);
     let now = clock.now();
     let opener = Opener {
-        // The directory always has a single log, whatever the store's shard count is.
-        shards: 1,
         run: random(),
         seed: random(),
         now,
     };
-    let files = at_once(open_directory(&mut disk, &opener))
-        .map_err(unusable)?
-        .remove(0);
-    let mut loader = Loader::of_only_log(files.files, files.manifest);
+    let files = at_once(open_directory(&mut disk, &opener)).map_err(unusable)?;
+    let mut loader = Loader::new(files.files, files.manifest);
     let libraries = guarded(|| Ok(load(&mut disk, &mut loader, shards, now)))?.map_err(unusable)?;
     secure_tail(&mut disk, &mut loader, now)?;
     let now = clock.now();

@@ -1,7 +1,7 @@
 //! Defragmentation: a pass over a keyspace that moves allocations off sparsely used pages.
 //! [`Mover`] explains why, and limits the work per step.
 
-use super::{Entry, Keyspace, TableId};
+use super::{Keyspace, TableId};
 use crate::mover::Mover;
 
 /// The progress of a defragmentation pass. The keyspace may change between steps; the next pass
@@ -48,18 +48,9 @@ impl Keyspace {
         pass: &mut Compaction,
         is_sparse: &dyn Fn(&[u8]) -> bool,
     ) -> bool {
-        self.compact_selected(pass, &mut Mover::new(is_sparse), &mut |_| true)
-    }
-
-    pub(crate) fn compact_selected(
-        &mut self,
-        pass: &mut Compaction,
-        mover: &mut Mover<'_>,
-        selects: &mut dyn FnMut(&Entry) -> bool,
-    ) -> bool {
+        let mover = &mut Mover::new(is_sparse);
         let is_done = self.in_table(pass.table, |keyspace| {
-            keyspace.relocate_entries(pass, mover, selects)
-                && keyspace.relocate_deadlines(pass, mover)
+            keyspace.relocate_entries(pass, mover) && keyspace.relocate_deadlines(pass, mover)
         });
         pass.moved_bytes += mover.moved_bytes() as u64;
         pass.inspected_bytes += mover.inspected_bytes() as u64;
@@ -76,18 +67,10 @@ impl Keyspace {
     }
 
     /// Continues defragmenting the selected table's entries. Returns whether all are done.
-    fn relocate_entries(
-        &mut self,
-        pass: &mut Compaction,
-        mover: &mut Mover<'_>,
-        selects: &mut dyn FnMut(&Entry) -> bool,
-    ) -> bool {
+    fn relocate_entries(&mut self, pass: &mut Compaction, mover: &mut Mover<'_>) -> bool {
         while let Some(entries) = self.table.relocate_segment(pass.segment, mover) {
             for entry in entries.iter_mut().skip(pass.position) {
-                if !selects(entry) {
-                    mover.note_visit();
-                } else if let Some(parts) = mover.resume(pass.parts, |mover| entry.relocate(mover))
-                {
+                if let Some(parts) = mover.resume(pass.parts, |mover| entry.relocate(mover)) {
                     pass.parts = parts;
                     return false;
                 }

@@ -68,9 +68,22 @@ impl Keyspace {
 }
 
 #[cfg(test)]
+impl Keyspace {
+    /// Evicts the key that `policy` ranks lowest, and returns whether there was one.
+    pub(super) fn evict(
+        &mut self,
+        policy: Policy,
+        now: kevy_proto::time::Now,
+        effects: &mut Effects,
+    ) -> bool {
+        let victims = self.sample_victims(policy, now);
+        victims.is_some_and(|victims| self.evict_victims(&victims, 1, effects) > 0)
+    }
+}
+
+#[cfg(test)]
 mod tests {
     use super::*;
-    use crate::keyspace::EvictionPolicy;
     use crate::keyspace::Expiry;
     use alloc::vec::Vec;
     use kevy_proto::time::Now;
@@ -85,7 +98,7 @@ mod tests {
 
     /// A keyspace with the keys `0..100`. Even keys have deadlines, in ascending order. Keys from
     /// 50 on were used most recently.
-    fn filled(policy: EvictionPolicy) -> Keyspace {
+    fn filled(policy: Policy) -> Keyspace {
         let mut effects = Effects::off();
         let mut keyspace = Keyspace::new(7);
         keyspace.set_access_tracking(policy.tracking());
@@ -111,7 +124,7 @@ mod tests {
         keyspace
     }
 
-    fn evict(keyspace: &mut Keyspace, policy: EvictionPolicy, count: usize) -> Vec<i64> {
+    fn evict(keyspace: &mut Keyspace, policy: Policy, count: usize) -> Vec<i64> {
         let mut effects = Effects::on();
         for _ in 0..count {
             if !keyspace.evict(policy, at(5001), &mut effects) {
@@ -126,7 +139,7 @@ mod tests {
 
     #[test]
     fn the_least_used_keys_are_evicted_first() {
-        use EvictionPolicy as P;
+        use Policy as P;
         for policy in [P::AllKeysLru, P::AllKeysLfu, P::VolatileLru, P::VolatileLfu] {
             let mut keyspace = filled(policy);
             let gone = evict(&mut keyspace, policy, 15);
@@ -152,15 +165,10 @@ mod tests {
     }
 
     /// Evicts in batches, and counts the keys with a prefix that are left.
-    fn left_after(
-        keyspace: &mut Keyspace,
-        policy: EvictionPolicy,
-        count: usize,
-        prefix: &str,
-    ) -> usize {
+    fn left_after(keyspace: &mut Keyspace, policy: Policy, count: usize, prefix: &str) -> usize {
         let goal = keyspace.len() - count;
         while keyspace.len() > goal {
-            let victims = keyspace.choose_victims(policy, at(9)).unwrap();
+            let victims = keyspace.sample_victims(policy, at(9)).unwrap();
             assert!(keyspace.evict_victims(&victims, u64::MAX, &mut Effects::off()) > 0);
         }
         let left = keyspace.keys_where(|_, entry| entry.key().starts_with(prefix.as_bytes()));
@@ -175,21 +183,16 @@ mod tests {
             fill(&mut keyspace, "kept", lasting, Expiry::Never, 1);
             fill(&mut keyspace, "unused", 300 * scale, until(9000), 2);
             fill(&mut keyspace, "busy", 100 * scale, until(600), 8);
-            let left = left_after(
-                &mut keyspace,
-                EvictionPolicy::VolatileLru,
-                250 * scale,
-                "busy",
-            );
+            let left = left_after(&mut keyspace, Policy::VolatileLru, 250 * scale, "busy");
             assert_eq!(left, 100 * scale, "{lasting} {scale}");
         }
     }
 
     #[test]
     fn among_equally_used_keys_the_largest_are_evicted_first() {
-        for policy in [EvictionPolicy::AllKeysLru, EvictionPolicy::AllKeysLfu] {
+        for policy in [Policy::AllKeysLru, Policy::AllKeysLfu] {
             let mut keyspace = Keyspace::new(7);
-            keyspace.track_access_for(policy);
+            keyspace.set_policy(policy);
             for _ in 0..2 {
                 fill(&mut keyspace, "small", 2_000, Expiry::Never, 1);
                 fill(&mut keyspace, &"large".repeat(100), 4_000, Expiry::Never, 1);
@@ -201,7 +204,7 @@ mod tests {
     #[test]
     fn lru_evicts_a_larger_key_first_only_if_idle_times_are_close() {
         for (large_at, small_left) in [(-70, 32), (-55, 0)] {
-            let (mut keyspace, policy) = (Keyspace::new(7), EvictionPolicy::AllKeysLru);
+            let (mut keyspace, policy) = (Keyspace::new(7), Policy::AllKeysLru);
             fill(&mut keyspace, "small", 32, Expiry::Never, -91);
             fill(
                 &mut keyspace,
@@ -230,7 +233,7 @@ mod tests {
                 effects,
             );
         }
-        let left = left_after(&mut keyspace, EvictionPolicy::AllKeysLru, 2_000, "later");
+        let left = left_after(&mut keyspace, Policy::AllKeysLru, 2_000, "later");
         assert_eq!(left, 2_000);
     }
 
@@ -239,15 +242,15 @@ mod tests {
         let mut keyspace = Keyspace::new(7);
         fill(&mut keyspace, "unused", 4_000, Expiry::Never, 1);
         fill(&mut keyspace, "busy", 2_000, Expiry::Never, 10);
-        let left = left_after(&mut keyspace, EvictionPolicy::AllKeysLru, 2_000, "busy");
+        let left = left_after(&mut keyspace, Policy::AllKeysLru, 2_000, "busy");
         assert_eq!(left, 2_000);
     }
 
     #[test]
     fn eviction_replaces_the_old_keys_of_a_small_cache_even_if_all_have_the_same_access_time() {
-        for policy in [EvictionPolicy::AllKeysLru, EvictionPolicy::AllKeysLfu] {
+        for policy in [Policy::AllKeysLru, Policy::AllKeysLfu] {
             let mut keyspace = Keyspace::new(7);
-            keyspace.track_access_for(policy);
+            keyspace.set_policy(policy);
             fill(&mut keyspace, "first", 100, Expiry::Never, 9);
             for n in 0..400 {
                 fill(&mut keyspace, &alloc::format!("{n}:"), 1, Expiry::Never, 9);
@@ -260,9 +263,9 @@ mod tests {
 
     #[test]
     fn recently_written_large_keys_are_evicted_no_sooner_than_small_ones() {
-        for policy in [EvictionPolicy::AllKeysLru, EvictionPolicy::AllKeysLfu] {
+        for policy in [Policy::AllKeysLru, Policy::AllKeysLfu] {
             let (mut keyspace, large) = (Keyspace::new(7), "large".repeat(100));
-            keyspace.track_access_for(policy);
+            keyspace.set_policy(policy);
             for n in 0..6_000 {
                 let prefix = if n % 6 == 0 { &large } else { "small" };
                 fill(
@@ -280,8 +283,8 @@ mod tests {
 
     #[test]
     fn lfu_evicts_new_keys_after_idle_keys_and_before_recently_used_ones() {
-        let (mut keyspace, policy) = (Keyspace::new(7), EvictionPolicy::AllKeysLfu);
-        keyspace.track_access_for(policy);
+        let (mut keyspace, policy) = (Keyspace::new(7), Policy::AllKeysLfu);
+        keyspace.set_policy(policy);
         for _ in 0..2 {
             fill(&mut keyspace, "idle", 1_000, Expiry::Never, -60);
             fill(&mut keyspace, "busy", 1_000, Expiry::Never, -4);
@@ -296,8 +299,8 @@ mod tests {
     #[test]
     fn among_keys_with_equal_counters_the_longest_idle_are_evicted_first() {
         for uses in [1, 2] {
-            let (mut keyspace, policy) = (Keyspace::new(7), EvictionPolicy::AllKeysLfu);
-            keyspace.track_access_for(policy);
+            let (mut keyspace, policy) = (Keyspace::new(7), Policy::AllKeysLfu);
+            keyspace.set_policy(policy);
             (0..uses).for_each(|_| fill(&mut keyspace, "early", 4_000, Expiry::Never, 1));
             (0..uses).for_each(|_| fill(&mut keyspace, "later", 2_000, Expiry::Never, 8));
             assert_eq!(left_after(&mut keyspace, policy, 2_000, "later"), 2_000);
@@ -311,7 +314,7 @@ mod tests {
             let mut keyspace = Keyspace::new(7);
             fill(&mut keyspace, "early", early, Expiry::Never, 0);
             fill(&mut keyspace, "later", 480 - early, Expiry::Never, later);
-            let victims = keyspace.choose_victims(EvictionPolicy::AllKeysLru, at(now));
+            let victims = keyspace.sample_victims(Policy::AllKeysLru, at(now));
             victims.unwrap().keys.len()
         };
         let cases = [(40, 0, 0), (96, 9, 9), (40, 3, 9), (40, 4, 9), (40, 1, 1)];
@@ -325,14 +328,14 @@ mod tests {
             fill(keyspace, "unused", 4_000, Expiry::Never, 1);
         });
         fill(&mut keyspace, "busy", 10_000, Expiry::Never, 8);
-        let left = left_after(&mut keyspace, EvictionPolicy::AllKeysLru, 2_000, "busy");
+        let left = left_after(&mut keyspace, Policy::AllKeysLru, 2_000, "busy");
         assert_eq!(left, 10_000);
     }
 
     #[test]
     fn tiny_lfu_keeps_reused_keys_during_a_flood_of_single_use_keys() {
-        let (mut keyspace, policy, mut age) = (Keyspace::new(7), EvictionPolicy::AllKeysLfu, 0);
-        keyspace.track_access_for(policy);
+        let (mut keyspace, policy, mut age) = (Keyspace::new(7), Policy::AllKeysLfu, 0);
+        keyspace.set_policy(policy);
         keyspace.set_tiny_lfu(true);
         (0..2).for_each(|_| fill(&mut keyspace, "busy", 2_000, Expiry::Never, 1));
         keyspace.take_ageing(4_000);
@@ -355,8 +358,8 @@ mod tests {
 
     #[test]
     fn tiny_lfu_access_counts_do_not_decay_before_the_first_eviction() {
-        let (mut keyspace, policy) = (Keyspace::new(7), EvictionPolicy::AllKeysLfu);
-        keyspace.track_access_for(policy);
+        let (mut keyspace, policy) = (Keyspace::new(7), Policy::AllKeysLfu);
+        keyspace.set_policy(policy);
         keyspace.set_tiny_lfu(true);
         (0..5).for_each(|_| fill(&mut keyspace, "old", 2_000, Expiry::Never, 1));
         assert_eq!(keyspace.take_ageing(2_000), 0);
@@ -368,7 +371,7 @@ mod tests {
 
     #[test]
     fn volatile_policies_spare_keys_without_expiry() {
-        use EvictionPolicy as P;
+        use Policy as P;
         for policy in [
             P::VolatileLru,
             P::VolatileLfu,
@@ -386,31 +389,21 @@ mod tests {
 
     #[test]
     fn volatile_ttl_evicts_the_key_that_expires_next() {
-        let mut keyspace = filled(EvictionPolicy::VolatileTtl);
-        assert_eq!(
-            evict(&mut keyspace, EvictionPolicy::VolatileTtl, 4),
-            [0, 2, 4, 6]
-        );
+        let mut keyspace = filled(Policy::VolatileTtl);
+        assert_eq!(evict(&mut keyspace, Policy::VolatileTtl, 4), [0, 2, 4, 6]);
     }
 
     #[test]
     fn all_keys_can_be_evicted_except_under_noeviction() {
         assert_eq!(
             evict(
-                &mut filled(EvictionPolicy::AllKeysRandom),
-                EvictionPolicy::AllKeysRandom,
+                &mut filled(Policy::AllKeysRandom),
+                Policy::AllKeysRandom,
                 1000
             )
             .len(),
             100
         );
-        assert!(
-            evict(
-                &mut filled(EvictionPolicy::NoEviction),
-                EvictionPolicy::NoEviction,
-                1
-            )
-            .is_empty()
-        );
+        assert!(evict(&mut filled(Policy::NoEviction), Policy::NoEviction, 1).is_empty());
     }
 }

@@ -181,7 +181,7 @@ impl Keyspace {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::keyspace::{EvictionPolicy, Expiry};
+    use crate::keyspace::{Expiry, Policy};
     use kevy_proto::time::{Instant, Now, UnixMillis};
 
     fn at(millis: i64) -> Now {
@@ -223,9 +223,9 @@ mod tests {
     #[test]
     fn eviction_and_flushing_skip_keys_owned_by_another_node() {
         for policy in [
-            EvictionPolicy::AllKeysLru,
-            EvictionPolicy::AllKeysRandom,
-            EvictionPolicy::VolatileTtl,
+            Policy::AllKeysLru,
+            Policy::AllKeysRandom,
+            Policy::VolatileTtl,
         ] {
             let mut keyspace = keyspace();
             assert!(keyspace.evict(policy, at(0), &mut Effects::off()));

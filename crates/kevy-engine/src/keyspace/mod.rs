@@ -20,7 +20,6 @@ mod blob;
 mod capture;
 mod collections;
 mod compaction;
-mod compat;
 pub(crate) mod compressed;
 mod compressing;
 mod databases;
@@ -65,7 +64,6 @@ pub use access::{Access, AccessReader, AccessTracking};
 pub use blob::Blob;
 #[doc(hidden)]
 pub use compaction::Compaction;
-pub use compat::EvictionPolicy;
 pub use databases::DatabaseSize;
 pub(crate) use derived::{Derivation, Reads};
 pub use detached::Detached;

@@ -14,8 +14,6 @@ use crate::mover::Mover;
 use crate::raw::CompactBytes;
 use crate::value::{Collection, List};
 use alloc::boxed::Box;
-use alloc::vec::Vec;
-use once_cell::race::OnceBox;
 
 /// The longest key that is stored inline in its object.
 const INLINE_KEY_BYTES: usize = 19;
@@ -47,9 +45,6 @@ enum Layout {
 struct TinyList {
     list: List,
     deadline: i64,
-    /// A copy of the list, cached so that the deprecated [`Object::value`] can return a reference.
-    /// Cleared on each change, and unused by the server.
-    lent: OnceBox<Value>,
 }
 
 /// The value of an object, in one of its three forms.
@@ -107,7 +102,6 @@ impl Object {
                 let tiny = TinyList {
                     list: *list,
                     deadline: stored(deadline),
-                    lent: OnceBox::new(),
                 };
                 match inline {
                     Some((word, key)) => Layout::InlineList { word, key, tiny },
@@ -171,24 +165,6 @@ impl Object {
         }
     }
 
-    /// The value. A list of a few short elements is copied for this, and the copy is kept until the list changes.
-    /// A type that [`Value`] lacks, such as a JSON document, appears as an empty string.
-    #[deprecated(note = "use `collection`, or `Entry::string`, which copy nothing")]
-    pub fn value(&self) -> &Value {
-        static EMPTY: Value = Value::String(Vec::new());
-        let value = match body!(&self.0) {
-            Body::Regular(value) => value.plain(),
-            Body::Compressed((header, compressed)) => compressed.value(header),
-            Body::Tiny(tiny) => {
-                return (tiny.lent).get_or_init(|| Box::new(tiny.list.clone().into_value()));
-            }
-        };
-        match value {
-            Core(value) => value,
-            StoredValue::Module(_) | StoredValue::Shared(_) => &EMPTY,
-        }
-    }
-
     /// The value, if it is a collection of this type.
     #[inline]
     pub fn collection<T: Collection>(&self) -> Option<&T> {
@@ -206,10 +182,7 @@ impl Object {
     pub(super) fn collection_mut<T: Collection>(&mut self) -> Option<&mut T> {
         match body!(&mut self.0) {
             Body::Regular(value) => value.collection_mut(),
-            Body::Tiny(tiny) => {
-                tiny.lent = OnceBox::new();
-                T::view_list_mut(&mut tiny.list)
-            }
+            Body::Tiny(tiny) => T::view_list_mut(&mut tiny.list),
             Body::Compressed(_) => None,
         }
     }
@@ -437,6 +410,7 @@ fn stored(deadline: Option<i64>) -> i64 {
 mod tests {
     use super::*;
     use crate::value::{EncodingLimits, End, Hash};
+    use alloc::vec::Vec;
 
     #[test]
     fn an_object_takes_48_bytes() {
@@ -461,7 +435,6 @@ mod tests {
     }
 
     #[test]
-    #[expect(deprecated, reason = "the released accessor has to keep working")]
     fn a_list_keeps_its_key_and_deadline_as_it_grows_and_shrinks() {
         let limits = EncodingLimits::default();
         for (key, deadline) in [
@@ -484,7 +457,7 @@ mod tests {
                     (object.key(), object.deadline(), object.clock()),
                     (key, deadline, 7)
                 );
-                assert_eq!(List::view(object.value()).map(List::len), Some(len));
+                assert_eq!(object.collection::<List>().map(List::len), Some(len));
                 assert!(object.collection::<Hash>().is_none());
                 let is_tiny = object.collection::<List>().unwrap().is_tiny();
                 assert_eq!(object.value_mut().is_none(), is_tiny);

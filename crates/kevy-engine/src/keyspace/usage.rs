@@ -165,8 +165,7 @@ mod tests {
             _ = Context::new(&mut keyspace, reply, effects, now)
                 .run(commands.find(args).unwrap(), args);
             keyspace.expire_due(now, 1, effects);
-            #[expect(deprecated, reason = "released items have to keep working")]
-            keyspace.compact(0);
+            keyspace.continue_compaction(&mut crate::keyspace::Compaction::default(), &|_| true);
             let all = keyspace.tables().flat_map(|table| table.entries.iter());
             let own = all.filter(|entry| !keyspace.is_foreign(entry.key()));
             let usages = own.map(|entry| Usage {

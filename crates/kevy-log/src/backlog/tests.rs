@@ -41,16 +41,13 @@ fn entry(offset: u64) -> Bytes {
 impl Node {
     fn start(mut disk: MemoryDisk) -> Self {
         let opener = Opener {
-            shards: 1,
             run: 1,
             seed: 1,
             now: Now::default(),
         };
         disk.changes_left = None;
-        let config = at_once(open_directory(&mut disk, &opener))
-            .unwrap()
-            .remove(0);
-        let mut loader = Loader::of_only_log(config.files, config.manifest);
+        let config = at_once(open_directory(&mut disk, &opener)).unwrap();
+        let mut loader = Loader::new(config.files, config.manifest);
         let read = loader.backlog_read(config.files);
         let file = read.and_then(|read| at_once(disk.perform(&read.file, read.action)).ok());
         loader.index_backlog(LIMIT_BYTES, &file.unwrap_or_default());

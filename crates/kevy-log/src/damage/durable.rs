@@ -1,12 +1,11 @@
 //! Tests that any corruption of durable data is detected: by the background checksum scan (scrub) at runtime, and at startup after a clean
 //! shutdown.
 
-use super::sample::{FILES, opener, set};
+use super::sample::{FILES, SHARDS, opener, set};
 use super::{inspect, load};
+use crate::directory::open_old_directory;
 use crate::memory_disk::MemoryDisk;
-use crate::{
-    Disk, Journal, Loader, Opener, Scrub, ScrubEvent, SyncPolicy, at_once, open_directory, run_pass,
-};
+use crate::{Disk, Journal, Loader, Opener, Scrub, ScrubEvent, SyncPolicy, at_once, run_pass};
 use kevy_proto::ids::ShardId;
 use kevy_proto::log::{SEGMENT_HEADER_BYTES, push_effects};
 use kevy_proto::time::Instant;
@@ -25,7 +24,7 @@ pub(super) fn drain(journal: &mut Journal, disk: &mut MemoryDisk) {
 /// Shard 0 with a snapshot, and three frames in segment 3.
 pub(super) fn running() -> (Journal, MemoryDisk) {
     let mut disk = MemoryDisk::default();
-    let config = at_once(open_directory(&mut disk, &opener()))
+    let config = at_once(open_old_directory(&mut disk, &opener(), SHARDS))
         .unwrap()
         .remove(0);
     let mut journal = Journal::starting_at(config, SyncPolicy::Always, 0, 0, NOW);
@@ -138,10 +137,14 @@ fn the_scrub_obeys_its_rate_limit_and_pauses_after_damage_until_the_next_snapsho
 #[test]
 fn startup_detects_whether_the_last_shutdown_was_clean() {
     let recover = |disk: &mut MemoryDisk, run| {
-        let config = at_once(open_directory(disk, &Opener { run, ..opener() }))
-            .unwrap()
-            .remove(0);
-        let mut loader = Loader::of_only_log(config.files, config.manifest);
+        let config = at_once(open_old_directory(
+            disk,
+            &Opener { run, ..opener() },
+            SHARDS,
+        ))
+        .unwrap()
+        .remove(0);
+        let mut loader = Loader::new(config.files, config.manifest);
         at_once(run_pass(disk, &mut loader, u64::MAX, None, |_, _| {})).unwrap();
         (
             loader.is_closed(),

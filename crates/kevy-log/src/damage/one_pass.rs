@@ -17,12 +17,11 @@ fn load(disk: &mut MemoryDisk, loader: &mut Loader) -> Result<String, DirectoryF
     Ok(format!("{} keys, {end:?}, {rewrite:?}", keyspace.len()))
 }
 
-#[expect(deprecated, reason = "the survey is the reference")]
 fn load_after_survey(
     disk: &mut MemoryDisk,
     config: &JournalConfig,
 ) -> Result<String, DirectoryFault> {
-    let mut loader = Loader::new(config.files, config.manifest);
+    let mut loader = Loader::surveying(config.files, config.manifest);
     at_once(run_pass(disk, &mut loader, u64::MAX, None, |_, _| {}))?;
     loader.recover(&[loader.survey().clone()]);
     let found = load(disk, &mut loader)?;
@@ -31,7 +30,7 @@ fn load_after_survey(
 }
 
 fn loader_of(journal: &Journal) -> Loader {
-    Loader::of_only_log(journal.config().files, journal.config().manifest)
+    Loader::new(journal.config().files, journal.config().manifest)
 }
 
 #[test]

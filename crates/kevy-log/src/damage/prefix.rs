@@ -1,13 +1,9 @@
 //! Tests that recovery and repair of per-shard logs keep a prefix of the writes, without gaps.
-#![expect(
-    deprecated,
-    reason = "a directory of an earlier release has a log for each shard"
-)]
 
 use super::sample::{FILES, RUN, UNIX_MS, entries_of, header, set};
 use super::{inspect, load, repair};
-use crate::compat::prerequisites::Ends;
 use crate::memory_disk::MemoryDisk;
+use crate::old::prerequisites::Ends;
 use crate::pieces::framed;
 use crate::{
     DiskAction, LAYOUT_FILE, Layout, Loader, Manifest, SnapshotFile, at_once, plan_repair, run_pass,
@@ -173,7 +169,7 @@ impl Logs {
     }
 
     fn surveyed(&mut self, shard: u16) -> Loader {
-        let mut loader = Loader::new(FILES, self.manifest(shard));
+        let mut loader = Loader::surveying(FILES, self.manifest(shard));
         at_once(run_pass(
             &mut self.disk,
             &mut loader,
@@ -188,7 +184,7 @@ impl Logs {
     /// Simulates a recovery that is interrupted after the first `count` shards have recorded the end positions of all logs.
     fn restart(&mut self, count: u16) {
         let surveys = [0, 1, 2].map(|shard| self.surveyed(shard).survey().clone());
-        let ends: Option<Ends> = crate::compat::survey::short_ends(&surveys);
+        let ends: Option<Ends> = crate::old::survey::short_ends(&surveys);
         self.run += 1;
         for shard in 0..count {
             let (mut manifest, end) = (self.manifest(shard), self.end(shard));

@@ -21,7 +21,6 @@ pub(super) const UNIX_MS: i64 = 1_000;
 
 pub(super) fn opener() -> Opener {
     Opener {
-        shards: SHARDS,
         run: 99,
         seed: 5,
         now: Now {

@@ -17,7 +17,6 @@ const HOUR: Limits = Limits {
 
 fn opener(run: u64) -> Opener {
     Opener {
-        shards: 1,
         run,
         seed: 0,
         now: Now::default(),
@@ -41,10 +40,8 @@ fn sets(keys: &str) -> Effects {
 impl Node {
     fn start(mut disk: MemoryDisk, run: u64) -> Self {
         at_once(adopt_superseded(&mut disk)).unwrap();
-        let config = at_once(open_directory(&mut disk, &opener(run)))
-            .unwrap()
-            .remove(0);
-        let mut loader = Loader::of_only_log(config.files, config.manifest);
+        let config = at_once(open_directory(&mut disk, &opener(run))).unwrap();
+        let mut loader = Loader::new(config.files, config.manifest);
         at_once(run_pass(&mut disk, &mut loader, u64::MAX, None, |_, _| {})).unwrap();
         let (mut journal, archive) = (
             Journal::resume(config, SyncPolicy::Always, &loader, NOW),

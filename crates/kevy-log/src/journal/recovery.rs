@@ -26,7 +26,6 @@ impl Journal {
     ) -> Self {
         let mut journal =
             Self::starting_at(config, policy, loader.end(), loader.snapshot_bytes(), now);
-        journal.adopt_survey(loader);
         journal.retention.index = loader.backlog_index();
         journal.saved_bytes = loader.saved_bytes;
         journal.notes.copies = loader.copies().cloned();
@@ -38,7 +37,7 @@ impl Journal {
     /// Logs that crash recovery is final. Call it once the first segment of this run, with any rollbacks, is durable.
     pub fn settle_earlier_runs(&mut self, now: Instant, timestamp: u64) {
         self.append(now, timestamp, push_earlier_runs_settled);
-        self.transactions.settle_earlier_runs();
+        self.has_settled_earlier_runs = true;
     }
 
     /// Sets whether the log may still lack writes lost in an earlier crash. If so, [`Journal::close`] writes a no-op entry instead of the

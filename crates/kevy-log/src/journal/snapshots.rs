@@ -5,6 +5,7 @@ use crate::manifest::{Manifest, SnapshotFile};
 use crate::operation::{DiskOperation, DiskTask};
 use crate::snapshot::SnapshotWriter;
 use kevy_proto::domain::Note;
+use kevy_proto::log::SurveyedRun;
 use kevy_proto::log::{FileKind, Requests};
 use kevy_proto::replication::Position;
 use kevy_proto::resp::Args;
@@ -39,7 +40,12 @@ impl Journal {
         let header = self.header(FileKind::Snapshot, position);
         let shard = self.config.manifest.shard;
         let file = self.config.files.snapshot(shard, header.segment).into();
-        let (runs, settled) = self.transactions.for_snapshot();
+        // No transaction spans logs, so the list of runs that begins a snapshot has only this run, without transactions.
+        let runs = [SurveyedRun {
+            run: self.config.run,
+            ..SurveyedRun::default()
+        }];
+        let settled = self.has_settled_earlier_runs;
         if let Some(position) = replicated {
             self.retention.index.note_position(position);
         }

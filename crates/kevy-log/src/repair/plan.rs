@@ -1,13 +1,9 @@
 //! Plans the repair of all logs in a directory, so that no remaining write depends on a removed one.
-#![expect(
-    deprecated,
-    reason = "a directory of an earlier release has a log for each shard"
-)]
 
 use super::{Cut, KeptCopy, Remedy, remedy};
-use crate::compat::consistent_cut::{Dependencies, greatest_cut, snapshots_beyond};
-use crate::compat::decisions::Decision;
-use crate::compat::prerequisites::Ends;
+use crate::old::consistent_cut::{Dependencies, greatest_cut, snapshots_beyond};
+use crate::old::decisions::Decision;
+use crate::old::prerequisites::Ends;
 use crate::{Count, DirectoryFault, Disk, Inspection, Layout, Manifest, ShardInspection};
 use kevy_proto::ids::ShardId;
 use kevy_proto::log::{Entry, FileKind, Frame, SEGMENT_HEADER_BYTES};

@@ -1,7 +1,7 @@
 //! The configuration that the host passes to a new shard.
 
 use super::process::Process;
-use kevy_config::internal::Settings;
+use kevy_config::Settings;
 use kevy_log::JournalConfig;
 use kevy_proto::ids::ShardId;
 use kevy_proto::time::Now;

@@ -1,7 +1,7 @@
 //! How much memory the keys may take, by `maxmemory` and by the limit of the server's container.
 
 use super::Env;
-use kevy_config::internal::Settings;
+use kevy_config::Settings;
 
 /// The resident memory peaks at this many hundredths of `maxmemory`, plus [`OTHER_BYTES`] for the code, the threads and the buffers.
 const PEAK_PERCENT: u64 = 115;

@@ -37,7 +37,7 @@ pub(crate) use memory::{Followed, SharedGroup};
 
 use connection::Sockets;
 use kevy_config::ReplicationRole;
-use kevy_config::internal::Settings;
+use kevy_config::Settings;
 use kevy_elect::Membership;
 use kevy_member::Router;
 use kevy_proto::election::NodeId;

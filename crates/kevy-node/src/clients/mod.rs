@@ -58,10 +58,10 @@ use subscriptions::directory::Directory;
 pub(crate) use subscriptions::{Publication, Topic};
 pub(crate) use tickets::Ticket;
 use tickets::Tickets;
+pub(crate) use tracking::Asker;
 use tracking::broadcast::Broadcasts;
 pub(crate) use tracking::client::{Mode, PREFIXES_PER_CONNECTION, Tracking};
 use tracking::redirects::Redirects;
-pub(crate) use tracking::{Asker, Invalidation};
 
 /// A slot that no session has.
 pub(crate) const NO_SLOT: Slot = Slot(u32::MAX);

@@ -2,7 +2,7 @@
 
 use super::Clients;
 use crate::base::Env;
-use kevy_config::internal::Settings;
+use kevy_config::Settings;
 use kevy_engine::{Event, EventClasses};
 use kevy_proto::ids::ShardId;
 

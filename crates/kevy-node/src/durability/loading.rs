@@ -11,7 +11,7 @@ use super::log::Log;
 use super::{Durability, Event};
 use crate::base::{Env, NodeEvent, ShardConfig};
 use crate::store::Stores;
-use kevy_config::internal::Settings;
+use kevy_config::Settings;
 use kevy_log::{
     DiskAction, DiskOperation, DiskResult, DiskTask, Journal, JournalConfig, LoadProgress, Loader,
     RETRY_AFTER, SyncPolicy,
@@ -84,7 +84,7 @@ impl Loading {
         let files = config.journal.clone().filter(|_| config.id == ShardId(0))?;
         let now = config.now.monotonic;
         let mut loading = Box::new(Self {
-            loader: Loader::of_only_log(files.files, files.manifest),
+            loader: Loader::new(files.files, files.manifest),
             config: files,
             step: Step::Backlog,
             is_busy: false,
@@ -203,7 +203,7 @@ impl Durability {
     pub(super) fn poll_loading(&mut self, env: &mut Env, stores: &Stores) -> Option<DiskOperation> {
         let loading = self.loading.as_mut()?;
         if loading.config.manifest.shards != 1 {
-            env.fail("the data directory has a log for each shard: open it with kevy_node::log::open_directory".into());
+            env.fail("the data directory has a log for each shard".into());
         }
         if env.failure().is_some() || !stores.has_joined() {
             return None;

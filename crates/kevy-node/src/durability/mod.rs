@@ -33,8 +33,6 @@ mod syncs;
 mod walk;
 
 use crate::base::{Caller, Env, Reply, ShardConfig};
-#[expect(deprecated, reason = "released items keep their paths")]
-pub use crate::compat::{Commit, ProxySync};
 use crate::store::{Stores, Waiting};
 pub(crate) use dump::{Dump, DumpOptions};
 use full_disk::Startup;

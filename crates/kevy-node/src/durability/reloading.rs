@@ -156,7 +156,7 @@ impl Log {
             return journal.request_sync();
         }
         let config = journal.config();
-        let loader = Loader::of_only_log(config.files, config.manifest);
+        let loader = Loader::new(config.files, config.manifest);
         if let Some(reload) = self.reloads.front_mut() {
             reload.tries += 1;
             reload.step = Step::Reading(Box::new(Reading {

@@ -74,7 +74,7 @@ impl Change {
 #[cfg(test)]
 mod tests {
     use super::super::{Group, SUCCESSOR_WAIT, Status};
-    use kevy_config::internal::Settings;
+    use kevy_config::Settings;
     use kevy_proto::time::Instant;
 
     const START: Instant = Instant { nanos: 0 };

@@ -6,7 +6,7 @@ mod events;
 
 pub(crate) use events::Change;
 
-use kevy_config::internal::Settings;
+use kevy_config::Settings;
 use kevy_elect::Membership;
 use kevy_proto::election::{Announcement, NodeId};
 use kevy_proto::ids::ShardId;

@@ -47,10 +47,6 @@ mod visibility;
 mod waits;
 
 pub use crate::base::ReplicationConfig;
-pub use crate::compat::names::RoleWish;
-pub use crate::compat::names::Standing;
-#[expect(deprecated, reason = "released items keep their paths")]
-pub use crate::compat::{NodeMessage, ShardMessage};
 pub use change::Fence;
 pub(crate) use change::{ELECTED, Next};
 pub(crate) use config::backlog_bytes;

@@ -16,11 +16,6 @@ mod requests;
 mod waiting;
 
 pub use crate::base::ScopesConfig;
-#[doc(hidden)]
-#[expect(deprecated, reason = "released items keep their paths")]
-pub use crate::compat::ScopeStep;
-#[expect(deprecated, reason = "released items keep their paths")]
-pub use crate::compat::{ScopeMessage, StepResult};
 pub(crate) use control::Control;
 pub use forwarding::is_of_forwarding;
 pub(crate) use forwarding::{Forwarding, Link};

@@ -25,11 +25,7 @@ impl Shard {
             Query::Unblock(connection, with_error) => {
                 Answer::Count(self.unblock(connection, with_error))
             }
-            #[expect(deprecated, reason = "a host of an earlier release may send it")]
-            Query::Configure(settings) => {
-                self.share_released_settings(&settings);
-                return self.take_settings(caller);
-            }
+            Query::Configure => return self.take_settings(caller),
             Query::Observe(observation) => Answer::Observed(Box::new(self.observe(observation))),
             // The asking shard has already reset its own counters and those of the stores.
             Query::ResetStats if caller.0 == self.env.id() => Answer::Done,
@@ -74,16 +70,6 @@ impl Shard {
             Query::AwaitReplicas(question, until) => {
                 return self.await_replicas(caller, &question, ScopeSet::default(), until);
             }
-            Query::AwaitFollowers(wait, until) => {
-                return self.await_replicas(caller, &wait.0, ScopeSet::default(), until);
-            }
-            // No command sends these queries. They are kept for programs written against release 0.1.0.
-            Query::Watch(..)
-            | Query::Publish(_)
-            | Query::Topics(..)
-            | Query::Subscribers(..)
-            | Query::LoadScript(_)
-            | Query::FlushScripts => Answer::Done,
         };
         self.reply(caller, answer);
     }
@@ -198,7 +184,7 @@ impl Shard {
         })
     }
 
-    pub(super) fn take_settings(&mut self, caller: Caller) {
+    fn take_settings(&mut self, caller: Caller) {
         let was_always = self.env.settings().persistence.appendfsync == AppendFsync::Always;
         self.configure();
         self.own_store();

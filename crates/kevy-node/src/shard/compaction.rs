@@ -237,10 +237,10 @@ mod tests {
 
     #[test]
     fn slight_fragmentation_is_tolerated_unless_the_process_exceeds_maxmemory() {
-        assert_eq!(passes(None, |_| 118, |_| 0), []);
-        assert_eq!(passes(Some(117), |_| 118, |_| 0), []);
-        assert_ne!(passes(None, |_| 119, |_| 0), []);
-        assert_ne!(passes(Some(105), |_| 107, |_| 0), []);
+        assert_eq!(passes(None, |_| 118, |_| 0), [0_u64; 0]);
+        assert_eq!(passes(Some(117), |_| 118, |_| 0), [0_u64; 0]);
+        assert_ne!(passes(None, |_| 119, |_| 0), [0_u64; 0]);
+        assert_ne!(passes(Some(105), |_| 107, |_| 0), [0_u64; 0]);
     }
 
     #[test]

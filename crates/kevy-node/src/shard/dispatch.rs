@@ -40,10 +40,6 @@ impl Shard {
                 };
                 self.reply((from, id), answer);
             }
-            ControlMessage::Configure(id) => {
-                self.prepare_answer(false);
-                self.take_settings((from, id));
-            }
             ControlMessage::Keep(id, phase) => self.take_phase((from, id), phase),
             ControlMessage::PrepareShutdown(id) => self.prepare_shutdown(id),
             ControlMessage::ShutdownPrepared(id, is_behind) => {

@@ -2,12 +2,10 @@
 //! deleted, and the group does not rely on the node's data until it has resynced.
 
 use super::switching::read_state;
-#[expect(deprecated, reason = "released items keep their paths")]
-pub use crate::compat::set_damage_aside;
 use crate::election::{BallotError, read_ballot};
 use crate::scopes::{ScopesError, read_scopes};
 use kevy_config::ReplicationRole;
-use kevy_config::internal::Settings;
+use kevy_config::Settings;
 use kevy_elect::Memory;
 use kevy_log::{
     ASIDE_PREFIX, AsideReason, DirectoryFault, Disk, DiskAction, MOST_COPIES_ASIDE, is_aside_full,

@@ -2,15 +2,10 @@
 //! simulation (`kevy-sim`). No other code of the node touches sockets, files, clocks or entropy.
 //!
 //! One host value belongs to one shard. [`drive`](crate::drive::drive) owns both and is the only place that awaits.
-#![expect(deprecated, reason = "released traits name retired types")]
 
 pub use crate::base::{Clock, ConnectionKind, Peer, Slot};
 #[doc(hidden)]
 pub use crate::base::{Load, Spread};
-pub use crate::compat::names::Door;
-pub use crate::compat::names::Patience;
-pub use crate::compat::{FitClients, Host, Mesh};
-pub use crate::durability::ProxySync;
 pub use crate::store::{Garbage, Reclaimer};
 pub use kevy_log::Disk;
 use kevy_log::{DiskOperation, DiskResult, DiskTask};
@@ -177,11 +172,6 @@ pub trait Transport {
     /// [`CONNECT_TIMEOUT`].
     fn connect(&mut self, number: u64, address: &str);
 
-    /// A function that raises the host's connection limit for `maxclients`, if the host has a limit. Called once.
-    fn client_fitter(&self) -> Option<FitClients> {
-        None
-    }
-
     /// Whether [`Event::ShutdownRequested`] must not wait for replicas, because another shard has ended.
     fn is_shutdown_forced(&self) -> bool {
         false
@@ -221,13 +211,5 @@ pub trait Storage {
     /// The maximum size of a file, in bytes. Called once.
     fn largest_file_bytes(&self) -> u64 {
         u64::MAX
-    }
-
-    /// Unused: no shard calls this.
-    fn sync_for(&mut self, _request: ProxySync) {}
-
-    /// Unused: no shard calls this.
-    fn write_for(&mut self, _owner: ShardId, _operation: &DiskOperation) -> bool {
-        false
     }
 }

@@ -61,11 +61,6 @@ use std::sync::Arc;
 
 pub use crate::base::process::Process;
 pub use crate::base::{Injection, Mutation};
-#[doc(hidden)]
-#[expect(deprecated, reason = "released items keep their paths")]
-pub use crate::compat::SPARE_BATCHES;
-#[expect(deprecated, reason = "released items keep their paths")]
-pub use crate::compat::ShardConfig;
 pub use crate::exec::{EXPIRED_PER_TURN, OUTBOX_MESSAGES};
 pub use shutdown::SHUTDOWN_GRACE;
 

@@ -3,7 +3,7 @@
 
 use super::Shard;
 use crate::exec::{Message, Restart};
-use kevy_config::internal::Settings;
+use kevy_config::Settings;
 use kevy_proto::ids::ShardId;
 use kevy_proto::time::Instant;
 use kevy_scope::Exit;
@@ -54,16 +54,8 @@ impl Shard {
     }
 
     fn restart_with(&mut self, settings: Settings, exit: Option<Exit>) -> bool {
-        let is_first = !self.is_shutting_down()
-            && self
-                .shared
-                .restart
-                .set(Restart {
-                    settings,
-                    derived: std::sync::OnceLock::new(),
-                    exit,
-                })
-                .is_ok();
+        let is_first =
+            !self.is_shutting_down() && self.shared.restart.set(Restart { settings, exit }).is_ok();
         if is_first {
             self.shut_all_down();
         }

@@ -1,12 +1,10 @@
 //! Converts a member's data directory when its group gets its first scope, or loses its last one (decision 0024).
 
 use super::healing::{HealingError, replace};
-#[expect(deprecated, reason = "released items keep their paths")]
-pub use crate::compat::resume_scopes;
 use crate::election::read_ballot;
 use crate::exec::Restart;
 use crate::scopes::read_scopes;
-use kevy_config::internal::Settings;
+use kevy_config::Settings;
 use kevy_log::{AsideReason, DirectoryFault, Disk, DiskAction, set_aside};
 use kevy_proto::domain::CHANGES_FILE;
 use kevy_proto::domain::{MAX_STATE_BYTES, State};

@@ -1,11 +1,8 @@
 //! Tests of shards without an operating system. The tests feed in bytes, and deliver the messages between shards in
 //! random order, but FIFO for each pair of shards.
-#![expect(
-    deprecated,
-    reason = "the tests configure their shards through the released types"
-)]
 
 use super::*;
+use crate::base::{GroupMemory, ShardConfig, Tuning};
 use crate::host::ConnectionKind;
 use crate::host::Peer;
 use crate::host::Slot;
@@ -77,9 +74,12 @@ impl Process {
             replication: ReplicationConfig::default(),
             election: None,
             scopes: None,
+            tuning: Tuning::default(),
         };
         let mut process = Self {
-            shards: (0..shards).map(|id| Shard::new(config(id))).collect(),
+            shards: (0..shards)
+                .map(|id| Shard::create(config(id), &GroupMemory::default()))
+                .collect(),
             queues: Map::new(),
             received: Map::new(),
             rng: Rng::from_seed(seed),

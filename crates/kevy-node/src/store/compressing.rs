@@ -2,7 +2,7 @@
 
 use super::{Store, Stores};
 use crate::compression::{Dictionaries, StoreCodec};
-use kevy_config::internal::Settings;
+use kevy_config::Settings;
 use kevy_engine::Keyspace;
 use kevy_engine::compression::{Mode, Urgency};
 use kevy_proto::ids::ShardId;

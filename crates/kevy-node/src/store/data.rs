@@ -12,7 +12,7 @@ use super::{compression_mode, set_compression};
 use crate::base::Env;
 use crate::compression::Dictionaries;
 use hashbrown::HashMap;
-use kevy_config::internal::Settings;
+use kevy_config::Settings;
 use kevy_engine::Effects;
 use kevy_engine::compression::Mode;
 use kevy_engine::keyspace::{ExpiryMode, Keyspace, Policy};

@@ -3,7 +3,7 @@
 
 use super::{Store, Stores};
 use crate::base::Env;
-use kevy_config::internal::Settings;
+use kevy_config::Settings;
 use kevy_engine::keyspace::RenameByName;
 
 /// The consumers of a store's effects, other than the log and Redis replicas.

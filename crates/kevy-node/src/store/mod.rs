@@ -42,7 +42,7 @@ pub(crate) use feeding::ScopeSet;
 use kevy_engine::Effects;
 use kevy_proto::ids::ShardId;
 
-pub use claims::Access;
+pub(crate) use claims::Access;
 use crossbeam_utils::CachePadded;
 use kevy_proto::time::{Instant, UnixMillis};
 use latches::Latch;

@@ -19,7 +19,6 @@ mod stream;
 mod tests;
 mod transfer;
 
-pub use crate::compat::names::Applicant;
 pub use feed::{Feed, Lags, MOST_REPLICAS, ReplicaHello, ReplicaReport};
 pub use handshake::{IDENTIFY, Identity, Login, identify};
 pub use output::{Effect, Work};

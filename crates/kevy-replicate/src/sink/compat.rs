@@ -1,17 +1,15 @@
 //! Parts, cuts and shares, for a sink that is one of several under a [`Together`](crate::Together). kevy's own sinks meet none of them.
-#![expect(deprecated, reason = "released items have to keep working")]
 
 use super::held::{Class, Held};
 use super::{Incoming, Sink, SinkEffect, SinkReport, State};
-use crate::Share;
-use crate::compat::CUT;
 use kevy_proto::ids::{ShardId, TransactionId};
 use kevy_proto::replication::{CutRange, HistoryId};
 use kevy_proto::time::Instant;
 use std::collections::VecDeque;
 
+/// The coordinator that stands for a cut.
+const CUT: ShardId = ShardId(u16::MAX);
 /// How many parts of transactions may wait for other shards' parts.
-#[deprecated(note = "a primary sends one stream, whose entries are applied as they come")]
 pub const MAX_HELD_PARTS: usize = 4096;
 /// The limit on received entries that wait for the primary to mark a point at which all shards' streams are consistent (a cut).
 /// Beyond it, the replica gives up and requests a full sync.
@@ -19,7 +17,6 @@ const UNCUT_BYTES: u64 = 4 << 30;
 
 /// A transaction id that is unique across all runs of all primaries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-#[deprecated(note = "a primary sends one stream, whose entries are applied as they come")]
 pub struct TransactionKey {
     /// The history branch in which the transaction was written.
     pub history: HistoryId,
@@ -29,7 +26,6 @@ pub struct TransactionKey {
 
 /// One shard's part of a transaction, or a consistency marker (cut), that waits for its counterparts on the other shards.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[deprecated(note = "a primary sends one stream, whose entries are applied as they come")]
 pub struct PartNotice {
     /// The transaction or consistency marker that the part belongs to.
     pub key: TransactionKey,
@@ -164,20 +160,16 @@ impl Held {
 impl Sink {
     /// Whether this sink applies its stream without regard to other shards, as all of kevy's own do.
     pub(super) fn is_alone(&self) -> bool {
-        self.config.share.is_none() && !self.has_cuts()
+        !self.has_cuts()
     }
 
     pub(super) fn hold_for_other_shards(
         &mut self,
-        mut entry: Incoming,
+        entry: Incoming,
         class: Class,
         history: HistoryId,
         now: Instant,
     ) {
-        let class = match self.config.share {
-            Some(share) => class.shared(share, &mut entry),
-            None => class,
-        };
         match class {
             _ if self.held.lacks_cut() && self.held.bytes() as u64 > UNCUT_BYTES => {
                 self.distrust(SinkReport::Doubted, now);
@@ -232,7 +224,6 @@ impl Sink {
     /// All others of the parts up to `up_to` are there. Returns whether these are, too; not if this shard's entries were dropped
     /// since: `generation` is that of the notice. If so they stay until [`Sink::release`] or [`Sink::start_over`], also without the
     /// connection that they came by: either all shards let theirs go, or none.
-    #[deprecated(note = "a primary sends one stream, whose entries are applied as they come")]
     pub fn promise(&mut self, generation: u64, up_to: u64) -> bool {
         let current = generation == self.held.barriers.generation && up_to <= self.held.received;
         if current {
@@ -242,7 +233,6 @@ impl Sink {
     }
 
     /// All shards have promised their parts, these up to `up_to`: they may be applied.
-    #[deprecated(note = "a primary sends one stream, whose entries are applied as they come")]
     pub fn release(&mut self, up_to: u64) {
         self.held.release(up_to);
         self.held.barriers.full_reported = false;
@@ -250,7 +240,6 @@ impl Sink {
     }
 
     /// Other shards lack their parts of what was promised, or is held here: forgets what waits, and asks for it anew.
-    #[deprecated(note = "a primary sends one stream, whose entries are applied as they come")]
     pub fn start_over(&mut self, now: Instant) {
         self.held.barriers.promised = None;
         match self.state {
@@ -300,7 +289,6 @@ impl Sink {
     }
 
     /// Whether the last connection carried cuts. A snapshot from it is [`Contained::before_cut`](crate::Contained::before_cut).
-    #[deprecated(note = "a primary sends one stream, whose entries are applied as they come")]
     pub fn has_cuts(&self) -> bool {
         self.held.has_cuts()
     }
@@ -312,30 +300,6 @@ impl Sink {
         match self.held.void(id, history) {
             Some(key) => self.effects.push_back(SinkEffect::PartVoid(key)),
             None => self.distrust(SinkReport::AppliedIsVoid(id), now),
-        }
-    }
-}
-
-impl Class {
-    /// The class of an entry of a stream that tells of all keys, cut down to what concerns `share`.
-    fn shared(self, share: Share, entry: &mut Incoming) -> Self {
-        match self {
-            // A stream of its own has no transactions that could be torn: whatever this is, what is here is in doubt.
-            Self::Skipped => return Self::Skipped,
-            Self::Dropped(transactions) if !transactions.is_empty() => return Self::Skipped,
-            Self::Plain | Self::Part { .. } | Self::Dropped(_) => {}
-        }
-        share.cut(entry);
-        // Every entry waits for all shards, so that none runs ahead.
-        if share.shards > 1 {
-            // What comes behind it on this shard says that everything before it is here.
-            Self::Part {
-                id: Share::transaction(entry.offset),
-                settled_below: entry.offset,
-                participants: (0..share.shards).map(ShardId).collect(),
-            }
-        } else {
-            Self::Plain
         }
     }
 }

@@ -1,6 +1,5 @@
 //! The configuration of the replica's side of a stream.
 
-use crate::Share;
 use kevy_proto::ids::ShardId;
 use kevy_proto::replication::StreamLimits;
 use std::time::Duration;
@@ -12,8 +11,6 @@ pub struct SinkConfig {
     pub id: String,
     /// The shard whose stream is requested, and the expected shard count. `None` accepts any.
     pub shard: Option<(ShardId, u16)>,
-    /// The keys to take from a stream that carries all shards (`single_source`). `None` takes all.
-    pub share: Option<Share>,
     /// The replica's client port.
     pub port: Option<u16>,
     /// The timeout for connecting, and again for the handshake reply.
@@ -41,7 +38,6 @@ impl SinkConfig {
         Self {
             id: id.into(),
             shard,
-            share: None,
             port: None,
             handshake_timeout: Duration::from_secs(5),
             link_timeout: Duration::from_secs(10),

@@ -1,8 +1,4 @@
 //! The actions and reports that the replica's state machine emits.
-#![expect(
-    deprecated,
-    reason = "released variants of `SinkEffect` hold retired types"
-)]
 
 use super::{Incoming, PartNotice, Position, TransactionKey};
 use crate::LinkId;

@@ -20,7 +20,6 @@ mod pushes;
 mod staleness;
 mod status;
 
-#[expect(deprecated, reason = "released items keep their paths")]
 pub use compat::{MAX_HELD_PARTS, PartNotice, TransactionKey};
 pub use config::SinkConfig;
 pub use effect::{SinkEffect, SinkReport};

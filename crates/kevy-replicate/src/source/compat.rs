@@ -1,6 +1,5 @@
 //! Tracks *cuts*: markers of points that are consistent across the streams of all shards (decision 0021). Only releases before
 //! 0.2.0 had a stream for each shard.
-#![expect(deprecated, reason = "released items have to keep working")]
 
 use super::link::Link;
 use super::{LinkId, Role, Source};
@@ -49,19 +48,16 @@ impl Source {
     /// Enables markers (cuts) for the points at which the streams of all shards are consistent with each other. The caller must then call
     /// [`Source::cut`] whenever [`Source::needs_cut`] is true, because replicas that support them get an entry only once a marker follows
     /// it.
-    #[deprecated(note = "a primary sends one stream, which needs no cuts")]
     pub fn offer_cuts(&mut self) {
         self.cuts.are_offered = true;
     }
 
     /// Whether this node is a primary and emits consistency markers.
-    #[deprecated(note = "a primary sends one stream, which needs no cuts")]
     pub fn makes_cuts(&self) -> bool {
         self.cuts.are_offered && matches!(self.role, Role::Leads)
     }
 
     /// Whether entries were added since the last marker of a point that is consistent across all shards' streams.
-    #[deprecated(note = "a primary sends one stream, which needs no cuts")]
     pub fn needs_cut(&self) -> bool {
         self.makes_cuts()
             && self
@@ -72,13 +68,11 @@ impl Source {
     }
 
     /// Whether any replica has asked for markers of the points that are consistent across all shards' streams.
-    #[deprecated(note = "a primary sends one stream, which needs no cuts")]
     pub fn has_ordered_replicas(&self) -> bool {
         self.links.values().any(|link| link.next_cut.is_some())
     }
 
     /// Places consistency marker `number` after the last entry. All shards must be given the same numbers, in ascending order.
-    #[deprecated(note = "a primary sends one stream, which needs no cuts")]
     pub fn cut(&mut self, number: u64) {
         if !self.makes_cuts() {
             return;

@@ -123,13 +123,6 @@ pub(crate) fn entry(offset: u64, epoch: u64, payload: &Bytes) -> Vec<u8> {
     out.to_vec()
 }
 
-pub(crate) fn applied_offset(effect: &SinkEffect) -> Option<u64> {
-    let SinkEffect::Apply(entry) = effect else {
-        return None;
-    };
-    Some(entry.offset)
-}
-
 /// Encodes a snapshot at `offset` with the given chunks.
 pub(crate) fn snapshot(offset: u64, chunks: &[&[u8]]) -> Vec<u8> {
     use kevy_proto::replication::{

@@ -4,8 +4,8 @@
 //! really written on its history branch.
 
 use bytes::{BufMut, Bytes, BytesMut};
-use kevy_proto::ids::{ShardId, TransactionId};
-use kevy_proto::log::{TransactionPart, push_effects, push_part};
+use kevy_proto::ids::ShardId;
+use kevy_proto::log::push_effects;
 use kevy_proto::replication::{Epoch, History, HistoryId};
 use kevy_proto::resp::RequestBuffer;
 use kevy_proto::rng::Rng;
@@ -29,29 +29,6 @@ pub(crate) fn effects(number: u64, padding: usize) -> Bytes {
     let set = RequestBuffer::from_slices([&b"SET"[..], b"k", value.as_bytes()]);
     let mut out = BytesMut::new();
     push_effects(&mut out, [set.args()].into_iter());
-    out.freeze()
-}
-
-/// Encodes one shard's part of a cross-shard transaction.
-pub(crate) fn part(sequence: u64, participants: &[u16]) -> Bytes {
-    part_of(sequence, 0, participants)
-}
-
-/// Like `part`, and declares the transactions below `settled_below` as logged on all their shards.
-pub(crate) fn part_of(sequence: u64, settled_below: u64, participants: &[u16]) -> Bytes {
-    let part = TransactionPart {
-        id: TransactionId {
-            coordinator: ShardId(0),
-            sequence,
-        },
-        settled_below,
-        epoch: 0,
-        is_isolated: false,
-        participants: participants.iter().map(|shard| ShardId(*shard)).collect(),
-    };
-    let set = RequestBuffer::from_slices([&b"SET"[..], b"t", b"1"]);
-    let mut out = BytesMut::new();
-    push_part(&mut out, &part, [set.args()].into_iter());
     out.freeze()
 }
 
@@ -93,7 +70,6 @@ pub(crate) struct Replica {
     to_install: bool,
     persisted: (Option<Position>, Vec<Bytes>),
     pub(crate) reports: Vec<SinkReport>,
-    #[expect(deprecated, reason = "released items have to keep working")]
     pub(crate) parts: Vec<kevy_replicate::PartNotice>,
     pub(crate) snapshots: usize,
     pub(crate) aborted: usize,

@@ -5,10 +5,10 @@
 use crate::reply::{Reply, Request, elements, request};
 use crate::turmoil_host::NodeClock;
 use bytes::BytesMut;
+use kevy_config::Settings;
 use kevy_node::host::{ConnectionKind, Peer, Slot};
 use kevy_node::internal::{ShardConfig, Tuning};
 use kevy_node::replication::ReplicationConfig;
-use kevy_node::settings::internal::Settings;
 use kevy_node::shard::{Process, Shard};
 use kevy_proto::ids::ShardId;
 use kevy_proto::resp::{ReplyDecoder, encode_request};

@@ -5,12 +5,12 @@ use crate::swarm::pick;
 use crate::turmoil_host::SimulatedDisk;
 use kevy_engine::keyspace::Expiry;
 use kevy_engine::{Effects, Keyspace};
-use kevy_node::healing;
-use kevy_node::log::memory_disk::MemoryDisk;
-use kevy_node::log::{
+use kevy_log::memory_disk::MemoryDisk;
+use kevy_log::{
     CHECKPOINT_FILE, DirectoryWriter, FileState, Loader, Opener, at_once, check_rollback, cut_log,
     inspect_directory, is_shard_file, load_directory, open_directory, plan_repair, run_pass,
 };
+use kevy_node::healing;
 use kevy_proto::domain::{Copies, State};
 use kevy_proto::election::{BALLOT_FILE, Ballot};
 use kevy_proto::rng::Rng;
@@ -20,7 +20,6 @@ use std::time::Duration;
 
 fn opener() -> Opener {
     Opener {
-        shards: 1,
         run: 0,
         seed: 0,
         now: Now::default(),
@@ -35,8 +34,8 @@ pub(super) fn load(mut directory: MemoryDisk) -> Option<Vec<Keyspace>> {
 /// What a member's log says about its copies of scopes.
 pub(crate) fn copies_on(disk: &SimulatedDisk) -> Option<Copies> {
     let disk = &mut within(&disk.copy(false), "");
-    let config = at_once(open_directory(disk, &opener())).ok()?.pop()?;
-    let mut loader = Loader::of_only_log(config.files, config.manifest);
+    let config = at_once(open_directory(disk, &opener())).ok()?;
+    let mut loader = Loader::new(config.files, config.manifest);
     at_once(run_pass(disk, &mut loader, u64::MAX, None, |_, _| {})).ok()?;
     loader.copies().cloned()
 }
@@ -104,7 +103,7 @@ pub(super) fn rot(
     let mut directory = within(&disk.copy(false), "");
     let files = directory.files.iter();
     let files = files.filter(|(name, bytes)| {
-        is_shard_file(name) && !kevy_node::log::history::is_kept(name) && !bytes.is_empty()
+        is_shard_file(name) && !kevy_log::history::is_kept(name) && !bytes.is_empty()
     });
     let files: Vec<_> = files.map(|(name, bytes)| (name, bytes.len())).collect();
     if files.is_empty() {

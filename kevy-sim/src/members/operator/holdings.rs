@@ -9,7 +9,7 @@ use crate::members::{Scene, Visitor};
 use crate::reply::{Reply, request};
 use crate::turmoil_host::SimulatedDisk;
 use crate::world::{simulated_time, sleep};
-use kevy_node::log::{ASIDE_PREFIX, LAYOUT_FILE, MOST_COPIES_ASIDE, at_once, check_rollback};
+use kevy_log::{ASIDE_PREFIX, LAYOUT_FILE, MOST_COPIES_ASIDE, at_once, check_rollback};
 use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;

@@ -4,8 +4,8 @@ use super::ShardHost;
 use crate::marks::Mark;
 use crate::trace;
 use crate::world::spawn;
+use kevy_log::{DiskAction, DiskOperation, DiskTask};
 use kevy_node::host::{Disk, Event, Storage};
-use kevy_node::log::{DiskAction, DiskOperation, DiskTask};
 use std::rc::Rc;
 
 // `KevyHost` must forward each method that is implemented here.

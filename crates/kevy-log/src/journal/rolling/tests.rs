@@ -15,7 +15,6 @@ const NEW: &str = "1.shard-0.3.log";
 
 fn opener() -> Opener {
     Opener {
-        shards: 1,
         run: 1,
         seed: 1,
         now: Now::default(),
@@ -38,7 +37,7 @@ impl Server {
         let (mut disk, now) = (MemoryDisk::default(), Instant::default());
         let config = at_once(open_directory(&mut disk, &opener())).unwrap();
         let mut server = Self {
-            journal: Journal::starting_at(config[0].clone(), SyncPolicy::Never, 0, 0, now),
+            journal: Journal::starting_at(config, SyncPolicy::Never, 0, 0, now),
             durable: disk.clone(),
             disk,
             ends: Vec::new(),

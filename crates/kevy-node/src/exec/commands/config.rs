@@ -3,11 +3,12 @@
 use super::{ADMIN, Answered, HELP, NodeSpec, Outcome, ROW, help, ok};
 use crate::base::Env;
 use crate::clients::{Session, State};
+use crate::exec::Message;
 use crate::exec::control::query::{Answer, Finish, Query};
-use crate::exec::control::{ControlMessage, ControlRequest, DirectoryRequest};
+use crate::exec::control::{ControlRequest, DirectoryRequest};
 use crate::shard::Shard;
 use bytes::BytesMut;
-use kevy_config::internal::Settings;
+use kevy_config::Settings;
 use kevy_config::live::failed;
 use kevy_proto::command::{Kind, Tip};
 use kevy_proto::ids::ShardId;
@@ -109,10 +110,7 @@ pub(super) fn set(
     };
     make_room_for_clients(shard, &wanted)?;
     *current = wanted;
-    Ok(Outcome::Ask(
-        Query::Configure(Box::new((&*current).into())),
-        finish,
-    ))
+    Ok(Outcome::Ask(Query::Configure, finish))
 }
 
 /// Has shard 0 switch the log on or off once the other settings are applied. If that fails, those settings are reverted.
@@ -137,7 +135,7 @@ fn switch_log(shard: &Shard, before: Settings, after: Settings) -> Result<Finish
         };
         let id = shard.env.new_transaction_id();
         shard.env.shared_settings().lock().revert(&before, &after);
-        shard.broadcast_control(ControlMessage::Configure(id));
+        shard.broadcast(|| Message::Ask(id, Query::Configure));
         reply.error(&error);
     });
     let request = ControlRequest::Keep(DirectoryRequest::Log(is_on));

@@ -73,14 +73,13 @@ impl Message {
         match self {
             // Sessions may still move between shards during these queries. Some clients send `WAIT` after every write, which would
             // otherwise prevent all moves.
-            Self::Ask(_, Query::AwaitReplicas(..) | Query::AwaitFollowers(..)) => false,
+            Self::Ask(_, Query::AwaitReplicas(..)) => false,
             // `Listen` and `StopListening` register tracking prefixes. If their session moved meanwhile, its next request could overtake
             // them.
             Self::Ask(..) | Self::Listen(..) | Self::StopListening(_) => true,
             Self::Control(control) => matches!(
                 control.0,
                 ControlMessage::DisconnectClients
-                    | ControlMessage::Configure(_)
                     | ControlMessage::HoldWrites(_)
                     | ControlMessage::Hold(_)
                     | ControlMessage::ReleaseClients

@@ -24,8 +24,6 @@ pub struct Control(pub(crate) ControlMessage);
 pub(crate) enum ControlMessage {
     /// A control request, which the receiver answers with `Answer`.
     Ask(TransactionId, ControlRequest),
-    /// Apply the shared settings, and reply with `Answer`.
-    Configure(TransactionId),
     /// Asks shard 0 to wait for the followers of scopes. It answers with `Answer`.
     AwaitFollowers(TransactionId, FollowerWait),
     /// Pause writes for this shutdown, and reply with `ShutdownPrepared`.

@@ -1,21 +1,16 @@
 //! The control queries that are sent to every shard, and their answers.
-#![expect(
-    deprecated,
-    reason = "the released `Query` and `Answer` hold retired types"
-)]
 
 use super::observation::{Observation, Observed};
 use super::summary::Summary;
 use crate::base::{Reply, Slot};
-use crate::clients::{PauseMode, Publication, Session, Topic};
+use crate::clients::{PauseMode, Session};
 use crate::durability::{SaveKind, SaveReport};
 use crate::replication::{ReplicaQuestion, ReplicationReport, RoleRequest};
 use crate::scopes::ScopeRequest;
 use crate::shard::Shard;
 use bytes::Bytes;
-use kevy_config::Settings;
 use kevy_proto::ids::{ConnectionId, ShardId};
-use kevy_proto::resp::{Encoder, ErrorReply, RequestBuffer};
+use kevy_proto::resp::{Encoder, ErrorReply};
 use kevy_proto::time::Instant;
 
 /// A query or an instruction for a shard.
@@ -32,8 +27,8 @@ pub enum Query {
     Kill(ClientFilter),
     /// Unblock this session, with an error or as if its time were over (`CLIENT UNBLOCK`).
     Unblock(ConnectionId, bool),
-    /// Apply these settings (`CONFIG SET`).
-    Configure(Box<Settings>),
+    /// Apply the settings that the shards share (`CONFIG SET`).
+    Configure,
     /// A diagnostic query, or a `DEBUG` action.
     Observe(Observation),
     /// Reset the counters (`CONFIG RESETSTAT`).
@@ -44,14 +39,6 @@ pub enum Query {
     CountKeys(u16),
     /// At most this many keys of a slot.
     Keys(u16, usize),
-    /// Note that a connection watches these keys (`WATCH`).
-    Watch(ConnectionId, RequestBuffer),
-    /// Deliver this message (`PUBLISH`, `SPUBLISH`).
-    Publish(Publication),
-    /// List the names that the shard's sessions subscribe to, optionally filtered by a pattern (`PUBSUB CHANNELS`).
-    Topics(Topic, Option<Vec<u8>>),
-    /// Count the shard's subscribers of each of these channels (`PUBSUB NUMSUB`).
-    Subscribers(Topic, Vec<Bytes>),
     /// Register a connection's `BCAST` prefixes, and report whether its `REDIRECT` target is on this shard (`CLIENT TRACKING`).
     Track {
         /// The tracking connection.
@@ -67,10 +54,6 @@ pub enum Query {
     Pause(PauseMode, Instant),
     /// End the pause (`CLIENT UNPAUSE`).
     Unpause,
-    /// Cache this script, which is known to compile (`SCRIPT LOAD`).
-    LoadScript(Bytes),
-    /// Forget all scripts (`SCRIPT FLUSH`).
-    FlushScripts,
     /// Take a snapshot. If the flag is set, answer when it has ended, with a count of 1 on failure. Otherwise answer at once.
     Save(SaveKind, bool),
     /// Reload all keys from disk. Answer when that is done, with a count of 1 on failure.
@@ -84,11 +67,6 @@ pub enum Query {
     Scopes(ScopeRequest),
     /// Wait for replicas until the deadline, and answer with the result.
     AwaitReplicas(Box<ReplicaQuestion>, Option<Instant>),
-    /// No longer sent. It is handled like `AwaitReplicas`.
-    AwaitFollowers(
-        Box<(ReplicaQuestion, kevy_member::Written)>,
-        Option<Instant>,
-    ),
 }
 
 /// A shard's answer.
@@ -135,7 +113,7 @@ impl Query {
 
     /// Whether the query waits for the log or for replicas. Such a query is sent only to shard 0.
     pub(crate) fn is_for_stream(&self) -> bool {
-        matches!(self, Self::AwaitReplicas(..) | Self::AwaitFollowers(..))
+        matches!(self, Self::AwaitReplicas(..))
     }
 }
 

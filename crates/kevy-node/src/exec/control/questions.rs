@@ -170,11 +170,6 @@ impl Shard {
                     }
                 }
             }
-            // The `Settings` in this query are a frozen public type that lacks newer settings. So tell the shards to read the shared
-            // settings instead.
-            Question::Query(Query::Configure(_)) => {
-                self.broadcast_control(ControlMessage::Configure(id));
-            }
             Question::Query(query) => {
                 self.broadcast(|| Message::Ask(id, query.clone()));
             }
@@ -295,7 +290,7 @@ impl Shard {
             );
             return None;
         }
-        if let Query::Configure(_) = query {
+        if let Query::Configure = query {
             self.configure();
             (0..self.shards()).for_each(|index| {
                 self.clients

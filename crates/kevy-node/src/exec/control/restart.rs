@@ -1,14 +1,9 @@
 //! In-process restarts, which a node uses to roll back its data or to change its members or scopes.
 
-#[expect(deprecated, reason = "released items keep their paths")]
-pub use crate::compat::keep_shard_count;
 use crate::shard::Shard;
 use kevy_config::ReplicationRole;
-use kevy_config::internal::Settings;
+use kevy_config::Settings;
 use kevy_scope::Exit;
-use std::any::Any;
-use std::panic::RefUnwindSafe;
-use std::sync::{Arc, OnceLock};
 use std::{fmt, io};
 
 /// The shards have stopped cleanly, and ask their host to open the data directory and start them again. It is the error that
@@ -16,15 +11,9 @@ use std::{fmt, io};
 #[derive(Clone, Debug)]
 pub struct Restart {
     pub(crate) settings: Settings,
-    /// Caches `settings` converted to another type, so that an accessor can return a reference to
-    /// the result.
-    pub(crate) derived: OnceLock<Arc<dyn Derived>>,
     /// Set if the member switches from per-scope writers back to one elected primary.
     pub(crate) exit: Option<Exit>,
 }
-
-/// A value that a [`Restart`] can hold without losing any of its auto traits.
-pub(crate) trait Derived: Any + fmt::Debug + Send + Sync + RefUnwindSafe {}
 
 impl Restart {
     /// Extracts the restart request from `error`, if it carries one.
@@ -63,7 +52,7 @@ impl Shard {
                 if replication.role == ReplicationRole::Replica {
                     replication.role = ReplicationRole::Primary;
                 }
-                (replication.upstream, replication.single_source) = (None, false);
+                replication.upstream = None;
             }
         }
         settings

@@ -17,7 +17,7 @@ use crate::replication::SharedStreams;
 use crate::scripting::SharedScripts;
 use crate::store::SharedStores;
 use crossbeam_utils::CachePadded;
-use kevy_config::internal::Settings;
+use kevy_config::Settings;
 use kevy_proto::ids::ShardId;
 use parking_lot::Mutex;
 use std::sync::atomic::AtomicBool;

@@ -365,9 +365,11 @@ fn scripts_queued_for_shard_0_do_not_run_once_their_client_is_killed() {
 #[test]
 fn dbsize_in_a_script_delegated_to_shard_0_counts_all_shards_even_after_a_per_shard_dbsize_there() {
     let (mut process, [client, other]) = delegating("return(redis.call('dbsize'))");
-    let mut startup = kevy_config::Startup::default();
-    startup.node_local = true;
-    process.shards[0].set_startup(startup);
+    let env = &mut process.shards[0].env;
+    let mut settings = env.settings().clone();
+    settings.cluster.node_local = true;
+    env.shared_settings().lock().clone_from(&settings);
+    env.set_settings(settings);
     let [near, far] = [0, 1].map(|shard| key_on("k", shard, 2));
     process.send(other, &encode(&[format!("MSET {near} 1 {far} 1")]));
     let local = process.connect(0, 0, ConnectionKind::Shard(ShardId(0)));

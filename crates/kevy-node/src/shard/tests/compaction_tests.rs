@@ -3,8 +3,8 @@
 use super::memory_tests::{field, has_run, record, stall_snapshot};
 use super::reload_tests::Durable;
 use super::*;
-use crate::log::memory_disk::MemoryDisk;
-use crate::settings::AppendFsync;
+use kevy_config::AppendFsync;
+use kevy_log::memory_disk::MemoryDisk;
 
 #[test]
 fn a_fragmented_heap_is_compacted_unless_activedefrag_is_off() {

@@ -2,8 +2,8 @@
 
 use super::reload_tests::Durable;
 use super::*;
-use crate::log::memory_disk::MemoryDisk;
-use crate::settings::AppendFsync;
+use kevy_config::AppendFsync;
+use kevy_log::memory_disk::MemoryDisk;
 
 #[test]
 fn a_read_does_not_show_a_write_before_it_is_logged() {

@@ -3,8 +3,8 @@
 use super::batch_tests::encode;
 use super::reload_tests::Durable;
 use super::*;
-use crate::log::memory_disk::MemoryDisk;
-use crate::settings::AppendFsync;
+use kevy_config::AppendFsync;
+use kevy_log::memory_disk::MemoryDisk;
 use std::cell::Cell;
 
 const SLOW: ShardId = ShardId(2);

@@ -3,8 +3,8 @@
 use super::reload_tests::Durable;
 use super::*;
 use crate::host::{Garbage, Reclaimer};
-use crate::log::memory_disk::MemoryDisk;
-use crate::settings::AppendFsync;
+use kevy_config::AppendFsync;
+use kevy_log::memory_disk::MemoryDisk;
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 

@@ -20,7 +20,7 @@ fn contended(shards: u16, seed: u64) -> Process {
     let mut process = Process::new(shards, seed);
     for shard in &mut process.shards {
         let mut rng = Rng::from_seed(seed);
-        shard.env.set_tuning(crate::base::Tuning::SMALL);
+        shard.env.set_tuning(Tuning::SMALL);
         shard
             .env
             .inject(Injection::new(None, move |_| rng.below(4) == 0));

@@ -2,10 +2,10 @@
 
 use super::*;
 use crate::host::Disk;
-use crate::log::at_once;
-use crate::log::memory_disk::MemoryDisk;
-use crate::log::{Opener, open_directory};
-use crate::settings::AppendFsync;
+use kevy_config::AppendFsync;
+use kevy_log::at_once;
+use kevy_log::memory_disk::MemoryDisk;
+use kevy_log::{Opener, open_directory};
 use kevy_proto::time::Instant;
 
 /// Commands that create a key of every type.
@@ -63,13 +63,12 @@ impl Durable {
         settings.persistence.appendfsync = fsync;
         let settings = Arc::new(settings);
         let opener = Opener {
-            shards,
             run,
             seed: run,
             now: Now::default(),
         };
-        let journals = at_once(open_directory(&mut disk, &opener)).expect("it can be opened");
-        let config = |(id, journal)| ShardConfig {
+        let journal = at_once(open_directory(&mut disk, &opener)).expect("it can be opened");
+        let config = |id| ShardConfig {
             id: ShardId(id),
             settings: Arc::clone(&settings),
             seed: run + u64::from(id),
@@ -78,13 +77,16 @@ impl Durable {
                 ..Default::default()
             },
             now: Now::default(),
-            journal: Some(journal),
+            journal: Some(journal.clone()),
+            tuning: Tuning::default(),
             replication: ReplicationConfig::default(),
             election: None,
             scopes: None,
         };
         let mut process = Process::new(shards, run);
-        process.shards = (0..).zip(journals).map(config).map(Shard::new).collect();
+        process.shards = (0..shards)
+            .map(|id| Shard::create(config(id), &GroupMemory::default()))
+            .collect();
         Self {
             process,
             disk,

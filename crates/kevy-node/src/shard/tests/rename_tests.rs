@@ -3,8 +3,8 @@
 
 use super::reload_tests::Durable;
 use super::*;
-use crate::log::memory_disk::MemoryDisk;
-use crate::settings::AppendFsync;
+use kevy_config::AppendFsync;
+use kevy_log::memory_disk::MemoryDisk;
 
 const FIELDS: usize = 20_000;
 /// The most that one event-loop iteration may log, which is four chunks of the 400 KB test hash.

@@ -2,8 +2,8 @@
 
 use super::reload_tests::Durable;
 use super::*;
-use crate::log::memory_disk::MemoryDisk;
-use crate::settings::{AppendFsync, ReplicationRole};
+use kevy_config::{AppendFsync, ReplicationRole};
+use kevy_log::memory_disk::MemoryDisk;
 
 /// A wait must end with its client, since the replicas may never acknowledge.
 #[test]

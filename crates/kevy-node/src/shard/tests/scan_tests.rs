@@ -1,10 +1,8 @@
 //! Tests of `SCAN` over several shards. As in redis-server, one call covers a small keyspace, and `COUNT` limits each call.
 
 use super::*;
-use crate::message::{Access, Claim, Lock, Message};
-use crate::tracking::Asker;
+use crate::store::Access;
 use kevy_proto::ids::TransactionId;
-use kevy_proto::resp::RequestBuffer;
 use std::collections::BTreeSet;
 
 /// The cursor and the names of a reply.
@@ -97,21 +95,11 @@ fn scan_waits_while_a_shard_is_locked_exclusively() {
         coordinator: ShardId(2),
         sequence: 77,
     };
-    let lock = Lock {
-        transaction,
-        claim: Claim::Whole(Access::Exclusive),
-        wait: false,
-        grows: false,
-        writes: true,
-        watcher: None,
-        asker: Asker::default(),
-        take: RequestBuffer::new(),
-    };
-    process.shards[1].handle_message(ShardId(2), Message::Lock(Box::new(lock)));
+    process.shards[1].deliver(ShardId(2), Message::Claim(transaction, Access::Exclusive));
     process.send(client, b"SCAN 0\r\n");
     process.settle();
     assert_eq!(process.received.remove(&client), None, "it waits");
-    process.shards[1].handle_message(ShardId(2), Message::Release(transaction));
+    process.shards[1].deliver(ShardId(2), Message::Release(transaction));
     process.settle();
     let reply = process.received.remove(&client).expect("it has run");
     let (cursor, more) = page(std::str::from_utf8(&reply).expect("text"));

@@ -2,8 +2,8 @@
 
 use super::reload_tests::Durable;
 use super::*;
-use crate::log::memory_disk::MemoryDisk;
-use crate::settings::AppendFsync;
+use kevy_config::AppendFsync;
+use kevy_log::memory_disk::MemoryDisk;
 
 /// Begins a shutdown with a write that is not in the log, and fails the disk for `turns` of 5 ms or until the shutdown gives up.
 /// Returns how many turns have passed.

@@ -2,7 +2,7 @@
 
 use super::{Events, SYNC_EVENT};
 use crate::metrics::{Sample, Series};
-use kevy_config::internal::Monitoring;
+use kevy_config::Monitoring;
 use std::fmt::Write;
 
 const DISABLED: &str = "No delays are recorded, because latency-monitor-threshold is 0. Set it to a number of milliseconds.\n";
