@@ -27,7 +27,7 @@ pub fn kevy() -> &'static Path {
     static BINARY: OnceLock<Result<PathBuf, String>> = OnceLock::new();
     let found = BINARY.get_or_init(|| match std::env::var_os("KEVY_TEST_BINARY") {
         Some(path) => Ok(PathBuf::from(path)),
-        None => build(),
+        None => build(&[]),
     });
     match found {
         Ok(path) => path,
@@ -42,7 +42,23 @@ pub fn repository() -> &'static Path {
         .expect("the tests package lies in the repository")
 }
 
-fn build() -> Result<PathBuf, String> {
+/// The directory of the crates' examples in this test's own profile. [`build_examples`] brings them up to date.
+pub fn examples_directory() -> PathBuf {
+    profile_directory().join("examples")
+}
+
+/// Builds the examples of all crates. That is quick after `cargo test --workspace`, which builds them too.
+///
+/// # Panics
+/// When they cannot be built.
+pub fn build_examples() {
+    if let Err(reason) = build(&["--examples"]) {
+        panic!("{reason}");
+    }
+}
+
+/// Builds the binary and the `further` targets, and returns the path of the binary.
+fn build(further: &[&str]) -> Result<PathBuf, String> {
     let profile_dir = profile_directory();
     let profile = match profile_dir.file_name().and_then(|name| name.to_str()) {
         Some("debug") | None => "dev",
@@ -55,6 +71,7 @@ fn build() -> Result<PathBuf, String> {
     let built = Command::new(cargo)
         .args(["build", "--quiet", "--locked", "--profile", profile])
         .args(AS_THE_TESTS)
+        .args(further)
         .arg("--target-dir")
         .arg(target_dir)
         .current_dir(repository())

@@ -1,6 +1,8 @@
 //! The `sh` blocks of the manual, run as they stand but for their ports.
 
-use kevy_tests::binary::{kevy, repository};
+mod programs;
+
+use kevy_tests::binary::{examples_directory, kevy, repository};
 use kevy_tests::clients::python;
 use kevy_tests::ports::free_ports;
 use std::fs::{self, File};
@@ -314,6 +316,7 @@ fn run(walkthrough: Walkthrough) {
         .env("PATH", format!("{}:{search}", path("bin").display()))
         .envs(std::env::vars().filter(|(name, _)| is_for_cargo(name)))
         .env("REPOSITORY", repository())
+        .env("EXAMPLES", examples_directory())
         .env("PYTHON", python("").get_program())
         .env("KEVY_THREADS", "2")
         .env(
