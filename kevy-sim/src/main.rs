@@ -8,11 +8,10 @@ use kevy_elect::Mutation;
 use kevy_sim::cluster::{Aim, MUTATIONS, OPERATOR_MUTATIONS, mutation_named, name_of_mutation};
 use kevy_sim::marks::{Mark, Marks, Operation};
 use kevy_sim::members::{Timeline, has_operator};
-use kevy_sim::mutant::{Mutant, with_mutant};
+use kevy_sim::mutant::Mutant;
 use kevy_sim::scopes;
 use kevy_sim::simulation::{Report, Run, simulate};
 use kevy_sim::swarm::{Options, replay_command};
-use kevy_sim::turmoil_host::Sabotage;
 use kevy_sim::workloads::Workload;
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -108,7 +107,7 @@ struct Arguments {
     #[arg(long, requires = "seed")]
     trace: Option<PathBuf>,
     /// Break the node on purpose: then a violation is what should come.
-    #[arg(long, value_parser = PossibleValuesParser::new([Sabotage::VARIANTS, Mutant::VARIANTS].concat()))]
+    #[arg(long, value_parser = PossibleValuesParser::new(Mutant::VARIANTS))]
     sabotage: Option<String>,
 }
 
@@ -203,7 +202,7 @@ impl Arguments {
     fn run(&self) -> Run {
         Run {
             keep_text: self.trace.is_some(),
-            sabotage: self.sabotage.as_deref().and_then(Sabotage::from_name),
+            mutant: self.sabotage.as_ref().and_then(|name| name.parse().ok()),
             mutation: self.mutation.unwrap_or_default(),
             scope_mutation: self.scope_mutation.unwrap_or_default(),
             deaf: self.deaf,
@@ -377,11 +376,7 @@ fn simulate_all(
 
 fn announced(options: &Options, arguments: &Arguments) -> Report {
     REPLAY.set(replay_command(options));
-    let mutant = arguments
-        .sabotage
-        .as_ref()
-        .and_then(|name| name.parse().ok());
-    with_mutant(mutant, || simulate(options.clone(), &arguments.run()))
+    simulate(options.clone(), &arguments.run())
 }
 
 fn verdict(arguments: &Arguments, options: &Options, report: &Report) -> ExitCode {

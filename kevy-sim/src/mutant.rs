@@ -1,25 +1,71 @@
-//! Further bugs to inject into the node. [`Sabotage`](crate::turmoil_host::Sabotage) and `Run` are exhaustive, and so cannot grow.
+//! The bugs that a simulation can inject into a node. A check that stays silent under the bug that it is meant for checks nothing.
 
 use kevy_node::shard::Mutation;
-use std::cell::Cell;
-
-thread_local! {
-    static INJECTED: Cell<Option<Mutant>> = const { Cell::new(None) };
-}
 
 /// A bug that some check must find.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, strum::EnumString, strum::VariantNames)]
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, strum::EnumString, strum::IntoStaticStr, strum::VariantNames,
+)]
 #[strum(serialize_all = "kebab-case")]
-#[non_exhaustive]
 pub enum Mutant {
+    /// Of the messages that wait between two shards the last comes first, and sessions do not wait for their pipelines.
+    Unordered,
+    /// Messages that end a claim or wake a shard are lost.
+    LostReleases,
+    /// Replies of other shards are lost.
+    LostReplies,
+    /// A write over several stores acts as if it had them all, and changes only the first.
+    ForgedGrants,
+    /// Entries that go back to their owners are lost.
+    LostEntries,
+    /// A session goes on while one of its commands is on its way to another shard.
+    ReorderedPipeline,
+    /// A script stops at an undeclared key of another store, and keeps its writes.
+    HalfRunScript,
+    /// Under `everysec` and `no` a reply does not wait until the kernel has its entry.
+    ReplyBeforeWrite,
+    /// A replica does not keep its old copy during a resync.
+    NoCheckpoint,
+    /// A primary shows writes that it gave up on, although no majority has them.
+    ShownAbandoned,
+    /// A member tells clients of the first primary that it has known, whoever follows.
+    StaleDiscovery,
+    /// A forwarded request whose connection is lost is answered as if it had not been sent.
+    RefusedUnknown,
+    /// A member answers a read from its own copy while it has forwarded writes under way.
+    OvertakingRead,
+    /// A replica outside of a cluster never looks for another primary.
+    FixedUpstream,
+    /// A replica outside of a cluster counts as a member for `min_replicas_to_write`.
+    CountedOutsider,
+    /// A replica outside of a cluster does not store the members' addresses.
+    ForgottenMembers,
+    /// A replica delivers a message without waiting for the writes before it.
+    EarlyPublication,
+    /// A primary sends each message to its replicas twice.
+    RepeatedPublication,
+    /// A primary does not send the last message of a batch to its replicas.
+    LostPublication,
+    /// A sorted set is renamed without what was added to it while it was staged.
+    UnstagedChanges,
+    /// What a Redis has sent is logged shard by shard.
+    UngroupedUpstream,
+    /// A replica skips `SWAPDB`.
+    SkippedSwap,
+    /// The short path runs writes as if nobody watched or waited for keys.
+    UnobservedWrite,
+    /// A replica counts but skips the entry that exceeds its budget for a turn.
+    OverdrawnBudget,
+    /// A primary and its replicas treat `everysec` as `no`.
+    LateSync,
+    /// A backup begins in each store only when its walk comes there.
+    StaggeredDump,
     /// A command does not wait for the parts of batches that are queued for its stores.
     HalfVisibleBatch,
     /// Two stores run batches in opposite orders.
     OppositeOrders,
     /// A replica applies the entries of its primary to one store later than to the others.
     ShardAhead,
-    /// Another name for [`Mutant::SplitUnit`].
-    SeparateRecovery,
     /// A pipeline's writes to several shards join different commit groups.
     UngroupedPipeline,
     /// A failing disk is reported as a syntax error.
@@ -98,59 +144,75 @@ pub enum Mutant {
     OvertakenSpool,
 }
 
-/// Gives `mutant` to the nodes that `simulate` starts on this thread.
-pub fn with_mutant<T>(mutant: Option<Mutant>, simulate: impl FnOnce() -> T) -> T {
-    let before = INJECTED.replace(mutant);
-    let result = simulate();
-    INJECTED.set(before);
-    result
-}
-
-pub(crate) fn is_injected(mutant: Mutant) -> bool {
-    INJECTED.get() == Some(mutant)
-}
-
-pub(crate) fn injected() -> Option<Mutation> {
-    Some(match INJECTED.get()? {
-        Mutant::HalfVisibleBatch => Mutation::HalfVisibleBatch,
-        Mutant::OppositeOrders => Mutation::OppositeOrders,
-        Mutant::ShardAhead => Mutation::ShardAhead,
-        Mutant::SeparateRecovery | Mutant::SplitUnit => Mutation::SplitUnit,
-        Mutant::EarlyEpoch => Mutation::EarlyEpoch,
-        Mutant::UnsortedMail => Mutation::UnsortedMail,
-        Mutant::OvertakingMail => Mutation::OvertakingMail,
-        Mutant::UnfencedReply => Mutation::UnfencedReply,
-        Mutant::ReplyBeforeSync => Mutation::ReplyBeforeSync,
-        Mutant::UngroupedPipeline => Mutation::UngroupedPipeline,
-        Mutant::WrongRefusal => Mutation::WrongRefusal,
-        Mutant::AdmittedStranger => Mutation::AdmittedStranger,
-        Mutant::DiscardedCopy => Mutation::DiscardedCopy,
-        Mutant::IgnoredSickness => Mutation::IgnoredSickness,
-        Mutant::NeverEvicts => Mutation::NeverEvicts,
-        Mutant::EvictsAnyKey => Mutation::EvictsAnyKey,
-        Mutant::UnloggedEviction => Mutation::UnloggedEviction,
-        Mutant::SkippedInvalidation => Mutation::SkippedInvalidation,
-        Mutant::EarlyFrameTime => Mutation::EarlyFrameTime,
-        Mutant::StaleLibrary => Mutation::StaleLibrary,
-        Mutant::UnevenCut => Mutation::UnevenCut,
-        Mutant::MissedWakeUp => Mutation::MissedWakeUp,
-        Mutant::LostInMove => Mutation::LostInMove,
-        Mutant::ReorderedInMove => Mutation::ReorderedInMove,
-        Mutant::UngatedInMove => Mutation::UngatedInMove,
-        Mutant::StaleAddress => Mutation::StaleAddress,
-        Mutant::MoveDuringQuestion => Mutation::MoveDuringQuestion,
-        Mutant::ReadyWithoutCopy => Mutation::ReadyWithoutCopy,
-        Mutant::ReadyBeforeCatchUp => Mutation::ReadyBeforeCatchUp,
-        Mutant::StalenessByArrival => Mutation::StalenessByArrival,
-        Mutant::ReadAwaitsStore => Mutation::ReadAwaitsStore,
-        Mutant::ReadAwaitsNothing => Mutation::ReadAwaitsNothing,
-        Mutant::SplitBallot => Mutation::SplitBallot,
-        Mutant::LateJob => Mutation::LateJob,
-        Mutant::UnvalidatedJob => Mutation::UnvalidatedJob,
-        Mutant::UnsettledJob => Mutation::UnsettledJob,
-        Mutant::UnadmittedJob => Mutation::UnadmittedJob,
-        Mutant::ShownUnloaded => Mutation::ShownUnloaded,
-        Mutant::OvertakenSpool => Mutation::OvertakenSpool,
-        Mutant::NoKeepAlives | Mutant::ForgottenAddress => return None,
-    })
+impl Mutant {
+    /// What the shards themselves do wrong. `None` if the bug is in the simulated host or in the node's settings.
+    pub(crate) fn mutation(self) -> Option<Mutation> {
+        Some(match self {
+            Self::Unordered | Self::ReorderedPipeline => Mutation::ReorderedPipeline,
+            Self::HalfRunScript => Mutation::HalfRunScript,
+            Self::ForgedGrants => Mutation::PartialWrite,
+            Self::LostEntries => Mutation::LostEntries,
+            Self::ReplyBeforeWrite => Mutation::ReplyBeforeWrite,
+            Self::StaleDiscovery => Mutation::StaleDiscovery,
+            Self::RefusedUnknown => Mutation::RefusedUnknown,
+            Self::OvertakingRead => Mutation::OvertakingRead,
+            Self::SkippedSwap => Mutation::SkippedSwap,
+            Self::NoCheckpoint => Mutation::NoCheckpoint,
+            Self::ShownAbandoned => Mutation::ShownAbandoned,
+            Self::CountedOutsider => Mutation::CountedOutsider,
+            Self::ForgottenMembers => Mutation::ForgottenMembers,
+            Self::EarlyPublication => Mutation::EarlyPublication,
+            Self::RepeatedPublication => Mutation::RepeatedPublication,
+            Self::LostPublication => Mutation::LostPublication,
+            Self::UnstagedChanges => Mutation::UnstagedChanges,
+            Self::StaggeredDump => Mutation::StaggeredDump,
+            Self::UnobservedWrite => Mutation::UnobservedWrite,
+            Self::OverdrawnBudget => Mutation::OverdrawnBudget,
+            Self::FixedUpstream => Mutation::FixedUpstream,
+            Self::HalfVisibleBatch => Mutation::HalfVisibleBatch,
+            Self::OppositeOrders => Mutation::OppositeOrders,
+            Self::ShardAhead => Mutation::ShardAhead,
+            Self::SplitUnit | Self::UngroupedUpstream => Mutation::SplitUnit,
+            Self::EarlyEpoch => Mutation::EarlyEpoch,
+            Self::UnsortedMail => Mutation::UnsortedMail,
+            Self::OvertakingMail => Mutation::OvertakingMail,
+            Self::UnfencedReply => Mutation::UnfencedReply,
+            Self::ReplyBeforeSync => Mutation::ReplyBeforeSync,
+            Self::UngroupedPipeline => Mutation::UngroupedPipeline,
+            Self::WrongRefusal => Mutation::WrongRefusal,
+            Self::AdmittedStranger => Mutation::AdmittedStranger,
+            Self::DiscardedCopy => Mutation::DiscardedCopy,
+            Self::IgnoredSickness => Mutation::IgnoredSickness,
+            Self::NeverEvicts => Mutation::NeverEvicts,
+            Self::EvictsAnyKey => Mutation::EvictsAnyKey,
+            Self::UnloggedEviction => Mutation::UnloggedEviction,
+            Self::SkippedInvalidation => Mutation::SkippedInvalidation,
+            Self::EarlyFrameTime => Mutation::EarlyFrameTime,
+            Self::StaleLibrary => Mutation::StaleLibrary,
+            Self::UnevenCut => Mutation::UnevenCut,
+            Self::MissedWakeUp => Mutation::MissedWakeUp,
+            Self::LostInMove => Mutation::LostInMove,
+            Self::ReorderedInMove => Mutation::ReorderedInMove,
+            Self::UngatedInMove => Mutation::UngatedInMove,
+            Self::StaleAddress => Mutation::StaleAddress,
+            Self::MoveDuringQuestion => Mutation::MoveDuringQuestion,
+            Self::ReadyWithoutCopy => Mutation::ReadyWithoutCopy,
+            Self::ReadyBeforeCatchUp => Mutation::ReadyBeforeCatchUp,
+            Self::StalenessByArrival => Mutation::StalenessByArrival,
+            Self::ReadAwaitsStore => Mutation::ReadAwaitsStore,
+            Self::ReadAwaitsNothing => Mutation::ReadAwaitsNothing,
+            Self::SplitBallot => Mutation::SplitBallot,
+            Self::LateJob => Mutation::LateJob,
+            Self::UnvalidatedJob => Mutation::UnvalidatedJob,
+            Self::UnsettledJob => Mutation::UnsettledJob,
+            Self::UnadmittedJob => Mutation::UnadmittedJob,
+            Self::ShownUnloaded => Mutation::ShownUnloaded,
+            Self::OvertakenSpool => Mutation::OvertakenSpool,
+            Self::LostReleases
+            | Self::LostReplies
+            | Self::LateSync
+            | Self::NoKeepAlives
+            | Self::ForgottenAddress => return None,
+        })
+    }
 }

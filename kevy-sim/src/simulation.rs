@@ -10,12 +10,13 @@ use crate::history::{History, Operation};
 use crate::marks::{Mark, Marks};
 use crate::members::{self, Timeline};
 use crate::moving;
+use crate::mutant::Mutant;
 use crate::replication;
 use crate::reply::{Reply, request};
 use crate::scopes;
 use crate::swarm::Options;
 use crate::trace::{Event, Trace};
-use crate::turmoil_host::{Crash, MakeShard, Node, NodeClock, Running, Sabotage, Seat};
+use crate::turmoil_host::{Crash, MakeShard, Node, NodeClock, Running, Seat};
 use crate::workloads::Workload;
 use crate::world::{TaskSet, World, WorldConfig, sleep};
 use kevy_elect::Mutation;
@@ -82,14 +83,24 @@ impl Report {
 pub struct Run {
     /// Whether the trace is kept as text.
     pub keep_text: bool,
-    /// What the mesh does wrong on purpose.
-    pub sabotage: Option<Sabotage>,
+    /// What the nodes do wrong on purpose.
+    pub mutant: Option<Mutant>,
     /// What the elections of a cluster do wrong on purpose.
     pub mutation: Mutation,
     /// What members with scopes do wrong on purpose.
     pub scope_mutation: kevy_scope::Mutation,
     /// Nobody listens to what members of a cluster tell each other: only disks, acknowledgements and clients show what is wrong.
     pub deaf: bool,
+}
+
+impl Run {
+    /// A run in which the nodes have this bug.
+    pub fn with_mutant(mutant: Mutant) -> Self {
+        Self {
+            mutant: Some(mutant),
+            ..Self::default()
+        }
+    }
 }
 
 /// Runs one simulation of kevy's own shards.
@@ -169,7 +180,7 @@ impl Stage {
             node: NODE,
         };
         let (options, trace) = (Rc::clone(&context.options), Rc::clone(&context.trace));
-        let node = Node::new(&context, options, trace, run.sabotage, make_shard);
+        let node = Node::new(&context, options, trace, run.mutant, make_shard);
         Self {
             context,
             threads: Threads::of(&node),

@@ -3,7 +3,7 @@
 use crate::seeds;
 use crate::tiers::{Tier, in_both_tiers};
 use kevy_sim::marks::Mark;
-use kevy_sim::mutant::{Mutant, with_mutant};
+use kevy_sim::mutant::Mutant;
 use kevy_sim::simulation::{Run, simulate};
 use kevy_sim::swarm::Options;
 
@@ -36,7 +36,7 @@ fn each_check_finds_its_mutant() {
         (Mutant::StaleLibrary, "newest_function_runs"),
         (Mutant::MissedWakeUp, "jobs_are_done_once"),
     ] {
-        let run = |number| with_mutant(Some(mutant), || simulate(cache(number), &Run::default()));
+        let run = |number| simulate(cache(number), &Run::with_mutant(mutant));
         let mut violations = (0..SEEDS).filter_map(|number| run(number).violation);
         assert!(violations.any(|of| of.check == check), "{mutant:?}");
     }

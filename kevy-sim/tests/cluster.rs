@@ -9,7 +9,6 @@ use kevy_sim::cluster::{Aim, MUTATIONS, mutation_named};
 use kevy_sim::marks::{Mark, Marks};
 use kevy_sim::simulation::{Run, simulate};
 use kevy_sim::swarm::Options;
-use kevy_sim::turmoil_host::Sabotage;
 
 /// The default sweep, which has to catch every mutant.
 const SEEDS: u64 = 800;
@@ -85,22 +84,12 @@ fn members_that_mishandle_their_data_are_found(tier: Tier) {
         "repeated-publication",
         "lost-publication",
     ]
-    .map(|name| {
-        let run = Run {
-            sabotage: Sabotage::from_name(name),
-            ..Run::default()
-        };
-        (name, run)
-    });
+    .map(mutants::named);
     mutants::catch_in(tier, cluster, SEEDS, &mutants);
 }
 in_both_tiers!(members_that_mishandle_their_data_are_found);
 
 #[test]
 fn a_member_that_names_a_former_primary_is_found() {
-    let run = Run {
-        sabotage: Sabotage::from_name("stale-discovery"),
-        ..Run::default()
-    };
-    mutants::catch(cluster, SEEDS, &[("stale-discovery", run)]);
+    mutants::catch(cluster, SEEDS, &[mutants::named("stale-discovery")]);
 }

@@ -3,7 +3,7 @@
 use crate::seeds;
 use crate::tiers::{Tier, in_both_tiers};
 use kevy_sim::moving::{has_administrator, is_chosen};
-use kevy_sim::mutant::{Mutant, with_mutant};
+use kevy_sim::mutant::Mutant;
 use kevy_sim::simulation::{Run, simulate};
 use kevy_sim::swarm::Options;
 use kevy_sim::workloads::Workload;
@@ -90,7 +90,7 @@ fn each_mistake_in_a_move_is_caught() {
         ),
     ];
     for (mutant, kind, check) in cases {
-        let run = |number| with_mutant(Some(mutant), || simulate(kind(number), &Run::default()));
+        let run = |number| simulate(kind(number), &Run::with_mutant(mutant));
         let mut violations = (0..SEEDS).filter_map(|number| run(number).violation);
         assert!(violations.any(|of| of.check == check), "{mutant:?}");
     }

@@ -3,7 +3,7 @@
 use crate::seeds;
 use crate::tiers::{Tier, in_both_tiers};
 use kevy_sim::jobs::{FIRST_SEED, is_chosen};
-use kevy_sim::mutant::{Mutant, with_mutant};
+use kevy_sim::mutant::Mutant;
 use kevy_sim::simulation::{Run, simulate};
 use kevy_sim::swarm::Options;
 use kevy_sim::workloads::Workload;
@@ -84,7 +84,7 @@ fn each_mistake_in_a_job_is_caught() {
         (Mutant::UnsettledJob, registers),
     ];
     for (mutant, kind) in cases {
-        let run = |number| with_mutant(Some(mutant), || simulate(kind(number), &Run::default()));
+        let run = |number| simulate(kind(number), &Run::with_mutant(mutant));
         let is_caught = |number| run(number).violation.is_some() && seeds::passes(&kind(number));
         assert!((0..SEEDS).any(is_caught), "{mutant:?}");
     }

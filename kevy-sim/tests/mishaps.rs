@@ -3,7 +3,7 @@
 use crate::tiers::{Tier, in_both_tiers};
 use crate::{mutants, seeds};
 use kevy_sim::mishaps::{OPERATIONS, is_chosen};
-use kevy_sim::mutant::{Mutant, with_mutant};
+use kevy_sim::mutant::Mutant;
 use kevy_sim::simulation::{Run, simulate};
 use kevy_sim::swarm::Options;
 use kevy_sim::{cluster, scopes};
@@ -76,9 +76,10 @@ fn a_scope_that_loses_its_best_copy_is_found() {
 #[test]
 fn a_restore_that_has_later_writes_is_found() {
     let run = |number| {
-        with_mutant(Some(Mutant::EarlyFrameTime), || {
-            simulate(without_scopes(number), &Run::default())
-        })
+        simulate(
+            without_scopes(number),
+            &Run::with_mutant(Mutant::EarlyFrameTime),
+        )
     };
     let mut violations = (0..SEEDS).filter_map(|number| run(number).violation);
     assert!(violations.any(|of| of.check == "restores_the_past"));

@@ -44,8 +44,8 @@ fn a_seed_gives_the_same_trace_every_time() {
 
 fn members_that_trust_the_wrong_copy_are_found(tier: Tier) {
     let mut mutants = vec![
-        ("admitted-stranger", Run::default()),
-        ("discarded-copy", Run::default()),
+        mutants::named("admitted-stranger"),
+        mutants::named("discarded-copy"),
     ];
     mutants.extend(OPERATOR_MUTATIONS.map(|(mutation, name)| {
         (

@@ -5,7 +5,7 @@ use crate::tiers::{Tier, in_both_tiers};
 use kevy_scope::Mutation;
 use kevy_sim::marks::Operation;
 use kevy_sim::members::{FIRST_OPERATOR_SEED, has_orchestrator};
-use kevy_sim::mutant::{Mutant, with_mutant};
+use kevy_sim::mutant::Mutant;
 use kevy_sim::simulation::{Run, simulate};
 use kevy_sim::swarm::Options;
 
@@ -62,11 +62,7 @@ fn each_check_of_readiness_finds_its_mutant() {
         (Mutant::StalenessByArrival, "staleness_is_bounded", 0),
     ];
     for (mutant, check, first) in mutants {
-        let run = |number| {
-            with_mutant(Some(mutant), || {
-                simulate(orchestrated(number), &Run::default())
-            })
-        };
+        let run = |number| simulate(orchestrated(number), &Run::with_mutant(mutant));
         let numbers = (first..SEEDS).chain(0..first);
         let mut violations = numbers.filter_map(|number| run(number).violation);
         assert!(

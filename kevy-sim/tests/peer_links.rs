@@ -24,7 +24,7 @@ fn node(trace: &Rc<Trace>, make_shard: MakeShard) -> Node {
         options: Rc::new(options),
         trace: Rc::clone(trace),
         marks: Rc::default(),
-        sabotage: None,
+        mutant: None,
         stop: Rc::default(),
         disk: None,
         upstream: Upstream::default(),

@@ -7,10 +7,9 @@ use crate::seeds;
 use crate::tiers::{Tier, in_both_tiers};
 use kevy_sim::marks::{Mark, Marks};
 use kevy_sim::migration;
-use kevy_sim::mutant::{Mutant, with_mutant};
+use kevy_sim::mutant::Mutant;
 use kevy_sim::simulation::Run;
 use kevy_sim::swarm::Options;
-use kevy_sim::turmoil_host::Sabotage;
 
 /// The default sweep, which has to catch every mutant.
 const SEEDS: u64 = 200;
@@ -44,71 +43,51 @@ fn a_seed_gives_the_same_trace_every_time() {
 
 #[test]
 fn a_sync_that_comes_too_late_is_found() {
-    let run = Run {
-        sabotage: Some(Sabotage::LateSync),
-        ..Run::default()
-    };
-    mutants::catch(replication, SEEDS, &[("late-sync", run)]);
+    mutants::catch(replication, SEEDS, &[mutants::named("late-sync")]);
 }
 
 #[test]
 fn a_rename_that_loses_changes_is_found() {
-    let run = Run {
-        sabotage: Some(Sabotage::UnstagedChanges),
-        ..Run::default()
-    };
     // Values are large in every fifth seed of the default sweep.
     mutants::catch(
         |number| replication(5 * number + 1),
         SEEDS / 5,
-        &[("unstaged-changes", run)],
+        &[mutants::named("unstaged-changes")],
     );
 }
 
 #[test]
 fn a_replica_that_skips_a_swap_of_databases_is_found() {
-    let run = Run {
-        sabotage: Some(Sabotage::SkippedSwap),
-        ..Run::default()
-    };
     // Such seeds have several databases.
     mutants::catch(
         |number| replication(11 * number + 5),
         SEEDS / 11,
-        &[("skipped-swap", run)],
+        &[mutants::named("skipped-swap")],
     );
 }
 
 #[test]
 fn a_backup_that_is_of_several_moments_is_found() {
-    let run = Run {
-        sabotage: Some(Sabotage::StaggeredDump),
-        ..Run::default()
-    };
     mutants::catch(
         |number| replication(5 * number + 1),
         SEEDS / 5,
-        &[("staggered-dump", run)],
+        &[mutants::named("staggered-dump")],
     );
 }
 
 #[test]
 fn a_replica_that_skips_what_exceeds_its_budget_is_found() {
-    let run = Run {
-        sabotage: Some(Sabotage::OverdrawnBudget),
-        ..Run::default()
-    };
     // The budget is small in the seeds with large values.
     mutants::catch(
         |number| replication(5 * number + 1),
         SEEDS / 5,
-        &[("overdrawn-budget", run)],
+        &[mutants::named("overdrawn-budget")],
     );
 }
 
 #[test]
 fn a_full_sync_that_overtakes_its_spool_is_found() {
-    mutants::catch(replication, SEEDS, &[("overtaken-spool", Run::default())]);
+    mutants::catch(replication, SEEDS, &[mutants::named("overtaken-spool")]);
 }
 
 /// The default sweep of a node that follows a Redis.
@@ -132,18 +111,15 @@ fn a_follower_of_a_redis_shows_only_whole_copies_and_cuts_over() {
 
 #[test]
 fn a_follower_of_a_redis_that_loses_its_copy_or_tears_transactions_is_found() {
-    for sabotage in [Sabotage::NoCheckpoint, Sabotage::UngroupedUpstream] {
-        let run = Run {
-            sabotage: Some(sabotage),
-            ..Run::default()
-        };
+    for mutant in [Mutant::NoCheckpoint, Mutant::UngroupedUpstream] {
+        let run = Run::with_mutant(mutant);
         let fails = |seed| {
             migration::simulate(replication(seed), &run)
                 .violation
                 .is_some()
         };
         // One seed in thirty crashes while a snapshot is half loaded.
-        assert!((0..8 * MIGRATIONS).any(fails), "{sabotage:?} is not caught");
+        assert!((0..8 * MIGRATIONS).any(fails), "{mutant:?} is not caught");
     }
 }
 
@@ -161,24 +137,13 @@ fn a_redis_that_follows_gets_whole_transactions_and_the_last_write() {
 
 #[test]
 fn a_stream_or_a_dump_for_a_redis_that_tears_transactions_is_found() {
-    for (mutant, sabotage) in [
-        (Some(Mutant::UnevenCut), None),
-        (None, Some(Sabotage::StaggeredDump)),
-    ] {
-        let run = Run {
-            sabotage,
-            ..Run::default()
-        };
-        let violation = |seed| {
-            with_mutant(mutant, || {
-                migration::simulate_way_back(replication(seed), &run)
-            })
-            .violation
-        };
+    for mutant in [Mutant::UnevenCut, Mutant::StaggeredDump] {
+        let run = Run::with_mutant(mutant);
+        let violation = |seed| migration::simulate_way_back(replication(seed), &run).violation;
         let mut violations = (0..4 * MIGRATIONS).filter_map(violation);
         assert!(
             violations.any(|of| of.check == "transactions_are_whole"),
-            "{mutant:?} {sabotage:?}"
+            "{mutant:?}"
         );
     }
 }
@@ -186,10 +151,10 @@ fn a_stream_or_a_dump_for_a_redis_that_tears_transactions_is_found() {
 #[test]
 #[ignore = "long; .ci/full simulations runs it"]
 fn a_replica_that_applies_one_shard_ahead_is_found() {
-    mutants::catch(replication, SEEDS, &[("shard-ahead", Run::default())]);
+    mutants::catch(replication, SEEDS, &[mutants::named("shard-ahead")]);
 }
 
 #[test]
 fn a_replica_that_serves_what_a_failed_full_sync_has_left_is_found() {
-    mutants::catch(replication, SEEDS, &[("shown-unloaded", Run::default())]);
+    mutants::catch(replication, SEEDS, &[mutants::named("shown-unloaded")]);
 }

@@ -9,7 +9,6 @@ use kevy_sim::marks::Mark;
 use kevy_sim::scopes::{EDIT_MUTATIONS, mutations};
 use kevy_sim::simulation::Run;
 use kevy_sim::swarm::Options;
-use kevy_sim::turmoil_host::Sabotage;
 
 /// The default sweep, which has to catch every mutant.
 const SEEDS: u64 = 400;
@@ -49,19 +48,13 @@ in_both_tiers!(scopes_that_do_wrong_are_found);
 #[test]
 #[ignore = "long; .ci/full simulations runs it"]
 fn members_that_fail_over_too_late_or_too_soon_are_found() {
-    let mutants = ["ignored-sickness", "no-keep-alives"].map(|name| (name, Run::default()));
+    let mutants = ["ignored-sickness", "no-keep-alives"].map(mutants::named);
     mutants::catch(scopes, SEEDS, &mutants);
 }
 
 #[test]
 fn forwarding_that_does_wrong_is_found() {
-    let mutants = ["refused-unknown", "overtaking-read"].map(|name| {
-        let run = Run {
-            sabotage: Sabotage::from_name(name),
-            ..Run::default()
-        };
-        (name, run)
-    });
+    let mutants = ["refused-unknown", "overtaking-read"].map(mutants::named);
     // Members forward in every eighth seed of the default sweep.
     mutants::catch(|number| scopes(8 * number + 7), SEEDS / 8, &mutants);
 }

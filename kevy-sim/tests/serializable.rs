@@ -3,10 +3,9 @@
 use crate::seeds;
 use crate::tiers::{Tier, in_both_tiers};
 use kevy_sim::marks::Mark;
-use kevy_sim::mutant::{Mutant, with_mutant};
+use kevy_sim::mutant::Mutant;
 use kevy_sim::simulation::{Run, simulate};
 use kevy_sim::swarm::Options;
-use kevy_sim::turmoil_host::Sabotage;
 use kevy_sim::workloads::Workload;
 
 fn one_shard(seed: u64) -> Options {
@@ -43,42 +42,35 @@ fn many_seeds_have_compute_only_shards() {
     assert!(options.filter(|o| o.accept_shards < o.shards).count() >= 80);
 }
 
-fn is_caught(sabotage: impl Into<Option<Sabotage>>) -> bool {
-    let run = Run {
-        sabotage: sabotage.into(),
-        ..Run::default()
-    };
+fn is_caught(mutant: Mutant) -> bool {
+    let run = Run::with_mutant(mutant);
     let mut violations = (0..24).filter_map(|seed| simulate(drawn(seed), &run).violation);
     violations.any(|violation| violation.check == "serializability")
 }
 
 #[test]
 fn a_reordered_pipeline_is_caught() {
-    assert!(is_caught(Sabotage::ReorderedPipeline));
+    assert!(is_caught(Mutant::ReorderedPipeline));
 }
 
 #[test]
 fn a_short_path_that_ignores_watchers_and_waiters_is_caught() {
-    assert!(is_caught(Sabotage::UnobservedWrite));
+    assert!(is_caught(Mutant::UnobservedWrite));
 }
 
 #[test]
 fn a_half_visible_batch_is_caught() {
-    assert!(with_mutant(Some(Mutant::HalfVisibleBatch), || is_caught(
-        None
-    )));
+    assert!(is_caught(Mutant::HalfVisibleBatch));
 }
 
 #[test]
 fn two_batches_in_opposite_orders_are_caught() {
-    assert!(with_mutant(Some(Mutant::OppositeOrders), || is_caught(
-        None
-    )));
+    assert!(is_caught(Mutant::OppositeOrders));
 }
 
 #[test]
 fn a_half_run_script_is_caught() {
-    assert!(is_caught(Sabotage::HalfRunScript));
+    assert!(is_caught(Mutant::HalfRunScript));
 }
 
 #[test]
@@ -89,11 +81,7 @@ fn keyspace_events_of_batches_that_are_out_of_order_are_caught() {
         Mutant::UnfencedReply,
     ] {
         // Only even seeds have rounds with events.
-        let run = |number: u64| {
-            with_mutant(Some(mutant), || {
-                simulate(drawn(2 * number), &Run::default())
-            })
-        };
+        let run = |number: u64| simulate(drawn(2 * number), &Run::with_mutant(mutant));
         let mut violations = (0..100).filter_map(|number| run(number).violation);
         assert!(
             violations.any(|of| of.check == "serializability"),

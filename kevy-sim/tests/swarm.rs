@@ -6,9 +6,9 @@ use crate::tiers::{Tier, in_both_tiers};
 use crate::{mutants, seeds};
 use kevy_config::AppendFsync;
 use kevy_sim::marks::Mark;
+use kevy_sim::mutant::Mutant;
 use kevy_sim::simulation::{Report, Run, simulate};
 use kevy_sim::swarm::Options;
-use kevy_sim::turmoil_host::Sabotage;
 use kevy_sim::workloads::Workload;
 use std::time::Duration;
 
@@ -83,11 +83,7 @@ in_both_tiers!(every_crash_leaves_a_prefix_of_the_history);
 #[test]
 fn the_checks_find_commits_in_the_wrong_commit_group() {
     let mutants = ["early-epoch", "split-unit", "ungrouped-pipeline"];
-    mutants::catch(
-        crashing_often,
-        SEEDS,
-        &mutants.map(|name| (name, Run::default())),
-    );
+    mutants::catch(crashing_often, SEEDS, &mutants.map(mutants::named));
 }
 
 #[test]
@@ -164,62 +160,47 @@ fn keeping_the_text_changes_nothing() {
 }
 
 /// Which checks find what the mesh does wrong, over the first seeds of the workload's default sweep.
-fn found_under(sabotage: Sabotage, workload: Workload) -> Vec<&'static str> {
-    found_among(sabotage, 24, |seed| {
-        Options::from_seed(seed, Some(workload))
-    })
+fn found_under(mutant: Mutant, workload: Workload) -> Vec<&'static str> {
+    found_among(mutant, 24, |seed| Options::from_seed(seed, Some(workload)))
 }
 
-fn found_among(
-    sabotage: Sabotage,
-    seeds: u64,
-    options: impl Fn(u64) -> Options,
-) -> Vec<&'static str> {
-    let run = Run {
-        sabotage: Some(sabotage),
-        ..Run::default()
-    };
+fn found_among(mutant: Mutant, seeds: u64, options: impl Fn(u64) -> Options) -> Vec<&'static str> {
+    let run = Run::with_mutant(mutant);
     let violations = (0..seeds).filter_map(|seed| simulate(options(seed), &run).violation);
     violations.map(|violation| violation.check).collect()
 }
 
 #[test]
 fn the_checks_find_a_mesh_that_loses_replies() {
-    let found = found_under(Sabotage::LostReplies, Workload::Strings);
+    let found = found_under(Mutant::LostReplies, Workload::Strings);
     assert!(found.contains(&"liveness"), "{found:?}");
 }
 
 #[test]
 fn the_checks_find_a_mesh_that_loses_order() {
-    let found = found_under(Sabotage::Unordered, Workload::Strings);
+    let found = found_under(Mutant::Unordered, Workload::Strings);
     assert!(found.contains(&"reply order"), "{found:?}");
-    let found = found_under(Sabotage::Unordered, Workload::Registers);
+    let found = found_under(Mutant::Unordered, Workload::Registers);
     assert!(found.contains(&"linearizability"), "{found:?}");
 }
 
 #[test]
 fn the_checks_find_locks_that_nobody_holds() {
-    let found = found_under(Sabotage::ForgedGrants, Workload::Pairs);
+    let found = found_under(Mutant::ForgedGrants, Workload::Pairs);
     assert!(found.contains(&"atomicity"), "{found:?}");
-    let found = found_under(Sabotage::ForgedGrants, Workload::Transfers);
+    let found = found_under(Mutant::ForgedGrants, Workload::Transfers);
     assert!(found.contains(&"constant sum"), "{found:?}");
 }
 
 #[test]
 fn the_checks_find_entries_that_are_lost() {
-    let found = found_under(Sabotage::LostEntries, Workload::Queues);
+    let found = found_under(Mutant::LostEntries, Workload::Queues);
     assert!(found.contains(&"queues"), "{found:?}");
 }
 
 #[test]
 fn the_checks_find_replies_that_precede_their_frames() {
-    let mutants = ["reply-before-sync", "reply-before-write"].map(|name| {
-        let run = Run {
-            sabotage: Sabotage::from_name(name),
-            ..Run::default()
-        };
-        (name, run)
-    });
+    let mutants = ["reply-before-sync", "reply-before-write"].map(mutants::named);
     mutants::catch(on_disk, SEEDS * DISK_FACTOR, &mutants);
 }
 
@@ -228,6 +209,6 @@ fn an_unexpected_error_reply_fails_a_seed() {
     mutants::catch(
         on_disk,
         SEEDS * DISK_FACTOR,
-        &[("wrong-refusal", Run::default())],
+        &[mutants::named("wrong-refusal")],
     );
 }

@@ -118,7 +118,7 @@ pub(crate) fn simulate(mut options: Options, run: &Run) -> Report {
         options.disk = Some(disks[number]);
         let make_shard = Rc::new(move |seat| start(seat, name, policy));
         let trace = Rc::new(context.trace.of_node(number as u8 + 1));
-        let node = Node::new(&context, Rc::new(options), trace, run.sabotage, make_shard);
+        let node = Node::new(&context, Rc::new(options), trace, run.mutant, make_shard);
         Threads::of(&node).host(&mut sim, name, &node);
         node
     });

@@ -82,5 +82,5 @@ fn node(context: &Context, run: &Run) -> Option<Node> {
     });
     let trace = Rc::new(context.trace.of_node(OUTSIDER as u8 + 1));
     let options = Rc::new(options);
-    Some(Node::new(context, options, trace, run.sabotage, make_shard))
+    Some(Node::new(context, options, trace, run.mutant, make_shard))
 }

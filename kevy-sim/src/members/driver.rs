@@ -280,7 +280,7 @@ fn member<P: Scene>(play: &Rc<P>, number: usize, run: &Run) -> Node {
     let trace = Rc::new(context.trace.of_node(number as u8 + 1));
     Node {
         hooks: play.hooks(number),
-        ..Node::new(context, Rc::new(options), trace, run.sabotage, make_shard)
+        ..Node::new(context, Rc::new(options), trace, run.mutant, make_shard)
     }
 }
 

@@ -99,7 +99,7 @@ fn play(
         })
     });
     let (options, trace) = (Rc::clone(&context.options), Rc::clone(&context.trace));
-    let node = Node::new(&context, options, trace, run.sabotage, make_shard);
+    let node = Node::new(&context, options, trace, run.mutant, make_shard);
     let config = WorldConfig {
         tick: Duration::from_millis(5),
         duration_max: CUT_OVER_WITHIN * 2,

@@ -25,12 +25,13 @@ use crate::checks::replica::{self, Fact, NodeNumber};
 use crate::client::Context;
 use crate::faults::Threads;
 use crate::history::History;
+use crate::mutant::Mutant;
 use crate::reply::request;
 use crate::simulation::{Report, Run};
 use crate::swarm::Options;
 use crate::trace::Trace;
 use crate::turmoil_host::{
-    DiskFaults, MAIN_PORT, MakeShard, Node, NodeClock, Sabotage, Seat, replication_port,
+    DiskFaults, MAIN_PORT, MakeShard, Node, NodeClock, Seat, replication_port,
 };
 use crate::world::{TaskSet, World, WorldConfig, sleep};
 use crate::{events, node_log};
@@ -274,19 +275,15 @@ fn node(play: &Rc<Play>, number: NodeNumber, run: &Run) -> Node {
     options.become_node(number);
     options.disk = Some(play.options().disks[number]);
     let trace = Rc::new(context.trace.of_node(number as u8 + 1));
-    let make_shard = make_shard(
-        number,
-        context.options.has_standalone_primary(),
-        run.sabotage,
-    );
-    Node::new(context, Rc::new(options), trace, run.sabotage, make_shard)
+    let make_shard = make_shard(number, context.options.has_standalone_primary(), run.mutant);
+    Node::new(context, Rc::new(options), trace, run.mutant, make_shard)
 }
 
-fn make_shard(number: NodeNumber, is_standalone: bool, sabotage: Option<Sabotage>) -> MakeShard {
+fn make_shard(number: NodeNumber, is_standalone: bool, mutant: Option<Mutant>) -> MakeShard {
     Rc::new(move |seat: Seat| {
         let mut settings = settings(number, is_standalone, &seat.options);
         let policy = &mut settings.persistence.appendfsync;
-        if sabotage == Some(Sabotage::LateSync) && *policy == AppendFsync::Everysec {
+        if mutant == Some(Mutant::LateSync) && *policy == AppendFsync::Everysec {
             *policy = AppendFsync::No;
         }
         let held_bytes = seat

@@ -2,7 +2,7 @@
 
 use super::connection::Connection;
 use super::{Node, Process};
-use crate::mutant::{Mutant, is_injected};
+use crate::mutant::Mutant;
 use crate::world::{simulated_time, sleep, timeout};
 use kevy_node::host::{KeepAlive, Received, Sent};
 use kevy_proto::ids::ShardId;
@@ -122,7 +122,7 @@ impl Process {
             let host = self.upstream.resolved(host);
             found = Ok(vec![SocketAddr::new(turmoil::lookup(host), port)]);
         }
-        if !is_injected(Mutant::ForgottenAddress) {
+        if self.mutant != Some(Mutant::ForgottenAddress) {
             found = self.names.borrow_mut().settle(host, port, found);
         }
         Ok(found?[0])
@@ -137,7 +137,7 @@ pub(super) async fn keep_alive(
     mut rng: Rng,
 ) {
     let (mut buffer, mut output) = ([0; 256], Vec::new());
-    while !is_injected(Mutant::NoKeepAlives) {
+    while process.mutant != Some(Mutant::NoKeepAlives) {
         process.stand_still(None).await;
         connection.news.silence();
         let (received, count) = connection.receive(&mut buffer, &mut rng).outcome;

@@ -2,6 +2,7 @@
 //! seed says, so that what one shard does falls anywhere between two steps of another.
 
 use crate::marks::{Mark, Marks};
+use crate::mutant::Mutant;
 use crate::swarm::Options;
 use crate::trace::{Event, Trace};
 use kevy_node::shard::Mutation;
@@ -12,114 +13,13 @@ use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::time::Duration;
 
-/// Ways to break the mesh or the shards on purpose: a check that stays silent under sabotage checks nothing.
-#[derive(
-    Clone, Copy, Debug, PartialEq, Eq, strum::EnumString, strum::IntoStaticStr, strum::VariantNames,
-)]
-#[strum(serialize_all = "kebab-case")]
-pub enum Sabotage {
-    /// Of the messages that wait between two shards the last comes first, and sessions do not wait for their pipelines.
-    Unordered,
-    /// Messages that end a claim or wake a shard are lost.
-    LostReleases,
-    /// Replies of other shards are lost.
-    LostReplies,
-    /// A write over several stores acts as if it had them all, and changes only the first.
-    ForgedGrants,
-    /// Entries that go back to their owners are lost.
-    LostEntries,
-    /// A session goes on while one of its commands is on its way to another shard.
-    ReorderedPipeline,
-    /// A script stops at an undeclared key of another store, and keeps its writes.
-    HalfRunScript,
-    /// Another name for [`Mutant::ReplyBeforeSync`](crate::mutant::Mutant::ReplyBeforeSync).
-    IgnoredLedger,
-    /// Under `everysec` and `no` a reply does not wait until the kernel has its entry.
-    ReplyBeforeWrite,
-    /// A replica does not keep its old copy during a resync.
-    NoCheckpoint,
-    /// A primary shows writes that it gave up on, although no majority has them.
-    ShownAbandoned,
-    /// A member tells clients of the first primary that it has known, whoever follows.
-    StaleDiscovery,
-    /// A forwarded request whose connection is lost is answered as if it had not been sent.
-    RefusedUnknown,
-    /// A member answers a read from its own copy while it has forwarded writes under way.
-    OvertakingRead,
-    /// A replica outside of a cluster never looks for another primary.
-    FixedUpstream,
-    /// A replica outside of a cluster counts as a member for `min_replicas_to_write`.
-    CountedOutsider,
-    /// A replica outside of a cluster does not store the members' addresses.
-    ForgottenMembers,
-    /// A replica delivers a message without waiting for the writes before it.
-    EarlyPublication,
-    /// A primary sends each message to its replicas twice.
-    RepeatedPublication,
-    /// A primary does not send the last message of a batch to its replicas.
-    LostPublication,
-    /// A sorted set is renamed without what was added to it while it was staged.
-    UnstagedChanges,
-    /// What a Redis has sent is logged shard by shard.
-    UngroupedUpstream,
-    /// A replica skips `SWAPDB`.
-    SkippedSwap,
-    /// The short path runs writes as if nobody watched or waited for keys.
-    UnobservedWrite,
-    /// A replica counts but skips the entry that exceeds its budget for a turn.
-    OverdrawnBudget,
-    /// Injects nothing: a member may change its thread count.
-    RehomedMember,
-    /// A primary and its replicas treat `everysec` as `no`.
-    LateSync,
-    /// A backup begins in each store only when its walk comes there.
-    StaggeredDump,
-}
-
-impl Sabotage {
-    /// The sabotage of that name.
-    pub fn from_name(name: &str) -> Option<Self> {
-        name.parse().ok()
-    }
-
-    /// What the shards themselves do wrong.
-    fn mutation(self) -> Option<Mutation> {
-        match self {
-            Self::Unordered | Self::ReorderedPipeline => Some(Mutation::ReorderedPipeline),
-            Self::HalfRunScript => Some(Mutation::HalfRunScript),
-            Self::ForgedGrants => Some(Mutation::PartialWrite),
-            Self::LostEntries => Some(Mutation::LostEntries),
-            Self::IgnoredLedger => Some(Mutation::ReplyBeforeSync),
-            Self::ReplyBeforeWrite => Some(Mutation::ReplyBeforeWrite),
-            Self::StaleDiscovery => Some(Mutation::StaleDiscovery),
-            Self::RefusedUnknown => Some(Mutation::RefusedUnknown),
-            Self::OvertakingRead => Some(Mutation::OvertakingRead),
-            Self::SkippedSwap => Some(Mutation::SkippedSwap),
-            Self::NoCheckpoint => Some(Mutation::NoCheckpoint),
-            Self::ShownAbandoned => Some(Mutation::ShownAbandoned),
-            Self::CountedOutsider => Some(Mutation::CountedOutsider),
-            Self::ForgottenMembers => Some(Mutation::ForgottenMembers),
-            Self::EarlyPublication => Some(Mutation::EarlyPublication),
-            Self::RepeatedPublication => Some(Mutation::RepeatedPublication),
-            Self::LostPublication => Some(Mutation::LostPublication),
-            Self::UnstagedChanges => Some(Mutation::UnstagedChanges),
-            Self::UngroupedUpstream => Some(Mutation::SplitUnit),
-            Self::StaggeredDump => Some(Mutation::StaggeredDump),
-            Self::UnobservedWrite => Some(Mutation::UnobservedWrite),
-            Self::OverdrawnBudget => Some(Mutation::OverdrawnBudget),
-            Self::FixedUpstream => Some(Mutation::FixedUpstream),
-            Self::LostReleases | Self::LostReplies | Self::RehomedMember | Self::LateSync => None,
-        }
-    }
-}
-
 /// The queues between all shards.
 #[derive(Debug)]
 pub(crate) struct Queues {
     shards: u16,
     capacity: usize,
     delay_max: Duration,
-    sabotage: Option<Sabotage>,
+    mutant: Option<Mutant>,
     inner: RefCell<Inner>,
 }
 
@@ -140,7 +40,7 @@ struct Queued {
 }
 
 impl Queues {
-    pub(crate) fn new(options: &Options, sabotage: Option<Sabotage>, seed: u64) -> Self {
+    pub(crate) fn new(options: &Options, mutant: Option<Mutant>, seed: u64) -> Self {
         let pairs = usize::from(options.shards) * usize::from(options.shards);
         let inner = Inner {
             rng: Rng::from_seed(seed),
@@ -150,7 +50,7 @@ impl Queues {
             shards: options.shards,
             capacity: options.mesh_capacity,
             delay_max: options.mesh_delay_max,
-            sabotage,
+            mutant,
             inner: RefCell::new(inner),
         }
     }
@@ -208,7 +108,7 @@ impl Queues {
             count => ready.nth(rng.below(count as u64) as usize)?,
         };
         let queue = &mut inner.queues[self.pair(from, to)];
-        let queued = if self.sabotage == Some(Sabotage::Unordered) {
+        let queued = if self.mutant == Some(Mutant::Unordered) {
             queue.pop_back()
         } else {
             queue.pop_front()
@@ -240,7 +140,7 @@ impl Queues {
     }
 
     pub(crate) fn mutation(&self) -> Option<Mutation> {
-        crate::mutant::injected().or_else(|| self.sabotage?.mutation())
+        self.mutant?.mutation()
     }
 
     fn pair(&self, from: ShardId, to: ShardId) -> usize {
@@ -249,9 +149,9 @@ impl Queues {
 
     fn loses(&self, kind: &str) -> bool {
         matches!(
-            (self.sabotage, kind),
-            (Some(Sabotage::LostReleases), "release" | "wake")
-                | (Some(Sabotage::LostReplies), "dispatched")
+            (self.mutant, kind),
+            (Some(Mutant::LostReleases), "release" | "wake")
+                | (Some(Mutant::LostReplies), "dispatched")
         )
     }
 }
@@ -261,19 +161,19 @@ mod tests {
     use super::*;
     use crate::workloads::Workload;
 
-    fn sequences(sabotage: Option<Sabotage>) -> Vec<u64> {
+    fn sequences(mutant: Option<Mutant>) -> Vec<u64> {
         let mut options = Options::from_seed(0, Some(Workload::Strings));
         options.shards = 2;
         options.mesh_capacity = 3;
         options.mesh_delay_max = Duration::ZERO;
-        let queues = Queues::new(&options, sabotage, 1);
+        let queues = Queues::new(&options, mutant, 1);
         let (trace, marks) = (Trace::new(false), Marks::default());
         let pair = (ShardId(0), ShardId(1));
         for sequence in 0..4_u64 {
             let sent = queues.send(Duration::ZERO, pair, ("release", sequence), &trace, &marks);
             assert_eq!(
                 sent.is_err(),
-                sequence == 3 && sabotage != Some(Sabotage::LostReleases)
+                sequence == 3 && mutant != Some(Mutant::LostReleases)
             );
         }
         let mut received = Vec::new();
@@ -290,8 +190,8 @@ mod tests {
     }
 
     #[test]
-    fn sabotage_breaks_what_it_says() {
-        assert_eq!(sequences(Some(Sabotage::Unordered)), [2, 1, 0]);
-        assert_eq!(sequences(Some(Sabotage::LostReleases)), [] as [u64; 0]);
+    fn mutants_of_the_mesh_reorder_and_lose_messages() {
+        assert_eq!(sequences(Some(Mutant::Unordered)), [2, 1, 0]);
+        assert_eq!(sequences(Some(Mutant::LostReleases)), [] as [u64; 0]);
     }
 }

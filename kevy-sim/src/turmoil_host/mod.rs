@@ -24,11 +24,11 @@ pub(crate) use connection::segment_bytes;
 pub use disk::{Crash, DiskFaults, SimulatedDisk};
 pub(crate) use gray::{Gray, Sickness, Slow};
 pub use listen::{ELECTION_PORT, MAIN_PORT, replication_port, shard_port};
-pub use mesh::Sabotage;
 pub use shard_host::ShardHost;
 
 use crate::client::Context;
 use crate::marks::{Mark, Marks};
+use crate::mutant::Mutant;
 use crate::swarm::Options;
 use crate::trace::Trace;
 use crate::world::{Bell, Task, TaskSet, simulated_time, sleep, spawn};
@@ -224,6 +224,7 @@ pub(crate) struct Process {
     trace: Rc<Trace>,
     marks: Rc<Marks>,
     clock: NodeClock,
+    mutant: Option<Mutant>,
     queues: Queues,
     inboxes: Vec<Rc<Inbox>>,
     disk: Option<SimulatedDisk>,
@@ -244,7 +245,7 @@ pub struct Node {
     /// Where the situations it met are counted.
     pub marks: Rc<Marks>,
     /// What the mesh does wrong, to show that checks bite.
-    pub sabotage: Option<Sabotage>,
+    pub mutant: Option<Mutant>,
     /// Asks the node to stop when it is rung.
     pub stop: Rc<Bell>,
     /// Its disk, if it has one.
@@ -265,7 +266,7 @@ impl Node {
         context: &Context,
         options: Rc<Options>,
         trace: Rc<Trace>,
-        sabotage: Option<Sabotage>,
+        mutant: Option<Mutant>,
         make_shard: MakeShard,
     ) -> Self {
         // The first seeds keep none, like a program that hosts a node by itself.
@@ -277,7 +278,7 @@ impl Node {
             options,
             trace,
             marks: Rc::clone(&context.marks),
-            sabotage,
+            mutant,
             stop: Rc::default(),
             disk,
             upstream: Upstream {
@@ -419,7 +420,7 @@ impl Node {
 
     fn process(&self) -> Process {
         let options = Rc::clone(&self.options);
-        let queues = Queues::new(&options, self.sabotage, self.seed_for(0x3e54));
+        let queues = Queues::new(&options, self.mutant, self.seed_for(0x3e54));
         let inboxes = (0..options.shards).map(|_| Rc::default()).collect();
         Process {
             group_memory: GroupMemory::default(),
@@ -427,6 +428,7 @@ impl Node {
             clock: NodeClock::new(options.drift_ppm, options.unix_offset_millis),
             trace: Rc::clone(&self.trace),
             marks: Rc::clone(&self.marks),
+            mutant: self.mutant,
             queues,
             inboxes,
             options,

@@ -1,7 +1,6 @@
 //! A mutant counts as caught only if the default sweep would fail on it.
 
 use crate::tiers::Tier;
-use kevy_sim::mutant::with_mutant;
 use kevy_sim::simulation::{Run, simulate};
 use kevy_sim::swarm::Options;
 
@@ -61,6 +60,11 @@ const RARELY_CAUGHT: &[&str] = &[
     "shown-abandoned",
 ];
 
+/// The run with the node's mutant of this name, as [`catch`] takes it.
+pub(crate) fn named(name: &str) -> (&str, Run) {
+    (name, Run::with_mutant(name.parse().expect("a mutant")))
+}
+
 /// As [`catch`], for those of `mutants` that belong to `tier`.
 pub(crate) fn catch_in(tier: Tier, kind: fn(u64) -> Options, seeds: u64, mutants: &[(&str, Run)]) {
     let mut mutants = mutants.to_vec();
@@ -68,18 +72,15 @@ pub(crate) fn catch_in(tier: Tier, kind: fn(u64) -> Options, seeds: u64, mutants
     catch(kind, seeds, &mutants);
 }
 
-/// Asserts that each mutant fails one of the first `seeds` seeds that kevy itself passes. Its name may be that of a `Mutant`.
+/// Asserts that each mutant fails one of the first `seeds` seeds that kevy itself passes.
 pub(crate) fn catch(kind: fn(u64) -> Options, seeds: u64, mutants: &[(&str, Run)]) {
     let mut survivors = Vec::new();
     for (name, run) in mutants {
         let mut order: Vec<_> = (0..seeds).collect();
         order.sort_by_key(|seed| !HINTS.contains(&(name, *seed)));
-        let mut failures = order.into_iter().filter_map(|seed| {
-            Some((
-                seed,
-                with_mutant(name.parse().ok(), || simulate(kind(seed), run)).violation?,
-            ))
-        });
+        let mut failures = order
+            .into_iter()
+            .filter_map(|seed| Some((seed, simulate(kind(seed), run).violation?)));
         match failures.find(|(seed, _)| crate::seeds::passes(&kind(*seed))) {
             Some((seed, violation)) => println!("{name}: seed {seed}, {}", violation.check),
             None => survivors.push(name),

@@ -139,7 +139,7 @@ fn neighbour<P: Scene>(play: &Rc<P>, number: usize, run: &Run) -> Node {
         })
     });
     let trace = Rc::new(context.trace.of_node((FIRST_NUMBER + number) as u8));
-    let node = Node::new(context, Rc::new(options), trace, run.sabotage, make_shard);
+    let node = Node::new(context, Rc::new(options), trace, run.mutant, make_shard);
     for (name, host) in NAMES.into_iter().zip(HOSTS) {
         node.upstream.resolve(name, host);
     }
