@@ -1,4 +1,4 @@
-//! One member with a minimal host, whose keys, log and files are in memory. The fuzzer of `MOVE-SCOPE-INGEST` uses this file too.
+//! One member with a minimal host, whose keys, log and files are in memory. The fuzz target `move_scope_ingest` uses this file too.
 
 use bytes::{Bytes, BytesMut};
 use kevy_elect::Membership;
@@ -198,7 +198,8 @@ impl Disk {
             DiskAction::Replace(bytes) => file = bytes.into(),
             DiskAction::Remove => return read,
             DiskAction::Sync => {}
-            DiskAction::Cut { .. } | DiskAction::Rename { .. } => panic!("unexpected: {action:?}"),
+            DiskAction::Cut { length } => file.truncate(length as usize),
+            DiskAction::Rename { .. } => panic!("unexpected: {action:?}"),
         }
         self.files.insert(name.into(), file);
         read
