@@ -1,7 +1,7 @@
 //! The protocols and shared types of kevy: RESP, the log and peer formats, ids, hash slots and command metadata.
 //!
-//! **Offered to users:** only what earlier releases made public, which keeps working. To talk to a server, use
-//! `kevy-client`. Items that this documentation hides are for kevy's own crates, and may change in any release.
+//! **Internal to kevy:** any item may change in any release. To talk to a server, use `kevy-client`. The types in the signatures of
+//! `kevy-client`, `kevy-embedded` and `kevy_replicate::ReplicaClient` stay usable.
 //!
 //! This crate only encodes, decodes and computes. It uses no sockets, clocks or sources of randomness.
 //!

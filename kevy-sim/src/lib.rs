@@ -1,8 +1,7 @@
 //! A whole kevy node on a simulated host: the shards that run in production, with a network, a mesh, clocks and dice that a
 //! seed decides. Any run can be repeated exactly, and what clients were told is checked against what kevy promises.
 //!
-//! **Offered to users:** only what earlier releases made public, which keeps working. New simulations are run with the
-//! `kevy-sim` program. Items that this documentation hides are for kevy's own crates, and may change in any release.
+//! **Internal to kevy:** any item may change in any release. To run simulations, use the program `kevy-sim`.
 //!
 //! * [`world`] has the hosts, their tasks, the network and true time.
 //! * [`turmoil_host`] runs the node; [`client`] and [`workloads`] use it; [`swarm`] draws the options of a run from its seed.

@@ -1,8 +1,7 @@
 //! All of kevy's settings, as one table. The command line, the environment, `kevy.toml`, `CONFIG GET`, `CONFIG SET` and
 //! the documentation all read [`rows`]; there is no second list.
 //!
-//! **Offered to users:** only what earlier releases made public, which keeps working. To check a file, run `kevy
-//! check-config`. Items that this documentation hides are for kevy's own crates, and may change in any release.
+//! **Internal to kevy:** any item may change in any release. To check a file, run `kevy check-config`.
 //!
 //! Nothing here opens a file or looks at the environment: the binary hands in text ([`Inputs`]) and gets [`Settings`],
 //! or every [`Fault`] at once. A setting comes from the command line, else from the environment, else from the file,

@@ -1,7 +1,6 @@
 //! Leader election by majority vote among the configured members. kevy itself uses the state machine in the internal module `group`.
 //!
-//! **Offered to users:** only what earlier releases made public, which keeps working. To form a group, set `[cluster] peers`
-//! of a server. Items that this documentation hides are for kevy's own crates, and may change in any release.
+//! **Internal to kevy:** any item may change in any release. To form a group, set `[cluster] peers` of a server.
 //!
 //! * [`Membership`]: the list of members, and the size of a quorum.
 //! * [`Reconfiguration`]: how the members agree to add or remove one.

@@ -1,7 +1,6 @@
 //! kevy's data types and the commands that operate on them.
 //!
-//! **Offered to users:** only what earlier releases made public, which keeps working. To keep data in your own process, use
-//! `kevy-embedded`. Items that this documentation hides are for kevy's own crates, and may change in any release.
+//! **Internal to kevy:** any item may change in any release. To keep data in your own process, use `kevy-embedded`.
 //!
 //! The engine is one shard's data: a [`Keyspace`] and the commands over it. It has no access to
 //! sockets, clocks or other shards. A [`Context`] supplies the time, the keys, and buffers for the

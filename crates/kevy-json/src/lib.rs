@@ -1,6 +1,6 @@
 //! JSON documents: a compact representation, paths and edits.
 //!
-//! This crate is for kevy's own crates, and may change in any release.
+//! **Internal to kevy:** any item may change in any release.
 //!
 //! A small [`Document`] is one allocation in the encoding of `packed`. A large array or object is
 //! a `container`: a list of chunks that hold its small items in the same encoding, and link to

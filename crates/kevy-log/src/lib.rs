@@ -1,8 +1,6 @@
 //! Persistence for kevy: writes and loads the log and the snapshots in a data directory.
 //!
-//! **Offered to users:** only what earlier releases made public, which keeps working. To keep data on disk from your own
-//! process, use `kevy-embedded`. Items that this documentation hides are for kevy's own crates, and may change in any
-//! release.
+//! **Internal to kevy:** any item may change in any release. To keep data on disk from your own process, use `kevy-embedded`.
 //!
 //! The types are sans-I/O state machines: they request writes, syncs and reads, and the host performs them without
 //! blocking the event loop. Decision record 0008 explains the design, and `kevy_proto::log` documents the byte format.

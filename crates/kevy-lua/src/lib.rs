@@ -1,7 +1,6 @@
 //! Redis's Lua environment (<https://redis.io/docs/latest/develop/programmability/lua-api/>), without a server.
 //!
-//! **Offered to users:** only the items that earlier releases made public, which keep working. To run scripts, send
-//! them to a server. Items hidden from this documentation are for kevy's own crates, and may change in any release.
+//! **Internal to kevy:** any item may change in any release. To run scripts, send them to a server.
 //!
 //! A [`Vm`] compiles and runs scripts and functions. It passes their commands to a [`Host`], which returns
 //! RESP replies. This interface exposes no type of the Lua binding.

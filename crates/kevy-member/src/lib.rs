@@ -1,7 +1,6 @@
 //! The group membership and scope replication code that the server and the embedded store share.
 //!
-//! **Offered to users:** only what earlier releases made public, which keeps working. To join a group from your own process,
-//! use `kevy-embedded`. Items that this documentation hides are for kevy's own crates, and may change in any release.
+//! **Internal to kevy:** any item may change in any release. To join a group from your own process, use `kevy-embedded`.
 //!
 //! * [`Router`] says whether a command may run here, by the last [`kevy_scope::View`].
 //! * [`KeepAlives`] renew leases while a slow command holds up the heartbeats.

@@ -1,8 +1,7 @@
 //! The whole kevy server without an operating system.
 //!
-//! **Offered to users:** only what earlier releases made public, which keeps working. To run a server, start `kevy`; for a
-//! store in your own process, use `kevy-embedded`. Items that this documentation hides are for kevy's own crates, and may
-//! change in any release.
+//! **Internal to kevy:** any item may change in any release. To run a server, start `kevy`. For a store in your own process, use
+//! `kevy-embedded`.
 //!
 //! A [`shard::Shard`] is one core's data plane: sessions, routing, and its share of the keys and of transactions. It is
 //! a state machine without I/O: bytes, messages and the time come in through `handle_*`, and replies and messages go

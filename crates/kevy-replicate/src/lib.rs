@@ -1,7 +1,7 @@
 //! Replication of a node's log, as state machines that take bytes and the time, and return actions.
 //!
-//! **Offered to users:** [`ReplicaClient`], which reads a server's stream of writes. The other public items of earlier
-//! releases keep working. Items that this documentation hides are for kevy's own crates, and may change in any release.
+//! **Offered to users:** only [`ReplicaClient`], which reads a server's stream of writes, and the types in its signatures. Every other
+//! item is internal to kevy, and may change in any release.
 //!
 //! * [`Source`]: the primary's side of the stream, for all its replicas. It keeps the newest entries in a [`Backlog`],
 //!   which is also the send buffer of every replica.

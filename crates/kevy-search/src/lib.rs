@@ -1,6 +1,6 @@
 //! Search indexes over hashes and JSON documents: the logic of the `FT.*` commands.
 //!
-//! This crate is for kevy's own crates, and may change in any release.
+//! **Internal to kevy:** any item may change in any release.
 //!
 //! All shards share a [`Definition`], and each has an [`Index`] of its own keys. A [`Request`] runs in steps:
 //!
