@@ -101,13 +101,12 @@ fn name_of(event: NodeEvent<'_>) -> Option<&'static str> {
 
 /// Whether only a bug explains the event: no crash, lost connection or cut link does.
 pub(crate) fn is_bug(event: NodeEvent<'_>) -> bool {
-    use kevy_elect::{Effect, Report};
     matches!(
         event,
         NodeEvent::EntryRejected(_)
             | NodeEvent::SnapshotRejected(_)
             | NodeEvent::Member(Notice::Diverged(_))
-            | NodeEvent::Election(Effect::Report(Report::TwoPrimaries { .. }))
+            | NodeEvent::Election(kevy_elect::Event::Conflict(..))
             | NodeEvent::Source(SourceEvent::Close {
                 reason: CloseReason::Protocol | CloseReason::FalseAcknowledgement,
                 ..

@@ -14,7 +14,7 @@
 
 extern crate alloc;
 
-mod effect;
+mod event;
 #[doc(hidden)]
 pub mod group;
 mod membership;
@@ -23,7 +23,7 @@ mod mutants;
 mod reconfiguration;
 mod timing;
 
-pub use effect::{Effect, Missing, Report};
+pub use event::Event;
 pub use membership::{MAX_MEMBERS, Member, Membership, MembershipFault, MembershipWarning};
 pub use memory::Memory;
 pub use mutants::{Mutation, marks};

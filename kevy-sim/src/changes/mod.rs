@@ -20,7 +20,7 @@ use crate::world::{World, spawn};
 use incidents::Incidents;
 use kevy_config::HandbackChoice;
 use kevy_config::Settings;
-use kevy_elect::{Effect, Report};
+use kevy_elect::Event;
 use kevy_node::events::NodeEvent;
 use kevy_node::internal::ShardConfig;
 use kevy_proto::rng::Rng;
@@ -167,9 +167,9 @@ impl Scene for Play {
         let Some(member) = number_of(name) else {
             return;
         };
-        if let NodeEvent::Election(Effect::OpenWrites { epoch }) = event {
+        if let NodeEvent::Election(Event::Opened(epoch)) = event {
             self.findings.note(member, What::Says(format!("{event:?}")));
-            let other = *self.primaries.borrow_mut().entry(epoch.0).or_insert(member);
+            let other = *self.primaries.borrow_mut().entry(epoch).or_insert(member);
             // A group that had scopes in between may count anew.
             if other != member && !self.rollout.edits_scopes {
                 let what = format!("n{other} and n{member} are primary of epoch {epoch}");
@@ -178,15 +178,15 @@ impl Scene for Play {
             let voters = self
                 .votes
                 .borrow()
-                .range((epoch.0, 0)..(epoch.0 + 1, 0))
+                .range((epoch, 0)..(epoch + 1, 0))
                 .count();
             if voters < self.rollout.fewest / 2 && !self.rollout.edits_scopes {
                 let what =
                     format!("n{member} is primary of epoch {epoch} with {voters} other votes");
                 self.findings.accuse("majority_of_the_table", &what);
             }
-        } else if let NodeEvent::Election(Effect::Report(Report::Voted { epoch, .. })) = event {
-            self.votes.borrow_mut().insert((epoch.0, member));
+        } else if let NodeEvent::Election(Event::Voted(epoch, _)) = event {
+            self.votes.borrow_mut().insert((epoch, member));
         } else if let (NodeEvent::Member(notice), Some(orchestrator)) = (event, &self.orchestrator)
         {
             orchestrator.see_notice(member, notice);

@@ -5,9 +5,8 @@
 
 use crate::checks::durability::PowerLoss;
 use crate::cluster::MEMBERS_MAX;
-use kevy_elect::{Effect, Report};
+use kevy_elect::Event;
 use kevy_node::events::NodeEvent;
-use kevy_proto::replication::Epoch;
 use kevy_replicate::SinkEffect;
 use std::time::Duration;
 
@@ -16,7 +15,7 @@ pub(super) struct Bystanders {
     /// By member: when it last took a write, as the primary or from one.
     wrote_at: [Duration; MEMBERS_MAX],
     /// Losses that explain nothing yet, each with the elections that its member has since voted in.
-    pending: Vec<(PowerLoss, Vec<Epoch>)>,
+    pending: Vec<(PowerLoss, Vec<u64>)>,
 }
 
 impl Bystanders {
@@ -37,22 +36,19 @@ impl Bystanders {
         at: Duration,
     ) -> Vec<PowerLoss> {
         if let NodeEvent::Sink(SinkEffect::Apply(_) | SinkEffect::SnapshotEnd(_))
-        | NodeEvent::Election(Effect::StepDown { .. }) = event
+        | NodeEvent::Election(Event::SteppedDown(..)) = event
         {
             self.note_write(member, at);
-        } else if let NodeEvent::Election(
-            Effect::Won { epoch, .. } | Effect::Report(Report::Voted { epoch, .. }),
-        ) = event
-        {
+        } else if let NodeEvent::Election(Event::Won(epoch) | Event::Voted(epoch, _)) = event {
             let own = self
                 .pending
                 .iter_mut()
                 .filter(|(loss, _)| loss.node == member);
-            own.for_each(|(_, epochs)| epochs.push(*epoch));
-        } else if let NodeEvent::Election(Effect::OpenWrites { epoch }) = event {
+            own.for_each(|(_, epochs)| epochs.push(epoch));
+        } else if let NodeEvent::Election(Event::Opened(epoch)) = event {
             let counted = self
                 .pending
-                .extract_if(.., |(_, epochs)| epochs.contains(epoch));
+                .extract_if(.., |(_, epochs)| epochs.contains(&epoch));
             return counted.map(|(loss, _)| loss).collect();
         }
         Vec::new()
@@ -66,7 +62,7 @@ mod tests {
     #[test]
     fn only_a_voter_explains_a_loss_and_only_of_what_it_had() {
         let [since, wrote, at] = [1, 2, 3].map(Duration::from_secs);
-        let (mut bystanders, epoch, missing) = (Bystanders::default(), Epoch(2), Vec::new());
+        let (mut bystanders, epoch) = (Bystanders::default(), 2);
         for node in [0, 1] {
             bystanders.note_write(node, wrote);
             bystanders.note_loss(PowerLoss {
@@ -76,9 +72,9 @@ mod tests {
                 until: at,
             });
         }
-        let mut see = |effect| bystanders.see_event(1, NodeEvent::Election(&effect), at);
-        assert!(see(Effect::Won { epoch, missing }).is_empty());
-        let counted = see(Effect::OpenWrites { epoch });
+        let mut see = |event| bystanders.see_event(1, NodeEvent::Election(event), at);
+        assert!(see(Event::Won(epoch)).is_empty());
+        let counted = see(Event::Opened(epoch));
         assert!(matches!(counted[..], [PowerLoss { node: 1, until, .. }] if until == wrote));
     }
 }

@@ -14,9 +14,9 @@ use crate::marks::{Mark, Marks};
 use crate::members::{Findings, Role, What, number_of};
 use crate::turmoil_host::{OnReplaced, OnReply};
 use crate::world::simulated_time;
-use kevy_elect::{Effect, Report};
+use kevy_elect::Event;
 use kevy_node::events::NodeEvent;
-use kevy_proto::election::{BALLOT_FILE, Ballot, Refusal, Vote};
+use kevy_proto::election::{BALLOT_FILE, Ballot, Vote};
 use kevy_replicate::SourceEvent;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -128,35 +128,35 @@ impl Observer {
         let Some(member) = number_of(name) else {
             return;
         };
-        if let NodeEvent::Election(effect) = event {
-            self.see_effect(member, effect);
+        if let NodeEvent::Election(event) = event {
+            self.see_election(member, event);
         } else if let NodeEvent::Source(SourceEvent::Forked { .. }) = event {
             self.marks.meet(Mark::SuffixDiscarded);
         }
     }
 
     #[expect(clippy::wildcard_enum_match_arm, reason = "the others change no role")]
-    fn see_effect(&self, member: usize, effect: &Effect) {
+    fn see_election(&self, member: usize, event: Event) {
         let is_candidate = self.seen.borrow().roles[member] == Role::Candidate;
-        if let Some(mark) = mark_of(effect) {
+        if let Some(mark) = mark_of(event) {
             self.marks.meet(mark);
         }
-        let (role, epoch) = match effect {
-            Effect::BecameCandidate { epoch } => (Role::Candidate, epoch),
-            Effect::Won { epoch, .. } => (Role::Elected, epoch),
-            Effect::OpenWrites { epoch } => {
-                self.open(member, epoch.0);
+        let (role, epoch) = match event {
+            Event::Stood(epoch) => (Role::Candidate, epoch),
+            Event::Won(epoch) => (Role::Elected, epoch),
+            Event::Opened(epoch) => {
+                self.open(member, epoch);
                 (Role::Primary, epoch)
             }
-            Effect::Fence { epoch } => (Role::Fenced, epoch),
-            Effect::Unfence { epoch } => (Role::Primary, epoch),
-            Effect::StepDown { epoch, .. }
-            | Effect::Follow { epoch, .. }
-            | Effect::Report(Report::CandidacyFailed { epoch, .. }) => (Role::Follower, epoch),
-            Effect::Report(Report::Voted { epoch, .. }) if !is_candidate => (Role::Follower, epoch),
+            Event::Fenced(epoch) => (Role::Fenced, epoch),
+            Event::Unfenced(epoch) => (Role::Primary, epoch),
+            Event::SteppedDown(epoch, _) | Event::Following(epoch, _) | Event::Lost(epoch, _) => {
+                (Role::Follower, epoch)
+            }
+            Event::Voted(epoch, _) if !is_candidate => (Role::Follower, epoch),
             _ => return,
         };
-        self.become_role(member, role, epoch.0);
+        self.become_role(member, role, epoch);
     }
 
     fn open(&self, member: usize, epoch: u64) {
@@ -275,19 +275,14 @@ pub(super) fn on_reply(play: &Rc<Play>, member: usize) -> OnReply {
     })
 }
 
-#[expect(clippy::wildcard_enum_match_arm, reason = "most effects are no mark")]
-fn mark_of(effect: &Effect) -> Option<Mark> {
-    Some(match effect {
-        Effect::Won { missing, .. } | Effect::CatchUp { missing, .. } if !missing.is_empty() => {
-            Mark::CaughtUp
-        }
-        Effect::Fence { .. } => Mark::LeaseRanOut,
-        Effect::HandoverEnded { done: true, .. } => Mark::HandedOver,
-        Effect::Report(Report::BallotLost) if simulated_time() > FIRST_START => Mark::BallotLost,
-        Effect::Report(Report::VoteRefused {
-            reason: Refusal::Behind,
-            ..
-        }) => Mark::RefusedBehind,
+#[expect(clippy::wildcard_enum_match_arm, reason = "most events are no mark")]
+fn mark_of(event: Event) -> Option<Mark> {
+    Some(match event {
+        Event::CatchingUp(_) => Mark::CaughtUp,
+        Event::Fenced(_) => Mark::LeaseRanOut,
+        Event::HandedOver(_) => Mark::HandedOver,
+        Event::BallotLost if simulated_time() > FIRST_START => Mark::BallotLost,
+        Event::Refused(..) => Mark::RefusedBehind,
         _ => return None,
     })
 }
@@ -312,8 +307,7 @@ mod tests {
     }
 
     fn open(observer: &Observer, name: &str, epoch: u64) {
-        let epoch = Epoch(epoch);
-        observer.see_event(name, NodeEvent::Election(&Effect::OpenWrites { epoch }));
+        observer.see_event(name, NodeEvent::Election(Event::Opened(epoch)));
     }
 
     #[test]

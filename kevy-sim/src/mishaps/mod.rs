@@ -178,13 +178,13 @@ impl Scene for Play {
         let Some(member) = number_of(name) else {
             return;
         };
-        let is_explained = matches!(event, NodeEvent::Election(effect) if self.votes.borrow_mut().explain(member, effect));
+        let is_explained = matches!(event, NodeEvent::Election(event) if self.votes.borrow_mut().explain(member, event));
         if is_bug(event) && !is_explained {
             self.findings
                 .accuse("what members say", &format!("{name}: {event:?}"));
         } else if let NodeEvent::Hidden | NodeEvent::Member(Notice::Subscribed(_, true)) = event {
             self.resyncing.borrow_mut().insert(member);
-        } else if let NodeEvent::Election(kevy_elect::Effect::OpenWrites { .. })
+        } else if let NodeEvent::Election(kevy_elect::Event::Opened(_))
         | NodeEvent::Scope(kevy_scope::Effect::Opened { .. }) = event
         {
             self.findings.note(member, What::Says(format!("{event:?}")));

@@ -2,7 +2,7 @@
 //! winner in such an epoch, and the members are right to report it.
 
 use crate::members::number_of;
-use kevy_elect::{Effect, Report};
+use kevy_elect::Event;
 use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Default)]
@@ -20,13 +20,13 @@ impl Votes {
     }
 
     /// Observes what `member` reports. Returns whether it is a second primary that an erased vote explains.
-    pub(super) fn explain(&mut self, member: usize, effect: &Effect) -> bool {
-        let (epoch, candidate) = if let Effect::BecameCandidate { epoch } = effect {
-            (epoch.0, Some(member))
-        } else if let Effect::Report(Report::Voted { candidate, epoch }) = effect {
-            (epoch.0, number_of(candidate.as_str()))
+    pub(super) fn explain(&mut self, member: usize, event: Event) -> bool {
+        let (epoch, candidate) = if let Event::Stood(epoch) = event {
+            (epoch, Some(member))
+        } else if let Event::Voted(epoch, candidate) = event {
+            (epoch, number_of(candidate.as_str()))
         } else {
-            return matches!(effect, Effect::Report(Report::TwoPrimaries { epoch, .. }) if self.repeated.contains(&epoch.0));
+            return matches!(event, Event::Conflict(epoch, _) if self.repeated.contains(&epoch));
         };
         let before = self.cast.insert((member, epoch), (candidate, false));
         if before.is_some_and(|(other, is_erased)| is_erased && other != candidate) {
@@ -39,28 +39,21 @@ impl Votes {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use kevy_proto::replication::Epoch;
 
     #[test]
     fn only_a_second_vote_after_an_old_image_explains_a_second_primary() {
         let id = |name: &str| kevy_proto::election::NodeId::new(name).unwrap();
-        let vote = |name, epoch| {
-            let (candidate, epoch) = (id(name), Epoch(epoch));
-            Effect::Report(Report::Voted { candidate, epoch })
-        };
-        let conflict = |epoch| {
-            let (other, epoch) = (id("n2"), Epoch(epoch));
-            Effect::Report(Report::TwoPrimaries { epoch, other })
-        };
+        let vote = |name, epoch| Event::Voted(epoch, id(name));
+        let conflict = |epoch| Event::Conflict(epoch, id("n2"));
         let mut votes = Votes::default();
-        for effect in [vote("n2", 2), vote("n0", 2), vote("n2", 3), vote("n2", 4)] {
-            votes.explain(1, &effect);
+        for event in [vote("n2", 2), vote("n0", 2), vote("n2", 3), vote("n2", 4)] {
+            votes.explain(1, event);
         }
         votes.note_old_image(1);
-        for effect in [vote("n0", 3), vote("n2", 4)] {
-            votes.explain(1, &effect);
+        for event in [vote("n0", 3), vote("n2", 4)] {
+            votes.explain(1, event);
         }
-        let explained = [2, 3, 4].map(|epoch| votes.explain(0, &conflict(epoch)));
+        let explained = [2, 3, 4].map(|epoch| votes.explain(0, conflict(epoch)));
         assert_eq!(explained, [false, true, false]);
     }
 }

@@ -12,7 +12,8 @@
 //! form a majority, they can elect a second winner of that term, until the two sides reconnect.
 
 use super::domain::Role;
-use super::{Domain, Duty, Event, Peers};
+use super::{Domain, Duty, Peers};
+use crate::Event;
 use crate::mark;
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;

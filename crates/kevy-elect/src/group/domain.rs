@@ -5,6 +5,7 @@ use super::hearing::{Heard, Leader};
 use super::voting::Candidate;
 use super::writing::Writer;
 use super::{Fetch, Peers};
+use crate::Event;
 use alloc::collections::VecDeque;
 use alloc::vec;
 use alloc::vec::Vec;
@@ -12,7 +13,7 @@ use kevy_proto::domain::{
     Ballot, Copy, InSync, Position, Preferences, Regions, Resignation, RoleName, Shape, Status,
     Stem, Successor,
 };
-use kevy_proto::election::{NodeId, Vote};
+use kevy_proto::election::Vote;
 use kevy_proto::lease::Lease;
 use kevy_proto::mutant;
 use kevy_proto::time::Instant;
@@ -118,33 +119,6 @@ pub enum Duty<'a> {
     Open,
     /// Serve followers, and accept writes while [`Domain::may_acknowledge`] is true.
     Write,
-}
-
-/// An event to log. Each variant carries its term.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Event {
-    /// The member has learned the term from the others.
-    Recovered(u64),
-    /// The member has caught up after losing data, and again has every write that it acknowledged.
-    Trusted(u64),
-    /// The member has become a candidate.
-    Stood(u64),
-    /// The member has voted for the named candidate.
-    Voted(u64, NodeId),
-    /// The member refused to vote for this candidate, whose data is older than its own.
-    Refused(u64, NodeId),
-    /// The member has lost the election, with this many votes.
-    Lost(u64, usize),
-    /// A majority has voted for the member.
-    Won(u64),
-    /// The election winner could not fetch the named member's newer data, and proceeds without it.
-    Skipped(u64, NodeId),
-    /// The winner has resigned, because it could not get all acknowledged writes or a lease.
-    GaveUp(u64),
-    /// The member has stopped leading because it saw a higher term.
-    Deposed(u64),
-    /// The named member claims to have won the same term.
-    Conflict(u64, NodeId),
 }
 
 impl Domain {

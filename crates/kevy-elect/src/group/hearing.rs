@@ -1,7 +1,8 @@
 //! Handles the status in another member's heartbeat: adopts newer terms, grants and renews leases, and relearns a lost term.
 
 use super::domain::Role;
-use super::{Domain, Event, Peers};
+use super::{Domain, Peers};
+use crate::Event;
 use crate::mark;
 use kevy_proto::domain::{InSync, Regions, Resignation, RoleName, Status};
 use kevy_proto::election::Vote;

@@ -26,7 +26,7 @@ mod voting;
 mod writing;
 
 pub use catch_up::{Fetch, Obstacle};
-pub use domain::{Domain, Duty, Event, Local};
+pub use domain::{Domain, Duty, Local};
 pub use peers::Peers;
 
 use crate::{Mutation, Timing};

@@ -5,7 +5,8 @@
 
 use super::catch_up::CatchingUp;
 use super::domain::Role;
-use super::{Domain, Event, Peers};
+use super::{Domain, Peers};
+use crate::Event;
 use crate::mark;
 use core::cmp::Reverse;
 use core::time::Duration;

@@ -1,7 +1,8 @@
 //! Tests that changing `scopes` preserves each key's election term and newest data.
 
 use crate::id;
-use kevy_elect::group::{Config, Domain, Duty, Event, Fetch, Group, Obstacle};
+use kevy_elect::Event;
+use kevy_elect::group::{Config, Domain, Duty, Fetch, Group, Obstacle};
 use kevy_elect::{Mutation, Timing};
 use kevy_proto::domain::{Copy, Placement, Position, Regions, Stem};
 use kevy_proto::time::Instant;

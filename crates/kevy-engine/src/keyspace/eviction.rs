@@ -85,6 +85,7 @@ impl Keyspace {
 mod tests {
     use super::*;
     use crate::keyspace::Expiry;
+    use crate::keyspace::Policy;
     use alloc::vec::Vec;
     use kevy_proto::time::Now;
     use kevy_proto::time::{Instant, UnixMillis};

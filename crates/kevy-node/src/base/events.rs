@@ -8,8 +8,8 @@ use kevy_scope::ScopeIndex;
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
 pub enum NodeEvent<'a> {
-    /// An action that the election's state machine has requested, before it is carried out.
-    Election(&'a kevy_elect::Effect),
+    /// An event of the election in a group without scopes. A decision is reported before it is carried out.
+    Election(kevy_elect::Event),
     /// An action that the state machine for scope ownership has requested, before it is carried out.
     Scope(&'a kevy_scope::Effect),
     /// An event on the primary's side of a replication stream.

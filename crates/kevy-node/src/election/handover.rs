@@ -7,7 +7,7 @@ use crate::base::Caller;
 use crate::group::FailoverState;
 use crate::replication::messages::ShardMessage;
 use crate::replication::{Replication, RoleRequest};
-use kevy_elect::{Effect, Member};
+use kevy_elect::{Event, Member};
 use kevy_proto::domain::{RoleName, Successor};
 use kevy_proto::election::NodeId;
 use kevy_proto::replication::Epoch;
@@ -328,13 +328,13 @@ impl Elector {
     fn end_handover(&mut self, cx: &mut Context<'_>, handover: &Handover, done: bool) {
         self.abort_handover();
         self.domain_mut().local_mut().preferences.invited = None;
-        publish(
-            cx.env,
-            &Effect::HandoverEnded {
-                target: self.members().id(handover.target),
-                done,
-            },
-        );
+        let target = self.members().id(handover.target);
+        let event = if done {
+            Event::HandedOver(target)
+        } else {
+            Event::HandoverAborted(target)
+        };
+        publish(cx.env, event);
         if self.domain().role() == RoleName::Writer {
             cx.replication.take_next(ShardMessage::Unfence);
         }

@@ -6,7 +6,7 @@ use super::unverified::Unverified;
 use crate::base::{Env, MemberConfig};
 use crate::replication::Replication;
 use kevy_elect::group::{Config, Domain, Duty, Group, Peers};
-use kevy_elect::{Effect, Membership, Memory, Report};
+use kevy_elect::{Event, Membership, Memory};
 use kevy_proto::domain::{self, Copy, Position, Regions, RoleName, Status};
 use kevy_proto::election::{Ballot, NodeId, ShardPosition, Vote};
 use kevy_proto::replication::Epoch;
@@ -44,7 +44,7 @@ pub(super) fn recall(
     membership: &Membership,
 ) -> (Option<domain::Ballot>, Option<Unverified>) {
     let Memory::Ballot(mut ballot) = memory else {
-        publish(env, &Effect::Report(Report::BallotLost));
+        publish(env, Event::BallotLost);
         // Without `group.meta`, the log may be another group's.
         let has_valid_log = !is_lost && env.directory_owner().is_some();
         return (None, has_valid_log.then(Unverified::default));

@@ -3,96 +3,72 @@
 use super::Elector;
 use crate::base::Env;
 use crate::base::NodeEvent;
-use kevy_elect::group::Event;
-use kevy_elect::{Effect, Report};
+use kevy_elect::Event;
 use kevy_proto::domain::RoleName;
-use kevy_proto::election::Refusal;
 use kevy_proto::lease::quorum;
-use kevy_proto::replication::Epoch;
 
-/// Logs an election effect, and reports it to the simulator's listener.
-pub(super) fn publish(env: &Env, effect: &Effect) {
-    log_effect(effect);
-    env.emit(NodeEvent::Election(effect));
+/// Logs an event, and reports it to the simulator's listener.
+pub(super) fn publish(env: &Env, event: Event) {
+    log(event);
+    env.emit(NodeEvent::Election(event));
 }
 
-/// Converts an election event into the effect that observers get.
-pub(super) fn effect_of(event: Event) -> Option<Effect> {
-    Some(Effect::Report(match event {
-        Event::Stood(term) => return Some(Effect::BecameCandidate { epoch: Epoch(term) }),
-        Event::Won(term) => {
-            return Some(Effect::Won {
-                epoch: Epoch(term),
-                missing: Vec::new(),
-            });
+fn log(event: Event) {
+    match event {
+        Event::BallotLost => tracing::warn!(
+            "There is no elect.meta; this member takes part in elections once it has heard from the others"
+        ),
+        Event::Recovered(epoch) => {
+            tracing::info!("Learned the current epoch, {epoch}, from the other members");
         }
-        Event::Deposed(_) => return None,
-        Event::Recovered(term) => Report::BallotLearned { epoch: Epoch(term) },
-        Event::Trusted(term) => Report::CopyWhole { epoch: Epoch(term) },
-        Event::Voted(term, candidate) => Report::Voted {
-            candidate,
-            epoch: Epoch(term),
-        },
-        Event::Refused(term, candidate) => Report::VoteRefused {
-            candidate,
-            epoch: Epoch(term),
-            reason: Refusal::Behind,
-        },
-        Event::Lost(term, votes) => Report::CandidacyFailed {
-            epoch: Epoch(term),
-            votes,
-        },
-        Event::Skipped(term, member) => Report::OpenedWithout {
-            epoch: Epoch(term),
-            voters: vec![member],
-        },
-        Event::GaveUp(term) => Report::GaveUp { epoch: Epoch(term) },
-        Event::Conflict(term, other) => Report::TwoPrimaries {
-            epoch: Epoch(term),
-            other,
-        },
-    }))
-}
-
-fn log_effect(effect: &Effect) {
-    match effect {
-        Effect::Persist(ballot) => {
-            tracing::debug!("Saving the ballot of epoch {}", ballot.epoch);
+        Event::Trusted(epoch) => {
+            tracing::info!("Resynced in epoch {epoch}; this member votes again");
         }
-        Effect::BecameCandidate { epoch } => {
-            tracing::info!("Starting an election for epoch {epoch}");
+        Event::SavingBallot(epoch) => tracing::debug!("Saving the ballot of epoch {epoch}"),
+        Event::Stood(epoch) => tracing::info!("Starting an election for epoch {epoch}"),
+        Event::Voted(epoch, candidate) => tracing::info!("Voting for {candidate} in epoch {epoch}"),
+        Event::Refused(epoch, candidate) => tracing::info!(
+            "Not voting for {candidate} in epoch {epoch}: the candidate's log is behind the voter's"
+        ),
+        Event::Lost(epoch, votes) => {
+            tracing::info!("Lost the election for epoch {epoch} with {votes} votes");
         }
-        Effect::Won { epoch, .. } => tracing::info!("Won the election for epoch {epoch}"),
-        Effect::CatchUp { epoch, .. } => {
+        Event::Won(epoch) => tracing::info!("Won the election for epoch {epoch}"),
+        Event::CatchingUp(epoch) => {
             tracing::info!("Catching up from other members before epoch {epoch} opens");
         }
-        Effect::OpenWrites { epoch } => tracing::info!("Serving as primary of epoch {epoch}"),
-        Effect::Fence { epoch } => tracing::warn!(
+        Event::Skipped(epoch, member) => tracing::warn!(
+            "Epoch {epoch} opens without the latest entries of {member}, which cannot be reached; those entries were not acknowledged under min_replicas_to_write"
+        ),
+        Event::GaveUp(epoch) => tracing::warn!(
+            "Giving up epoch {epoch}: entries that a majority holds could not be fetched. Check that the members reach each other's replication ports"
+        ),
+        Event::Opened(epoch) => tracing::info!("Serving as primary of epoch {epoch}"),
+        Event::Fenced(epoch) => tracing::warn!(
             "The primary of epoch {epoch} has lost its quorum; writes are fenced until a majority answers. Check the other members and the network"
         ),
-        Effect::Unfence { epoch } => {
+        Event::Unfenced(epoch) => {
             tracing::info!("The primary of epoch {epoch} has a quorum again: writes are accepted");
         }
-        Effect::StepDown {
-            epoch,
-            by: Some(by),
-        } => tracing::warn!("Stepping down as primary of epoch {epoch}: epoch {by} has begun"),
-        Effect::StepDown { epoch, by: None } => {
+        // `SteppedDown` reports the same change, with both epochs.
+        Event::Deposed(_) => {}
+        Event::SteppedDown(epoch, Some(by)) => {
+            tracing::warn!("Stepping down as primary of epoch {epoch}: epoch {by} has begun");
+        }
+        Event::SteppedDown(epoch, None) => {
             tracing::warn!("Stepping down as primary of epoch {epoch}");
         }
-        Effect::Follow { primary, epoch } => {
+        Event::Following(epoch, primary) => {
             tracing::info!("Following {primary}, primary of epoch {epoch}");
         }
-        Effect::LostPrimary { epoch } => {
-            tracing::warn!("Lost the primary of epoch {epoch}");
-        }
-        Effect::HandoverEnded { target, done } => {
-            let outcome = if *done { "is complete" } else { "was aborted" };
-            tracing::info!("The handover to {target} {outcome}");
-        }
-        Effect::Down(id) => tracing::warn!("Member {id} is down"),
-        Effect::Up(id) => tracing::info!("Member {id} is up"),
-        Effect::Report(report) => log_report(report),
+        Event::LostPrimary(epoch) => tracing::warn!("Lost the primary of epoch {epoch}"),
+        Event::HandedOver(target) => tracing::info!("The handover to {target} is complete"),
+        Event::HandoverAborted(target) => tracing::info!("The handover to {target} was aborted"),
+        Event::Down(id) => tracing::warn!("Member {id} is down"),
+        Event::Up(id) => tracing::info!("Member {id} is up"),
+        Event::Conflict(epoch, other) => tracing::error!(
+            "{other} also claims to be primary of epoch {epoch}. Check that no two processes have the same node_id"
+        ),
     }
 }
 
@@ -169,52 +145,5 @@ impl Elector {
         ];
         fields.extend(self.identity.info(env.now().monotonic));
         fields
-    }
-}
-
-fn log_report(report: &Report) {
-    match report {
-        Report::BallotLost => tracing::warn!(
-            "There is no elect.meta; this member takes part in elections once it has heard from the others"
-        ),
-        Report::BallotLearned { epoch } => {
-            tracing::info!("Learned the current epoch, {epoch}, from the other members");
-        }
-        Report::CopyWhole { epoch } => {
-            tracing::info!("Resynced in epoch {epoch}; this member votes again");
-        }
-        Report::VoteRefused {
-            candidate,
-            epoch,
-            reason,
-        } => tracing::info!("Not voting for {candidate} in epoch {epoch}: {reason}"),
-        Report::Voted { candidate, epoch } => {
-            tracing::info!("Voting for {candidate} in epoch {epoch}");
-        }
-        Report::CandidacyFailed { epoch, votes } => {
-            tracing::info!("Lost the election for epoch {epoch} with {votes} votes");
-        }
-        Report::OpenedWithout { epoch, voters } => tracing::warn!(
-            "Epoch {epoch} opens without the latest entries of {}, which cannot be reached; those entries were not acknowledged under min_replicas_to_write",
-            voters
-                .iter()
-                .map(ToString::to_string)
-                .collect::<Vec<_>>()
-                .join(", ")
-        ),
-        Report::GaveUp { epoch } => {
-            tracing::warn!(
-                "Giving up epoch {epoch}: entries that a majority holds could not be fetched. Check that the members reach each other's replication ports"
-            );
-        }
-        Report::NotCaughtUp { .. }
-        | Report::ShardsMismatch { .. }
-        | Report::OtherTable { .. }
-        | Report::Stranger { .. } => {}
-        Report::TwoPrimaries { epoch, other } => {
-            tracing::error!(
-                "{other} also claims to be primary of epoch {epoch}. Check that no two processes have the same node_id"
-            );
-        }
     }
 }

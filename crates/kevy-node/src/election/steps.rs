@@ -9,15 +9,14 @@
 //! ```
 
 use super::machine::{position_of, to_file};
-use super::report::{effect_of, publish};
+use super::report::publish;
 use super::{Context, Elector, Writing};
 use crate::replication::messages::ShardMessage;
 use crate::replication::{Next, Upstream};
+use kevy_elect::Event;
 use kevy_elect::group::Duty;
-use kevy_elect::{Effect, Missing};
 use kevy_proto::domain::{Placement, Position};
 use kevy_proto::election::{Ballot, NodeId, ShardPosition};
-use kevy_proto::ids::ShardId;
 use kevy_proto::mutant;
 use kevy_proto::replication::Epoch;
 use kevy_proto::time::Instant;
@@ -96,13 +95,8 @@ impl Elector {
         match std::mem::replace(&mut self.planned.won, won) {
             before if before == won => {}
             Some(lost) => {
-                publish(
-                    cx.env,
-                    &Effect::StepDown {
-                        epoch: lost,
-                        by: Some(epoch).filter(|epoch| *epoch > lost),
-                    },
-                );
+                let by = (epoch > lost).then_some(epoch.0);
+                publish(cx.env, Event::SteppedDown(lost.0, by));
                 self.steps
                     .retain(|step| !matches!(step, Step::CatchUp(..) | Step::Lead(_)));
                 self.planned.is_fenced = false;
@@ -118,7 +112,7 @@ impl Elector {
         if let Some(ballot) =
             unsaved.filter(|ballot| self.planned.ballot.replace(*ballot) != Some(*ballot))
         {
-            publish(cx.env, &Effect::Persist(ballot));
+            publish(cx.env, Event::SavingBallot(ballot.epoch.0));
             self.plan(Step::Persist(ballot));
         }
         self.plan_duty(cx, now);
@@ -126,18 +120,16 @@ impl Elector {
 
     fn report_changes(&mut self, cx: &mut Context<'_>) {
         while let Some(event) = self.group.domain_mut(0).0.poll_event() {
-            effect_of(event)
-                .iter()
-                .for_each(|effect| publish(cx.env, effect));
+            publish(cx.env, event);
         }
         while let Some((index, is_down)) = self.heartbeats.poll_change(&self.group) {
             let id = self.members().id(index);
             publish(
                 cx.env,
-                &if is_down {
-                    Effect::Down(id)
+                if is_down {
+                    Event::Down(id)
                 } else {
-                    Effect::Up(id)
+                    Event::Up(id)
                 },
             );
         }
@@ -145,7 +137,7 @@ impl Elector {
         if let Some(epoch) =
             std::mem::replace(&mut self.planned.heard, heard).filter(|epoch| Some(*epoch) != heard)
         {
-            publish(cx.env, &Effect::LostPrimary { epoch });
+            publish(cx.env, Event::LostPrimary(epoch.0));
             self.planned.follow = None;
         }
     }
@@ -157,7 +149,7 @@ impl Elector {
                 let primary = self.members().id(index);
                 let step = Step::Follow(primary, epoch);
                 if self.planned.follow.replace(step.clone()).as_ref() != Some(&step) {
-                    publish(cx.env, &Effect::Follow { primary, epoch });
+                    publish(cx.env, Event::Following(epoch.0, primary));
                     self.plan(step);
                 }
             }
@@ -172,17 +164,7 @@ impl Elector {
                 };
                 let step = Step::CatchUp(epoch, (holder, target));
                 if self.planned.fetch.replace(step.clone()).as_ref() != Some(&step) {
-                    publish(
-                        cx.env,
-                        &Effect::CatchUp {
-                            epoch,
-                            missing: vec![Missing {
-                                shard: ShardId(0),
-                                target,
-                                holders: vec![holder],
-                            }],
-                        },
-                    );
+                    publish(cx.env, Event::CatchingUp(epoch.0));
                     self.plan(step);
                 }
             }
@@ -190,18 +172,18 @@ impl Elector {
             Duty::Ready if self.lacks_data() => self.domain_mut().resign(),
             Duty::Ready => {
                 self.domain_mut().begin_opening();
-                publish(cx.env, &Effect::OpenWrites { epoch });
+                publish(cx.env, Event::Opened(epoch.0));
                 self.steps.retain(|step| !matches!(step, Step::CatchUp(..)));
                 self.plan(Step::Lead(epoch));
             }
             Duty::Write if self.planned.is_fenced == self.domain().may_acknowledge(now) => {
                 self.planned.is_fenced ^= true;
                 if self.planned.is_fenced {
-                    publish(cx.env, &Effect::Fence { epoch });
+                    publish(cx.env, Event::Fenced(epoch.0));
                     cx.replication
                         .tell_shards(ShardMessage::Deposed { for_good: false });
                 } else {
-                    publish(cx.env, &Effect::Unfence { epoch });
+                    publish(cx.env, Event::Unfenced(epoch.0));
                 }
             }
             Duty::Wait | Duty::Follow(_) | Duty::Open | Duty::Write => {}

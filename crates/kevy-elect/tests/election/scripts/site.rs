@@ -2,7 +2,8 @@
 
 use super::transcript::{Part, World};
 use crate::id;
-use kevy_elect::group::{Config, Domain, Duty, Event, Group};
+use kevy_elect::Event;
+use kevy_elect::group::{Config, Domain, Duty, Group};
 use kevy_elect::{Mutation, Timing};
 use kevy_proto::domain::{Ballot, Copy, Placement, Position, Regions, Status};
 use kevy_proto::election::Vote;
@@ -164,6 +165,10 @@ fn describe_ballot(ballot: &Ballot) -> Vec<String> {
     words
 }
 
+#[expect(
+    clippy::wildcard_enum_match_arm,
+    reason = "the state machine emits no other event"
+)]
 fn describe_event(event: Event) -> String {
     match event {
         Event::Recovered(term) => format!("learned term {term} from the others"),
@@ -177,5 +182,6 @@ fn describe_event(event: Event) -> String {
         Event::GaveUp(term) => format!("gave up term {term}"),
         Event::Deposed(term) => format!("deposed from term {term}"),
         Event::Conflict(term, id) => format!("{id} knows another winner of term {term}"),
+        _ => unreachable!("{event:?} comes from a server"),
     }
 }

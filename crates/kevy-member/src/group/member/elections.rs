@@ -4,7 +4,8 @@ use super::Member;
 use crate::Action;
 use crate::group::context::Context;
 use crate::group::scope::Scope;
-use kevy_elect::group::{Domain, Duty, Event};
+use kevy_elect::Event;
+use kevy_elect::group::{Domain, Duty};
 use kevy_elect::mark;
 use kevy_proto::domain::{Contents, RoleName};
 use kevy_proto::scope::Term;
@@ -254,6 +255,10 @@ fn can_be_taken_over(cx: &Context, scope: ScopeIndex) -> bool {
     })
 }
 
+#[expect(
+    clippy::wildcard_enum_match_arm,
+    reason = "the state machine emits no other event"
+)]
 fn take_event(cx: &mut Context, scope: ScopeIndex, event: Event) {
     let prefix = cx.prefix(scope);
     match event {
@@ -298,6 +303,7 @@ fn take_event(cx: &mut Context, scope: ScopeIndex, event: Event) {
         Event::Conflict(_, id) => tracing::error!(
             "{id} knows another winner of this member's term of scope '{prefix}'. Was a member restored from a backup?"
         ),
+        _ => {}
     }
 }
 
