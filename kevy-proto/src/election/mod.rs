@@ -9,7 +9,6 @@ mod ballot;
 mod discovery;
 pub(crate) mod fields;
 mod id;
-mod message;
 mod position;
 
 pub use announcement::Announcement;
@@ -18,7 +17,4 @@ pub use discovery::Discovery;
 #[doc(hidden)]
 pub use fields::sender_of_old_frame;
 pub use id::{MAX_NODE_ID_BYTES, NodeId, NodeIdFault};
-pub use message::{
-    Accept, Echo, Envelope, Handover, Heartbeat, Message, Offer, Refusal, Refuse, Standing,
-};
-pub use position::{MAX_SHARDS, Positions, PositionsFault, Rank, ShardPosition};
+pub use position::LogPosition;

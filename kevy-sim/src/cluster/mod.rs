@@ -44,7 +44,8 @@ use crash_points::CrashPoints;
 use kevy_config::Settings;
 use kevy_node::events::NodeEvent;
 use kevy_node::internal::ShardConfig;
-use kevy_proto::election::{Envelope, NodeId};
+use kevy_proto::domain::Heartbeat;
+use kevy_proto::election::NodeId;
 use observer::Observer;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -91,9 +92,9 @@ impl Play {
         self.values.get()
     }
 
-    fn capture(&self, envelope: &Envelope) {
+    fn capture(&self, heartbeat: &Heartbeat, gives_vote: bool) {
         let member = |id: &NodeId| number_of(id.as_str());
-        let (Some(from), Some(to)) = (member(&envelope.from), member(&envelope.to)) else {
+        let (Some(from), Some(to)) = (member(&heartbeat.from), member(&heartbeat.to)) else {
             return;
         };
         let at = simulated_time();
@@ -102,7 +103,8 @@ impl Play {
             at,
             from,
             to,
-            envelope,
+            heartbeat,
+            gives_vote,
             ballot,
         };
         if let Some(words) = &self.words
@@ -305,5 +307,5 @@ impl Scene for Play {
 /// Shows what a member tells others about elections to those who look for what must not be told.
 fn on_election(play: &Rc<Play>) -> OnElection {
     let play = Rc::clone(play);
-    Rc::new(move |envelope| play.capture(envelope))
+    Rc::new(move |heartbeat, gives_vote| play.capture(heartbeat, gives_vote))
 }

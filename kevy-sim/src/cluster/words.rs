@@ -14,9 +14,9 @@
 
 use crate::checks::Violation;
 use kevy_elect::Timing;
-use kevy_proto::election::{
-    Ballot, Echo, Envelope, Heartbeat, Message, Positions, Rank, Standing, Vote,
-};
+use kevy_proto::domain::{Heartbeat, RoleName, Status};
+use kevy_proto::election::{Ballot, LogPosition, Vote};
+use kevy_proto::replication::Epoch;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -25,9 +25,27 @@ pub(super) struct Word<'a> {
     pub(super) at: Duration,
     pub(super) from: usize,
     pub(super) to: usize,
-    pub(super) envelope: &'a Envelope,
+    pub(super) heartbeat: &'a Heartbeat,
+    /// The heartbeat is the first on its connection that gives the receiver the vote of its epoch.
+    pub(super) gives_vote: bool,
     /// The ballot on its disk.
     pub(super) ballot: Option<Ballot>,
+}
+
+impl Word<'_> {
+    /// A group without scopes has only one domain.
+    fn status(&self) -> &Status {
+        &self.heartbeat.domains[0]
+    }
+
+    /// The end of the sender's log. An incomplete copy counts as empty.
+    fn position(&self) -> LogPosition {
+        let position = self.status().copies.outer().position.unwrap_or_default();
+        LogPosition {
+            epoch: Epoch(position.term),
+            offset: position.offset,
+        }
+    }
 }
 
 /// A promise, told again and again.
@@ -52,9 +70,9 @@ struct Teller {
     /// By round: when it was told first, and the last epoch that went with it.
     rounds: BTreeMap<u64, (Duration, u64)>,
     /// By epoch: how far it was as a candidate, at most: who was elected and catches up goes on asking for votes.
-    offered: BTreeMap<u64, Rank>,
+    offered: BTreeMap<u64, LogPosition>,
     /// Since it lost its disk, until it has a copy again: what primaries had since.
-    lost: Option<Vec<Positions>>,
+    lost: Option<Vec<LogPosition>>,
 }
 
 /// What all have told.
@@ -67,7 +85,7 @@ pub(super) struct Words {
     /// By epoch and candidate: whose votes it was told to have, itself included. Disks may have been lost since.
     supporters: BTreeMap<(u64, usize), BTreeSet<usize>>,
     /// Likewise: the positions that each voter has told first.
-    voted_at: BTreeMap<(u64, usize), BTreeMap<usize, Positions>>,
+    voted_at: BTreeMap<(u64, usize), BTreeMap<usize, LogPosition>>,
     /// The newest epoch of which somebody said that it was given up.
     given_up: u64,
     /// The mutant for `caught_up` needs a winner that is behind, and must not be caught for that alone.
@@ -116,32 +134,25 @@ impl Words {
     /// # Errors
     /// What must not be said.
     pub(super) fn hear(&mut self, word: &Word<'_>) -> Verdict {
-        match &word.envelope.message {
-            Message::Heartbeat(heartbeat) => self.hear_heartbeat(word, heartbeat)?,
-            Message::Offer(offer) => {
-                self.given_up = self.given_up.max(offer.resigned.0);
-                let epoch = offer.epoch.0;
-                let offered = &mut self.tellers[word.from].offered;
-                let furthest = offered.entry(epoch).or_default();
-                *furthest = (*furthest).max(offer.positions.rank());
-                self.hear_vote(word, epoch, word.from, &offer.positions)?;
-            }
-            Message::Accept(accept) => {
-                self.look_whether_behind(word, accept.epoch.0, &accept.positions)?;
-                self.hear_vote(word, accept.epoch.0, word.to, &accept.positions)?;
-            }
-            Message::Handover(handover) => self.given_up = self.given_up.max(handover.epoch.0),
-            Message::Refuse(_) | Message::Unknown => {}
+        let (status, position) = (word.status(), word.position());
+        let epoch = status.ballot.term;
+        self.hear_heartbeat(word, epoch)?;
+        let teller = &mut self.tellers[word.from];
+        teller.epochs.entry(epoch).or_insert(word.at);
+        if status.role == RoleName::Candidate {
+            let furthest = teller.offered.entry(epoch).or_default();
+            *furthest = (*furthest).max(position);
+            self.hear_vote(word, epoch, word.from)?;
+        } else if word.gives_vote {
+            self.look_whether_behind(word, epoch)?;
+            self.hear_vote(word, epoch, word.to)?;
         }
-        let epochs = &mut self.tellers[word.from].epochs;
-        let epoch = word.envelope.message.epoch().0;
-        epochs.entry(epoch).or_insert(word.at);
         Ok(())
     }
 
-    fn hear_heartbeat(&mut self, word: &Word<'_>, heartbeat: &Heartbeat) -> Verdict {
-        let epoch = heartbeat.epoch.0;
-        self.given_up = self.given_up.max(heartbeat.resigned.0);
+    fn hear_heartbeat(&mut self, word: &Word<'_>, epoch: u64) -> Verdict {
+        let status = word.status();
+        self.given_up = self.given_up.max(status.resignation.term);
         let durable = word.ballot.map_or(0, |ballot| ballot.epoch.0);
         if durable < epoch {
             return Err(wrong(
@@ -151,28 +162,28 @@ impl Words {
             ));
         }
         let rounds = &mut self.tellers[word.from].rounds;
-        rounds.entry(heartbeat.round).or_insert((word.at, epoch)).1 = epoch;
-        if let Some(Echo {
-            round,
-            promise: Some(promised),
-        }) = heartbeat.echo
-        {
-            self.hear_promise(word, round, promised.0)?;
+        rounds
+            .entry(word.heartbeat.round)
+            .or_insert((word.at, epoch))
+            .1 = epoch;
+        if let Some(round) = status.promise {
+            self.hear_promise(word, round, epoch)?;
         }
-        match heartbeat.standing {
-            Standing::Elected => self.look_for_majority(word, epoch)?,
-            Standing::Primary => {
+        match status.role {
+            RoleName::Elected => self.look_for_majority(word, epoch)?,
+            RoleName::Writer => {
                 self.look_for_majority(word, epoch)?;
-                self.look_whether_caught_up(word, heartbeat)?;
+                self.look_whether_caught_up(word, epoch)?;
+                let position = word.position();
                 for teller in &mut self.tellers {
                     if let Some(had) = &mut teller.lost
-                        && had.last() != Some(&heartbeat.positions)
+                        && had.last() != Some(&position)
                     {
-                        had.push(heartbeat.positions.clone());
+                        had.push(position);
                     }
                 }
             }
-            Standing::Starting | Standing::Follower | Standing::Candidate => {}
+            RoleName::Recovering | RoleName::Follower | RoleName::Candidate => {}
         }
         Ok(())
     }
@@ -205,14 +216,8 @@ impl Words {
     }
 
     /// A member gives its vote: a candidate to itself, or a voter to a candidate.
-    fn hear_vote(
-        &mut self,
-        word: &Word<'_>,
-        epoch: u64,
-        candidate: usize,
-        positions: &Positions,
-    ) -> Verdict {
-        let Envelope { from, to, .. } = *word.envelope;
+    fn hear_vote(&mut self, word: &Word<'_>, epoch: u64, candidate: usize) -> Verdict {
+        let Heartbeat { from, to, .. } = *word.heartbeat;
         let given = if candidate == word.from { from } else { to };
         let is_durable = word.ballot.is_some_and(|ballot| {
             ballot.epoch.0 > epoch || (ballot.epoch.0 == epoch && ballot.vote == Vote::For(given))
@@ -231,38 +236,27 @@ impl Words {
             return Err(wrong(word, "one_vote_per_epoch", &what));
         }
         let voters = self.voted_at.entry((epoch, candidate)).or_default();
-        voters.entry(word.from).or_insert_with(|| positions.clone());
+        voters.entry(word.from).or_insert(word.position());
         let supporters = self.supporters.entry((epoch, candidate)).or_default();
         supporters.extend([word.from, candidate]);
         // A majority without this member was free of promises, so the lease is over: its late vote only helps to catch up.
         let is_decided = supporters.len() - 1 > self.tellers.len() / 2;
-        self.look_for_copy(word, positions)?;
+        self.look_for_copy(word)?;
         if is_decided {
             return Ok(());
         }
         self.look_for_promises(word, epoch)
     }
 
-    fn look_whether_caught_up(&self, word: &Word<'_>, heartbeat: &Heartbeat) -> Verdict {
-        let Some(voters) = self.voted_at.get(&(heartbeat.epoch.0, word.from)) else {
+    fn look_whether_caught_up(&self, word: &Word<'_>, epoch: u64) -> Verdict {
+        let Some(voters) = self.voted_at.get(&(epoch, word.from)) else {
             return Ok(());
         };
-        let newest = voters
-            .values()
-            .flat_map(Positions::shards)
-            .map(|shard| shard.epoch)
-            .max();
-        // In its own epoch a shard has at least the opening entry more than it has inherited.
-        let is_lacking = |voter: &Positions| {
-            heartbeat
-                .positions
-                .shards()
-                .iter()
-                .zip(voter.shards())
-                .any(|(own, theirs)| {
-                    Some(theirs.epoch) == newest
-                        && own.offset < theirs.offset + u64::from(own.epoch > theirs.epoch)
-                })
+        let (own, newest) = (word.position(), voters.values().map(|at| at.epoch).max());
+        // In its own epoch a primary has at least the opening entry more than it has inherited.
+        let is_lacking = |theirs: &LogPosition| {
+            Some(theirs.epoch) == newest
+                && own.offset < theirs.offset + u64::from(own.epoch > theirs.epoch)
         };
         let covered = voters
             .iter()
@@ -272,10 +266,7 @@ impl Words {
             return Err(wrong(
                 word,
                 "caught_up",
-                &format!(
-                    "leads at {:?}, and its voters had {voters:?}",
-                    heartbeat.positions
-                ),
+                &format!("leads at {own:?}, and its voters had {voters:?}"),
             ));
         }
         Ok(())
@@ -301,12 +292,12 @@ impl Words {
         Ok(())
     }
 
-    fn look_for_copy(&mut self, word: &Word<'_>, positions: &Positions) -> Verdict {
+    fn look_for_copy(&mut self, word: &Word<'_>) -> Verdict {
         let teller = &mut self.tellers[word.from];
         let Some(had) = &teller.lost else {
             return Ok(());
         };
-        if had.iter().any(|had| positions.covers(had)) {
+        if had.iter().any(|had| word.position() >= *had) {
             teller.lost = None;
             return Ok(());
         }
@@ -317,20 +308,19 @@ impl Words {
         ))
     }
 
-    fn look_whether_behind(&self, word: &Word<'_>, epoch: u64, own: &Positions) -> Verdict {
-        let theirs = self.tellers[word.to].offered.get(&epoch);
+    fn look_whether_behind(&self, word: &Word<'_>, epoch: u64) -> Verdict {
+        let (own, theirs) = (word.position(), self.tellers[word.to].offered.get(&epoch));
         // A vote may be repeated when the voter follows the elected one already.
-        let follows = own.shards().iter().any(|shard| shard.epoch.0 >= epoch);
+        let follows = own.epoch.0 >= epoch;
         // Heartbeats repeat a vote. By then the voter may have received entries of earlier epochs from the winner.
         let is_repeated = self.tellers[word.from].votes.contains_key(&epoch);
         if follows || is_repeated || self.expects_stale_votes {
             return Ok(());
         }
-        if theirs.is_some_and(|theirs| *theirs < own.rank()) {
+        if theirs.is_some_and(|theirs| *theirs < own) {
             let what = format!(
-                "votes for n{} in epoch {epoch} with {theirs:?}, and has itself {:?}",
-                word.to,
-                own.rank()
+                "votes for n{} in epoch {epoch} with {theirs:?}, and has itself {own:?}",
+                word.to
             );
             return Err(wrong(word, "vote_for_behind", &what));
         }

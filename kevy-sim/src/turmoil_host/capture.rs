@@ -1,13 +1,10 @@
-//! Decodes what a member without scopes sends to another, and splits each heartbeat into the statements that the checks look at.
+//! Decodes the heartbeats that a member sends, so that checks can look at them.
 
 use bytes::BytesMut;
-use kevy_proto::domain::{self, Frame, MAX_CONTROL_BYTES, RoleName};
-use kevy_proto::election::{
-    Accept, Echo, Envelope, Heartbeat, Message, Offer, Positions, ShardPosition, Standing, Vote,
-};
-use kevy_proto::replication::Epoch;
+use kevy_proto::domain::{Frame, Heartbeat, MAX_CONTROL_BYTES, RoleName};
+use kevy_proto::election::Vote;
 
-pub(crate) type OnHeartbeat = Box<dyn Fn(&domain::Heartbeat)>;
+pub(crate) type OnHeartbeat = Box<dyn Fn(&Heartbeat)>;
 
 /// The output of one connection.
 #[derive(Debug, Default)]
@@ -20,7 +17,7 @@ pub(super) struct Capture {
 
 impl Capture {
     /// The heartbeats that `bytes` complete.
-    pub(super) fn heartbeats(&mut self, bytes: &[u8]) -> Vec<domain::Heartbeat> {
+    pub(super) fn heartbeats(&mut self, bytes: &[u8]) -> Vec<Heartbeat> {
         self.bytes.extend_from_slice(bytes);
         self.has_preamble =
             self.has_preamble || Frame::decode_preamble(&mut self.bytes) == Ok(true);
@@ -35,59 +32,13 @@ impl Capture {
         all
     }
 
-    pub(super) fn take(&mut self, bytes: &[u8], listen: impl Fn(&Envelope)) {
-        for heartbeat in self.heartbeats(bytes) {
-            for message in self.statements(&heartbeat) {
-                listen(&Envelope {
-                    from: heartbeat.from,
-                    to: heartbeat.to,
-                    table: heartbeat.table,
-                    message,
-                });
-            }
-        }
-    }
-
-    fn statements(&mut self, heartbeat: &domain::Heartbeat) -> Vec<Message> {
+    /// Whether this is the first heartbeat of the connection that gives its receiver the vote of a term.
+    pub(super) fn gives_vote(&mut self, heartbeat: &Heartbeat) -> bool {
         let status = &heartbeat.domains[0];
-        let (epoch, resigned) = (Epoch(status.ballot.term), Epoch(status.resignation.term));
-        let position = status.copies.outer().position.unwrap_or_default();
-        let positions = Positions::new(vec![ShardPosition {
-            epoch: Epoch(position.term),
-            offset: position.offset,
-        }])
-        .expect("one is a valid count");
-        let mut all = vec![Message::Heartbeat(Heartbeat {
-            epoch,
-            standing: match status.role {
-                RoleName::Recovering => Standing::Starting,
-                RoleName::Follower => Standing::Follower,
-                RoleName::Candidate => Standing::Candidate,
-                RoleName::Elected => Standing::Elected,
-                RoleName::Writer => Standing::Primary,
-            },
-            primary: None,
-            round: heartbeat.round,
-            echo: status.promise.map(|round| Echo {
-                round,
-                promise: Some(epoch),
-            }),
-            resigned,
-            free: status.is_free,
-            blank: status.role == RoleName::Recovering,
-            positions: positions.clone(),
-            stream_port: heartbeat.stream_port,
-        })];
-        let has_voted = status.ballot.vote == Vote::For(heartbeat.to) && status.ballot.is_trusted;
-        if status.role == RoleName::Candidate {
-            all.push(Message::Offer(Offer {
-                epoch,
-                resigned,
-                positions,
-            }));
-        } else if has_voted && std::mem::replace(&mut self.voted_in, epoch.0) != epoch.0 {
-            all.push(Message::Accept(Accept { epoch, positions }));
-        }
-        all
+        let ballot = &status.ballot;
+        status.role != RoleName::Candidate
+            && ballot.vote == Vote::For(heartbeat.to)
+            && ballot.is_trusted
+            && std::mem::replace(&mut self.voted_in, ballot.term) != ballot.term
     }
 }

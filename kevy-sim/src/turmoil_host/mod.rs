@@ -44,7 +44,7 @@ use kevy_node::replication::ReplicationConfig;
 use kevy_node::restart::Restart;
 use kevy_node::scopes::{ScopesConfig, read_scopes};
 use kevy_node::shard::{GroupMemory, Shard};
-use kevy_proto::election::Envelope;
+use kevy_proto::domain::Heartbeat;
 use kevy_proto::ids::ShardId;
 use kevy_proto::rng::Rng;
 use kevy_proto::time::Now;
@@ -195,8 +195,8 @@ impl Upstream {
 /// Gets bytes that a node has just given to a connection of a client.
 pub type OnReply = Rc<dyn Fn(&[u8])>;
 
-/// Gets what a node has just said to another about elections.
-pub type OnElection = Rc<dyn Fn(&Envelope)>;
+/// Gets a heartbeat that a node has just sent, and whether it is the first on its connection that gives the receiver a vote.
+pub type OnElection = Rc<dyn Fn(&Heartbeat, bool)>;
 
 /// Gets the name of a file that a node has just replaced, and its disk.
 pub type OnReplaced = Rc<dyn Fn(&str, &SimulatedDisk)>;

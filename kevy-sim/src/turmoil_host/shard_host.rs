@@ -155,12 +155,15 @@ impl ShardHost {
         self.process.options.seed
     }
 
-    /// Shows what was said about elections, message by message.
+    /// Shows each heartbeat that `bytes` complete to the checks.
     fn capture(&mut self, slot: Slot, bytes: &[u8]) {
         let Some(listen) = &self.process.hooks.on_election else {
             return;
         };
-        self.said.entry(slot).or_default().take(bytes, &**listen);
+        let capture = self.said.entry(slot).or_default();
+        for heartbeat in capture.heartbeats(bytes) {
+            listen(&heartbeat, capture.gives_vote(&heartbeat));
+        }
     }
 
     fn table(&self) -> RefMut<'_, Table> {

@@ -5,7 +5,7 @@
 use super::Elector;
 use super::machine::position_of;
 use kevy_proto::domain::RoleName;
-use kevy_proto::election::{NodeId, ShardPosition};
+use kevy_proto::election::{LogPosition, NodeId};
 use kevy_proto::replication::{Epoch, History, HistoryId};
 use kevy_proto::time::Instant;
 
@@ -31,7 +31,7 @@ pub(super) struct Bootstrap {
 impl Bootstrap {
     pub(super) fn new(
         history: &History,
-        position: ShardPosition,
+        position: LogPosition,
         taken_back: Option<Instant>,
         entropy: u64,
     ) -> Self {

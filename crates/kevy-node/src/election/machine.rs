@@ -8,12 +8,12 @@ use crate::replication::Replication;
 use kevy_elect::group::{Config, Domain, Duty, Group, Peers};
 use kevy_elect::{Event, Membership, Memory};
 use kevy_proto::domain::{self, Copy, Position, Regions, RoleName, Status};
-use kevy_proto::election::{Ballot, NodeId, ShardPosition, Vote};
+use kevy_proto::election::{Ballot, LogPosition, NodeId, Vote};
 use kevy_proto::replication::Epoch;
 use kevy_proto::time::Instant;
 
 /// Converts a log position to the election's type. The history branch is omitted, because the replication handshake checks it.
-pub(super) fn position_of(log: ShardPosition) -> Position {
+pub(super) fn position_of(log: LogPosition) -> Position {
     Position {
         term: log.epoch.0,
         offset: log.offset,

@@ -44,7 +44,7 @@ use kevy_elect::Membership;
 use kevy_elect::group::Group;
 use kevy_member::Identity;
 use kevy_member::group::{Heartbeats, Links};
-use kevy_proto::election::{Ballot, Discovery, NodeId, ShardPosition};
+use kevy_proto::election::{Ballot, Discovery, LogPosition, NodeId};
 use kevy_proto::replication::{Epoch, History};
 use kevy_proto::time::Instant;
 use reachability::Reachability;
@@ -92,7 +92,7 @@ pub(crate) struct Elector {
     /// Until this time the member may still be bound by a promise not to vote, which it gave a primary before the restart.
     starts_until: Instant,
     /// The replication position of this member's log.
-    position: ShardPosition,
+    position: LogPosition,
     /// The queued actions of the election, such as storing a vote or following a primary. They run one at a time.
     steps: VecDeque<Step>,
     doing: Option<Step>,
@@ -102,14 +102,14 @@ pub(crate) struct Elector {
     ballot: Writing,
     ballot_file: kevy_log::SmallFile,
     /// The log position that this member must catch up to after winning an election. It stays even if the voter that had it is gone.
-    target: Option<ShardPosition>,
+    target: Option<LogPosition>,
     /// This member has begun to replicate from another in this run.
     has_fetched: bool,
     /// Since when this member has had an unfinished full sync and no primary. After an election timeout, it rolls the sync back.
     stranded_since: Option<Instant>,
     /// Set while a full sync is replacing the data and reads are refused. Holds the log position from before the sync, which is the one
     /// reported to the election meanwhile.
-    hidden_at: Option<ShardPosition>,
+    hidden_at: Option<LogPosition>,
     handover: Option<handover::Handover>,
     /// This member sends no heartbeats, so that a member with a healthy disk takes over.
     is_yielding: bool,
@@ -141,7 +141,7 @@ impl Elector {
     fn new(
         env: &mut Env,
         replication: &Replication,
-        position: ShardPosition,
+        position: LogPosition,
         is_lost: bool,
     ) -> Result<Self, String> {
         let (now, entropy) = (env.clock(), env.rng().next_u64());
@@ -277,7 +277,7 @@ impl Elector {
     }
 
     /// Records that the log has advanced.
-    pub(crate) fn note_reached(&mut self, env: &Env, position: ShardPosition) {
+    pub(crate) fn note_reached(&mut self, env: &Env, position: LogPosition) {
         if std::mem::replace(&mut self.position, position) != position {
             self.domain_mut().note_progress(env.clock());
         }

@@ -6,7 +6,7 @@ use crate::durability::Log;
 use crate::group::NOT_PRIMARY;
 use crate::replication::messages::NodeMessage;
 use crate::replication::{ELECTED, Notice, Replication, RoleRequest};
-use kevy_proto::election::ShardPosition;
+use kevy_proto::election::LogPosition;
 use kevy_proto::ids::ShardId;
 use kevy_proto::resp::ErrorReply;
 use kevy_proto::time::Instant;
@@ -22,14 +22,14 @@ pub(crate) struct ElectionState {
     /// Until when writes may be acknowledged; none if this node is not primary, or has no lease.
     lease_end: Option<Instant>,
     /// The log position that was last reported to the election.
-    told: ShardPosition,
+    told: LogPosition,
     /// When the next report of the position is due, if one is pending.
     tell_at: Option<Instant>,
     told_at: Option<Instant>,
     /// Used while the member needs a resync. `synced` is its last durable replication position. `syncing` is a later one, with the log
     /// offset up to which a sync makes it durable.
-    synced: ShardPosition,
-    syncing: Option<(ShardPosition, u64)>,
+    synced: LogPosition,
+    syncing: Option<(LogPosition, u64)>,
     /// The member is catching up, so every change of position is reported at once.
     is_pursuing: bool,
     /// The election, which runs on shard 0 once the data is loaded.
@@ -49,7 +49,7 @@ impl ElectionState {
     pub(crate) fn note_started(
         &mut self,
         cx: &mut Context<'_>,
-        position: ShardPosition,
+        position: LogPosition,
         is_lost: bool,
         scope_term: u64,
     ) {
@@ -192,7 +192,7 @@ impl ElectionState {
 
     /// Syncs the log and tracks its durable position during a resync. Only that position is reported, since otherwise a
     /// power loss could leave the member voting without its data.
-    pub(crate) fn sync_resynced(&mut self, position: ShardPosition, log: &mut Log) {
+    pub(crate) fn sync_resynced(&mut self, position: LogPosition, log: &mut Log) {
         if let Some((synced, _)) = self.syncing.take_if(|(_, end)| *end <= log.stable()) {
             self.synced = synced;
         }
@@ -206,7 +206,7 @@ impl ElectionState {
         }
     }
 
-    fn tell(&mut self, cx: &mut Context<'_>, position: ShardPosition) {
+    fn tell(&mut self, cx: &mut Context<'_>, position: LogPosition) {
         let now = cx.env.now().monotonic;
         self.told = position;
         (self.told_at, self.tell_at) = (Some(now), None);

@@ -16,7 +16,7 @@ use crate::replication::{Next, Upstream};
 use kevy_elect::Event;
 use kevy_elect::group::Duty;
 use kevy_proto::domain::{Placement, Position};
-use kevy_proto::election::{Ballot, NodeId, ShardPosition};
+use kevy_proto::election::{Ballot, LogPosition, NodeId};
 use kevy_proto::mutant;
 use kevy_proto::replication::Epoch;
 use kevy_proto::time::Instant;
@@ -30,7 +30,7 @@ pub(super) enum Step {
     /// Stop writing and replicating in lower epochs, and make the ballot durable.
     Persist(Ballot),
     /// After winning the election, fetch missing log entries from this member, up to this position.
-    CatchUp(Epoch, (NodeId, ShardPosition)),
+    CatchUp(Epoch, (NodeId, LogPosition)),
     /// Become primary in this epoch.
     Lead(Epoch),
     /// Follow a member.
@@ -158,7 +158,7 @@ impl Elector {
                     self.members().id(fetch.from),
                     fetch.target.unwrap_or_default(),
                 );
-                let target = ShardPosition {
+                let target = LogPosition {
                     epoch: Epoch(term),
                     offset,
                 };

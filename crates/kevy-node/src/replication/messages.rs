@@ -4,7 +4,7 @@
 
 use super::change::Fence;
 use super::upstream::Upstream;
-use kevy_proto::election::ShardPosition;
+use kevy_proto::election::LogPosition;
 use kevy_proto::replication::{Epoch, HistoryId};
 use kevy_proto::time::Instant;
 
@@ -25,9 +25,9 @@ pub enum NodeMessage {
     Begun,
     /// The data is loaded up to this position. The flag says that the log has lost its earlier
     /// position.
-    Started(ShardPosition, bool),
+    Started(LogPosition, bool),
     /// The log has advanced to this position.
-    Reached(ShardPosition),
+    Reached(LogPosition),
 }
 
 /// A step that replication is to take.

@@ -85,7 +85,7 @@ pub(crate) use events::Event;
 use full_sync::FullSync;
 pub(crate) use install::IncomingKeys;
 use install::Install;
-use kevy_proto::election::ShardPosition;
+use kevy_proto::election::LogPosition;
 use kevy_proto::replication::{Epoch, History, Position};
 use kevy_proto::time::Instant;
 use kevy_replicate::psync::Psync;
@@ -335,11 +335,11 @@ impl Replication {
     }
 
     /// The election epoch and the offset of this node's last entry.
-    pub(crate) fn shard_position(&self) -> ShardPosition {
+    pub(crate) fn shard_position(&self) -> LogPosition {
         let offset = self.source.last_offset();
         let branch = self.source.history().branch_of_entry(offset);
         let branch = branch.filter(|branch| !branch.id.is_outside_group());
-        ShardPosition {
+        LogPosition {
             epoch: branch.map_or(Epoch(0), |branch| branch.epoch),
             offset,
         }

@@ -1,16 +1,11 @@
 use super::*;
-use kevy_proto::election::{Accept, NodeId, Offer, ShardPosition};
-use kevy_proto::replication::Epoch;
+use kevy_proto::domain::{self, Position, Preferences, Regions, Resignation};
+use kevy_proto::election::NodeId;
 
 const AT: Duration = Duration::from_secs(100);
 
 fn name(member: usize) -> NodeId {
     NodeId::new(&format!("n{member}")).unwrap()
-}
-
-fn positions(offset: u64) -> Positions {
-    let epoch = Epoch(1);
-    Positions::new(vec![ShardPosition { epoch, offset }]).unwrap()
 }
 
 fn ballot(epoch: u64, vote: usize) -> Ballot {
@@ -21,39 +16,82 @@ fn ballot(epoch: u64, vote: usize) -> Ballot {
     }
 }
 
-fn offer(epoch: u64, offset: u64) -> Message {
-    Message::Offer(Offer {
-        epoch: Epoch(epoch),
-        resigned: Epoch(0),
-        positions: positions(offset),
-    })
+/// The parts of a heartbeat that the checks look at.
+#[derive(Clone, Copy)]
+struct Said {
+    epoch: u64,
+    role: RoleName,
+    round: u64,
+    promise: Option<u64>,
+    resigned: u64,
+    offset: u64,
+    gives_vote: bool,
 }
 
-fn accept(epoch: u64, offset: u64) -> Message {
-    Message::Accept(Accept {
-        epoch: Epoch(epoch),
-        positions: positions(offset),
-    })
-}
-
-fn heartbeat(epoch: u64, standing: Standing, round: u64, echo: Option<Echo>) -> Message {
-    Message::Heartbeat(Heartbeat {
-        epoch: Epoch(epoch),
-        standing,
-        primary: None,
+fn heartbeat(epoch: u64, role: RoleName, round: u64, promise: Option<u64>) -> Said {
+    Said {
+        epoch,
+        role,
         round,
-        echo,
-        resigned: Epoch(0),
-        free: false,
-        blank: false,
-        positions: positions(5),
-        stream_port: None,
-    })
+        promise,
+        resigned: 0,
+        offset: 5,
+        gives_vote: false,
+    }
 }
 
-fn promise(round: u64, epoch: u64) -> Echo {
-    let promise = Some(Epoch(epoch));
-    Echo { round, promise }
+fn offer(epoch: u64, offset: u64) -> Said {
+    Said {
+        offset,
+        ..heartbeat(epoch, RoleName::Candidate, 0, None)
+    }
+}
+
+fn accept(epoch: u64, offset: u64) -> Said {
+    Said {
+        offset,
+        gives_vote: true,
+        ..heartbeat(epoch, RoleName::Follower, 0, None)
+    }
+}
+
+impl Said {
+    fn heartbeat(self, from: usize, to: usize) -> Heartbeat {
+        let stem = "".into();
+        let copy = domain::Copy {
+            position: Some(Position {
+                term: 1,
+                offset: self.offset,
+                branch: 0,
+            }),
+            ..domain::Copy::default()
+        };
+        let status = Status {
+            ballot: domain::Ballot {
+                term: self.epoch,
+                ..domain::Ballot::lost(&stem)
+            },
+            role: self.role,
+            promise: self.promise,
+            is_free: false,
+            resignation: Resignation {
+                term: self.resigned,
+                successor: None,
+            },
+            copies: Regions::uniform(&stem, copy),
+            preferences: Preferences::default(),
+        };
+        Heartbeat {
+            from: name(from),
+            to: name(to),
+            table: 0,
+            round: self.round,
+            echo: None,
+            is_unhealthy: false,
+            stream_port: None,
+            domains: vec![status],
+        }
+    }
 }
 
 /// Three members.
@@ -72,19 +110,14 @@ impl Room {
         from: usize,
         to: usize,
         ballot: Ballot,
-        message: Message,
+        said: Said,
     ) -> &'static str {
-        let envelope = Envelope {
-            from: name(from),
-            to: name(to),
-            table: 0,
-            message,
-        };
         let word = Word {
             at: AT + Duration::from_secs(after),
             from,
             to,
-            envelope: &envelope,
+            heartbeat: &said.heartbeat(from, to),
+            gives_vote: said.gives_vote,
             ballot: Some(ballot),
         };
         self.0.hear(&word).err().map_or("", |wrong| wrong.check)
@@ -95,9 +128,9 @@ impl Room {
         let mut room = Self::new();
         assert_eq!(room.say(0, 0, 1, ballot(1, 0), offer(1, 5)), "");
         assert_eq!(room.say(0, 1, 0, ballot(1, 0), accept(1, 5)), "");
-        let primary = heartbeat(1, Standing::Primary, 77, None);
+        let primary = heartbeat(1, RoleName::Writer, 77, None);
         assert_eq!(room.say(0, 0, 1, ballot(1, 0), primary), "");
-        let follower = heartbeat(1, Standing::Follower, 88, Some(promise(77, 1)));
+        let follower = heartbeat(1, RoleName::Follower, 88, Some(77));
         assert_eq!(room.say(0, 1, 0, ballot(1, 0), follower), "");
         room
     }
@@ -108,7 +141,7 @@ fn an_election_and_the_next_one_pass() {
     let mut room = Room::with_primary();
     assert_eq!(room.say(6, 2, 1, ballot(2, 2), offer(2, 5)), "");
     assert_eq!(room.say(6, 1, 2, ballot(2, 2), accept(2, 5)), "");
-    let elected = heartbeat(2, Standing::Elected, 99, None);
+    let elected = heartbeat(2, RoleName::Elected, 99, None);
     assert_eq!(room.say(6, 2, 1, ballot(2, 2), elected), "");
 }
 
@@ -124,7 +157,14 @@ fn what_is_not_durable_is_found() {
         room.say(6, 1, 2, before, accept(2, 5)),
         "durable_before_said"
     );
-    let news = heartbeat(2, Standing::Follower, 1, None);
+    // The epoch is on the disk, but with a vote for somebody else.
+    let other = ballot(2, 0);
+    assert_eq!(room.say(6, 2, 1, other, offer(2, 5)), "durable_before_said");
+    assert_eq!(
+        room.say(6, 1, 2, other, accept(2, 5)),
+        "durable_before_said"
+    );
+    let news = heartbeat(2, RoleName::Follower, 1, None);
     assert_eq!(room.say(6, 1, 2, before, news), "durable_before_said");
 }
 
@@ -138,7 +178,7 @@ fn two_votes_in_an_epoch_are_found() {
 #[test]
 fn a_minority_is_found() {
     let mut room = Room::with_primary();
-    let elected = heartbeat(1, Standing::Elected, 3, None);
+    let elected = heartbeat(1, RoleName::Elected, 3, None);
     assert_eq!(
         room.say(6, 2, 1, ballot(1, 2), elected),
         "majority_of_the_table"
@@ -169,7 +209,7 @@ fn a_broken_promise_is_found_and_a_clock_that_gains_is_excused() {
         "promise_kept"
     );
     let mut room = Room::with_primary();
-    let follower = heartbeat(1, Standing::Follower, 66, Some(promise(77, 1)));
+    let follower = heartbeat(1, RoleName::Follower, 66, Some(77));
     assert_eq!(room.say(0, 2, 0, ballot(1, 0), follower), "");
     // 5 s of a clock that gains a tenth are 4.55 s.
     assert_eq!(room.say(5, 2, 1, ballot(2, 2), offer(2, 5)), "");
@@ -178,25 +218,20 @@ fn a_broken_promise_is_found_and_a_clock_that_gains_is_excused() {
 #[test]
 fn a_promise_to_an_epoch_that_was_given_up_binds_nobody() {
     let mut room = Room::with_primary();
-    let Message::Heartbeat(mut resigns) = heartbeat(1, Standing::Follower, 78, None) else {
-        unreachable!()
-    };
-    resigns.resigned = Epoch(1);
-    assert_eq!(
-        room.say(1, 0, 1, ballot(1, 0), Message::Heartbeat(resigns)),
-        ""
-    );
+    let mut resigns = heartbeat(1, RoleName::Follower, 78, None);
+    resigns.resigned = 1;
+    assert_eq!(room.say(1, 0, 1, ballot(1, 0), resigns), "");
     assert_eq!(room.say(1, 1, 2, ballot(2, 2), accept(2, 5)), "");
 }
 
 #[test]
 fn a_promise_to_a_lower_epoch_is_found() {
     let mut room = Room::with_primary();
-    let news = heartbeat(2, Standing::Follower, 89, None);
+    let news = heartbeat(2, RoleName::Follower, 89, None);
     assert_eq!(room.say(6, 1, 2, ballot(2, 2), news), "");
-    let late = heartbeat(1, Standing::Primary, 79, None);
+    let late = heartbeat(1, RoleName::Writer, 79, None);
     assert_eq!(room.say(7, 0, 1, ballot(1, 0), late), "");
-    let answer = heartbeat(2, Standing::Follower, 90, Some(promise(79, 1)));
+    let answer = heartbeat(2, RoleName::Follower, 90, Some(79));
     assert_eq!(
         room.say(7, 1, 0, ballot(2, 2), answer),
         "lower_epoch_changes_nothing"
@@ -214,7 +249,7 @@ fn a_vote_after_a_lost_disk_is_found_unless_there_is_a_copy_again() {
     );
     let mut room = Room::with_primary();
     room.0.forget(1);
-    let primary = heartbeat(1, Standing::Primary, 79, None);
+    let primary = heartbeat(1, RoleName::Writer, 79, None);
     assert_eq!(room.say(1, 0, 1, ballot(1, 0), primary), "");
     assert_eq!(room.say(7, 1, 2, ballot(2, 2), accept(2, 5)), "");
 }
