@@ -1,10 +1,7 @@
 //! The phases and errors of moving a scope to another writer (`MOVE-SCOPE`).
 
 use alloc::string::String;
-use alloc::vec::Vec;
 use core::fmt;
-use kevy_proto::election::NodeId;
-use kevy_proto::scope::IngestFault;
 
 /// The phase of a scope move.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -72,56 +69,4 @@ impl fmt::Display for MovePhase {
             Self::Committing => "committing",
         })
     }
-}
-
-/// Why the target rejects a `MOVE-SCOPE-INGEST` frame, and with it the move.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum TargetRefusal {
-    /// The frame cannot be decoded.
-    #[error("ERR {0}")]
-    Frame(IngestFault),
-    /// This server has no scopes.
-    #[error("ERR this server has no scopes")]
-    NoScopes,
-    /// There is no scope with this prefix.
-    #[error("ERR there is no scope '{}' here", .0.escape_ascii())]
-    UnknownScope(Vec<u8>),
-    /// The move is meant for this other member.
-    #[error("ERR the move is meant for '{0}'")]
-    NotTarget(NodeId),
-    /// The source is not in `peers`.
-    #[error("ERR '{0}' is not in peers here")]
-    NotMember(NodeId),
-    /// The target knows a newer term than the source's. Holds the writer of that term.
-    #[error("ERR the scope has another writer, '{0}'")]
-    NewerTerm(NodeId),
-    /// Another scope move to this target is unfinished.
-    #[error("ERR another move to this server is in progress; retry when it has ended")]
-    Busy,
-    /// The keys of an earlier move away from this member are still being deleted.
-    #[error("ERR the scope's former keys are still being deleted here; retry later")]
-    Leftover,
-    /// The target has lost its stored state, and does not know the writers yet.
-    #[error("ERR this server has not learned the scopes' writers yet; retry later")]
-    Blank,
-    /// No such move was begun here, or it is over.
-    #[error("ERR no such move is in progress here")]
-    UnknownMove,
-    /// A frame is missing, or arrived before the previous frame was answered.
-    #[error("ERR a frame of the move arrived out of order")]
-    OutOfTurn,
-    /// The numbers of frames, keys or bytes differ from those announced.
-    #[error("ERR the received data is incomplete")]
-    Count,
-    /// A key was refused.
-    #[error("ERR key '{}' was refused: {reason}", .key.escape_ascii())]
-    Item {
-        /// The refused key.
-        key: Vec<u8>,
-        /// The error text, starting with its code: `WRONGTYPE ...`, `OOM ...`.
-        reason: String,
-    },
-    /// The received keys could not be made durable.
-    #[error("ERR cannot store the received data: {0}")]
-    Storage(String),
 }

@@ -3,25 +3,17 @@
 //! A *scope* is a key prefix with one writer. Ownership is divided into *terms*, each with at most one holder. Only the holder of the
 //! newest term accepts writes, and only while a majority grants it a lease.
 //!
-//! * [`IngestFrame`]: the argument of `MOVE-SCOPE-INGEST <prefix> <bulk>`.
 //! * [`ScopeState`] and [`ScopeMemory`]: formats 2 and 1 of the file `scopes.meta`, which are converted at the start.
 //!
 //! The module `domain` has the current messages and state.
 
 mod copies;
-mod ingest;
-mod ingest_decode;
 mod memory;
 mod prefix;
 mod region;
 mod writers;
 
 pub use copies::{CopyState, Generation, MAX_SCOPE_STATE_BYTES, ScopeState};
-pub use ingest::{
-    ITEM_HEAD_BYTES, IngestFrame, Item, MAX_FRAME_OF_ITEMS_BYTES, MAX_ITEMS_PER_FRAME, MoveId,
-    put_item, put_items_frame,
-};
-pub use ingest_decode::{IngestFault, Items, decode_ingest, items_in};
 pub use memory::{
     MAX_SCOPE_MEMORY_BYTES, SCOPE_MEMORY_FILE, ScopeMemory, ScopeMemoryFault, ScopeRecord, Staged,
 };
@@ -60,6 +52,16 @@ pub struct StreamPosition {
     pub stream: u64,
     /// The number of records in the stream up to this point.
     pub offset: u64,
+}
+
+/// The random id of one attempt to move a scope.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct MoveId(pub u64);
+
+impl fmt::Display for MoveId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:016x}", self.0)
+    }
 }
 
 /// Records that a scope's writer has permanently resigned its term.

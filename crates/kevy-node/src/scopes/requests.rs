@@ -20,8 +20,6 @@ pub enum ScopeRequest {
     Status(Bytes),
     /// `MOVE-SCOPE prefix ABORT`.
     Abort(Bytes),
-    /// `MOVE-SCOPE-INGEST prefix frame`.
-    Ingest(Bytes, Bytes),
     /// `SCOPE LIST`.
     List,
     /// `SCOPE TAKEOVER prefix`.
@@ -61,7 +59,6 @@ impl Scoping {
                 "ERR no move of '{}' from this server can be aborted",
                 prefix.escape_ascii()
             )),
-            ScopeRequest::Ingest(prefix, frame) => Err(member.refuse_ingest(&prefix, &frame)),
             ScopeRequest::List => Ok(words(member.list(now))),
             ScopeRequest::Takeover(prefix) => {
                 let is_mixed = member.has_mixed_copy(&prefix);

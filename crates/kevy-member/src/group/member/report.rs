@@ -9,9 +9,9 @@ use kevy_elect::group::Obstacle;
 use kevy_proto::domain::{RoleName, SavedKeys};
 use kevy_proto::election::{Discovery, NodeId};
 use kevy_proto::group::GroupId;
-use kevy_proto::scope::{Term, decode_ingest};
+use kevy_proto::scope::Term;
 use kevy_proto::time::Instant;
-use kevy_scope::moving::{MovePhase, Outcome, TargetRefusal};
+use kevy_scope::moving::{MovePhase, Outcome};
 use kevy_scope::{MoveRefusal, ScopeIndex, ScopeRole};
 use std::collections::BTreeSet;
 
@@ -264,18 +264,6 @@ impl Member {
             .into_iter()
             .filter_map(|(name, value)| Some((name.to_owned(), value?)))
             .collect())
-    }
-
-    /// The error reply to `MOVE-SCOPE-INGEST <prefix> <frame>`, which only release 0.1.0 sends. The sender may be a
-    /// fallback that took over without data, so its keys must not replace the local ones.
-    pub fn refuse_ingest(&self, prefix: &[u8], frame: &[u8]) -> String {
-        match (self.cx.router.table().find(prefix), decode_ingest(frame)) {
-            (None, _) => TargetRefusal::UnknownScope(prefix.to_vec()).to_string(),
-            (_, Err(fault)) => TargetRefusal::Frame(fault).to_string(),
-            (_, Ok(_)) => {
-                "ERR this server takes moves on its election port only; upgrade the source".into()
-            }
-        }
     }
 
     /// The fields of `INFO replication`.

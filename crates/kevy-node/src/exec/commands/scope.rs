@@ -37,10 +37,10 @@ pub(super) const COMMANDS: &[NodeSpec] = &[
         name: "move-scope-ingest",
         arity: 3,
         flags: CHANGES,
-        complexity: "O(N) with N the bytes of the frame",
-        summary: "An internal command with which a member of release 0.1.0 sends a scope's keys. It is refused.",
+        complexity: "O(1)",
+        summary: "Is always refused, because the keys of a moved scope travel over the election port.",
         syntax: "prefix frame",
-        run: ingest,
+        run: |_, _, _, _| Err(NO_INGEST),
         ..SCOPES
     },
     NodeSpec {
@@ -117,6 +117,9 @@ pub(super) const COMMANDS: &[NodeSpec] = &[
 const USAGE: ErrorReply = ErrorReply::text(
     "ERR syntax error. Use MOVE-SCOPE <prefix> [FROM] <id> [TO] <id>, STATUS or ABORT",
 );
+const NO_INGEST: ErrorReply = ErrorReply::text(
+    "ERR the keys of a moved scope travel over the election port. Use MOVE-SCOPE on the scope's writer",
+);
 const CHANGES: Flags = ADMIN.with(Flags::NO_ASYNC_LOADING);
 
 /// `MOVE-SCOPE prefix [from] id [to] id`, `MOVE-SCOPE prefix STATUS`, `MOVE-SCOPE prefix ABORT`.
@@ -138,14 +141,6 @@ fn move_scope(_: &mut Shard, session: &mut Session, args: Args<'_>, _: &mut Byte
         _ => return Err(USAGE),
     };
     Ok(done(request))
-}
-
-/// `MOVE-SCOPE-INGEST prefix frame`.
-fn ingest(_: &mut Shard, session: &mut Session, args: Args<'_>, _: &mut BytesMut) -> Answered {
-    refuse_in_transaction(session)?;
-    let prefix = Bytes::copy_from_slice(args.at(1));
-    let frame = Bytes::copy_from_slice(args.at(2));
-    Ok(done(ScopeRequest::Ingest(prefix, frame)))
 }
 
 /// `SCOPE LIST`.
