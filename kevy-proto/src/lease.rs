@@ -163,12 +163,6 @@ impl Heartbeats {
         self.acks.0[peer].is_some_and(|sent_at| now < sent_at + self.down_after)
     }
 
-    /// The time until which this member counts as in contact with a quorum: `length` after it sent the newest heartbeat that a quorum has
-    /// acknowledged.
-    pub fn heard_by_quorum_until(&self, quorum: Quorum, length: Duration) -> Option<Instant> {
-        self.acks.expiry(quorum, length)
-    }
-
     /// Returns the promise to vote for nobody else that is owed to a lease holder whose heartbeat arrives at `now`.
     pub fn promise(&self, now: Instant) -> Promise {
         Promise {

@@ -2,7 +2,7 @@
 
 use kevy_proto::election::NodeId;
 use kevy_proto::scope::StreamPosition;
-use kevy_scope::{Effect, ScopeIndex, View};
+use kevy_scope::{Event, ScopeIndex, View};
 
 /// Identifies a connection to another member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -46,7 +46,7 @@ pub enum Durability {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Notice {
     /// A change of scope ownership, reported before it is carried out.
-    Effect(Effect),
+    Scope(Event),
     /// This member began to move a scope to the given member.
     MoveBegan(ScopeIndex, NodeId),
     /// This member writes the scope, whose replication stream now ends at this position.

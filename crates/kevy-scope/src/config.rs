@@ -95,18 +95,8 @@ pub enum Mutation {
     ForgetDownAfter,
     /// Injected bug: a member relies on a lease grant without having stored it on disk.
     ForgetGrant,
-    /// Injected bug: a fallback accepts writes without first storing on disk that it has taken over.
-    ForgetFirstWrite,
-    /// Injected bug: the source of a scope move does not store on disk that the move is committed.
-    ForgetCommit,
     /// The source of a scope move commits it when it has sent everything, before the target has said `+OK`.
     CommitBeforeOk,
-    /// Injected bug: a returning writer gets the scope back without the writes that its fallback has accepted.
-    GiveAfterWrites,
-    /// The target of a move applies the received keys once they are complete, before the source has committed.
-    ApplyWhenSealed,
-    /// The target of a move drops the received keys on any source heartbeat that omits the move, even an outdated one.
-    TrustOldWords,
     /// Injected bug: a fallback takes over a scope without having replicated it.
     TakeOverEmpty,
     /// A member with outdated data may take over.

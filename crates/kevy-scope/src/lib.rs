@@ -16,7 +16,7 @@ extern crate alloc;
 
 mod answer;
 mod config;
-mod effect;
+mod event;
 pub mod moving;
 mod refusal;
 mod restart;
@@ -26,7 +26,7 @@ mod table;
 pub use answer::ScopeView;
 pub use answer::{Answer, ScopeRole, Split, View};
 pub use config::{Duties, Handback, Mutation, Timing};
-pub use effect::{Effect, MoveReport, Report, Ticket};
+pub use event::{Event, MoveReport};
 pub use refusal::{MoveRefusal, TakeoverRefusal};
 pub use restart::{Exit, Memory};
 pub use table::{Scope, ScopeFault, ScopeIndex, ScopeTable, ScopeWarning, Touched, UNSCOPED};

@@ -8,15 +8,8 @@ use core::fmt;
 pub enum MovePhase {
     /// Writes are refused, and those accepted before are being finished.
     Quiescing,
-    /// The target is asked whether it takes the scope.
-    Beginning,
-    /// The next keys are being read.
-    Reading,
     /// Keys are being sent to the target.
-    Sending {
-        /// Whether these are the last keys.
-        last: bool,
-    },
+    Sending,
     /// The target syncs the received keys to its disk.
     Sealing,
     /// The source is persisting its decision to give the scope to the target.
@@ -63,8 +56,7 @@ impl fmt::Display for MovePhase {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Quiescing => "quiescing",
-            Self::Beginning => "beginning",
-            Self::Reading | Self::Sending { .. } => "sending",
+            Self::Sending => "sending",
             Self::Sealing => "sealing",
             Self::Committing => "committing",
         })

@@ -175,12 +175,6 @@ impl ScopeTable {
         &self.scopes[..self.unscoped.map_or(self.scopes.len(), ScopeIndex::index)]
     }
 
-    /// A checksum of the prefixes. Tables with equal checksums assign each key to the same scope.
-    pub fn prefixes_checksum(&self) -> u32 {
-        let prefixes: Vec<_> = self.named().iter().map(|row| row.prefix.as_str()).collect();
-        kevy_proto::log::checksum(prefixes.join(",").as_bytes())
-    }
-
     /// The scope of a key: the one with the longest prefix that the key begins with.
     #[inline]
     pub fn lookup(&self, key: &[u8]) -> Option<ScopeIndex> {

@@ -4,7 +4,6 @@ use super::NodeId;
 use super::fields::{field, take_field};
 use crate::group::{GroupId, Hello, ListStatus, MemberList};
 use crate::replication::{Epoch, HistoryId};
-use crate::scope::RegionStatus;
 use alloc::string::String;
 use alloc::vec::Vec;
 use bytes::{Buf, BytesMut};
@@ -27,7 +26,6 @@ const REDIS: u8 = 43;
 const UNREADY: u8 = 44;
 const UNREACHABLE: u8 = 45;
 const PRIORITY_ZERO: u8 = 46;
-const REGION: u8 = 48;
 
 /// Information about a member that the `peers` setting lacks, such as the addresses that its clients use.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -55,8 +53,6 @@ pub struct Announcement {
     pub missing_peer: Option<String>,
     /// The ids of the replication histories that led to the sender's data, if any. They are sent only before the first election.
     pub branches: Vec<HistoryId>,
-    /// With scopes: the status of key prefixes that the heartbeat itself does not cover.
-    pub regions: Vec<RegionStatus>,
     /// `host:port` of the external Redis server that the group replicates from, as far as the sender knows.
     #[doc(hidden)]
     pub redis: Option<String>,
@@ -106,9 +102,6 @@ impl Announcement {
         if let Some(token) = self.keep_alive {
             field(out, KEEP_ALIVE, &token.to_le_bytes());
         }
-        for region in &self.regions {
-            field(out, REGION, &region.encode());
-        }
         for branch in &self.branches {
             field(out, BRANCH, &branch.0.to_le_bytes());
         }
@@ -144,7 +137,6 @@ impl Announcement {
                 SHARD_PORT_BASE => found.shard_port_base = Some(port()?),
                 SENTINEL_PORT => found.sentinel_port = Some(port()?),
                 CLUSTER_SHARDS => found.cluster_shards = Some(port()?),
-                REGION => found.regions.push(RegionStatus::decode(bytes)?),
                 KEEP_ALIVE => found.keep_alive = Some(u64::from_le_bytes(bytes.try_into().ok()?)),
                 REDIS => found.redis = host(bytes),
                 UNHEALTHY => found.is_sick = true,
@@ -189,4 +181,58 @@ fn host(bytes: &[u8]) -> Option<String> {
         (1..=MAX_HOST_BYTES).contains(&bytes.len()) && bytes.iter().all(u8::is_ascii_graphic);
     let text = core::str::from_utf8(bytes).ok().filter(|_| is_name);
     text.map(String::from)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn encoded(announcement: &Announcement) -> BytesMut {
+        let mut out = BytesMut::new();
+        announcement.put_fields(&mut out);
+        out
+    }
+
+    #[test]
+    fn member_addresses_and_status_round_trip() {
+        let full = Announcement {
+            host: Some("kevy-0.example".into()),
+            shard_port_base: Some(7000),
+            sentinel_port: Some(26379),
+            cluster_shards: Some(4),
+            branches: alloc::vec![HistoryId(1), HistoryId(2)],
+            hello: Some(Hello {
+                group: Some(GroupId::from_bytes([7; 16])),
+                nonce: 1,
+                echo: 2,
+            }),
+            list: Some(ListStatus {
+                list: MemberList::decode("version 2\nmembers a\nnext a,b\n").unwrap(),
+                configured: 9,
+                is_ready: true,
+            }),
+            missing_peer: Some("c@h:1:2".into()),
+            is_sick: true,
+            keep_alive: Some(9),
+            failover: Some(Epoch(3)),
+            redis: Some("redis.example:6379".into()),
+            is_unready: true,
+            unreachable: alloc::vec![NodeId::new("c").unwrap()],
+            has_priority_zero: true,
+        };
+        for announcement in [full, Announcement::default()] {
+            let out = encoded(&announcement);
+
+            assert_eq!(Announcement::of_fields(&out), Some(announcement));
+        }
+    }
+
+    #[test]
+    fn decoding_rejects_hosts_with_whitespace() {
+        let spaced = Announcement {
+            host: Some("a b\r\n".into()),
+            ..Announcement::default()
+        };
+        assert_eq!(Announcement::of_fields(&encoded(&spaced)), None);
+    }
 }

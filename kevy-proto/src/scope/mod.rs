@@ -10,7 +10,6 @@
 mod copies;
 mod memory;
 mod prefix;
-mod region;
 mod writers;
 
 pub use copies::{CopyState, Generation, MAX_SCOPE_STATE_BYTES, ScopeState};
@@ -18,7 +17,6 @@ pub use memory::{
     MAX_SCOPE_MEMORY_BYTES, SCOPE_MEMORY_FILE, ScopeMemory, ScopeMemoryFault, ScopeRecord, Staged,
 };
 pub use prefix::{MAX_PREFIX_BYTES, Prefix, PrefixFault};
-pub use region::RegionStatus;
 pub use writers::{MAX_WRITERS_BYTES, WRITERS_FILE, decode_writers, encode_writers};
 
 use crate::election::NodeId;

@@ -190,9 +190,9 @@ impl Scene for Play {
         } else if let (NodeEvent::Member(notice), Some(orchestrator)) = (event, &self.orchestrator)
         {
             orchestrator.see_notice(member, notice);
-        } else if let NodeEvent::Scope(effect @ kevy_scope::Effect::Opened { .. }) = event {
+        } else if let NodeEvent::Scope(opened @ kevy_scope::Event::Opened { .. }) = event {
             self.findings
-                .note(member, What::Says(format!("{effect:?}")));
+                .note(member, What::Says(format!("{opened:?}")));
         }
     }
 

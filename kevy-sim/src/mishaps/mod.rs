@@ -185,7 +185,7 @@ impl Scene for Play {
         } else if let NodeEvent::Hidden | NodeEvent::Member(Notice::Subscribed(_, true)) = event {
             self.resyncing.borrow_mut().insert(member);
         } else if let NodeEvent::Election(kevy_elect::Event::Opened(_))
-        | NodeEvent::Scope(kevy_scope::Effect::Opened { .. }) = event
+        | NodeEvent::Scope(kevy_scope::Event::Opened { .. }) = event
         {
             self.findings.note(member, What::Says(format!("{event:?}")));
         }

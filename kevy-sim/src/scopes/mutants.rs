@@ -3,17 +3,12 @@
 use kevy_scope::Mutation;
 
 /// Those of leases and moves.
-pub const MUTATIONS: [(Mutation, &str); 10] = [
+pub const MUTATIONS: [(Mutation, &str); 5] = [
     (Mutation::SkipLease, "skip-lease"),
     (Mutation::LeaseFromArrival, "lease-from-arrival"),
     (Mutation::ForgetDownAfter, "forget-down-after"),
     (Mutation::ForgetGrant, "forget-grant"),
-    (Mutation::ForgetFirstWrite, "forget-first-write"),
-    (Mutation::ForgetCommit, "forget-commit"),
     (Mutation::CommitBeforeOk, "commit-before-ok"),
-    (Mutation::GiveAfterWrites, "give-after-writes"),
-    (Mutation::ApplyWhenSealed, "apply-when-sealed"),
-    (Mutation::TrustOldWords, "trust-old-words"),
 ];
 
 /// Those of the replication of scopes.
@@ -33,21 +28,8 @@ pub const EDIT_MUTATIONS: [(Mutation, &str); 2] = [
     (Mutation::SkipMerge, "skip-merge"),
 ];
 
-/// Those whose subject is gone: they change nothing.
-const RETIRED: [Mutation; 5] = [
-    Mutation::ForgetFirstWrite,
-    Mutation::ForgetCommit,
-    Mutation::GiveAfterWrites,
-    Mutation::ApplyWhenSealed,
-    Mutation::TrustOldWords,
-];
-
-/// All that have an effect.
+/// All mutations, with their names.
 pub fn mutations() -> impl Iterator<Item = (Mutation, &'static str)> {
-    named().filter(|(mutation, _)| !RETIRED.contains(mutation))
-}
-
-fn named() -> impl Iterator<Item = (Mutation, &'static str)> {
     MUTATIONS
         .into_iter()
         .chain(COPY_MUTATIONS)
@@ -58,14 +40,14 @@ fn named() -> impl Iterator<Item = (Mutation, &'static str)> {
 
 /// The mutation of this name.
 pub fn mutation_named(name: &str) -> Option<Mutation> {
-    let mut all = named();
+    let mut all = mutations();
     all.find(|(_, known)| *known == name)
         .map(|(mutation, _)| mutation)
 }
 
 /// The name of a mutation.
 pub fn name_of_mutation(mutation: Mutation) -> &'static str {
-    let mut all = named();
+    let mut all = mutations();
     all.find(|(known, _)| *known == mutation)
         .map_or("none", |(_, name)| name)
 }

@@ -20,7 +20,7 @@ use kevy_proto::domain::{Ballot, InSync, Note, Position, State};
 use kevy_proto::log::{Entries, Entry, split_effect};
 use kevy_proto::scope::{StreamPosition, Term};
 use kevy_scope::moving::{MovePhase, Outcome};
-use kevy_scope::{Effect, MoveReport, Report, ScopeTable, UNSCOPED};
+use kevy_scope::{Event, MoveReport, ScopeTable, UNSCOPED};
 use std::cell::{Ref, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -158,8 +158,8 @@ impl Observer {
         if is_bug(event) {
             self.findings
                 .accuse("what members say", &format!("{name}: {event:?}"));
-        } else if let NodeEvent::Scope(effect) = event {
-            self.see_effect(member, effect);
+        } else if let NodeEvent::Scope(change) = event {
+            self.see_change(member, change);
         } else if let NodeEvent::Member(notice) = event {
             self.see_notice(member, notice);
         } else if let NodeEvent::Logged(Note::Written(records), entry) = event {
@@ -240,30 +240,25 @@ impl Observer {
                 let what = format!("n{member} cannot apply a write to '{prefix}'");
                 self.findings.accuse("followers_match", &what);
             }
-            Notice::Effect(_) | Notice::MoveBegan(..) | Notice::Wrote(..) => {}
+            Notice::Scope(_) | Notice::MoveBegan(..) | Notice::Wrote(..) => {}
         }
     }
 
-    #[expect(
-        clippy::wildcard_enum_match_arm,
-        reason = "the others are internal steps"
-    )]
-    fn see_effect(&self, member: usize, effect: &Effect) {
-        match effect {
-            Effect::Opened { scope, term } => self.open(member, scope.index(), *term),
-            Effect::Closed { scope } => {
+    fn see_change(&self, member: usize, change: &Event) {
+        match change {
+            Event::Opened { scope, term } => self.open(member, scope.index(), *term),
+            Event::Closed { scope } => {
                 self.seen.borrow_mut().stands[member][scope.index()].is_open = false;
             }
-            Effect::ApplyStage { scope, .. } => {
+            Event::MovedHere { scope } => {
                 self.seen.borrow_mut().takeovers[scope.index()].moved(member);
             }
-            Effect::MoveEnded { report } => self.end_move(member, report),
-            Effect::Report(Report::GaveBack { .. }) => self.marks.meet(Mark::WriterReturned),
-            Effect::Report(_) => {}
-            _ => return,
+            Event::MoveEnded { report } => self.end_move(member, report),
+            Event::GaveBack { .. } => self.marks.meet(Mark::WriterReturned),
+            Event::TakingOver { .. } => {}
         }
         self.findings
-            .note(member, What::Says(format!("{effect:?}")));
+            .note(member, What::Says(format!("{change:?}")));
     }
 
     fn end_move(&self, member: usize, report: &MoveReport) {
@@ -280,9 +275,7 @@ impl Observer {
         self.marks.meet(match (&report.outcome, report.phase) {
             (Outcome::Committed, _) => Mark::MoveCommitted,
             (_, MovePhase::Quiescing) => Mark::MoveOffQuiescing,
-            (_, MovePhase::Beginning | MovePhase::Reading | MovePhase::Sending { .. }) => {
-                Mark::MoveOffSending
-            }
+            (_, MovePhase::Sending) => Mark::MoveOffSending,
             (_, MovePhase::Sealing) => Mark::MoveOffSealing,
             (_, MovePhase::Committing) => return,
         });

@@ -15,7 +15,7 @@ use kevy_proto::log::checksum;
 use kevy_proto::rng::Rng;
 use kevy_proto::scope::StreamPosition;
 use kevy_proto::time::Instant;
-use kevy_scope::{Effect, ScopeIndex, Timing};
+use kevy_scope::{Event, ScopeIndex, Timing};
 use std::collections::VecDeque;
 use std::sync::Arc;
 
@@ -280,7 +280,7 @@ impl Context {
         self.actions.push_back(Action::Notice(notice));
     }
 
-    pub(super) fn report(&mut self, effect: Effect) {
-        self.notice(Notice::Effect(effect));
+    pub(super) fn report(&mut self, event: Event) {
+        self.notice(Notice::Scope(event));
     }
 }

@@ -10,10 +10,9 @@ use super::source::Subscriber;
 use crate::{Action, Notice};
 use kevy_proto::domain::{RoleName, Successor};
 use kevy_proto::mutant;
-use kevy_proto::scope::MoveId;
 use kevy_proto::time::Instant;
 use kevy_scope::moving::{MoveFault, MovePhase, Outcome};
-use kevy_scope::{Effect, MoveReport, ScopeIndex};
+use kevy_scope::{Event, MoveReport, ScopeIndex};
 use std::time::Duration;
 
 /// A hand-over pauses client writes once its target lags by no more than this, or the lag no longer shrinks.
@@ -119,12 +118,11 @@ impl Handover {
     /// Reports the progress of the running move. It has no outcome yet, so callers must ignore or replace the `outcome` field.
     pub(super) fn status(&self, now: Instant) -> MoveReport {
         MoveReport {
-            id: MoveId(self.term),
             scope: self.scope,
             to: self.to.id,
             outcome: Outcome::Committed,
             phase: match self.stage {
-                Stage::Copying(_) => MovePhase::Sending { last: false },
+                Stage::Copying(_) => MovePhase::Sending,
                 Stage::Quiescing => MovePhase::Quiescing,
                 Stage::Sealing => MovePhase::Sealing,
                 Stage::Electing => MovePhase::Committing,
@@ -263,7 +261,7 @@ impl Handover {
         if self.is_requested {
             cx.move_result = Some(Action::MoveEnded(result));
         }
-        cx.report(Effect::MoveEnded {
+        cx.report(Event::MoveEnded {
             report: report.clone(),
         });
         Some(report)

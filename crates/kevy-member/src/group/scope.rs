@@ -12,9 +12,8 @@ use kevy_elect::group::Duty;
 use kevy_proto::domain::{Contents, History, Position, Purpose, RoleName, Subscription};
 use kevy_proto::election::NodeId;
 use kevy_proto::log::{Requests, push_encoded_effects};
-use kevy_proto::scope::MoveId;
 use kevy_proto::time::{Instant, Now};
-use kevy_scope::{Effect, Report, ScopeIndex};
+use kevy_scope::{Event, ScopeIndex};
 
 #[derive(Debug)]
 pub(super) struct Scope {
@@ -209,7 +208,7 @@ impl Scope {
                     && Some(priority) < domain.local().preferences.priority =>
             {
                 tracing::info!("Handing scope '{}' back to {last}", cx.prefix(scope));
-                cx.report(Effect::Report(Report::GaveBack { scope, to: last }));
+                cx.report(Event::GaveBack { scope, to: last });
                 cx.domain_mut(scope).resign();
             }
             // The last writer is up, but has lost its data or could not be elected, so do not wait for it.
@@ -349,10 +348,7 @@ impl Scope {
             cx.log_contents(scope, host);
         }
         if placement::is_moved_here(cx, scope) {
-            cx.report(Effect::ApplyStage {
-                id: MoveId(0),
-                scope,
-            });
+            cx.report(Event::MovedHere { scope });
         }
         let (start, mut entry) = (
             Position {

@@ -10,8 +10,8 @@ use kevy_scope::ScopeIndex;
 pub enum NodeEvent<'a> {
     /// An event of the election in a group without scopes. A decision is reported before it is carried out.
     Election(kevy_elect::Event),
-    /// An action that the state machine for scope ownership has requested, before it is carried out.
-    Scope(&'a kevy_scope::Effect),
+    /// A change in who writes a scope, before it is carried out.
+    Scope(&'a kevy_scope::Event),
     /// An event on the primary's side of a replication stream.
     Source(&'a SourceEvent),
     /// An action that the replica's side of a replication stream has requested, before it is carried out.

@@ -184,7 +184,7 @@ impl Control {
                         .map(|caller| Event::Reply(caller, result.into())),
                 );
             }
-            Action::Notice(Notice::Effect(effect)) => env.emit(NodeEvent::Scope(&effect)),
+            Action::Notice(Notice::Scope(event)) => env.emit(NodeEvent::Scope(&event)),
             Action::Notice(Notice::MoveBegan(scope, to)) => {
                 env.emit(NodeEvent::MoveBegan(scope, to));
             }

@@ -1,6 +1,5 @@
 use super::*;
 use kevy_proto::election::NodeId;
-use kevy_proto::scope::MoveId;
 
 fn id(name: &str) -> NodeId {
     NodeId::new(name).unwrap()
@@ -46,13 +45,7 @@ fn a_target_that_lacks_the_last_record_of_its_source_is_found() {
         if let Some(offset) = received {
             observer.see_notice(2, &Notice::Applied(scope, at(1, offset)));
         }
-        observer.see_effect(
-            2,
-            &Effect::ApplyStage {
-                id: MoveId(0),
-                scope,
-            },
-        );
+        observer.see_change(2, &Event::MovedHere { scope });
         observer.see_notice(2, &Notice::Wrote(scope, at(2, received.unwrap_or(0) + 1)));
         assert_eq!(
             check_name(&observer),

@@ -9,7 +9,7 @@ use kevy_elect::group::{Domain, Duty};
 use kevy_elect::mark;
 use kevy_proto::domain::{Contents, RoleName};
 use kevy_proto::scope::Term;
-use kevy_scope::{Effect, Report, ScopeIndex, ScopeRole, View};
+use kevy_scope::{Event as ScopeEvent, ScopeIndex, ScopeRole, View};
 
 /// Converts an election term, which counts from 1, to the number shown in logs and `SCOPE LIST`, which counts from 0.
 pub(super) fn shown(term: u64) -> Term {
@@ -132,11 +132,11 @@ impl Member {
                         "Now the writer of scope '{}', in term {term}",
                         cx.prefix(scope)
                     );
-                    cx.report(Effect::Opened { scope, term });
+                    cx.report(ScopeEvent::Opened { scope, term });
                 }
                 (true, false) => {
                     tracing::info!("No longer the writer of scope '{}'", cx.prefix(scope));
-                    cx.report(Effect::Closed { scope });
+                    cx.report(ScopeEvent::Closed { scope });
                 }
                 _ => {}
             }
@@ -278,10 +278,10 @@ fn take_event(cx: &mut Context, scope: ScopeIndex, event: Event) {
                 .is_some_and(|set| set.writer != cx.own()) =>
         {
             tracing::info!("Taking over scope '{prefix}' in term {}", shown(term));
-            cx.report(Effect::Report(Report::TakingOver {
+            cx.report(ScopeEvent::TakingOver {
                 scope,
                 term: shown(term),
-            }));
+            });
         }
         Event::Stood(term) => {
             tracing::info!("Standing for scope '{prefix}' in term {}", shown(term));
