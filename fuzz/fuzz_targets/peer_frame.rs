@@ -10,7 +10,6 @@
 mod pieces;
 
 use bytes::{Buf, BytesMut};
-use kevy_proto::ids::ShardId;
 use kevy_proto::replication::{
     Address, Capabilities, Epoch, History, HistoryId, Members, StreamFault, StreamLimits,
     StreamMessage, decode_message, push_entry,
@@ -96,11 +95,10 @@ fn sink(input: &[u8], ends: &[usize]) -> Vec<SinkEffect> {
     let now = Instant::from_nanos(1);
     let history = History::begin(HistoryId(10), Epoch(1), 0);
     let position = Position { history, offset: 5 };
-    let config = SinkConfig::new("r1", Some((ShardId(0), 2)));
+    let config = SinkConfig::new("r1");
     let mut sink = Sink::new(config, Some(position), Rng::from_seed(1), now);
     let mut capabilities = Capabilities::default();
     (capabilities.publications, capabilities.members) = (true, true);
-    capabilities.cuts = true;
     sink.set_capabilities(capabilities);
     sink.handle_timeout(now);
     sink.handle_connected(LINK, now);
@@ -139,7 +137,7 @@ fn sink(input: &[u8], ends: &[usize]) -> Vec<SinkEffect> {
 /// What a primary with five entries makes of it: what it answers, and what it does.
 fn source(input: &[u8], ends: &[usize]) -> (Vec<u8>, Vec<SourceEvent>) {
     let now = Instant::from_nanos(1);
-    let mut source = Source::new(SourceConfig::new(ShardId(0), 2), History::unknown(), 0);
+    let mut source = Source::new(SourceConfig::default(), History::unknown(), 0);
     source.lead(HistoryId(10), Epoch(1));
     (0..5).for_each(|_| {
         source.append(bytes::Bytes::from_static(&[1, 0]));
@@ -167,7 +165,7 @@ fn source(input: &[u8], ends: &[usize]) -> (Vec<u8>, Vec<SourceEvent>) {
 fn finder(input: &[u8], ends: &[usize]) -> Vec<FinderEffect> {
     let now = Instant::from_nanos(1);
     let upstream = Address::parse("a:1").expect("an address");
-    let mut sink = Sink::new(SinkConfig::new("r1", None), None, Rng::from_seed(1), now);
+    let mut sink = Sink::new(SinkConfig::new("r1"), None, Rng::from_seed(1), now);
     sink.handle_timeout(now);
     sink.handle_connected(LINK, now);
     let (mut members, mut push) = (Members::default(), BytesMut::new());

@@ -28,7 +28,7 @@ mod refusals;
 mod share;
 mod sink;
 mod source;
-pub mod wire;
+mod wire;
 
 pub use backlog::{Backlog, ENTRY_OVERHEAD_BYTES, Missing, StoredEntry};
 #[doc(hidden)]
@@ -44,14 +44,13 @@ pub use sink::{
     ACK_INTERVAL, Incoming, Position, Sink, SinkConfig, SinkEffect, SinkReport, SinkStatus,
     UpstreamFilter,
 };
-pub use sink::{MAX_HELD_PARTS, PartNotice, TransactionKey};
 #[doc(hidden)]
 pub use source::Logged;
 pub use source::{
     CloseReason, HANDSHAKE_TIMEOUT, HEARTBEAT, LinkId, MAX_SNAPSHOT_ATTEMPTS, NoSnapshot,
     ReplicaStatus, SNAPSHOT_PENDING_BYTES, SnapshotTransfer, Source, SourceConfig, SourceEvent,
 };
-pub use wire::DecodedFrame;
+pub use wire::{DecodedFrame, WireError};
 
 /// The limit on buffered pub/sub messages per replica: on the primary until they are sent, and on the replica until the
 /// preceding writes are applied. Further messages are dropped, but an empty buffer accepts one larger message.

@@ -17,9 +17,6 @@ pub struct Capabilities {
     pub members: bool,
     /// `databases`: the replica can apply writes to databases other than 0.
     pub databases: bool,
-    /// `cuts`: the replica follows the streams of all shards, and wants markers (cuts) at the points where they are mutually consistent.
-    /// It applies the streams from one such point to the next.
-    pub cuts: bool,
     /// `labels`: the replica publishes keyspace events, and wants the [labels](crate::log::LABEL)
     /// that name them.
     pub labels: bool,
@@ -58,7 +55,6 @@ impl Capabilities {
             capabilities.publications |= name == b"publish";
             capabilities.members |= name == b"members";
             capabilities.databases |= name == b"databases";
-            capabilities.cuts |= name == b"cuts";
             capabilities.group |= name == b"group";
             capabilities.labels |= name == b"labels";
             capabilities.derive |= name == b"derive";
@@ -74,7 +70,6 @@ impl Capabilities {
             (self.publications, "publish"),
             (self.members, "members"),
             (self.databases, "databases"),
-            (self.cuts, "cuts"),
             (self.labels, "labels"),
             (self.group, "group"),
             (self.derive, "derive"),

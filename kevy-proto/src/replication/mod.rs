@@ -1,4 +1,4 @@
-//! The replication protocol between a primary and a replica, for one shard.
+//! The replication protocol between a primary and a replica.
 //!
 //! ```text
 //! replica -> primary   REPLICATE FROM offset ID name [KEY value]...      once, a request in RESP
@@ -26,7 +26,6 @@
 //! kind among its [`Capabilities`].
 
 mod capabilities;
-mod cut;
 mod decode;
 mod echo;
 mod handshake;
@@ -38,7 +37,6 @@ mod publications;
 pub(crate) mod push;
 
 pub use capabilities::Capabilities;
-pub use cut::{CutRange, push_ordered};
 pub use decode::{StreamFault, StreamLimits, decode_message, decode_push};
 #[doc(hidden)]
 pub use echo::Echo;

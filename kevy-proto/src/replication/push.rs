@@ -1,7 +1,7 @@
 //! Out-of-band messages from a primary. They have no replication offset, and are not acknowledged.
 
 use super::message::push_line;
-use super::{CutRange, Echo, LINE_END, Members, Publications, StreamFault};
+use super::{Echo, LINE_END, Members, Publications, StreamFault};
 use crate::group::Addressee;
 use alloc::string::ToString;
 use bytes::{Bytes, BytesMut};
@@ -11,10 +11,8 @@ pub const PUSH_PREFIX: u8 = b'>';
 
 pub(super) const PUBLISH: &str = "publish";
 pub(super) const MEMBERS: &str = "members";
-pub(crate) const ORDERED: &str = "ordered";
 pub(super) const ECHO: &str = "echo";
 const GROUP: &str = "group";
-pub(crate) const CUT: &str = "cut";
 
 /// An out-of-band message in the replication stream. It does not advance the offset.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -24,10 +22,6 @@ pub enum Push {
     Publications(Publications),
     /// The group's members and primary, as far as the sender knows them.
     Members(Members),
-    /// Announces, before the handshake's answer, that the stream contains markers of cross-shard consistency points ([`Push::Cut`]).
-    Ordered,
-    /// Marks this point of the stream as part of a consistent cut across the streams of all shards.
-    Cut(CutRange),
     /// The group identity that the replica must expect from now on. It precedes the handshake's answer, or follows once
     /// the group has an id.
     Group(Addressee),
@@ -47,8 +41,6 @@ impl Push {
         let push = match core::str::from_utf8(kind) {
             Ok(PUBLISH) => Publications::parse(payload).map(Self::Publications),
             Ok(MEMBERS) => Members::parse(&payload).map(Self::Members),
-            Ok(ORDERED) => Some(Self::Ordered),
-            Ok(CUT) => CutRange::parse(&payload).map(Self::Cut),
             Ok(GROUP) => Addressee::parse(&payload).map(Self::Group),
             Ok(ECHO) => Echo::parse(&payload).map(Self::Echo),
             Ok(_) | Err(_) => Some(Self::Unknown),

@@ -127,9 +127,6 @@ impl<'a> Follower<'a> {
             SinkEffect::Report(report) => self.replica.note_error(report.to_string()),
             SinkEffect::Attached { .. } => lock(&self.replica.state).info.streams = 1,
             SinkEffect::Apply(entry) => self.apply(&entry, now.monotonic)?,
-            // One shard's part of a transaction is invalid here, since the primary sends all shards in one stream. Force a full sync.
-            SinkEffect::Part(_) => self.sink.doubt(now.monotonic),
-            SinkEffect::PartVoid(_) | SinkEffect::PartsForgotten | SinkEffect::Full => {}
             SinkEffect::SnapshotBegin { .. } => self.snapshot = Some(Snapshot::new(self.core)),
             SinkEffect::SnapshotChunk(chunk) => {
                 if let Some(snapshot) = &mut self.snapshot {

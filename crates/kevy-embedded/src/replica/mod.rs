@@ -9,7 +9,6 @@ mod probes;
 use crate::config::Config;
 use crate::core::{Core, lock, random};
 use crate::{KevyError, KevyResult};
-use kevy_proto::ids::ShardId;
 use kevy_proto::replication::Address;
 use kevy_replicate::SinkConfig;
 use mio::{Poll, Waker};
@@ -114,7 +113,7 @@ impl Replica {
             sink_config: SinkConfig {
                 reconnect_min: config.replica_reconnect.0,
                 reconnect_max: config.replica_reconnect.1,
-                ..SinkConfig::new(&id, Some((ShardId(0), 1)))
+                ..SinkConfig::new(&id)
             },
             state: Mutex::default(),
             changed: Condvar::new(),

@@ -24,7 +24,6 @@ use crate::log::Log;
 use crate::{Config, KevyError, KevyResult};
 use bytes::Bytes;
 use host::Host;
-use kevy_proto::ids::ShardId;
 use kevy_proto::replication::{Epoch, History, HistoryId};
 use kevy_proto::time::Instant;
 use kevy_replicate::{ReplicaStatus, Source, SourceConfig};
@@ -152,7 +151,7 @@ impl Writer {
         let host = Host::new(poll, listener)?;
         let source_config = SourceConfig {
             backlog_bytes: config.embed_writer_backlog,
-            ..SourceConfig::new(ShardId(0), 1)
+            ..SourceConfig::default()
         };
         // Offset 0 means an empty store, so a store with loaded keys starts at 1. Each open gets a new
         // replication id, since a crash may have lost entries that replicas already have.

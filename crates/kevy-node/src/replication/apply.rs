@@ -72,10 +72,6 @@ impl Replication {
         self.budget.is_behind
     }
 
-    #[expect(
-        clippy::wildcard_enum_match_arm,
-        reason = "the other effects are retired"
-    )]
     fn take_effect(&mut self, cx: &mut Context<'_>, effect: SinkEffect) -> Option<Taken> {
         cx.env.emit(NodeEvent::Sink(&effect));
         if matches!(effect, SinkEffect::Attached { .. }) {
@@ -105,7 +101,7 @@ impl Replication {
                     cx.stores.suspend_huge_pages();
                 }
                 mutant!(cx.env, OverdrawnBudget if !self.may_take_entries(cx.env)
-                    => entry.void = true);
+                    => entry.payload = empty_entry());
                 self.pending.push_back(entry);
             }
             SinkEffect::SnapshotBegin { .. } => return Some(Taken::SnapshotBegin),
@@ -117,7 +113,6 @@ impl Replication {
                 self.links.error = Some(report.to_string());
                 report_sink(cx.env, &report);
             }
-            _ => {}
         }
         None
     }
@@ -177,6 +172,13 @@ impl Replication {
     }
 }
 
+/// An entry without requests, which a mutant applies in place of the primary's.
+fn empty_entry() -> bytes::Bytes {
+    let mut entry = bytes::BytesMut::new();
+    kevy_proto::log::push_effects(&mut entry, std::iter::empty());
+    entry.freeze()
+}
+
 fn report_sink(env: &Env, report: &SinkReport) {
     let is_refusal = matches!(report, SinkReport::Refused(_)) || report.primary_shards().is_some();
     if is_refusal && !env.logs_refusal(report) {
@@ -186,7 +188,7 @@ fn report_sink(env: &Env, report: &SinkReport) {
         tracing::warn!(
             "{report}. If upstream names a port for clients, write it as redis://host:port"
         );
-    } else if matches!(report, SinkReport::Lost | SinkReport::CalledOff) {
+    } else if matches!(report, SinkReport::Lost) {
         tracing::info!("{report}");
     } else {
         tracing::warn!("{report}");

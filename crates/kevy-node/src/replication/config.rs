@@ -3,7 +3,6 @@
 use super::backlog::tail_bytes;
 use crate::base::Env;
 use kevy_proto::election::NodeId;
-use kevy_proto::ids::ShardId;
 use kevy_proto::mutant;
 use kevy_proto::replication::{Capabilities, History, Position};
 use kevy_proto::rng::Rng;
@@ -33,7 +32,7 @@ fn source_config(env: &Env) -> SourceConfig {
         backlog_bytes: tail_bytes(env),
         reconnect_window: Duration::from_millis(settings.reconnect_window_ms),
         ignores_epochs: env.ignores_epochs(),
-        ..SourceConfig::new(ShardId(0), 1)
+        ..SourceConfig::default()
     }
 }
 
@@ -72,7 +71,7 @@ pub(super) fn staleness_bound(env: &Env) -> Duration {
 
 pub(super) fn sink_config(env: &Env) -> SinkConfig {
     let config = &env.config().replication;
-    let usual = SinkConfig::new(&config.replica_id, Some((ShardId(0), 1)));
+    let usual = SinkConfig::new(&config.replica_id);
     SinkConfig {
         port: Some(env.settings().server.port),
         held_bytes: config.held_bytes.unwrap_or(usual.held_bytes),

@@ -1,6 +1,5 @@
 //! The configuration of the replica's side of a stream.
 
-use kevy_proto::ids::ShardId;
 use kevy_proto::replication::StreamLimits;
 use std::time::Duration;
 
@@ -9,8 +8,6 @@ use std::time::Duration;
 pub struct SinkConfig {
     /// The replica's name: 1 to 64 visible ASCII characters, different for each replica.
     pub id: String,
-    /// The shard whose stream is requested, and the expected shard count. `None` accepts any.
-    pub shard: Option<(ShardId, u16)>,
     /// The replica's client port.
     pub port: Option<u16>,
     /// The timeout for connecting, and again for the handshake reply.
@@ -34,10 +31,9 @@ pub struct SinkConfig {
 
 impl SinkConfig {
     /// The defaults.
-    pub fn new(id: &str, shard: Option<(ShardId, u16)>) -> Self {
+    pub fn new(id: &str) -> Self {
         Self {
             id: id.into(),
-            shard,
             port: None,
             handshake_timeout: Duration::from_secs(5),
             link_timeout: Duration::from_secs(10),

@@ -1,9 +1,8 @@
 //! The actions and reports that the replica's state machine emits.
 
-use super::{Incoming, PartNotice, Position, TransactionKey};
+use super::{Incoming, Position};
 use crate::LinkId;
 use bytes::Bytes;
-use kevy_proto::ids::TransactionId;
 use kevy_proto::log::EntryFault;
 use kevy_proto::replication::{Epoch, History, StreamFault};
 use std::fmt;
@@ -11,7 +10,7 @@ use std::fmt;
 /// An action that the replica's state machine asks its caller to perform.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SinkEffect {
-    /// Connect to the primary's port for this shard; then [`super::Sink::handle_connected`] or [`super::Sink::handle_closed`].
+    /// Connect to the primary; then [`super::Sink::handle_connected`] or [`super::Sink::handle_closed`].
     Connect(LinkId),
     /// Close the connection.
     Disconnect(LinkId),
@@ -24,15 +23,6 @@ pub enum SinkEffect {
     },
     /// Log the entry and carry it out; then [`super::Sink::applied`].
     Apply(Incoming),
-    /// This shard's part of a cross-shard transaction waits for the other shards' parts. Report it to
-    /// [`crate::Together`], which coordinates the shards.
-    Part(PartNotice),
-    /// A waiting transaction part was rolled back: tell [`crate::Together`].
-    PartVoid(TransactionKey),
-    /// The waiting transaction parts were dropped, and may be received again: tell [`crate::Together`].
-    PartsForgotten,
-    /// The buffer of entries that wait for other shards is full: tell [`crate::Together`], which will release some.
-    Full,
     /// A snapshot begins. Load it separately, and keep the old data for now.
     SnapshotBegin {
         /// The offset of the last entry that the snapshot includes.
@@ -100,14 +90,10 @@ pub enum SinkReport {
     SnapshotDamaged,
     /// An entry is malformed or of a newer version.
     Entry(EntryFault),
-    /// The primary has rolled back a transaction that this replica has already applied.
-    AppliedIsVoid(TransactionId),
     /// After a crash, the primary rolled back entries that it had already sent.
-    AppliedIsSkipped,
+    RolledBack,
     /// The caller could not apply an entry.
     Doubted,
-    /// Applying a cross-shard transaction was cancelled, because other shards lost their parts of it. The parts are requested again.
-    CalledOff,
 }
 
 impl SinkReport {
@@ -158,7 +144,6 @@ impl fmt::Display for SinkReport {
             Self::ShardsMismatch { primary, replica } => {
                 &format!("it has {primary} streams, but this replica expects {replica}")
             }
-            Self::CalledOff => "another shard lost parts of cross-shard transactions",
             Self::Silent => "it does not answer. Check the primary and the network",
             Self::Stalled => "it has more entries, but sends none",
             Self::Protocol(fault) => {
@@ -174,9 +159,7 @@ impl fmt::Display for SinkReport {
             Self::Entry(fault) => {
                 &format!("an entry cannot be read ({fault}). Check that both run the same version")
             }
-            Self::AppliedIsVoid(_) | Self::AppliedIsSkipped => {
-                "it has rolled back writes that were applied here"
-            }
+            Self::RolledBack => "it has rolled back writes that were applied here",
             Self::Doubted => "its entries could not be applied here",
         };
         write!(f, "Resyncing with the primary: {why}")

@@ -1,9 +1,7 @@
 //! Buffers received entries until they are applied.
 
-use super::compat::Barriers;
 use crate::share::requests_of;
 use bytes::Bytes;
-use kevy_proto::ids::{ShardId, TransactionId};
 use kevy_proto::log::{Entries, Entry, EntryFault, Requests};
 use kevy_proto::replication::Epoch;
 use std::collections::VecDeque;
@@ -20,30 +18,23 @@ pub struct Incoming {
     pub epoch: Epoch,
     /// The entry as the primary logged it. This node logs it unchanged.
     pub payload: Bytes,
-    /// The entry is part of a transaction that the primary later rolled back. It is logged and counted, but not applied.
-    pub void: bool,
 }
 
 impl Incoming {
-    /// The requests to apply. There are none if the entry was rolled back.
+    /// The requests to apply.
     pub fn requests(&self) -> Requests<'_> {
-        requests_of(if self.void { &[] } else { &self.payload })
+        requests_of(&self.payload)
     }
 }
 
-/// Classifies a replicated entry by whether it can be applied alone, or must wait for other shards' writes of the same
-/// transaction.
+/// What a replica does with a received entry.
 pub(super) enum Class {
-    /// The entry concerns this shard alone.
+    /// The entry is applied.
     Plain,
-    Part {
-        id: TransactionId,
-        settled_below: u64,
-        participants: Vec<ShardId>,
-    },
-    Dropped(Vec<TransactionId>),
-    /// The primary rolled back some earlier entries; the replica cannot tell which.
-    Skipped,
+    /// The entry is one log's part of a transaction over several logs, so it must not be applied alone.
+    Part,
+    /// The primary has rolled back earlier entries.
+    Rollback,
 }
 
 impl Class {
@@ -53,13 +44,9 @@ impl Class {
         let class = match first {
             Entry::Effects(_) | Entry::EarlierRunsSettled => Self::Plain,
             Entry::Part(part, _) if part.participants.len() <= 1 => Self::Plain,
-            Entry::Part(part, _) => Self::Part {
-                id: part.id,
-                settled_below: part.settled_below,
-                participants: part.participants,
-            },
-            Entry::Dropped { transactions, .. } => Self::Dropped(transactions),
-            Entry::Skipped { .. } => Self::Skipped,
+            Entry::Part(..) => Self::Part,
+            Entry::Dropped { transactions, .. } if transactions.is_empty() => Self::Plain,
+            Entry::Dropped { .. } | Entry::Skipped { .. } => Self::Rollback,
             // These entry types are invalid in the replication stream: snapshots and positions have their own messages, and an
             // entry is never sent in fragments.
             Entry::Position(_)
@@ -80,11 +67,10 @@ impl Class {
 
 #[derive(Debug, Default)]
 pub(super) struct Held {
-    pub(super) queue: VecDeque<Incoming>,
+    queue: VecDeque<Incoming>,
     bytes: usize,
     /// The offset of the last received entry.
     pub(super) received: u64,
-    pub(super) barriers: Barriers,
 }
 
 impl Held {
@@ -92,7 +78,6 @@ impl Held {
     pub(super) fn restart(&mut self, offset: u64) {
         *self = Self {
             received: offset,
-            barriers: self.barriers.restarted(offset),
             ..Self::default()
         };
     }
@@ -104,20 +89,11 @@ impl Held {
         self.queue.push_back(entry);
     }
 
-    /// Takes the next entry that may be applied.
+    /// Takes the next entry.
     pub(super) fn pop(&mut self) -> Option<Incoming> {
-        let released = self.released_to();
-        let entry = self.queue.pop_front_if(|entry| entry.offset <= released)?;
+        let entry = self.queue.pop_front()?;
         self.bytes -= entry.payload.len() + OVERHEAD_BYTES;
         Some(entry)
-    }
-
-    /// Drops the entries after offset `kept`.
-    pub(super) fn truncate(&mut self, kept: u64) {
-        while let Some(entry) = self.queue.pop_back_if(|entry| entry.offset > kept) {
-            self.bytes -= entry.payload.len() + OVERHEAD_BYTES;
-        }
-        self.received = kept;
     }
 
     pub(super) fn bytes(&self) -> usize {

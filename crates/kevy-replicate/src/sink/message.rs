@@ -4,11 +4,10 @@ use super::held::Class;
 use super::{ACK_INTERVAL, Incoming, Position, Sink, SinkEffect, SinkReport, State};
 use crate::LinkId;
 use bytes::{Buf, Bytes};
-use kevy_proto::log::EntryFault;
 use kevy_proto::mutant;
 use kevy_proto::replication::{
-    Answer, Continuity, EntryFrame, Epoch, History, HistoryId, PUSH_PREFIX, SnapshotDigest,
-    SnapshotTotals, StreamFault, StreamMessage, Terms, decode_message,
+    Answer, Continuity, EntryFrame, Epoch, History, PUSH_PREFIX, SnapshotDigest, SnapshotTotals,
+    StreamFault, StreamMessage, Terms, decode_message,
 };
 use kevy_proto::time::Instant;
 
@@ -39,7 +38,6 @@ impl Sink {
                 Err(fault) => self.lose(SinkReport::Protocol(fault), now),
             }
         }
-        self.report_full();
     }
 
     /// Handles the message at the start of the input; false if it is not all there.
@@ -110,8 +108,7 @@ impl Sink {
     }
 
     fn shards_fit(&mut self, terms: &Terms, now: Instant) -> bool {
-        let mine = self.config.shard.map(|(_, shards)| shards);
-        match (terms.shards, mine) {
+        match (terms.shards, Some(1)) {
             (Some(primary), Some(replica)) if primary != replica => {
                 self.lose(SinkReport::ShardsMismatch { primary, replica }, now);
                 false
@@ -121,11 +118,9 @@ impl Sink {
     }
 
     fn begin_link(&mut self, terms: &Terms, now: Instant) {
-        self.held.expect_cuts(self.pushes.is_ordered);
         self.epoch = Some(terms.epoch);
         self.primary_last = terms.offset;
         self.primary_port = terms.port;
-        self.primary_shards = terms.shards;
         self.progress_at = now;
         self.ack_at = now + ACK_INTERVAL;
         self.staleness.restart_stream();
@@ -172,7 +167,6 @@ impl Sink {
         if matches!(self.state, State::Loading(_)) {
             self.effects.push_back(SinkEffect::SnapshotAbort);
         }
-        self.forget_held();
         self.begin_link(&terms, now);
         let history = terms.history.clone().unwrap_or_default();
         let found = self
@@ -230,7 +224,7 @@ impl Sink {
         }
         let history = self.stream_history();
         let branch = history.and_then(|history| history.branch_of_entry(got));
-        let (branch_id, branch_epoch) = (branch.map(|b| b.id), branch.map(|b| b.epoch));
+        let branch_epoch = branch.map(|branch| branch.epoch);
         let told = frame.epoch;
         // The entry's election epoch contradicts the history that the primary announced. The local data may be wrong, so force a full
         // sync.
@@ -241,31 +235,22 @@ impl Sink {
             offset: got,
             epoch: told.or(branch_epoch).unwrap_or_default(),
             payload: bytes.slice(frame.payload.clone()),
-            void: false,
         };
         self.progress_at = now;
         self.backoff.reset();
         self.primary_last = self.primary_last.max(got);
-        self.hold(entry, branch_id.unwrap_or(HistoryId(0)), now);
+        match Class::of(&entry.payload) {
+            Ok(Class::Plain) => self.held.push(entry),
+            Ok(Class::Part) => self.doubt(now),
+            Ok(Class::Rollback) => self.distrust(SinkReport::RolledBack, now),
+            Err(fault) => self.lose(SinkReport::Entry(fault), now),
+        }
     }
 
     /// The history that incoming entries belong to. While a snapshot is being installed, that is the snapshot's history.
     pub(super) fn stream_history(&self) -> Option<&History> {
         let position = self.installing.as_ref().or(self.position.as_ref());
         position.map(|position| &position.history)
-    }
-
-    fn hold(&mut self, entry: Incoming, history: HistoryId, now: Instant) {
-        match Class::of(&entry.payload) {
-            Err(fault) => self.refuse_entry(fault, now),
-            Ok(Class::Plain) if self.is_alone() => self.held.push(entry),
-            Ok(class) => self.hold_for_other_shards(entry, class, history, now),
-        }
-    }
-
-    /// Drops the link because of an entry that this version cannot apply.
-    fn refuse_entry(&mut self, fault: EntryFault, now: Instant) {
-        self.lose(SinkReport::Entry(fault), now);
     }
 
     fn handle_begin(&mut self, offset: u64, now: Instant) {

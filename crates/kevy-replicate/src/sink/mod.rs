@@ -11,7 +11,6 @@
 //! epoch that the history prescribes. A snapshot replaces everything atomically, once it is complete. A protocol
 //! violation closes the connection, and any doubt about the common history forces a full sync.
 
-mod compat;
 mod config;
 mod effect;
 mod held;
@@ -20,7 +19,6 @@ mod pushes;
 mod staleness;
 mod status;
 
-pub use compat::{MAX_HELD_PARTS, PartNotice, TransactionKey};
 pub use config::SinkConfig;
 pub use effect::{SinkEffect, SinkReport};
 pub use held::Incoming;
@@ -97,7 +95,6 @@ pub struct Sink {
     primary_last: u64,
     /// The primary's client port.
     primary_port: Option<u16>,
-    primary_shards: Option<u16>,
     staleness: Staleness,
     epoch: Option<Epoch>,
     duplicates: u64,
@@ -134,7 +131,6 @@ impl Sink {
             progress_at: now,
             primary_last: 0,
             primary_port: None,
-            primary_shards: None,
             staleness: Staleness::new(),
             epoch: None,
             duplicates: 0,
@@ -205,16 +201,14 @@ impl Sink {
 
     /// Whether the connection should be read. False while too much is waiting to be applied.
     pub fn wants_bytes(&self) -> bool {
-        !self.end_handed && self.held.has_room(self.config.held_bytes)
+        !self.end_handed && self.held.bytes() < self.config.held_bytes
     }
 
     /// When [`Sink::handle_timeout`] wants to be called next.
     pub fn deadline(&self) -> Option<Instant> {
         match &self.state {
             State::Stopped => None,
-            State::Resting { until } => {
-                (self.held.is_draining() || self.is_settled()).then_some(*until)
-            }
+            State::Resting { until } => self.is_settled().then_some(*until),
             State::Connecting { since } | State::Handshaking { since } => {
                 Some(*since + self.config.handshake_timeout)
             }
@@ -232,12 +226,8 @@ impl Sink {
         match &self.state {
             State::Stopped => {}
             State::Resting { until } => {
-                let is_due = *until <= now;
-                if is_due && self.held.is_draining() {
-                    self.forget_held();
-                }
                 // Reconnect only once all received entries are applied, because the handshake asks to resume from the applied offset.
-                if is_due && self.is_settled() {
+                if *until <= now && self.is_settled() {
                     self.connect(now);
                 }
             }
@@ -304,8 +294,9 @@ impl Sink {
         Handshake {
             epoch: branch.map(|branch| branch.epoch),
             history: branch.map(|branch| branch.id),
-            shards: self.config.shard.map(|(_, shards)| shards),
-            shard: self.config.shard.map(|(shard, _)| shard.0),
+            // One stream of one asks for all keys, and not for the view of the port's shard.
+            shards: Some(1),
+            shard: Some(0),
             full: self.position.is_none(),
             port: self.config.port,
             catch_up: self.upstream_filter.catch_up,
@@ -317,9 +308,7 @@ impl Sink {
     pub fn handle_closed(&mut self, link: LinkId, now: Instant) {
         let open = !matches!(self.state, State::Stopped | State::Resting { .. });
         if link == self.link && open {
-            if !self.drain_cuts(now) {
-                self.end_link(now);
-            }
+            self.end_link(now);
             self.report(SinkReport::Lost);
         }
     }
@@ -343,11 +332,6 @@ impl Sink {
     }
 
     fn leave(&mut self, next: State) {
-        self.leave_link(next);
-        self.forget_held();
-    }
-
-    fn leave_link(&mut self, next: State) {
         let left = std::mem::replace(&mut self.state, next);
         if matches!(left, State::Loading(_)) {
             self.effects.push_back(SinkEffect::SnapshotAbort);
@@ -382,7 +366,7 @@ impl Sink {
         self.leave(State::Resting { until: now });
     }
 
-    /// Stops replicating. Entries that are ready to apply are still returned, and after them [`Sink::position`] is final.
+    /// Stops replicating. Received entries are still returned, and after them [`Sink::position`] is final.
     pub fn stop(&mut self) {
         if !matches!(self.state, State::Stopped | State::Resting { .. }) {
             self.effects.push_back(SinkEffect::Disconnect(self.link));
@@ -470,7 +454,7 @@ mod tests {
 
     #[test]
     fn a_snapshot_that_cannot_be_applied_is_requested_again_only_after_the_longest_backoff() {
-        let (config, now) = (SinkConfig::new("replica", None), Instant::default());
+        let (config, now) = (SinkConfig::new("replica"), Instant::default());
         let retry_at = now + config.reconnect_max;
         let mut sink = Sink::new(config, None, Rng::from_seed(1), now);
         sink.refuse_snapshot(now);

@@ -28,13 +28,11 @@ pub(super) struct Pushes {
     group: Option<Addressee>,
     /// The upstream has said on this connection that it is not the primary, or has no lease.
     is_fenced: bool,
-    /// The upstream has announced that this connection carries consistency markers (cuts).
-    pub(super) is_ordered: bool,
 }
 
 impl Pushes {
     pub(super) fn begin_link(&mut self) {
-        (self.is_fenced, self.is_ordered, self.group) = (false, false, None);
+        (self.is_fenced, self.group) = (false, None);
     }
 
     fn hold(&mut self, branch: HistoryId, publications: Publications) {
@@ -92,11 +90,7 @@ impl Sink {
         let payload = Bytes::copy_from_slice(&self.input[payload]);
         let push = Push::parse(&self.input[kind], payload)?;
         self.input.advance(length);
-        if push == Push::Ordered && matches!(self.state, State::Handshaking { .. }) {
-            self.pushes.is_ordered = self.pushes.wanted.cuts;
-        } else if let Push::Cut(cut) = push {
-            self.take_cut(cut, now);
-        } else if let Push::Echo(echo) = push {
+        if let Push::Echo(echo) = push {
             self.take_echo(echo, now);
         } else if let Push::Group(group) = push {
             self.pushes.group = Some(group);

@@ -50,9 +50,4 @@ impl Sink {
             duplicates: self.duplicates,
         }
     }
-
-    /// The shard count in the primary's last answer, if it had one.
-    pub fn primary_shards(&self) -> Option<u16> {
-        self.primary_shards
-    }
 }

@@ -5,6 +5,7 @@ use super::slot::SlotKey;
 use super::{Role, Source, SourceEvent};
 use crate::Share;
 use bytes::{Buf, BytesMut};
+use kevy_proto::ids::ShardId;
 use kevy_proto::mutant;
 use kevy_proto::replication::{
     Answer, Capabilities, Continuity, Echo, Handshake, Members, PeerRequest, Terms, VERSION,
@@ -183,7 +184,7 @@ impl Source {
         Terms {
             epoch: self.epoch(),
             offset,
-            shards: Some(view.map_or(self.config.shards, |view| view.shards)),
+            shards: Some(view.map_or(1, |view| view.shards)),
             history: Some(self.history_of(view)),
             port: self.config.port,
         }
@@ -203,8 +204,8 @@ impl Source {
             open.choose_view(handshake)?;
             view = open.view;
         }
-        let whole = (self.config.shard, self.config.shards);
-        let (shard, shards) = view.map_or(whole, |view| (view.shard, view.shards));
+
+        let (shard, shards) = view.map_or((ShardId(0), 1), |view| (view.shard, view.shards));
         if handshake.shards.is_some_and(|theirs| theirs != shards) {
             return Err(format!(
                 "ERR shard count mismatch: the primary has {shards}, the replica {}",
@@ -277,7 +278,6 @@ impl Source {
         if let Some(before) = before {
             self.close(before, CloseReason::Replaced);
         }
-        self.announce_cuts(link);
         if let Some(open) = self.links.get_mut(&link) {
             open.replica = Some(key);
             open.heard_at = now;

@@ -99,8 +99,6 @@ pub(super) struct Link {
     pub(super) next: u64,
     /// The offset of the last large entry that was handed to the connection.
     pub(super) last_large: u64,
-    /// The number of the next consistency marker to send, if the replica receives them.
-    pub(super) next_cut: Option<u64>,
     /// Entries from `next` on that the caller has read back from disk. The caller's read-ahead bounds them.
     pub(super) supplied: Backlog,
     pub(super) input: BytesMut,
@@ -140,7 +138,6 @@ impl Link {
             replica: None,
             next: 0,
             last_large: 0,
-            next_cut: None,
             supplied: Backlog::new(usize::MAX, 0),
             input: BytesMut::new(),
             decoder: Decoder::with_limits(REQUEST_LIMITS),

@@ -1,4 +1,4 @@
-//! The primary's side of one shard's stream.
+//! The primary's side of the stream.
 //!
 //! ```text
 //!            handshake                        the snapshot's end
@@ -11,7 +11,6 @@
 //! Only the bytes that are being sent are copied for a replica, so a stalled replica costs no further memory. Once the
 //! backlog has dropped its next entry, it gets a full sync.
 
-mod compat;
 mod handshake;
 mod link;
 mod logged;
@@ -49,10 +48,6 @@ pub const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The configuration of the primary's side of a stream.
 #[derive(Clone, Debug)]
 pub struct SourceConfig {
-    /// The shard that the stream belongs to.
-    pub shard: ShardId,
-    /// How many shards there are.
-    pub shards: u16,
     /// The primary's client port.
     pub port: Option<u16>,
     /// How many bytes of entries are kept in memory.
@@ -68,14 +63,11 @@ pub struct SourceConfig {
     pub ignores_epochs: bool,
 }
 
-impl SourceConfig {
-    /// The defaults for shard `shard` of `shards`: 256 MiB over all shards.
-    pub fn new(shard: ShardId, shards: u16) -> Self {
+impl Default for SourceConfig {
+    fn default() -> Self {
         Self {
-            shard,
-            shards,
             port: None,
-            backlog_bytes: (256 << 20) / usize::from(shards.max(1)),
+            backlog_bytes: 256 << 20,
             reconnect_window: Duration::from_mins(1),
             link_timeout: Duration::from_mins(1),
             max_replicas: 64,
@@ -197,7 +189,7 @@ impl fmt::Display for SourceEvent {
     }
 }
 
-/// The primary's side of one shard's stream. A replica has one too, so that it has a backlog after a promotion.
+/// The primary's side of the stream. A replica has one too, so that it has a backlog after a promotion.
 #[derive(Debug)]
 pub struct Source {
     config: SourceConfig,
@@ -222,7 +214,6 @@ pub struct Source {
     /// Who this node is, if it is a member and knows its group.
     identity: Option<Addressee>,
     sync_reserve_bytes: Option<usize>,
-    cuts: compat::Cuts,
     /// The shard whose keys the last snapshot held, or `None` if it held all keys. Waiting full syncs are served round-robin,
     /// starting after this shard.
     last_snapshot_view: Option<ShardId>,
@@ -258,17 +249,15 @@ impl Source {
             has_databases: false,
             identity: None,
             sync_reserve_bytes: None,
-            cuts: compat::Cuts::default(),
             last_snapshot_view: None,
         }
     }
 
-    /// Becomes a primary, and starts a new history branch at the current offset. `id` must be random and the same on
-    /// all shards, and `epoch` must not decrease. Connections are closed, so that every replica learns of the branch.
+    /// Becomes a primary, and starts a new history branch at the current offset. `id` must be random,
+    /// and `epoch` must not decrease. Connections are closed, so that every replica learns of the branch.
     pub fn lead(&mut self, id: HistoryId, epoch: Epoch) {
         self.history.fork(id, epoch, self.backlog.last_offset());
         self.role = Role::Leads;
-        self.cuts.clear();
         self.close_all(CloseReason::HistoryChanged);
     }
 

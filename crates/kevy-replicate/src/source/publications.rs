@@ -76,7 +76,7 @@ impl Source {
     /// Queues `messages` for the replicas that have requested them. `after` has an offset for each stream, which a replica must apply
     /// before it delivers them. Returns how many were dropped at [`PUBLICATION_BYTES`], summed over the replicas.
     pub fn publish(&mut self, after: &[u64], mut messages: &[Published<'_>]) -> usize {
-        let own = after.get(self.config.shard.index()).copied().unwrap_or(0);
+        let own = after.first().copied().unwrap_or(0);
         let mut dropped = 0;
         while self.relays_publications() && !messages.is_empty() {
             let mut bytes = 0;

@@ -221,8 +221,7 @@ impl Source {
         None
     }
 
-    /// The names of the replicas that have applied everything up to `offset`. With one stream per shard, a replica
-    /// counts only if every shard lists it.
+    /// The names of the replicas that have applied everything up to `offset`.
     pub fn acknowledging(&self, offset: u64) -> impl Iterator<Item = &str> {
         let having = self.live().filter(move |replica| replica.acked >= offset);
         having.map(|replica| replica.name)

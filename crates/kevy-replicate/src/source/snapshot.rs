@@ -103,7 +103,6 @@ impl Source {
         push_snapshot_end(&mut out, offset, &digest.totals());
         link.queue(out.freeze());
         link.next = offset + 1;
-        link.next_cut = link.next_cut.map(|_| 0);
         link.state = LinkState::Live;
         link.snapshot_attempts = 0;
         Ok(())

@@ -43,11 +43,9 @@ impl Source {
                     LinkState::Waiting { announced } => !announced || link.is_heartbeat_due,
                     LinkState::Loading { .. } => link.is_heartbeat_due,
                     LinkState::Live => {
-                        let (last, cut) = self.next_stretch(link);
                         link.is_heartbeat_due
                             || link.echo_due.is_some()
-                            || (link.next <= last && !self.awaits_log(link))
-                            || cut.is_some()
+                            || (link.next <= self.sendable_offset() && !self.awaits_log(link))
                             || link.publications.is_due(link.next)
                     }
                     LinkState::Handshaking | LinkState::Closing => false,
@@ -107,9 +105,7 @@ impl Source {
     }
 
     fn refill_entries(&mut self, id: LinkId, room: usize) {
-        let Some((last, cut)) = self.links.get(&id).map(|link| self.next_stretch(link)) else {
-            return;
-        };
+        let last = self.sendable_offset();
         let Some(link) = self.links.get_mut(&id) else {
             return;
         };
@@ -155,7 +151,6 @@ impl Source {
             link.next += 1;
         }
         link.supplied.trim(link.next - 1);
-        link.push_cut(cut, &mut batch);
         if !batch.is_empty() {
             link.queue(batch.freeze());
         }

@@ -73,9 +73,8 @@ impl Link {
         let shards = handshake.shards.unwrap_or(listener.shards);
         // Only external readers may get one shard's stream, so recognize replicas by their handshake. A server sends its shard
         // count and `PORT`. An embedded replica may not know the shard count yet, but asks for the member list.
-        let is_replica = (handshake.shards.is_some() && handshake.port.is_some())
-            || self.capabilities.members
-            || self.capabilities.cuts;
+        let is_replica =
+            (handshake.shards.is_some() && handshake.port.is_some()) || self.capabilities.members;
         if shards > 1 && is_replica {
             return Err(UPGRADE.into());
         }

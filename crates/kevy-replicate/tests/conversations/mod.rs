@@ -9,7 +9,6 @@ mod views;
 
 use crate::world::{World, config, effects};
 use bytes::{Bytes, BytesMut};
-use kevy_proto::ids::ShardId;
 use kevy_proto::replication::{Epoch, Handshake, History, HistoryId, push_ack};
 use kevy_proto::rng::Rng;
 use kevy_proto::time::Instant;
@@ -77,7 +76,7 @@ pub(crate) fn streaming(offset: u64) -> Sink {
         offset,
     });
     let mut sink = greeting(position);
-    let answer = format!("+ACK 1 {offset} SHARDS 2 HISTORY {history}\r\n");
+    let answer = format!("+ACK 1 {offset} SHARDS 1 HISTORY {history}\r\n");
     sink.handle_bytes(LinkId(1), answer.as_bytes(), NOW);
     effects_of(&mut sink);
     sink.poll_transmit();
@@ -86,7 +85,7 @@ pub(crate) fn streaming(offset: u64) -> Sink {
 
 /// A sink that has sent its handshake on connection 1.
 pub(crate) fn greeting(position: Option<Position>) -> Sink {
-    let config = SinkConfig::new("r1", Some((ShardId(0), 2)));
+    let config = SinkConfig::new("r1");
     let mut sink = Sink::new(config, position, Rng::from_seed(1), NOW);
     sink.handle_timeout(NOW);
     assert_eq!(sink.poll_effect(), Some(SinkEffect::Connect(LinkId(1))));
@@ -139,7 +138,7 @@ pub(crate) fn snapshot(offset: u64, chunks: &[&[u8]]) -> Vec<u8> {
 }
 
 pub(crate) const FULLSYNC: &[u8] =
-    b"+FULLSYNC 1 9 SHARDS 2 HISTORY 0000000000000000000000000000000a:1:0\r\n";
+    b"+FULLSYNC 1 9 SHARDS 1 HISTORY 0000000000000000000000000000000a:1:0\r\n";
 
 #[test]
 fn a_replica_that_dies_at_any_moment_leaves_the_primary_unchanged() {
@@ -235,9 +234,9 @@ fn unequal_shard_counts_are_refused_by_either_side() {
     let answer = greet(&mut source, 1, &with(Some(4), Some(0)));
     assert_eq!(
         answer,
-        "-ERR shard count mismatch: the primary has 2, the replica 4\r\n"
+        "-ERR shard count mismatch: the primary has 1, the replica 4\r\n"
     );
-    let answer = greet(&mut source, 2, &with(Some(2), Some(1)));
+    let answer = greet(&mut source, 2, &with(Some(1), Some(1)));
     assert_eq!(answer, "-ERR this port streams shard 0, not 1\r\n");
     assert!(greet(&mut source, 3, &with(None, None)).starts_with("+ACK"));
     for answer in ["+ACK 1 0 SHARDS 4\r\n", "+FULLSYNC 1 0 SHARDS 4\r\n"] {
@@ -245,7 +244,7 @@ fn unequal_shard_counts_are_refused_by_either_side() {
         sink.handle_bytes(LinkId(1), answer.as_bytes(), NOW);
         let mismatch = SinkReport::ShardsMismatch {
             primary: 4,
-            replica: 2,
+            replica: 1,
         };
         assert_eq!(reports(&effects_of(&mut sink)), [mismatch]);
     }

@@ -288,7 +288,7 @@ fn a_rollback_on_the_primary_forces_a_full_sync() {
     push_skipped(&mut out, 17);
     sink.handle_bytes(LinkId(1), &entry(6, 1, &out.freeze()), NOW);
     let seen = reports(&effects_of(&mut sink));
-    assert_eq!(seen, [SinkReport::AppliedIsSkipped]);
+    assert_eq!(seen, [SinkReport::RolledBack]);
     assert_eq!(sink.position(), None);
 }
 

@@ -11,7 +11,7 @@ use kevy_replicate::{LinkId, Share, SinkReport, SnapshotTransfer, Source, Source
 use std::time::Duration;
 
 fn node() -> Source {
-    let mut source = Source::new(SourceConfig::new(ShardId(0), 1), History::unknown(), 0);
+    let mut source = Source::new(SourceConfig::default(), History::unknown(), 0);
     source.lead(A, Epoch(1));
     source
 }

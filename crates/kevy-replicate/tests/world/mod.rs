@@ -1,10 +1,9 @@
-//! A primary and a replica of one shard, whose state is the list of entries they have applied, and a wire between them.
+//! A primary and a replica, whose state is the list of entries they have applied, and a wire between them.
 //!
 //! The wire has a bounded buffer, like a socket. The replica's state is always compared with the entries that were
 //! really written on its history branch.
 
 use bytes::{BufMut, Bytes, BytesMut};
-use kevy_proto::ids::ShardId;
 use kevy_proto::log::push_effects;
 use kevy_proto::replication::{Epoch, History, HistoryId};
 use kevy_proto::resp::RequestBuffer;
@@ -70,10 +69,8 @@ pub(crate) struct Replica {
     to_install: bool,
     persisted: (Option<Position>, Vec<Bytes>),
     pub(crate) reports: Vec<SinkReport>,
-    pub(crate) parts: Vec<kevy_replicate::PartNotice>,
     pub(crate) snapshots: usize,
     pub(crate) aborted: usize,
-    pub(crate) full: usize,
 }
 
 #[derive(Default)]
@@ -402,13 +399,13 @@ impl World {
 pub(crate) fn config(backlog_bytes: usize) -> SourceConfig {
     SourceConfig {
         backlog_bytes,
-        ..SourceConfig::new(ShardId(0), 2)
+        ..SourceConfig::default()
     }
 }
 
 impl Replica {
     pub(crate) fn new(position: Option<Position>, state: Vec<Bytes>, seed: u64) -> Self {
-        let config = SinkConfig::new("r1", Some((ShardId(0), 2)));
+        let config = SinkConfig::new("r1");
         let (now, rng) = (Instant::default(), Rng::from_seed(seed));
         Self {
             sink: Sink::new(config, position.clone(), rng, now),
@@ -419,10 +416,8 @@ impl Replica {
             to_install: false,
             persisted: (position, state),
             reports: Vec::new(),
-            parts: Vec::new(),
             snapshots: 0,
             aborted: 0,
-            full: 0,
         }
     }
 
@@ -444,13 +439,7 @@ impl Replica {
                 self.aborted += 1;
             }
             SinkEffect::Report(report) => self.reports.push(report),
-            SinkEffect::Part(notice) => self.parts.push(notice),
-            SinkEffect::Full => self.full += 1,
-            SinkEffect::Attached { .. }
-            | SinkEffect::PartVoid(_)
-            | SinkEffect::PartsForgotten
-            | SinkEffect::Connect(_)
-            | SinkEffect::Disconnect(_) => {}
+            SinkEffect::Attached { .. } | SinkEffect::Connect(_) | SinkEffect::Disconnect(_) => {}
         }
         if !self.lazy {
             self.catch_up(now);
