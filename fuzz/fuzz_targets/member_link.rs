@@ -53,7 +53,7 @@ fuzz_target!(|data: &[u8]| {
     let mut files =
         Files::from([CHANGES_FILE, SCOPE_MEMORY_FILE].map(|name| (name.into(), file.clone())));
     run(&mut member, &mut store, &mut files);
-    let mut link = member.links_mut().accept(NOW.monotonic);
+    let mut link = member.links_mut().accept("", NOW.monotonic);
     member.handle_bytes(link, &PREAMBLE, NOW.monotonic);
     if choice & 1 == 1 {
         member.handle_bytes(link, &encoded(&heartbeat(checksum)), NOW.monotonic);

@@ -49,5 +49,9 @@ pub mod slot;
 pub mod slotted;
 pub mod time;
 
+/// The reason and the advice in every refusal of a member, primary or replica that is too old, or is no kevy at all.
+pub const UNKNOWN_PEER: &str = "does not speak the protocol of kevy 0.2.1 or later. \
+    If it runs an earlier release, upgrade through 0.2.1, or stop all servers and upgrade them at once";
+
 /// The version of Redis whose commands kevy speaks; clients read it to know what they may use.
 pub const REDIS_VERSION: &str = "7.4.0";

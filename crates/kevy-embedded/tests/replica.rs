@@ -223,5 +223,5 @@ fn a_primary_with_a_stream_for_each_shard_is_refused() {
     let _ = primary.snapshot(&["SET c 2"]).read_to_end(&mut Vec::new());
     assert_eq!(values(&store), "1 1 - -");
     let error = store.info().replica.unwrap().last_error.unwrap();
-    assert!(error.contains("Upgrade the primary"), "{error}");
+    assert!(error.contains("upgrade through 0.2.1"), "{error}");
 }

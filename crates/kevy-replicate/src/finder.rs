@@ -22,7 +22,7 @@ const PROBE_INTERVAL: Duration = Duration::from_millis(500);
 /// The timeout for connecting to a member. It is longer than the I/O layer's connect timeout, so that an attempt has ended before
 /// the next one starts.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(6);
-/// How long a member may take to say who the primary is. A member that runs release 0.1.0 never answers.
+/// How long a member may take to say who the primary is.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long to wait for a better answer after one that does not identify the primary for certain.
 const DECISION_DELAY: Duration = Duration::from_secs(1);

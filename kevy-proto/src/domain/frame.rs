@@ -14,8 +14,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use bytes::{Buf, Bytes, BytesMut};
 
-/// The first bytes on a connection between members, which identify the protocol and its version. Earlier releases read them as an
-/// invalid frame, and close the connection.
+/// The first bytes on a connection between members, which identify the protocol and its version.
 pub const PREAMBLE: [u8; 8] = *b"\xffKG\xff v4\n";
 /// The maximum frame length on a connection until its first heartbeat or its replication request is accepted.
 pub const MAX_CONTROL_BYTES: u64 = 2 * 1024 * 1024;
@@ -145,7 +144,7 @@ impl Wire for Announcement {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FrameFault {
     /// The connection does not begin with [`PREAMBLE`].
-    #[error("the peer is no member of a kevy group, or runs a release before 0.2.0")]
+    #[error("the peer {}", crate::UNKNOWN_PEER)]
     Preamble,
     /// A frame is longer than its receiver allows.
     #[error("a frame of {0} bytes is too long")]

@@ -39,13 +39,13 @@ pub struct Announcement {
     pub sentinel_port: Option<u16>,
     /// Set if a client has asked the sender for a failover: the election epoch whose primary should step down.
     pub failover: Option<Epoch>,
-    /// The number of per-shard ports, if the member answers on them for the keys of all scopes. Earlier releases send it only with scopes.
+    /// The number of per-shard ports, if the member answers on them for the keys of all scopes.
     pub cluster_shards: Option<u16>,
     /// The sender's disk is full, failing or hung, or a shard is stuck.
     pub is_sick: bool,
     /// The token that a keep-alive connection to the sender must present. It changes at each restart.
     pub keep_alive: Option<u64>,
-    /// The sender's group id and nonces. Releases before 0.1.1 send none.
+    /// The sender's group id and nonces.
     pub hello: Option<Hello>,
     /// The group's member list, once the group has an id.
     pub list: Option<ListStatus>,
@@ -56,7 +56,7 @@ pub struct Announcement {
     /// `host:port` of the external Redis server that the group replicates from, as far as the sender knows.
     #[doc(hidden)]
     pub redis: Option<String>,
-    /// The sender is not ready for clients. Release 0.2.0 does not send this.
+    /// The sender is not ready for clients.
     #[doc(hidden)]
     pub is_unready: bool,
     /// The members to whose replication port the sender cannot connect, although it exchanges heartbeats with them.

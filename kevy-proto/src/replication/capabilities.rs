@@ -15,7 +15,7 @@ pub struct Capabilities {
     pub publications: bool,
     /// `members`: the replica does not take part in elections, and wants the list of the members that do.
     pub members: bool,
-    /// `databases`: the replica can apply writes to databases other than 0.
+    /// `databases`: the replica can apply writes to databases other than 0. A primary of release 0.2.1 requires this.
     pub databases: bool,
     /// `labels`: the replica publishes keyspace events, and wants the [labels](crate::log::LABEL)
     /// that name them.

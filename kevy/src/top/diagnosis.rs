@@ -156,14 +156,6 @@ impl Report {
                 );
             }
         }
-        for names in infos(answers).filter_map(|(_, info)| filled(info, "election_outdated")) {
-            self.add(
-                format!(
-                    "members of an earlier release ({names}) and upgraded members ignore each other"
-                ),
-                "Stop those members, and start this version on their directories",
-            );
-        }
     }
 
     /// Reports edits of the `peers` setting that have not taken effect yet.

@@ -102,19 +102,11 @@ fn a_replica_of_a_replica_is_refused() {
 }
 
 #[test]
-fn a_replica_that_knows_no_databases_is_refused_while_they_have_keys() {
+fn a_handshake_with_only_from_and_id_is_served_whichever_databases_have_keys() {
     let primary = Node::primary(1, "");
-    let is_refused = || {
-        let mut link = Connection::connect(primary.port_base()).expect("it listens");
-        let answer = link.run("REPLICATE FROM 0 ID old");
-        matches!(answer, Reply::Error(text) if text.ends_with("upgrade this replica"))
-    };
-    let mut client = primary.connect();
-    run(&mut client, "SET k v");
-    assert!(!is_refused());
-    run(&mut client, "MOVE k 1");
-    assert!(poll(|| is_refused().then_some(())).is_some());
+    run(&mut primary.connect(), "SET k v; SELECT 1; SET k w");
     await_same(&primary, &Node::replica_of(&primary, ""));
-    run(&mut client, "SWAPDB 0 1");
-    assert!(poll(|| (!is_refused()).then_some(())).is_some());
+    let mut link = Connection::connect(primary.port_base()).expect("it listens");
+    let answer = link.run("REPLICATE FROM 0 ID reader");
+    assert!(!matches!(answer, Reply::Error(_)), "{answer:?}");
 }

@@ -3,6 +3,7 @@
 
 mod compatible;
 mod incompatible;
+mod per_shard;
 
 use kevy_tests::binary::repository;
 use kevy_tests::chaos::{Workload, audit};
@@ -67,11 +68,36 @@ fn released_group(threads: u16, config: &str) -> (Members, Workload) {
     members.set_binary(Some(released()));
     let mut members = members.start_all();
     members.write_everywhere("SET started 1");
+    write_to_database_1(&members, "released");
     members.set_binary(None);
     (0..3).for_each(|index| members.set_threads(index, 1 << index));
     let workload = Workload::start(&members.ports(), 0, &mut fastrand::Rng::with_seed(1));
     workload.await_more(1000);
     (members, workload)
+}
+
+/// Sets `key` to its own name in database 1, and waits until all members have it.
+fn write_to_database_1(members: &Members, key: &str) {
+    let written = poll(|| {
+        let mut client = members.connect(members.primary());
+        client.try_ask(&["SELECT", "1"]).ok()?;
+        let is_set = client.try_ask(&["SET", key, key]).ok()? == Reply::ok();
+        let copies = client.try_ask(&["WAIT", "2", "1000"]).ok()?;
+        (is_set && copies == Reply::Integer(2)).then_some(())
+    });
+    assert!(written.is_some(), "{key} does not reach every member");
+}
+
+fn assert_in_database_1(members: &Members, key: &str) {
+    for index in 0..3 {
+        let mut client = members.connect(index);
+        assert_eq!(client.run("SELECT 1"), Reply::ok());
+        assert_eq!(
+            client.ask(&["GET", key]),
+            Reply::bulk(key),
+            "member {index}"
+        );
+    }
 }
 
 fn stop(members: &mut Members, index: usize) {
@@ -85,6 +111,7 @@ fn audit_group(members: &Members, workload: Workload) {
     let histories = workload.end();
     members.write_everywhere("SET audited 1");
     members.await_same();
+    assert_in_database_1(members, "released");
     let id = |index| poll(|| members.info(index, "group_id").filter(|id| !id.is_empty()));
     for index in 0..3 {
         assert!(id(index).is_some() && id(index) == id(0));
@@ -92,6 +119,12 @@ fn audit_group(members: &Members, workload: Workload) {
             audit(&mut members.connect(index), history);
         }
     }
+}
+
+/// Waits for the line with which this version refuses a peer of an earlier release.
+fn await_refusal(mut log: impl FnMut() -> String) {
+    let found = poll(|| log().find(kevy_proto::UNKNOWN_PEER));
+    assert!(found.is_some(), "no refusal in {}", log());
 }
 
 /// A primary (0) and a replica (1) that run the release, until they are upgraded.
@@ -102,7 +135,7 @@ struct Pair {
 }
 
 impl Pair {
-    /// Starts both, and replicates two keys.
+    /// Starts both, and replicates two keys in each of the databases 0 and 1.
     fn start() -> Self {
         let (ports, files) = (
             ports::free_ports(4),
@@ -138,14 +171,37 @@ impl Pair {
             .insert(index, self.specs[index].clone().start_in(directory));
     }
 
+    /// Runs a write on the primary, in the databases 0 and 1.
     fn write(&self, line: &str) {
-        assert_eq!(self.servers[0].connect().run(line), Reply::ok());
+        let mut client = self.servers[0].connect();
+        for line in [line, "SELECT 1", line] {
+            assert_eq!(client.run(line), Reply::ok());
+        }
+    }
+
+    /// Upgrades one server, and checks that the replica logs a refusal and keeps its keys until the other is upgraded too.
+    fn assert_refused_after_upgrade_of(mut self, first: usize) {
+        self.upgrade(first);
+        await_refusal(|| self.servers[1].process().stderr());
+        self.write("MSET c 2 d 2");
+        self.await_replicated(2);
+
+        self.upgrade(1 - first);
+        self.await_replicated(4);
     }
 
     fn await_replicated(&self, keys: i64) {
-        let has_them =
-            || (self.servers[1].connect().run("DBSIZE") == Reply::Integer(keys)).then_some(());
-        assert!(poll(has_them).is_some(), "{keys} keys");
+        for database in ["0", "1"] {
+            let has_them = || {
+                let mut client = self.servers[1].connect();
+                let is_selected = client.ask(&["SELECT", database]) == Reply::ok();
+                (is_selected && client.run("DBSIZE") == Reply::Integer(keys)).then_some(())
+            };
+            assert!(
+                poll(has_them).is_some(),
+                "{keys} keys in database {database}"
+            );
+        }
     }
 }
 

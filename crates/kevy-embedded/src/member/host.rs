@@ -161,8 +161,8 @@ impl Host {
 
     /// Accepts pending connections. After a failure, such as a lack of descriptors, the next turn tries again.
     fn accept(&mut self, machine: &mut Machine, now: Instant) {
-        while let Ok((stream, _)) = self.listener.accept() {
-            let id = machine.links_mut().accept(now);
+        while let Ok((stream, peer)) = self.listener.accept() {
+            let id = machine.links_mut().accept(&peer.to_string(), now);
             self.add(machine, id, Ok(stream), false);
         }
     }

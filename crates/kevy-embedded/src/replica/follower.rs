@@ -119,7 +119,7 @@ impl<'a> Follower<'a> {
             SinkEffect::Connect(link) => self.link = Some(link),
             SinkEffect::Disconnect(_) | SinkEffect::Report(SinkReport::Lost) => self.link = None,
             SinkEffect::Report(report @ SinkReport::Discarded { .. }) => tracing::warn!("{report}"),
-            SinkEffect::Report(report @ SinkReport::Refused(_))
+            SinkEffect::Report(report @ (SinkReport::Refused(_) | SinkReport::UnknownPeer))
                 if !self.refusals.admits(&report.to_string(), now.monotonic) =>
             {
                 lock(&self.replica.state).info.last_error = Some(report.to_string());

@@ -4,8 +4,8 @@ use crate::Action;
 use crate::LinkId;
 use bytes::{Buf, BytesMut};
 use kevy_proto::domain::{Frame, MAX_CONTROL_BYTES, PREAMBLE};
-use kevy_proto::election::{NodeId, sender_of_old_frame};
 use kevy_proto::time::Instant;
+use kevy_replicate::RateLimit;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
@@ -41,6 +41,8 @@ pub(super) enum Role {
 #[derive(Debug)]
 #[expect(clippy::struct_excessive_bools, reason = "independent of each other")]
 struct Link {
+    /// The address that was dialled, or the host from which the connection was accepted.
+    peer: String,
     role: Role,
     /// The protocol preamble, which starts each connection, has not arrived yet.
     is_new: bool,
@@ -81,9 +83,7 @@ pub struct Links {
     unknown_max: usize,
     /// Silence before this time does not count towards a connection's timeout.
     excused_until: Instant,
-    last_fault: Option<String>,
-    /// The member that last connected with the protocol of an earlier release.
-    outdated: Option<NodeId>,
+    faults: RateLimit,
     actions: VecDeque<Action>,
 }
 
@@ -101,17 +101,17 @@ impl Links {
             last_id: 0,
             unknown_max,
             excused_until: Instant::default(),
-            last_fault: None,
-            outdated: None,
+            faults: RateLimit::default(),
             actions: VecDeque::new(),
         }
     }
 
-    fn add(&mut self, role: Role, now: Instant) -> LinkId {
+    fn add(&mut self, peer: String, role: Role, now: Instant) -> LinkId {
         self.last_id += 1;
         let is_accepted = role == Role::Unknown;
         let preamble = if is_accepted { &[][..] } else { &PREAMBLE };
         let link = Link {
+            peer,
             role,
             is_new: is_accepted,
             is_connected: is_accepted,
@@ -137,7 +137,7 @@ impl Links {
     }
 
     pub(super) fn connect(&mut self, address: String, role: Role, now: Instant) -> LinkId {
-        let id = self.add(role, now);
+        let id = self.add(address.clone(), role, now);
         self.actions.push_back(Action::Connect(id, address));
         id
     }
@@ -155,13 +155,16 @@ impl Links {
         (is_connected || self.fault(id).is_some()).then_some(is_connected)
     }
 
-    /// Registers a connection accepted on the election port. Closes the oldest unidentified one if there are too many.
-    pub fn accept(&mut self, now: Instant) -> LinkId {
+    /// Registers a connection accepted on the election port from the address `peer`. Closes the oldest unidentified one if there are
+    /// too many.
+    pub fn accept(&mut self, peer: &str, now: Instant) -> LinkId {
         let unknown = self.with_role(Role::Unknown);
         if unknown.len() >= self.unknown_max {
             self.remove(unknown[0]);
         }
-        self.add(Role::Unknown, now)
+        // The port differs at each attempt, so it would defeat the limit on repeated log lines.
+        let host = peer.rsplit_once(':').map_or(peer, |(host, _)| host);
+        self.add(host.into(), Role::Unknown, now)
     }
 
     fn with_role(&self, role: Role) -> Vec<LinkId> {
@@ -209,22 +212,20 @@ impl Links {
             .by_id
             .get_mut(&id)
             .filter(|link| link.fault.is_none())?;
-        let polled = link.poll_frame();
-        if polled.is_err()
-            && link.is_new
-            && let Some(sender) = sender_of_old_frame(&link.input)
-        {
-            self.outdated = Some(sender);
+        let fault = match link.poll_frame() {
+            Ok(frame) => return frame,
+            Err(fault) => fault,
+        };
+        // A refused peer reconnects all the time, so its line must not be logged each time.
+        let line = format!(
+            "Closing the election port's connection with {}: {fault}",
+            link.peer
+        );
+        if self.faults.admits(&line, link.heard_at) {
+            tracing::warn!("{line}");
         }
-        polled.unwrap_or_else(|fault| {
-            // A member of another release reconnects all the time, so a repeated fault is logged
-            // once.
-            if self.last_fault.replace(fault.clone()).as_ref() != Some(&fault) {
-                tracing::warn!("Closing a connection between members: {fault}");
-            }
-            self.fail(id, fault);
-            None
-        })
+        self.fail(id, fault);
+        None
     }
 
     /// Ends a connection. The reason is kept for the user of a stream to read.
@@ -239,11 +240,6 @@ impl Links {
             (link.input, link.output) = (BytesMut::new(), BytesMut::new());
             self.actions.push_back(Action::Close(id));
         }
-    }
-
-    /// The member whose frame was last rejected for using the protocol of an earlier release.
-    pub fn take_outdated(&mut self) -> Option<NodeId> {
-        self.outdated.take()
     }
 
     pub(super) fn role(&self, id: LinkId) -> Option<Role> {

@@ -122,7 +122,7 @@ impl Members {
                 return links.fail(link, "it is unreachable".into());
             };
             if links.handle_connected(link) {
-                let theirs = peer.process.member.links_mut().accept(self.world.now);
+                let theirs = peer.process.member.links_mut().accept("", self.world.now);
                 peer.links.insert(theirs, (own, link));
                 running.links.insert(link, (to, theirs));
             }

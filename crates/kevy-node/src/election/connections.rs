@@ -53,14 +53,6 @@ impl Elector {
             };
             self.take_heartbeat(cx, link, &heartbeat, *announcement);
         }
-        if let Some(member) = self.links.take_outdated()
-            && self.membership.index_of(&member).is_some()
-            && self.outdated.insert(member)
-        {
-            tracing::warn!(
-                "member {member} runs a release before 0.2.0, and is ignored until it is upgraded"
-            );
-        }
     }
 
     fn take_heartbeat(
@@ -70,7 +62,6 @@ impl Elector {
         heartbeat: &Heartbeat,
         announcement: Announcement,
     ) {
-        self.outdated.remove(&heartbeat.from);
         let (parties, now) = (
             (heartbeat.from, heartbeat.to, heartbeat.table),
             self.now(cx.env),

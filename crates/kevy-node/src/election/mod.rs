@@ -48,7 +48,7 @@ use kevy_proto::election::{Ballot, Discovery, LogPosition, NodeId};
 use kevy_proto::replication::{Epoch, History};
 use kevy_proto::time::Instant;
 use reachability::Reachability;
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use steps::{Planned, Step};
 use unverified::Unverified;
 
@@ -80,8 +80,6 @@ pub(crate) struct Elector {
     membership: Membership,
     links: Links,
     heartbeats: Heartbeats,
-    /// The members whose last connection used the protocol of an earlier release.
-    outdated: BTreeSet<NodeId>,
     /// The election has received input since it last advanced.
     has_news: bool,
     advance_at: Instant,
@@ -180,7 +178,6 @@ impl Elector {
             group,
             links: Links::new(members * SPARE_LINKS_PER_MEMBER),
             heartbeats: Heartbeats::new(&membership),
-            outdated: BTreeSet::new(),
             membership,
             has_news: true,
             advance_at: now,

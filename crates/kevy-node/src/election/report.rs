@@ -102,7 +102,6 @@ impl Elector {
                 .collect(),
             voters.members(),
         );
-        let outdated: Vec<_> = self.outdated.iter().map(ToString::to_string).collect();
         let (has_lease, needs_resync) = (domain.may_acknowledge(now), !domain.ballot().is_trusted);
         let mut fields = vec![
             ("election_node_id", membership.own().id.to_string()),
@@ -122,7 +121,6 @@ impl Elector {
             ("election_lease", u8::from(has_lease).to_string()),
             ("election_down", down.join(",")),
             ("election_unreachable", self.closed_members()),
-            ("election_outdated", outdated.join(",")),
             ("election_unrelated", self.bootstrap.unrelated()),
             (
                 "election_directory_of",

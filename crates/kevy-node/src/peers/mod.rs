@@ -68,16 +68,17 @@ impl Peers {
         }
     }
 
-    /// Registers a new socket. `link` is `None` if the connection was accepted.
+    /// Registers a new socket to `address`. `link` is `None` if the connection was accepted.
     pub(crate) fn connected(
         &mut self,
         env: &mut Env,
         links: &mut Links,
         slot: Slot,
+        address: &str,
         link: Option<LinkId>,
     ) {
         let link = match link {
-            None => links.accept(env.clock()),
+            None => links.accept(address, env.clock()),
             Some(link) if links.handle_connected(link) => link,
             Some(_) => return env.sockets().close(slot),
         };

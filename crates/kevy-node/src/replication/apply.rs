@@ -180,7 +180,7 @@ fn empty_entry() -> bytes::Bytes {
 }
 
 fn report_sink(env: &Env, report: &SinkReport) {
-    let is_refusal = matches!(report, SinkReport::Refused(_)) || report.primary_shards().is_some();
+    let is_refusal = matches!(report, SinkReport::Refused(_) | SinkReport::UnknownPeer);
     if is_refusal && !env.logs_refusal(report) {
         return;
     }

@@ -105,11 +105,6 @@ impl Replication {
         super::config::apply_voters(env, &mut self.source);
     }
 
-    /// Sets whether there are keys outside database 0, which replicas must then support.
-    pub(crate) fn set_has_databases(&mut self, has_databases: bool) {
-        self.source.set_has_databases(has_databases);
-    }
-
     /// Forgets the discovered members, because this node now follows `upstream`, or with `None` becomes a primary.
     pub(super) fn restart_discovery(&mut self, env: &mut Env, upstream: Option<&Upstream>) {
         self.close_probes(env, |_| true);

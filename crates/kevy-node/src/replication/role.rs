@@ -3,10 +3,8 @@
 use super::{Replication, SharedStreams};
 use crate::base::Env;
 use crossbeam_utils::CachePadded;
-use kevy_proto::ids::ShardId;
 use kevy_proto::time::Instant;
 use parking_lot::Mutex;
-use std::collections::BTreeSet;
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 use std::sync::atomic::{AtomicU16, AtomicU64, AtomicUsize};
 use std::time::Duration;
@@ -22,8 +20,6 @@ pub(super) struct SharedRole {
     good_replicas: AtomicUsize,
     /// The `upstream` setting with which a new process follows the same server.
     upstream: Mutex<Option<String>>,
-    /// The shards whose stores had keys outside of database 0 at their last cron.
-    with_databases: Mutex<BTreeSet<ShardId>>,
     /// When this replica was last up to date, in nanoseconds of the monotonic clock; 0 if it never was.
     current_at: CachePadded<AtomicU64>,
 }
@@ -97,17 +93,6 @@ impl SharedStreams {
 
     pub(crate) fn good_replicas(&self) -> usize {
         self.role.good_replicas.load(SeqCst)
-    }
-
-    /// Notes whether the store of `shard` has keys outside of database 0. Returns whether any store has.
-    pub(crate) fn note_databases(&self, shard: ShardId, has_databases: bool) -> bool {
-        let mut shards = self.role.with_databases.lock();
-        if has_databases {
-            shards.insert(shard);
-        } else {
-            shards.remove(&shard);
-        }
-        !shards.is_empty()
     }
 
     /// The `upstream` setting with which a new process follows the same server.

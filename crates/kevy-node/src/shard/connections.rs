@@ -140,12 +140,12 @@ impl Shard {
             {
                 return self.lifecycle.early_peers.push((slot, peer));
             }
-            ConnectionKind::Election => {
-                self.with_links(|peers, env, links| peers.connected(env, links, slot, None))
-            }
+            ConnectionKind::Election => self.with_links(|peers, env, links| {
+                peers.connected(env, links, slot, &peer.address, None)
+            }),
             ConnectionKind::Upstream(number) if link_of_number(number).is_some() => self
                 .with_links(|peers, env, links| {
-                    peers.connected(env, links, slot, link_of_number(number));
+                    peers.connected(env, links, slot, &peer.address, link_of_number(number));
                 }),
             ConnectionKind::Upstream(number) if is_of_forwarding(number) => {
                 return self.with_forwarding(|links, env| links.connected(env, slot, number));

@@ -104,15 +104,7 @@ impl Shard {
     fn look_after_databases(&mut self) {
         let count = self.env.databases();
         let keyspace = &self.own_store().keyspace;
-        let has_databases = keyspace.database_after(0).is_some();
         let hidden = keyspace.database_after(count - 1);
-        let has_databases = self
-            .shared
-            .streams
-            .note_databases(self.env.id(), has_databases);
-        if let Some(replication) = &mut self.replication {
-            replication.set_has_databases(has_databases);
-        }
         let was_told = std::mem::replace(&mut self.lifecycle.has_hidden_database, hidden.is_some());
         if let Some(database) = hidden.filter(|_| !was_told) {
             tracing::warn!(

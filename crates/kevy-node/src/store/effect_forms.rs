@@ -13,7 +13,7 @@ pub(super) struct EffectForms {
     has_scopes: bool,
     /// Whether replication is enabled, so that a replica may connect at any time.
     replicates: bool,
-    /// Whether a consumer needs full values: a replica of an earlier release, or one that reads a single shard's stream.
+    /// Whether a consumer needs full values: a program that reads the stream without the capability `derive`.
     needs_values: bool,
 }
 

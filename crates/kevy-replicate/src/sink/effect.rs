@@ -3,6 +3,7 @@
 use super::{Incoming, Position};
 use crate::LinkId;
 use bytes::Bytes;
+use kevy_proto::UNKNOWN_PEER;
 use kevy_proto::log::EntryFault;
 use kevy_proto::replication::{Epoch, History, StreamFault};
 use std::fmt;
@@ -61,13 +62,8 @@ pub enum SinkReport {
         /// The lowest accepted epoch.
         floor: Epoch,
     },
-    /// The primary has another number of shards.
-    ShardsMismatch {
-        /// The primary's number of shards.
-        primary: u16,
-        /// This replica's number of shards.
-        replica: u16,
-    },
+    /// The primary runs a release before 0.2.1.
+    UnknownPeer,
     /// Entries are missing.
     OffsetGap {
         /// The expected offset.
@@ -96,20 +92,6 @@ pub enum SinkReport {
     Doubted,
 }
 
-impl SinkReport {
-    /// The primary's shard count, if the link failed because it differs from the replica's.
-    pub fn primary_shards(&self) -> Option<u16> {
-        if let Self::ShardsMismatch { primary, .. } = self {
-            return Some(*primary);
-        }
-        let Self::Refused(text) = self else {
-            return None;
-        };
-        let (_, counts) = text.split_once("shard count mismatch: the primary has ")?;
-        counts.split_once(',')?.0.parse().ok()
-    }
-}
-
 impl fmt::Display for SinkReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let why = match self {
@@ -117,14 +99,7 @@ impl fmt::Display for SinkReport {
             Self::Refused(why) if why.starts_with(crate::refusals::STRANGER) => {
                 return f.write_str(why);
             }
-            Self::Refused(why)
-                if why.ends_with(", the replica 1") && self.primary_shards().is_some() =>
-            {
-                return write!(
-                    f,
-                    "The primary refuses this replica: {why}. It is of an earlier release, and sends a stream for each shard. Upgrade the primary"
-                );
-            }
+            Self::UnknownPeer => return write!(f, "Refusing the primary: it {UNKNOWN_PEER}"),
             Self::Refused(why) => return write!(f, "The primary refuses this replica: {why}"),
             Self::Discarded { common, entries } => {
                 return write!(
@@ -134,15 +109,6 @@ impl fmt::Display for SinkReport {
             }
             Self::Outdated { epoch, floor } => {
                 &format!("its epoch {epoch} is outdated; waiting for epoch {floor} or later")
-            }
-            Self::ShardsMismatch {
-                primary,
-                replica: 1,
-            } => &format!(
-                "it is of an earlier release, and sends a stream for each of its {primary} shards. Upgrade the primary"
-            ),
-            Self::ShardsMismatch { primary, replica } => {
-                &format!("it has {primary} streams, but this replica expects {replica}")
             }
             Self::Silent => "it does not answer. Check the primary and the network",
             Self::Stalled => "it has more entries, but sends none",

@@ -68,6 +68,9 @@ impl Sink {
                 self.pushes.members = None;
                 self.lose(SinkReport::Refused(text), now);
             }
+            (message, _) if self.shows_old_primary(&message) => {
+                self.lose(SinkReport::UnknownPeer, now)
+            }
             (StreamMessage::Answer(Answer::Refused(text)), _) => {
                 self.lose(SinkReport::Refused(text), now);
             }
@@ -96,7 +99,28 @@ impl Sink {
         }
     }
 
-    /// Whether the epoch and shard count in the primary's handshake reply are acceptable. If not, the link is dropped.
+    /// Whether only a primary before release 0.2.1 would send this message now.
+    fn shows_old_primary(&self, message: &StreamMessage) -> bool {
+        match message {
+            // Such a primary may have a stream for each shard.
+            StreamMessage::Answer(Answer::Refused(text)) => text.contains("shard count mismatch"),
+            StreamMessage::Answer(Answer::Continue(terms) | Answer::Full(terms)) => {
+                terms.shards.is_some_and(|shards| shards != 1)
+            }
+            // A later primary begins to stream with an echo. Without echoes, a server would never count as up to date.
+            StreamMessage::Entry(_) | StreamMessage::Ping { .. } => {
+                self.pushes.wanted.echoes
+                    && matches!(self.state, State::Streaming)
+                    && !self.staleness.has_echoes()
+            }
+            StreamMessage::SnapshotBegin { .. }
+            | StreamMessage::SnapshotChunk(_)
+            | StreamMessage::SnapshotEnd { .. }
+            | StreamMessage::Unknown => false,
+        }
+    }
+
+    /// Whether the epoch in the primary's handshake reply is acceptable. If not, the link is dropped.
     fn fits(&mut self, terms: &Terms, now: Instant) -> bool {
         let is_outdated =
             self.upstream_filter.catch_up.is_none() && terms.epoch < self.upstream_filter.floor;
@@ -104,17 +128,7 @@ impl Sink {
             let (epoch, floor) = (terms.epoch, self.upstream_filter.floor);
             self.lose(SinkReport::Outdated { epoch, floor }, now);
         }
-        !is_outdated && self.shards_fit(terms, now)
-    }
-
-    fn shards_fit(&mut self, terms: &Terms, now: Instant) -> bool {
-        match (terms.shards, Some(1)) {
-            (Some(primary), Some(replica)) if primary != replica => {
-                self.lose(SinkReport::ShardsMismatch { primary, replica }, now);
-                false
-            }
-            _ => true,
-        }
+        !is_outdated
     }
 
     fn begin_link(&mut self, terms: &Terms, now: Instant) {
@@ -206,7 +220,7 @@ impl Sink {
         if last == self.held.received {
             self.progress_at = now;
         }
-        if !self.staleness.has_echoes() {
+        if !self.pushes.wanted.echoes {
             self.take_report(last, now);
         }
     }

@@ -65,8 +65,7 @@ impl Sink {
         self.pushes.wanted.addressee = addressee;
     }
 
-    /// The error if the upstream is not in the group that this non-member replica follows. The replica checks this too,
-    /// because earlier releases accept any handshake.
+    /// The error if the upstream is not in the group that this non-member replica follows.
     pub(super) fn stranger(&self) -> Option<String> {
         let wanted = self.pushes.wanted;
         stranger(

@@ -123,11 +123,6 @@ impl Source {
         }
     }
 
-    /// Sets whether there are keys outside database 0. While there are, replicas that cannot apply them are refused.
-    pub fn set_has_databases(&mut self, has_databases: bool) {
-        self.has_databases = has_databases;
-    }
-
     /// Handles a replica's `REPLICATE`: refuses it, continues the stream, or schedules a full sync.
     pub fn handle_handshake(&mut self, link: LinkId, handshake: &Handshake, now: Instant) {
         let greets = |open: &Link| matches!(open.state, LinkState::Handshaking);
@@ -148,11 +143,6 @@ impl Source {
             .is_some_and(|open| open.capabilities.members)
         {
             self.tell_members(link);
-        }
-        let lacks_databases = |open: &Link| !open.capabilities.databases;
-        if self.has_databases && self.links.get(&link).is_some_and(lacks_databases) {
-            let text = "ERR the primary has keys in other databases than 0: upgrade this replica";
-            return self.refuse(link, text, CloseReason::Refused);
         }
         let view = match self.admit(link, handshake) {
             Ok(view) => view,

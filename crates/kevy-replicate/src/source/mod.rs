@@ -209,8 +209,6 @@ pub struct Source {
     /// How many group members must have a write before non-member replicas count towards `min_replicas_to_write`.
     members_needed: usize,
     voters: Option<Vec<kevy_proto::election::NodeId>>,
-    /// There are keys in other databases than 0.
-    has_databases: bool,
     /// Who this node is, if it is a member and knows its group.
     identity: Option<Addressee>,
     sync_reserve_bytes: Option<usize>,
@@ -246,7 +244,6 @@ impl Source {
             members: None,
             members_needed: 0,
             voters: None,
-            has_databases: false,
             identity: None,
             sync_reserve_bytes: None,
             last_snapshot_view: None,

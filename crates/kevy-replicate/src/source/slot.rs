@@ -51,7 +51,7 @@ pub(super) struct Slot {
     pub(super) is_outside: bool,
     /// The replica needs the results of commands such as `COPY`, because it cannot compute a key from other keys.
     pub(super) needs_values: bool,
-    /// The replica's member name. Earlier releases do not send it.
+    /// The replica's name in the group, if it takes part in elections.
     pub(super) member: Option<NodeId>,
     full_syncs: u64,
     partial_syncs: u64,
@@ -244,13 +244,8 @@ impl Source {
         }
     }
 
-    /// Requires the first `count` replicas for `min_replicas_to_write` to be group members, because an election can
+    /// Requires the first replicas for `min_replicas_to_write` to form a majority of `members` with this node, because an election can
     /// lose a write that only non-members have.
-    pub fn set_members_needed(&mut self, count: usize) {
-        self.members_needed = count;
-    }
-
-    /// Like [`Source::set_members_needed`], for a majority of `members`, which includes this node. Other replicas count as non-members.
     pub fn set_voters(&mut self, members: Vec<NodeId>) {
         self.members_needed = members.len() / 2;
         self.voters = Some(members);
@@ -264,8 +259,9 @@ impl Source {
     }
 
     fn is_member(&self, slot: &Slot) -> bool {
-        let names = slot.member.as_ref().zip(self.voters.as_ref());
-        !slot.is_outside && names.is_none_or(|(name, voters)| voters.contains(name))
+        let is_among =
+            |voters: &Vec<NodeId>| slot.member.is_some_and(|name| voters.contains(&name));
+        !slot.is_outside && self.voters.as_ref().is_none_or(is_among)
     }
 
     /// How many replicas have applied everything up to `offset` (`WAIT`).

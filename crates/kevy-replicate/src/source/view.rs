@@ -5,13 +5,9 @@
 use super::Source;
 use super::link::{Link, LinkId};
 use crate::Share;
+use kevy_proto::UNKNOWN_PEER;
 use kevy_proto::replication::{Continuity, Handshake, History, HistoryId};
 use kevy_proto::time::Instant;
-
-/// The error for a replica that expects a stream for each shard. It must not contain "shard count mismatch", because
-/// such a replica would then adopt the count and move its data files away.
-const UPGRADE: &str = "ERR this primary sends one stream for all shards, which a replica of an earlier release cannot follow: \
-                       upgrade this replica";
 
 impl Source {
     /// As [`Source::handle_open`], for a connection to the listener of one of the node's shards.
@@ -76,7 +72,8 @@ impl Link {
         let is_replica =
             (handshake.shards.is_some() && handshake.port.is_some()) || self.capabilities.members;
         if shards > 1 && is_replica {
-            return Err(UPGRADE.into());
+            // The text must not contain "shard count mismatch", on which such a replica moves its data files away.
+            return Err(format!("ERR this replica {UNKNOWN_PEER}"));
         }
         if shards != 1 && listener.shards > 1 {
             self.view = Some(listener);

@@ -191,7 +191,8 @@ fn the_member_list_is_sent_only_to_replicas_that_ask_for_it() {
 fn a_replica_outside_the_group_counts_for_min_replicas_only_once_enough_members_have_acknowledged()
 {
     let mut source = source(1 << 20, 3);
-    source.set_members_needed(1);
+    let voters = ["a", "b", "c"].map(|name| NodeId::new(name).expect("a name"));
+    source.set_voters(voters.to_vec());
     let (mut request, mut capabilities) = (BytesMut::new(), Capabilities::default());
     capabilities.members = true;
     let mut handshake = at(A, 1, 3);
@@ -204,7 +205,20 @@ fn a_replica_outside_the_group_counts_for_min_replicas_only_once_enough_members_
     assert_eq!(source.acknowledged_offset(1, false), 0);
     assert_eq!(source.good_replicas(NOW, Duration::ZERO), 0);
 
-    greet(&mut source, 2, &at(A, 1, 3));
+    // A program that names no member does not count as one either.
+    let mut reader = at(A, 1, 3);
+    reader.id = "reader".into();
+    greet(&mut source, 3, &reader);
+    ack(&mut source, 3, 3, NOW);
+    assert_eq!(source.acknowledged_offset(1, false), 0);
+    source.handle_closed(LinkId(3), NOW);
+
+    let (mut request, mut capabilities) = (BytesMut::new(), Capabilities::default());
+    capabilities.member = Some(voters[1]);
+    at(A, 1, 3).encode_with(capabilities, &mut request);
+    source.handle_open(LinkId(2), "127.0.0.1:9", NOW);
+    source.handle_bytes(LinkId(2), &request, NOW);
+    said(&mut source, 2);
     ack(&mut source, 2, 2, NOW);
     assert_eq!(
         [1, 2, 3].map(|count| source.acknowledged_offset(count, false)),

@@ -3,7 +3,7 @@
 use crate::world::effects;
 use bytes::BytesMut;
 use kevy_proto::log::push_skipped;
-use kevy_proto::replication::{Epoch, History};
+use kevy_proto::replication::{Capabilities, Echo, Epoch, History};
 use kevy_replicate::{LinkId, Position, SinkEffect, SinkReport};
 use std::time::Duration;
 
@@ -305,4 +305,39 @@ fn an_entry_is_acknowledged_once_and_as_soon_as_it_is_logged() {
     let told = sink.poll_transmit().expect("an acknowledgement");
     assert!(told.ends_with(b"$1\r\n6\r\n"), "{}", told.escape_ascii());
     assert!(!sink.has_output());
+}
+
+#[test]
+fn a_primary_with_a_stream_for_each_shard_is_refused_with_advice() {
+    let mut sink = greeting(None);
+    let refusal = b"-ERR shard count mismatch: the primary has 4, the replica 1\r\n";
+    sink.handle_bytes(LinkId(1), refusal, NOW);
+    let seen = reports(&effects_of(&mut sink));
+    assert_eq!(seen, [SinkReport::UnknownPeer]);
+    assert!(seen[0].to_string().contains("upgrade through 0.2.1"));
+}
+
+#[test]
+fn a_replica_that_asks_for_echoes_refuses_a_primary_that_streams_without_one() {
+    for has_echo in [false, true] {
+        let (mut sink, mut capabilities) = (streaming(5), Capabilities::default());
+        capabilities.echoes = true;
+        sink.set_capabilities(capabilities);
+        let mut bytes = BytesMut::new();
+        if has_echo {
+            Echo {
+                token: 0,
+                last: Some(6),
+            }
+            .encode(&mut bytes);
+        }
+        bytes.extend_from_slice(&entry(6, 1, &effects(6, 0)));
+        sink.handle_bytes(LinkId(1), &bytes, NOW);
+        let is_refused = reports(&effects_of(&mut sink)) == [SinkReport::UnknownPeer];
+        let offset = sink.position().map(|position| position.offset);
+        assert_eq!(
+            (is_refused, offset),
+            (!has_echo, Some(5 + u64::from(has_echo)))
+        );
+    }
 }

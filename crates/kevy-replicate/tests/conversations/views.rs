@@ -3,11 +3,12 @@
 
 use super::{A, B, NOW, ack, said};
 use bytes::BytesMut;
+use kevy_proto::UNKNOWN_PEER;
 use kevy_proto::ids::ShardId;
 use kevy_proto::log::push_effects;
 use kevy_proto::replication::{Epoch, History};
 use kevy_proto::resp::RequestBuffer;
-use kevy_replicate::{LinkId, Share, SinkReport, SnapshotTransfer, Source, SourceConfig};
+use kevy_replicate::{LinkId, Share, SnapshotTransfer, Source, SourceConfig};
 use std::time::Duration;
 
 fn node() -> Source {
@@ -69,23 +70,11 @@ fn replicas_that_expect_a_stream_for_each_shard_are_told_to_upgrade() {
         (share(1, 4), "SHARDS 4 SHARD 1 CAPA members,databases,cuts"),
     ] {
         let answer = connect(&mut node(), 1, listener, &format!("FROM 0 ID r {pairs}"));
-        assert!(answer.ends_with("upgrade this replica\r\n"), "{answer}");
-        assert_eq!(SinkReport::Refused(answer).primary_shards(), None);
+        assert!(answer.contains(UNKNOWN_PEER), "{answer}");
+        assert!(!answer.contains("shard count mismatch"));
     }
     let client = "FROM 0 ID r SHARDS 4 SHARD 0 CAPA databases,group";
     assert!(connect(&mut node(), 1, share(0, 4), client).starts_with("+ACK"));
-}
-
-#[test]
-fn a_refusal_by_an_older_release_is_reported_with_advice_to_upgrade_the_primary() {
-    let refusal = "ERR shard count mismatch: the primary has 4, the replica 1";
-    let mismatch = SinkReport::ShardsMismatch {
-        primary: 4,
-        replica: 1,
-    };
-    for report in [SinkReport::Refused(refusal.into()), mismatch] {
-        assert!(report.to_string().ends_with("Upgrade the primary"));
-    }
 }
 
 #[test]

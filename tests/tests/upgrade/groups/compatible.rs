@@ -1,6 +1,9 @@
-//! Releases from 0.2.0 on work with this version, so they are upgraded one server at a time.
+//! Releases from 0.2.1 on work with this version, so they are upgraded one server at a time.
 
-use super::{Pair, SYNCHRONOUS, audit_group, released, released_group, stop};
+use super::{
+    Pair, SYNCHRONOUS, assert_in_database_1, audit_group, released, released_group, stop,
+    write_to_database_1,
+};
 use fastrand::Rng;
 use kevy_tests::chaos::ScopedCluster;
 
@@ -15,9 +18,11 @@ fn a_rolling_upgrade_of_a_group_loses_no_acknowledged_write() {
             stop(&mut members, index);
             members.start_again(index);
             members.await_following(index);
+            write_to_database_1(&members, &format!("upgraded:{index}"));
             workload.await_more(1000);
         }
         audit_group(&members, workload);
+        (0..3).for_each(|index| assert_in_database_1(&members, &format!("upgraded:{index}")));
     }
 }
 

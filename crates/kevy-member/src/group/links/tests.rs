@@ -3,7 +3,7 @@ use super::*;
 /// Returns the two ends of a stream: the writer's and the follower's.
 fn connect(links: &mut Links) -> (LinkId, LinkId) {
     let writer = links.connect(String::new(), Role::Stream, Instant::default());
-    let follower = links.accept(Instant::default());
+    let follower = links.accept("", Instant::default());
     links.handle_connected(writer);
     links.set_role(follower, Role::Stream);
     (writer, follower)

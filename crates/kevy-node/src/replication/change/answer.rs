@@ -96,7 +96,7 @@ impl Replication {
             }
             Identity::Redis | Identity::StandaloneKevy | Identity::Unknown => {
                 let why = format!(
-                    "{host}:{port} accepts no replicas. Give the client port of a kevy server that has its log on (CONFIG SET appendonly yes). A release before 0.2.0 also needs [replication] role = \"primary\""
+                    "{host}:{port} accepts no replicas. Give the client port of a kevy server that has its log on (CONFIG SET appendonly yes)"
                 );
                 return self.fail_change(&why);
             }
