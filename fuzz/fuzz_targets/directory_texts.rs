@@ -13,7 +13,6 @@ mod segments;
 
 use kevy_proto::group::{Addressee, GroupFile};
 use kevy_proto::replication::KnownMembers;
-use kevy_proto::scope::{decode_writers, encode_writers};
 use kevy_proto::slotted;
 use manifest::sealed;
 use std::fmt::{Debug, Display};
@@ -59,12 +58,6 @@ fn check_texts(text: &str) {
     let file = format!("{text}crc32c {checksum:08x}\n");
     if let Some(known) = GroupFile::decode(file.as_bytes()) {
         assert_eq!(GroupFile::decode(known.encode().as_bytes()), Some(known));
-    }
-    if let Some(writers) = decode_writers(file.as_bytes()) {
-        assert_eq!(
-            decode_writers(encode_writers(&writers).as_bytes()),
-            Some(writers)
-        );
     }
     if let Some(to) = Addressee::parse(text.as_bytes()) {
         assert_eq!(Addressee::parse(to.to_string().as_bytes()), Some(to));

@@ -43,7 +43,7 @@ pub mod resp;
 pub mod rng;
 pub mod rounds;
 pub mod scope;
-mod sealed;
+pub mod sealed;
 pub mod slot;
 #[doc(hidden)]
 pub mod slotted;

@@ -32,7 +32,7 @@ pub fn parse_i64(text: &[u8]) -> Option<i64> {
 }
 
 /// A number in decimal digits and nothing else.
-pub(crate) fn parse_digits<N: core::str::FromStr>(text: &[u8]) -> Option<N> {
+pub fn parse_digits<N: core::str::FromStr>(text: &[u8]) -> Option<N> {
     let digits = !text.is_empty() && text.iter().all(u8::is_ascii_digit);
     let text = core::str::from_utf8(text).ok().filter(|_| digits)?;
     text.parse().ok()

@@ -5,12 +5,12 @@ use alloc::format;
 use alloc::string::String;
 
 /// Returns `body` with a checksum line appended.
-pub(crate) fn seal(body: &str) -> String {
+pub fn seal(body: &str) -> String {
     format!("{body}crc32c {:08x}\n", checksum(body.as_bytes()))
 }
 
 /// The lines before the checksum line; none if that is missing or wrong, or the file is longer than `most_bytes`.
-pub(crate) fn unseal(file: &[u8], most_bytes: usize) -> Option<&str> {
+pub fn unseal(file: &[u8], most_bytes: usize) -> Option<&str> {
     if file.len() > most_bytes {
         return None;
     }

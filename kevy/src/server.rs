@@ -179,7 +179,7 @@ fn open_and_run(mut settings: Settings, common: &Common) -> Result<Option<Restar
     let journal = open_data(&settings)?;
     let member = Memories {
         election: remember_elections(&settings)?,
-        scopes: remember_scopes(&settings)?,
+        scopes: check_scopes(&settings)?,
         group: block_on(GroupMemory::read(&mut FileDisk::new(Path::new(
             &settings.server.dir,
         )))),
@@ -224,15 +224,15 @@ fn remember_elections(settings: &Settings) -> Result<Option<MemberConfig>, Start
     Ok(Some(MemberConfig::new(memory)))
 }
 
-/// Reads the stored state of scopes, or returns `None` if this node has no scopes.
-fn remember_scopes(settings: &Settings) -> Result<Option<ScopesConfig>, StartError> {
+/// Checks the stored state of scopes. Returns `None` if this node has no scopes.
+fn check_scopes(settings: &Settings) -> Result<Option<ScopesConfig>, StartError> {
     if !settings.has_scopes() {
         return Ok(None);
     }
     let directory = Path::new(&settings.server.dir);
     let mut disk = FileDisk::new(directory);
-    let memory = block_on(read_scopes(&mut disk)).map_err(|fault| unusable(settings, &fault))?;
-    Ok(Some(ScopesConfig::new(memory)))
+    block_on(read_scopes(&mut disk)).map_err(|fault| unusable(settings, &fault))?;
+    Ok(Some(ScopesConfig::default()))
 }
 
 /// The stored election and scope state of a member.

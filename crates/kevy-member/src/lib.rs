@@ -20,6 +20,7 @@ mod identity;
 mod keep_alive;
 mod keys;
 mod mutants;
+pub mod old;
 mod pacing;
 mod rounds;
 mod router;

@@ -1,10 +1,10 @@
 //! Checks `scopes.meta` before a member starts.
 
+use crate::old::{ScopeMemoryFault, ScopeState};
 use kevy_log::{Disk, DiskAction, DiskFault};
 use kevy_proto::domain::{MAX_STATE_BYTES, State};
-use kevy_proto::scope::{SCOPE_MEMORY_FILE, ScopeMemoryFault, ScopeState};
+use kevy_proto::scope::SCOPE_MEMORY_FILE;
 use kevy_proto::slotted;
-use kevy_scope::Memory;
 use std::{fmt, io};
 
 /// The name to which a file that cannot be parsed is renamed.
@@ -33,26 +33,25 @@ impl fmt::Display for ScopesError {
 
 impl std::error::Error for ScopesError {}
 
-/// Reads `scopes.meta`. A file that cannot be parsed is renamed to `scopes.meta.damaged` for later inspection.
+/// Checks `scopes.meta`, and returns its contents if it has an old format. A file that cannot be parsed is renamed to
+/// `scopes.meta.damaged` for later inspection.
 ///
 /// # Errors
 /// If a newer kevy wrote the file, or a file operation fails. The node must not start then.
-pub async fn read_scopes(disk: &mut impl Disk) -> Result<Memory, ScopesError> {
+pub async fn read_scopes(disk: &mut impl Disk) -> Result<Option<ScopeState>, ScopesError> {
     let read = DiskAction::Read {
         offset: 0,
         length: slotted::most_bytes(MAX_STATE_BYTES) + 1,
     };
     let bytes = match disk.perform(SCOPE_MEMORY_FILE, read).await {
         Ok(bytes) => bytes,
-        Err(fault) if fault.kind == io::ErrorKind::NotFound => return Ok(Memory::Lost),
+        Err(fault) if fault.kind == io::ErrorKind::NotFound => return Ok(None),
         Err(fault) => return Err(ScopesError::Disk(fault)),
     };
     match ScopeState::decode(slotted::content(&bytes)) {
-        Ok(state) if state.copies.is_empty() => Ok(Memory::Known(state.memory)),
-        Ok(state) => Ok(Memory::Stored(state)),
-        // `Memory` can hold only the older formats. A file of the current format is not damaged, so leave it in place: `group::Member`
-        // reads it later.
-        Err(_) if State::decode(&bytes).is_some() => Ok(Memory::Lost),
+        Ok(state) => Ok(Some(state)),
+        // A file of the current format stays in place, and `group::Member` reads it later.
+        Err(_) if State::decode(&bytes).is_some() => Ok(None),
         Err(ScopeMemoryFault::Version(version)) => Err(ScopesError::Newer(version)),
         Err(_) => {
             tracing::error!(
@@ -63,7 +62,7 @@ pub async fn read_scopes(disk: &mut impl Disk) -> Result<Memory, ScopesError> {
                 .perform(SCOPE_MEMORY_FILE, DiskAction::Rename { to })
                 .await;
             renamed.map_err(ScopesError::Disk)?;
-            Ok(Memory::Lost)
+            Ok(None)
         }
     }
 }

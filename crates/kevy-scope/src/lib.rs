@@ -28,5 +28,5 @@ pub use answer::{Answer, ScopeRole, Split, View};
 pub use config::{Duties, Handback, Mutation, Timing};
 pub use event::{Event, MoveReport};
 pub use refusal::{MoveRefusal, TakeoverRefusal};
-pub use restart::{Exit, Memory};
+pub use restart::Exit;
 pub use table::{Scope, ScopeFault, ScopeIndex, ScopeTable, ScopeWarning, Touched, UNSCOPED};

@@ -1,17 +1,6 @@
-//! The scope state that a member finds at startup, and how it restarts once `scopes` is removed.
+//! How a member restarts once `scopes` is removed.
 
-use kevy_proto::scope::{ScopeMemory, ScopeState, Term};
-
-/// The scope state that a member finds on disk at startup.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Memory {
-    /// The ownership records in `scopes.meta`. They are empty if that file is missing but the election state is readable.
-    Known(ScopeMemory),
-    /// Both `scopes.meta` and the election state are missing, or `scopes.meta` is unreadable.
-    Lost,
-    /// The ownership records in `scopes.meta`, with the replication state of each scope.
-    Stored(ScopeState),
-}
+use kevy_proto::scope::Term;
 
 /// How a member restarts as part of a group without scopes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -79,8 +79,8 @@ pub struct Seat {
     pub branch: u128,
     /// What a member of a cluster remembers of elections.
     pub memory: Option<Memory>,
-    /// What a member with scopes remembers of them.
-    pub scopes: Option<kevy_scope::Memory>,
+    /// The configuration of a member with scopes.
+    pub scopes: Option<ScopesConfig>,
 }
 
 impl Seat {
@@ -109,7 +109,7 @@ impl Seat {
                 ..ReplicationConfig::default()
             },
             election: self.memory.map(MemberConfig::new),
-            scopes: self.scopes.map(ScopesConfig::new),
+            scopes: self.scopes,
             tuning: Tuning::SMALL,
         };
         configure(&mut config);
@@ -322,7 +322,7 @@ impl Node {
         self.starts.set(self.starts.get() + 1);
         let journal = self.open_data(process.now()).await?;
         let memory = self.remember().await?;
-        let scopes = self.remember_scopes().await?;
+        let scopes = self.check_scopes().await?;
         let branch = self.draw_branch();
         listen::open(&process).await?;
         let mut shards = TaskSet::default();
@@ -407,14 +407,14 @@ impl Node {
         self.options.cluster.is_some() && self.options.scopes.is_none()
     }
 
-    /// What a member with scopes finds on its disk about them.
-    async fn remember_scopes(&self) -> io::Result<Option<kevy_scope::Memory>> {
+    /// Checks the stored state of scopes, as a server does. Returns `None` if the node has no scopes.
+    async fn check_scopes(&self) -> io::Result<Option<ScopesConfig>> {
         let (Some(disk), true) = (&self.disk, self.options.scopes.is_some()) else {
             return Ok(None);
         };
-        let memory = read_scopes(&mut disk.reliable()).await;
-        memory
-            .map(Some)
+        read_scopes(&mut disk.reliable())
+            .await
+            .map(|_| Some(ScopesConfig::default()))
             .map_err(|fault| io::Error::other(fault.to_string()))
     }
 

@@ -25,7 +25,6 @@ mod scope;
 mod source;
 mod storage;
 mod table;
-mod upgrade;
 mod view;
 
 pub use change_times::ChangeTimes;
@@ -36,3 +35,4 @@ pub use host::{Host, Recovered};
 pub use kevy_scope::Exit;
 pub use links::Links;
 pub use member::Member;
+pub(crate) use table::stem_of;

@@ -7,7 +7,7 @@ use kevy_proto::scope::Prefix;
 use kevy_proto::time::Now;
 use kevy_scope::{ScopeIndex, ScopeTable, UNSCOPED};
 
-pub(super) fn stem_of(prefix: &str) -> Stem {
+pub(crate) fn stem_of(prefix: &str) -> Stem {
     if prefix == UNSCOPED { "" } else { prefix }.into()
 }
 

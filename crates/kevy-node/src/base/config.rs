@@ -124,26 +124,13 @@ impl MemberConfig {
 }
 
 /// The startup configuration of a member of a group with scopes (key prefixes that each have their own writer).
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct ScopesConfig {
-    /// The stored state of the scopes ([`read_scopes`](crate::scopes::read_scopes)).
-    pub memory: kevy_scope::Memory,
     /// The timeouts and intervals. Only simulations change the defaults.
     pub timing: kevy_scope::Timing,
     /// An injected bug, with which a simulation tests its own checks.
     #[doc(hidden)]
     pub mutation: kevy_scope::Mutation,
-}
-
-impl ScopesConfig {
-    /// A member with this stored state and the default timing.
-    pub fn new(memory: kevy_scope::Memory) -> Self {
-        Self {
-            memory,
-            timing: kevy_scope::Timing::default(),
-            mutation: kevy_scope::Mutation::None,
-        }
-    }
 }
 
 impl ShardConfig {

@@ -162,7 +162,8 @@ async fn withdraw_copies(disk: &mut impl Disk) -> Result<bool, HealingError> {
         replace(disk, SCOPE_MEMORY_FILE, state.encode()).await?;
         return Ok(state.ballots.iter().any(|ballot| !ballot.is_lost()));
     }
-    let kevy_scope::Memory::Stored(mut state) = read_scopes(disk).await? else {
+    let old = read_scopes(disk).await?;
+    let Some(mut state) = old.filter(|old| !old.copies.is_empty()) else {
         return Ok(false);
     };
     state.mark_incomplete();

@@ -13,7 +13,7 @@ use kevy_proto::group::{GROUP_FILE, GroupFile, MAX_GROUP_FILE_BYTES};
 use kevy_proto::replication::Epoch;
 use kevy_proto::scope::{SCOPE_MEMORY_FILE, Term, WRITERS_FILE};
 use kevy_proto::slotted::most_bytes;
-use kevy_scope::{Exit, Memory};
+use kevy_scope::Exit;
 use std::io::ErrorKind;
 
 /// At startup: if the `scopes` setting was removed, keeps the member in scope mode with no prefixes until one member has all keys.
@@ -29,12 +29,11 @@ pub async fn resume_removed_scopes(
         return Ok(());
     }
     let has_joined = match read_scopes(disk).await? {
-        Memory::Lost => match read_state(disk).await? {
+        None => match read_state(disk).await? {
             Some(state) => state.ballots.iter().any(|ballot| !ballot.is_lost()),
             None => return remove(disk, WRITERS_FILE).await,
         },
-        Memory::Known(memory) => !memory.forgotten,
-        Memory::Stored(state) => !state.memory.forgotten,
+        Some(old) => !old.memory.forgotten,
     };
     // Release 0.1.0-2 does not remove `SCOPE_MEMORY_FILE` when it stops using scopes, and never
     // writes `WRITERS_FILE`. So if there has been an election and `WRITERS_FILE` is missing, the

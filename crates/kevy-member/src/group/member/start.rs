@@ -11,8 +11,9 @@ use crate::group::placement::Misplaced;
 use crate::group::scope::Scope;
 use crate::group::storage::Storage;
 use crate::group::table::stems;
-use crate::group::{Feeds, Host, Recovered, upgrade};
+use crate::group::{Feeds, Host, Recovered};
 use crate::keys::{Cursor, walk};
+use crate::old::{self, ScopeState};
 use crate::rounds::{Barriers, Flushes};
 use crate::{Durability, Identity, KeepAlives, MemberConfig, Policy, Router};
 use kevy_elect::group::{Config, Group};
@@ -21,7 +22,7 @@ use kevy_proto::domain::{Ballot, Contents, Copies, Note, Regions, State};
 use kevy_proto::election::{Announcement, Discovery, NodeId};
 use kevy_proto::mutant;
 use kevy_proto::rng::Rng;
-use kevy_proto::scope::{ScopeState, WRITERS_FILE, encode_writers};
+use kevy_proto::scope::{WRITERS_FILE, encode_writers};
 use kevy_proto::time::Instant;
 use kevy_scope::ScopeIndex;
 use std::collections::VecDeque;
@@ -156,7 +157,7 @@ impl Member {
         };
         let old = ScopeState::decode(file)
             .ok()
-            .map(|old| upgrade::convert(&old, cx.router.table(), cx.rng.next_u64() | 1));
+            .map(|state| old::convert(&state, cx.router.table(), cx.rng.next_u64() | 1));
         // `old` is set if `scopes.meta` has the format of release 0.1.0-2, which did not delete the file when `scopes` was removed.
         // `recovered.elected` is set if the server last ran without scopes. The file is stale then, so use it only if that is `None`.
         let (converted, old_contents) = old.filter(|_| recovered.elected.is_none()).unzip();

@@ -1,11 +1,12 @@
 //! Converts formats 1 and 2 of `scopes.meta`. They count terms from 0, and version the data by *generations* instead of positions.
 
-use super::table::stem_of;
+use super::{CopyState, Generation, ScopeState};
+use crate::group::stem_of;
 use kevy_proto::domain::{
     Ballot, Contents, History, InSync, Placement, Position, Regions, Shape, State,
 };
 use kevy_proto::election::Vote;
-use kevy_proto::scope::{CopyState, Generation, Prefix, ScopeState};
+use kevy_proto::scope::Prefix;
 use kevy_scope::ScopeTable;
 
 /// Maps an old data version (generation) to a position that ranks the same. Within a generation, the writer ranks highest.
@@ -19,7 +20,7 @@ fn position(generation: Generation, is_written: bool, branch: u64) -> Position {
 }
 
 /// Converts an old `scopes.meta` to the election state and each scope's replication state. `branch` is a random history id.
-pub(super) fn convert(
+pub(crate) fn convert(
     old: &ScopeState,
     table: &ScopeTable,
     branch: u64,

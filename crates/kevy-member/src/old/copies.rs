@@ -8,16 +8,14 @@
 //! node b                            from here on as in format 1
 //! ```
 
-use super::{MAX_SCOPE_MEMORY_BYTES, MAX_SCOPES, Prefix, ScopeMemory, ScopeMemoryFault, Term};
-use crate::number::parse_digits;
-use crate::sealed::{seal, unseal};
-use alloc::format;
-use alloc::string::{String, ToString};
-use alloc::vec::Vec;
-use core::fmt;
+use super::memory::{MAX_SCOPE_MEMORY_BYTES, ScopeMemory, ScopeMemoryFault};
+use kevy_proto::number::parse_digits;
+use kevy_proto::scope::{MAX_SCOPES, Prefix, Term};
+use kevy_proto::sealed::{seal, unseal};
+use std::fmt;
 
 /// The longest file of either format.
-pub const MAX_SCOPE_STATE_BYTES: usize = 2 * MAX_SCOPE_MEMORY_BYTES;
+const MAX_SCOPE_STATE_BYTES: usize = 2 * MAX_SCOPE_MEMORY_BYTES;
 
 const TITLE: &str = "kevy scopes 2\n";
 /// The letters that represent the flags in the file, in the order of [`CopyState::flags`].
@@ -186,7 +184,7 @@ impl ScopeState {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::election::NodeId;
+    use kevy_proto::election::NodeId;
 
     #[test]
     fn scopes_meta_formats_1_and_2_are_decoded() {
@@ -197,7 +195,7 @@ mod tests {
             term: Term(3),
             number: u64::MAX,
         };
-        let mut copies = alloc::vec![(Prefix::new("*").unwrap(), CopyState::default())];
+        let mut copies = vec![(Prefix::new("*").unwrap(), CopyState::default())];
         for at in 0..FLAGS.len() {
             let mut copy = CopyState {
                 newest: end,

@@ -1,4 +1,4 @@
-//! The stored state of scopes: the terms that a member knows, their holders, the terms that it has given up, and the
+//! Format 1 of `scopes.meta`: the terms that a member knows, their holders, the terms that it has given up, and the
 //! keys of unfinished moves.
 //!
 //! ```text
@@ -16,28 +16,17 @@
 //! crc32c 1b2c3d4e                 of all lines before
 //! ```
 //!
-//! The file is replaced as a whole: written under a temporary name, synced, renamed, and its directory synced.
-//!
-//! **Handling errors.** On [`ScopeMemoryFault::Version`], the server must not start. After any other error the member no longer knows
-//! which lease holders it supports, and must set [`crate::scope::Beat::blank`] until it has relearned that from its peers. A missing file
-//! next to a readable `elect.meta` means that there was no state to store.
-//!
 //! A file that names another node was copied together with its data directory. That proves where the data comes from; and the ballot
 //! that came with it must not be used.
 
-use super::{Given, MAX_SCOPES, MoveId, Prefix, Term};
-use crate::election::NodeId;
-use crate::number::parse_digits;
-use crate::sealed::{seal, unseal};
-use alloc::format;
-use alloc::string::String;
-use alloc::vec::Vec;
-use core::fmt::{self, Write};
+use kevy_proto::election::NodeId;
+use kevy_proto::number::parse_digits;
+use kevy_proto::scope::{MAX_SCOPES, Prefix, Term};
+use kevy_proto::sealed::{seal, unseal};
+use std::fmt::{self, Write};
 
-/// The name of the file, in the data directory.
-pub const SCOPE_MEMORY_FILE: &str = "scopes.meta";
 /// The maximum length of the file.
-pub const MAX_SCOPE_MEMORY_BYTES: usize = 2 * MAX_SCOPES * 512;
+pub(super) const MAX_SCOPE_MEMORY_BYTES: usize = 2 * MAX_SCOPES * 512;
 /// The maximum number of scopes in `scopes.meta`. It exceeds `MAX_SCOPES`, because the file also keeps scopes that were removed
 /// from the configuration.
 const MAX_RECORDS: usize = 2 * MAX_SCOPES + 1;
@@ -77,6 +66,25 @@ pub struct ScopeRecord {
     pub leftover: bool,
 }
 
+/// The random id of one attempt to move a scope.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct MoveId(pub u64);
+
+impl fmt::Display for MoveId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:016x}", self.0)
+    }
+}
+
+/// Records that a scope's writer has permanently resigned its term.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub struct Given {
+    /// The member that should hold the next term.
+    pub to: NodeId,
+    /// The move that transferred the keys, or `None` if the successor already has them.
+    pub by_move: Option<MoveId>,
+}
+
 /// Identifies an unfinished `MOVE-SCOPE` whose keys the target has received but not applied yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Staged {
@@ -89,16 +97,13 @@ pub struct Staged {
 }
 
 /// Why `scopes.meta` cannot be decoded.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ScopeMemoryFault {
     /// The checksum is missing or wrong: the file was not written to its end, or is damaged.
-    #[error("it is truncated or damaged")]
     Checksum,
     /// The file is of a newer format.
-    #[error("it has format {0}, written by a newer kevy")]
     Version(u32),
     /// The file's lines do not match the format.
-    #[error("it is not a valid scope state file")]
     Malformed,
 }
 
@@ -167,7 +172,7 @@ impl ScopeRecord {
                 };
                 self.staged.replace(staged).is_none()
             }
-            "leftover" => !core::mem::replace(&mut self.leftover, true),
+            "leftover" => !std::mem::replace(&mut self.leftover, true),
             _ => false,
         };
         (new && word().is_none()).then_some(())
@@ -261,7 +266,7 @@ fn move_id(text: &str) -> Option<MoveId> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::log::checksum;
+    use kevy_proto::log::checksum;
     use proptest::prelude::*;
 
     fn id(text: &str) -> NodeId {
