@@ -1,8 +1,8 @@
 //! `redis.conf` and `kevy.toml`: no text panics, and what is accepted gives the same settings when converted or rewritten.
 #![no_main]
 
-use kevy_config::{Configuration, Launch, Settings};
 use kevy_config::{ConfigFile, Inputs};
+use kevy_config::{Configuration, Launch, Settings};
 
 /// A file that is included has the first lines of the same text.
 fn resolve(name: &str, text: &str) -> Option<Configuration> {

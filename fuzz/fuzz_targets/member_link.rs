@@ -10,6 +10,7 @@ mod wire;
 
 use bytes::{Bytes, BytesMut};
 use kevy_elect::Membership;
+use kevy_elect::scope::{Duties, Handback, Mutation, ScopeTable, Timing};
 use kevy_engine::keyspace::{Expiry, ForeignKeys};
 use kevy_engine::{Effects, Keyspace};
 use kevy_log::DiskAction;
@@ -22,7 +23,6 @@ use kevy_proto::domain::{
 use kevy_proto::election::NodeId;
 use kevy_proto::scope::SCOPE_MEMORY_FILE;
 use kevy_proto::time::{Instant, Now, UnixMillis};
-use kevy_scope::{Duties, Handback, Mutation, ScopeTable, Timing};
 use libfuzzer_sys::fuzz_target;
 use std::collections::BTreeMap;
 use std::sync::Arc;

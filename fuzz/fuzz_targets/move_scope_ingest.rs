@@ -26,12 +26,12 @@ mod bounds;
 mod site;
 
 use bytes::{Buf, Bytes, BytesMut};
+use kevy_elect::scope::{Answer, ScopeIndex, Timing};
 use kevy_engine::Effects;
 use kevy_member::{Action, LinkId, Notice, Stores};
 use kevy_proto::domain::{Frame, History, PREAMBLE, Position, Wire};
 use kevy_proto::log::{checksum, push_effects};
 use kevy_proto::time::Instant;
-use kevy_scope::{Answer, ScopeIndex, Timing};
 use libfuzzer_sys::fuzz_target;
 use site::{Disk, Process, Settings, id};
 use std::collections::{BTreeMap, VecDeque};
@@ -372,7 +372,11 @@ impl Group {
         let links = self.members[own].0.member.links_mut();
         if links.handle_connected(link) {
             let mut ends = [link; 2];
-            ends[1 - own] = self.members[1 - own].0.member.links_mut().accept(self.now);
+            ends[1 - own] = self.members[1 - own]
+                .0
+                .member
+                .links_mut()
+                .accept("", self.now);
             self.links.push(ends);
         }
     }

@@ -77,7 +77,7 @@ struct Arguments {
     scopes: bool,
     /// Let members with scopes do something wrong on purpose: then a violation is what should come.
     #[arg(long, requires = "scopes", value_parser = scope_mutation)]
-    scope_mutation: Option<kevy_scope::Mutation>,
+    scope_mutation: Option<kevy_elect::scope::Mutation>,
     /// Let the elections of a cluster do something wrong on purpose: then a violation is what should come.
     #[arg(long, requires = "cluster", value_parser = mutation)]
     mutation: Option<Mutation>,
@@ -250,7 +250,7 @@ fn mutation(name: &str) -> Result<Mutation, String> {
     })
 }
 
-fn scope_mutation(name: &str) -> Result<kevy_scope::Mutation, String> {
+fn scope_mutation(name: &str) -> Result<kevy_elect::scope::Mutation, String> {
     scopes::mutation_named(name).ok_or_else(|| {
         let names: Vec<_> = scopes::mutations().map(|(_, name)| name).collect();
         format!("there is no mutation {name}, but {}", names.join(", "))

@@ -88,7 +88,7 @@ pub struct Run {
     /// What the elections of a cluster do wrong on purpose.
     pub mutation: Mutation,
     /// What members with scopes do wrong on purpose.
-    pub scope_mutation: kevy_scope::Mutation,
+    pub scope_mutation: kevy_elect::scope::Mutation,
     /// Nobody listens to what members of a cluster tell each other: only disks, acknowledgements and clients show what is wrong.
     pub deaf: bool,
 }

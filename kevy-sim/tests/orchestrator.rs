@@ -2,7 +2,7 @@
 
 use crate::seeds;
 use crate::tiers::{Tier, in_both_tiers};
-use kevy_scope::Mutation;
+use kevy_elect::scope::Mutation;
 use kevy_sim::marks::Operation;
 use kevy_sim::members::{FIRST_OPERATOR_SEED, has_orchestrator};
 use kevy_sim::mutant::Mutant;

@@ -144,12 +144,12 @@ named_choices! {
 }
 
 impl HandbackChoice {
-    /// Converts to the equivalent type of `kevy-scope`.
+    /// Converts to the equivalent type of `kevy-elect`.
     #[doc(hidden)]
-    pub fn as_machine(self) -> kevy_scope::Handback {
+    pub fn as_machine(self) -> kevy_elect::scope::Handback {
         match self {
-            Self::Manual => kevy_scope::Handback::Manual,
-            Self::Auto => kevy_scope::Handback::Auto,
+            Self::Manual => kevy_elect::scope::Handback::Manual,
+            Self::Auto => kevy_elect::scope::Handback::Auto,
         }
     }
 }

@@ -3,9 +3,9 @@
 use super::ReplicationRole;
 use super::sources::Draft;
 use crate::Settings;
+use kevy_elect::scope::{Duties, ScopeFault, ScopeTable};
 use kevy_elect::{Membership, MembershipFault};
 use kevy_proto::election::NodeId;
-use kevy_scope::{Duties, ScopeFault, ScopeTable};
 
 impl Settings {
     /// The table of members, if there is one.

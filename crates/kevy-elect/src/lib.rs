@@ -4,6 +4,7 @@
 //!
 //! * [`Membership`]: the list of members, and the size of a quorum.
 //! * [`Reconfiguration`]: how the members agree to add or remove one.
+//! * [`scope`]: the table of scopes, and the view that says which member serves each.
 //! * [`Timing`]: the timeouts, and the rule that relates the lease, failure detection and clock drift.
 //! * [`Election`]: the state machine of earlier releases, which kevy no longer uses.
 //!
@@ -21,6 +22,7 @@ mod membership;
 mod memory;
 mod mutants;
 mod reconfiguration;
+pub mod scope;
 mod timing;
 
 pub use event::Event;

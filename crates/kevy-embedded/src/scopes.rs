@@ -6,10 +6,10 @@
 use crate::config::Config;
 use crate::{KevyError, KevyResult};
 use kevy_elect::Membership;
+use kevy_elect::scope::ScopeTable;
 use kevy_engine::Command;
 use kevy_proto::election::NodeId;
 use kevy_proto::resp::{Args, ErrorReply};
-use kevy_scope::ScopeTable;
 
 /// The configured members, and the writer of each key prefix.
 #[derive(Debug)]

@@ -1,8 +1,8 @@
 //! The actions that a member requests from its host, which is a server or an embedded store.
 
+use kevy_elect::scope::{Event, ScopeIndex, View};
 use kevy_proto::election::NodeId;
 use kevy_proto::scope::StreamPosition;
-use kevy_scope::{Event, ScopeIndex, View};
 
 /// Identifies a connection to another member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -1,6 +1,6 @@
 //! A member's configuration.
 
-use kevy_scope::{Duties, Handback, Mutation, Timing};
+use kevy_elect::scope::{Duties, Handback, Mutation, Timing};
 use std::time::Duration;
 
 /// A member's startup configuration, apart from the tables of members and scopes.

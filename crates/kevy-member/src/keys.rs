@@ -1,13 +1,13 @@
 //! A member's access to the keyspace: scanning a scope, encoding its keys, and applying replicated entries.
 
 use bytes::BytesMut;
+use kevy_elect::scope::{ScopeIndex, ScopeTable, UNSCOPED};
 use kevy_engine::keyspace::{Entry, ExpiryMode, ForeignKeys, Transfer, Walk, key_of_staged_rename};
 use kevy_engine::{Effects, Keyspace};
 use kevy_log::Effect;
 use kevy_proto::log::{self, Entries, Requests, Scoped, key_of_effect, push_effects, split_effect};
 use kevy_proto::resp::Args;
 use kevy_proto::time::Now;
-use kevy_scope::{ScopeIndex, ScopeTable, UNSCOPED};
 use std::cmp::Ordering;
 use std::ops::ControlFlow;
 

@@ -2,7 +2,7 @@
 //!
 //! **Internal to kevy:** any item may change in any release. To join a group from your own process, use `kevy-embedded`.
 //!
-//! * [`Router`] says whether a command may run here, by the last [`kevy_scope::View`].
+//! * [`Router`] says whether a command may run here, by the last [`kevy_elect::scope::View`].
 //! * [`KeepAlives`] renew leases while a slow command holds up the heartbeats.
 //! * [`Member`], [`Feeds`] and [`Recorder`] run the protocol of earlier releases, which kevy no longer uses.
 //!

@@ -2,7 +2,7 @@
 
 use crate::config::MemberConfig;
 use kevy_elect::Mutation as Bug;
-pub(crate) use kevy_scope::Mutation;
+pub(crate) use kevy_elect::scope::Mutation;
 
 impl MemberConfig {
     pub(crate) fn is_mutant(&self, mutation: Mutation) -> bool {

@@ -1,13 +1,13 @@
 //! Decides from the scopes of a command's keys whether it may run on this member. A refused command has no effect.
 
 use kevy_elect::Membership;
+use kevy_elect::scope::{Answer, ScopeIndex, ScopeRole, ScopeTable, Touched, View};
 use kevy_engine::Command;
 use kevy_engine::commands::sort_prefixes;
 use kevy_engine::keyspace::ForeignKeys;
 use kevy_proto::election::NodeId;
 use kevy_proto::resp::{Args, ErrorReply, RequestBuffer};
 use kevy_proto::time::Instant;
-use kevy_scope::{Answer, ScopeIndex, ScopeRole, ScopeTable, Touched, View};
 
 /// The members and scopes of a cluster.
 #[derive(Debug)]

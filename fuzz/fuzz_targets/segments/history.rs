@@ -1,7 +1,9 @@
 //! The history's readers take any bytes: as a file in each form, as the entries of frames, and as the data of a block.
 
 use bytes::BytesMut;
-use kevy_log::history::{Head, Listing, Moment, Name, Step, Tail, Timeline, Track, restore, verify_snapshots};
+use kevy_log::history::{
+    Head, Listing, Moment, Name, Step, Tail, Timeline, Track, restore, verify_snapshots,
+};
 use kevy_log::{at_once, memory_disk::MemoryDisk};
 use kevy_log::{compressed, expand_entries};
 use kevy_proto::log::push_effects;
@@ -96,7 +98,13 @@ pub fn check(data: &[u8]) {
         {
             _ = restore(disk, &cut, None).await;
         }
-        let head = Head { generation: 1, snapshot: 1, segment: 4, position: u64::MAX, ..Head::default() };
+        let head = Head {
+            generation: 1,
+            snapshot: 1,
+            segment: 4,
+            position: u64::MAX,
+            ..Head::default()
+        };
         if let Ok(mut tail) = Tail::find(disk, head, |_, _| true).await {
             _ = tail.read_snapshot(disk, &mut |_| Ok(())).await;
             let mut visit = |step: Step<'_>| {

@@ -190,7 +190,7 @@ impl Scene for Play {
         } else if let (NodeEvent::Member(notice), Some(orchestrator)) = (event, &self.orchestrator)
         {
             orchestrator.see_notice(member, notice);
-        } else if let NodeEvent::Scope(opened @ kevy_scope::Event::Opened { .. }) = event {
+        } else if let NodeEvent::Scope(opened @ kevy_elect::scope::Event::Opened { .. }) = event {
             self.findings
                 .note(member, What::Says(format!("{opened:?}")));
         }

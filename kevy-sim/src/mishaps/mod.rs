@@ -51,14 +51,14 @@ pub const MUTATIONS: &[(kevy_elect::Mutation, &str)] = &[
     ),
 ];
 /// The same with scopes.
-pub const SCOPE_MUTATIONS: &[(kevy_scope::Mutation, &str)] = &[
-    (kevy_scope::Mutation::SkipSpool, "skip-spool"),
+pub const SCOPE_MUTATIONS: &[(kevy_elect::scope::Mutation, &str)] = &[
+    (kevy_elect::scope::Mutation::SkipSpool, "skip-spool"),
     (
-        kevy_scope::Mutation::IgnoreLostMajority,
+        kevy_elect::scope::Mutation::IgnoreLostMajority,
         "ignore-lost-majority",
     ),
     (
-        kevy_scope::Mutation::ForgetForeignSets,
+        kevy_elect::scope::Mutation::ForgetForeignSets,
         "forget-foreign-sets",
     ),
 ];
@@ -185,7 +185,7 @@ impl Scene for Play {
         } else if let NodeEvent::Hidden | NodeEvent::Member(Notice::Subscribed(_, true)) = event {
             self.resyncing.borrow_mut().insert(member);
         } else if let NodeEvent::Election(kevy_elect::Event::Opened(_))
-        | NodeEvent::Scope(kevy_scope::Event::Opened { .. }) = event
+        | NodeEvent::Scope(kevy_elect::scope::Event::Opened { .. }) = event
         {
             self.findings.note(member, What::Says(format!("{event:?}")));
         }

@@ -1,6 +1,6 @@
 //! The ways in which members with scopes can be made to do wrong, by name.
 
-use kevy_scope::Mutation;
+use kevy_elect::scope::Mutation;
 
 /// Those of leases and moves.
 pub const MUTATIONS: [(Mutation, &str); 5] = [

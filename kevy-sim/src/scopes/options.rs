@@ -3,8 +3,8 @@
 use crate::cluster::ClusterOptions;
 use crate::swarm::pick;
 use kevy_config::HandbackChoice;
+use kevy_elect::scope::Timing;
 use kevy_proto::rng::Rng;
-use kevy_scope::Timing;
 use std::fmt;
 
 /// Tables of scopes: with and without fallbacks, one prefix within another.

@@ -3,8 +3,8 @@
 use super::Member;
 use crate::core::lock;
 use crate::{KevyError, KevyResult, Store};
+use kevy_elect::scope::{Answer, ScopeRole};
 use kevy_proto::election::NodeId;
-use kevy_scope::{Answer, ScopeRole};
 use std::time::Duration;
 
 impl Store {
@@ -79,7 +79,7 @@ impl Store {
             NodeId::new(to).map_err(|fault| KevyError::InvalidInput(format!("'{to}': {fault}")))?;
         if std::mem::replace(&mut lock(&member.requests).is_moving, true) {
             return Err(KevyError::Command(
-                kevy_scope::MoveRefusal::Busy.to_string(),
+                kevy_elect::scope::MoveRefusal::Busy.to_string(),
             ));
         }
         let own = member.router.membership().own().id;

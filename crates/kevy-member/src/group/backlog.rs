@@ -7,11 +7,11 @@ use super::feeds::{Logged, scope_of};
 use crate::LinkId;
 use crate::keys::{entries_of, stem};
 use bytes::{Bytes, BytesMut};
+use kevy_elect::scope::{ScopeIndex, ScopeTable};
 use kevy_log::{BacklogReader, DiskOperation, DiskResult, DiskTask, Journal};
 use kevy_proto::domain::Position;
 use kevy_proto::log::{Requests, SCOPED, Scoped, push_encoded_effects, push_request, split_effect};
 use kevy_proto::resp::{Args, RequestBuffer};
-use kevy_scope::{ScopeIndex, ScopeTable};
 use std::collections::{BTreeMap, VecDeque};
 
 /// The maximum bytes of backlog in memory: per scope, and for all scopes together.

@@ -9,13 +9,13 @@ use crate::rounds::{Barriers, Flushes};
 use crate::{Action, Identity, LinkId, MemberConfig, Notice, Policy, Router};
 use bytes::Bytes;
 use kevy_elect::group::{Domain, Group, Peers};
+use kevy_elect::scope::{Event, ScopeIndex, Timing};
 use kevy_proto::domain::{Contents, History, Note, Position, Regions, Shape, Status, Stem};
 use kevy_proto::election::NodeId;
 use kevy_proto::log::checksum;
 use kevy_proto::rng::Rng;
 use kevy_proto::scope::StreamPosition;
 use kevy_proto::time::Instant;
-use kevy_scope::{Event, ScopeIndex, Timing};
 use std::collections::VecDeque;
 use std::sync::Arc;
 
@@ -146,7 +146,7 @@ impl Context {
         self.group.peers()
     }
 
-    pub(super) fn row(&self, scope: ScopeIndex) -> &kevy_scope::Scope {
+    pub(super) fn row(&self, scope: ScopeIndex) -> &kevy_elect::scope::Scope {
         self.router.table().scope(scope)
     }
 

@@ -8,11 +8,11 @@ use super::placement::writer;
 use super::scope::{Changes, Term};
 use super::source::Subscriber;
 use crate::{Action, Notice};
+use kevy_elect::scope::moving::{MoveFault, MovePhase, Outcome};
+use kevy_elect::scope::{Event, MoveReport, ScopeIndex};
 use kevy_proto::domain::{RoleName, Successor};
 use kevy_proto::mutant;
 use kevy_proto::time::Instant;
-use kevy_scope::moving::{MoveFault, MovePhase, Outcome};
-use kevy_scope::{Event, MoveReport, ScopeIndex};
 use std::time::Duration;
 
 /// A hand-over pauses client writes once its target lags by no more than this, or the lag no longer shrinks.

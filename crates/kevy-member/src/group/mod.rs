@@ -32,7 +32,7 @@ pub use definitions::Definitions;
 pub use feeds::{Changed, Feeds, Written};
 pub use heartbeats::Heartbeats;
 pub use host::{Host, Recovered};
-pub use kevy_scope::Exit;
+pub use kevy_elect::scope::Exit;
 pub use links::Links;
 pub use member::Member;
 pub(crate) use table::stem_of;

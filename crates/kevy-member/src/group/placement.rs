@@ -2,12 +2,12 @@
 //! order, and when a scope returns to its configured writer.
 
 use super::context::Context;
+use kevy_elect::scope::{Handback, ScopeIndex};
 use kevy_proto::domain::{
     Contents, Copy, InSync, Placement, Position, Preferences, Regions, RoleName,
 };
 use kevy_proto::election::NodeId;
 use kevy_proto::mutant;
-use kevy_scope::{Handback, ScopeIndex};
 
 /// The order in which members stand for election. Within one priority, the member with the newest data stands first.
 #[derive(Clone, Copy)]

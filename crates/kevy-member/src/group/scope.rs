@@ -9,11 +9,11 @@ use super::source::{Source, Subscriber};
 use crate::{Action, Durability, LinkId, Notice};
 use bytes::BytesMut;
 use kevy_elect::group::Duty;
+use kevy_elect::scope::{Event, ScopeIndex};
 use kevy_proto::domain::{Contents, History, Position, Purpose, RoleName, Subscription};
 use kevy_proto::election::NodeId;
 use kevy_proto::log::{Requests, push_encoded_effects};
 use kevy_proto::time::{Instant, Now};
-use kevy_scope::{Event, ScopeIndex};
 
 #[derive(Debug)]
 pub(super) struct Scope {

@@ -1,10 +1,10 @@
 //! Queues the I/O on spooled full syncs and on files of unreplicated keys. One operation runs at a time.
 
 use bytes::Bytes;
+use kevy_elect::scope::ScopeIndex;
 use kevy_log::{DiskAction, DiskOperation, DiskResult, DiskTask, MOST_COPIES_ASIDE};
 use kevy_proto::domain::SavedKeys;
 use kevy_proto::time::{Instant, UnixMillis};
-use kevy_scope::ScopeIndex;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 

@@ -2,10 +2,10 @@
 
 use crate::Stores;
 use crate::keys::Keys;
+use kevy_elect::scope::{ScopeIndex, ScopeTable, UNSCOPED};
 use kevy_proto::domain::{Regions, Shape, Stem};
 use kevy_proto::scope::Prefix;
 use kevy_proto::time::Now;
-use kevy_scope::{ScopeIndex, ScopeTable, UNSCOPED};
 
 pub(crate) fn stem_of(prefix: &str) -> Stem {
     if prefix == UNSCOPED { "" } else { prefix }.into()

@@ -3,9 +3,9 @@
 use super::context::Context;
 use super::scope::{Changes, Scope};
 use kevy_elect::group::{Duty, Obstacle};
+use kevy_elect::scope::{ScopeRole, ScopeView};
 use kevy_proto::domain::RoleName;
 use kevy_proto::election::NodeId;
-use kevy_scope::{ScopeRole, ScopeView};
 
 impl Scope {
     /// How this member answers commands on the scope. `before` is the role that was last published to the shards.

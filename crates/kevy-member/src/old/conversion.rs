@@ -2,12 +2,12 @@
 
 use super::{CopyState, Generation, ScopeState};
 use crate::group::stem_of;
+use kevy_elect::scope::ScopeTable;
 use kevy_proto::domain::{
     Ballot, Contents, History, InSync, Placement, Position, Regions, Shape, State,
 };
 use kevy_proto::election::Vote;
 use kevy_proto::scope::Prefix;
-use kevy_scope::ScopeTable;
 
 /// Maps an old data version (generation) to a position that ranks the same. Within a generation, the writer ranks highest.
 fn position(generation: Generation, is_written: bool, branch: u64) -> Position {

@@ -3,11 +3,11 @@
 use super::network::Members;
 use super::site::{Disk, Log, Process, id};
 use super::transcript::{STEP, Scripted, member, members};
+use kevy_elect::scope::Handback;
 use kevy_member::Refusal;
 use kevy_member::health::{Readiness, Server, judge};
 use kevy_proto::domain::{Contents, History, Position, SavedKeys};
 use kevy_proto::resp::{ErrorReply, RequestBuffer};
-use kevy_scope::Handback;
 use std::time::Duration;
 
 impl Members {

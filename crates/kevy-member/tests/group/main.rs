@@ -29,7 +29,7 @@ mod site;
 #[path = "../../../kevy-elect/tests/election/scripts/transcript.rs"]
 mod transcript;
 
-use kevy_scope::Mutation;
+use kevy_elect::scope::Mutation;
 use network::Members;
 use std::cell::RefCell;
 use std::time::Duration;

@@ -2,9 +2,9 @@
 
 use super::site::{Disk, Process, Settings, id};
 use super::transcript::{Part, Scripted, World, member};
+use kevy_elect::scope::{Answer, Mutation, ScopeIndex, ScopeRole};
 use kevy_member::group::Written;
 use kevy_member::{Action, LinkId};
-use kevy_scope::{Answer, Mutation, ScopeIndex, ScopeRole};
 use std::collections::BTreeMap;
 
 #[derive(Default)]

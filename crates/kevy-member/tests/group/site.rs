@@ -2,6 +2,7 @@
 
 use bytes::{Bytes, BytesMut};
 use kevy_elect::Membership;
+use kevy_elect::scope::{Duties, Handback, Mutation, ScopeTable, Timing, View};
 use kevy_engine::keyspace::{Expiry, ForeignKeys};
 use kevy_engine::{Effects, Keyspace};
 use kevy_log::DiskAction;
@@ -11,7 +12,6 @@ use kevy_proto::domain::{Copies, History, NamedChange, Note, Position, Shape};
 use kevy_proto::election::NodeId;
 use kevy_proto::log::push_encoded_effects;
 use kevy_proto::time::{Instant, Now, UnixMillis};
-use kevy_scope::{Duties, Handback, Mutation, ScopeTable, Timing, View};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;

@@ -127,10 +127,10 @@ impl MemberConfig {
 #[derive(Clone, Debug, Default)]
 pub struct ScopesConfig {
     /// The timeouts and intervals. Only simulations change the defaults.
-    pub timing: kevy_scope::Timing,
+    pub timing: kevy_elect::scope::Timing,
     /// An injected bug, with which a simulation tests its own checks.
     #[doc(hidden)]
-    pub mutation: kevy_scope::Mutation,
+    pub mutation: kevy_elect::scope::Mutation,
 }
 
 impl ShardConfig {
@@ -142,7 +142,7 @@ impl ShardConfig {
             self.settings
                 .scopes()
                 .ok()?
-                .unwrap_or_else(|| kevy_scope::ScopeTable::of_prefixes([])),
+                .unwrap_or_else(|| kevy_elect::scope::ScopeTable::of_prefixes([])),
         );
         Some(kevy_member::Router::new(members, table))
     }

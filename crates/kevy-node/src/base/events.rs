@@ -1,8 +1,8 @@
 //! Typed events that a shard reports to a simulation. Without the feature `mutations` none is emitted.
 
+use kevy_elect::scope::ScopeIndex;
 use kevy_proto::election::NodeId;
 use kevy_replicate::{SinkEffect, SourceEvent};
-use kevy_scope::ScopeIndex;
 
 /// Something that happened inside a shard and that clients cannot see.
 #[derive(Clone, Copy, Debug)]
@@ -11,7 +11,7 @@ pub enum NodeEvent<'a> {
     /// An event of the election in a group without scopes. A decision is reported before it is carried out.
     Election(kevy_elect::Event),
     /// A change in who writes a scope, before it is carried out.
-    Scope(&'a kevy_scope::Event),
+    Scope(&'a kevy_elect::scope::Event),
     /// An event on the primary's side of a replication stream.
     Source(&'a SourceEvent),
     /// An action that the replica's side of a replication stream has requested, before it is carried out.

@@ -5,8 +5,8 @@ use super::Durability;
 use crate::base::{Env, Lease, Slot};
 use crate::clients::{Clients, Session};
 use crate::store::{Dependencies, ScopeSet, Stores};
+use kevy_elect::scope::ScopeIndex;
 use kevy_proto::time::Instant;
-use kevy_scope::ScopeIndex;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 

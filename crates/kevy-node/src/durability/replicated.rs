@@ -8,10 +8,10 @@
 use super::log::Log;
 use crate::base::{Env, Lease};
 use crate::store::{ScopeSet, Stores};
+use kevy_elect::scope::ScopeIndex;
 use kevy_member::group::{Feeds, Written};
 use kevy_proto::mutant;
 use kevy_proto::time::Instant;
-use kevy_scope::ScopeIndex;
 use std::collections::VecDeque;
 
 /// Tracks the logged entries that too few replicas have acknowledged.

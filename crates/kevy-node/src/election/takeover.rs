@@ -3,9 +3,9 @@
 
 use super::Elector;
 use super::machine::position_of;
+use kevy_elect::scope::TakeoverRefusal;
 use kevy_proto::replication::Epoch;
 use kevy_proto::time::Instant;
-use kevy_scope::TakeoverRefusal;
 
 /// For how long the declaration holds, as a multiple of `down_after`. It must not decide an election long after the operator has left.
 const VALID_FOR: u32 = 6;

@@ -1,9 +1,9 @@
 //! Messages between shards about scopes, and their handling.
 
 use super::{Context, Control, Event, Scoping};
+use kevy_elect::scope::{ScopeIndex, View};
 use kevy_member::Durability;
 use kevy_proto::ids::ShardId;
-use kevy_scope::{ScopeIndex, View};
 
 /// A message about scopes between the shards of one member.
 #[derive(Clone, Debug)]

@@ -26,13 +26,13 @@ use crate::base::{Caller, Env, Lease, Reply};
 use crate::durability::Log;
 use crate::durability::OldestViews;
 use crate::store::Stores;
+use kevy_elect::scope::{Exit, ScopeIndex, ScopeRole, Touched, View};
 use kevy_engine::Command;
 use kevy_member::group::Recovered;
 use kevy_member::{Durability, Refusal, Router};
 use kevy_proto::ids::ShardId;
 use kevy_proto::resp::{Args, ErrorReply};
 use kevy_proto::time::Instant;
-use kevy_scope::{Exit, ScopeIndex, ScopeRole, Touched, View};
 use std::sync::Arc;
 
 pub(crate) const STARTING: ErrorReply = ErrorReply::text("LOADING this member is starting");
@@ -168,20 +168,20 @@ impl Scoping {
                     .answer_read(self.router.table().lookup(key)?),
             )
         };
-        self.reads_all || answer() == Some(kevy_scope::Answer::Here)
+        self.reads_all || answer() == Some(kevy_elect::scope::Answer::Here)
     }
 
     /// The scope of a key, if it may be written here at `now`.
     #[inline]
     pub(crate) fn writable_scope(&self, key: &[u8], now: Instant) -> Option<ScopeIndex> {
         let (view, scope) = (self.view.as_ref()?, self.router.table().lookup(key)?);
-        (view.answer(scope, now) == kevy_scope::Answer::Here).then_some(scope)
+        (view.answer(scope, now) == kevy_elect::scope::Answer::Here).then_some(scope)
     }
 
     /// The scope of the keys outside all others, unless this member is fenced for it at `now`.
     pub(crate) fn unfenced_unscoped(&self, now: Instant) -> Option<ScopeIndex> {
         let (view, scope) = (self.view.as_ref()?, self.router.table().unscoped()?);
-        (view.answer(scope, now) != kevy_scope::Answer::Fenced).then_some(scope)
+        (view.answer(scope, now) != kevy_elect::scope::Answer::Fenced).then_some(scope)
     }
 
     /// The error for a backup if this member lacks a complete copy of some scope, since the backup would miss keys.
@@ -190,8 +190,8 @@ impl Scoping {
             return Some(STARTING);
         };
         let mut scopes = self.router.table().iter();
-        let (_, lacking) =
-            scopes.find(|(scope, _)| view.answer_read(*scope) != kevy_scope::Answer::Here)?;
+        let (_, lacking) = scopes
+            .find(|(scope, _)| view.answer_read(*scope) != kevy_elect::scope::Answer::Here)?;
         let text = format!(
             "ERR this member has no complete copy of scope '{}': `kevy backup` fetches each scope from a member that has it",
             lacking.prefix
@@ -205,7 +205,7 @@ impl Scoping {
             return Vec::new();
         };
         let writer = |(scope, _)| match (view.answer_read(scope), view.scope_role(scope)) {
-            (kevy_scope::Answer::Here, ScopeRole::Elsewhere(writer)) => Some(writer),
+            (kevy_elect::scope::Answer::Here, ScopeRole::Elsewhere(writer)) => Some(writer),
             _ => None,
         };
         self.router.table().iter().filter_map(writer).collect()
@@ -217,8 +217,8 @@ impl Scoping {
         let (view, table) = (self.view.as_ref().ok_or(STARTING)?, self.router.table());
         let copies = table.iter().map(|(scope, row)| {
             let copy = match (view.answer_read(scope), view.scope_role(scope)) {
-                (kevy_scope::Answer::Here, ScopeRole::Open) => "open",
-                (kevy_scope::Answer::Here, _) => "complete",
+                (kevy_elect::scope::Answer::Here, ScopeRole::Open) => "open",
+                (kevy_elect::scope::Answer::Here, _) => "complete",
                 _ => "none",
             };
             let prefix = (table.unscoped() != Some(scope)).then(|| row.prefix.to_string());
@@ -392,7 +392,7 @@ impl Scoping {
                 }
             }
         }
-        let is_readable = |(scope, _)| view.answer_read(scope) == kevy_scope::Answer::Here;
+        let is_readable = |(scope, _)| view.answer_read(scope) == kevy_elect::scope::Answer::Here;
         self.reads_all = self.router.table().iter().all(is_readable);
         self.view = Some(view);
         self.events.push(Event::ViewChanged);

@@ -4,11 +4,11 @@ use super::{Control, Event, STARTING, Scoping};
 use crate::base::{Caller, Env, NodeEvent, Reply};
 use crate::group::{FAILOVER_TIMEOUT, FailoverState, IN_PROGRESS, NO_REPLICA, NOT_PRIMARY};
 use bytes::Bytes;
+use kevy_elect::scope::UNSCOPED;
+use kevy_elect::scope::moving::MovePhase;
 use kevy_proto::election::NodeId;
 use kevy_proto::resp::ErrorReply;
 use kevy_proto::time::Instant;
-use kevy_scope::UNSCOPED;
-use kevy_scope::moving::MovePhase;
 use std::time::Duration;
 
 /// A client's command about scopes.

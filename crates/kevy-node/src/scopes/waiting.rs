@@ -5,9 +5,9 @@
 //! passed on to the new writer.
 
 use super::Scoping;
+use kevy_elect::scope::{Answer, ScopeIndex, ScopeRole, View};
 use kevy_proto::election::NodeId;
 use kevy_proto::time::Instant;
-use kevy_scope::{Answer, ScopeIndex, ScopeRole, View};
 use std::time::Duration;
 
 /// The longest that a request waits while its scope moves to another writer. After that it gets an error.

@@ -9,9 +9,9 @@ use crate::scopes::{STARTING, ScopeRequest, Scoping};
 use crate::store::ScopeSet;
 use bytes::Bytes;
 use kevy_config::AppendFsync;
+use kevy_elect::scope::UNSCOPED;
 use kevy_proto::ids::{ConnectionId, ShardId};
 use kevy_proto::resp::ErrorReply;
-use kevy_scope::UNSCOPED;
 use std::collections::BTreeSet;
 
 impl Shard {

@@ -5,10 +5,10 @@ use crate::base::Lease;
 use crate::election::ElectionState;
 use crate::replication::Replication;
 use crate::scopes::Scoping;
+use kevy_elect::scope::ScopeIndex;
 use kevy_log::{DiskOperation, DiskResult, DiskTask, JournalEvent};
 use kevy_proto::ids::ShardId;
 use kevy_proto::mutant;
-use kevy_scope::ScopeIndex;
 
 /// Commits cannot be logged while queued requests belong to the same commit group, so [`Shard::log_all`] runs the queues up to this many
 /// times: for the previous group, for the current one, and for requests that arrived meanwhile.

@@ -8,11 +8,11 @@ use crate::base::{Caller, NodeEvent};
 use crate::election::{Elector, Succession};
 use crate::exec::{Answer, ControlMessage, DirectoryRequest};
 use crate::replication::Replication;
+use kevy_elect::scope::UNSCOPED;
 use kevy_member::health::Unreplicated;
 use kevy_proto::ids::{ShardId, TransactionId};
 use kevy_proto::resp::ErrorReply;
 use kevy_proto::time::Instant;
-use kevy_scope::UNSCOPED;
 use std::time::Duration;
 
 const ROUND_INTERVAL: Duration = Duration::from_millis(10);

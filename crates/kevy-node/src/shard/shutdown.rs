@@ -4,9 +4,9 @@
 use super::Shard;
 use crate::exec::{Message, Restart};
 use kevy_config::Settings;
+use kevy_elect::scope::Exit;
 use kevy_proto::ids::ShardId;
 use kevy_proto::time::Instant;
-use kevy_scope::Exit;
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 

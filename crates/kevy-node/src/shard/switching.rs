@@ -5,6 +5,7 @@ use crate::election::read_ballot;
 use crate::exec::Restart;
 use crate::scopes::read_scopes;
 use kevy_config::Settings;
+use kevy_elect::scope::Exit;
 use kevy_log::{AsideReason, DirectoryFault, Disk, DiskAction, set_aside};
 use kevy_proto::domain::CHANGES_FILE;
 use kevy_proto::domain::{MAX_STATE_BYTES, State};
@@ -13,7 +14,6 @@ use kevy_proto::group::{GROUP_FILE, GroupFile, MAX_GROUP_FILE_BYTES};
 use kevy_proto::replication::Epoch;
 use kevy_proto::scope::{SCOPE_MEMORY_FILE, Term, WRITERS_FILE};
 use kevy_proto::slotted::most_bytes;
-use kevy_scope::Exit;
 use std::io::ErrorKind;
 
 /// At startup: if the `scopes` setting was removed, keeps the member in scope mode with no prefixes until one member has all keys.

@@ -1,9 +1,9 @@
 //! Records which scopes each commit changes, so that the log can assign per-scope sequence numbers.
 
 use super::Stores;
+use kevy_elect::scope::ScopeIndex;
 use kevy_member::group::{Changed, Feeds};
 use kevy_proto::ids::ShardId;
-use kevy_scope::ScopeIndex;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 

@@ -201,7 +201,7 @@ pub(crate) fn empty_keyspace(env: &mut crate::base::Env, id: ShardId) -> kevy_en
 #[cfg(test)]
 mod tests {
     use super::*;
-    use kevy_scope::ScopeTable;
+    use kevy_elect::scope::ScopeTable;
 
     #[test]
     fn the_loss_of_a_scope_gives_up_only_the_earlier_replies_that_show_it() {

@@ -14,12 +14,12 @@ use crate::group::table::Selection;
 use crate::keys::{Keys, entries_of};
 use crate::{Durability, LinkId, Notice};
 use bytes::{Bytes, BytesMut};
+use kevy_elect::scope::ScopeIndex;
 use kevy_log::DiskAction;
 use kevy_proto::domain::{Contents, Frame, History, Regions, SavedKeys, Spool};
 use kevy_proto::log::push_selected_effects;
 use kevy_proto::resp::ErrorReply;
 use kevy_proto::time::Now;
-use kevy_scope::ScopeIndex;
 
 /// The log is fsynced after this many bytes, and loading pauses if the previous fsync is still running. Long fsyncs
 /// would delay replies for other scopes.

@@ -4,10 +4,10 @@ use crate::LinkId;
 use crate::group::context::Context;
 use crate::keys::{Name, entries_of};
 use kevy_elect::mark;
+use kevy_elect::scope::ScopeIndex;
 use kevy_engine::keyspace::key_of_staged_rename;
 use kevy_proto::domain::{Contents, History, Purpose};
 use kevy_proto::mutant;
-use kevy_scope::ScopeIndex;
 use std::collections::BTreeSet;
 
 /// The keys with unreplicated writes, which must be saved to a file before a full sync replaces them.

@@ -12,11 +12,11 @@ use super::Host;
 use super::context::Context;
 use install::Install;
 use kevy_elect::group::Duty;
+use kevy_elect::scope::ScopeIndex;
 use kevy_proto::domain::{Position, Purpose, Regions, RoleName, SavedKeys};
 use kevy_proto::rng::Rng;
 use kevy_proto::time::{Instant, Now};
 use kevy_replicate::Backoff;
-use kevy_scope::ScopeIndex;
 use session::{End, Session};
 
 /// The longest delay before reconnecting to a member, in heartbeat intervals.

@@ -7,6 +7,7 @@ use super::lost::LostKeys;
 use crate::group::context::{CHUNK_BYTES, Context};
 use crate::keys::{Cursor, KEYS_PER_STEP, Keys, Name, Replayer, entries_of, first_key};
 use bytes::BytesMut;
+use kevy_elect::scope::ScopeIndex;
 use kevy_engine::digest::{Digest, TransferDigest};
 use kevy_engine::keyspace::{Entry, Transfer, TransferProgress};
 use kevy_engine::value::{Hash, Set};
@@ -16,7 +17,6 @@ use kevy_proto::domain::SavedKeys;
 use kevy_proto::log::{Requests, push_request, split_effect};
 use kevy_proto::resp::encode_request;
 use kevy_proto::time::Now;
-use kevy_scope::ScopeIndex;
 use std::collections::BTreeSet;
 
 /// How many bytes of a large value are buffered for each write and fsync of the file that backs up unreplicated keys.

@@ -17,12 +17,12 @@ use crate::group::table::Selection;
 use crate::keys::{entries_of, first_key};
 use crate::{Durability, LinkId, Notice};
 use bytes::Bytes;
+use kevy_elect::scope::ScopeIndex;
 use kevy_engine::keyspace::is_hidden_piece;
 use kevy_proto::domain::{Contents, Frame, History, Position, Purpose, Spool, Subscription};
 use kevy_proto::log::{Entries, Entry, Requests};
 use kevy_proto::mutant;
 use kevy_proto::time::{Instant, Now};
-use kevy_scope::ScopeIndex;
 use std::collections::VecDeque;
 
 #[derive(Debug)]

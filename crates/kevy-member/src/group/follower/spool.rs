@@ -4,9 +4,9 @@ use super::note_progress;
 use crate::LinkId;
 use crate::group::context::Context;
 use bytes::BytesMut;
+use kevy_elect::scope::ScopeIndex;
 use kevy_log::DiskAction;
 use kevy_proto::domain::{Frame, History, Shape};
-use kevy_scope::ScopeIndex;
 use std::io::ErrorKind;
 
 /// The size of one read from the spool file, and the approximate size of one write to it.

@@ -7,9 +7,9 @@ use crate::group::scope::Scope;
 use kevy_elect::Event;
 use kevy_elect::group::{Domain, Duty};
 use kevy_elect::mark;
+use kevy_elect::scope::{Event as ScopeEvent, ScopeIndex, ScopeRole, View};
 use kevy_proto::domain::{Contents, RoleName};
 use kevy_proto::scope::Term;
-use kevy_scope::{Event as ScopeEvent, ScopeIndex, ScopeRole, View};
 
 /// Converts an election term, which counts from 1, to the number shown in logs and `SCOPE LIST`, which counts from 0.
 pub(super) fn shown(term: u64) -> Term {

@@ -4,10 +4,10 @@
 
 use super::Member;
 use kevy_elect::mark;
+use kevy_elect::scope::Exit;
 use kevy_proto::domain::RoleName;
 use kevy_proto::scope::Term;
 use kevy_proto::time::Instant;
-use kevy_scope::Exit;
 
 impl Member {
     /// Whether this member is a writer that cannot regain its lease, because others have left scope mode.

@@ -3,13 +3,13 @@
 use super::Member;
 use crate::group::handover::Handover;
 use crate::group::placement::returned_writer;
+use kevy_elect::scope::moving::{MoveFault, Outcome};
+use kevy_elect::scope::{MoveRefusal, ScopeIndex, UNSCOPED};
 use kevy_proto::domain::RoleName;
 use kevy_proto::election::NodeId;
 use kevy_proto::replication::Epoch;
 use kevy_proto::scope::Term;
 use kevy_proto::time::Instant;
-use kevy_scope::moving::{MoveFault, Outcome};
-use kevy_scope::{MoveRefusal, ScopeIndex, UNSCOPED};
 use std::time::Duration;
 
 impl Member {

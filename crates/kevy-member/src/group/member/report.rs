@@ -6,13 +6,13 @@ use crate::group::placement::{is_invited, is_standby, writer};
 use crate::group::scope::Scope;
 use crate::group::view::is_gone;
 use kevy_elect::group::Obstacle;
+use kevy_elect::scope::moving::{MovePhase, Outcome};
+use kevy_elect::scope::{MoveRefusal, ScopeIndex, ScopeRole};
 use kevy_proto::domain::{RoleName, SavedKeys};
 use kevy_proto::election::{Discovery, NodeId};
 use kevy_proto::group::GroupId;
 use kevy_proto::scope::Term;
 use kevy_proto::time::Instant;
-use kevy_scope::moving::{MovePhase, Outcome};
-use kevy_scope::{MoveRefusal, ScopeIndex, ScopeRole};
 use std::collections::BTreeSet;
 
 /// The name and value pairs of a reply.

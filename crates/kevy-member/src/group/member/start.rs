@@ -17,6 +17,7 @@ use crate::old::{self, ScopeState};
 use crate::rounds::{Barriers, Flushes};
 use crate::{Durability, Identity, KeepAlives, MemberConfig, Policy, Router};
 use kevy_elect::group::{Config, Group};
+use kevy_elect::scope::ScopeIndex;
 use kevy_log::DiskAction;
 use kevy_proto::domain::{Ballot, Contents, Copies, Note, Regions, State};
 use kevy_proto::election::{Announcement, Discovery, NodeId};
@@ -24,7 +25,6 @@ use kevy_proto::mutant;
 use kevy_proto::rng::Rng;
 use kevy_proto::scope::{WRITERS_FILE, encode_writers};
 use kevy_proto::time::Instant;
-use kevy_scope::ScopeIndex;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
@@ -40,7 +40,7 @@ pub(super) struct Survey {
 }
 
 fn election_config(router: &Router, config: &MemberConfig) -> Config {
-    let kevy_scope::Timing {
+    let kevy_elect::scope::Timing {
         beat,
         lease,
         down_after,

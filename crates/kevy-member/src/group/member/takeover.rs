@@ -3,9 +3,9 @@
 use super::Member;
 use crate::group::placement::writer;
 use crate::group::table::stem_of;
+use kevy_elect::scope::{MoveRefusal, ScopeIndex, TakeoverRefusal};
 use kevy_proto::domain::{Contents, History, Position, Regions, RoleName, Stem};
 use kevy_proto::time::Instant;
-use kevy_scope::{MoveRefusal, ScopeIndex, TakeoverRefusal};
 
 /// How good a copy is, from worst to best.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

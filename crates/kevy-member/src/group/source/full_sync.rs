@@ -14,12 +14,12 @@ use crate::group::context::{CHUNK_BYTES, Context, frame_bytes};
 use crate::keys::{Cursor, Keys, Name, entries_of, push_entry};
 use bytes::{Bytes, BytesMut};
 use kevy_elect::mark;
+use kevy_elect::scope::ScopeIndex;
 use kevy_engine::Effects;
 use kevy_engine::keyspace::{Transfer, TransferProgress, is_staging_key, key_of_staged_rename};
 use kevy_proto::domain::Frame;
 use kevy_proto::log::{Requests, is_label, push_effects, push_selected_effects};
 use kevy_proto::mutant;
-use kevy_scope::ScopeIndex;
 
 /// The maximum number of attempts to send one key in chunks. A value that keeps being replaced is then sent whole.
 const ATTEMPTS: u32 = 3;

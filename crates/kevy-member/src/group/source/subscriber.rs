@@ -6,11 +6,11 @@ use crate::group::Host;
 use crate::group::backlog::Gone;
 use crate::group::context::Context;
 use crate::group::table::Selection;
+use kevy_elect::scope::ScopeIndex;
 use kevy_proto::domain::{Frame, History, Purpose, Subscription};
 use kevy_proto::election::NodeId;
 use kevy_proto::pacing::SYNC_RESERVE_BYTES;
 use kevy_proto::time::Now;
-use kevy_scope::ScopeIndex;
 
 #[derive(Debug)]
 pub(in crate::group) struct Subscriber {

@@ -7,9 +7,9 @@ use crate::group::Group;
 use crate::replication::{LOADING, NodeRole};
 use crate::shard::Shard;
 use crate::store::Admission;
+use kevy_elect::scope::ScopeIndex;
 use kevy_engine::keyspace::ExpiryMode;
 use kevy_proto::ids::ShardId;
-use kevy_scope::ScopeIndex;
 
 /// The kinds of command, reads or writes, that the node's current state allows on every key. They need no further check each.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

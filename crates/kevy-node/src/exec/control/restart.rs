@@ -3,7 +3,7 @@
 use crate::shard::Shard;
 use kevy_config::ReplicationRole;
 use kevy_config::Settings;
-use kevy_scope::Exit;
+use kevy_elect::scope::Exit;
 use std::{fmt, io};
 
 /// The shards have stopped cleanly, and ask their host to open the data directory and start them again. It is the error that

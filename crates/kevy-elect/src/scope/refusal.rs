@@ -1,6 +1,6 @@
 //! The error replies of `MOVE-SCOPE` and `SCOPE TAKEOVER`.
 
-use crate::ScopeIndex;
+use crate::scope::ScopeIndex;
 use alloc::string::String;
 use alloc::vec::Vec;
 use kevy_proto::election::NodeId;

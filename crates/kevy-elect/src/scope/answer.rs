@@ -1,6 +1,6 @@
 //! The routing state (*view*) of all scopes, from which each shard decides to run, redirect or refuse a command.
 
-use crate::{ScopeIndex, ScopeTable, Touched};
+use crate::scope::{ScopeIndex, ScopeTable, Touched};
 use alloc::vec::Vec;
 use core::fmt;
 use kevy_proto::election::NodeId;

@@ -1,7 +1,7 @@
 //! The changes of scope ownership that a member reports to the simulator.
 
-use crate::ScopeIndex;
-use crate::moving::{MovePhase, Outcome};
+use crate::scope::ScopeIndex;
+use crate::scope::moving::{MovePhase, Outcome};
 use core::time::Duration;
 use kevy_proto::election::NodeId;
 use kevy_proto::scope::Term;

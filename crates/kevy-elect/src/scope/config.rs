@@ -1,6 +1,6 @@
 //! The configuration of scope ownership.
 
-use crate::{ScopeIndex, ScopeTable};
+use crate::scope::{ScopeIndex, ScopeTable};
 use alloc::vec::Vec;
 use core::time::Duration;
 use kevy_proto::election::NodeId;

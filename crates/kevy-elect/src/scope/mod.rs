@@ -1,18 +1,9 @@
 //! Which member writes which prefix of keys.
 //!
-//! **Offered to users:** only what earlier releases made public, which keeps working. To use scopes, set `[cluster] scopes`
-//! of a server. Items that this documentation hides are for kevy's own crates, and may change in any release.
-//!
 //! * [`ScopeTable`]: the `scopes` setting, and the scope of a key.
 //! * [`View`]: which member serves each scope. A shard checks it before running a write, and again before replying.
-//! * [`Ownership`]: the protocol of earlier releases, which kevy no longer uses.
 //!
 //! The design is in docs/decisions/0015-scopes.md.
-
-#![no_std]
-#![forbid(unsafe_code)]
-
-extern crate alloc;
 
 mod answer;
 mod config;
