@@ -28,7 +28,7 @@ mod refusals;
 mod share;
 mod sink;
 mod source;
-mod wire;
+pub mod wire;
 
 pub use backlog::{Backlog, ENTRY_OVERHEAD_BYTES, Missing, StoredEntry};
 #[doc(hidden)]
@@ -50,7 +50,7 @@ pub use source::{
     CloseReason, HANDSHAKE_TIMEOUT, HEARTBEAT, LinkId, MAX_SNAPSHOT_ATTEMPTS, NoSnapshot,
     ReplicaStatus, SNAPSHOT_PENDING_BYTES, SnapshotTransfer, Source, SourceConfig, SourceEvent,
 };
-pub use wire::{DecodedFrame, WireError};
+pub use wire::DecodedFrame;
 
 /// The limit on buffered pub/sub messages per replica: on the primary until they are sent, and on the replica until the
 /// preceding writes are applied. Further messages are dropped, but an empty buffer accepts one larger message.
