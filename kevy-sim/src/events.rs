@@ -116,6 +116,7 @@ pub(crate) fn is_bug(event: NodeEvent<'_>) -> bool {
                     | SinkReport::SnapshotDamaged
                     | SinkReport::Entry(_)
                     | SinkReport::Protocol(_)
+                    | SinkReport::UnknownPeer
             ))
     )
 }
