@@ -11,8 +11,8 @@
 //! * [`log`]: the file format of the write log.
 //! * [`replication`]: the protocol between a primary and a replica.
 //! * [`slot`]: which of the 16384 slots a key is in, and which shard owns a slot.
-//! * [`election`]: the election messages, and the ballot that each member stores.
-//! * [`scope`]: the messages that assign key prefixes to writers, and that move a prefix's keys to another writer.
+//! * [`election`]: the names and announcements of members, and the ballot that each stores.
+//! * [`scope`]: the prefixes and terms of scopes.
 //! * [`lease`]: quorums, heartbeats, promises and leases, for both elections and scopes.
 //! * [`ids`], [`number`], [`time`], [`rng`], [`rounds`]: ids, integer parsing, time types, random numbers and heartbeat rounds.
 

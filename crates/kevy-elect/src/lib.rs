@@ -1,4 +1,4 @@
-//! Leader election by majority vote among the configured members. kevy itself uses the state machine in the internal module `group`.
+//! Leader election by majority vote among the configured members. The module `group` has the state machine.
 //!
 //! **Internal to kevy:** any item may change in any release. To form a group, set `[cluster] peers` of a server.
 //!
@@ -6,7 +6,6 @@
 //! * [`Reconfiguration`]: how the members agree to add or remove one.
 //! * [`scope`]: the table of scopes, and the view that says which member serves each.
 //! * [`Timing`]: the timeouts, and the rule that relates the lease, failure detection and clock drift.
-//! * [`Election`]: the state machine of earlier releases, which kevy no longer uses.
 //!
 //! This crate does no I/O and reads no clock. The design is in docs/decisions/0011-elections.md.
 

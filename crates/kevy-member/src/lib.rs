@@ -4,7 +4,7 @@
 //!
 //! * [`Router`] says whether a command may run here, by the last [`kevy_elect::scope::View`].
 //! * [`KeepAlives`] renew leases while a slow command holds up the heartbeats.
-//! * [`Member`], [`Feeds`] and [`Recorder`] run the protocol of earlier releases, which kevy no longer uses.
+//! * `group` replicates the scopes of one member, and [`old`] reads the state files of earlier releases.
 //!
 //! The design is in docs/decisions/0015-scopes.md.
 
