@@ -372,11 +372,8 @@ impl Group {
         let links = self.members[own].0.member.links_mut();
         if links.handle_connected(link) {
             let mut ends = [link; 2];
-            ends[1 - own] = self.members[1 - own]
-                .0
-                .member
-                .links_mut()
-                .accept("", self.now);
+            let other = &mut self.members[1 - own].0.member;
+            ends[1 - own] = other.links_mut().accept("", self.now);
             self.links.push(ends);
         }
     }
