@@ -5,6 +5,7 @@ use bytes::BytesMut;
 use kevy_engine::commands::{CommandIndex, SCOPED_EFFECT};
 use kevy_engine::keyspace::Access;
 use kevy_engine::{Command, Context, Effects, Keyspace};
+use kevy_proto::command::Flags;
 use kevy_proto::log::{GRAPH, Requests, SCOPED, derived_request, is_label, split_effect};
 use kevy_proto::resp::{Args, Encoder, ErrorReply, RespVersion};
 use kevy_proto::time::Now;
@@ -76,7 +77,7 @@ pub struct Replayer {
 }
 
 impl Replayer {
-    /// Selects the logged command's database, and runs the command.
+    /// Selects the logged command's database, and runs the command unless it only reads.
     ///
     /// # Errors
     /// If the command fails, which means that the keyspace differs from the one on which the effect was logged.
@@ -89,6 +90,11 @@ impl Replayer {
         now: Now,
     ) -> Result<(), ErrorReply> {
         keyspace.select(effect.database);
+        // No primary logs a read, but a faulty peer may send one. It would change nothing, and its reply could take gigabytes.
+        let flags = effect.command.flags;
+        if flags.contains(Flags::READONLY) && !flags.contains(Flags::MAY_REPLICATE) {
+            return Ok(());
+        }
         self.reply.clear();
         let reply = Encoder::new(&mut self.reply, RespVersion::V2);
         let applied = Context::new(keyspace, reply, effects, now).run(effect.command, effect.args);
@@ -197,4 +203,40 @@ pub fn changes_libraries(args: Args<'_>) -> bool {
 fn describe(args: Args<'_>) -> String {
     let words = args.iter().take(3).map(String::from_utf8_lossy);
     words.collect::<Vec<_>>().join(" ")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use kevy_proto::resp::RequestBuffer;
+
+    /// Applies each line, and returns the reply to the last.
+    fn apply_all(keyspace: &mut Keyspace, lines: &[&str]) -> BytesMut {
+        let mut reply = BytesMut::new();
+        for line in lines {
+            let request = RequestBuffer::from_slices(line.split(' ').map(str::as_bytes));
+            let (effect, mut replayer) = (Effect::parse(request.args()), Replayer::default());
+            let effects = &mut Effects::off();
+            let applied = replayer.apply_effect(keyspace, effects, effect.unwrap(), Now::default());
+            assert!(applied.is_ok(), "{line}");
+            reply = replayer.reply;
+        }
+        reply
+    }
+
+    #[test]
+    fn a_read_in_a_log_or_a_stream_is_not_run() {
+        let keyspace = &mut Keyspace::new(0);
+        apply_all(keyspace, &["SADD s a", "HSET h f v", "ZADD z 1 a"]);
+        for read in ["SRANDMEMBER s -9", "HRANDFIELD h -9", "ZRANDMEMBER z -9"] {
+            assert_eq!(apply_all(keyspace, &[read]), "", "{read}");
+        }
+    }
+
+    /// `PFCOUNT` counts as a read, but is logged because it caches its result in the value.
+    #[test]
+    fn a_logged_pfcount_is_run() {
+        let reply = apply_all(&mut Keyspace::new(0), &["PFADD k a", "PFCOUNT k"]);
+        assert_eq!(reply, ":1\r\n");
+    }
 }
