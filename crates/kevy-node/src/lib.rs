@@ -40,7 +40,7 @@ use base::mutants;
 pub use base::events;
 pub use base::process;
 pub use clients::{pause, reply_order, session, subscriptions, tracking};
-pub use exec::{command_table, commands, observation, query, restart};
+pub use exec::{command_table, commands, query, restart};
 pub use metrics::{histogram, latency, slow_log};
 pub use shard::{drive, healing, host, switching};
 

@@ -22,7 +22,6 @@ mod scripting;
 
 pub(crate) use admit::refusal::Intent;
 pub(crate) use batch::{Sorter, Target};
-pub(crate) use control::Control;
 pub use control::message::Message;
 pub use control::outbox::OUTBOX_MESSAGES;
 pub(crate) use control::outbox::Outbox;
@@ -31,7 +30,7 @@ pub(crate) use control::restart::Restart;
 pub(crate) use control::shared::Shared;
 pub use control::summary::Summary;
 pub(crate) use control::{ControlMessage, ControlRequest, DirectoryPhase, DirectoryRequest};
-pub use control::{observation, query, restart};
+pub use control::{query, restart};
 pub use parse::command_table;
 pub(crate) use parse::command_table::CommandTable;
 pub use run::blocking::AWAITED_KEYS_PER_CONNECTION;

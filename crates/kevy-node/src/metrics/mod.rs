@@ -13,7 +13,7 @@ use crate::base::Env;
 pub(crate) use histogram::{Histogram, Histograms};
 use hot_keys::{HotKeys, SharedSurvey};
 use kevy_proto::time::Now;
-pub(crate) use latency::{Event, Latencies, Sample, Series};
+pub(crate) use latency::{Latencies, Sample, Series};
 use parking_lot::{Mutex, MutexGuard};
 pub(crate) use routing::{Exclusive, Route, Routing};
 pub(crate) use slow_log::{SlowLog, SlowRequest, is_slow};

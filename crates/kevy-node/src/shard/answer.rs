@@ -17,7 +17,9 @@ use std::collections::BTreeSet;
 impl Shard {
     /// Carries out `query` on this shard, and answers `caller`.
     pub(super) fn answer(&mut self, caller: Caller, query: Query) {
-        self.prepare_answer(matches!(query, Query::Summary { .. }));
+        if !matches!(query, Query::Control(_)) {
+            self.prepare_answer(matches!(query, Query::Summary { .. }));
+        }
         let answer = match query {
             Query::Summary { histograms } => Answer::Summary(self.summary_with(histograms)),
             Query::Clients(filter) => Answer::Clients(self.client_lines(&filter)),
@@ -26,7 +28,20 @@ impl Shard {
                 Answer::Count(self.unblock(connection, with_error))
             }
             Query::Configure => return self.take_settings(caller),
-            Query::Observe(observation) => Answer::Observed(Box::new(self.observe(observation))),
+            Query::Control(request) => return self.answer_control(caller, request),
+            Query::Ping => Answer::Done,
+            Query::Latencies => Answer::Latencies(Box::new(self.metrics.latencies().clone())),
+            Query::ResetLatencies(names) => {
+                let events = self.metrics.latencies().reset(&names);
+                Answer::Keys(
+                    events
+                        .into_iter()
+                        .map(|event| event.name().into())
+                        .collect(),
+                )
+            }
+            Query::Histograms => Answer::Histograms(Box::new(self.metrics.histograms().clone())),
+            Query::Sleep(duration) => self.sleep(duration),
             // The asking shard has already reset its own counters and those of the stores.
             Query::ResetStats if caller.0 == self.env.id() => Answer::Done,
             Query::ResetStats => {
@@ -74,7 +89,7 @@ impl Shard {
         self.reply(caller, answer);
     }
 
-    pub(super) fn prepare_answer(&mut self, is_summary: bool) {
+    fn prepare_answer(&mut self, is_summary: bool) {
         self.withdraw_summary();
         self.follow_survey();
         // First apply pending library changes and log pending commits, so that the answer reflects all that the asking client has

@@ -1,7 +1,8 @@
 //! Dispatches the messages of other shards.
 
 use super::Shard;
-use crate::exec::{Answer, Control, ControlMessage, ControlRequest, Message};
+use crate::base::Caller;
+use crate::exec::{Answer, ControlMessage, ControlRequest, Message};
 use crate::replication::{Replication, Side};
 use crate::scopes::messages::ScopeMessage;
 use crate::store::Waiting;
@@ -12,33 +13,34 @@ impl Shard {
         (self.scopes.as_deref_mut()).map_or(Answer::Done, |scopes| scopes.positions().into())
     }
 
-    fn take_control(&mut self, from: ShardId, control: &Control) {
-        match control.0 {
+    pub(super) fn answer_control(&mut self, caller: Caller, request: ControlRequest) {
+        let answer = match request {
+            _ if self.env.id() != ShardId(0) => Answer::Done,
+            ControlRequest::AdmitReplica => self.admit_replica(),
+            ControlRequest::Shutdown => return self.begin_shutdown(Some(caller)),
+            ControlRequest::Head => self.durability.head(&self.env).into(),
+            ControlRequest::ScopePositions => self.scope_positions(),
+            ControlRequest::Sync => self.durability.sync_to_end().into(),
+            ControlRequest::Read(read) => {
+                self.durability.request_read(caller, read);
+                return self.dispatch_events();
+            }
+            ControlRequest::AbortShutdown => self.abort_pending_shutdown(),
+            ControlRequest::FailOver(timeout) => {
+                return self.fail_over_to_any(caller, timeout);
+            }
+            ControlRequest::SentinelFailover => return self.request_failover(caller),
+            ControlRequest::Keep(request) => {
+                return self.request_job(request, Some(caller));
+            }
+        };
+        self.reply(caller, answer);
+    }
+
+    fn take_control(&mut self, from: ShardId, control: ControlMessage) {
+        match control {
             ControlMessage::AwaitFollowers(id, wait) => {
                 self.await_replicas((from, id), &wait.question(), wait.scopes, wait.until);
-            }
-            ControlMessage::Ask(id, request) => {
-                let answer = match request {
-                    _ if self.env.id() != ShardId(0) => Answer::Done,
-                    ControlRequest::AdmitReplica => self.admit_replica(),
-                    ControlRequest::Shutdown => return self.begin_shutdown(Some((from, id))),
-                    ControlRequest::Head => self.durability.head(&self.env).into(),
-                    ControlRequest::ScopePositions => self.scope_positions(),
-                    ControlRequest::Sync => self.durability.sync_to_end().into(),
-                    ControlRequest::Read(read) => {
-                        self.durability.request_read((from, id), read);
-                        return self.dispatch_events();
-                    }
-                    ControlRequest::AbortShutdown => self.abort_pending_shutdown(),
-                    ControlRequest::FailOver(timeout) => {
-                        return self.fail_over_to_any((from, id), timeout);
-                    }
-                    ControlRequest::SentinelFailover => return self.request_failover((from, id)),
-                    ControlRequest::Keep(request) => {
-                        return self.request_job(request, Some((from, id)));
-                    }
-                };
-                self.reply((from, id), answer);
             }
             ControlMessage::Keep(id, phase) => self.take_phase((from, id), phase),
             ControlMessage::PrepareShutdown(id) => self.prepare_shutdown(id),
@@ -179,7 +181,7 @@ impl Shard {
             Message::FromNode(message) => self.take_shard_message(*message),
             Message::Scope(message) => self.take_scope_message(*message),
             Message::StopAsking(id) => self.end_waits(Some((from, id))),
-            Message::Control(control) => self.take_control(from, &control),
+            Message::Control(control) => self.take_control(from, *control),
             Message::ShutDown => self.handle_shutdown(),
             Message::Goodbye => self.count_goodbye(),
         }

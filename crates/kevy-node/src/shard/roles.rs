@@ -5,7 +5,7 @@ use crate::base::{Caller, Lease};
 use crate::durability::Authority;
 use crate::durability::OldestViews;
 use crate::election::ElectionState;
-use crate::exec::{Answer, Control, ControlMessage, Message};
+use crate::exec::{Answer, ControlMessage, Message};
 use crate::group::NOT_PRIMARY;
 use crate::replication::messages::{NodeMessage, ShardMessage};
 use crate::replication::{Context, ELECTED, LOADING, Replication, RoleRequest, SharedStreams};
@@ -313,7 +313,7 @@ impl Shard {
         self.pause_for_failover(true);
         self.lifecycle.is_holding = true;
         self.with_replication(|replication, _| replication.hold_for_handover());
-        let held = Box::new(Control(ControlMessage::WritesHeld));
+        let held = Box::new(ControlMessage::WritesHeld);
         self.confirm_when_drained(Message::Control(held), limit);
     }
 

@@ -252,7 +252,8 @@ fn list(shard: &mut Shard, session: &mut Session, args: Args<'_>, _: &mut BytesM
                 | Answer::Count(_)
                 | Answer::Counts(_)
                 | Answer::Keys(_)
-                | Answer::Observed(_)
+                | Answer::Latencies(_)
+                | Answer::Histograms(_)
                 | Answer::Failed(_)
                 | Answer::Done => Vec::new(),
             })

@@ -2,10 +2,10 @@
 
 use super::{ADMIN, Answered, HELP, NodeSpec, Outcome, ROW, help, integer, is, ok};
 use crate::clients::Session;
-use crate::exec::control::observation::Observation;
 use crate::exec::control::query::{Answer, Finish, Query};
 use crate::shard::Shard;
 use bytes::BytesMut;
+use kevy_engine::keyspace::Expiry;
 use kevy_engine::{double, glob};
 use kevy_proto::command::{Flags, Kind};
 use kevy_proto::resp::{Args, Encoder, ErrorReply, RespVersion};
@@ -143,10 +143,7 @@ fn set_active_expire(_: &mut Shard, _: &mut Session, args: Args<'_>, _: &mut Byt
 fn sleep(_: &mut Shard, _: &mut Session, args: Args<'_>, _: &mut BytesMut) -> Answered {
     let seconds = double::parse(args.at(2)).unwrap_or(0.0);
     let duration = Duration::from_secs_f64(seconds.clamp(0.0, LONGEST_SLEEP));
-    Ok(Outcome::Ask(
-        Query::Observe(Observation::Sleep(duration)),
-        Finish::ok(),
-    ))
+    Ok(Outcome::Ask(Query::Sleep(duration), Finish::ok()))
 }
 
 fn positive(argument: &[u8], max: u64) -> Result<u64, ErrorReply> {
@@ -185,13 +182,22 @@ fn populate(
         .transpose()?;
     let value_bytes = size.map(|size| size as usize).filter(|size| *size > 0);
     shard.durability.note_unlogged_keys();
-    shard.populate(
-        (None, session.selection.database),
-        session.asker().connection,
-        count,
-        prefix,
-        value_bytes,
-    );
+    for number in 0..count {
+        let key = [prefix, format!(":{number}").as_bytes()].concat();
+        let id = shard.env.map().owner_of_key(&key);
+        let (store, effects) = shard.stores.with_effects(id);
+        let keyspace = store.database(session.selection.database);
+        if keyspace.held(&key).is_some() {
+            continue;
+        }
+        let mut value = format!("value:{number}").into_bytes();
+        if let Some(length) = value_bytes {
+            value.resize(length, 0);
+        }
+        keyspace.set_string(&key, &value, Expiry::Never, shard.env.now(), effects);
+        let by = session.asker().connection;
+        (shard.clients).announce_effects(&shard.env, &mut shard.stores, id, by);
+    }
     Encoder::new(reply, session.client.version).ok();
     Ok(Outcome::Replied)
 }

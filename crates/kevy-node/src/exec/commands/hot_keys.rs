@@ -3,7 +3,6 @@
 use super::{Answered, HELP, NodeSpec, Outcome, ROW, help, is, ok};
 use crate::base::Env;
 use crate::clients::Session;
-use crate::exec::control::observation::Observation;
 use crate::exec::control::query::{Finish, Query};
 use crate::metrics::hot_keys::{Options, Survey};
 use crate::shard::Shard;
@@ -101,8 +100,8 @@ fn start(shard: &mut Shard, _: &mut Session, args: Args<'_>, _: &mut BytesMut) -
     *survey = Some(Arc::new(Survey::start(&shard.env, options)));
     drop(survey);
     shard.follow_survey();
-    // A shard takes up the survey before it answers any query, so no command after the reply is missed. This query costs the least.
-    let query = Query::Observe(Observation::SlowLogLength);
+    // A shard takes up the survey before it answers any query, so no command after the reply is missed.
+    let query = Query::Ping;
     Ok(Outcome::Ask(query, Finish::ok()))
 }
 

@@ -159,7 +159,8 @@ impl Total {
             | Answer::Count(_)
             | Answer::Counts(_)
             | Answer::Keys(_)
-            | Answer::Observed(_)
+            | Answer::Latencies(_)
+            | Answer::Histograms(_)
             | Answer::Failed(_)
             | Answer::Done => None,
         });

@@ -3,10 +3,9 @@
 mod graph;
 mod report;
 
-use super::{ADMIN, Answered, HELP, NodeSpec, Outcome, ROW, help, observed};
+use super::{ADMIN, Answered, HELP, NodeSpec, Outcome, ROW, help};
 use crate::clients::Session;
-use crate::exec::control::observation::{Observation, Observed};
-use crate::exec::control::query::{Finish, Query};
+use crate::exec::control::query::{Answer, Finish, Query};
 use crate::exec::parse::command_table::CommandTable;
 use crate::metrics::{Histogram, Histograms, Latencies, Series};
 use crate::shard::Shard;
@@ -122,23 +121,14 @@ fn named<'a>(events: &Events<'a>, name: &[u8]) -> Option<(&'static str, &'a Seri
 /// Collects the latency events of all shards, merges them, and passes them to `finish`.
 fn ask(finish: impl FnOnce(&Shard, &Events<'_>, &mut Encoder<'_>) + 'static) -> Answered {
     let finish = Finish::new(move |shard, _, answers, reply| {
-        let all = observed(answers)
-            .into_iter()
-            .filter_map(|answer| match answer {
-                Observed::Latencies(latencies) => Some(latencies),
-                Observed::SlowRequests(_)
-                | Observed::Count(_)
-                | Observed::Forgotten(_)
-                | Observed::Histograms(_)
-                | Observed::Done => None,
-            });
+        let all = answers.into_iter().filter_map(Answer::latencies);
         let merged = Latencies::merged(all);
         let syncs = shard.durability.sync_stats().latencies.clone();
         let events = merged.iter().map(|(event, series)| (event.name(), series));
         let syncs = Some((SYNC_EVENT, &syncs)).filter(|_| !syncs.samples.is_empty());
         finish(shard, &events.chain(syncs).collect::<Vec<_>>(), reply);
     });
-    Ok(Outcome::Ask(Query::Observe(Observation::Latencies), finish))
+    Ok(Outcome::Ask(Query::Latencies, finish))
 }
 
 fn latest(_: &mut Shard, _: &mut Session, _: Args<'_>, _: &mut BytesMut) -> Answered {
@@ -201,19 +191,10 @@ fn reset(shard: &mut Shard, _: &mut Session, args: Args<'_>, _: &mut BytesMut) -
     let had_syncs = (names.is_empty() || names.iter().any(is_sync))
         && std::mem::take(&mut shard.durability.sync_stats().latencies) != Series::default();
     let finish = Finish::new(move |_, _, answers, reply| {
-        let names = observed(answers)
-            .into_iter()
-            .flat_map(|answer| match answer {
-                Observed::Forgotten(names) => names,
-                Observed::SlowRequests(_)
-                | Observed::Count(_)
-                | Observed::Latencies(_)
-                | Observed::Histograms(_)
-                | Observed::Done => Vec::new(),
-            });
+        let names = answers.into_iter().flat_map(Answer::keys);
         reply.length(names.collect::<BTreeSet<_>>().len() + usize::from(had_syncs));
     });
-    let query = Query::Observe(Observation::ResetLatencies(names));
+    let query = Query::ResetLatencies(names);
     Ok(Outcome::Ask(query, finish))
 }
 
@@ -224,7 +205,7 @@ fn histogram(_: &mut Shard, _: &mut Session, args: Args<'_>, _: &mut BytesMut) -
         .map(|name| String::from_utf8_lossy(name).to_ascii_lowercase())
         .collect();
     let finish = Finish::new(move |shard, _, answers, reply| {
-        let all = merged(observed(answers));
+        let all = merged(answers);
         let wanted = chosen(&shard.commands, &names);
         let shown = wanted
             .into_iter()
@@ -236,17 +217,14 @@ fn histogram(_: &mut Shard, _: &mut Session, args: Args<'_>, _: &mut BytesMut) -
             put_histogram(histogram, reply);
         }
     });
-    Ok(Outcome::Ask(
-        Query::Observe(Observation::Histograms),
-        finish,
-    ))
+    Ok(Outcome::Ask(Query::Histograms, finish))
 }
 
 /// Merges the histograms of all shards.
-pub(super) fn merged(answers: Vec<Observed>) -> Histograms {
+fn merged(answers: Vec<Answer>) -> Histograms {
     let mut all = Histograms::default();
     for answer in answers {
-        if let Observed::Histograms(histograms) = answer {
+        if let Answer::Histograms(histograms) = answer {
             all.merge(&histograms);
         }
     }

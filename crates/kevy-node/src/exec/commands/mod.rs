@@ -36,8 +36,7 @@ mod slowlog;
 mod tracking;
 mod transaction;
 
-use super::observation::Observed;
-use super::query::{Answer, Finish, Query};
+use super::query::{Finish, Query};
 use crate::clients::Session;
 use crate::exec::Unit;
 use crate::shard::Shard;
@@ -191,11 +190,6 @@ const ADMIN: Flags = ALWAYS.with(Flags::NOSCRIPT).with(Flags::ADMIN);
 pub(crate) fn ok(session: &Session, reply: &mut BytesMut) -> Answered {
     Encoder::new(reply, session.client.version).ok();
     Ok(Outcome::Replied)
-}
-
-/// Extracts the diagnostics from the shards' answers.
-fn observed(answers: Vec<Answer>) -> Vec<Observed> {
-    answers.into_iter().filter_map(Answer::observed).collect()
 }
 
 /// Replies with the lines of a `HELP` subcommand.

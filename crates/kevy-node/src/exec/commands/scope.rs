@@ -275,7 +275,8 @@ fn pairs() -> Finish {
                 | Answer::Clients(_)
                 | Answer::Count(_)
                 | Answer::Counts(_)
-                | Answer::Observed(_)) => words.extend(answer.keys()),
+                | Answer::Latencies(_)
+                | Answer::Histograms(_)) => words.extend(answer.keys()),
             }
         }
         put_map(reply, &words);

@@ -1,9 +1,9 @@
 //! Messages between the shards of one process: batch results, wake-ups, store locks, control queries, and the steps of
 //! loading, replication and scopes.
 
+use super::ControlMessage;
 use super::query::{Answer, Query};
 use super::shared::Shared;
-use super::{Control, ControlMessage};
 use crate::exec::batch::Pipelines;
 use crate::replication::messages::{NodeMessage, ShardMessage};
 use crate::scopes::messages::ScopeMessage;
@@ -52,9 +52,8 @@ pub enum Message {
     Scope(Box<ScopeMessage>),
     /// Cancels a query that waits for replicas.
     StopAsking(TransactionId),
-
     /// An internal control message, such as a step of a shutdown or a failover.
-    Control(Box<Control>),
+    Control(Box<ControlMessage>),
     /// The process is to stop.
     ShutDown,
     /// The sender has no sessions left, and needs no further answers from other shards.
@@ -72,13 +71,13 @@ impl Message {
     pub(crate) fn is_sweep(&self) -> bool {
         match self {
             // Sessions may still move between shards during these queries. Some clients send `WAIT` after every write, which would
-            // otherwise prevent all moves.
-            Self::Ask(_, Query::AwaitReplicas(..)) => false,
+            // otherwise prevent all moves, and a control request concerns no session.
+            Self::Ask(_, Query::AwaitReplicas(..) | Query::Control(_)) => false,
             // `Listen` and `StopListening` register tracking prefixes. If their session moved meanwhile, its next request could overtake
             // them.
             Self::Ask(..) | Self::Listen(..) | Self::StopListening(_) => true,
             Self::Control(control) => matches!(
-                control.0,
+                **control,
                 ControlMessage::DisconnectClients
                     | ControlMessage::HoldWrites(_)
                     | ControlMessage::Hold(_)

@@ -1,8 +1,6 @@
-//! Messages between shards about shutdowns, failovers, links and barriers. The opaque `Control` wraps them, so adding
-//! one does not change the public `Message` enum.
+//! Messages and queries between shards, and the steps of shutdowns, failovers and barriers that they carry.
 
 pub(super) mod message;
-pub mod observation;
 pub(super) mod outbox;
 pub mod query;
 pub(super) mod questions;
@@ -16,14 +14,9 @@ use kevy_proto::ids::{ShardId, TransactionId};
 use message::Message;
 use std::time::Duration;
 
-/// An opaque message that hosts only transport between shards.
-#[derive(Debug)]
-pub struct Control(pub(crate) ControlMessage);
-
+/// A step of a shutdown, a failover or another change that concerns several shards.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum ControlMessage {
-    /// A control request, which the receiver answers with `Answer`.
-    Ask(TransactionId, ControlRequest),
+pub enum ControlMessage {
     /// Asks shard 0 to wait for the followers of scopes. It answers with `Answer`.
     AwaitFollowers(TransactionId, FollowerWait),
     /// Pause writes for this shutdown, and reply with `ShutdownPrepared`.
@@ -62,7 +55,7 @@ pub(crate) enum ControlMessage {
 
 /// What a client asks of shard 0.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum ControlRequest {
+pub enum ControlRequest {
     Shutdown,
     AbortShutdown,
     /// `FAILOVER` without a target, with its timeout.
@@ -112,7 +105,7 @@ impl Shard {
     }
 
     pub(crate) fn send_control(&mut self, to: ShardId, message: ControlMessage) {
-        self.send(to, Message::Control(Box::new(Control(message))));
+        self.send(to, Message::Control(Box::new(message)));
     }
 
     /// Sends `message` to every shard, this one included.

@@ -1,10 +1,11 @@
 //! The control queries that are sent to every shard, and their answers.
 
-use super::observation::{Observation, Observed};
+use super::ControlRequest;
 use super::summary::Summary;
 use crate::base::{Reply, Slot};
 use crate::clients::{PauseMode, Session};
 use crate::durability::{SaveKind, SaveReport};
+use crate::metrics::{Histograms, Latencies};
 use crate::replication::{ReplicaQuestion, ReplicationReport, RoleRequest};
 use crate::scopes::ScopeRequest;
 use crate::shard::Shard;
@@ -12,6 +13,7 @@ use bytes::Bytes;
 use kevy_proto::ids::{ConnectionId, ShardId};
 use kevy_proto::resp::{Encoder, ErrorReply};
 use kevy_proto::time::Instant;
+use std::time::Duration;
 
 /// A query or an instruction for a shard.
 #[derive(Clone, Debug)]
@@ -29,8 +31,18 @@ pub enum Query {
     Unblock(ConnectionId, bool),
     /// Apply the settings that the shards share (`CONFIG SET`).
     Configure,
-    /// A diagnostic query, or a `DEBUG` action.
-    Observe(Observation),
+    /// Only answer, after the preparations that precede every answer.
+    Ping,
+    /// Report the shard's latency events.
+    Latencies,
+    /// Reset the named latency events, or all if the list is empty. The answer has the names of those that were reset.
+    ResetLatencies(Vec<Vec<u8>>),
+    /// Report the shard's command histograms.
+    Histograms,
+    /// Block the shard's thread for this long (`DEBUG SLEEP`).
+    Sleep(Duration),
+    /// Carry out a request on shard 0. Unlike the other queries, it does not wait for a store.
+    Control(ControlRequest),
     /// Reset the counters (`CONFIG RESETSTAT`).
     ResetStats,
     /// Turn active expiry on or off (`DEBUG SET-ACTIVE-EXPIRE`).
@@ -80,10 +92,12 @@ pub enum Answer {
     Count(usize),
     /// One count for each item in the query.
     Counts(Vec<usize>),
-    /// Keys, or names of channels.
+    /// Keys, or other names.
     Keys(Vec<Vec<u8>>),
-    /// The answer to a diagnostic query.
-    Observed(Box<Observed>),
+    /// The shard's latency events.
+    Latencies(Box<Latencies>),
+    /// The shard's command histograms.
+    Histograms(Box<Histograms>),
     /// The query failed.
     Failed(ErrorReply),
     /// The query succeeded and has no result.
@@ -151,10 +165,10 @@ impl Answer {
         }
     }
 
-    /// The diagnostics, if the answer has any.
-    pub(crate) fn observed(self) -> Option<Observed> {
+    /// The latency events, if the answer has them.
+    pub(crate) fn latencies(self) -> Option<Latencies> {
         match self {
-            Self::Observed(observed) => Some(*observed),
+            Self::Latencies(latencies) => Some(*latencies),
             _ => None,
         }
     }
@@ -285,6 +299,13 @@ impl std::fmt::Debug for Finish {
 }
 
 impl Shard {
+    pub(crate) fn sleep(&self, duration: Duration) -> Answer {
+        if let Some(sleep) = self.env.config().process.sleep {
+            sleep(duration);
+        }
+        Answer::Done
+    }
+
     pub(crate) fn keys_in_slot(&mut self, store: ShardId, slot: u16, limit: usize) -> Answer {
         let entries = self
             .stores

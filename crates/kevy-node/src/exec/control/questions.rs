@@ -4,7 +4,6 @@
 //! `EXEC` queries the other shards after it ends, and a script gets the values that they last published.
 
 use super::message::Message;
-use super::observation::Observation;
 use super::query::{Answer, Finish, Query, Reach};
 use super::summary::StoreFigures;
 use crate::base::Slot;
@@ -27,15 +26,9 @@ pub(in crate::exec) type Questions = BTreeMap<u64, Pending>;
 pub(in crate::exec) struct Asking {
     /// The reply bytes that go between the previous query's result and this one's.
     before: BytesMut,
-    question: Question,
+    query: Query,
     finish: Finish,
     version: RespVersion,
-}
-
-#[derive(Debug)]
-enum Question {
-    Query(Query),
-    Control(ControlRequest),
 }
 
 /// A reply that waits for answers.
@@ -71,7 +64,19 @@ impl Shard {
         if query.is_for_stream() {
             self.clients.count_as_blocked(session);
         }
-        self.begin_question(session, Question::Query(query), finish);
+        let asking = Asking {
+            before: BytesMut::new(),
+            query,
+            finish,
+            version: session.client.version,
+        };
+        let reply_number = session.begin_reply();
+        self.ask_in_turn(
+            session,
+            reply_number,
+            VecDeque::from([asking]),
+            BytesMut::new(),
+        );
     }
 
     /// Blocks the session until shard 0 has handled `request`. The reply is the resulting error, or else `success`.
@@ -97,23 +102,7 @@ impl Shard {
         request: ControlRequest,
         finish: Finish,
     ) {
-        self.begin_question(session, Question::Control(request), finish);
-    }
-
-    fn begin_question(&mut self, session: &mut Session, question: Question, finish: Finish) {
-        let asking = Asking {
-            before: BytesMut::new(),
-            question,
-            finish,
-            version: session.client.version,
-        };
-        let reply_number = session.begin_reply();
-        self.ask_in_turn(
-            session,
-            reply_number,
-            VecDeque::from([asking]),
-            BytesMut::new(),
-        );
+        self.begin_asking(session, Query::Control(request), finish);
     }
 
     /// Blocks the session, and sends its queries to the shards one after the other.
@@ -143,24 +132,23 @@ impl Shard {
             return self.conclude(pending);
         };
         let id = self.env.new_transaction_id();
-        let is_for_first = asking.finish.1 == Reach::First
-            || matches!(&asking.question, Question::Query(query) if query.is_for_stream());
+        let is_for_first = asking.finish.1 == Reach::First || asking.query.is_for_stream();
         pending.expected = if is_for_first {
             1
         } else {
             self.shards().into()
         };
-        match &asking.question {
-            Question::Query(Query::AwaitReplicas(question, until))
+        match &asking.query {
+            Query::AwaitReplicas(question, until)
                 if self.env.has_scopes()
                     && let Some(wait) = FollowerWait::new(question, pending.scopes, *until) =>
             {
                 self.send_control(ShardId(0), ControlMessage::AwaitFollowers(id, wait));
             }
-            Question::Query(query) if is_for_first => {
+            query if is_for_first => {
                 self.send(ShardId(0), Message::Ask(id, query.clone()));
             }
-            Question::Query(query) if asking.finish.1 == Reach::Outdated => {
+            query if asking.finish.1 == Reach::Outdated => {
                 for shard in self.env.all_shards() {
                     match self.current_summary(shard) {
                         Some(summary) => {
@@ -170,10 +158,9 @@ impl Shard {
                     }
                 }
             }
-            Question::Query(query) => {
+            query => {
                 self.broadcast(|| Message::Ask(id, query.clone()));
             }
-            Question::Control(request) => self.broadcast_control(ControlMessage::Ask(id, *request)),
         }
         self.exec.questions.insert(id.sequence, pending);
     }
@@ -194,7 +181,7 @@ impl Shard {
             if let Some((request, finish)) = self.exec.follow_up.take() {
                 pending.questions.push_front(Asking {
                     before: BytesMut::new(),
-                    question: Question::Control(request),
+                    query: Query::Control(request),
                     finish,
                     version: asking.version,
                 });
@@ -306,7 +293,7 @@ impl Shard {
         unit.reply_limit.spend(reply.len());
         Some(Asking {
             before: reply.split(),
-            question: Question::Query(query),
+            query,
             finish,
             version,
         })
@@ -355,9 +342,7 @@ impl Shard {
             Query::Keys(slot, limit) => {
                 self.keys_in_slot(self.env.map().owner(*slot), *slot, *limit)
             }
-            Query::Observe(observation @ Observation::Sleep(_)) => {
-                Answer::Observed(Box::new(self.observe(observation.clone())))
-            }
+            Query::Sleep(duration) => self.sleep(*duration),
             _ => return None,
         })
     }
