@@ -1,67 +1,21 @@
 //! The metadata that describes a command: arity, flags, key positions and routing.
 //!
-//! A command is described once, by one [`Row`], next to the function that runs it. Arity checks, routing over shards,
-//! `COMMAND` and `COMMAND DOCS`, the generated documentation and the cluster client read the row; there is no second list.
+//! A command is described once, by one [`Spec`], next to the function that runs it. Arity checks, routing over shards,
+//! `COMMAND` and `COMMAND DOCS`, the generated documentation and the cluster client read it; there is no second list.
 //! The vocabulary (flags, ACL categories, key specifications) is Redis's: <https://redis.io/docs/latest/commands/command/>.
 
 mod kind;
 mod spec;
 
 pub use kind::Kind;
-#[doc(hidden)]
 pub use spec::{Cost, Spec, Tip};
 
 use crate::resp::Args;
 use alloc::vec::Vec;
 
-/// The metadata of one command, or of one subcommand of a container such as `OBJECT`. `H` is the type of its handler.
-#[derive(Debug)]
-pub struct Row<H: 'static> {
-    /// Lower-case name; for a subcommand its own name only (`encoding` in `OBJECT ENCODING`).
-    pub name: &'static str,
-    /// Number of arguments including the name(s); negative: at least that many.
-    pub arity: i32,
-    /// The Redis command flags, such as `write` and `noscript`.
-    pub flags: Flags,
-    /// The positions of the command's keys among its arguments.
-    pub keys: Keys,
-    /// Which shards run the command, and how their replies are merged.
-    pub placement: Placement,
-    /// The group of Redis's documentation (`string`, `generic`, `server`, ...).
-    pub group: &'static str,
-    /// The Redis version that introduced it.
-    pub since: &'static str,
-    /// Its time complexity.
-    pub complexity: &'static str,
-    /// What it does, in one line.
-    pub summary: &'static str,
-    /// The handler that runs the command.
-    pub run: H,
-    /// The subcommands, if this is a command such as `OBJECT`; then `run` is never reached.
-    pub subcommands: &'static [Row<H>],
-}
-
-impl<H> Row<H> {
-    /// Whether `count` arguments (names included) suit the arity.
-    #[inline]
-    pub fn accepts(&self, count: usize) -> bool {
-        let wanted = self.arity.unsigned_abs() as usize;
-        if self.arity < 0 {
-            count >= wanted
-        } else {
-            count == wanted
-        }
-    }
-
-    /// Whether the command may change the key space.
-    pub fn is_write(&self) -> bool {
-        self.flags.contains(Flags::WRITE)
-    }
-}
-
 /// What a command may do and where it may run: Redis's command flags.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
-pub struct Flags(pub u32);
+pub struct Flags(u32);
 
 impl Flags {
     /// No flag.
@@ -119,7 +73,6 @@ impl Flags {
     pub const DANGEROUS: Self = Self(1 << 24);
     /// May grow the value of its single key by far more bytes than the request contains.
     pub const AMPLIFIES: Self = Self(1 << 25);
-    // The remaining high bits hold the command's `Kind`.
 
     /// Returns the union of both sets of flags.
     #[must_use]

@@ -215,7 +215,7 @@ impl Core {
     /// If the command fails or is refused.
     pub(crate) fn run(&self, command: &'static Command, args: Args<'_>) -> KevyResult<Ran> {
         self.check_use(command.is_write())?;
-        if command.kind() == Kind::Query {
+        if command.kind == Kind::Query {
             self.build_index_for(command, args);
         }
         let reach = Reach::of(command, args, self.map);

@@ -312,7 +312,7 @@ impl<'a> Held<'a> {
         reach: &Reach,
     ) -> KevyResult<Ran> {
         let now = self.now;
-        if matches!(command.kind(), Kind::Query | Kind::DefineIndex) {
+        if matches!(command.kind, Kind::Query | Kind::DefineIndex) {
             return crate::indexes::run(self.core, self, command, args);
         }
         match reach {

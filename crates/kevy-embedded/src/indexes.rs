@@ -44,7 +44,7 @@ pub(crate) fn run(
 ) -> KevyResult<Ran> {
     if let Some(member) = &core.member {
         let prefixes = member.definitions().prefixes(args.at(1));
-        if command.kind() == Kind::Query {
+        if command.kind == Kind::Query {
             member.admit_query(&prefixes)?;
         } else if deletes_documents(args) {
             member.admit_deletion(&prefixes, core.clock.monotonic())?;

@@ -62,15 +62,11 @@ pub use raw::prefetch;
 pub use raw::prefetch_for_write;
 pub use wait::{Awaited, Wait, WaiterKind, may_block};
 
-use kevy_proto::command::Row;
+use kevy_proto::command::Spec;
 use kevy_proto::resp::{Args, ErrorReply};
 
 /// The function of a command.
 pub type Run = fn(&mut Context<'_>, Args<'_>) -> Result<(), ErrorReply>;
 
 /// An engine command: its metadata and its implementation.
-pub type Command = Row<Run>;
-
-/// The declaration of an engine command, as written in the `commands` modules.
-#[doc(hidden)]
-pub type CommandSpec = kevy_proto::command::Spec<Run>;
+pub type Command = Spec<Run>;

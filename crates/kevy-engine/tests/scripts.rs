@@ -415,7 +415,7 @@ fn check_keys(effect: Args<'_>) -> Result<(), String> {
             Ok(())
         }
         [] if matches!(effect.at(0), b"FLUSHALL" | b"FLUSHDB")
-            || row.kind() == kevy_proto::command::Kind::DefineIndex =>
+            || row.kind == kevy_proto::command::Kind::DefineIndex =>
         {
             Ok(())
         }

@@ -1,14 +1,7 @@
 //! Classifies commands by behaviour that their flags and key positions do not express.
 
-use super::{Flags, Row};
-
-/// The kind is stored in the top bits of the flags, because a new field would break programs that build a [`Row`] with a struct literal.
-const KIND_SHIFT: u32 = 26;
-
 /// What a command does. It decides the flags of its keys and any special treatment, so no code compares names.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, strum::FromRepr)]
-#[repr(u8)]
-#[non_exhaustive]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Kind {
     /// Reads its keys, or reads and changes them.
     #[default]
@@ -139,49 +132,5 @@ impl Kind {
     /// Whether the command publishes a message.
     pub const fn publishes(self) -> bool {
         matches!(self, Self::Publish | Self::ShardPublish)
-    }
-}
-
-impl Flags {
-    pub(super) const fn of(self, kind: Kind) -> Self {
-        assert!(self.0 >> KIND_SHIFT == 0, "a row has one kind");
-        assert!(
-            kind as u32 <= u32::MAX >> KIND_SHIFT,
-            "kinds fit their bits"
-        );
-        self.with(Self((kind as u32) << KIND_SHIFT))
-    }
-
-    /// The command kind that is stored in the top bits of these flags.
-    #[inline]
-    pub const fn kind(self) -> Kind {
-        match Kind::from_repr((self.0 >> KIND_SHIFT) as u8) {
-            Some(kind) => kind,
-            None => Kind::Other,
-        }
-    }
-}
-
-impl<H> Row<H> {
-    /// What the command does.
-    #[inline]
-    pub const fn kind(&self) -> Kind {
-        self.flags.kind()
-    }
-
-    /// Sets the kind.
-    ///
-    /// If the command's kind was already set.
-    #[must_use]
-    pub const fn of(mut self, kind: Kind) -> Self {
-        self.flags = self.flags.of(kind);
-        self
-    }
-
-    /// Adds flags.
-    #[must_use]
-    pub const fn with(mut self, flags: Flags) -> Self {
-        self.flags = self.flags.with(flags);
-        self
     }
 }

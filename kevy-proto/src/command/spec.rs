@@ -1,10 +1,9 @@
-//! The form in which a command is declared next to its handler. These items may change in any release.
+//! The declaration of a command, which stands next to its handler.
 
-use super::{Flags, Keys, Kind, Placement, Row};
+use super::{Flags, Keys, Kind, Placement};
 use crate::resp::Args;
-use alloc::boxed::Box;
 
-/// The full description of one command. Dispatch uses the [`Row`] derived from it, which is public API and so cannot gain fields.
+/// The metadata of one command, or of one subcommand of a container such as `OBJECT`. `H` is the type of its handler.
 #[derive(Debug)]
 pub struct Spec<H: 'static> {
     /// Lower-case name; for a subcommand its own name only (`encoding` in `OBJECT ENCODING`).
@@ -13,6 +12,8 @@ pub struct Spec<H: 'static> {
     pub arity: i32,
     /// The Redis command flags, such as `write` and `noscript`.
     pub flags: Flags,
+    /// What the command does.
+    pub kind: Kind,
     /// The positions of the command's keys among its arguments.
     pub keys: Keys,
     /// Which shards run the command, and how their replies are merged.
@@ -37,11 +38,28 @@ pub struct Spec<H: 'static> {
     pub subcommands: &'static [Spec<H>],
 }
 
-impl<H: Copy> Spec<H> {
+impl<H> Spec<H> {
+    /// Whether `count` arguments (names included) suit the arity.
+    #[inline]
+    pub fn accepts(&self, count: usize) -> bool {
+        let wanted = self.arity.unsigned_abs() as usize;
+        if self.arity < 0 {
+            count >= wanted
+        } else {
+            count == wanted
+        }
+    }
+
+    /// Whether the command may change the key space.
+    pub fn is_write(&self) -> bool {
+        self.flags.contains(Flags::WRITE)
+    }
+
     /// Sets the command's kind. It may be set only once.
     #[must_use]
     pub const fn of(mut self, kind: Kind) -> Self {
-        self.flags = self.flags.of(kind);
+        assert!(matches!(self.kind, Kind::Other), "a command has one kind");
+        self.kind = kind;
         self
     }
 
@@ -71,32 +89,6 @@ impl<H: Copy> Spec<H> {
     pub const fn tips(mut self, tips: &'static [Tip]) -> Self {
         self.tips = tips;
         self
-    }
-
-    /// Builds this command's entry for the dispatch table, without subcommands.
-    pub const fn row(&self) -> Row<H> {
-        Row {
-            name: self.name,
-            arity: self.arity,
-            flags: self.flags,
-            keys: self.keys,
-            placement: self.placement,
-            group: self.group,
-            since: self.since,
-            complexity: self.complexity,
-            summary: self.summary,
-            run: self.run,
-            subcommands: &[],
-        }
-    }
-
-    /// Builds the dispatch table entries of `specs`, with their subcommands. They are never freed, so a process derives them once.
-    pub fn leak_rows(specs: &[Self]) -> &'static [Row<H>] {
-        let rows = specs.iter().map(|spec| Row {
-            subcommands: Self::leak_rows(spec.subcommands),
-            ..spec.row()
-        });
-        Box::leak(rows.collect())
     }
 }
 

@@ -6,7 +6,7 @@ use super::bitmap::bit_offset;
 use super::columns::in_group;
 use super::string::is_raw;
 use crate::keyspace::StringMut;
-use crate::{CommandSpec, Context, EventClasses, number};
+use crate::{Command, Context, EventClasses, number};
 use alloc::vec::Vec;
 use field::{Field, Overflow};
 use kevy_proto::command::{Cost, Flags, Kind};
@@ -17,8 +17,8 @@ const BAD_TYPE: ErrorReply = ErrorReply::text(
 );
 
 /// The commands of this file.
-pub(super) const COMMANDS: &[CommandSpec] = &[
-    CommandSpec {
+pub(super) const COMMANDS: &[Command] = &[
+    Command {
         name: "bitfield",
         arity: -2,
         flags: Flags::WRITE.with(Flags::DENYOOM),
@@ -32,7 +32,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
     }
     .of(Kind::Bitfield)
     .with(Flags::AMPLIFIES),
-    CommandSpec {
+    Command {
         name: "bitfield_ro",
         arity: -2,
         flags: Flags::READONLY.with(Flags::FAST),

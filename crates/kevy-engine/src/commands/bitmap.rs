@@ -7,7 +7,7 @@ use super::string::{clamped_range, is_backwards, is_raw};
 use crate::commands::cost;
 use crate::keyspace::{Derivation, Reads};
 use crate::keyspace::{Encoding, Expiry};
-use crate::{CommandSpec, Context, EventClasses, number};
+use crate::{Command, Context, EventClasses, number};
 use alloc::vec::Vec;
 use bits::Operation;
 use kevy_proto::command::{Cost, Flags, Keys, Kind};
@@ -16,8 +16,8 @@ use kevy_proto::resp::{Args, ErrorReply};
 const BAD_OFFSET: ErrorReply = ErrorReply::text("ERR bit offset is not an integer or out of range");
 
 /// The commands of this file.
-pub(super) const COMMANDS: &[CommandSpec] = &[
-    CommandSpec {
+pub(super) const COMMANDS: &[Command] = &[
+    Command {
         name: "setbit",
         arity: 4,
         flags: Flags::WRITE.with(Flags::DENYOOM),
@@ -29,7 +29,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         ..in_group("bitmap")
     }
     .with(Flags::AMPLIFIES),
-    CommandSpec {
+    Command {
         name: "getbit",
         arity: 3,
         flags: Flags::READONLY.with(Flags::FAST),
@@ -40,7 +40,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         run: getbit,
         ..in_group("bitmap")
     },
-    CommandSpec {
+    Command {
         name: "bitcount",
         arity: -2,
         flags: Flags::READONLY,
@@ -52,7 +52,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         run: bitcount,
         ..in_group("bitmap")
     },
-    CommandSpec {
+    Command {
         name: "bitpos",
         arity: -3,
         flags: Flags::READONLY,
@@ -64,7 +64,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         run: bitpos,
         ..in_group("bitmap")
     },
-    CommandSpec {
+    Command {
         name: "bitop",
         arity: -4,
         flags: Flags::WRITE.with(Flags::DENYOOM),

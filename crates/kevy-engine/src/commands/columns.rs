@@ -1,7 +1,7 @@
 //! Values that the metadata of many commands share.
 
-use crate::CommandSpec;
-use kevy_proto::command::{Cost, Flags, Keys, ONE_KEY, Placement, Spec};
+use crate::Command;
+use kevy_proto::command::{Cost, Flags, Keys, Kind, ONE_KEY, Placement, Spec};
 use kevy_proto::resp::ErrorReply;
 
 /// The key positions of a command whose arguments are `subcommand key`.
@@ -30,7 +30,7 @@ pub(super) const DESTINATION_AND_COUNTED: Keys = Keys::Counted {
 /// shard, and no subcommands.
 ///
 /// The other fields are placeholders that each command overrides.
-pub(crate) const fn in_group(group: &'static str) -> CommandSpec {
+pub(crate) const fn in_group(group: &'static str) -> Command {
     Spec {
         group,
         keys: ONE_KEY,
@@ -39,6 +39,7 @@ pub(crate) const fn in_group(group: &'static str) -> CommandSpec {
         name: "",
         arity: 0,
         flags: Flags::NONE,
+        kind: Kind::Other,
         since: "",
         complexity: "",
         cost: Cost::Unstated,

@@ -89,7 +89,7 @@ pub fn estimate(cost: Cost, command: &Command, args: Args<'_>, extents: &[Extent
     let sum = |extents: &[Extent]| extents.iter().map(|extent| extent.nanos).sum();
     let sources = match command.keys {
         _ if !command.is_write() => extents,
-        _ if command.kind() == Kind::Copy => extents.get(..1).unwrap_or_default(),
+        _ if command.kind == Kind::Copy => extents.get(..1).unwrap_or_default(),
         Keys::WithOption { .. } => extents.get(..1).unwrap_or_default(),
         Keys::None
         | Keys::Range { .. }
@@ -218,13 +218,13 @@ fn count_after(args: Args<'_>, first: usize, option: &str, distance: usize) -> O
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::commands::specs;
+    use crate::commands::families;
     use kevy_proto::command::Flags;
     use kevy_proto::resp::RequestBuffer;
 
     #[test]
     fn every_command_that_is_not_fast_states_its_cost() {
-        for spec in specs()
+        for spec in families()
             .flatten()
             .flat_map(|spec| spec.subcommands.iter().chain([spec]))
         {

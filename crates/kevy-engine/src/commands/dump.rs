@@ -5,14 +5,14 @@ use super::is_option;
 use crate::keyspace::ExpiryMode;
 use crate::number::integer;
 use crate::rdb::payload;
-use crate::{CommandSpec, Context, Effects, EventClasses};
+use crate::{Command, Context, Effects, EventClasses};
 use kevy_proto::command::{Cost, Flags, Kind, Tip};
 use kevy_proto::resp::{Args, ErrorReply};
 use kevy_proto::time::UnixMillis;
 
 /// The commands of this family.
-pub(super) const COMMANDS: &[CommandSpec] = &[
-    CommandSpec {
+pub(super) const COMMANDS: &[Command] = &[
+    Command {
         name: "dump",
         arity: 2,
         flags: Flags::READONLY,
@@ -28,7 +28,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
     RESTORE.syntax(
         "@key #ttl serialized-value [REPLACE] [ABSTTL] [IDLETIME=#seconds] [FREQ=#frequency]",
     ),
-    CommandSpec {
+    Command {
         name: "restore-asking",
         flags: RESTORE.flags.with(Flags::ASKING),
         group: "server",
@@ -40,7 +40,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
     },
 ];
 
-const RESTORE: CommandSpec = CommandSpec {
+const RESTORE: Command = Command {
     name: "restore",
     arity: -4,
     flags: Flags::WRITE.with(Flags::DENYOOM),

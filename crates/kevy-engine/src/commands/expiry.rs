@@ -5,7 +5,7 @@
 use super::columns::in_group;
 use crate::keyspace::{ExpiryMode, HIDDEN_AT, KeyAccess};
 use crate::number::integer;
-use crate::{CommandSpec, Context, EventClasses};
+use crate::{Command, Context, EventClasses};
 use alloc::string::String;
 use core::cmp::Ordering;
 use kevy_proto::command::{Flags, Kind, Tip};
@@ -13,7 +13,7 @@ use kevy_proto::resp::{Args, ErrorReply};
 use kevy_proto::time::UnixMillis;
 
 /// The commands of this family.
-pub(super) const COMMANDS: &[CommandSpec] = &[
+pub(super) const COMMANDS: &[Command] = &[
     write_row(
         "expire",
         -3,
@@ -97,8 +97,8 @@ const fn write_row(
     since: &'static str,
     summary: &'static str,
     run: crate::Run,
-) -> CommandSpec {
-    CommandSpec {
+) -> Command {
+    Command {
         name,
         arity,
         flags: Flags::WRITE.with(Flags::FAST),
@@ -115,8 +115,8 @@ const fn read_row(
     since: &'static str,
     summary: &'static str,
     run: crate::Run,
-) -> CommandSpec {
-    CommandSpec {
+) -> Command {
+    Command {
         flags: Flags::READONLY.with(Flags::FAST),
         ..write_row(name, 2, since, summary, run)
     }

@@ -4,7 +4,7 @@ use super::columns::in_group;
 use super::is_option;
 use crate::keyspace::{Derivation, Detached, Reads, RenameByName};
 use crate::number::database_below;
-use crate::{CommandSpec, Context, EventClasses};
+use crate::{Command, Context, EventClasses};
 use kevy_proto::command::{ALL_KEYS, Cost, Flags, Join, Kind, Placement, TWO_KEYS, Tip};
 use kevy_proto::log::MAX_DATABASES;
 use kevy_proto::resp::{Args, ErrorReply};
@@ -12,8 +12,8 @@ use kevy_proto::resp::{Args, ErrorReply};
 const SAME_OBJECT: ErrorReply = ErrorReply::text("ERR source and destination objects are the same");
 
 /// The commands of this family.
-pub(super) const COMMANDS: &[CommandSpec] = &[
-    CommandSpec {
+pub(super) const COMMANDS: &[Command] = &[
+    Command {
         name: "del",
         arity: -2,
         flags: Flags::WRITE,
@@ -29,7 +29,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         ..in_group("generic")
     }
     .of(Kind::Delete),
-    CommandSpec {
+    Command {
         name: "unlink",
         arity: -2,
         flags: Flags::WRITE.with(Flags::FAST),
@@ -44,7 +44,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         ..in_group("generic")
     }
     .of(Kind::Delete),
-    CommandSpec {
+    Command {
         name: "exists",
         arity: -2,
         flags: Flags::READONLY.with(Flags::FAST),
@@ -59,7 +59,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         ..in_group("generic")
     }
     .of(Kind::Inspect),
-    CommandSpec {
+    Command {
         name: "touch",
         arity: -2,
         flags: Flags::READONLY.with(Flags::FAST),
@@ -74,7 +74,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         ..in_group("generic")
     }
     .of(Kind::Inspect),
-    CommandSpec {
+    Command {
         name: "type",
         arity: 2,
         flags: Flags::READONLY.with(Flags::FAST),
@@ -86,7 +86,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         ..in_group("generic")
     }
     .of(Kind::Inspect),
-    CommandSpec {
+    Command {
         name: "rename",
         arity: 3,
         flags: Flags::WRITE,
@@ -99,7 +99,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         ..in_group("generic")
     }
     .of(Kind::Rename),
-    CommandSpec {
+    Command {
         name: "renamenx",
         arity: 3,
         flags: Flags::WRITE.with(Flags::FAST),
@@ -112,7 +112,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         ..in_group("generic")
     }
     .of(Kind::RenameIfAbsent),
-    CommandSpec {
+    Command {
         name: "copy",
         arity: -3,
         flags: Flags::WRITE.with(Flags::DENYOOM),
@@ -126,7 +126,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         ..in_group("generic")
     }
     .of(Kind::Copy),
-    CommandSpec {
+    Command {
         name: "move",
         arity: 3,
         flags: Flags::WRITE.with(Flags::FAST),

@@ -11,7 +11,7 @@ use super::columns::in_group;
 use super::sorted_set::add;
 use crate::commands::is_option;
 use crate::value::SortedSet;
-use crate::{CommandSpec, Context, double};
+use crate::{Command, Context, double};
 use alloc::format;
 use alloc::vec::Vec;
 use cell::Cell;
@@ -20,8 +20,8 @@ use kevy_proto::resp::{Args, Encoder, ErrorReply};
 use sphere::{Point, Shape};
 
 /// The commands of this family.
-pub(super) const COMMANDS: &[CommandSpec] = &[
-    CommandSpec {
+pub(super) const COMMANDS: &[Command] = &[
+    Command {
         name: "geoadd",
         arity: -5,
         flags: Flags::WRITE.with(Flags::DENYOOM),
@@ -34,7 +34,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         ..in_group("geo")
     }
     .of(Kind::Update),
-    CommandSpec {
+    Command {
         name: "geodist",
         arity: -4,
         flags: Flags::READONLY,
@@ -46,7 +46,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         run: geodist,
         ..in_group("geo")
     },
-    CommandSpec {
+    Command {
         name: "geohash",
         arity: -2,
         flags: Flags::READONLY,
@@ -58,7 +58,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         run: geohash,
         ..in_group("geo")
     },
-    CommandSpec {
+    Command {
         name: "geopos",
         arity: -2,
         flags: Flags::READONLY,

@@ -13,7 +13,7 @@ mod read;
 use super::columns::in_group;
 use crate::commands::cost;
 use crate::value::{Collection, EncodingLimits, Hash};
-use crate::{CommandSpec, Context};
+use crate::{Command, Context};
 use alloc::vec::Vec;
 use kevy_proto::command::Cost;
 use kevy_proto::command::{Flags, Kind, Tip};
@@ -38,7 +38,7 @@ const OF_HASH: &str = "O(N) for a hash of N fields";
 
 /// The hash commands, except those for field expiry.
 #[rustfmt::skip]
-pub(super) const COMMANDS: &[CommandSpec] = &[
+pub(super) const COMMANDS: &[Command] = &[
     row("hset", -4, GROW, "2.0.0", PER_PAIR, "Sets fields of a hash and counts the new ones.", change::hset).of(Kind::Update).syntax("@key (field value)+"),
     row("hmset", -4, GROW, "2.0.0", "O(N) for N fields named", "Sets fields of a hash.", change::hmset).of(Kind::Update).syntax("@key (field value)+"),
     row("hsetnx", 4, GROW, "2.0.0", "O(1)", "Sets a field of a hash, only if it does not exist.", change::hsetnx).of(Kind::Insert).syntax("@key field value"),
@@ -65,8 +65,8 @@ const fn row(
     complexity: &'static str,
     summary: &'static str,
     run: crate::Run,
-) -> CommandSpec {
-    CommandSpec {
+) -> Command {
+    Command {
         name,
         arity,
         flags,

@@ -6,7 +6,7 @@ use super::string::is_raw;
 use crate::hyperloglog::{self, Corrupted, Encoding, Observation, REGISTERS};
 use crate::keyspace::{self, Expiry, ExpiryMode, KeyAccess};
 use crate::keyspace::{Derivation, Reads};
-use crate::{CommandSpec, Context, EventClasses};
+use crate::{Command, Context, EventClasses};
 use alloc::string::String;
 use alloc::vec;
 use alloc::vec::Vec;
@@ -15,8 +15,8 @@ use kevy_proto::command::{ALL_KEYS, Cost, Flags, Keys, Kind};
 use kevy_proto::resp::{Args, ErrorReply};
 
 /// The commands of this family.
-pub(super) const COMMANDS: &[CommandSpec] = &[
-    CommandSpec {
+pub(super) const COMMANDS: &[Command] = &[
+    Command {
         name: "pfadd",
         arity: -2,
         flags: Flags::WRITE.with(Flags::DENYOOM).with(Flags::FAST),
@@ -28,7 +28,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         ..in_group("hyperloglog")
     }
     .of(Kind::Insert),
-    CommandSpec {
+    Command {
         name: "pfcount",
         arity: -2,
         flags: Flags::READONLY.with(Flags::MAY_REPLICATE),
@@ -42,7 +42,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         ..in_group("hyperloglog")
     }
     .of(Kind::CachedRead),
-    CommandSpec {
+    Command {
         name: "pfmerge",
         arity: -2,
         flags: Flags::WRITE.with(Flags::DENYOOM),
@@ -56,7 +56,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         ..in_group("hyperloglog")
     }
     .of(Kind::Merge),
-    CommandSpec {
+    Command {
         name: "pfdebug",
         arity: 3,
         flags: Flags::WRITE.with(Flags::DENYOOM).with(Flags::ADMIN),
@@ -69,7 +69,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         run: pfdebug,
         ..in_group("hyperloglog")
     },
-    CommandSpec {
+    Command {
         name: "pfselftest",
         arity: 1,
         flags: Flags::ADMIN,

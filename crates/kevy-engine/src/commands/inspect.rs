@@ -6,7 +6,7 @@ use crate::digest::Digest;
 use crate::keyspace::{Encoding, Entry};
 use crate::number::integer;
 use crate::rdb::payload;
-use crate::{CommandSpec, Context};
+use crate::{Command, Context};
 use alloc::format;
 use alloc::string::{String, ToString};
 use kevy_proto::command::{Cost, Flags, Join, Keys, Kind, Placement};
@@ -22,15 +22,15 @@ const ADMIN: Flags = Flags::ADMIN
 const NOT_WHILE_LOADING: Flags = Flags::ADMIN.with(Flags::NOSCRIPT).with(Flags::STALE);
 
 /// The commands of this family.
-pub(super) const COMMANDS: &[CommandSpec] = &[
-    CommandSpec {
+pub(super) const COMMANDS: &[Command] = &[
+    Command {
         name: "memory",
         arity: -2,
         since: "4.0.0",
         complexity: "See the subcommands",
         summary: "Inspects memory use.",
         run: no_subcommand,
-        subcommands: &[CommandSpec {
+        subcommands: &[Command {
             name: "usage",
             arity: -3,
             flags: Flags::READONLY,
@@ -46,7 +46,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         keys: Keys::None,
         ..KEYED
     },
-    CommandSpec {
+    Command {
         name: "debug",
         arity: -2,
         flags: ADMIN,
@@ -54,28 +54,28 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         summary: "Helps with testing and troubleshooting.",
         run: no_subcommand,
         subcommands: &[
-            CommandSpec {
+            Command {
                 name: "object",
                 summary: "Tells how a key's value is stored.",
                 syntax: "@key",
                 run: debug_object,
                 ..KEYED
             },
-            CommandSpec {
+            Command {
                 name: "sdslen",
                 summary: "Tells how long a key and its string are.",
                 syntax: "@key",
                 run: sds_length,
                 ..KEYED
             },
-            CommandSpec {
+            Command {
                 name: "listpack",
                 summary: "Says whether a key's value is kept compactly.",
                 syntax: "@key",
                 run: listpack,
                 ..KEYED
             },
-            CommandSpec {
+            Command {
                 name: "digest",
                 arity: -2,
                 flags: NOT_WHILE_LOADING,
@@ -87,7 +87,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
                 run: digest,
                 ..KEYED
             },
-            CommandSpec {
+            Command {
                 name: "digest-value",
                 arity: -2,
                 flags: NOT_WHILE_LOADING,
@@ -110,7 +110,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
     .of(Kind::Status),
 ];
 
-const KEYED: CommandSpec = CommandSpec {
+const KEYED: Command = Command {
     arity: 3,
     flags: ADMIN,
     keys: KEY_OF_SUBCOMMAND,

@@ -5,7 +5,7 @@ use super::is_option;
 use crate::glob;
 use crate::keyspace::{Cursor, Entry, ExpiryMode, ForeignKeys, HIDDEN_AT, Keyspace};
 use crate::number::{database_below, integer};
-use crate::{CommandSpec, Context};
+use crate::{Command, Context};
 use alloc::vec::Vec;
 use kevy_proto::command::{Cost, Flags, Join, Keys, Kind, Placement, Tip};
 use kevy_proto::log::{MAX_DATABASES, Scoped};
@@ -18,8 +18,8 @@ pub(super) const SCAN_COUNT: usize = 10;
 const RANDOM_KEY_TRIES: usize = 100;
 
 /// The commands of this family.
-pub(super) const COMMANDS: &[CommandSpec] = &[
-    CommandSpec {
+pub(super) const COMMANDS: &[Command] = &[
+    Command {
         name: "keys",
         arity: 2,
         flags: Flags::READONLY,
@@ -36,7 +36,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
     }
     .of(Kind::Enumerate)
     .with(Flags::DANGEROUS),
-    CommandSpec {
+    Command {
         name: "scan",
         arity: -2,
         flags: Flags::READONLY,
@@ -51,7 +51,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         run: scan,
         ..in_group("generic")
     },
-    CommandSpec {
+    Command {
         name: "randomkey",
         arity: 1,
         flags: Flags::READONLY,
@@ -64,7 +64,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         run: randomkey,
         ..in_group("generic")
     },
-    CommandSpec {
+    Command {
         name: "dbsize",
         arity: 1,
         flags: Flags::READONLY.with(Flags::FAST),
@@ -78,7 +78,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         ..in_group("server")
     }
     .of(Kind::Enumerate),
-    CommandSpec {
+    Command {
         name: "flushall",
         arity: -1,
         flags: Flags::WRITE,
@@ -95,7 +95,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
     }
     .of(Kind::FlushAll)
     .with(Flags::DANGEROUS),
-    CommandSpec {
+    Command {
         name: "flushdb",
         arity: -1,
         flags: Flags::WRITE,
@@ -112,7 +112,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
     }
     .of(Kind::FlushDatabase)
     .with(Flags::DANGEROUS),
-    CommandSpec {
+    Command {
         name: "swapdb",
         arity: 3,
         flags: Flags::WRITE.with(Flags::FAST),
@@ -133,7 +133,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
 /// The internal command that replays a flush or swap restricted by key prefixes ([`Scoped`]). It is
 /// not in the command table, so clients cannot call it.
 #[doc(hidden)]
-pub const SCOPED_EFFECT: &crate::Command = &CommandSpec {
+pub const SCOPED_EFFECT: &Command = &Command {
     name: "scoped",
     arity: -2,
     flags: Flags::WRITE,
@@ -141,8 +141,7 @@ pub const SCOPED_EFFECT: &crate::Command = &CommandSpec {
     placement: Placement::EveryShard(Join::Same),
     run: scoped,
     ..in_group("server")
-}
-.row();
+};
 
 fn keys(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
     let filter = Filter {

@@ -3,13 +3,13 @@
 mod subsequence;
 
 use super::columns::in_group;
-use crate::{CommandSpec, Context, number};
+use crate::{Command, Context, number};
 use kevy_proto::command::{Cost, Flags, Spec, TWO_KEYS};
 use kevy_proto::resp::{Args, ErrorReply};
 use subsequence::Run;
 
 /// The commands of this file.
-pub(super) const COMMANDS: &[CommandSpec] = &[Spec {
+pub(super) const COMMANDS: &[Command] = &[Spec {
     name: "lcs",
     arity: -3,
     flags: Flags::READONLY,

@@ -39,23 +39,12 @@ pub use sort::{sort_follows_patterns, sort_prefixes, sort_reach};
 pub(crate) use stream::{awaited_group, group_has_news, stream_blocks};
 pub use stream::{claims_idle_entries, has_idle_entries, request_for_stream};
 
+use crate::Command;
 use crate::types::TYPES;
-use crate::{Command, CommandSpec};
-use alloc::boxed::Box;
-use alloc::vec::Vec;
 use kevy_proto::resp::{Args, Encoder};
-use once_cell::race::OnceBox;
 
-/// Every command of the engine, family by family.
+/// Every command of the engine, family by family. A new file of commands is added here.
 pub fn families() -> impl Iterator<Item = &'static [Command]> {
-    static ROWS: OnceBox<Vec<&[Command]>> = OnceBox::new();
-    let rows = ROWS.get_or_init(|| Box::new(specs().map(CommandSpec::leak_rows).collect()));
-    rows.iter().copied()
-}
-
-/// The declarations from which [`families`] is derived. A new file of commands is added here.
-#[doc(hidden)]
-pub fn specs() -> impl Iterator<Item = &'static [CommandSpec]> {
     [
         string::get::COMMANDS,
         string::set::COMMANDS,

@@ -3,12 +3,12 @@
 use super::columns::{KEY_OF_SUBCOMMAND, in_group};
 use super::reply_help;
 use crate::keyspace::{AccessTracking, Entry};
-use crate::{CommandSpec, Context};
+use crate::{Command, Context};
 use kevy_proto::command::{Flags, Keys, Spec, Tip};
 use kevy_proto::resp::{Args, ErrorReply};
 
 /// The commands of this family.
-pub(super) const COMMANDS: &[CommandSpec] = &[Spec {
+pub(super) const COMMANDS: &[Command] = &[Spec {
     name: "object",
     arity: -2,
     flags: Flags::NONE,
@@ -65,7 +65,7 @@ const fn row(
     since: &'static str,
     summary: &'static str,
     run: crate::Run,
-) -> CommandSpec {
+) -> Command {
     Spec {
         name,
         arity: 3,

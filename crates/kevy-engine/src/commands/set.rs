@@ -5,17 +5,11 @@ pub(super) mod members;
 pub(super) mod random;
 
 use super::columns::in_group;
-use crate::CommandSpec;
+use crate::Command;
 use kevy_proto::command::{Flags, Keys, Spec};
 
 /// The metadata that most set commands share.
-const fn row(
-    name: &'static str,
-    arity: i32,
-    flags: Flags,
-    keys: Keys,
-    run: crate::Run,
-) -> CommandSpec {
+const fn row(name: &'static str, arity: i32, flags: Flags, keys: Keys, run: crate::Run) -> Command {
     Spec {
         name,
         arity,

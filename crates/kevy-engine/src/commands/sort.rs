@@ -17,15 +17,15 @@ use crate::commands::cost;
 use crate::keyspace::{Derivation, Reads};
 use crate::number::integer;
 use crate::value::{Collection, End, List};
-use crate::{CommandSpec, Context, EventClasses};
+use crate::{Command, Context, EventClasses};
 use alloc::vec::Vec;
 use core::ops::Range;
 use kevy_proto::command::{Cost, Flags, Keys, Kind};
 use kevy_proto::resp::{Args, ErrorReply};
 
 /// The commands of this family.
-pub(super) const COMMANDS: &[CommandSpec] = &[
-    CommandSpec {
+pub(super) const COMMANDS: &[Command] = &[
+    Command {
         name: "sort",
         arity: -2,
         flags: Flags::WRITE.with(Flags::DENYOOM).with(Flags::MOVABLEKEYS),
@@ -43,7 +43,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
     }
     .of(Kind::Sort)
     .with(Flags::DANGEROUS),
-    CommandSpec {
+    Command {
         name: "sort_ro",
         arity: -2,
         flags: Flags::READONLY.with(Flags::MOVABLEKEYS),

@@ -107,7 +107,7 @@ pub fn execute(
         (Reach::Several, Placement::Split(how)) => run_key_by_key(shards, plan, request, how, out),
         (Reach::Several, _) => run_together(shards, request, request.args, plan.keys(), out),
         (Reach::Any, _) => {
-            debug_assert_eq!(request.command.kind(), Kind::Sort);
+            debug_assert_eq!(request.command.kind, Kind::Sort);
             let source = shards.keyspace(request.map.owner_of_key(request.args.at(1)));
             source.select(request.database);
             let names = keys_of_sort(source, request.args, request.now);
@@ -185,7 +185,7 @@ fn run_together(
     let foreign = || keys.iter().filter(|(_, id)| *id != host);
     // Choose the database in which keys are moved to `host`, the shard that runs the command. For `COPY` the moved key
     // is the destination, which the `DB` option may place in another database.
-    let other = (request.command.kind() == Kind::Copy).then(|| copy_database(request.args));
+    let other = (request.command.kind == Kind::Copy).then(|| copy_database(request.args));
     let database = other.flatten().unwrap_or(request.database);
     shards.keyspace(host).select(database);
     for &(position, id) in foreign() {

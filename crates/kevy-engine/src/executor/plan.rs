@@ -110,7 +110,7 @@ impl Plan {
 /// arguments.
 #[inline]
 pub fn follows_patterns(command: &Command, args: Args<'_>) -> bool {
-    command.kind() == Kind::Sort && sort_follows_patterns(args)
+    command.kind == Kind::Sort && sort_follows_patterns(args)
 }
 
 /// Whether every key has its value. A malformed request such as `MSET key value key` must not be

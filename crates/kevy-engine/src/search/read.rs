@@ -60,8 +60,8 @@ pub(super) fn read_unsharded(cx: &mut Context<'_>, args: Args<'_>) -> Result<(),
 
 /// The name of the index that must be built before a request can run.
 pub(crate) fn needed_index<'a>(command: &Command, args: Args<'a>) -> Option<&'a [u8]> {
-    let is_needed = command.kind() == Kind::Query
-        || (command.kind() == Kind::DefineIndex && deletes_documents(args));
+    let is_needed = command.kind == Kind::Query
+        || (command.kind == Kind::DefineIndex && deletes_documents(args));
     is_needed.then(|| args.at(1))
 }
 

@@ -1,11 +1,11 @@
 //! The command table's entries for `FT.*`. Except for `FT.DEL`, these commands name no keys, and need all shards.
 
 use super::{MODULE, define, read};
-use crate::CommandSpec;
+use crate::Command;
 use crate::commands::columns::{KEY_OF_SUBCOMMAND, in_group};
 use kevy_proto::command::{Cost, Flags, Join, Keys, Kind, Placement};
 
-const READS: CommandSpec = CommandSpec {
+const READS: Command = Command {
     flags: Flags::READONLY,
     keys: Keys::None,
     placement: Placement::EveryShard(Join::Same),
@@ -14,19 +14,19 @@ const READS: CommandSpec = CommandSpec {
     run: read::read_unsharded,
     ..in_group(MODULE.group)
 };
-const QUERIES: CommandSpec = CommandSpec {
+const QUERIES: Command = Command {
     complexity: "O(N) for N matches",
     ..READS
 }
 .of(Kind::Query);
-const DEFINES: CommandSpec = CommandSpec {
+const DEFINES: Command = Command {
     flags: Flags::WRITE,
     ..READS
 }
 .of(Kind::DefineIndex);
 
-pub(crate) const COMMANDS: &[CommandSpec] = &[
-    CommandSpec {
+pub(crate) const COMMANDS: &[Command] = &[
+    Command {
         name: "ft.create",
         arity: -5,
         complexity: "O(N) in the background, for N keys",
@@ -37,7 +37,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         ..DEFINES
     }
     .with(Flags::DENYOOM),
-    CommandSpec {
+    Command {
         name: "ft.alter",
         arity: -6,
         complexity: "O(N) in the background, for N keys",
@@ -48,7 +48,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         ..DEFINES
     }
     .with(Flags::DENYOOM),
-    CommandSpec {
+    Command {
         name: "ft.dropindex",
         arity: -2,
         since: "2.0.0",
@@ -59,7 +59,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         run: define::drop_index,
         ..DEFINES
     },
-    CommandSpec {
+    Command {
         name: "ft.drop",
         arity: -2,
         complexity: "O(1), or O(N) to delete N documents",
@@ -69,7 +69,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         run: define::drop_index,
         ..DEFINES
     },
-    CommandSpec {
+    Command {
         name: "ft.aliasadd",
         arity: 3,
         summary: "Gives an index another name.",
@@ -78,7 +78,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         ..DEFINES
     }
     .with(Flags::DENYOOM),
-    CommandSpec {
+    Command {
         name: "ft.aliasupdate",
         arity: 3,
         summary: "Points a new or existing alias at an index.",
@@ -87,7 +87,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         ..DEFINES
     }
     .with(Flags::DENYOOM),
-    CommandSpec {
+    Command {
         name: "ft.aliasdel",
         arity: 2,
         summary: "Removes an alias.",
@@ -95,7 +95,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         run: define::delete_alias,
         ..DEFINES
     },
-    CommandSpec {
+    Command {
         name: "ft.synupdate",
         arity: -4,
         since: "1.2.0",
@@ -107,7 +107,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         ..DEFINES
     }
     .with(Flags::DENYOOM),
-    CommandSpec {
+    Command {
         name: "ft.syndump",
         arity: 2,
         since: "1.2.0",
@@ -117,7 +117,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         syntax: "index",
         ..READS
     },
-    CommandSpec {
+    Command {
         name: "ft._list",
         arity: 1,
         since: "2.0.0",
@@ -127,7 +127,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         syntax: "",
         ..READS
     },
-    CommandSpec {
+    Command {
         name: "ft.info",
         arity: 2,
         complexity: "O(N) for N fields",
@@ -137,7 +137,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         ..READS
     }
     .of(Kind::DescribeIndex),
-    CommandSpec {
+    Command {
         name: "ft.search",
         arity: -3,
         cost: Cost::Query,
@@ -145,7 +145,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         syntax: "index query [option]+",
         ..QUERIES
     },
-    CommandSpec {
+    Command {
         name: "ft.aggregate",
         arity: -3,
         since: "1.1.0",
@@ -154,7 +154,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         syntax: "index query [step]+",
         ..QUERIES
     },
-    CommandSpec {
+    Command {
         name: "ft.cursor",
         arity: -4,
         since: "1.1.0",
@@ -165,7 +165,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         ..READS
     }
     .of(Kind::QueryCursor),
-    CommandSpec {
+    Command {
         name: "ft.explain",
         arity: -3,
         complexity: "O(N) for a query of N bytes",
@@ -174,7 +174,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         syntax: "index query [option]+",
         ..QUERIES
     },
-    CommandSpec {
+    Command {
         name: "ft.tagvals",
         arity: 3,
         complexity: "O(N) for N tags",
@@ -183,7 +183,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         syntax: "index field",
         ..QUERIES
     },
-    CommandSpec {
+    Command {
         name: "ft.spellcheck",
         arity: -3,
         since: "1.4.0",
@@ -193,7 +193,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         syntax: "index query [option]+",
         ..QUERIES
     },
-    CommandSpec {
+    Command {
         name: "ft.dictadd",
         arity: -3,
         since: "1.4.0",
@@ -205,7 +205,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         ..DEFINES
     }
     .with(Flags::DENYOOM),
-    CommandSpec {
+    Command {
         name: "ft.dictdel",
         arity: -3,
         since: "1.4.0",
@@ -216,7 +216,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         run: define::delete_words,
         ..DEFINES
     },
-    CommandSpec {
+    Command {
         name: "ft.dictdump",
         arity: 2,
         since: "1.4.0",
@@ -226,7 +226,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         syntax: "dictionary",
         ..READS
     },
-    CommandSpec {
+    Command {
         name: "ft.get",
         arity: 3,
         complexity: "O(N) for N fields",
@@ -235,7 +235,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         syntax: "index document",
         ..QUERIES
     },
-    CommandSpec {
+    Command {
         name: "ft.mget",
         arity: -3,
         complexity: "O(N) for N fields",
@@ -244,7 +244,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         syntax: "index document+",
         ..QUERIES
     },
-    CommandSpec {
+    Command {
         name: "ft.del",
         arity: -3,
         flags: Flags::WRITE,

@@ -27,7 +27,7 @@ use crate::mover::Mover;
 use crate::rdb::file::ModuleId;
 use crate::rdb::module::{ModuleReader, ModuleWriter};
 use crate::value::capture::Piece;
-use crate::{CommandSpec, Effects};
+use crate::{Command, Effects};
 use alloc::boxed::Box;
 use core::any::Any;
 use core::fmt::Debug;
@@ -79,7 +79,7 @@ pub struct ModuleType {
     /// What the names of the commands have before their dot, in upper case.
     prefix: &'static str,
     /// The type's commands, one slice per source file. A Redis server is assumed to support the type if it knows the first command.
-    commands: &'static [&'static [CommandSpec]],
+    commands: &'static [&'static [Command]],
     /// The names of the keyspace events that the commands tell replicas to publish, through `Effects::labelled`.
     labels: &'static [&'static str],
     /// Whether this single-key request can grow its value only in proportion to the request's size. This refines `Flags::AMPLIFIES`,
@@ -191,7 +191,7 @@ impl ModuleType {
         ModuleId::new(self.name, self.encoding_version)
     }
 
-    pub(crate) fn commands(&self) -> &'static [&'static [CommandSpec]] {
+    pub(crate) fn commands(&self) -> &'static [&'static [Command]] {
         self.commands
     }
 

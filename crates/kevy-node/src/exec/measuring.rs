@@ -116,7 +116,7 @@ impl Shard {
         }
         let keys = match self.commands.found(index).handler {
             Handler::Engine(command) => command.keys,
-            Handler::Node(command) if command.kind() == Kind::Watch => command.keys,
+            Handler::Node(command) if command.kind == Kind::Watch => command.keys,
             // The other commands of the node have channels in place of keys.
             Handler::Node(_) => Keys::None,
         };

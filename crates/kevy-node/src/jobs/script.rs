@@ -130,7 +130,7 @@ impl<'a> Script<'a> {
             || !self.positions.iter().all(|at| self.declared.contains(args.at(*at)))
             || (has(Flags::NOSCRIPT) && !has(Flags::BLOCKING))
             // These could write to another database.
-            || matches!(command.kind(), Kind::Copy | Kind::Move)
+            || matches!(command.kind, Kind::Copy | Kind::Move)
             || (writes && self.is_read_only)
             || self.errors.len() == MOST_ERRORS
         {

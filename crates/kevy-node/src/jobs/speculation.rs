@@ -54,7 +54,7 @@ pub(crate) struct Speculation {
 
 impl Speculation {
     pub(crate) fn new(terms: Terms, scratch: Scratch, effects: Effects) -> Box<Self> {
-        let signals = Arc::new(Signals::new(terms.command.kind() == Kind::Function));
+        let signals = Arc::new(Signals::new(terms.command.kind == Kind::Function));
         Box::new(Self {
             terms,
             scratch,

@@ -84,7 +84,7 @@ fn has_only_declared_keys(command: &Command, call: &CallSite) -> bool {
         && matches!(command.placement, Placement::Together | Placement::Split(_))
         && !command.flags.contains(Flags::MOVABLEKEYS)
         // A script that renames keys must lock all stores, because it may need a dry run to find large values and log them in advance.
-        && !command.kind().renames();
+        && !command.kind.renames();
     let (end, has_open_keys) = match last {
         0.. => (last as usize + 1, false),
         _ => (call.len(), call.is_open()),

@@ -71,15 +71,15 @@ impl Scripts {
     /// The analysis of the script that a request runs. It is known only for cached scripts.
     pub(crate) fn analysis(&mut self, command: &Command, args: Args<'_>) -> Analysis {
         let script = args.at(1);
-        if command.kind() == Kind::Function {
+        if command.kind == Kind::Function {
             return self.analysis_of_function(script);
         }
-        let digest = if command.kind() == Kind::EvalSha {
+        let digest = if command.kind == Kind::EvalSha {
             digest_of(script)
         } else {
             // Do not look up an `EVAL` script longer than `RECENT_SCRIPT_BYTES`. Its SHA-1 is not
             // cached, so it would be computed both here and when the script runs.
-            (command.kind() == Kind::Eval && script.len() <= RECENT_SCRIPT_BYTES)
+            (command.kind == Kind::Eval && script.len() <= RECENT_SCRIPT_BYTES)
                 .then(|| self.recent.digest(script))
         };
         digest
@@ -90,7 +90,7 @@ impl Scripts {
     /// Compiles and caches an `EVAL` script before it runs. Errors are ignored here, since running it reports them.
     pub(crate) fn learn_ahead(&mut self, command: &Command, args: Args<'_>) {
         let source = args.at(1);
-        if command.kind() == Kind::Eval
+        if command.kind == Kind::Eval
             && source.len() <= RECENT_SCRIPT_BYTES
             && let digest = self.recent.digest(source)
             && self.look_up(&digest).is_none()
@@ -160,13 +160,13 @@ impl Scripts {
     }
 
     /// Whether the script that a request runs may write, as far as its command and its flags tell.
-    pub(crate) fn may_script_write(&self, row: Flags, args: Args<'_>) -> bool {
-        if row.contains(Flags::READONLY) {
+    pub(crate) fn may_script_write(&self, row: &Command, args: Args<'_>) -> bool {
+        if row.flags.contains(Flags::READONLY) {
             return false;
         }
-        let flags = if row.kind() == Kind::Eval {
+        let flags = if row.kind == Kind::Eval {
             ScriptFlags::of_script(args.at(1)).ok().flatten()
-        } else if row.kind() == Kind::EvalSha {
+        } else if row.kind == Kind::EvalSha {
             digest_of(args.at(1)).and_then(|digest| self.shared.cache.read().get(&digest)?.flags)
         } else {
             let function = self.libraries.function(args.at(1));

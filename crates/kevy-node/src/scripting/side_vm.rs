@@ -124,7 +124,7 @@ impl SideVm {
 /// Whether the source has a quoted string that is the name of a renaming command.
 pub(crate) fn names_rename(source: &[u8]) -> bool {
     let rows = kevy_engine::commands::families().flatten();
-    rows.filter(|row| row.kind().renames()).any(|row| {
+    rows.filter(|row| row.kind.renames()).any(|row| {
         let mut texts = source.split(|byte| matches!(byte, b'\'' | b'"'));
         texts.any(|text| text.eq_ignore_ascii_case(row.name.as_bytes()))
     })

@@ -10,7 +10,7 @@ use crate::commands::cost;
 use crate::commands::is_option;
 use crate::number::integer;
 use crate::value::SortedSet;
-use crate::{CommandSpec, Context};
+use crate::{Command, Context};
 use alloc::format;
 use alloc::vec::Vec;
 use core::cmp::Ordering;
@@ -18,8 +18,8 @@ use kevy_proto::command::{Cost, Flags, Keys, Kind, TWO_KEYS};
 use kevy_proto::resp::{Args, ErrorReply};
 
 /// The commands of this file.
-pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
-    CommandSpec {
+pub(in crate::commands) const COMMANDS: &[Command] = &[
+    Command {
         name: "geosearch",
         arity: -7,
         flags: Flags::READONLY,
@@ -31,7 +31,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         run: geosearch,
         ..in_group("geo")
     },
-    CommandSpec {
+    Command {
         name: "geosearchstore",
         arity: -8,
         flags: Flags::WRITE.with(Flags::DENYOOM),
@@ -45,7 +45,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         ..in_group("geo")
     }
     .of(Kind::Store),
-    CommandSpec {
+    Command {
         name: "georadius",
         arity: -6,
         flags: Flags::WRITE.with(Flags::DENYOOM).with(Flags::MOVABLEKEYS),
@@ -62,7 +62,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         ..in_group("geo")
     }
     .of(Kind::Search),
-    CommandSpec {
+    Command {
         name: "georadius_ro",
         arity: -6,
         flags: Flags::READONLY,
@@ -74,7 +74,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         run: georadius_ro,
         ..in_group("geo")
     },
-    CommandSpec {
+    Command {
         name: "georadiusbymember",
         arity: -5,
         flags: Flags::WRITE.with(Flags::DENYOOM).with(Flags::MOVABLEKEYS),
@@ -91,7 +91,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         ..in_group("geo")
     }
     .of(Kind::Search),
-    CommandSpec {
+    Command {
         name: "georadiusbymember_ro",
         arity: -5,
         flags: Flags::READONLY,

@@ -7,7 +7,7 @@ use crate::commands::expiry::{Given, is};
 use crate::keyspace::ExpiryMode;
 use crate::value::hash::Field;
 use crate::value::{Collection, EncodingLimits, Hash};
-use crate::{CommandSpec, Context, EventClasses};
+use crate::{Command, Context, EventClasses};
 use alloc::vec::Vec;
 use kevy_proto::resp::{Args, ErrorReply};
 use kevy_proto::time::UnixMillis;
@@ -18,7 +18,7 @@ const BAD_COUNT: &str = "ERR invalid number of fields";
 
 /// The commands of this file.
 #[rustfmt::skip]
-pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
+pub(in crate::commands) const COMMANDS: &[Command] = &[
     row("hgetdel", -5, WRITE, SINCE, PER_FIELD, "Returns the values of fields of a hash and deletes the fields.", hgetdel).syntax("@key FIELDS=(#numfields field+)"),
     row("hgetex", -5, WRITE, SINCE, PER_FIELD, "Returns the values of fields of a hash and optionally sets their expiry.", hgetex).syntax("@key [EX=#seconds | PX=#milliseconds | EXAT=^unix-time-seconds | PXAT=^unix-time-milliseconds | PERSIST] FIELDS=(#numfields field+)"),
     row("hsetex", -6, GROW, SINCE, PER_FIELD, "Sets fields of a hash and optionally their expiry.", hsetex).syntax("@key [NX | XX] [FNX | FXX] [EX=#seconds | PX=#milliseconds | EXAT=^unix-time-seconds | PXAT=^unix-time-milliseconds | KEEPTTL] FIELDS=(#numfields (field value)+)"),

@@ -8,7 +8,7 @@ use crate::keyspace::ExpiryMode;
 use crate::number::{integer, parse_i64};
 use crate::value::Hash;
 use crate::value::hash::LATEST_DEADLINE_MS;
-use crate::{CommandSpec, Context, EventClasses};
+use crate::{Command, Context, EventClasses};
 use alloc::vec::Vec;
 use kevy_proto::command::Tip;
 use kevy_proto::resp::{Args, ErrorReply};
@@ -30,7 +30,7 @@ const SINCE: &str = "7.4.0";
 
 /// The commands about field expiry.
 #[rustfmt::skip]
-pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
+pub(in crate::commands) const COMMANDS: &[Command] = &[
     row("hexpire", -6, GROW, SINCE, PER_FIELD, "Sets the time to live of fields of a hash in seconds.", |cx, args| hexpire(cx, args, Given::SECONDS_FROM_NOW)).syntax("@key #seconds [NX | XX | GT | LT] FIELDS=(#numfields field+)"),
     row("hpexpire", -6, GROW, SINCE, PER_FIELD, "Sets the time to live of fields of a hash in milliseconds.", |cx, args| hexpire(cx, args, Given::MILLIS_FROM_NOW)).syntax("@key #milliseconds [NX | XX | GT | LT] FIELDS=(#numfields field+)"),
     row("hexpireat", -6, GROW, SINCE, PER_FIELD, "Sets when fields of a hash go, as a Unix time in seconds.", |cx, args| hexpire(cx, args, Given::UNIX_SECONDS)).syntax("@key ^unix-time-seconds [NX | XX | GT | LT] FIELDS=(#numfields field+)"),

@@ -8,16 +8,16 @@ use crate::commands::columns::{COUNTED_AFTER_TIMEOUT, in_group};
 use crate::commands::picking::BatchPop;
 use crate::value::End;
 use crate::wait::{Awaited, KEYS_BEFORE_TIMEOUT, timeout};
-use crate::{CommandSpec, Context};
+use crate::{Command, Context};
 use kevy_proto::command::{Cost, Flags, Kind, TWO_KEYS};
 use kevy_proto::resp::{Args, ErrorReply};
 
 const POP: Flags = Flags::WRITE.with(Flags::NOSCRIPT).with(Flags::BLOCKING);
 
 /// The commands of this family.
-pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
+pub(in crate::commands) const COMMANDS: &[Command] = &[
     BLPOP.of(Kind::Pop).syntax("@key+ %timeout"),
-    CommandSpec {
+    Command {
         name: "brpop",
         cost: Cost::Request,
         summary: "As RPOP on the first of several lists, waiting while all are empty.",
@@ -26,7 +26,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         ..BLPOP
     }
     .of(Kind::Pop),
-    CommandSpec {
+    Command {
         name: "blmpop",
         arity: -5,
         flags: Flags::WRITE.with(Flags::BLOCKING).with(Flags::MOVABLEKEYS),
@@ -40,7 +40,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         ..in_group("list")
     }
     .of(Kind::Pop),
-    CommandSpec {
+    Command {
         name: "blmove",
         arity: 6,
         flags: POP.with(Flags::DENYOOM),
@@ -53,7 +53,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         ..in_group("list")
     }
     .of(Kind::Transfer),
-    CommandSpec {
+    Command {
         name: "brpoplpush",
         arity: 4,
         flags: POP.with(Flags::DENYOOM),
@@ -68,7 +68,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
     .of(Kind::Transfer),
 ];
 
-const BLPOP: CommandSpec = CommandSpec {
+const BLPOP: Command = Command {
     name: "blpop",
     arity: -3,
     flags: POP,

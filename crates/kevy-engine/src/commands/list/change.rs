@@ -5,13 +5,13 @@ use crate::commands::columns::in_group;
 use crate::commands::is_option;
 use crate::number::integer;
 use crate::value::{End, List};
-use crate::{CommandSpec, Context, EventClasses};
+use crate::{Command, Context, EventClasses};
 use kevy_proto::command::{Cost, Flags, Kind};
 use kevy_proto::resp::{Args, ErrorReply};
 
 /// The commands of this family.
-pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
-    CommandSpec {
+pub(in crate::commands) const COMMANDS: &[Command] = &[
+    Command {
         name: "lset",
         arity: 4,
         flags: Flags::WRITE.with(Flags::DENYOOM),
@@ -24,7 +24,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         ..in_group("list")
     }
     .of(Kind::Update),
-    CommandSpec {
+    Command {
         name: "linsert",
         arity: 5,
         flags: Flags::WRITE.with(Flags::DENYOOM),
@@ -37,7 +37,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         ..in_group("list")
     }
     .of(Kind::Insert),
-    CommandSpec {
+    Command {
         name: "lrem",
         arity: 4,
         flags: Flags::WRITE,
@@ -50,7 +50,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         ..in_group("list")
     }
     .of(Kind::Trim),
-    CommandSpec {
+    Command {
         name: "ltrim",
         arity: 4,
         flags: Flags::WRITE,

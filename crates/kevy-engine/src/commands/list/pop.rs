@@ -4,15 +4,15 @@ use super::end_at;
 use crate::commands::columns::{COUNTED_KEYS, in_group};
 use crate::commands::picking::{BatchPop, pop_count};
 use crate::value::{End, List};
-use crate::{CommandSpec, Context, Effects, EventClasses, Keyspace};
+use crate::{Command, Context, Effects, EventClasses, Keyspace};
 use alloc::string::String;
 use kevy_proto::command::{Cost, Flags, Kind};
 use kevy_proto::resp::{Args, ErrorReply};
 use kevy_proto::time::Now;
 
 /// The commands of this family.
-pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
-    CommandSpec {
+pub(in crate::commands) const COMMANDS: &[Command] = &[
+    Command {
         name: "lpop",
         arity: -2,
         flags: Flags::WRITE.with(Flags::FAST),
@@ -24,7 +24,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         ..in_group("list")
     }
     .of(Kind::Pop),
-    CommandSpec {
+    Command {
         name: "rpop",
         arity: -2,
         flags: Flags::WRITE.with(Flags::FAST),
@@ -36,7 +36,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         ..in_group("list")
     }
     .of(Kind::Pop),
-    CommandSpec {
+    Command {
         name: "lmpop",
         arity: -4,
         flags: Flags::WRITE.with(Flags::MOVABLEKEYS),

@@ -2,12 +2,12 @@
 
 use crate::commands::columns::in_group;
 use crate::value::{End, List};
-use crate::{CommandSpec, Context, Effects, EventClasses};
+use crate::{Command, Context, Effects, EventClasses};
 use kevy_proto::command::{Flags, Kind};
 use kevy_proto::resp::{Args, ErrorReply};
 
 /// The commands of this family.
-pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
+pub(in crate::commands) const COMMANDS: &[Command] = &[
     row(
         "lpush",
         "1.0.0",
@@ -47,8 +47,8 @@ const fn row(
     since: &'static str,
     summary: &'static str,
     run: crate::Run,
-) -> CommandSpec {
-    CommandSpec {
+) -> Command {
+    Command {
         name,
         arity: -3,
         flags: Flags::WRITE.with(Flags::DENYOOM).with(Flags::FAST),

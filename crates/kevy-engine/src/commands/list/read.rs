@@ -6,14 +6,14 @@ use crate::commands::cost;
 use crate::commands::is_option;
 use crate::number::{integer, parse_i64};
 use crate::value::{End, List};
-use crate::{CommandSpec, Context};
+use crate::{Command, Context};
 use alloc::vec::Vec;
 use kevy_proto::command::{Cost, Flags, Kind};
 use kevy_proto::resp::{Args, ErrorReply};
 
 /// The commands of this family.
-pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
-    CommandSpec {
+pub(in crate::commands) const COMMANDS: &[Command] = &[
+    Command {
         name: "llen",
         arity: 2,
         flags: Flags::READONLY.with(Flags::FAST),
@@ -25,7 +25,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         ..in_group("list")
     }
     .of(Kind::Inspect),
-    CommandSpec {
+    Command {
         name: "lindex",
         arity: 3,
         flags: Flags::READONLY,
@@ -37,7 +37,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         run: lindex,
         ..in_group("list")
     },
-    CommandSpec {
+    Command {
         name: "lrange",
         arity: 4,
         flags: Flags::READONLY,
@@ -49,7 +49,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         run: lrange,
         ..in_group("list")
     },
-    CommandSpec {
+    Command {
         name: "lpos",
         arity: -3,
         flags: Flags::READONLY,

@@ -5,15 +5,15 @@ use super::push::push_event;
 use super::{end_at, end_name};
 use crate::commands::columns::in_group;
 use crate::value::{End, List};
-use crate::{CommandSpec, Context, Effects, EventClasses, Keyspace};
+use crate::{Command, Context, Effects, EventClasses, Keyspace};
 use alloc::vec::Vec;
 use kevy_proto::command::{Flags, Kind, TWO_KEYS};
 use kevy_proto::resp::{Args, ErrorReply};
 use kevy_proto::time::Now;
 
 /// The commands of this family.
-pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
-    CommandSpec {
+pub(in crate::commands) const COMMANDS: &[Command] = &[
+    Command {
         name: "lmove",
         arity: 5,
         flags: Flags::WRITE.with(Flags::DENYOOM),
@@ -26,7 +26,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         ..in_group("list")
     }
     .of(Kind::Transfer),
-    CommandSpec {
+    Command {
         name: "rpoplpush",
         arity: 3,
         flags: Flags::WRITE.with(Flags::DENYOOM),

@@ -7,15 +7,15 @@ use crate::commands::is_option;
 use crate::keyspace::{Derivation, Entry, Reads};
 use crate::number::parse_i64;
 use crate::value::{Collection, EncodingLimits, Member, Set};
-use crate::{CommandSpec, Context, Effects, EventClasses, Keyspace};
+use crate::{Command, Context, Effects, EventClasses, Keyspace};
 use alloc::vec::Vec;
 use kevy_proto::command::{ALL_KEYS, Cost, Flags, Kind, Tip};
 use kevy_proto::resp::{Args, ErrorReply};
 use kevy_proto::time::Now;
 
 /// The commands of this family.
-pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
-    CommandSpec {
+pub(in crate::commands) const COMMANDS: &[Command] = &[
+    Command {
         complexity: INTERSECTION_COMPLEXITY,
         cost: Cost::Smallest,
         summary: "Returns the intersection of sets.",
@@ -25,7 +25,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
             reply_combined(cx, args, Combination::Intersection)
         })
     },
-    CommandSpec {
+    Command {
         complexity: INTERSECTION_COMPLEXITY,
         cost: Cost::Smallest,
         summary: "As SINTER, writing the result to a key.",
@@ -35,7 +35,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         })
     }
     .of(Kind::StoreAsUpdate),
-    CommandSpec {
+    Command {
         since: "7.0.0",
         complexity: INTERSECTION_COMPLEXITY,
         cost: Cost::Smallest,
@@ -49,7 +49,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
             sintercard,
         )
     },
-    CommandSpec {
+    Command {
         complexity: TOTAL_COMPLEXITY,
         cost: Cost::Values,
         summary: "Lists the members that are in any of several sets.",
@@ -59,7 +59,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
             reply_combined(cx, args, Combination::Union)
         })
     },
-    CommandSpec {
+    Command {
         complexity: TOTAL_COMPLEXITY,
         cost: Cost::Values,
         summary: "As SUNION, writing the result to a key.",
@@ -69,7 +69,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         })
     }
     .of(Kind::Store),
-    CommandSpec {
+    Command {
         complexity: TOTAL_COMPLEXITY,
         cost: Cost::Part(cost::all),
         summary: "Returns what a set has and others have not.",
@@ -79,7 +79,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
             reply_combined(cx, args, Combination::Difference)
         })
     },
-    CommandSpec {
+    Command {
         complexity: TOTAL_COMPLEXITY,
         cost: Cost::Part(cost::all),
         summary: "Stores what a set has and others have not in a key.",

@@ -4,14 +4,14 @@ use super::row;
 use crate::commands::cost;
 use crate::commands::element_scan::{self, ElementScan};
 use crate::value::{Member, Set};
-use crate::{CommandSpec, Context, EventClasses};
+use crate::{Command, Context, EventClasses};
 use alloc::vec::Vec;
 use kevy_proto::command::{Cost, Flags, Kind, ONE_KEY, TWO_KEYS, Tip};
 use kevy_proto::resp::{Args, ErrorReply};
 
 /// The commands of this family.
-pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
-    CommandSpec {
+pub(in crate::commands) const COMMANDS: &[Command] = &[
+    Command {
         complexity: "O(N) for N elements given",
         summary: "Puts members into a set.",
         syntax: "@key member+",
@@ -24,20 +24,20 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         )
     }
     .of(Kind::Insert),
-    CommandSpec {
+    Command {
         complexity: "O(N) for N members named",
         summary: "Takes given members out of a set.",
         syntax: "@key member+",
         ..row("srem", -3, Flags::WRITE.with(Flags::FAST), ONE_KEY, srem)
     }
     .of(Kind::Trim),
-    CommandSpec {
+    Command {
         summary: "Transfers a member between sets.",
         syntax: "@source @destination member",
         ..row("smove", 4, Flags::WRITE.with(Flags::FAST), TWO_KEYS, smove)
     }
     .of(Kind::Transfer),
-    CommandSpec {
+    Command {
         summary: "Says whether a member is in a set.",
         syntax: "@key member",
         ..row(
@@ -49,7 +49,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         )
     }
     .of(Kind::Inspect),
-    CommandSpec {
+    Command {
         since: "6.2.0",
         complexity: "O(N) for N members named",
         summary: "Says for each of the given members whether it is in a set.",
@@ -62,7 +62,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
             smismember,
         )
     },
-    CommandSpec {
+    Command {
         summary: "Tells the size of a set.",
         syntax: "@key",
         ..row(
@@ -74,7 +74,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         )
     }
     .of(Kind::Inspect),
-    CommandSpec {
+    Command {
         complexity: "O(N) for a set of N members",
         cost: Cost::Values,
         summary: "Reads a whole set.",
@@ -82,7 +82,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         tips: &[Tip::RandomOrder],
         ..row("smembers", 2, Flags::READONLY, ONE_KEY, smembers)
     },
-    CommandSpec {
+    Command {
         since: "2.8.0",
         complexity: "O(1) per call, O(N) to scan all N",
         cost: Cost::Part(cost::scanned),

@@ -4,7 +4,7 @@ use super::row;
 use crate::commands::cost;
 use crate::commands::picking::{TOO_MANY_DRAWS, draw_count, pop_count};
 use crate::value::{Set, emit_in_batches};
-use crate::{CommandSpec, Context, EventClasses};
+use crate::{Command, Context, EventClasses};
 use alloc::vec::Vec;
 use kevy_proto::command::{Cost, Flags, Kind, ONE_KEY, Tip};
 use kevy_proto::resp::{Args, ErrorReply};
@@ -14,8 +14,8 @@ use kevy_proto::rng::Rng;
 const MOST_REPEATED: u64 = 1 << 24;
 
 /// The commands of this family.
-pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
-    CommandSpec {
+pub(in crate::commands) const COMMANDS: &[Command] = &[
+    Command {
         complexity: "O(N) for N results",
         cost: Cost::InPlace,
         summary: "Removes and returns random members of a set.",
@@ -24,7 +24,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         ..row("spop", -2, Flags::WRITE.with(Flags::FAST), ONE_KEY, spop)
     }
     .of(Kind::Pop),
-    CommandSpec {
+    Command {
         complexity: "O(N) for N results",
         cost: Cost::Part(cost::drawn),
         summary: "Returns random members of a set.",

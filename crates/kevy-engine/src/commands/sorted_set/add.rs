@@ -4,14 +4,14 @@ use crate::commands::columns::in_group;
 use crate::commands::is_option;
 use crate::value::sorted_set::{emit_additions, is_change};
 use crate::value::{EncodingLimits, SortedSet};
-use crate::{CommandSpec, Context, EventClasses, double};
+use crate::{Command, Context, EventClasses, double};
 use alloc::vec::Vec;
 use kevy_proto::command::{Flags, Kind};
 use kevy_proto::resp::{Args, ErrorReply};
 
 /// The commands of this file.
-pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
-    CommandSpec {
+pub(in crate::commands) const COMMANDS: &[Command] = &[
+    Command {
         name: "zadd",
         arity: -4,
         flags: Flags::WRITE.with(Flags::DENYOOM).with(Flags::FAST),
@@ -23,7 +23,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         ..in_group("sorted-set")
     }
     .of(Kind::Update),
-    CommandSpec {
+    Command {
         name: "zincrby",
         arity: 4,
         flags: Flags::WRITE.with(Flags::DENYOOM).with(Flags::FAST),

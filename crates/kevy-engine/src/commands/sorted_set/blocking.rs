@@ -4,7 +4,7 @@ use super::pop::{End, end_at, pop_first, pop_first_many};
 use crate::commands::columns::{COUNTED_AFTER_TIMEOUT, in_group};
 use crate::commands::picking::BatchPop;
 use crate::wait::{Awaited, KEYS_BEFORE_TIMEOUT, timeout};
-use crate::{CommandSpec, Context};
+use crate::{Command, Context};
 use kevy_proto::command::{Cost, Flags, Kind};
 use kevy_proto::resp::{Args, ErrorReply};
 
@@ -14,9 +14,9 @@ const POP: Flags = Flags::WRITE
     .with(Flags::FAST);
 
 /// The commands of this file.
-pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
+pub(in crate::commands) const COMMANDS: &[Command] = &[
     BZPOPMIN.of(Kind::Pop).syntax("@key+ %timeout"),
-    CommandSpec {
+    Command {
         name: "bzpopmax",
         summary: "As ZPOPMAX on the first of several keys, waiting while all are empty.",
         syntax: "@key+ %timeout",
@@ -24,7 +24,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         ..BZPOPMIN
     }
     .of(Kind::Pop),
-    CommandSpec {
+    Command {
         name: "bzmpop",
         arity: -5,
         flags: Flags::WRITE.with(Flags::BLOCKING).with(Flags::MOVABLEKEYS),
@@ -40,7 +40,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
     .of(Kind::Pop),
 ];
 
-const BZPOPMIN: CommandSpec = CommandSpec {
+const BZPOPMIN: Command = Command {
     name: "bzpopmin",
     arity: -3,
     flags: POP,

@@ -9,7 +9,7 @@ use crate::keyspace::{Derivation, Reads};
 use crate::number::integer;
 use crate::value::EncodingLimits;
 use crate::value::sorted_set::Accumulator;
-use crate::{CommandSpec, Context, double};
+use crate::{Command, Context, double};
 use alloc::format;
 use alloc::vec;
 use alloc::vec::Vec;
@@ -17,8 +17,8 @@ use kevy_proto::command::{Cost, Flags, Kind};
 use kevy_proto::resp::{Args, ErrorReply};
 
 /// The commands of this file.
-pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
-    CommandSpec {
+pub(in crate::commands) const COMMANDS: &[Command] = &[
+    Command {
         name: "zunion",
         arity: -3,
         flags: Flags::READONLY.with(Flags::MOVABLEKEYS),
@@ -31,7 +31,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         run: zunion,
         ..in_group("sorted-set")
     },
-    CommandSpec {
+    Command {
         name: "zinter",
         arity: -3,
         flags: Flags::READONLY.with(Flags::MOVABLEKEYS),
@@ -44,7 +44,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         run: zinter,
         ..in_group("sorted-set")
     },
-    CommandSpec {
+    Command {
         name: "zdiff",
         arity: -3,
         flags: Flags::READONLY.with(Flags::MOVABLEKEYS),
@@ -57,7 +57,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         run: zdiff,
         ..in_group("sorted-set")
     },
-    CommandSpec {
+    Command {
         name: "zunionstore",
         arity: -4,
         flags: Flags::WRITE.with(Flags::DENYOOM).with(Flags::MOVABLEKEYS),
@@ -71,7 +71,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         ..in_group("sorted-set")
     }
     .of(Kind::Store),
-    CommandSpec {
+    Command {
         name: "zinterstore",
         arity: -4,
         flags: Flags::WRITE.with(Flags::DENYOOM).with(Flags::MOVABLEKEYS),
@@ -85,7 +85,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         ..in_group("sorted-set")
     }
     .of(Kind::Store),
-    CommandSpec {
+    Command {
         name: "zdiffstore",
         arity: -4,
         flags: Flags::WRITE.with(Flags::DENYOOM).with(Flags::MOVABLEKEYS),
@@ -99,7 +99,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         ..in_group("sorted-set")
     }
     .of(Kind::Store),
-    CommandSpec {
+    Command {
         name: "zintercard",
         arity: -3,
         flags: Flags::READONLY.with(Flags::MOVABLEKEYS),

@@ -4,13 +4,13 @@ use super::bounds::{Bounds, MemberBounds, ScoreBounds};
 use crate::commands::columns::in_group;
 use crate::commands::is_option;
 use crate::value::SortedSet;
-use crate::{CommandSpec, Context};
+use crate::{Command, Context};
 use kevy_proto::command::{Flags, Kind};
 use kevy_proto::resp::{Args, ErrorReply};
 
 /// The commands of this file.
-pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
-    CommandSpec {
+pub(in crate::commands) const COMMANDS: &[Command] = &[
+    Command {
         name: "zscore",
         arity: 3,
         flags: Flags::READONLY.with(Flags::FAST),
@@ -21,7 +21,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         run: zscore,
         ..in_group("sorted-set")
     },
-    CommandSpec {
+    Command {
         name: "zmscore",
         arity: -3,
         flags: Flags::READONLY.with(Flags::FAST),
@@ -32,7 +32,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         run: zmscore,
         ..in_group("sorted-set")
     },
-    CommandSpec {
+    Command {
         name: "zcard",
         arity: 2,
         flags: Flags::READONLY.with(Flags::FAST),
@@ -44,7 +44,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         ..in_group("sorted-set")
     }
     .of(Kind::Inspect),
-    CommandSpec {
+    Command {
         name: "zrank",
         arity: -3,
         flags: Flags::READONLY.with(Flags::FAST),
@@ -55,7 +55,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         run: zrank,
         ..in_group("sorted-set")
     },
-    CommandSpec {
+    Command {
         name: "zrevrank",
         arity: -3,
         flags: Flags::READONLY.with(Flags::FAST),
@@ -66,7 +66,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         run: zrevrank,
         ..in_group("sorted-set")
     },
-    CommandSpec {
+    Command {
         name: "zcount",
         arity: 4,
         flags: Flags::READONLY.with(Flags::FAST),
@@ -77,7 +77,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         run: zcount,
         ..in_group("sorted-set")
     },
-    CommandSpec {
+    Command {
         name: "zlexcount",
         arity: 4,
         flags: Flags::READONLY.with(Flags::FAST),

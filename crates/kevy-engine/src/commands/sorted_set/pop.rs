@@ -7,14 +7,14 @@ use crate::commands::is_option;
 use crate::commands::picking::{BatchPop, pop_count};
 use crate::value::SortedSet;
 use crate::value::sorted_set::emit_removals;
-use crate::{CommandSpec, Context, EventClasses};
+use crate::{Command, Context, EventClasses};
 use alloc::vec::Vec;
 use kevy_proto::command::{Cost, Flags, Kind};
 use kevy_proto::resp::{Args, ErrorReply};
 
 /// The commands of this file.
-pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
-    CommandSpec {
+pub(in crate::commands) const COMMANDS: &[Command] = &[
+    Command {
         name: "zpopmin",
         arity: -2,
         flags: Flags::WRITE.with(Flags::FAST),
@@ -26,7 +26,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         ..in_group("sorted-set")
     }
     .of(Kind::Pop),
-    CommandSpec {
+    Command {
         name: "zpopmax",
         arity: -2,
         flags: Flags::WRITE.with(Flags::FAST),
@@ -38,7 +38,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         ..in_group("sorted-set")
     }
     .of(Kind::Pop),
-    CommandSpec {
+    Command {
         name: "zmpop",
         arity: -4,
         flags: Flags::WRITE.with(Flags::MOVABLEKEYS),

@@ -5,7 +5,7 @@ use crate::commands::columns::in_group;
 use crate::commands::cost;
 use crate::commands::picking::{TOO_MANY_DRAWS, draw_options};
 use crate::value::SortedSet;
-use crate::{CommandSpec, Context};
+use crate::{Command, Context};
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use kevy_proto::command::{Cost, Flags, Spec, Tip};
@@ -16,7 +16,7 @@ use kevy_proto::rng::Rng;
 const MAX_REPEATED: u64 = 1 << 24;
 
 /// The commands of this file.
-pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[Spec {
+pub(in crate::commands) const COMMANDS: &[Command] = &[Spec {
     name: "zrandmember",
     arity: -2,
     flags: Flags::READONLY,

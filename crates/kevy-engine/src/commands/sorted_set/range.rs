@@ -8,14 +8,14 @@ use crate::commands::is_option;
 use crate::keyspace::{Derivation, Reads};
 use crate::number::integer;
 use crate::value::SortedSet;
-use crate::{CommandSpec, Context};
+use crate::{Command, Context};
 use core::ops::Range;
 use kevy_proto::command::{Cost, Flags, Kind, TWO_KEYS};
 use kevy_proto::resp::{Args, ErrorReply};
 
 /// The commands of this file.
-pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
-    CommandSpec {
+pub(in crate::commands) const COMMANDS: &[Command] = &[
+    Command {
         name: "zrange",
         arity: -4,
         flags: Flags::READONLY,
@@ -27,7 +27,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         run: zrange,
         ..in_group("sorted-set")
     },
-    CommandSpec {
+    Command {
         name: "zrangestore",
         arity: -5,
         flags: Flags::WRITE.with(Flags::DENYOOM),
@@ -41,7 +41,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         ..in_group("sorted-set")
     }
     .of(Kind::Store),
-    CommandSpec {
+    Command {
         name: "zrangebyscore",
         arity: -4,
         flags: Flags::READONLY,
@@ -53,7 +53,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         run: zrangebyscore,
         ..in_group("sorted-set")
     },
-    CommandSpec {
+    Command {
         name: "zrevrangebyscore",
         arity: -4,
         flags: Flags::READONLY,
@@ -65,7 +65,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         run: zrevrangebyscore,
         ..in_group("sorted-set")
     },
-    CommandSpec {
+    Command {
         name: "zrangebylex",
         arity: -4,
         flags: Flags::READONLY,
@@ -77,7 +77,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         run: zrangebylex,
         ..in_group("sorted-set")
     },
-    CommandSpec {
+    Command {
         name: "zrevrangebylex",
         arity: -4,
         flags: Flags::READONLY,
@@ -89,7 +89,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         run: zrevrangebylex,
         ..in_group("sorted-set")
     },
-    CommandSpec {
+    Command {
         name: "zrevrange",
         arity: -4,
         flags: Flags::READONLY,

@@ -4,14 +4,14 @@ use super::bounds::{Bounds, MemberBounds, RankBounds, ScoreBounds};
 use crate::commands::columns::in_group;
 use crate::value::SortedSet;
 use crate::value::sorted_set::emit_removals;
-use crate::{CommandSpec, Context, EventClasses};
+use crate::{Command, Context, EventClasses};
 use alloc::vec::Vec;
 use kevy_proto::command::{Cost, Flags, Kind};
 use kevy_proto::resp::{Args, ErrorReply};
 
 /// The commands of this file.
-pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
-    CommandSpec {
+pub(in crate::commands) const COMMANDS: &[Command] = &[
+    Command {
         name: "zrem",
         arity: -3,
         flags: Flags::WRITE.with(Flags::FAST),
@@ -23,7 +23,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         ..in_group("sorted-set")
     }
     .of(Kind::Trim),
-    CommandSpec {
+    Command {
         name: "zremrangebyrank",
         arity: 4,
         flags: Flags::WRITE,
@@ -36,7 +36,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         ..in_group("sorted-set")
     }
     .of(Kind::Trim),
-    CommandSpec {
+    Command {
         name: "zremrangebyscore",
         arity: 4,
         flags: Flags::WRITE,
@@ -49,7 +49,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         ..in_group("sorted-set")
     }
     .of(Kind::Trim),
-    CommandSpec {
+    Command {
         name: "zremrangebylex",
         arity: 4,
         flags: Flags::WRITE,

@@ -6,13 +6,13 @@ use crate::commands::element_scan::{ElementScan, cursor, reply_head, reply_missi
 use crate::keyspace::Encoding;
 use crate::value::sorted_set::Cursor;
 use crate::value::{Collection, SortedSet};
-use crate::{CommandSpec, Context};
+use crate::{Command, Context};
 use alloc::vec::Vec;
 use kevy_proto::command::{Cost, Flags, Spec, Tip};
 use kevy_proto::resp::{Args, DoubleBuffer, Encoder, ErrorReply};
 
 /// The commands of this file.
-pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[Spec {
+pub(in crate::commands) const COMMANDS: &[Command] = &[Spec {
     name: "zscan",
     arity: -3,
     flags: Flags::READONLY,

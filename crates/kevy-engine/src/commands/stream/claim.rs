@@ -6,14 +6,14 @@ use crate::commands::is_option;
 use crate::number::{integer, parse_i64};
 use crate::value::EncodingLimits;
 use crate::value::stream::{ConsumerNumber, Entries, Group, Pending, Stream, StreamId};
-use crate::{CommandSpec, Context};
+use crate::{Command, Context};
 use alloc::vec::Vec;
 use kevy_proto::command::{Cost, Flags, Kind, Tip};
 use kevy_proto::resp::{Args, Encoder, ErrorReply};
 
 /// The commands of this file.
-pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
-    CommandSpec {
+pub(in crate::commands) const COMMANDS: &[Command] = &[
+    Command {
         name: "xclaim",
         arity: -6,
         flags: Flags::WRITE.with(Flags::FAST),
@@ -26,7 +26,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         ..in_group("stream")
     }
     .of(Kind::Update),
-    CommandSpec {
+    Command {
         name: "xautoclaim",
         arity: -6,
         flags: Flags::WRITE.with(Flags::FAST),

@@ -6,14 +6,14 @@ use crate::commands::is_option;
 use crate::number::parse_i64;
 use crate::value::EncodingLimits;
 use crate::value::stream::{IdText, Keep, Stream, StreamId, Trim};
-use crate::{CommandSpec, Context, Effects, EventClasses};
+use crate::{Command, Context, Effects, EventClasses};
 use alloc::vec::Vec;
 use kevy_proto::command::{Flags, Kind};
 use kevy_proto::resp::{Args, ErrorReply};
 
 /// The commands of this file.
-pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
-    CommandSpec {
+pub(in crate::commands) const COMMANDS: &[Command] = &[
+    Command {
         name: "xdelex",
         arity: -5,
         flags: Flags::WRITE.with(Flags::FAST),
@@ -25,7 +25,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         ..in_group("stream")
     }
     .of(Kind::Trim),
-    CommandSpec {
+    Command {
         name: "xackdel",
         arity: -6,
         flags: Flags::WRITE.with(Flags::FAST),

@@ -8,14 +8,14 @@ use crate::commands::reply_help;
 use crate::number::integer;
 use crate::value::EncodingLimits;
 use crate::value::stream::{Group, Progress, Stream, StreamId};
-use crate::{CommandSpec, Context, EventClasses};
+use crate::{Command, Context, EventClasses};
 use alloc::vec::Vec;
 use kevy_proto::command::{Cost, Flags, Keys, Kind};
 use kevy_proto::resp::{Args, ErrorReply};
 
 /// The commands of this file.
-pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
-    CommandSpec {
+pub(in crate::commands) const COMMANDS: &[Command] = &[
+    Command {
         name: "xgroup",
         arity: -2,
         flags: Flags::NONE,
@@ -27,7 +27,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         subcommands: SUBCOMMANDS,
         ..in_group("stream")
     },
-    CommandSpec {
+    Command {
         name: "xack",
         arity: -4,
         flags: Flags::WRITE.with(Flags::FAST),
@@ -41,8 +41,8 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
     .of(Kind::Update),
 ];
 
-const SUBCOMMANDS: &[CommandSpec] = &[
-    CommandSpec {
+const SUBCOMMANDS: &[Command] = &[
+    Command {
         arity: -5,
         flags: Flags::WRITE.with(Flags::DENYOOM),
         syntax: "@key group (id | '$') [MKSTREAM] [ENTRIESREAD=#entries-read]",
@@ -52,7 +52,7 @@ const SUBCOMMANDS: &[CommandSpec] = &[
             create,
         )
     },
-    CommandSpec {
+    Command {
         flags: Flags::WRITE.with(Flags::DENYOOM),
         since: "6.2.0",
         syntax: "@key group consumer",
@@ -68,20 +68,20 @@ const SUBCOMMANDS: &[CommandSpec] = &[
         delete_consumer,
     )
     .syntax("@key group consumer"),
-    CommandSpec {
+    Command {
         arity: 4,
         complexity: "O(N) for N pending entries",
         syntax: "@key group",
         cost: Cost::InPlace,
         ..row("destroy", "Drops a group with all of its state.", destroy)
     },
-    CommandSpec {
+    Command {
         arity: 2,
         flags: Flags::LOADING.with(Flags::STALE),
         keys: Keys::None,
         ..row("help", "Lists the subcommands.", help)
     },
-    CommandSpec {
+    Command {
         arity: -5,
         syntax: "@key group (id | '$') [ENTRIESREAD=#entries-read]",
         ..row(
@@ -92,8 +92,8 @@ const SUBCOMMANDS: &[CommandSpec] = &[
     },
 ];
 
-const fn row(name: &'static str, summary: &'static str, run: crate::Run) -> CommandSpec {
-    CommandSpec {
+const fn row(name: &'static str, summary: &'static str, run: crate::Run) -> Command {
+    Command {
         name,
         arity: 5,
         flags: Flags::WRITE,

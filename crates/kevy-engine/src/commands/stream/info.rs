@@ -6,12 +6,12 @@ use crate::commands::is_option;
 use crate::commands::reply_help;
 use crate::number::integer;
 use crate::value::stream::{Consumer, Entries, Entry, Group, Stream, StreamId};
-use crate::{CommandSpec, Context};
+use crate::{Command, Context};
 use kevy_proto::command::{Flags, Keys, Spec, Tip};
 use kevy_proto::resp::{Args, Encoder, ErrorReply};
 
 /// The commands of this file.
-pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[Spec {
+pub(in crate::commands) const COMMANDS: &[Command] = &[Spec {
     name: "xinfo",
     arity: -2,
     flags: Flags::NONE,
@@ -51,7 +51,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[Spec {
     ..in_group("stream")
 }];
 
-const fn row(name: &'static str, summary: &'static str, run: crate::Run) -> CommandSpec {
+const fn row(name: &'static str, summary: &'static str, run: crate::Run) -> Command {
     Spec {
         name,
         arity: 3,

@@ -6,13 +6,13 @@ use crate::commands::cost;
 use crate::commands::is_option;
 use crate::number::integer;
 use crate::value::stream::{Group, Pending, Stream, StreamId};
-use crate::{CommandSpec, Context};
+use crate::{Command, Context};
 use alloc::vec::Vec;
 use kevy_proto::command::{Cost, Flags, Spec, Tip};
 use kevy_proto::resp::{Args, Encoder, ErrorReply};
 
 /// The commands of this file.
-pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[Spec {
+pub(in crate::commands) const COMMANDS: &[Command] = &[Spec {
     name: "xpending",
     arity: -3,
     flags: Flags::READONLY,

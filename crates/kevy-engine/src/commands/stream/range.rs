@@ -6,13 +6,13 @@ use crate::commands::cost;
 use crate::commands::is_option;
 use crate::number::integer;
 use crate::value::stream::{Stream, StreamId};
-use crate::{CommandSpec, Context};
+use crate::{Command, Context};
 use kevy_proto::command::{Cost, Flags, Kind};
 use kevy_proto::resp::{Args, ErrorReply};
 
 /// The commands of this file.
-pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
-    CommandSpec {
+pub(in crate::commands) const COMMANDS: &[Command] = &[
+    Command {
         name: "xlen",
         arity: 2,
         flags: Flags::READONLY.with(Flags::FAST),
@@ -24,7 +24,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         ..in_group("stream")
     }
     .of(Kind::Inspect),
-    CommandSpec {
+    Command {
         name: "xrange",
         arity: -4,
         flags: Flags::READONLY,
@@ -36,7 +36,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         run: xrange,
         ..in_group("stream")
     },
-    CommandSpec {
+    Command {
         name: "xrevrange",
         arity: -4,
         flags: Flags::READONLY,

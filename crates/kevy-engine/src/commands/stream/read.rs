@@ -10,15 +10,15 @@ use crate::commands::is_option;
 use crate::number::{integer, parse_i64};
 use crate::value::EncodingLimits;
 use crate::value::stream::{ConsumerNumber, Entries, Entry, Group, Pending, Stream, StreamId};
-use crate::{CommandSpec, Context};
+use crate::{Command, Context};
 use alloc::vec::Vec;
 use bytes::BytesMut;
 use kevy_proto::command::{Cost, Flags, Keys, Kind};
 use kevy_proto::resp::{Args, Encoder, ErrorReply, RespVersion};
 
 /// The commands of this file.
-pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
-    CommandSpec {
+pub(in crate::commands) const COMMANDS: &[Command] = &[
+    Command {
         name: "xread",
         arity: -4,
         flags: Flags::READONLY
@@ -33,7 +33,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         run: xread,
         ..in_group("stream")
     },
-    CommandSpec {
+    Command {
         name: "xreadgroup",
         arity: -7,
         flags: Flags::WRITE.with(Flags::BLOCKING).with(Flags::MOVABLEKEYS),

@@ -8,15 +8,15 @@ use crate::commands::is_option;
 use crate::number::integer;
 use crate::value::EncodingLimits;
 use crate::value::stream::{Entries, Keep, Stream, StreamId, Trim};
-use crate::{CommandSpec, Context, EventClasses};
+use crate::{Command, Context, EventClasses};
 use alloc::string::String;
 use alloc::vec::Vec;
 use kevy_proto::command::{Cost, Flags, Kind, Tip};
 use kevy_proto::resp::{Args, ErrorReply};
 
 /// The commands of this file.
-pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
-    CommandSpec {
+pub(in crate::commands) const COMMANDS: &[Command] = &[
+    Command {
         name: "xadd",
         arity: -5,
         flags: Flags::WRITE.with(Flags::DENYOOM).with(Flags::FAST),
@@ -30,7 +30,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         ..in_group("stream")
     }
     .of(Kind::Update),
-    CommandSpec {
+    Command {
         name: "xtrim",
         arity: -4,
         flags: Flags::WRITE,
@@ -44,7 +44,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         ..in_group("stream")
     }
     .of(Kind::Trim),
-    CommandSpec {
+    Command {
         name: "xdel",
         arity: -3,
         flags: Flags::WRITE.with(Flags::FAST),
@@ -56,7 +56,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         ..in_group("stream")
     }
     .of(Kind::Trim),
-    CommandSpec {
+    Command {
         name: "xsetid",
         arity: -3,
         flags: Flags::WRITE.with(Flags::DENYOOM).with(Flags::FAST),

@@ -3,13 +3,13 @@
 use super::{check_length, is_raw};
 use crate::commands::columns::in_group;
 use crate::keyspace::{Expiry, ExpiryMode};
-use crate::{CommandSpec, Context, EventClasses, number};
+use crate::{Command, Context, EventClasses, number};
 use kevy_proto::command::{Cost, Flags, Kind};
 use kevy_proto::resp::{Args, ErrorReply};
 
 /// The commands of this file.
-pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
-    CommandSpec {
+pub(in crate::commands) const COMMANDS: &[Command] = &[
+    Command {
         name: "append",
         arity: 3,
         flags: Flags::WRITE.with(Flags::DENYOOM).with(Flags::FAST),
@@ -21,7 +21,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         ..in_group("string")
     }
     .of(Kind::Insert),
-    CommandSpec {
+    Command {
         name: "setrange",
         arity: 4,
         flags: Flags::WRITE.with(Flags::DENYOOM),

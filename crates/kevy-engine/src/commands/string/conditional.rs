@@ -1,7 +1,7 @@
 //! Strings that are set or removed only if they hold what the client expects: `SET .. IFEQ`, `DELEX`, `DELIFEQ`, `DIGEST`.
 
 use crate::commands::columns::in_group;
-use crate::{CommandSpec, Context, EventClasses};
+use crate::{Command, Context, EventClasses};
 use alloc::format;
 use alloc::string::String;
 use kevy_proto::command::{Cost, Flags, Kind};
@@ -9,8 +9,8 @@ use kevy_proto::resp::{Args, ErrorReply};
 use xxhash_rust::xxh3::xxh3_64;
 
 /// The commands of this file.
-pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
-    CommandSpec {
+pub(in crate::commands) const COMMANDS: &[Command] = &[
+    Command {
         name: "delex",
         arity: -2,
         flags: Flags::WRITE.with(Flags::FAST),
@@ -23,7 +23,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         ..in_group("string")
     }
     .of(Kind::DeleteIf),
-    CommandSpec {
+    Command {
         name: "delifeq",
         arity: 3,
         flags: Flags::WRITE.with(Flags::FAST),
@@ -36,7 +36,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         ..in_group("string")
     }
     .of(Kind::Delete),
-    CommandSpec {
+    Command {
         name: "digest",
         arity: 2,
         flags: Flags::READONLY.with(Flags::FAST),

@@ -5,7 +5,7 @@ use super::expiry_option::TimeUnit;
 use super::{clamped_range, is_backwards, is_past};
 use crate::commands::columns::in_group;
 use crate::commands::cost;
-use crate::{CommandSpec, Context, EventClasses, number};
+use crate::{Command, Context, EventClasses, number};
 use kevy_proto::command::{ALL_KEYS, Cost, Flags, Join, Kind, Placement, Tip};
 use kevy_proto::resp::{Args, ErrorReply};
 
@@ -13,8 +13,8 @@ use kevy_proto::resp::{Args, ErrorReply};
 const RANGE_COMPLEXITY: &str = "O(N) for N bytes returned";
 
 /// The commands of this file.
-pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
-    CommandSpec {
+pub(in crate::commands) const COMMANDS: &[Command] = &[
+    Command {
         name: "get",
         arity: 2,
         flags: Flags::READONLY.with(Flags::FAST),
@@ -25,7 +25,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         run: get,
         ..in_group("string")
     },
-    CommandSpec {
+    Command {
         name: "getex",
         arity: -2,
         flags: Flags::WRITE.with(Flags::FAST),
@@ -36,7 +36,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         run: getex,
         ..in_group("string")
     },
-    CommandSpec {
+    Command {
         name: "getdel",
         arity: 2,
         flags: Flags::WRITE.with(Flags::FAST),
@@ -48,7 +48,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         ..in_group("string")
     }
     .of(Kind::Pop),
-    CommandSpec {
+    Command {
         name: "mget",
         arity: -2,
         flags: Flags::READONLY.with(Flags::FAST),
@@ -63,7 +63,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         ..in_group("string")
     }
     .of(Kind::MultiGet),
-    CommandSpec {
+    Command {
         name: "strlen",
         arity: 2,
         flags: Flags::READONLY.with(Flags::FAST),
@@ -75,7 +75,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         ..in_group("string")
     }
     .of(Kind::Inspect),
-    CommandSpec {
+    Command {
         name: "getrange",
         arity: 4,
         flags: Flags::READONLY,
@@ -87,7 +87,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         run: getrange,
         ..in_group("string")
     },
-    CommandSpec {
+    Command {
         name: "substr",
         arity: 4,
         flags: Flags::READONLY,

@@ -4,7 +4,7 @@ use super::emit_set;
 use crate::commands::columns::in_group;
 use crate::keyspace::Expiry;
 use crate::long_double::LongDouble;
-use crate::{CommandSpec, Context, EventClasses, number};
+use crate::{Command, Context, EventClasses, number};
 use kevy_proto::command::{Flags, Spec};
 use kevy_proto::resp::{Args, ErrorReply};
 
@@ -12,7 +12,7 @@ use kevy_proto::resp::{Args, ErrorReply};
 const FLAGS: Flags = Flags::WRITE.with(Flags::DENYOOM).with(Flags::FAST);
 
 /// The commands of this file.
-pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
+pub(in crate::commands) const COMMANDS: &[Command] = &[
     Spec {
         name: "incr",
         arity: 2,

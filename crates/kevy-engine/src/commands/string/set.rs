@@ -6,7 +6,7 @@ use super::{emit_set, is_past};
 use crate::commands::columns::in_group;
 use crate::keyspace::{Expiry, ExpiryMode, KeyAccess};
 use crate::number::parse_i64;
-use crate::{CommandSpec, Context, Effects, EventClasses};
+use crate::{Command, Context, Effects, EventClasses};
 use kevy_proto::command::{Cost, Flags, Join, Keys, Kind, Placement, Tip};
 use kevy_proto::resp::{Args, ErrorReply};
 use kevy_proto::time::Now;
@@ -19,8 +19,8 @@ const KEYS_AND_VALUES: Keys = Keys::Range {
 };
 
 /// The commands of this file.
-pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
-    CommandSpec {
+pub(in crate::commands) const COMMANDS: &[Command] = &[
+    Command {
         name: "set",
         arity: -3,
         flags: Flags::WRITE.with(Flags::DENYOOM),
@@ -32,7 +32,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         ..in_group("string")
     }
     .of(Kind::Set),
-    CommandSpec {
+    Command {
         name: "setnx",
         arity: 3,
         flags: Flags::WRITE.with(Flags::DENYOOM).with(Flags::FAST),
@@ -44,7 +44,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         ..in_group("string")
     }
     .of(Kind::Create),
-    CommandSpec {
+    Command {
         name: "setex",
         arity: 4,
         flags: Flags::WRITE.with(Flags::DENYOOM),
@@ -56,7 +56,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         ..in_group("string")
     }
     .of(Kind::Overwrite),
-    CommandSpec {
+    Command {
         name: "psetex",
         arity: 4,
         flags: Flags::WRITE.with(Flags::DENYOOM),
@@ -68,7 +68,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         ..in_group("string")
     }
     .of(Kind::Overwrite),
-    CommandSpec {
+    Command {
         name: "getset",
         arity: 3,
         flags: Flags::WRITE.with(Flags::DENYOOM).with(Flags::FAST),
@@ -79,7 +79,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         run: getset,
         ..in_group("string")
     },
-    CommandSpec {
+    Command {
         name: "mset",
         arity: -3,
         flags: Flags::WRITE.with(Flags::DENYOOM),
@@ -95,7 +95,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         ..in_group("string")
     }
     .of(Kind::Overwrite),
-    CommandSpec {
+    Command {
         name: "msetnx",
         arity: -3,
         flags: Flags::WRITE.with(Flags::DENYOOM),
@@ -109,7 +109,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         ..in_group("string")
     }
     .of(Kind::Create),
-    CommandSpec {
+    Command {
         name: "msetex",
         arity: -4,
         flags: Flags::WRITE.with(Flags::DENYOOM),

@@ -95,7 +95,7 @@ impl Keyspace {
     pub fn awaits_index(&self, command: &Command, args: Args<'_>) -> bool {
         needed_index(command, args).is_some_and(|name| {
             self.is_building_index(name)
-                && (command.kind() != Kind::Query || self.lacks_fields_for(args))
+                && (command.kind != Kind::Query || self.lacks_fields_for(args))
         })
     }
 

@@ -12,14 +12,14 @@ use crate::commands::is_option;
 use crate::keyspace::ExpiryMode;
 use crate::number::parse_i64;
 use crate::types::BloomDefaults;
-use crate::{CommandSpec, Context, Effects, EventClasses, double};
+use crate::{Command, Context, Effects, EventClasses, double};
 use alloc::format;
 use alloc::vec::Vec;
 use kevy_proto::command::{Cost, Flags};
 use kevy_proto::resp::{Args, ErrorReply};
 
-pub(super) const COMMANDS: &[CommandSpec] = &[
-    CommandSpec {
+pub(super) const COMMANDS: &[Command] = &[
+    Command {
         name: "bf.reserve",
         arity: -4,
         flags: WRITE.flags.with(Flags::FAST),
@@ -29,7 +29,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         run: reserve,
         ..WRITE
     },
-    CommandSpec {
+    Command {
         name: "bf.add",
         arity: 3,
         complexity: "O(K) for K hashes in all layers",
@@ -39,7 +39,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         run: add,
         ..WRITE
     },
-    CommandSpec {
+    Command {
         name: "bf.madd",
         arity: -3,
         complexity: "O(N * K) for N items, and K hashes in all layers",
@@ -49,7 +49,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         run: |cx, args| add_each(cx, args, args.skip(2), Some(Parameters::configured(cx))),
         ..WRITE
     },
-    CommandSpec {
+    Command {
         name: "bf.insert",
         arity: -4,
         complexity: "O(N * K) for N items, and K hashes in all layers",
@@ -59,7 +59,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         run: insert,
         ..WRITE
     },
-    CommandSpec {
+    Command {
         name: "bf.loadchunk",
         arity: 4,
         complexity: "O(N) for N bytes of the chunk",
@@ -71,7 +71,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
     },
 ];
 
-const WRITE: CommandSpec = CommandSpec {
+const WRITE: Command = Command {
     flags: Flags::WRITE.with(Flags::DENYOOM).with(Flags::AMPLIFIES),
     since: "1.0.0",
     ..in_group("bloom")

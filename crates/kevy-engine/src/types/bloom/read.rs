@@ -5,7 +5,7 @@ use crate::commands::columns::in_group;
 use crate::commands::is_option;
 use crate::keyspace::Entry;
 use crate::number::parse_i64;
-use crate::{CommandSpec, Context};
+use crate::{Command, Context};
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -14,8 +14,8 @@ use kevy_proto::resp::{Args, Encoder, ErrorReply, RespVersion};
 
 /// `BF.SCANDUMP` must come first, because kevy asks whether a replica knows the first command to decide if it can load
 /// kevy's Bloom filters. Valkey's Bloom module cannot load them, and lacks that command.
-pub(super) const COMMANDS: &[CommandSpec] = &[
-    CommandSpec {
+pub(super) const COMMANDS: &[Command] = &[
+    Command {
         name: "bf.scandump",
         arity: 3,
         flags: Flags::READONLY,
@@ -26,7 +26,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         run: scan_dump,
         ..READ
     },
-    CommandSpec {
+    Command {
         name: "bf.exists",
         arity: 3,
         complexity: "O(K) for K hashes in all layers",
@@ -35,7 +35,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         run: exists,
         ..READ
     },
-    CommandSpec {
+    Command {
         name: "bf.mexists",
         arity: -3,
         complexity: "O(N * K) for N items, and K hashes in all layers",
@@ -44,7 +44,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         run: exists_each,
         ..READ
     },
-    CommandSpec {
+    Command {
         name: "bf.card",
         arity: 2,
         since: "2.4.4",
@@ -54,7 +54,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         run: card,
         ..READ
     },
-    CommandSpec {
+    Command {
         name: "bf.info",
         arity: -2,
         complexity: "O(L) for L layers",
@@ -63,7 +63,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         run: info,
         ..READ
     },
-    CommandSpec {
+    Command {
         name: "bf.debug",
         arity: 2,
         complexity: "O(L) for L layers",
@@ -74,7 +74,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
     },
 ];
 
-const READ: CommandSpec = CommandSpec {
+const READ: Command = Command {
     flags: Flags::READONLY.with(Flags::FAST),
     since: "1.0.0",
     ..in_group("bloom")

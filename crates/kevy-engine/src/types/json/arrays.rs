@@ -3,14 +3,14 @@
 use super::get::{FORMAT_NEEDS_RESP3, Format};
 use super::writer::{Effect, reply_results, write};
 use super::{CHANGES, ENLARGES, no_match, no_match_as_given, parse_index, path_at, strictness};
-use crate::{CommandSpec, Context};
+use crate::{Command, Context};
 use alloc::vec::Vec;
 use kevy_json::{Kind, Path, Value};
 use kevy_proto::command::Cost;
 use kevy_proto::resp::{Args, Encoder, ErrorReply, RespVersion};
 
-pub(super) const COMMANDS: &[CommandSpec] = &[
-    CommandSpec {
+pub(super) const COMMANDS: &[Command] = &[
+    Command {
         name: "json.arrappend",
         cost: Cost::InPlace,
         summary: "Appends values to arrays.",
@@ -18,7 +18,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         run: arrappend,
         ..ENLARGES
     },
-    CommandSpec {
+    Command {
         name: "json.arrinsert",
         arity: -5,
         cost: Cost::InPlace,
@@ -27,7 +27,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         run: arrinsert,
         ..ENLARGES
     },
-    CommandSpec {
+    Command {
         name: "json.arrpop",
         cost: Cost::InPlace,
         summary: "Removes and returns an element of arrays, by default the last.",
@@ -35,7 +35,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         run: arrpop,
         ..CHANGES
     },
-    CommandSpec {
+    Command {
         name: "json.arrtrim",
         arity: -5,
         cost: Cost::InPlace,

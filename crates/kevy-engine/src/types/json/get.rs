@@ -3,20 +3,20 @@
 use super::{READS, ROOT, no_match, no_match_as_given, path_at, read, wrong_arity};
 use crate::commands::cost;
 use crate::keyspace::LARGE_VALUE_BYTES;
-use crate::{CommandSpec, Context};
+use crate::{Command, Context};
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use kevy_json::{Budget, Document, Kind, Layout, Matches, Number, Path, Printer, Value};
 use kevy_proto::command::{Cost, Keys};
 use kevy_proto::resp::{Args, Encoder, ErrorReply, RespVersion};
 
-const RETURNS: CommandSpec = CommandSpec {
+const RETURNS: Command = Command {
     complexity: "O(N + M) for N values that the path visits and M bytes returned",
     ..READS
 };
 
-pub(super) const COMMANDS: &[CommandSpec] = &[
-    CommandSpec {
+pub(super) const COMMANDS: &[Command] = &[
+    Command {
         name: "json.get",
         cost: Cost::Part(cost::document),
         summary: "Reads values as JSON text.",
@@ -24,7 +24,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         run: get,
         ..RETURNS
     },
-    CommandSpec {
+    Command {
         name: "json.mget",
         arity: -3,
         keys: Keys::Range {
@@ -38,7 +38,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         run: mget,
         ..RETURNS
     },
-    CommandSpec {
+    Command {
         name: "json.resp",
         cost: Cost::Part(cost::document),
         summary: "Reads values as nested replies.",

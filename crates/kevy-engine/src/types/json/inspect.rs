@@ -9,41 +9,41 @@ use super::{
 };
 use crate::commands::columns::KEY_OF_SUBCOMMAND;
 use crate::commands::cost;
-use crate::{CommandSpec, Context};
+use crate::{Command, Context};
 use kevy_json::{Budget, Kind, Path, Strictness, Value};
 use kevy_proto::command::Cost;
 use kevy_proto::resp::{Args, Encoder, ErrorReply, RespVersion};
 
-pub(super) const COMMANDS: &[CommandSpec] = &[
-    CommandSpec {
+pub(super) const COMMANDS: &[Command] = &[
+    Command {
         name: "json.type",
         cost: Cost::Part(cost::unknown),
         summary: "Names the types of values.",
         run: type_of,
         ..READS
     },
-    CommandSpec {
+    Command {
         name: "json.strlen",
         cost: Cost::Part(cost::unknown),
         summary: "Counts the bytes of strings.",
         run: strlen,
         ..READS
     },
-    CommandSpec {
+    Command {
         name: "json.arrlen",
         cost: Cost::Part(cost::unknown),
         summary: "Counts the elements of arrays.",
         run: arrlen,
         ..READS
     },
-    CommandSpec {
+    Command {
         name: "json.objlen",
         cost: Cost::Part(cost::unknown),
         summary: "Counts the members of objects.",
         run: objlen,
         ..READS
     },
-    CommandSpec {
+    Command {
         name: "json.objkeys",
         complexity: "O(N + M) for N values that the path visits and M members",
         cost: Cost::Part(cost::unknown),
@@ -51,7 +51,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         run: objkeys,
         ..READS
     },
-    CommandSpec {
+    Command {
         name: "json.arrindex",
         arity: -4,
         complexity: "O(N + M) for N values that the path visits and M elements",
@@ -61,7 +61,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         run: arrindex,
         ..READS
     },
-    CommandSpec {
+    Command {
         name: "json.debug",
         keys: KEY_OF_SUBCOMMAND,
         cost: Cost::Part(cost::unknown),

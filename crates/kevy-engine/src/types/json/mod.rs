@@ -15,7 +15,7 @@ mod writer;
 use super::ModuleType;
 use crate::commands::columns::in_group;
 use crate::keyspace::{Entry, ExpiryMode};
-use crate::{CommandSpec, Context};
+use crate::{Command, Context};
 use alloc::format;
 use alloc::string::ToString;
 use kevy_json::{Budget, Document, Ending, Parsed, Path, Strictness};
@@ -58,7 +58,7 @@ pub(super) static TYPE: ModuleType = ModuleType {
 
 /// The default metadata of the JSON commands that only read a document. `CHANGES` and `ENLARGES` adapt it for writes,
 /// and for writes that add data.
-const READS: CommandSpec = CommandSpec {
+const READS: Command = Command {
     arity: -2,
     flags: Flags::READONLY,
     since: "1.0.0",
@@ -66,11 +66,11 @@ const READS: CommandSpec = CommandSpec {
     syntax: "@key [path]",
     ..in_group("json")
 };
-const CHANGES: CommandSpec = CommandSpec {
+const CHANGES: Command = Command {
     flags: Flags::WRITE,
     ..READS
 };
-const ENLARGES: CommandSpec = CommandSpec {
+const ENLARGES: Command = Command {
     arity: -4,
     // `AMPLIFIES` marks a command that can allocate far more than its request's size. Here, a path with many matches
     // stores many copies of the value.

@@ -3,41 +3,41 @@
 use super::get::reply_number;
 use super::writer::{Effect, reply_results, write};
 use super::{CHANGES, ENLARGES, ROOT, no_match, parse_operand, wrong_kind};
-use crate::{CommandSpec, Context};
+use crate::{Command, Context};
 use alloc::vec;
 use kevy_json::{Budget, Document, Kind, Layout, Number, Path, Printer, Strictness};
 use kevy_proto::command::{Cost, Flags};
 use kevy_proto::resp::{Args, Encoder, ErrorReply, RespVersion};
 
-const COMPUTES: CommandSpec = CommandSpec {
+const COMPUTES: Command = Command {
     arity: -4,
     syntax: "@key path %value",
     ..CHANGES
 };
 
-pub(super) const COMMANDS: &[CommandSpec] = &[
-    CommandSpec {
+pub(super) const COMMANDS: &[Command] = &[
+    Command {
         name: "json.numincrby",
         cost: Cost::InPlace,
         summary: "Adds to numbers.",
         run: |cx, args| compute(cx, args, &ADD),
         ..COMPUTES
     },
-    CommandSpec {
+    Command {
         name: "json.nummultby",
         cost: Cost::InPlace,
         summary: "Multiplies numbers.",
         run: |cx, args| compute(cx, args, &MULTIPLY),
         ..COMPUTES
     },
-    CommandSpec {
+    Command {
         name: "json.numpowby",
         cost: Cost::InPlace,
         summary: "Raises numbers to a power.",
         run: |cx, args| compute(cx, args, &RAISE),
         ..COMPUTES
     },
-    CommandSpec {
+    Command {
         name: "json.strappend",
         arity: -3,
         cost: Cost::InPlace,
@@ -46,7 +46,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         run: strappend,
         ..ENLARGES
     },
-    CommandSpec {
+    Command {
         name: "json.toggle",
         arity: -3,
         since: "2.0.0",

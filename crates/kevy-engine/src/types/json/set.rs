@@ -2,7 +2,7 @@
 
 use super::writer::{Effect, Writer, budget_of, write, write_within};
 use super::{CHANGES, ENLARGES, path_at, wrong_arity};
-use crate::{CommandSpec, Context};
+use crate::{Command, Context};
 use alloc::borrow::Cow;
 use alloc::collections::BTreeMap;
 use alloc::vec;
@@ -14,8 +14,8 @@ use kevy_json::{
 use kevy_proto::command::{Cost, Keys};
 use kevy_proto::resp::{Args, ErrorReply};
 
-pub(super) const COMMANDS: &[CommandSpec] = &[
-    CommandSpec {
+pub(super) const COMMANDS: &[Command] = &[
+    Command {
         name: "json.set",
         cost: Cost::InPlace,
         summary: "Stores a document, or replaces or adds values in one.",
@@ -23,7 +23,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         run: |cx, args| set(cx, args, false),
         ..ENLARGES
     },
-    CommandSpec {
+    Command {
         name: "json.mset",
         keys: Keys::Range {
             first: 1,
@@ -37,7 +37,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         run: mset,
         ..ENLARGES
     },
-    CommandSpec {
+    Command {
         name: "json.merge",
         since: "2.6.0",
         cost: Cost::InPlace,
@@ -46,21 +46,21 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         run: |cx, args| set(cx, args, true),
         ..ENLARGES
     },
-    CommandSpec {
+    Command {
         name: "json.del",
         cost: Cost::InPlace,
         summary: "Removes values, or the key if the path is the root.",
         run: del,
         ..CHANGES
     },
-    CommandSpec {
+    Command {
         name: "json.forget",
         cost: Cost::InPlace,
         summary: "Another name for JSON.DEL.",
         run: del,
         ..CHANGES
     },
-    CommandSpec {
+    Command {
         name: "json.clear",
         since: "2.0.0",
         cost: Cost::InPlace,

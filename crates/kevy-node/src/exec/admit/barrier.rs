@@ -61,15 +61,16 @@ impl Shard {
             return false;
         }
         let is_unheard = |found: Found, args: Args<'_>| match found.handler {
-            Handler::Node(row) if row.kind().publishes() => !self
-                .clients
-                .directory()
-                .has_receivers(self.env.id(), args.at(1), row.kind() == Kind::ShardPublish),
+            Handler::Node(row) if row.kind.publishes() => !self.clients.directory().has_receivers(
+                self.env.id(),
+                args.at(1),
+                row.kind == Kind::ShardPublish,
+            ),
             Handler::Node(_) | Handler::Engine(_) => false,
         };
         let must_wait = match (&session.queue, found.handler) {
             (None, _) => is_unheard(found, args),
-            (Some(queue), Handler::Node(row)) if row.kind() == Kind::Exec => queue
+            (Some(queue), Handler::Node(row)) if row.kind == Kind::Exec => queue
                 .iter()
                 .any(|queued| is_unheard(self.commands.found(queued.index), queued.request.args())),
             (Some(_), _) => false,

@@ -129,7 +129,7 @@ impl Shard {
         let waits = self.has_write_backpressure()
             && !self.durability.has_log_fault()
             && !flags.contains(Flags::PUBSUB)
-            && (session.queue.is_none() || flags.kind() == Kind::Exec)
+            && (session.queue.is_none() || found.handler.kind() == Kind::Exec)
             && writes(self, session, found, args)
             && (self.is_disk_behind() || !self.admit_at_pace(session, args));
         if waits {
@@ -148,7 +148,7 @@ impl Shard {
 /// Whether a request writes or publishes, so that a write pause holds it.
 fn writes(shard: &Shard, session: &Session, found: Found, args: Args<'_>) -> bool {
     let flags = found.handler.flags();
-    if flags.kind() == Kind::Exec {
+    if found.handler.kind() == Kind::Exec {
         let mut queued = session.queue.iter().flat_map(|queue| queue.iter());
         queued.any(|queued| {
             writes(
@@ -158,8 +158,8 @@ fn writes(shard: &Shard, session: &Session, found: Found, args: Args<'_>) -> boo
                 queued.request.args(),
             )
         })
-    } else if flags.kind().is_script() {
-        shard.scripts.may_script_write(flags, args)
+    } else if found.handler.kind().is_script() {
+        shard.scripts.may_script_write(found.on_keys(), args)
     } else {
         flags.contains(Flags::WRITE) || flags.contains(Flags::MAY_REPLICATE)
     }

@@ -199,7 +199,7 @@ impl Shard {
         }
         // Analyze the script now, to learn whether it uses only its declared keys. Otherwise its first call would have to lock all
         // stores.
-        if command.kind() == Kind::Eval && !self.stores.is_exclusive() && self.may_batch(session) {
+        if command.kind == Kind::Eval && !self.stores.is_exclusive() && self.may_batch(session) {
             self.scripts.learn_ahead(command, args);
         }
         let version = self.scripts.version();
@@ -207,7 +207,7 @@ impl Shard {
             // A search query needs every store. Batching it lets all shards search in parallel, so `store` below is only a
             // placeholder. `CLIENT TRACKING` clients are excluded: a batched query is retried if its index changes, which would
             // reorder their replies and invalidations.
-            if command.kind() == Kind::Query
+            if command.kind == Kind::Query
                 && session.selection.database == 0
                 && session.tracking.is_none()
                 && self.may_batch(session)
@@ -220,7 +220,7 @@ impl Shard {
             if command.flags.contains(Flags::RUNS_SCRIPT) && !self.stores.try_global_lock() {
                 self.note_contended_script();
             }
-            let why = if command.kind().is_script() {
+            let why = if command.kind.is_script() {
                 Exclusive::Script
             } else {
                 Exclusive::Command
@@ -255,7 +255,7 @@ impl Shard {
             })?;
         }
         // Before the latches were taken, the function may have been replaced by one that can access undeclared keys.
-        if command.kind() == Kind::Function && version != self.scripts.version() {
+        if command.kind == Kind::Function && version != self.scripts.version() {
             self.acquire_all_for(unit, Exclusive::Script)?;
         }
         Ok(Next::Unit)
@@ -332,7 +332,7 @@ impl Shard {
     ) -> Needs {
         // These commands may write the key in another database, and unblock clients there. That
         // includes every script, since it may `COPY` a declared key.
-        let reaches_databases = matches!(command.kind(), Kind::Move | Kind::Copy)
+        let reaches_databases = matches!(command.kind, Kind::Move | Kind::Copy)
             || command.flags.contains(Flags::RUNS_SCRIPT);
         let needs = |&(position, id): &(usize, ShardId)| {
             let key = KeyRef::new(session.selection.database, args.at(position));
@@ -352,7 +352,7 @@ impl Shard {
         command: &NodeCommand,
         args: Args<'_>,
     ) -> Result<Next, Unavailable> {
-        match (command.kind(), &session.queue) {
+        match (command.kind, &session.queue) {
             (Kind::Exec, Some(_)) => self.latch_for_exec(unit, session)?,
             (_, Some(_)) => return Ok(Next::Unlatched),
             (Kind::Watch, None) => {

@@ -45,7 +45,7 @@ impl Shard {
         }
         // The Sentinel port answers regardless of the state of the data.
         if !session.is_sentinel && self.durability.is_starting() {
-            self.admit_while_loading(found.handler.flags())?;
+            self.admit_while_loading(found.handler)?;
         }
         if !session.is_sentinel && self.role().streams() {
             if let Some(redirection) = self.redirection_to_primary(session, found, args) {
@@ -165,7 +165,7 @@ impl Shard {
         push_keys(command, args, &mut keys);
         // A script may derive other keys from those that it declares. It must be refused before it or its transaction has written, so
         // any hidden write in their scopes counts.
-        let is_script = command.kind().is_script();
+        let is_script = command.kind.is_script();
         let is_read = is_script || command.flags.contains(Flags::READONLY);
         let reads_any_key = (keys.is_empty() && is_read) || follows_patterns(command, args);
         let is_hidden = |key: &&[u8]| feeds.is_hidden(key, (!is_script).then(|| hash_key(key)));
@@ -207,7 +207,8 @@ impl Shard {
     }
 
     #[cold]
-    fn admit_while_loading(&self, flags: Flags) -> Admitted {
+    fn admit_while_loading(&self, handler: Handler) -> Admitted {
+        let flags = handler.flags();
         if flags.contains(Flags::LOADING) {
             return Ok(());
         }
@@ -216,7 +217,7 @@ impl Shard {
         }
         let needs_log = flags.contains(Flags::WRITE)
             || flags.contains(Flags::ADMIN)
-            || matches!(flags.kind(), Kind::Wait | Kind::Position);
+            || matches!(handler.kind(), Kind::Wait | Kind::Position);
         self.refusal(Intent::Write)
             .filter(|_| needs_log)
             .map_or(Ok(()), Err)
@@ -229,7 +230,7 @@ impl Shard {
             Handler::Node(row) if row.is_write() => self.role_refusal(true),
             // `REPLICAOF` is never refused with `LOADING` here: it is the only way to recover if
             // the Redis primary's snapshot could not be loaded.
-            Handler::Node(row) if row.kind() == Kind::ReplicaOf && self.follows_redis() => None,
+            Handler::Node(row) if row.kind == Kind::ReplicaOf && self.follows_redis() => None,
             Handler::Node(_) => self.role().is_hidden().then_some(LOADING),
         };
         refusal.map_or(Ok(()), Err)
@@ -243,7 +244,8 @@ impl Shard {
         if session.is_sentinel
             && !self
                 .commands
-                .top_level_flags(named)
+                .top_level(named)
+                .flags()
                 .contains(Flags::SENTINEL)
         {
             let after = "': this is the Sentinel port; SENTINEL GET-MASTER-ADDR-BY-NAME tells where to send it";

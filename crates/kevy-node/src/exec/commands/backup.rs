@@ -3,7 +3,7 @@
 pub(super) mod psync;
 mod stream;
 
-use super::{Answered, NodeSpec, Outcome, ROW, integer, is, ok, text};
+use super::{Answered, NodeCommand, Outcome, ROW, integer, is, ok, text};
 use crate::base::ConnectionKind;
 use crate::clients::Session;
 use crate::durability::{Dump, DumpOptions};
@@ -26,8 +26,8 @@ const NO_COPY: ErrorReply =
     ErrorReply::text("NOMASTERLINK Can't SYNC while not connected with my master");
 
 /// The command table entries for `REPLCONF`, `SYNC` and `PSYNC`.
-pub(super) const COMMANDS: &[NodeSpec] = &[
-    NodeSpec {
+pub(super) const COMMANDS: &[NodeCommand] = &[
+    NodeCommand {
         name: "replconf",
         arity: -1,
         flags: super::ADMIN.with(Flags::ALLOW_BUSY),
@@ -38,7 +38,7 @@ pub(super) const COMMANDS: &[NodeSpec] = &[
         run: configure,
         ..ROW
     },
-    NodeSpec {
+    NodeCommand {
         name: "sync",
         arity: 1,
         flags: Flags::ADMIN
@@ -52,7 +52,7 @@ pub(super) const COMMANDS: &[NodeSpec] = &[
         ..ROW
     }
     .of(Kind::Exclusive),
-    NodeSpec {
+    NodeCommand {
         name: "psync",
         arity: -3,
         flags: Flags::ADMIN

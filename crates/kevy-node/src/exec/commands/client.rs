@@ -3,7 +3,8 @@
 use super::client_help::CLIENT_HELP;
 use super::replication::cut_links;
 use super::{
-    ALWAYS, Answered, HELP, NodeSpec, Outcome, ROW, help, integer, is, monitor, ok, text, tracking,
+    ALWAYS, Answered, HELP, NodeCommand, Outcome, ROW, help, integer, is, monitor, ok, text,
+    tracking,
 };
 use crate::clients::{AskingRequest, ReplyMode, Session};
 use crate::exec::control::query::{Answer, ClientFilter, Finish, Query};
@@ -17,12 +18,12 @@ const PLAIN: Flags = ALWAYS.with(Flags::NOSCRIPT);
 const ADMIN: Flags = PLAIN.with(Flags::ADMIN);
 
 /// The command table entry for `CLIENT`.
-pub(super) const COMMANDS: &[NodeSpec] = &[NodeSpec {
+pub(super) const COMMANDS: &[NodeCommand] = &[NodeCommand {
     name: "client",
     since: "2.4.0",
     summary: "Inspects and controls connections.",
     subcommands: &[
-        NodeSpec {
+        NodeCommand {
             name: "id",
             arity: 2,
             flags: PLAIN,
@@ -30,7 +31,7 @@ pub(super) const COMMANDS: &[NodeSpec] = &[NodeSpec {
             run: id,
             ..ROW
         },
-        NodeSpec {
+        NodeCommand {
             name: "info",
             arity: 2,
             flags: PLAIN,
@@ -39,7 +40,7 @@ pub(super) const COMMANDS: &[NodeSpec] = &[NodeSpec {
             run: info,
             ..ROW
         },
-        NodeSpec {
+        NodeCommand {
             name: "list",
             arity: -2,
             flags: ADMIN,
@@ -49,7 +50,7 @@ pub(super) const COMMANDS: &[NodeSpec] = &[NodeSpec {
             run: list,
             ..ROW
         },
-        NodeSpec {
+        NodeCommand {
             name: "kill",
             arity: -3,
             flags: ADMIN,
@@ -60,7 +61,7 @@ pub(super) const COMMANDS: &[NodeSpec] = &[NodeSpec {
             run: kill,
             ..ROW
         },
-        NodeSpec {
+        NodeCommand {
             name: "unblock",
             arity: -3,
             flags: ADMIN,
@@ -71,7 +72,7 @@ pub(super) const COMMANDS: &[NodeSpec] = &[NodeSpec {
             run: super::blocking::unblock,
             ..ROW
         },
-        NodeSpec {
+        NodeCommand {
             name: "getname",
             arity: 2,
             flags: PLAIN,
@@ -79,7 +80,7 @@ pub(super) const COMMANDS: &[NodeSpec] = &[NodeSpec {
             run: get_name,
             ..ROW
         },
-        NodeSpec {
+        NodeCommand {
             name: "setname",
             arity: 3,
             flags: PLAIN,
@@ -89,7 +90,7 @@ pub(super) const COMMANDS: &[NodeSpec] = &[NodeSpec {
             run: set_name_command,
             ..ROW
         },
-        NodeSpec {
+        NodeCommand {
             name: "setinfo",
             arity: 4,
             flags: PLAIN,
@@ -100,7 +101,7 @@ pub(super) const COMMANDS: &[NodeSpec] = &[NodeSpec {
             run: set_info,
             ..ROW
         },
-        NodeSpec {
+        NodeCommand {
             name: "capa",
             arity: -3,
             flags: PLAIN,
@@ -110,7 +111,7 @@ pub(super) const COMMANDS: &[NodeSpec] = &[NodeSpec {
             run: |_, session, _, reply| ok(session, reply),
             ..ROW
         },
-        NodeSpec {
+        NodeCommand {
             name: "reply",
             arity: 3,
             flags: PLAIN,
@@ -119,7 +120,7 @@ pub(super) const COMMANDS: &[NodeSpec] = &[NodeSpec {
             run: reply_mode,
             ..ROW
         },
-        NodeSpec {
+        NodeCommand {
             name: "no-evict",
             arity: 3,
             flags: ADMIN,
@@ -128,7 +129,7 @@ pub(super) const COMMANDS: &[NodeSpec] = &[NodeSpec {
             run: no_evict,
             ..ROW
         },
-        NodeSpec {
+        NodeCommand {
             name: "no-touch",
             arity: 3,
             flags: PLAIN,
@@ -138,7 +139,7 @@ pub(super) const COMMANDS: &[NodeSpec] = &[NodeSpec {
             run: no_touch,
             ..ROW
         },
-        NodeSpec {
+        NodeCommand {
             name: "getredir",
             arity: 2,
             flags: PLAIN,
@@ -147,7 +148,7 @@ pub(super) const COMMANDS: &[NodeSpec] = &[NodeSpec {
             run: tracking::get_redirection,
             ..ROW
         },
-        NodeSpec {
+        NodeCommand {
             name: "tracking",
             arity: -3,
             flags: PLAIN,
@@ -157,7 +158,7 @@ pub(super) const COMMANDS: &[NodeSpec] = &[NodeSpec {
             run: tracking::tracking,
             ..ROW
         },
-        NodeSpec {
+        NodeCommand {
             name: "caching",
             arity: 3,
             flags: PLAIN,
@@ -167,7 +168,7 @@ pub(super) const COMMANDS: &[NodeSpec] = &[NodeSpec {
             run: tracking::caching,
             ..ROW
         },
-        NodeSpec {
+        NodeCommand {
             name: "trackinginfo",
             arity: 2,
             flags: PLAIN,
@@ -176,7 +177,7 @@ pub(super) const COMMANDS: &[NodeSpec] = &[NodeSpec {
             run: tracking::tracking_info,
             ..ROW
         },
-        NodeSpec {
+        NodeCommand {
             name: "pause",
             arity: -3,
             flags: ADMIN,
@@ -186,7 +187,7 @@ pub(super) const COMMANDS: &[NodeSpec] = &[NodeSpec {
             run: monitor::pause,
             ..ROW
         },
-        NodeSpec {
+        NodeCommand {
             name: "unpause",
             arity: 2,
             flags: ADMIN,
@@ -195,7 +196,7 @@ pub(super) const COMMANDS: &[NodeSpec] = &[NodeSpec {
             run: monitor::unpause,
             ..ROW
         },
-        NodeSpec {
+        NodeCommand {
             run: |_, session, _, reply| help(session, reply, CLIENT_HELP),
             ..HELP
         },

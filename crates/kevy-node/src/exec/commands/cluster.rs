@@ -2,7 +2,7 @@
 
 mod topology;
 
-use super::{ALWAYS, Answered, NodeSpec, Outcome, ROW, help, integer, ok, text};
+use super::{ALWAYS, Answered, NodeCommand, Outcome, ROW, help, integer, ok, text};
 use crate::base::ConnectionKind;
 use crate::clients::Session;
 use crate::exec::control::query::{Answer, Finish, Query};
@@ -17,8 +17,13 @@ const STALE: Flags = Flags::STALE;
 const ADMIN: Flags = Flags::STALE.with(Flags::ADMIN);
 const CHANGES: Flags = ADMIN.with(Flags::NO_ASYNC_LOADING);
 
-const fn sub(name: &'static str, arity: i32, run: super::Run, summary: &'static str) -> NodeSpec {
-    NodeSpec {
+const fn sub(
+    name: &'static str,
+    arity: i32,
+    run: super::Run,
+    summary: &'static str,
+) -> NodeCommand {
+    NodeCommand {
         name,
         arity,
         flags: STALE,
@@ -30,9 +35,9 @@ const fn sub(name: &'static str, arity: i32, run: super::Run, summary: &'static 
     }
 }
 
-const fn refused(name: &'static str, arity: i32, flags: Flags) -> NodeSpec {
+const fn refused(name: &'static str, arity: i32, flags: Flags) -> NodeCommand {
     let summary = "Refused: the shards of a process are its cluster, by design.";
-    NodeSpec {
+    NodeCommand {
         name,
         arity,
         flags,
@@ -45,8 +50,8 @@ const fn refused(name: &'static str, arity: i32, flags: Flags) -> NodeSpec {
 }
 
 /// The command table entries for `CLUSTER`, `READONLY`, `READWRITE` and `ASKING`.
-pub(super) const COMMANDS: &[NodeSpec] = &[
-    NodeSpec {
+pub(super) const COMMANDS: &[NodeCommand] = &[
+    NodeCommand {
         name: "cluster",
         group: "cluster",
         since: "3.0.0",
@@ -54,7 +59,7 @@ pub(super) const COMMANDS: &[NodeSpec] = &[
         subcommands: SUBCOMMANDS,
         ..ROW
     },
-    NodeSpec {
+    NodeCommand {
         name: "readonly",
         arity: 1,
         flags: ALWAYS.with(Flags::FAST),
@@ -64,7 +69,7 @@ pub(super) const COMMANDS: &[NodeSpec] = &[
         run: |shard, session, _, reply| set_read_only(shard, session, reply, true),
         ..ROW
     }.of(Kind::Connection),
-    NodeSpec {
+    NodeCommand {
         name: "readwrite",
         arity: 1,
         flags: ALWAYS.with(Flags::FAST),
@@ -74,7 +79,7 @@ pub(super) const COMMANDS: &[NodeSpec] = &[
         run: |shard, session, _, reply| set_read_only(shard, session, reply, false),
         ..ROW
     }.of(Kind::Connection),
-    NodeSpec {
+    NodeCommand {
         name: "asking",
         arity: 1,
         flags: Flags::FAST,
@@ -86,7 +91,7 @@ pub(super) const COMMANDS: &[NodeSpec] = &[
     }.of(Kind::Connection),
 ];
 
-const SUBCOMMANDS: &[NodeSpec] = &[
+const SUBCOMMANDS: &[NodeCommand] = &[
     sub(
         "slots",
         2,
@@ -145,7 +150,7 @@ const SUBCOMMANDS: &[NodeSpec] = &[
     )
     .syntax("#slot #count")
     .tips(&[Tip::RandomOutput]),
-    NodeSpec {
+    NodeCommand {
         flags: ADMIN,
         syntax: "node-id",
         tips: &[Tip::RandomOutput],
@@ -156,19 +161,19 @@ const SUBCOMMANDS: &[NodeSpec] = &[
             "Always 0: threads of a process fail together.",
         )
     },
-    NodeSpec {
+    NodeCommand {
         flags: ADMIN,
         syntax: "node-id",
         tips: &[Tip::RandomOutput],
         ..sub("replicas", 3, replicas, "Returns the replicas of a node.")
     },
-    NodeSpec {
+    NodeCommand {
         flags: ADMIN,
         syntax: "node-id",
         tips: &[Tip::RandomOutput],
         ..sub("slaves", 3, replicas, "Returns the replicas of a node.")
     },
-    NodeSpec {
+    NodeCommand {
         flags: ALWAYS,
         ..sub(
             "help",

@@ -3,7 +3,8 @@
 use super::command_keys::{get_keys, get_keys_and_flags};
 use super::command_tags::{categories, flag_names, module_of, uses};
 use super::{
-    ALWAYS, Answered, HELP, NodeSpec, Outcome, ROW, command_arguments, command_tips, help, is, text,
+    ALWAYS, Answered, HELP, NodeCommand, Outcome, ROW, command_arguments, command_tips, help, is,
+    text,
 };
 use crate::clients::Session;
 use crate::exec::parse::command_table::{Handler, Named};
@@ -13,7 +14,7 @@ use kevy_proto::command::{Flags, Keys, Kind, Tip};
 use kevy_proto::resp::{Args, Encoder, ErrorReply};
 
 /// The command table entry for `COMMAND`.
-pub(super) const COMMANDS: &[NodeSpec] = &[NodeSpec {
+pub(super) const COMMANDS: &[NodeCommand] = &[NodeCommand {
     name: "command",
     arity: -1,
     flags: ALWAYS,
@@ -24,7 +25,7 @@ pub(super) const COMMANDS: &[NodeSpec] = &[NodeSpec {
     tips: &[Tip::RandomOrder],
     run: all,
     subcommands: &[
-        NodeSpec {
+        NodeCommand {
             name: "count",
             arity: 2,
             flags: ALWAYS,
@@ -33,7 +34,7 @@ pub(super) const COMMANDS: &[NodeSpec] = &[NodeSpec {
             run: count,
             ..ROW
         },
-        NodeSpec {
+        NodeCommand {
             name: "info",
             arity: -2,
             flags: ALWAYS,
@@ -44,7 +45,7 @@ pub(super) const COMMANDS: &[NodeSpec] = &[NodeSpec {
             run: info,
             ..ROW
         },
-        NodeSpec {
+        NodeCommand {
             name: "docs",
             arity: -2,
             flags: ALWAYS,
@@ -55,7 +56,7 @@ pub(super) const COMMANDS: &[NodeSpec] = &[NodeSpec {
             run: docs,
             ..ROW
         },
-        NodeSpec {
+        NodeCommand {
             name: "list",
             arity: -2,
             flags: ALWAYS,
@@ -66,7 +67,7 @@ pub(super) const COMMANDS: &[NodeSpec] = &[NodeSpec {
             run: list,
             ..ROW
         },
-        NodeSpec {
+        NodeCommand {
             name: "getkeys",
             arity: -3,
             flags: ALWAYS,
@@ -76,7 +77,7 @@ pub(super) const COMMANDS: &[NodeSpec] = &[NodeSpec {
             run: get_keys,
             ..ROW
         },
-        NodeSpec {
+        NodeCommand {
             name: "getkeysandflags",
             arity: -3,
             flags: ALWAYS,
@@ -86,7 +87,7 @@ pub(super) const COMMANDS: &[NodeSpec] = &[NodeSpec {
             run: get_keys_and_flags,
             ..ROW
         },
-        NodeSpec {
+        NodeCommand {
             group: "server",
             run: |_, session, _, reply| help(session, reply, COMMAND_HELP),
             ..HELP
@@ -101,7 +102,10 @@ pub(super) const COMMANDS: &[NodeSpec] = &[NodeSpec {
 pub(super) struct Columns {
     arity: i32,
     pub(super) flags: Flags,
+    pub(super) kind: Kind,
     pub(super) keys: Keys,
+    pub(super) syntax: &'static str,
+    pub(super) tips: &'static [Tip],
     group: &'static str,
     since: &'static str,
     complexity: &'static str,
@@ -115,7 +119,10 @@ impl Columns {
                 Self {
                     arity: $row.arity,
                     flags: $row.flags,
+                    kind: $row.kind,
                     keys: $row.keys,
+                    syntax: $row.syntax,
+                    tips: $row.tips,
                     group: $row.group,
                     since: $row.since,
                     complexity: $row.complexity,
@@ -220,7 +227,7 @@ fn describe(shard: &Shard, named: &Named, reply: &mut Encoder<'_>) {
 fn categories_of(shard: &Shard, named: &Named) -> Vec<String> {
     let (columns, top) = (
         Columns::of(named.handler),
-        shard.commands.top_level_flags(named),
+        shard.commands.top_level(named).kind(),
     );
     categories(
         columns.group,
@@ -231,7 +238,7 @@ fn categories_of(shard: &Shard, named: &Named) -> Vec<String> {
 }
 
 fn describe_keys(columns: &Columns, reply: &mut Encoder<'_>) {
-    let [access, _] = uses(columns.flags);
+    let [access, _] = uses(columns.kind, columns.flags);
     let (begin, find): (i64, [(&str, i64); 3]) = match columns.keys {
         Keys::None => return reply.set(0),
         Keys::Range { first, last, step } => {

@@ -8,6 +8,7 @@
 //! a+  a++                                                 repeated, with its token only once or each time
 //! ```
 
+use super::command::Columns;
 use crate::exec::parse::command_table::Named;
 use kevy_proto::resp::Encoder;
 
@@ -31,7 +32,7 @@ pub(super) struct Argument {
 
 /// The arguments of a command.
 pub(super) fn of(named: &Named) -> Vec<Argument> {
-    let (mut syntax, _) = named.usage();
+    let mut syntax = Columns::of(named.handler).syntax;
     sequence(&mut syntax)
 }
 
@@ -199,7 +200,7 @@ mod tests {
     #[test]
     fn the_syntax_of_every_command_is_parsed_to_its_end() {
         for named in CommandTable::new().all() {
-            let (mut syntax, _) = named.usage();
+            let mut syntax = Columns::of(named.handler).syntax;
             sequence(&mut syntax);
             assert_eq!(syntax, "", "{}", named.full_name);
         }

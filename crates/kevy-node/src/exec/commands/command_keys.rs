@@ -37,7 +37,7 @@ fn keys_of<'a>(shard: &mut Shard, args: Args<'a>) -> Result<(Vec<&'a [u8]>, Both
             "ERR Invalid arguments specified for command",
         ));
     }
-    let uses = uses_of(columns.flags, inner);
+    let uses = uses_of(columns.kind, columns.flags, inner);
     let keys = positions.into_iter().map(|position| inner.at(position));
     Ok((keys.collect(), uses))
 }

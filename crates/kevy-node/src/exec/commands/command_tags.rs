@@ -26,8 +26,8 @@ const CATEGORIES: &str = "keyspace read write set sortedset list hash string bit
     slow blocking dangerous connection transaction scripting";
 
 /// The key flags of a command's first key, and those of its other keys.
-pub(super) fn uses(flags: Flags) -> [Uses; 2] {
-    match flags.kind() {
+pub(super) fn uses(kind: Kind, flags: Flags) -> [Uses; 2] {
+    match kind {
         Kind::Inspect | Kind::Watch => [&["RO"]; 2],
         Kind::CachedRead => [&["RW", "access"]; 2],
         _ if flags.contains(Flags::READONLY) => [READ; 2],
@@ -53,15 +53,15 @@ pub(super) fn uses(flags: Flags) -> [Uses; 2] {
 }
 
 /// As `uses`, for one request, whose options may narrow the flags.
-pub(super) fn uses_of(flags: Flags, args: Args<'_>) -> [Uses; 2] {
+pub(super) fn uses_of(kind: Kind, flags: Flags, args: Args<'_>) -> [Uses; 2] {
     let has = |option| args.skip(2).iter().any(|arg| is(arg, option));
-    match flags.kind() {
+    match kind {
         Kind::Set if has("get") => [CHANGE; 2],
         Kind::Set if ["ifeq", "ifne", "ifdeq", "ifdne"].into_iter().any(has) => [UPDATE; 2],
         Kind::Set => [OVERWRITE; 2],
         Kind::DeleteIf if args.len() == 2 => [DELETE; 2],
         Kind::Bitfield if !has("set") && !has("incrby") => [READ; 2],
-        _ => uses(flags),
+        _ => uses(kind, flags),
     }
 }
 
@@ -85,10 +85,10 @@ pub(super) fn flag_names(group: &str, flags: Flags, keys: Keys) -> Vec<&'static 
     names
 }
 
-/// The ACL categories of a command, each with its `@`. `top` holds the parent command's flags for a subcommand, and otherwise its own.
-pub(super) fn categories(group: &str, flags: Flags, top: Flags, is_container: bool) -> Vec<String> {
+/// The ACL categories of a command, each with its `@`. `top` is the kind of the container for a subcommand, and otherwise the command's own.
+pub(super) fn categories(group: &str, flags: Flags, top: Kind, is_container: bool) -> Vec<String> {
     let has = |flag| !is_container && flags.contains(flag);
-    let of_group: &[&str] = match (top.kind(), group) {
+    let of_group: &[&str] = match (top, group) {
         (Kind::Connection | Kind::Wait, _) => &["connection"],
         (Kind::Sort, _) => &["list", "set", "sortedset"],
         (Kind::Status, _) => &["admin", "dangerous"],
@@ -105,7 +105,7 @@ pub(super) fn categories(group: &str, flags: Flags, top: Flags, is_container: bo
         (has(Flags::DANGEROUS), "dangerous"),
         (has(Flags::WRITE), "write"),
         // Read-only scripts are not in `@read`, because it is unknown what they read.
-        (has(Flags::READONLY) && !flags.kind().is_script(), "read"),
+        (has(Flags::READONLY) && !top.is_script(), "read"),
         (has(Flags::ADMIN), "admin"),
         (has(Flags::ADMIN), "dangerous"),
         (has(Flags::BLOCKING), "blocking"),
@@ -141,7 +141,11 @@ mod tests {
             ("sort a STORE b", [READ, OVERWRITE]),
         ] {
             let (row, request) = parse(text);
-            assert_eq!(uses_of(row.flags, request.args()), expected, "{text}");
+            assert_eq!(
+                uses_of(row.kind, row.flags, request.args()),
+                expected,
+                "{text}"
+            );
         }
     }
 
@@ -155,16 +159,16 @@ mod tests {
         ] {
             let (row, _) = parse(text);
             assert_eq!(
-                categories(row.group, row.flags, row.flags, false).join(" "),
+                categories(row.group, row.flags, row.kind, false).join(" "),
                 expected
             );
         }
         assert_eq!(
-            categories("connection", Flags::NONE, Flags::NONE, true),
+            categories("connection", Flags::NONE, Kind::Other, true),
             ["@slow"]
         );
         assert_eq!(
-            categories("server", Flags::ADMIN, Flags::NONE, false),
+            categories("server", Flags::ADMIN, Kind::Other, false),
             ["@admin", "@slow", "@dangerous"]
         );
     }

@@ -1,11 +1,12 @@
 //! The tips in `COMMAND INFO`, by which cluster clients route commands without keys and join their replies.
 
+use super::command::Columns;
 use crate::base::Env;
 use crate::exec::parse::command_table::Named;
 
 /// The tips of a command that apply to this server.
 pub(super) fn of(named: &Named, env: &Env) -> Vec<&'static str> {
-    let (_, tips) = named.usage();
+    let tips = Columns::of(named.handler).tips;
     let is_routed = !env.settings().cluster.enabled || may_go_to_all_ports(named.full_name, env);
     tips.iter()
         .filter(|tip| is_routed || !tip.is_policy())

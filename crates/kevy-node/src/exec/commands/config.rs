@@ -1,6 +1,6 @@
 //! The `CONFIG` subcommands. They use the same settings table as the parser of `kevy.toml`.
 
-use super::{ADMIN, Answered, HELP, NodeSpec, Outcome, ROW, help, ok};
+use super::{ADMIN, Answered, HELP, NodeCommand, Outcome, ROW, help, ok};
 use crate::base::Env;
 use crate::clients::{Session, State};
 use crate::exec::Message;
@@ -15,13 +15,13 @@ use kevy_proto::ids::ShardId;
 use kevy_proto::resp::{Args, Encoder, ErrorReply};
 
 /// The command table entry for `CONFIG`.
-pub(super) const COMMANDS: &[NodeSpec] = &[NodeSpec {
+pub(super) const COMMANDS: &[NodeCommand] = &[NodeCommand {
     name: "config",
     group: "server",
     since: "2.0.0",
     summary: "Reads and changes settings.",
     subcommands: &[
-        NodeSpec {
+        NodeCommand {
             name: "get",
             arity: -3,
             flags: ADMIN,
@@ -32,7 +32,7 @@ pub(super) const COMMANDS: &[NodeSpec] = &[NodeSpec {
             run: get,
             ..ROW
         },
-        NodeSpec {
+        NodeCommand {
             name: "set",
             arity: -4,
             flags: ADMIN,
@@ -44,7 +44,7 @@ pub(super) const COMMANDS: &[NodeSpec] = &[NodeSpec {
             run: set,
             ..ROW
         },
-        NodeSpec {
+        NodeCommand {
             name: "rewrite",
             arity: 2,
             flags: ADMIN,
@@ -55,7 +55,7 @@ pub(super) const COMMANDS: &[NodeSpec] = &[NodeSpec {
             run: rewrite,
             ..ROW
         },
-        NodeSpec {
+        NodeCommand {
             name: "resetstat",
             arity: 2,
             flags: ADMIN,
@@ -67,7 +67,7 @@ pub(super) const COMMANDS: &[NodeSpec] = &[NodeSpec {
             ..ROW
         }
         .of(Kind::Exclusive),
-        NodeSpec {
+        NodeCommand {
             group: "server",
             run: |_, session, _, reply| help(session, reply, CONFIG_HELP),
             ..HELP

@@ -1,6 +1,6 @@
 //! Commands about the connection itself.
 
-use super::{ALWAYS, Answered, NodeSpec, Outcome, ROW, client, is, ok, pubsub, text};
+use super::{ALWAYS, Answered, NodeCommand, Outcome, ROW, client, is, ok, pubsub, text};
 use crate::clients::{Client, ReplyMode, Selection, Session};
 use crate::shard::Shard;
 use bytes::BytesMut;
@@ -16,8 +16,8 @@ const NO_AUTH: Flags = ALWAYS
     .with(Flags::ALLOW_BUSY);
 
 /// The command table entries for the connection commands.
-pub(super) const COMMANDS: &[NodeSpec] = &[
-    NodeSpec {
+pub(super) const COMMANDS: &[NodeCommand] = &[
+    NodeCommand {
         name: "ping",
         arity: -1,
         flags: Flags::FAST,
@@ -30,7 +30,7 @@ pub(super) const COMMANDS: &[NodeSpec] = &[
     .of(Kind::Stateless)
     .with(Flags::SENTINEL)
     .with(Flags::ALLOW_SUBSCRIBED),
-    NodeSpec {
+    NodeCommand {
         name: "echo",
         arity: 2,
         flags: ALWAYS.with(Flags::FAST),
@@ -41,7 +41,7 @@ pub(super) const COMMANDS: &[NodeSpec] = &[
     }
     .of(Kind::Stateless)
     .with(Flags::SENTINEL),
-    NodeSpec {
+    NodeCommand {
         name: "hello",
         arity: -1,
         flags: NO_AUTH,
@@ -52,7 +52,7 @@ pub(super) const COMMANDS: &[NodeSpec] = &[
         ..ROW
     }
     .with(Flags::SENTINEL),
-    NodeSpec {
+    NodeCommand {
         name: "quit",
         arity: -1,
         flags: NO_AUTH,
@@ -63,7 +63,7 @@ pub(super) const COMMANDS: &[NodeSpec] = &[
     .of(Kind::Discard)
     .with(Flags::SENTINEL)
     .with(Flags::ALLOW_SUBSCRIBED),
-    NodeSpec {
+    NodeCommand {
         name: "reset",
         arity: 1,
         flags: NO_AUTH,
@@ -75,7 +75,7 @@ pub(super) const COMMANDS: &[NodeSpec] = &[
     .of(Kind::Discard)
     .with(Flags::SENTINEL)
     .with(Flags::ALLOW_SUBSCRIBED),
-    NodeSpec {
+    NodeCommand {
         name: "select",
         arity: 2,
         flags: ALWAYS.with(Flags::FAST),
@@ -85,7 +85,7 @@ pub(super) const COMMANDS: &[NodeSpec] = &[
         ..ROW
     }
     .of(Kind::Select),
-    NodeSpec {
+    NodeCommand {
         name: "auth",
         arity: -2,
         flags: NO_AUTH,

@@ -1,6 +1,6 @@
 //! The `DEBUG` subcommands that the test suites of clients need. Those that take a key are in the engine.
 
-use super::{ADMIN, Answered, HELP, NodeSpec, Outcome, ROW, help, integer, is, ok};
+use super::{ADMIN, Answered, HELP, NodeCommand, Outcome, ROW, help, integer, is, ok};
 use crate::clients::Session;
 use crate::exec::control::query::{Answer, Finish, Query};
 use crate::shard::Shard;
@@ -19,7 +19,7 @@ const MAX_POPULATION: u64 = 100_000_000;
 const LONGEST_TEXT_BYTES: u64 = 64 << 20;
 
 /// The common metadata of commands that reload the data. They wait for a lock on all stores, so they cannot run within `EXEC`.
-const RELOADING: NodeSpec = NodeSpec {
+const RELOADING: NodeCommand = NodeCommand {
     flags: Flags::ADMIN
         .with(Flags::NOSCRIPT)
         .with(Flags::STALE)
@@ -30,13 +30,13 @@ const RELOADING: NodeSpec = NodeSpec {
 };
 
 /// The command table entry for `DEBUG`.
-pub(super) const COMMANDS: &[NodeSpec] = &[NodeSpec {
+pub(super) const COMMANDS: &[NodeCommand] = &[NodeCommand {
     name: "debug",
     flags: ADMIN,
     group: "server",
     summary: "Helps with testing and troubleshooting.",
     subcommands: &[
-        NodeSpec {
+        NodeCommand {
             name: "set-active-expire",
             arity: 3,
             flags: ADMIN,
@@ -46,7 +46,7 @@ pub(super) const COMMANDS: &[NodeSpec] = &[NodeSpec {
             run: set_active_expire,
             ..ROW
         },
-        NodeSpec {
+        NodeCommand {
             name: "sleep",
             arity: 3,
             flags: ADMIN,
@@ -56,7 +56,7 @@ pub(super) const COMMANDS: &[NodeSpec] = &[NodeSpec {
             run: sleep,
             ..ROW
         },
-        NodeSpec {
+        NodeCommand {
             name: "populate",
             arity: -3,
             flags: ADMIN,
@@ -67,7 +67,7 @@ pub(super) const COMMANDS: &[NodeSpec] = &[NodeSpec {
             ..ROW
         }
         .of(Kind::Exclusive),
-        NodeSpec {
+        NodeCommand {
             name: "reload",
             arity: -2,
             summary: "Takes a snapshot and reads all keys back from disk.",
@@ -75,14 +75,14 @@ pub(super) const COMMANDS: &[NodeSpec] = &[NodeSpec {
             run: reload,
             ..RELOADING
         },
-        NodeSpec {
+        NodeCommand {
             name: "loadaof",
             arity: 2,
             summary: "Reads all keys back from disk.",
             run: load_log,
             ..RELOADING
         },
-        NodeSpec {
+        NodeCommand {
             name: "error",
             arity: 3,
             flags: ADMIN,
@@ -92,7 +92,7 @@ pub(super) const COMMANDS: &[NodeSpec] = &[NodeSpec {
             run: error,
             ..ROW
         },
-        NodeSpec {
+        NodeCommand {
             name: "log",
             arity: 3,
             flags: ADMIN,
@@ -102,7 +102,7 @@ pub(super) const COMMANDS: &[NodeSpec] = &[NodeSpec {
             run: log,
             ..ROW
         },
-        NodeSpec {
+        NodeCommand {
             name: "protocol",
             arity: 3,
             flags: ADMIN,
@@ -112,7 +112,7 @@ pub(super) const COMMANDS: &[NodeSpec] = &[NodeSpec {
             run: protocol,
             ..ROW
         },
-        NodeSpec {
+        NodeCommand {
             name: "stringmatch-len",
             arity: 4,
             flags: ADMIN,
@@ -122,7 +122,7 @@ pub(super) const COMMANDS: &[NodeSpec] = &[NodeSpec {
             run: match_long,
             ..ROW
         },
-        NodeSpec {
+        NodeCommand {
             group: "server",
             run: |_, session, _, reply| help(session, reply, DEBUG_HELP),
             ..HELP

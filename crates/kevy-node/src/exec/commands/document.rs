@@ -2,7 +2,7 @@
 
 use crate::exec::parse::command_table::{CommandTable, Handler, Named};
 use core::fmt::Write as _;
-use kevy_proto::command::{Placement, Row};
+use kevy_proto::command::{Placement, Spec};
 use std::collections::BTreeMap;
 
 /// Returns the text of `docs/COMMANDS.md`. `compatibility` is the text of `docs/COMPATIBILITY.md`. A command that
@@ -61,7 +61,7 @@ impl Line {
         }
     }
 
-    fn of_row<H>(full_name: &str, row: &Row<H>) -> Self {
+    fn of_row<H>(full_name: &str, row: &Spec<H>) -> Self {
         Self {
             name: full_name.replace('|', " ").to_uppercase(),
             arity: row.arity,

@@ -1,6 +1,6 @@
 //! `HOTKEYS`: the keys that take the most time and traffic (<https://redis.io/docs/latest/commands/hotkeys/>).
 
-use super::{Answered, HELP, NodeSpec, Outcome, ROW, help, is, ok};
+use super::{Answered, HELP, NodeCommand, Outcome, ROW, help, is, ok};
 use crate::base::Env;
 use crate::clients::Session;
 use crate::exec::control::query::{Finish, Query};
@@ -18,7 +18,7 @@ use std::time::Duration;
 const DEFAULT_COUNT: usize = 10;
 const LAST_SLOT: u16 = 16383;
 
-const SUBCOMMAND: NodeSpec = NodeSpec {
+const SUBCOMMAND: NodeCommand = NodeCommand {
     arity: 2,
     flags: Flags::ADMIN.with(Flags::NOSCRIPT),
     group: "server",
@@ -28,13 +28,13 @@ const SUBCOMMAND: NodeSpec = NodeSpec {
 };
 
 /// The command table entry for `HOTKEYS`.
-pub(super) const COMMANDS: &[NodeSpec] = &[NodeSpec {
+pub(super) const COMMANDS: &[NodeCommand] = &[NodeCommand {
     name: "hotkeys",
     group: "server",
     since: "8.6.0",
     summary: "Finds the keys that take the most time and traffic.",
     subcommands: &[
-        NodeSpec {
+        NodeCommand {
             name: "start",
             arity: -2,
             summary: "Begins to count the time or the traffic of each key.",
@@ -42,13 +42,13 @@ pub(super) const COMMANDS: &[NodeSpec] = &[NodeSpec {
             run: start,
             ..SUBCOMMAND
         },
-        NodeSpec {
+        NodeCommand {
             name: "stop",
             summary: "Ends the counting, and keeps its results.",
             run: stop,
             ..SUBCOMMAND
         },
-        NodeSpec {
+        NodeCommand {
             name: "get",
             complexity: "O(N) for N shards",
             summary: "Lists the busiest keys, with the totals of all keys.",
@@ -56,13 +56,13 @@ pub(super) const COMMANDS: &[NodeSpec] = &[NodeSpec {
             run: get,
             ..SUBCOMMAND
         },
-        NodeSpec {
+        NodeCommand {
             name: "reset",
             summary: "Drops the results.",
             run: reset,
             ..SUBCOMMAND
         },
-        NodeSpec {
+        NodeCommand {
             group: "server",
             since: "8.6.1",
             run: |_, session, _, reply| help(session, reply, HOTKEYS_HELP),

@@ -3,7 +3,7 @@
 mod graph;
 mod report;
 
-use super::{ADMIN, Answered, HELP, NodeSpec, Outcome, ROW, help};
+use super::{ADMIN, Answered, HELP, NodeCommand, Outcome, ROW, help};
 use crate::clients::Session;
 use crate::exec::control::query::{Answer, Finish, Query};
 use crate::exec::parse::command_table::CommandTable;
@@ -15,13 +15,13 @@ use kevy_proto::resp::{Args, Encoder, ErrorReply};
 use std::collections::BTreeSet;
 
 /// The command table entry for `LATENCY`.
-pub(super) const COMMANDS: &[NodeSpec] = &[NodeSpec {
+pub(super) const COMMANDS: &[NodeCommand] = &[NodeCommand {
     name: "latency",
     group: "server",
     since: "2.8.13",
     summary: "Inspects recorded delays.",
     subcommands: &[
-        NodeSpec {
+        NodeCommand {
             name: "latest",
             arity: 2,
             flags: ADMIN,
@@ -33,7 +33,7 @@ pub(super) const COMMANDS: &[NodeSpec] = &[NodeSpec {
             run: latest,
             ..ROW
         },
-        NodeSpec {
+        NodeCommand {
             name: "history",
             arity: 3,
             flags: ADMIN,
@@ -46,7 +46,7 @@ pub(super) const COMMANDS: &[NodeSpec] = &[NodeSpec {
             run: history,
             ..ROW
         },
-        NodeSpec {
+        NodeCommand {
             name: "graph",
             arity: 3,
             flags: ADMIN,
@@ -59,7 +59,7 @@ pub(super) const COMMANDS: &[NodeSpec] = &[NodeSpec {
             run: graph,
             ..ROW
         },
-        NodeSpec {
+        NodeCommand {
             name: "doctor",
             arity: 2,
             flags: ADMIN,
@@ -71,7 +71,7 @@ pub(super) const COMMANDS: &[NodeSpec] = &[NodeSpec {
             run: doctor,
             ..ROW
         },
-        NodeSpec {
+        NodeCommand {
             name: "histogram",
             arity: -2,
             flags: ADMIN,
@@ -84,7 +84,7 @@ pub(super) const COMMANDS: &[NodeSpec] = &[NodeSpec {
             run: histogram,
             ..ROW
         },
-        NodeSpec {
+        NodeCommand {
             name: "reset",
             arity: -2,
             flags: ADMIN,
@@ -97,7 +97,7 @@ pub(super) const COMMANDS: &[NodeSpec] = &[NodeSpec {
             run: reset,
             ..ROW
         },
-        NodeSpec {
+        NodeCommand {
             group: "server",
             since: "2.8.13",
             run: |_, session, _, reply| help(session, reply, LATENCY_HELP),

@@ -1,7 +1,7 @@
 //! The `MEMORY` subcommands, except `MEMORY USAGE`, which the engine implements.
 
 use super::info::Total;
-use super::{Answered, HELP, NodeSpec, Outcome, ROW, help, ok};
+use super::{Answered, HELP, NodeCommand, Outcome, ROW, help, ok};
 use crate::clients::Session;
 use crate::exec::control::query::{Finish, Query};
 use crate::shard::Shard;
@@ -11,13 +11,13 @@ use kevy_proto::resp::{Args, Encoder};
 use std::collections::BTreeMap;
 
 /// The command table entry for `MEMORY`.
-pub(super) const COMMANDS: &[NodeSpec] = &[NodeSpec {
+pub(super) const COMMANDS: &[NodeCommand] = &[NodeCommand {
     name: "memory",
     group: "server",
     since: "4.0.0",
     summary: "Inspects memory use.",
     subcommands: &[
-        NodeSpec {
+        NodeCommand {
             name: "stats",
             arity: 2,
             group: "server",
@@ -28,7 +28,7 @@ pub(super) const COMMANDS: &[NodeSpec] = &[NodeSpec {
             run: stats,
             ..ROW
         },
-        NodeSpec {
+        NodeCommand {
             name: "doctor",
             arity: 2,
             group: "server",
@@ -39,7 +39,7 @@ pub(super) const COMMANDS: &[NodeSpec] = &[NodeSpec {
             run: doctor,
             ..ROW
         },
-        NodeSpec {
+        NodeCommand {
             name: "purge",
             arity: 2,
             group: "server",
@@ -50,7 +50,7 @@ pub(super) const COMMANDS: &[NodeSpec] = &[NodeSpec {
             run: purge,
             ..ROW
         },
-        NodeSpec {
+        NodeCommand {
             name: "malloc-stats",
             arity: 2,
             group: "server",
@@ -61,7 +61,7 @@ pub(super) const COMMANDS: &[NodeSpec] = &[NodeSpec {
             run: malloc_stats,
             ..ROW
         },
-        NodeSpec {
+        NodeCommand {
             group: "server",
             since: "4.0.0",
             run: |_, session, _, reply| help(session, reply, MEMORY_HELP),

@@ -42,9 +42,8 @@ use crate::exec::Unit;
 use crate::shard::Shard;
 use bytes::BytesMut;
 use kevy_engine::number::integer;
-use kevy_proto::command::{Cost, Flags, Keys, Kind, Placement, Row, Spec};
+use kevy_proto::command::{Cost, Flags, Keys, Kind, Placement, Spec};
 use kevy_proto::resp::{Args, Encoder, ErrorReply};
-use std::sync::LazyLock;
 
 /// The outcome of a node command.
 #[derive(Debug)]
@@ -66,20 +65,10 @@ pub type Answered = Result<Outcome, ErrorReply>;
 pub type Run = fn(&mut Shard, &mut Session, Args<'_>, &mut BytesMut) -> Answered;
 
 /// A node command's metadata and handler.
-pub type NodeCommand = Row<Run>;
+pub type NodeCommand = Spec<Run>;
 
-/// A command of the node as its file declares it.
-pub(crate) type NodeSpec = Spec<Run>;
-
-/// Every command of the node, family by family.
+/// Every command of the node, family by family. A new file of commands is added here.
 pub fn families() -> impl Iterator<Item = &'static [NodeCommand]> {
-    static ROWS: LazyLock<Vec<&[NodeCommand]>> =
-        LazyLock::new(|| specs().map(Spec::leak_rows).collect());
-    ROWS.iter().copied()
-}
-
-/// The declarations from which [`families`] is derived. A new file of commands is added here.
-pub(in crate::exec) fn specs() -> impl Iterator<Item = &'static [NodeSpec]> {
     [
         connection::COMMANDS,
         backup::COMMANDS,
@@ -107,10 +96,11 @@ pub(in crate::exec) fn specs() -> impl Iterator<Item = &'static [NodeSpec]> {
 }
 
 /// The default metadata of node commands. It also suits containers, whose handler runs only without a subcommand.
-pub(crate) const ROW: NodeSpec = NodeSpec {
+pub(crate) const ROW: NodeCommand = NodeCommand {
     name: "",
     arity: -2,
     flags: Flags::NONE,
+    kind: Kind::Other,
     keys: Keys::None,
     placement: Placement::Session,
     group: "connection",
@@ -125,7 +115,7 @@ pub(crate) const ROW: NodeSpec = NodeSpec {
 };
 
 /// The metadata common to all `HELP` subcommands.
-pub(crate) const HELP: NodeSpec = NodeSpec {
+pub(crate) const HELP: NodeCommand = NodeCommand {
     name: "help",
     arity: 2,
     flags: ALWAYS,
@@ -155,7 +145,7 @@ impl Shard {
         args: Args<'_>,
         reply: &mut BytesMut,
     ) -> Answered {
-        if matches!(command.kind(), Kind::Exec | Kind::Time | Kind::Exclusive) {
+        if matches!(command.kind, Kind::Exec | Kind::Time | Kind::Exclusive) {
             self.run_with_unit(unit, command, session, args, reply)
         } else {
             (command.run)(self, session, args, reply)
@@ -171,7 +161,7 @@ impl Shard {
         args: Args<'_>,
         reply: &mut BytesMut,
     ) -> Answered {
-        match (command.kind(), command.name) {
+        match (command.kind, command.name) {
             (Kind::Exec, _) => transaction::exec(self, unit, session, reply),
             (Kind::Time, _) => server::time(unit.unix_micros(&self.env), session, reply),
             (Kind::Exclusive, "sync") => backup::sync(self, unit, session),

@@ -1,6 +1,6 @@
 //! `MONITOR`, `CLIENT PAUSE` and `CLIENT UNPAUSE`.
 
-use super::{ALWAYS, Answered, NodeSpec, Outcome, ROW, is};
+use super::{ALWAYS, Answered, NodeCommand, Outcome, ROW, is};
 use crate::clients::{PauseMode, Session};
 use crate::exec::control::query::{Finish, Query};
 use crate::exec::parse::command_table::Found;
@@ -12,7 +12,7 @@ use kevy_proto::resp::{Args, ErrorReply};
 use std::time::Duration;
 
 /// The command table entry for `MONITOR`.
-pub(super) const COMMANDS: &[NodeSpec] = &[NodeSpec {
+pub(super) const COMMANDS: &[NodeCommand] = &[NodeCommand {
     name: "monitor",
     arity: 1,
     flags: ALWAYS.with(Flags::NOSCRIPT).with(Flags::ADMIN),
@@ -96,5 +96,5 @@ fn is_hidden(found: Found) -> bool {
     let flags = found.handler.flags();
     flags.contains(Flags::ADMIN)
         || flags.contains(Flags::SKIP_MONITOR)
-        || flags.kind() == Kind::Monitor
+        || found.handler.kind() == Kind::Monitor
 }

@@ -1,6 +1,6 @@
 //! Persistence commands: saving, log rewriting, and reading files for backups.
 
-use super::{ALWAYS, Answered, NodeSpec, Outcome, ROW, is};
+use super::{ALWAYS, Answered, NodeCommand, Outcome, ROW, is};
 use crate::clients::Session;
 use crate::durability::{FileRead, SaveKind};
 use crate::exec::control::ControlRequest;
@@ -12,7 +12,7 @@ use kevy_log::history::Name;
 use kevy_proto::command::{Flags, Kind, Tip};
 use kevy_proto::resp::{Args, ErrorReply};
 
-const SAVING: NodeSpec = NodeSpec {
+const SAVING: NodeCommand = NodeCommand {
     arity: 1,
     flags: Flags::ADMIN
         .with(Flags::NOSCRIPT)
@@ -24,14 +24,14 @@ const SAVING: NodeSpec = NodeSpec {
 };
 
 /// The command table entries for the persistence commands.
-pub(super) const COMMANDS: &[NodeSpec] = &[
-    NodeSpec {
+pub(super) const COMMANDS: &[NodeCommand] = &[
+    NodeCommand {
         name: "save",
         summary: "Writes a snapshot, or without a log the RDB file, and replies once it is complete; others are served meanwhile.",
         run: save,
         ..SAVING
     },
-    NodeSpec {
+    NodeCommand {
         name: "bgsave",
         arity: -1,
         flags: Flags::ADMIN
@@ -43,7 +43,7 @@ pub(super) const COMMANDS: &[NodeSpec] = &[
         run: background_save,
         ..SAVING
     },
-    NodeSpec {
+    NodeCommand {
         name: "bgrewriteaof",
         flags: Flags::ADMIN
             .with(Flags::NOSCRIPT)
@@ -53,7 +53,7 @@ pub(super) const COMMANDS: &[NodeSpec] = &[
         run: rewrite,
         ..SAVING
     },
-    NodeSpec {
+    NodeCommand {
         name: "lastsave",
         flags: ALWAYS.with(Flags::FAST),
         complexity: "O(1)",
@@ -63,7 +63,7 @@ pub(super) const COMMANDS: &[NodeSpec] = &[
         ..SAVING
     }
     .of(Kind::Status),
-    NodeSpec {
+    NodeCommand {
         name: "backup.head",
         flags: SAVING.flags.with(Flags::STALE),
         complexity: "O(1)",
@@ -71,7 +71,7 @@ pub(super) const COMMANDS: &[NodeSpec] = &[
         run: |shard, session, _, _| ask_for_bytes(shard, session, ControlRequest::Head),
         ..SAVING
     },
-    NodeSpec {
+    NodeCommand {
         name: "backup.sync",
         flags: SAVING.flags.with(Flags::STALE),
         complexity: "O(1)",
@@ -79,7 +79,7 @@ pub(super) const COMMANDS: &[NodeSpec] = &[
         run: |shard, session, _, _| ask_for_bytes(shard, session, ControlRequest::Sync),
         ..SAVING
     },
-    NodeSpec {
+    NodeCommand {
         name: "backup.read",
         arity: 4,
         flags: SAVING.flags.with(Flags::STALE),

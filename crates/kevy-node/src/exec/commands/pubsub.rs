@@ -3,7 +3,7 @@
 //! Unlike in Redis, `SSUBSCRIBE`, `SUNSUBSCRIBE` and `SPUBLISH` are never redirected: their channels reach the whole
 //! process from any port.
 
-use super::{ALWAYS, Answered, NodeSpec, Outcome, ROW, help};
+use super::{ALWAYS, Answered, NodeCommand, Outcome, ROW, help};
 use crate::clients::{ReplyMode, Session, Topic};
 use crate::shard::Shard;
 use bytes::{Bytes, BytesMut};
@@ -13,7 +13,7 @@ use kevy_proto::resp::{Args, Encoder, ErrorReply};
 
 const FLAGS: Flags = ALWAYS.with(Flags::PUBSUB);
 
-const SUBSCRIBING: NodeSpec = NodeSpec {
+const SUBSCRIBING: NodeCommand = NodeCommand {
     arity: -2,
     flags: FLAGS.with(Flags::NOSCRIPT),
     group: "pubsub",
@@ -22,19 +22,19 @@ const SUBSCRIBING: NodeSpec = NodeSpec {
     ..ROW
 };
 
-const UNSUBSCRIBING: NodeSpec = NodeSpec {
+const UNSUBSCRIBING: NodeCommand = NodeCommand {
     arity: -1,
     ..SUBSCRIBING
 };
 
-const PUBLISHING: NodeSpec = NodeSpec {
+const PUBLISHING: NodeCommand = NodeCommand {
     arity: 3,
     flags: FLAGS.with(Flags::FAST).with(Flags::MAY_REPLICATE),
     complexity: "O(N+M), N the subscribers of the channel, M the patterns",
     ..SUBSCRIBING
 };
 
-const ASKING: NodeSpec = NodeSpec {
+const ASKING: NodeCommand = NodeCommand {
     flags: FLAGS,
     since: "2.8.0",
     complexity: "O(N)",
@@ -42,8 +42,8 @@ const ASKING: NodeSpec = NodeSpec {
 };
 
 /// The command table entries for the pub/sub commands.
-pub(super) const COMMANDS: &[NodeSpec] = &[
-    NodeSpec {
+pub(super) const COMMANDS: &[NodeCommand] = &[
+    NodeCommand {
         name: "subscribe",
         summary: "Starts to receive from channels.",
         syntax: "channel+",
@@ -53,7 +53,7 @@ pub(super) const COMMANDS: &[NodeSpec] = &[
     .of(Kind::Subscribe)
     .with(Flags::SENTINEL)
     .with(Flags::ALLOW_SUBSCRIBED),
-    NodeSpec {
+    NodeCommand {
         name: "unsubscribe",
         summary: "Leaves some channels, or all.",
         syntax: "[channel]+",
@@ -63,7 +63,7 @@ pub(super) const COMMANDS: &[NodeSpec] = &[
     .of(Kind::Unsubscribe)
     .with(Flags::SENTINEL)
     .with(Flags::ALLOW_SUBSCRIBED),
-    NodeSpec {
+    NodeCommand {
         name: "psubscribe",
         summary: "Starts to receive from channels whose names fit globs.",
         syntax: "~pattern+",
@@ -73,7 +73,7 @@ pub(super) const COMMANDS: &[NodeSpec] = &[
     .of(Kind::Subscribe)
     .with(Flags::SENTINEL)
     .with(Flags::ALLOW_SUBSCRIBED),
-    NodeSpec {
+    NodeCommand {
         name: "punsubscribe",
         summary: "Leaves some globs, or all.",
         syntax: "[~pattern]+",
@@ -83,7 +83,7 @@ pub(super) const COMMANDS: &[NodeSpec] = &[
     .of(Kind::Unsubscribe)
     .with(Flags::SENTINEL)
     .with(Flags::ALLOW_SUBSCRIBED),
-    NodeSpec {
+    NodeCommand {
         name: "ssubscribe",
         // Cluster clients route this command by the channel's slot, although any port reaches all subscribers.
         keys: ALL_KEYS,
@@ -95,7 +95,7 @@ pub(super) const COMMANDS: &[NodeSpec] = &[
     }
     .of(Kind::Subscribe)
     .with(Flags::ALLOW_SUBSCRIBED),
-    NodeSpec {
+    NodeCommand {
         name: "sunsubscribe",
         // Cluster clients route this command by the channel's slot, although any port reaches all subscribers.
         keys: ALL_KEYS,
@@ -107,7 +107,7 @@ pub(super) const COMMANDS: &[NodeSpec] = &[
     }
     .of(Kind::Unsubscribe)
     .with(Flags::ALLOW_SUBSCRIBED),
-    NodeSpec {
+    NodeCommand {
         name: "publish",
         summary: "Delivers a message to a channel's subscribers.",
         syntax: "channel message",
@@ -115,7 +115,7 @@ pub(super) const COMMANDS: &[NodeSpec] = &[
         ..PUBLISHING
     }
     .of(Kind::Publish),
-    NodeSpec {
+    NodeCommand {
         name: "spublish",
         // Cluster clients route this command by the channel's slot, although any port reaches all subscribers.
         keys: ONE_KEY,
@@ -126,12 +126,12 @@ pub(super) const COMMANDS: &[NodeSpec] = &[
         ..PUBLISHING
     }
     .of(Kind::ShardPublish),
-    NodeSpec {
+    NodeCommand {
         name: "pubsub",
         flags: Flags::NONE,
         summary: "A container for commands about publish and subscribe.",
         subcommands: &[
-            NodeSpec {
+            NodeCommand {
                 name: "channels",
                 summary: "Returns the channels that have subscribers.",
                 syntax: "[~pattern]",
@@ -140,7 +140,7 @@ pub(super) const COMMANDS: &[NodeSpec] = &[
                 },
                 ..ASKING
             },
-            NodeSpec {
+            NodeCommand {
                 name: "numsub",
                 summary: "Returns how many subscribers channels have.",
                 syntax: "[channel]+",
@@ -149,14 +149,14 @@ pub(super) const COMMANDS: &[NodeSpec] = &[
                 },
                 ..ASKING
             },
-            NodeSpec {
+            NodeCommand {
                 name: "numpat",
                 arity: 2,
                 summary: "Returns how many different patterns have subscribers.",
                 run: count_patterns,
                 ..ASKING
             },
-            NodeSpec {
+            NodeCommand {
                 name: "shardchannels",
                 since: "7.0.0",
                 summary: "Returns the shard channels that have subscribers.",
@@ -166,7 +166,7 @@ pub(super) const COMMANDS: &[NodeSpec] = &[
                 },
                 ..ASKING
             },
-            NodeSpec {
+            NodeCommand {
                 name: "shardnumsub",
                 since: "7.0.0",
                 summary: "Returns how many subscribers shard channels have.",
@@ -176,7 +176,7 @@ pub(super) const COMMANDS: &[NodeSpec] = &[
                 },
                 ..ASKING
             },
-            NodeSpec {
+            NodeCommand {
                 name: "help",
                 arity: 2,
                 flags: ALWAYS,

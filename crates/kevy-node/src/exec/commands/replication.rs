@@ -2,7 +2,7 @@
 
 pub(super) mod roles;
 
-use super::{ALWAYS, Answered, NodeSpec, Outcome, ROW, integer, is};
+use super::{ALWAYS, Answered, NodeCommand, Outcome, ROW, integer, is};
 use crate::clients::{Session, State};
 use crate::exec::ControlMessage;
 use crate::exec::control::query::{Answer, Finish, Query, Reach};
@@ -23,15 +23,15 @@ use std::time::Duration;
 /// The default timeout of `REPL.WAIT`.
 const DEFAULT_WAIT: Duration = Duration::from_secs(1);
 
-const REPLICATION: NodeSpec = NodeSpec {
+const REPLICATION: NodeCommand = NodeCommand {
     group: "server",
     complexity: "O(1)",
     ..ROW
 };
 
 /// The command table entries for the replication commands.
-pub(super) const COMMANDS: &[NodeSpec] = &[
-    NodeSpec {
+pub(super) const COMMANDS: &[NodeCommand] = &[
+    NodeCommand {
         name: "role",
         arity: 1,
         flags: ALWAYS.with(Flags::NOSCRIPT).with(Flags::FAST),
@@ -40,7 +40,7 @@ pub(super) const COMMANDS: &[NodeSpec] = &[
         run: role,
         ..REPLICATION
     }.of(Kind::Status).with(Flags::SENTINEL),
-    NodeSpec {
+    NodeCommand {
         name: "replicaof",
         arity: 3,
         flags: CHANGES,
@@ -50,7 +50,7 @@ pub(super) const COMMANDS: &[NodeSpec] = &[
         run: replica_of,
         ..REPLICATION
     }.of(Kind::ReplicaOf),
-    NodeSpec {
+    NodeCommand {
         name: "slaveof",
         arity: 3,
         flags: CHANGES,
@@ -59,7 +59,7 @@ pub(super) const COMMANDS: &[NodeSpec] = &[
         run: replica_of,
         ..REPLICATION
     }.of(Kind::ReplicaOf),
-    NodeSpec {
+    NodeCommand {
         name: "failover",
         arity: -1,
         flags: CHANGES,
@@ -69,7 +69,7 @@ pub(super) const COMMANDS: &[NodeSpec] = &[
         run: fail_over,
         ..REPLICATION
     }.of(Kind::StepDown),
-    NodeSpec {
+    NodeCommand {
         name: "wait",
         arity: 3,
         flags: Flags::NONE,
@@ -81,7 +81,7 @@ pub(super) const COMMANDS: &[NodeSpec] = &[
         run: wait,
         ..REPLICATION
     }.of(Kind::Wait),
-    NodeSpec {
+    NodeCommand {
         name: "waitaof",
         arity: 4,
         flags: Flags::NONE,
@@ -93,7 +93,7 @@ pub(super) const COMMANDS: &[NodeSpec] = &[
         run: wait_for_log,
         ..REPLICATION
     }.of(Kind::Wait),
-    NodeSpec {
+    NodeCommand {
         name: "repl.token",
         arity: 1,
         flags: Flags::NOSCRIPT.with(Flags::FAST),
@@ -101,7 +101,7 @@ pub(super) const COMMANDS: &[NodeSpec] = &[
         run: token,
         ..REPLICATION
     }.of(Kind::Position),
-    NodeSpec {
+    NodeCommand {
         name: "repl.wait",
         arity: -2,
         flags: Flags::NOSCRIPT,

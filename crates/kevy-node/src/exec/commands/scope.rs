@@ -1,6 +1,6 @@
 //! Commands that list scopes (key prefixes with one writer each) and move them between members.
 
-use super::{ADMIN, ALWAYS, Answered, HELP, NodeSpec, Outcome, ROW, help, is};
+use super::{ADMIN, ALWAYS, Answered, HELP, NodeCommand, Outcome, ROW, help, is};
 use crate::clients::{Session, State};
 use crate::exec::Unit;
 use crate::exec::control::ControlRequest;
@@ -15,14 +15,14 @@ use kevy_proto::election::NodeId;
 use kevy_proto::group::Addressee;
 use kevy_proto::resp::{Args, Encoder, ErrorReply};
 
-const SCOPES: NodeSpec = NodeSpec {
+const SCOPES: NodeCommand = NodeCommand {
     group: "server",
     ..ROW
 };
 
 /// The command table entries for the scope commands.
-pub(super) const COMMANDS: &[NodeSpec] = &[
-    NodeSpec {
+pub(super) const COMMANDS: &[NodeCommand] = &[
+    NodeCommand {
         name: "move-scope",
         arity: -3,
         flags: CHANGES,
@@ -33,7 +33,7 @@ pub(super) const COMMANDS: &[NodeSpec] = &[
         ..SCOPES
     }
     .of(Kind::StepDown),
-    NodeSpec {
+    NodeCommand {
         name: "move-scope-ingest",
         arity: 3,
         flags: CHANGES,
@@ -43,10 +43,10 @@ pub(super) const COMMANDS: &[NodeSpec] = &[
         run: |_, _, _, _| Err(NO_INGEST),
         ..SCOPES
     },
-    NodeSpec {
+    NodeCommand {
         name: "scope",
         subcommands: &[
-            NodeSpec {
+            NodeCommand {
                 name: "library",
                 arity: -4,
                 flags: CHANGES.with(Flags::NO_MULTI),
@@ -56,7 +56,7 @@ pub(super) const COMMANDS: &[NodeSpec] = &[
                 ..SCOPES
             }
             .of(Kind::Exclusive),
-            NodeSpec {
+            NodeCommand {
                 name: "list",
                 arity: 2,
                 flags: ALWAYS,
@@ -65,7 +65,7 @@ pub(super) const COMMANDS: &[NodeSpec] = &[
                 run: list,
                 ..SCOPES
             },
-            NodeSpec {
+            NodeCommand {
                 name: "noforward",
                 arity: -2,
                 flags: ALWAYS
@@ -76,7 +76,7 @@ pub(super) const COMMANDS: &[NodeSpec] = &[
                 run: no_forward,
                 ..SCOPES
             },
-            NodeSpec {
+            NodeCommand {
                 name: "positions",
                 arity: 2,
                 flags: ALWAYS.with(Flags::NOSCRIPT).with(Flags::NO_MULTI),
@@ -85,7 +85,7 @@ pub(super) const COMMANDS: &[NodeSpec] = &[
                 run: positions,
                 ..SCOPES
             },
-            NodeSpec {
+            NodeCommand {
                 name: "publish",
                 arity: 5,
                 flags: ALWAYS.with(Flags::NOSCRIPT).with(Flags::NO_MULTI),
@@ -94,7 +94,7 @@ pub(super) const COMMANDS: &[NodeSpec] = &[
                 run: publish,
                 ..SCOPES
             },
-            NodeSpec {
+            NodeCommand {
                 name: "takeover",
                 arity: 3,
                 flags: CHANGES,
@@ -103,7 +103,7 @@ pub(super) const COMMANDS: &[NodeSpec] = &[
                 run: takeover,
                 ..SCOPES
             },
-            NodeSpec {
+            NodeCommand {
                 group: "server",
                 run: |_, session, _, reply| help(session, reply, SCOPE_HELP),
                 ..HELP

@@ -1,12 +1,12 @@
 //! `FT.CONFIG`, which gives the settings `search-*` the names that they had before Redis 8.
 
-use super::{ADMIN, Answered, NodeSpec, Outcome, ROW, config, is};
+use super::{ADMIN, Answered, NodeCommand, Outcome, ROW, config, is};
 use crate::clients::Session;
 use crate::shard::Shard;
 use bytes::BytesMut;
 use kevy_proto::resp::{Args, Encoder, ErrorReply, RequestBuffer, RespVersion};
 
-pub(super) const COMMANDS: &[NodeSpec] = &[NodeSpec {
+pub(super) const COMMANDS: &[NodeCommand] = &[NodeCommand {
     name: "ft.config",
     arity: -3,
     flags: ADMIN,

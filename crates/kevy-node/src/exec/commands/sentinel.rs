@@ -1,7 +1,7 @@
 //! `SENTINEL ...`: each member answers Sentinel's client protocol from its own view of the group.
 
 use super::replication::roles::refuse_in_transaction;
-use super::{ALWAYS, Answered, HELP, NodeSpec, Outcome, ROW, Run, help};
+use super::{ALWAYS, Answered, HELP, NodeCommand, Outcome, ROW, Run, help};
 use crate::clients::Session;
 use crate::exec::control::ControlRequest;
 use crate::group::{FAILOVER_TIMEOUT, Group, GroupView, MemberView};
@@ -14,15 +14,15 @@ use std::sync::Arc;
 
 type Fields = Vec<(&'static str, String)>;
 
-const SENTINEL: NodeSpec = NodeSpec {
+const SENTINEL: NodeCommand = NodeCommand {
     flags: ALWAYS.with(Flags::NOSCRIPT).with(Flags::ALLOW_BUSY),
     group: "sentinel",
     since: "2.8.4",
     ..ROW
 };
 
-const fn sub(name: &'static str, arity: i32, run: Run, summary: &'static str) -> NodeSpec {
-    NodeSpec {
+const fn sub(name: &'static str, arity: i32, run: Run, summary: &'static str) -> NodeCommand {
+    NodeCommand {
         name,
         arity,
         run,
@@ -32,7 +32,7 @@ const fn sub(name: &'static str, arity: i32, run: Run, summary: &'static str) ->
 }
 
 /// The command table entry for `SENTINEL`.
-pub(super) const COMMANDS: &[NodeSpec] = &[NodeSpec {
+pub(super) const COMMANDS: &[NodeCommand] = &[NodeCommand {
     name: "sentinel",
     flags: Flags::NONE,
     summary: "A container for commands with which clients find the elected primary.",
@@ -74,7 +74,7 @@ pub(super) const COMMANDS: &[NodeSpec] = &[NodeSpec {
             "Checks that a majority of the members is up.",
         )
         .syntax("master-name"),
-        NodeSpec {
+        NodeCommand {
             flags: super::ADMIN,
             syntax: "master-name",
             ..sub(
@@ -84,7 +84,7 @@ pub(super) const COMMANDS: &[NodeSpec] = &[NodeSpec {
                 "Makes the primary hand over to a follower.",
             )
         },
-        NodeSpec {
+        NodeCommand {
             group: "sentinel",
             run: |_, session, _, reply| help(session, reply, SENTINEL_HELP),
             ..HELP

@@ -1,6 +1,6 @@
 //! Commands about the server as a whole.
 
-use super::{ADMIN, ALWAYS, Answered, NodeSpec, Outcome, ROW, help, info, is};
+use super::{ADMIN, ALWAYS, Answered, NodeCommand, Outcome, ROW, help, info, is};
 use crate::clients::Session;
 use crate::exec::control::{ControlRequest, DirectoryRequest};
 use crate::exec::scripting::subcommands::busy_error;
@@ -11,7 +11,7 @@ use kevy_proto::REDIS_VERSION;
 use kevy_proto::command::{Flags, Kind, Tip};
 use kevy_proto::resp::{Args, Encoder, ErrorReply};
 
-const SERVER: NodeSpec = NodeSpec {
+const SERVER: NodeCommand = NodeCommand {
     group: "server",
     ..ROW
 };
@@ -25,8 +25,8 @@ const MODULE_HELP: &[&str] = &[
 ];
 
 /// The command table entries for the server commands.
-pub(super) const COMMANDS: &[NodeSpec] = &[
-    NodeSpec {
+pub(super) const COMMANDS: &[NodeCommand] = &[
+    NodeCommand {
         name: "info",
         arity: -1,
         flags: ALWAYS,
@@ -38,7 +38,7 @@ pub(super) const COMMANDS: &[NodeSpec] = &[
     }
     .with(Flags::SENTINEL)
     .with(Flags::DANGEROUS),
-    NodeSpec {
+    NodeCommand {
         name: "time",
         arity: 1,
         flags: ALWAYS.with(Flags::FAST),
@@ -49,7 +49,7 @@ pub(super) const COMMANDS: &[NodeSpec] = &[
         ..SERVER
     }
     .of(Kind::Time),
-    NodeSpec {
+    NodeCommand {
         name: "lolwut",
         arity: -1,
         flags: Flags::READONLY.with(Flags::FAST),
@@ -59,7 +59,7 @@ pub(super) const COMMANDS: &[NodeSpec] = &[
         run: lolwut,
         ..SERVER
     },
-    NodeSpec {
+    NodeCommand {
         name: "shutdown",
         arity: -1,
         flags: ADMIN.with(Flags::NO_MULTI).with(Flags::ALLOW_BUSY),
@@ -69,12 +69,12 @@ pub(super) const COMMANDS: &[NodeSpec] = &[
         ..SERVER
     }
     .of(Kind::StepDown),
-    NodeSpec {
+    NodeCommand {
         name: "module",
         since: "4.0.0",
         summary: "A container for commands about modules; kevy loads none.",
         subcommands: &[
-            NodeSpec {
+            NodeCommand {
                 name: "list",
                 arity: 2,
                 flags: Flags::ADMIN.with(Flags::NOSCRIPT),
@@ -87,7 +87,7 @@ pub(super) const COMMANDS: &[NodeSpec] = &[
                 },
                 ..SERVER
             },
-            NodeSpec {
+            NodeCommand {
                 group: "server",
                 run: |_, session, _, reply| help(session, reply, MODULE_HELP),
                 ..super::HELP
@@ -95,12 +95,12 @@ pub(super) const COMMANDS: &[NodeSpec] = &[
         ],
         ..SERVER
     },
-    NodeSpec {
+    NodeCommand {
         name: "acl",
         since: "6.0.0",
         summary: "A container for access list commands; there is one user who may do everything.",
         subcommands: &[
-            NodeSpec {
+            NodeCommand {
                 name: "whoami",
                 arity: 2,
                 flags: ALWAYS.with(Flags::NOSCRIPT),
@@ -108,7 +108,7 @@ pub(super) const COMMANDS: &[NodeSpec] = &[
                 run: who_am_i,
                 ..SERVER
             },
-            NodeSpec {
+            NodeCommand {
                 name: "list",
                 arity: 2,
                 flags: ADMIN,
@@ -116,7 +116,7 @@ pub(super) const COMMANDS: &[NodeSpec] = &[
                 run: acl_list,
                 ..SERVER
             },
-            NodeSpec {
+            NodeCommand {
                 name: "help",
                 arity: 2,
                 flags: ALWAYS,

@@ -1,6 +1,6 @@
 //! `SLOWLOG`: requests that took long.
 
-use super::{ALWAYS, Answered, HELP, NodeSpec, Outcome, ROW, help, integer, is};
+use super::{ALWAYS, Answered, HELP, NodeCommand, Outcome, ROW, help, integer, is};
 use crate::clients::Session;
 use crate::metrics::SlowRequest;
 use crate::metrics::slow_log::Ran;
@@ -14,13 +14,13 @@ const ADMIN: Flags = ALWAYS.with(Flags::ADMIN);
 const DEFAULT_COUNT: usize = 10;
 
 /// The command table entry for `SLOWLOG`.
-pub(super) const COMMANDS: &[NodeSpec] = &[NodeSpec {
+pub(super) const COMMANDS: &[NodeCommand] = &[NodeCommand {
     name: "slowlog",
     group: "server",
     since: "2.2.12",
     summary: "Inspects the commands that took long.",
     subcommands: &[
-        NodeSpec {
+        NodeCommand {
             name: "get",
             arity: -2,
             flags: ADMIN,
@@ -33,7 +33,7 @@ pub(super) const COMMANDS: &[NodeSpec] = &[NodeSpec {
             run: get,
             ..ROW
         },
-        NodeSpec {
+        NodeCommand {
             name: "len",
             arity: 2,
             flags: ADMIN,
@@ -44,7 +44,7 @@ pub(super) const COMMANDS: &[NodeSpec] = &[NodeSpec {
             run: len,
             ..ROW
         },
-        NodeSpec {
+        NodeCommand {
             name: "reset",
             arity: 2,
             flags: ADMIN,
@@ -56,7 +56,7 @@ pub(super) const COMMANDS: &[NodeSpec] = &[NodeSpec {
             run: reset,
             ..ROW
         },
-        NodeSpec {
+        NodeCommand {
             group: "server",
             since: "6.2.0",
             run: |_, session, _, reply| help(session, reply, SLOWLOG_HELP),

@@ -1,6 +1,6 @@
 //! `MULTI`, `EXEC`, `DISCARD`, `WATCH`, `UNWATCH`.
 
-use super::{ALWAYS, Answered, NodeSpec, ROW, ok};
+use super::{ALWAYS, Answered, NodeCommand, ROW, ok};
 use crate::clients::{Queue, Session};
 use crate::exec::Unit;
 use crate::exec::admit::queue::EXEC_ABORTED;
@@ -9,7 +9,7 @@ use bytes::BytesMut;
 use kevy_proto::command::{ALL_KEYS, Flags, Kind};
 use kevy_proto::resp::{Args, ErrorReply};
 
-const TRANSACTION: NodeSpec = NodeSpec {
+const TRANSACTION: NodeCommand = NodeCommand {
     arity: 1,
     flags: ALWAYS
         .with(Flags::NOSCRIPT)
@@ -20,8 +20,8 @@ const TRANSACTION: NodeSpec = NodeSpec {
 };
 
 /// The command table entries for the transaction commands.
-pub(super) const COMMANDS: &[NodeSpec] = &[
-    NodeSpec {
+pub(super) const COMMANDS: &[NodeCommand] = &[
+    NodeCommand {
         name: "multi",
         since: "1.2.0",
         summary: "Queues the following commands until EXEC.",
@@ -29,7 +29,7 @@ pub(super) const COMMANDS: &[NodeSpec] = &[
         ..TRANSACTION
     }
     .of(Kind::Multi),
-    NodeSpec {
+    NodeCommand {
         name: "exec",
         flags: ALWAYS.with(Flags::NOSCRIPT).with(Flags::SKIP_SLOWLOG),
         since: "1.2.0",
@@ -39,7 +39,7 @@ pub(super) const COMMANDS: &[NodeSpec] = &[
         ..TRANSACTION
     }
     .of(Kind::Exec),
-    NodeSpec {
+    NodeCommand {
         name: "discard",
         since: "2.0.0",
         complexity: "O(N) for N commands",
@@ -48,7 +48,7 @@ pub(super) const COMMANDS: &[NodeSpec] = &[
         ..TRANSACTION
     }
     .of(Kind::Discard),
-    NodeSpec {
+    NodeCommand {
         name: "watch",
         arity: -2,
         keys: ALL_KEYS,
@@ -60,7 +60,7 @@ pub(super) const COMMANDS: &[NodeSpec] = &[
         ..TRANSACTION
     }
     .of(Kind::Watch),
-    NodeSpec {
+    NodeCommand {
         name: "unwatch",
         since: "2.2.0",
         summary: "Cancels WATCH.",

@@ -38,9 +38,9 @@ pub(in crate::exec) enum JobKind {
 }
 
 impl JobKind {
-    pub(in crate::exec) fn of(cost: Cost, command: &Command) -> Self {
-        match cost {
-            Cost::Script if command.kind().is_script() => Self::Script,
+    pub(in crate::exec) fn of(command: &Command) -> Self {
+        match command.cost {
+            Cost::Script if command.kind.is_script() => Self::Script,
             Cost::Query => Self::Query,
             Cost::Unstated | Cost::Request | Cost::InPlace | Cost::Script => Self::Never,
             _ if command.is_write() => Self::Write,

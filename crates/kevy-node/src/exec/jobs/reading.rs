@@ -108,7 +108,7 @@ impl Shard {
         model.set_database_count(self.env.databases());
         let mut scratch = Scratch::like(model);
         for at in positions {
-            let other = (command.kind() == Kind::Copy && at == 2).then(|| copy_database(args));
+            let other = (command.kind == Kind::Copy && at == 2).then(|| copy_database(args));
             let owner = self.stores.get(map.owner_of_key(args.at(at)));
             if !scratch.add(
                 owner.database(other.flatten().unwrap_or(database)),

@@ -112,8 +112,7 @@ impl Shard {
     }
 
     fn may_write(&self, found: Found, args: Args<'_>) -> bool {
-        let flags = found.handler.flags();
-        !flags.kind().is_script() || self.scripts.may_script_write(flags, args)
+        !found.handler.kind().is_script() || self.scripts.may_script_write(found.on_keys(), args)
     }
 
     /// Whether the request is long, and would be admitted now.
@@ -127,7 +126,7 @@ impl Shard {
         let command = found.on_keys();
         // Only a shard can show a script's calls to `MONITOR`, and track the keys that they read.
         let is_watched = self.clients.has_monitors() || session.tracking.is_some();
-        let is_script = command.kind().is_script();
+        let is_script = command.kind.is_script();
         session.may_use_jobs()
             && !(is_script && (is_watched || !self.is_slow_script(command, args)))
             && matches!(self.assess(unit, found, args, None), Length::Long(_))
@@ -154,8 +153,8 @@ impl Shard {
         args: Args<'_>,
     ) -> Option<Box<Speculation>> {
         let (command, mut script) = (found.on_keys(), None);
-        if command.kind().is_script() {
-            let source = self.scripts.source_of(command.kind(), args)?;
+        if command.kind.is_script() {
+            let source = self.scripts.source_of(command.kind, args)?;
             script = Some(ScriptTerms {
                 source: source.with_seed(self.env.rng().next_u64()),
                 version: self.scripts.version(),

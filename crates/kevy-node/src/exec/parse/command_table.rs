@@ -6,7 +6,7 @@ use crate::exec::scripting::ENGINE_COMMANDS;
 use crate::metrics::Speed;
 use hashbrown::HashMap;
 use kevy_engine::Command;
-use kevy_proto::command::{Cost, Flags, Join, Keys, Kind, Placement, Row, Spec, Tip};
+use kevy_proto::command::{Cost, Flags, Join, Keys, Kind, Placement, Spec};
 use kevy_proto::resp::{Args, ErrorReply};
 use std::sync::LazyLock;
 
@@ -60,9 +60,9 @@ pub(in crate::exec) struct Traits {
 }
 
 impl Traits {
-    fn of((named, cost): (&Named, &Cost)) -> Self {
+    fn of(named: &Named) -> Self {
         let job = match named.handler {
-            Handler::Engine(command) => JobKind::of(*cost, command),
+            Handler::Engine(command) => JobKind::of(command),
             Handler::Node(_) => JobKind::Never,
         };
         // A batch cannot wait for the job of a write.
@@ -102,7 +102,7 @@ impl Class {
         ]
         .into_iter()
         .any(has)
-            || command.kind().renames()
+            || command.kind.renames()
         {
             return Self::Other;
         }
@@ -143,7 +143,6 @@ struct Rows {
     all: Vec<Named>,
     /// The routing traits of each command in `all`.
     traits: Vec<Traits>,
-    costs: Vec<Cost>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -183,42 +182,6 @@ pub struct Named {
     pub subcommands: Vec<usize>,
 }
 
-impl Named {
-    /// The syntax and the tips that the command declares. Only `COMMAND` needs them, so a linear search suffices.
-    pub(in crate::exec) fn usage(&self) -> (&'static str, &'static [Tip]) {
-        let usage = match self.handler {
-            Handler::Engine(_) => self.engine_spec().map(|spec| (spec.syntax, spec.tips)),
-            Handler::Node(_) => self
-                .spec_in(crate::exec::commands::specs())
-                .map(|spec| (spec.syntax, spec.tips)),
-        };
-        usage.expect("each row is derived from a spec")
-    }
-
-    fn cost(&self) -> Cost {
-        self.engine_spec().map_or(Cost::Unstated, |spec| spec.cost)
-    }
-
-    fn engine_spec(&self) -> Option<&'static kevy_engine::CommandSpec> {
-        self.spec_in(kevy_engine::commands::specs().chain([ENGINE_COMMANDS]))
-    }
-
-    fn spec_in<H: 'static>(
-        &self,
-        families: impl Iterator<Item = &'static [Spec<H>]>,
-    ) -> Option<&'static Spec<H>> {
-        let mut names = self.full_name.split('|');
-        let top_level = names.next()?;
-        let mut specs = families.flatten().filter(|spec| spec.name == top_level);
-        match names.next() {
-            Some(name) => specs
-                .flat_map(|spec| spec.subcommands)
-                .find(|spec| spec.name == name),
-            None => specs.next(),
-        }
-    }
-}
-
 impl Default for CommandTable {
     fn default() -> Self {
         Self::new()
@@ -231,23 +194,21 @@ impl Rows {
             by_name: HashMap::default(),
             all: Vec::new(),
             traits: Vec::new(),
-            costs: Vec::new(),
         };
         for row in kevy_engine::commands::families().flatten() {
             table.add(row, Handler::Engine);
         }
-        for row in Spec::leak_rows(ENGINE_COMMANDS) {
+        for row in ENGINE_COMMANDS {
             table.add(row, Handler::Engine);
         }
         for row in crate::exec::commands::families().flatten() {
             table.add(row, Handler::Node);
         }
-        table.costs = table.all.iter().map(Named::cost).collect();
-        table.traits = table.all.iter().zip(&table.costs).map(Traits::of).collect();
+        table.traits = table.all.iter().map(Traits::of).collect();
         table
     }
 
-    fn add<H>(&mut self, row: &'static Row<H>, handler: fn(&'static Row<H>) -> Handler) {
+    fn add<H>(&mut self, row: &'static Spec<H>, handler: fn(&'static Spec<H>) -> Handler) {
         // The engine and the node may both define subcommands of one command, such as `MEMORY`. They are merged into one entry.
         let known = self.by_name.get(row.name).copied();
         debug_assert!(
@@ -304,7 +265,10 @@ impl CommandTable {
 
     #[inline]
     pub(in crate::exec) fn cost(&self, index: usize) -> Cost {
-        self.rows.costs[index]
+        match self.rows.all[index].handler {
+            Handler::Engine(command) => command.cost,
+            Handler::Node(_) => Cost::Unstated,
+        }
     }
 
     /// The command at this table index.
@@ -323,8 +287,7 @@ impl CommandTable {
             Handler::Engine(row) if row.complexity == "O(1)" => Speed::Constant,
             // Treat `MSET` as constant-time. It is so per key, and a call with many arguments is timed individually anyway.
             Handler::Engine(row)
-                if row.flags.kind() == Kind::Overwrite
-                    && matches!(row.placement, Placement::Split(_)) =>
+                if row.kind == Kind::Overwrite && matches!(row.placement, Placement::Split(_)) =>
             {
                 Speed::Constant
             }
@@ -348,13 +311,13 @@ impl CommandTable {
             .map_or(Kind::Other, |index| self.found(index).handler.kind())
     }
 
-    /// The flags of a subcommand's container, or of a command itself.
-    pub(in crate::exec) fn top_level_flags(&self, named: &Named) -> Flags {
+    /// A subcommand's container, or a command itself.
+    pub(in crate::exec) fn top_level(&self, named: &Named) -> Handler {
         let container = named
             .full_name
             .split_once('|')
             .map(|(name, _)| &self.all()[self.rows.by_name[name]]);
-        container.unwrap_or(named).handler.flags()
+        container.unwrap_or(named).handler
     }
 
     /// The table index of the command with this full name, such as `config|get`.
@@ -459,7 +422,10 @@ impl Handler {
 
     #[inline]
     pub(crate) fn kind(self) -> Kind {
-        self.flags().kind()
+        match self {
+            Self::Engine(row) => row.kind,
+            Self::Node(row) => row.kind,
+        }
     }
 
     /// The command's flags.

@@ -114,7 +114,7 @@ impl Shard {
                 push_keys(command, args, &mut keys);
                 (keys, may_write(command))
             }
-            (Handler::Node(row), Some(queue)) if row.kind() == command::Kind::Exec => (
+            (Handler::Node(row), Some(queue)) if row.kind == command::Kind::Exec => (
                 self.keys_of_queue(session, queue).0,
                 self.kind_of(session, found, args).writes(),
             ),
@@ -153,10 +153,10 @@ impl Shard {
                     (true, true) => Kind::BlockingWrite,
                 }
             }
-            (Handler::Node(row), None) if row.kind() == command::Kind::Watch => Kind::Watch,
-            (Handler::Node(row), None) if row.kind() == command::Kind::Wait => Kind::Wait,
+            (Handler::Node(row), None) if row.kind == command::Kind::Watch => Kind::Watch,
+            (Handler::Node(row), None) if row.kind == command::Kind::Wait => Kind::Wait,
             (Handler::Node(row), Some(queue))
-                if row.kind() == command::Kind::Exec && !queue.is_tainted() =>
+                if row.kind == command::Kind::Exec && !queue.is_tainted() =>
             {
                 let mut handlers = queue
                     .iter()
@@ -222,7 +222,7 @@ impl Shard {
                 return self.is_alive(hop).then_some(hop.member);
             }
             (_, Handler::Engine(command), _) => {
-                samples = self.sample_keys_of_query(command.kind(), args);
+                samples = self.sample_keys_of_query(command.kind, args);
                 keys.extend(samples.iter().map(Vec::as_slice));
                 push_keys(command, args, &mut keys);
             }
@@ -362,7 +362,7 @@ impl Shard {
             // Only reads are refused here. A write to other members' keys is refused by
             // `admit_keys`, whose error names those members.
             (_, Handler::Engine(command), _) if !command.is_write() => {
-                let samples = self.sample_keys_of_query(command.kind(), args);
+                let samples = self.sample_keys_of_query(command.kind, args);
                 let mut keys = samples.iter().map(Vec::as_slice).collect();
                 push_keys(command, args, &mut keys);
                 self.is_split(&keys, false).then_some(READ_IS_SPLIT)

@@ -161,7 +161,7 @@ impl Shard {
 fn key_for_primary(handler: Handler, args: Args<'_>, takes: LocalCommands) -> Option<&[u8]> {
     match handler {
         // Redirect `PUBLISH` too, since only a message from the primary reaches the subscribers of all members.
-        Handler::Node(row) if row.kind().publishes() => args.get(1),
+        Handler::Node(row) if row.kind.publishes() => args.get(1),
         Handler::Node(_) => None,
         Handler::Engine(row) => {
             let mut keys = Vec::new();

@@ -68,7 +68,7 @@ impl Shard {
     /// Whether a blocked client needs the global lock even for one store: its reply must be ordered among
     /// push messages, or serving it may unblock others.
     pub(in crate::exec) fn waits_in_order(&self, session: &Session, command: &Command) -> bool {
-        self.shards() > 1 && (session.is_listening() || command.kind() == Kind::Transfer)
+        self.shards() > 1 && (session.is_listening() || command.kind == Kind::Transfer)
     }
 
     fn enqueue_waiter(

@@ -85,7 +85,7 @@ impl Shard {
         let ran = match (unit.plan.reach(), command.placement) {
             (_, Placement::EveryShard(_))
                 if let Some(id) = unit.scanned_store
-                    && command.kind() == Kind::Enumerate =>
+                    && command.kind == Kind::Enumerate =>
             {
                 self.run_on(unit, id, call, out)
             }
@@ -97,7 +97,7 @@ impl Shard {
                 self.run_on(unit, id, call, out)
             }
             (_, Placement::Cursor(_)) => self.run_scan(unit, call.for_part(), out),
-            _ if command.kind() == Kind::MultiGet => {
+            _ if command.kind == Kind::MultiGet => {
                 self.run_mget(unit, call, out);
                 Ok(None)
             }

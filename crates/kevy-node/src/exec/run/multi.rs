@@ -242,11 +242,11 @@ impl Shard {
         args: Args<'_>,
         reply: &mut BytesMut,
     ) -> Option<Asking> {
-        if matches!(command.kind(), Kind::Subscribe | Kind::Unsubscribe) {
+        if matches!(command.kind, Kind::Subscribe | Kind::Unsubscribe) {
             self.clients.address_own_messages(&self.env, session);
         }
         let mut own = BytesMut::new();
-        let answered = if command.kind() == Kind::Monitor {
+        let answered = if command.kind == Kind::Monitor {
             Err(NO_MONITOR)
         } else {
             self.run_node_command(unit, command, session, args, &mut own)

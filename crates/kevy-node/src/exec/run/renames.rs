@@ -127,7 +127,7 @@ impl Renames {
 
 #[inline]
 fn is_move(command: &Command) -> bool {
-    command.kind() == Kind::Move
+    command.kind == Kind::Move
 }
 
 impl Shard {
@@ -142,7 +142,7 @@ impl Shard {
     ) -> bool {
         let may_rename = match found.handler {
             Handler::Engine(command) => {
-                command.kind().renames() || command.flags.contains(Flags::RUNS_SCRIPT)
+                command.kind.renames() || command.flags.contains(Flags::RUNS_SCRIPT)
             }
             Handler::Node(_) => session.queue.is_some(),
         };
@@ -208,7 +208,7 @@ impl Shard {
         renames: &mut Vec<Rename>,
     ) {
         match found.handler {
-            Handler::Engine(command) if command.kind().renames() => {
+            Handler::Engine(command) if command.kind.renames() => {
                 renames.extend(self.large_rename(database, command, args));
             }
             Handler::Engine(command) if command.flags.contains(Flags::RUNS_SCRIPT) => {
@@ -238,7 +238,7 @@ impl Shard {
             && source.exists(KeyRef::new(database, from), now);
         let destination = self.stores.get(map.owner_of_key(to));
         (is_large
-            && (command.kind() == Kind::Rename
+            && (command.kind == Kind::Rename
                 || !destination.exists(KeyRef::new(to_database, to), now))
             && self.admit_keys(command, args).is_ok())
         .then(|| Rename {

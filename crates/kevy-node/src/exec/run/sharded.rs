@@ -41,14 +41,14 @@ impl Shard {
             version,
             ..
         } = call;
-        if unit.selection.is_refused && command.kind() == Kind::FlushDatabase {
+        if unit.selection.is_refused && command.kind == Kind::FlushDatabase {
             Encoder::new(out, version).error(&FLUSH_OF_OTHER_DATABASE);
             return Err(FLUSH_OF_OTHER_DATABASE);
         }
-        if command.kind() == Kind::Query {
+        if command.kind == Kind::Query {
             self.admit_query(args)
                 .inspect_err(|error| Encoder::new(out, version).error(error))?;
-        } else if command.kind() == Kind::DefineIndex {
+        } else if command.kind == Kind::DefineIndex {
             self.admit_definition(args)
                 .inspect_err(|error| Encoder::new(out, version).error(error))?;
         }
@@ -65,7 +65,7 @@ impl Shard {
             now: self.env.now(),
         };
         let is_everywhere = matches!(command.placement, Placement::EveryShard(_));
-        let is_flush = is_everywhere && command.is_write() && command.kind() != Kind::DefineIndex;
+        let is_flush = is_everywhere && command.is_write() && command.kind != Kind::DefineIndex;
         self.stores
             .set_flushing(&self.env, is_everywhere && command.is_write());
         let mut latched = Latched {

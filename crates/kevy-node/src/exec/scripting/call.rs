@@ -70,7 +70,7 @@ impl Shard {
         self.metrics.stats().count_call(found.index);
         self.metrics.measure(&self.env, found.index, args.len());
         let ran = match found.handler {
-            Handler::Engine(command) if command.kind() == Kind::Sort => {
+            Handler::Engine(command) if command.kind == Kind::Sort => {
                 let id = self.env.map().owner_of_key(args.at(1));
                 self.stores.get(id).keyspace.set_sorts_sets(true);
                 self.run_command(unit, command, args, version, out);

@@ -49,7 +49,7 @@ impl Shard {
         command: &Command,
         args: Args<'_>,
     ) -> Vec<ForeseenCall> {
-        if !command.kind().is_script()
+        if !command.kind.is_script()
             || command.flags.contains(Flags::READONLY)
             || !self.stores.is_exclusive()
             || !self.declares_large_key(database, args)
@@ -59,7 +59,7 @@ impl Shard {
         }
         let mut dry_runs = std::mem::take(&mut self.exec.dry_runs);
         let mut renames = Vec::new();
-        if let Some(source) = self.scripts.source_of(command.kind(), args)
+        if let Some(source) = self.scripts.source_of(command.kind, args)
             && let Some((vm, code)) = dry_runs.find(&source, names_rename)
         {
             renames = self.dry_run((vm, &code), database, args, 1);
@@ -123,7 +123,7 @@ impl DryRun<'_> {
         }
         let shard = &mut *self.shard;
         match shard.commands.find(args)?.handler {
-            Handler::Engine(command) if command.kind().renames() => {
+            Handler::Engine(command) if command.kind.renames() => {
                 let call = ForeseenCall {
                     database: self.database,
                     command,
@@ -157,10 +157,10 @@ impl DryRun<'_> {
                     is_answered.then_some(()).ok_or(ENDED)
                 });
             }
-            Handler::Node(command) if command.kind() == Kind::Select => {
+            Handler::Node(command) if command.kind == Kind::Select => {
                 self.database = database_below(args.at(1), shard.env.databases())?;
             }
-            Handler::Node(command) if command.kind() == Kind::Time => {
+            Handler::Node(command) if command.kind == Kind::Time => {
                 let (millis, mut reply) = (shard.env.now().unix.0, Encoder::new(out, version));
                 reply.array(2);
                 reply.bulk_integer(millis / 1000);

@@ -9,7 +9,6 @@ use crate::exec::Unit;
 use crate::scripting::{NO_SCRIPT, check_keys, digest_of};
 use crate::shard::Shard;
 use bytes::BytesMut;
-use kevy_engine::CommandSpec;
 use kevy_engine::{Command, Context};
 use kevy_lua::Code;
 use kevy_proto::command::{Cost, Flags, Join, Keys, Kind, Placement, Spec, Tip};
@@ -25,10 +24,11 @@ const SCRIPT_FLAGS: Flags = Flags::NOSCRIPT
     .with(Flags::RUNS_SCRIPT);
 const READ_FLAGS: Flags = SCRIPT_FLAGS.with(Flags::READONLY);
 
-const SCRIPT: CommandSpec = Spec {
+const SCRIPT: Command = Spec {
     name: "",
     arity: -3,
     flags: SCRIPT_FLAGS,
+    kind: Kind::Other,
     keys: Keys::Counted {
         count_at: 2,
         extra_first: 0,
@@ -46,7 +46,7 @@ const SCRIPT: CommandSpec = Spec {
 };
 
 /// The metadata common to the `FUNCTION` subcommands that change libraries.
-const CHANGE: CommandSpec = Spec {
+const CHANGE: Command = Spec {
     flags: Flags::WRITE
         .with(Flags::DENYOOM)
         .with(Flags::NOSCRIPT)
@@ -58,8 +58,8 @@ const CHANGE: CommandSpec = Spec {
 };
 
 /// The command table entries for `EVAL`, `FCALL`, their variants, and the writing subcommands of `FUNCTION`.
-pub(crate) const COMMANDS: &[CommandSpec] = &[
-    CommandSpec {
+pub(crate) const COMMANDS: &[Command] = &[
+    Command {
         name: "eval",
         since: "2.6.0",
         summary: "Runs Lua code atomically.",
@@ -67,7 +67,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         ..SCRIPT
     }
     .of(Kind::Eval),
-    CommandSpec {
+    Command {
         name: "eval_ro",
         flags: READ_FLAGS,
         summary: "As EVAL, refusing writes.",
@@ -75,7 +75,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         ..SCRIPT
     }
     .of(Kind::Eval),
-    CommandSpec {
+    Command {
         name: "evalsha",
         since: "2.6.0",
         summary: "As EVAL, for cached code that is named by its SHA-1.",
@@ -83,7 +83,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         ..SCRIPT
     }
     .of(Kind::EvalSha),
-    CommandSpec {
+    Command {
         name: "evalsha_ro",
         flags: READ_FLAGS,
         summary: "As EVALSHA, refusing writes.",
@@ -91,7 +91,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         ..SCRIPT
     }
     .of(Kind::EvalSha),
-    CommandSpec {
+    Command {
         name: "fcall",
         complexity: "That of the function",
         summary: "Runs a function of a loaded library atomically.",
@@ -99,7 +99,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         ..SCRIPT
     }
     .of(Kind::Function),
-    CommandSpec {
+    Command {
         name: "fcall_ro",
         flags: READ_FLAGS,
         complexity: "That of the function",
@@ -108,7 +108,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         ..SCRIPT
     }
     .of(Kind::Function),
-    CommandSpec {
+    Command {
         name: "function",
         arity: -2,
         flags: Flags::NONE,
@@ -117,7 +117,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         complexity: "See the subcommands",
         summary: "Manages libraries of Lua functions.",
         subcommands: &[
-            CommandSpec {
+            Command {
                 name: "load",
                 complexity: "O(N) for N bytes of code",
                 summary: "Installs a library from its source.",
@@ -125,7 +125,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
                 tips: &[Tip::AllShards, Tip::AllSucceeded],
                 ..CHANGE
             },
-            CommandSpec {
+            Command {
                 name: "delete",
                 arity: 3,
                 flags: Flags::WRITE.with(Flags::NOSCRIPT).with(Flags::RUNS_SCRIPT),
@@ -135,7 +135,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
                 tips: &[Tip::AllShards, Tip::AllSucceeded],
                 ..CHANGE
             },
-            CommandSpec {
+            Command {
                 name: "flush",
                 arity: -2,
                 flags: Flags::WRITE.with(Flags::NOSCRIPT).with(Flags::RUNS_SCRIPT),
@@ -145,7 +145,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
                 tips: &[Tip::AllShards, Tip::AllSucceeded],
                 ..CHANGE
             },
-            CommandSpec {
+            Command {
                 name: "restore",
                 complexity: "O(N) for N bytes of code",
                 summary: "Installs the output of FUNCTION DUMP.",
@@ -196,7 +196,7 @@ impl Shard {
             clippy::wildcard_enum_match_arm,
             reason = "the other rows change libraries"
         )]
-        match command.kind() {
+        match command.kind {
             Kind::Eval => {
                 check_keys(args, ErrorReply::NotInteger)?;
                 let code = self.scripts.learn_script(args.at(1))?;

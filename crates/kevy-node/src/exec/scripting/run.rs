@@ -49,7 +49,7 @@ impl Shard {
         let (selection, began) = (unit.selection, self.metrics.last_reading());
         let ran = self.run_script_command(unit, command, args, version, out);
         unit.selection = selection;
-        if command.kind().is_script() {
+        if command.kind.is_script() {
             self.note_script_time(args, began);
             self.metrics.end_script(began);
         }

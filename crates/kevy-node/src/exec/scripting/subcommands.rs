@@ -2,7 +2,7 @@
 
 use crate::base::{Kill, SlowScript};
 use crate::clients::Session;
-use crate::exec::commands::{Answered, HELP, NodeSpec, Outcome, ROW, help, ok};
+use crate::exec::commands::{Answered, HELP, NodeCommand, Outcome, ROW, help, ok};
 use crate::scripting::digest_of;
 use crate::shard::Shard;
 use bytes::BytesMut;
@@ -12,7 +12,7 @@ use kevy_lua::Library;
 use kevy_proto::command::{Flags, Kind, Placement, Tip};
 use kevy_proto::resp::{Args, Encoder, ErrorReply};
 
-const SCRIPTING: NodeSpec = NodeSpec {
+const SCRIPTING: NodeCommand = NodeCommand {
     arity: 2,
     flags: Flags::NOSCRIPT,
     placement: Placement::Node,
@@ -23,8 +23,8 @@ const SCRIPTING: NodeSpec = NodeSpec {
 };
 
 /// The command table entries for `SCRIPT` and the non-writing subcommands of `FUNCTION`.
-pub(crate) const COMMANDS: &[NodeSpec] = &[
-    NodeSpec {
+pub(crate) const COMMANDS: &[NodeCommand] = &[
+    NodeCommand {
         name: "script",
         arity: -2,
         flags: Flags::NONE,
@@ -32,7 +32,7 @@ pub(crate) const COMMANDS: &[NodeSpec] = &[
         complexity: "See the subcommands",
         summary: "Manages cached Lua code.",
         subcommands: &[
-            NodeSpec {
+            NodeCommand {
                 name: "load",
                 arity: 3,
                 flags: Flags::NOSCRIPT.with(Flags::STALE),
@@ -44,7 +44,7 @@ pub(crate) const COMMANDS: &[NodeSpec] = &[
                 run: script_load,
                 ..SCRIPTING
             },
-            NodeSpec {
+            NodeCommand {
                 name: "exists",
                 arity: -3,
                 since: "2.6.0",
@@ -55,7 +55,7 @@ pub(crate) const COMMANDS: &[NodeSpec] = &[
                 run: script_exists,
                 ..SCRIPTING
             },
-            NodeSpec {
+            NodeCommand {
                 name: "flush",
                 arity: -2,
                 since: "2.6.0",
@@ -67,7 +67,7 @@ pub(crate) const COMMANDS: &[NodeSpec] = &[
                 ..SCRIPTING
             }
             .of(Kind::Exclusive),
-            NodeSpec {
+            NodeCommand {
                 name: "kill",
                 flags: Flags::NOSCRIPT.with(Flags::ALLOW_BUSY),
                 since: "2.6.0",
@@ -76,7 +76,7 @@ pub(crate) const COMMANDS: &[NodeSpec] = &[
                 run: script_kill,
                 ..SCRIPTING
             },
-            NodeSpec {
+            NodeCommand {
                 name: "debug",
                 arity: 3,
                 since: "3.2.0",
@@ -85,7 +85,7 @@ pub(crate) const COMMANDS: &[NodeSpec] = &[
                 run: script_debug,
                 ..SCRIPTING
             },
-            NodeSpec {
+            NodeCommand {
                 group: "scripting",
                 run: |_, session, _, reply| help(session, reply, SCRIPT_HELP),
                 ..HELP
@@ -93,12 +93,12 @@ pub(crate) const COMMANDS: &[NodeSpec] = &[
         ],
         ..SCRIPTING
     },
-    NodeSpec {
+    NodeCommand {
         name: "function",
         arity: -2,
         flags: Flags::NONE,
         subcommands: &[
-            NodeSpec {
+            NodeCommand {
                 name: "list",
                 arity: -2,
                 complexity: "O(N) for N functions",
@@ -108,7 +108,7 @@ pub(crate) const COMMANDS: &[NodeSpec] = &[
                 run: function_list,
                 ..SCRIPTING
             },
-            NodeSpec {
+            NodeCommand {
                 name: "stats",
                 flags: Flags::NOSCRIPT.with(Flags::ALLOW_BUSY),
                 summary: "Shows what is running, and counts libraries and functions.",
@@ -116,14 +116,14 @@ pub(crate) const COMMANDS: &[NodeSpec] = &[
                 run: function_stats,
                 ..SCRIPTING
             },
-            NodeSpec {
+            NodeCommand {
                 name: "dump",
                 complexity: "O(N) for N functions",
                 summary: "Exports every library, for FUNCTION RESTORE.",
                 run: function_dump,
                 ..SCRIPTING
             },
-            NodeSpec {
+            NodeCommand {
                 name: "kill",
                 flags: Flags::NOSCRIPT.with(Flags::ALLOW_BUSY),
                 summary: "Aborts a running function that has not written yet.",
@@ -131,7 +131,7 @@ pub(crate) const COMMANDS: &[NodeSpec] = &[
                 run: function_kill,
                 ..SCRIPTING
             },
-            NodeSpec {
+            NodeCommand {
                 group: "scripting",
                 run: |_, session, _, reply| help(session, reply, FUNCTION_HELP),
                 ..HELP
