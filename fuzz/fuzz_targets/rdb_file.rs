@@ -13,7 +13,7 @@ mod psync;
 use engine::{Engine, LOW_LIMITS};
 use kevy_engine::keyspace::ExpiryMode;
 use kevy_engine::rdb::file::{
-    Fault, FileReader, FileVersion, FileWriter, KeyStep, LoadedKey, Step,
+    Fault, FileReader, FileVersion, FileWriter, Item, KeyItem, Step,
 };
 use kevy_engine::{Effects, Keyspace};
 use kevy_proto::time::Now;
@@ -47,7 +47,7 @@ fuzz_target!(|data: &[u8]| {
     let mut items_in_pieces = 0;
     let in_pieces = read(&file, usize::from(piece) + 1, |item| {
         items_in_pieces += 1;
-        if let KeyStep::Key(found) = item {
+        if let Step::Item(Item::Key(found)) = item {
             put(&mut keyspace, found);
         }
     });
@@ -65,13 +65,13 @@ fn empty() -> Keyspace {
 }
 
 /// Reads `file`, showing each item; what ended it, if it did not end well.
-fn read(file: &[u8], piece: usize, mut see: impl FnMut(KeyStep<'_>)) -> Option<Fault> {
+fn read(file: &[u8], piece: usize, mut see: impl FnMut(Step<'_>)) -> Option<Fault> {
     let mut reader = FileReader::new(LOW_LIMITS);
     for piece in file.chunks(piece) {
         reader.push(piece);
         loop {
-            match reader.next_of_any_type() {
-                Ok(KeyStep::Other(Step::NeedsMore | Step::Ended)) => break,
+            match reader.next() {
+                Ok(Step::NeedsMore | Step::Ended) => break,
                 Ok(item) => see(item),
                 Err(fault) => return Some(fault),
             }
@@ -80,7 +80,7 @@ fn read(file: &[u8], piece: usize, mut see: impl FnMut(KeyStep<'_>)) -> Option<F
     reader.end().err()
 }
 
-fn put(keyspace: &mut Keyspace, found: LoadedKey<'_>) {
+fn put(keyspace: &mut Keyspace, found: KeyItem<'_>) {
     let mut effects = Effects::off();
     let mut access = keyspace.lookup_for_write(&found.key, Now::default(), &mut effects);
     access.set_loaded(found.value, found.deadline);
@@ -97,7 +97,7 @@ fn come_back(keyspace: &Keyspace, version: FileVersion) {
     let file = writer.finish();
     let mut again = empty();
     let fault = read(&file, file.len(), |item| {
-        if let KeyStep::Key(found) = item {
+        if let Step::Item(Item::Key(found)) = item {
             put(&mut again, found);
         }
     });

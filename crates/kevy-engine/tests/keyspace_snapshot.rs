@@ -6,7 +6,7 @@ use crate::runner::{NOW, divide, empty, replay, run_args};
 use kevy_engine::digest::Digest;
 use kevy_engine::keyspace::{DumpProgress, DumpReader, Expiry, RenameByName, SnapshotProgress};
 use kevy_engine::rdb::file::{FileReader, FileVersion, FileWriter, Item, Step};
-use kevy_engine::rdb::{Decoded, Encoded};
+use kevy_engine::rdb::Encoded;
 use kevy_engine::value::EncodingLimits;
 use kevy_engine::{Effects, Keyspace};
 use kevy_proto::resp::RequestBuffer;
@@ -200,10 +200,7 @@ fn keys_of(file: &[u8]) -> Vec<Record> {
         };
         let mut keyspace = empty();
         let mut access = keyspace.lookup_for_write(b"", NOW, &mut Effects::off());
-        match found.value {
-            Decoded::String(bytes) => access.set_string(&bytes, Expiry::Never),
-            Decoded::Collection(value) => access.set_value(value, None),
-        }
+        access.set_loaded(found.value, None);
         let digest = Digest::of_value(access.entry().expect("it was set"), NOW);
         keys.push((
             database,

@@ -6,7 +6,7 @@ use crate::checks::{Violation, prefix};
 use crate::client::{ANSWER_WITHIN, Failure};
 use crate::turmoil_host::MAIN_PORT;
 use crate::world::timeout;
-use kevy_engine::rdb::file::{Fault, FileReader, Item, KeyStep, Step};
+use kevy_engine::rdb::file::{Fault, FileReader, Item, Step};
 use kevy_engine::value::EncodingLimits;
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -76,8 +76,8 @@ pub(crate) fn read(file: &[u8]) -> Result<BTreeMap<u64, Keys>, Fault> {
     let mut databases = BTreeMap::<_, Keys>::new();
     reader.push(file);
     loop {
-        match reader.next_of_any_type()? {
-            KeyStep::Key(found) => {
+        match reader.next()? {
+            Step::Item(Item::Key(found)) => {
                 let values = databases
                     .entry(database)
                     .or_default()
@@ -85,12 +85,11 @@ pub(crate) fn read(file: &[u8]) -> Result<BTreeMap<u64, Keys>, Fault> {
                     .or_default();
                 values.push(text(found.value.string().unwrap_or_default()));
             }
-            KeyStep::Other(Step::Item(Item::Database(number))) => database = number,
-            KeyStep::Other(Step::Item(item)) => {
+            Step::Item(Item::Database(number)) => database = number,
+            Step::Item(item) => {
                 assert!(!matches!(item, Item::Unsupported(_)), "{item:?}");
             }
-            KeyStep::Indexes(_) => {}
-            KeyStep::Other(Step::NeedsMore | Step::Ended) => break,
+            Step::NeedsMore | Step::Ended => break,
         }
     }
     reader.end().map(|()| databases)

@@ -185,7 +185,7 @@ impl Part {
         let mut part = Self {
             server: server.clone(),
             stream,
-            reader: FileReader::new(EncodingLimits::default()).passing_unsupported(),
+            reader: FileReader::new(EncodingLimits::default()),
             bytes: Vec::new(),
             used: 0,
             version: 0,
@@ -240,9 +240,7 @@ impl Part {
             Step::Item(Item::Database(number)) => {
                 self.database = Some(u32::try_from(number).map_err(io::Error::other)?);
             }
-            Step::Item(Item::Aux { name, value }) if *name == *search::RDB_FIELD => {
-                self.indexes.extend(search::decode(&value));
-            }
+            Step::Item(Item::Indexes(requests)) => self.indexes.extend(requests),
             Step::Item(Item::Aux { name, value }) => {
                 let holding = name.strip_prefix(SCOPE_FIELD).map(|word| match word {
                     b"open" => Holding::Writer,
@@ -252,7 +250,7 @@ impl Part {
                 self.holdings
                     .extend(holding.map(|holding| (value.into_owned(), holding)));
             }
-            // `Unsupported` keys, such as module values, are kept too, since a key's raw bytes are copied without decoding its value.
+            // `Unsupported` keys are kept too, since a key's raw bytes are copied.
             Step::Item(
                 Item::Key(KeyItem { key, .. }) | Item::Unsupported(UnsupportedKey { key, .. }),
             ) => {

@@ -13,7 +13,7 @@ use crate::transfer::{Pieces, Progress, STANDARD_STREAM, TransferError};
 use kevy_engine::commands::copy_database;
 use kevy_engine::keyspace::{Access, ExpiryMode};
 use kevy_engine::number::parse_i64;
-use kevy_engine::rdb::file::{FileReader, Item, KeyStep, LoadedKey, Step};
+use kevy_engine::rdb::file::{FileReader, Item, KeyItem, Step};
 use kevy_engine::rdb::is_newer;
 use kevy_engine::redis_aof::{AofReader, AofStep};
 use kevy_engine::{Effects, Keyspace};
@@ -161,22 +161,17 @@ impl Loader {
         let name = path.file_name().unwrap_or_default().to_string_lossy();
         let mut goes_on = name.contains(".aof") && !name.contains(".rdb");
         loop {
-            let step = match reader.next_of_any_type().map_err(fault)? {
-                KeyStep::Key(key) => {
+            match reader.next().map_err(fault)? {
+                Step::Item(Item::Key(key)) => {
                     let is_followed = goes_on || !is_last;
                     self.take_key(key, is_followed)?;
                     self.place_if_many(is_followed)?;
-                    continue;
                 }
-                KeyStep::Indexes(requests) => {
+                Step::Item(Item::Indexes(requests)) => {
                     requests
                         .iter()
                         .for_each(|request| self.define_index(request));
-                    continue;
                 }
-                KeyStep::Other(step) => step,
-            };
-            match step {
                 Step::Item(Item::Aux { name, value }) => {
                     let says_so = [&b"aof-base"[..], b"aof-preamble"].contains(&&*name);
                     goes_on |= says_so && *value == *b"1";
@@ -219,7 +214,7 @@ impl Loader {
             Item::EmptyKey(_) | Item::Unsupported(_) if !self.is_wanted() => {
                 self.report.elsewhere.entry(self.current).or_default().keys += 1;
             }
-            Item::Key(_) => unreachable!("keys come as `KeyStep::Key`"),
+            Item::Key(_) | Item::Indexes(_) => unreachable!("the caller takes keys and indexes"),
             Item::EmptyKey(_) => self.report.empty += 1,
             Item::Unsupported(found) => {
                 let kind = found.kind.to_string();
@@ -267,7 +262,7 @@ impl Loader {
     }
 
     /// Loads a key of an RDB file. If AOF commands follow, an expired key stays until [`Self::finish`], since they may extend its deadline.
-    fn take_key(&mut self, key: LoadedKey<'_>, is_followed: bool) -> Result<(), TransferError> {
+    fn take_key(&mut self, key: KeyItem<'_>, is_followed: bool) -> Result<(), TransferError> {
         if !self.is_wanted() {
             self.report.elsewhere.entry(self.current).or_default().keys += 1;
         } else if !is_followed && key.deadline.is_some_and(|at| at <= self.now.unix) {
@@ -280,7 +275,7 @@ impl Loader {
         Ok(())
     }
 
-    fn put(&mut self, item: LoadedKey<'_>) {
+    fn put(&mut self, item: KeyItem<'_>) {
         let mut access = self
             .keyspace
             .lookup_for_write(&item.key, self.now, &mut self.effects);

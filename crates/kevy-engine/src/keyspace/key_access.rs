@@ -7,7 +7,7 @@ use super::{Access, AccessTracking, Encoding, Entry, Expiry, Keyspace, StringMut
 use super::{Object, StoredValue};
 use crate::EventClasses;
 use crate::deadline_index::RECORD_BYTES;
-use crate::rdb::Loaded;
+use crate::rdb::Decoded;
 use crate::segmented::Place;
 use alloc::boxed::Box;
 use kevy_proto::resp::ErrorReply;
@@ -137,10 +137,11 @@ impl<'a> KeyAccess<'a> {
 
     /// Makes the key hold a value from an RDB file or a `DUMP` payload, whatever it held.
     #[doc(hidden)]
-    pub fn set_loaded(&mut self, value: Loaded<'_>, deadline: Option<UnixMillis>) {
-        match value.into_stored() {
-            Ok(value) => self.set_stored(value, deadline),
-            Err(text) => self.set_string(&text, deadline.map_or(Expiry::Never, Expiry::At)),
+    pub fn set_loaded(&mut self, value: Decoded<'_>, deadline: Option<UnixMillis>) {
+        match value {
+            Decoded::Collection(value) => self.set_value(value, deadline),
+            Decoded::Module(stored) => self.set_stored(StoredValue::Module(stored), deadline),
+            Decoded::String(text) => self.set_string(&text, deadline.map_or(Expiry::Never, Expiry::At)),
         }
     }
 

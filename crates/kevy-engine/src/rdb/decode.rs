@@ -9,14 +9,37 @@ use crate::value::hash::{Field, LATEST_DEADLINE_MS};
 use crate::value::sorted_set::Accumulator;
 use crate::value::{Collection, EncodingLimits, End, Hash, List, Member, Set, Stream};
 use alloc::borrow::Cow;
+use alloc::boxed::Box;
+use crate::types::Stored;
 
 /// A value decoded from the RDB format.
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 pub enum Decoded<'a> {
     /// A string.
     String(Cow<'a, [u8]>),
     /// A collection. Only a stream may be empty.
     Collection(Value),
+    /// A value of a [module type](crate::types), such as a JSON document.
+    Module(Box<Stored>),
+}
+
+impl Decoded<'_> {
+    /// The memory of a JSON document or Bloom filter, and 0 for other types.
+    #[cfg(any(feature = "bloom", feature = "json"))]
+    pub(crate) fn module_bytes(&self) -> usize {
+        match self {
+            Self::String(_) | Self::Collection(_) => 0,
+            Self::Module(stored) => stored.heap_bytes(),
+        }
+    }
+
+    /// The bytes, if the value is a string.
+    pub fn string(&self) -> Option<&[u8]> {
+        match self {
+            Self::String(text) => Some(text),
+            Self::Collection(_) | Self::Module(_) => None,
+        }
+    }
 }
 
 /// Receives one element. Returns `None` if the element is invalid there.

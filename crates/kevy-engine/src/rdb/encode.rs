@@ -85,7 +85,7 @@ impl Encoded {
     }
 }
 
-/// A value of any type in Redis's format. The public [`Encoded`] cannot hold module types such as JSON.
+/// A value in Redis's format with the type byte that precedes it. Unlike [`Encoded`], it may be of a module type.
 pub(crate) struct Serialized {
     pub(super) type_byte: u8,
     /// The first RDB version that can hold the value.

@@ -18,7 +18,6 @@ pub mod file;
 mod intset;
 mod kind;
 mod listpack;
-mod loaded;
 mod lzf;
 pub(crate) mod module;
 pub mod payload;
@@ -36,7 +35,5 @@ pub use element::Element;
 pub use encode::Encoded;
 pub(crate) use encode::Serialized;
 pub use kind::{Kind, is_newer};
-#[doc(hidden)]
-pub use loaded::Loaded;
 pub use primitive::{Reader, put_length, put_string};
 pub use unsupported::UnsupportedType;

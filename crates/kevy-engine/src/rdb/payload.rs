@@ -8,7 +8,7 @@ use super::file::FileVersion;
 use super::kind::is_newer;
 use super::unsupported::MODULE_2;
 use super::{Decoded, Encoded, Kind, Reader, decode};
-use super::{Loaded, Serialized, module};
+use super::{Serialized, module};
 use crate::keyspace::Entry;
 use crate::value::EncodingLimits;
 use crate::value::stream::times::{ACTIVE_TIMES, active_times, restore_active_times};
@@ -102,11 +102,11 @@ pub(crate) fn restore<'a>(
     payload: &'a [u8],
     limits: &EncodingLimits,
     may_be_newer: bool,
-) -> Result<(Loaded<'a>, Cow<'a, [u8]>), ErrorReply> {
+) -> Result<(Decoded<'a>, Cow<'a, [u8]>), ErrorReply> {
     let (bytes, version) = open_with_version(payload, may_be_newer)?;
     if let [MODULE_2, value @ ..] = bytes {
         let stored = module::decode(&mut Reader::new(value)).ok_or(BAD_FORMAT)?;
-        return Ok((Loaded::of_module(stored), payload.into()));
+        return Ok((Decoded::Module(stored), payload.into()));
     }
     let mut reader = Reader::new(bytes);
     let kind = reader
@@ -131,14 +131,14 @@ pub(crate) fn restore<'a>(
                 return Err(BAD_FORMAT);
             };
             Ok((
-                Decoded::Collection(value).into(),
+                Decoded::Collection(value),
                 older.into_payload().into(),
             ))
         }
         Decoded::Collection(_) if version > VERSION_LOGGED => {
-            Ok((decoded.into(), seal(bytes.to_vec(), VERSION_LOGGED).into()))
+            Ok((decoded, seal(bytes.to_vec(), VERSION_LOGGED).into()))
         }
-        Decoded::Collection(_) | Decoded::String(_) => Ok((decoded.into(), payload.into())),
+        Decoded::Collection(_) | Decoded::String(_) | Decoded::Module(_) => Ok((decoded, payload.into())),
     }
 }
 

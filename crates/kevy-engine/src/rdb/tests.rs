@@ -214,7 +214,7 @@ fn value(kind: Kind, bytes: &[u8]) -> Option<Value> {
     let limits = EncodingLimits::default();
     match decode(kind, &mut Reader::new(bytes), &limits)? {
         Decoded::Collection(value) => Some(value),
-        Decoded::String(_) => None,
+        Decoded::String(_) | Decoded::Module(_) => None,
     }
 }
 

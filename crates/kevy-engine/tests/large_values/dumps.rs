@@ -2,7 +2,7 @@
 
 use super::*;
 use kevy_engine::keyspace::{DumpProgress, DumpReader};
-use kevy_engine::rdb::file::{FileReader, FileVersion, FileWriter, KeyStep, Step};
+use kevy_engine::rdb::file::{FileReader, FileVersion, FileWriter, Item, Step};
 use kevy_engine::value::EncodingLimits;
 
 const ELEMENTS: u64 = 600;
@@ -34,15 +34,15 @@ impl Dumping {
         let (mut keyspace, mut reader) = (empty(), FileReader::new(EncodingLimits::default()));
         reader.push(&self.writer.finish());
         loop {
-            match reader.next_of_any_type().expect("it is whole") {
-                KeyStep::Key(found) => {
+            match reader.next().expect("it is whole") {
+                Step::Item(Item::Key(found)) => {
                     let mut access =
                         keyspace.lookup_for_write(&found.key, NOW, &mut Effects::off());
                     assert!(!access.exists());
                     access.set_loaded(found.value, found.deadline);
                 }
-                KeyStep::Indexes(_) | KeyStep::Other(Step::Item(_)) => {}
-                KeyStep::Other(Step::NeedsMore | Step::Ended) => break,
+                Step::Item(_) => {}
+                Step::NeedsMore | Step::Ended => break,
             }
         }
         reader.end().expect("it is whole");

@@ -2,7 +2,7 @@
 //! complete and known to be loadable.
 
 use super::spool_file::SpoolFile;
-use kevy_engine::rdb::file::{FileReader, Item, KeyStep, Step};
+use kevy_engine::rdb::file::{FileReader, Item, Step};
 use kevy_engine::rdb::is_newer;
 use kevy_engine::value::EncodingLimits;
 use kevy_log::{DiskOperation, DiskResult, DiskTask};
@@ -134,10 +134,7 @@ impl Spool {
 
 fn check(reader: &mut FileReader, databases: u32) -> Result<(), String> {
     loop {
-        let KeyStep::Other(step) = reader.next_of_any_type().map_err(unreadable)? else {
-            continue;
-        };
-        match step {
+        match reader.next().map_err(unreadable)? {
             Step::Item(Item::Version(version)) if is_newer(version) => tracing::warn!(
                 "The snapshot has RDB version {version}, which is newer than this kevy: it is loaded if all of its records are known"
             ),

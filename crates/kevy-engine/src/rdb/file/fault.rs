@@ -27,8 +27,6 @@ pub enum FaultKind {
     UnknownRecord(u8),
     /// The value belongs to a Redis module, in either the old format or that of Redis 4 and later.
     ModuleValue(Option<ModuleId>),
-    /// The value is an array.
-    ArrayValue,
     /// A record other than a key is corrupt.
     Damaged,
     /// A value of this RDB type is corrupt.
@@ -112,7 +110,6 @@ impl fmt::Display for FaultKind {
                 "a module's metadata of a key (Redis) or an unfinished slot migration (Valkey), which kevy cannot read: \
                  save the file again without it",
             ),
-            Self::ArrayValue => f.write_str("an array, which kevy does not have"),
             Self::UnknownRecord(byte) => write!(f, "no record begins with byte {byte}: the file is damaged, or has a record of a server newer than Redis 8.8 and Valkey 9.1"),
             Self::ModuleValue(None) => {
                 f.write_str("the value of a module, which kevy does not have")

@@ -3,6 +3,8 @@
 use super::super::{Decoded, UnsupportedType};
 use super::fault::ModuleId;
 use alloc::borrow::Cow;
+use alloc::vec::Vec;
+use kevy_proto::resp::RequestBuffer;
 use kevy_proto::time::UnixMillis;
 
 /// The result of one step of reading.
@@ -50,13 +52,14 @@ pub enum Item<'a> {
     Function(Cow<'a, [u8]>),
     /// A module's auxiliary data, which is skipped.
     ModuleAux(ModuleId),
+    /// The requests that create search indexes, from a file of kevy or of Redis.
+    Indexes(Vec<RequestBuffer>),
     /// A key.
     Key(KeyItem<'a>),
     /// A key with an empty collection, written by a bug in old Redis versions. Redis skips such
     /// keys on loading.
     EmptyKey(Cow<'a, [u8]>),
-    /// A key of an unsupported type, whose value was skipped
-    /// ([`FileReader::passing_unsupported`](super::FileReader::passing_unsupported)).
+    /// A key of an unsupported type, whose value was skipped.
     Unsupported(UnsupportedKey<'a>),
     /// The end of the file. Its checksum, if any, was correct.
     End {

@@ -32,8 +32,6 @@ mod writer;
 pub use fault::{Fault, FaultKind, ModuleId};
 pub use item::{Item, KeyItem, Step, UnsupportedKey};
 pub use reader::{FileReader, LONGEST_RECORD_BYTES};
-#[doc(hidden)]
-pub use reader::{KeyStep, LoadedKey};
 pub use writer::{FileVersion, FileWriter, NeedsNewer, Records};
 
 /// The first byte of each record type other than a key.

@@ -1,9 +1,8 @@
 //! An incremental reader of RDB files.
 
-mod keys;
+mod modules;
 mod vacant;
 
-pub use keys::{KeyStep, LoadedKey};
 
 use super::super::unsupported::{ARRAY, MODULE_1, MODULE_2};
 use super::super::{Kind, Reader, UnsupportedType, decode, payload};
@@ -47,7 +46,6 @@ pub struct FileReader {
     active_times: Vec<u8>,
     version: u16,
     database: u64,
-    passes_unsupported: bool,
 }
 
 #[derive(Debug)]
@@ -82,9 +80,7 @@ enum Record {
     /// A key with a module value that this reader cannot skip, so reading fails. The key and the module id are parsed
     /// for the error message.
     ModuleValue,
-    /// A key with a Redis array, a type that kevy lacks, so reading fails. The key is parsed for the error message.
-    ArrayValue,
-    /// A key of an unsupported type, whose value is skipped.
+    /// A key of a module type or an array. Its value is skipped unless kevy has the type.
     Unsupported,
     End,
 }
@@ -130,15 +126,7 @@ impl FileReader {
             active_times: Vec::new(),
             version: 0,
             database: 0,
-            passes_unsupported: false,
         }
-    }
-
-    /// Reports keys of types that kevy lacks as [`Item::Unsupported`] instead of failing.
-    #[must_use]
-    pub fn passing_unsupported(mut self) -> Self {
-        self.passes_unsupported = true;
-        self
     }
 
     /// Appends the next bytes of the file. Unread bytes accumulate in memory, so drain the
@@ -185,19 +173,13 @@ impl FileReader {
     /// Reads the next item of the file. After an error, further calls may return the same error or another.
     ///
     /// # Errors
-    /// If the file is corrupt or holds unsupported data.
+    /// If the file is corrupt.
     #[expect(
         clippy::should_implement_trait,
         reason = "an item borrows from the reader, which no iterator can give"
     )]
     pub fn next(&mut self) -> Result<Step<'_>, Fault> {
-        let arrived = self.advance()?;
-        self.step(arrived)
-    }
-
-    /// Consumes and decodes the fully buffered record `arrived`. Without one, reads the file header if that has not been read yet.
-    fn step(&mut self, arrived: Option<Arrived>) -> Result<Step<'_>, Fault> {
-        match (arrived, &self.stage) {
+        match (self.advance()?, &self.stage) {
             (
                 Some(Arrived {
                     record,
@@ -283,13 +265,12 @@ impl FileReader {
             opcode::FREQUENCY => (Record::Attribute(Attribute::Frequency), &[Part::Bytes(1)]),
             opcode::END if self.version < CHECKSUM_SINCE => (Record::End, &[]),
             opcode::END => (Record::End, &[Part::Bytes(8)]),
-            MODULE_2 if self.passes_unsupported => (
+            MODULE_2 => (
                 Record::Unsupported,
                 &[Part::Text, Part::Number, Part::ModuleData],
             ),
-            ARRAY if self.passes_unsupported => (Record::Unsupported, &[Part::Text, Part::Array]),
-            MODULE_1 | MODULE_2 => (Record::ModuleValue, &[Part::Text, Part::Number]),
-            ARRAY => (Record::ArrayValue, KEY),
+            ARRAY => (Record::Unsupported, &[Part::Text, Part::Array]),
+            MODULE_1 => (Record::ModuleValue, &[Part::Text, Part::Number]),
             _ => {
                 let unknown = || self.fault(FaultKind::UnknownRecord(first));
                 let kind = Kind::in_version(first, self.version).ok_or_else(unknown)?;
@@ -326,9 +307,17 @@ impl FileReader {
 
     /// Consumes and decodes a record of `length` bytes that is not a key attribute.
     fn item(&mut self, record: Record, length: usize, empty: bool) -> Result<Item<'_>, Fault> {
+        #[cfg(feature = "search")]
+        if let Some(requests) = self.indexes_in(record, length) {
+            self.pass(length);
+            return Ok(Item::Indexes(requests));
+        }
         let offset = self.offset;
         let range = self.start..self.start + length;
         let item = match record {
+            Record::Unsupported if self.is_at_module_type(length) => {
+                return self.module_key(length).map(Item::Key);
+            }
             Record::End => return self.last(length),
             Record::Key(kind) => {
                 let attributes = mem::take(&mut self.attributes);
@@ -377,7 +366,7 @@ impl FileReader {
                     }))
                 })
             }
-            Record::Attribute(_) | Record::ModuleValue | Record::ArrayValue => None,
+            Record::Attribute(_) | Record::ModuleValue => None,
         };
         item.ok_or_else(|| self.fault_in(record, range, offset))
     }
@@ -458,7 +447,6 @@ impl FileReader {
                 let module = module.map(ModuleId);
                 (key, FaultKind::ModuleValue(module))
             }
-            Record::ArrayValue => (reader.string(), FaultKind::ArrayValue),
             Record::Unsupported => (reader.string(), FaultKind::Damaged),
             Record::Attribute(_) | Record::Plain(_) | Record::End => (None, FaultKind::Damaged),
         };

@@ -1,7 +1,7 @@
 //! Tests of file round trips, split input and damaged files.
 
 use super::super::tests::{NOW, examples, line, shown};
-use super::super::{Decoded, Kind, payload};
+use super::super::{Kind, payload};
 use super::*;
 use crate::Effects;
 use crate::keyspace::{Entry, Expiry, Keyspace};
@@ -68,12 +68,7 @@ fn read(bytes: &[u8], piece: usize) -> Result<Seen, Fault> {
 fn store(keyspace: &mut Keyspace, found: KeyItem<'_>) {
     let mut effects = Effects::off();
     let mut access = keyspace.lookup_for_write(&found.key, NOW, &mut effects);
-    match found.value {
-        Decoded::String(text) => {
-            access.set_string(&text, found.deadline.map_or(Expiry::Never, Expiry::At));
-        }
-        Decoded::Collection(value) => access.set_value(value, found.deadline),
-    }
+    access.set_loaded(found.value, found.deadline);
 }
 
 #[test]
@@ -234,7 +229,7 @@ fn the_rdb_reader_can_skip_keys_of_unsupported_types_and_reports_their_database_
         module,
         b"\xfe\x04\0\x01k\x01v",
     ];
-    let mut reader = FileReader::new(EncodingLimits::default()).passing_unsupported();
+    let mut reader = FileReader::new(EncodingLimits::default());
     let (mut seen, mut database) = (Vec::new(), 0);
     for byte in file("0014", &records) {
         reader.push(&[byte]);
@@ -285,7 +280,6 @@ fn each_kind_of_invalid_rdb_file_gets_its_own_error() {
     assert_eq!(kind(&file("0080", &[])), FaultKind::Version(80));
     assert_eq!(kind(b"VALKEY079"), FaultKind::Version(79));
     assert_eq!(kind(b"VALKEY080\x18"), FaultKind::UnknownRecord(24));
-    assert_eq!(kind(&file("0014", &[b"\x1c\x01a"])), FaultKind::ArrayValue);
     assert_eq!(
         kind(&file("0012", &[b"\xc8"])),
         FaultKind::UnknownRecord(200)
@@ -294,7 +288,7 @@ fn each_kind_of_invalid_rdb_file_gets_its_own_error() {
         kind(&file("0012", &[b"\x06"])),
         FaultKind::ModuleValue(None)
     );
-    let module = fault(&file("0012", &[b"\x07\x01m\x05"]));
+    let module = fault(&file("0012", &[b"\x06\x01m\x05"]));
     assert_eq!(module.key.as_deref(), Some(&b"m"[..]));
     assert_eq!(module.kind, FaultKind::ModuleValue(Some(ModuleId(5))));
     let damaged = fault(&file("0012", &[b"\xfe\0", b"\x02\x01s\x02\x01a\x01a"]));

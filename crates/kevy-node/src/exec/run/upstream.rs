@@ -16,7 +16,7 @@ use bytes::BytesMut;
 use kevy_engine::commands::copy_database;
 use kevy_engine::keyspace::ExpiryMode;
 use kevy_engine::number::integer;
-use kevy_engine::rdb::file::{FileReader, Item, KeyStep, LoadedKey, Step};
+use kevy_engine::rdb::file::{FileReader, Item, KeyItem, Step};
 use kevy_engine::redis_aof::newer;
 use kevy_engine::{Effects, Keyspace, search};
 use kevy_proto::command::Kind;
@@ -183,19 +183,19 @@ impl Shard {
         } = snapshot;
         reader.push(chunk.unwrap_or_default());
         loop {
-            match reader.next_of_any_type().map_err(unreadable)? {
-                KeyStep::Key(key) => {
+            match reader.next().map_err(unreadable)? {
+                Step::Item(Item::Key(key)) => {
                     self.put_key(unit, *database, key);
                     *keys += 1;
                 }
-                KeyStep::Indexes(requests) => requests
+                Step::Item(Item::Indexes(requests)) => requests
                     .iter()
                     .for_each(|request| self.define_index_of_primary(unit, request)),
-                KeyStep::Other(Step::Item(Item::Database(number))) => {
+                Step::Item(Item::Database(number)) => {
                     *database = self.database_of(number)?;
                 }
-                KeyStep::Other(Step::Item(item)) => self.take_item(unit, item)?,
-                KeyStep::Other(Step::NeedsMore | Step::Ended) => break,
+                Step::Item(item) => self.take_item(unit, item)?,
+                Step::NeedsMore | Step::Ended => break,
             }
         }
         let is_whole = chunk.is_none();
@@ -257,6 +257,7 @@ impl Shard {
             }
             Item::Version(_)
             | Item::Aux { .. }
+            | Item::Indexes(_)
             | Item::Database(_)
             | Item::Sizes { .. }
             | Item::SlotSizes { .. }
@@ -295,7 +296,7 @@ impl Shard {
         }
     }
 
-    fn put_key(&mut self, unit: &Unit, database: u32, item: LoadedKey<'_>) {
+    fn put_key(&mut self, unit: &Unit, database: u32, item: KeyItem<'_>) {
         let id = self.env.map().owner_of_key(&item.key);
         let (store, effects) = self.stores.with_effects(id);
         effects.set_database(database);
