@@ -52,7 +52,7 @@ pub mod internal {
     };
     pub use crate::exec::Message;
     pub use crate::jobs::{Task, Worker, worker_count};
-    pub use crate::shard::mesh::{Host, Mesh};
+    pub use crate::shard::host::{Host, Mesh};
     pub use kevy_lua::SCRIPT_STACK_BYTES;
 }
 

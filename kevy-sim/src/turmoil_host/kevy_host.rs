@@ -16,7 +16,7 @@ use std::io;
 pub(super) struct KevyHost(pub(super) ShardHost);
 
 impl Host for KevyHost {
-    fn fitter(&self) -> Option<ClientFitter> {
+    fn client_fitter(&self) -> Option<ClientFitter> {
         None
     }
 

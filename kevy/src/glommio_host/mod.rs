@@ -297,7 +297,7 @@ impl Transport for GlommioHost {
 }
 
 impl Host for GlommioHost {
-    fn fitter(&self) -> Option<ClientFitter> {
+    fn client_fitter(&self) -> Option<ClientFitter> {
         Some(ClientFitter::new(|settings| {
             let server = &settings.server;
             probe::fit_clients(server.maxclients, server.threads, settings.replicates())

@@ -12,7 +12,7 @@ use super::memory::RELEASE_INTERVAL;
 use super::shutdown::SHUTDOWN_GRACE;
 use crate::base::Slot;
 use crate::exec::{BATCH_KEYS, Shared};
-use crate::shard::mesh::Host;
+use crate::shard::host::Host;
 use kevy_log::{DiskOperation, DiskTask};
 use kevy_proto::time::Instant;
 use sending::{send, send_replies};
@@ -34,7 +34,7 @@ const LONG_READ_BYTES: usize = 4096;
 /// The most log writes before replies are sent: one for this shard's commits, and one for those that other shards made meanwhile.
 const WRITES_PER_TURN: usize = 2;
 
-/// Runs `shard` on `host` until it has shut down. Any [`host::Host`](crate::host::Host) will do. Calls `on_open` once it serves clients.
+/// Runs `shard` on `host` until it has shut down. Calls `on_open` once it serves clients.
 ///
 /// # Errors
 /// If [`Transport::wait`](crate::host::Transport::wait) fails, or the shard cannot load or write its data. A request to
@@ -56,7 +56,7 @@ pub async fn drive<H: Host + 'static>(
     shard.set_shares_cores(host.borrow().shares_cores());
     shard.env.set_clock(host.clone());
     shard.watch_hang_ups(Rc::clone(&host));
-    shard.env.set_client_fitter(host.borrow().fitter());
+    shard.env.set_client_fitter(host.borrow().client_fitter());
     shard
         .durability
         .limit_files(host.borrow().largest_file_bytes());

@@ -27,7 +27,6 @@ pub mod healing;
 pub mod host;
 mod loading;
 mod memory;
-pub(crate) mod mesh;
 mod moving;
 mod pending_shutdown;
 pub(crate) mod reporting;

@@ -3,7 +3,7 @@
 use crate::base::Slot;
 use crate::shard::Shard;
 use crate::shard::host::Sent;
-use crate::shard::mesh::Host;
+use crate::shard::host::Host;
 use smallvec::SmallVec;
 use std::cell::RefCell;
 use std::io::IoSlice;

@@ -5,7 +5,7 @@ use crate::base::Slot;
 use crate::shard::Shard;
 use crate::shard::connections::Owner;
 use crate::shard::host::{Event, Received};
-use crate::shard::mesh::Host;
+use crate::shard::host::Host;
 use std::cell::RefCell;
 use std::rc::Rc;
 
