@@ -30,7 +30,7 @@ impl<T> BlockQueue<T> {
 
     /// Whether there are no items.
     pub fn is_empty(&self) -> bool {
-        self.len == 0
+        self.len() == 0
     }
 
     /// Adds the newest item.
@@ -67,6 +67,9 @@ impl<T> BlockQueue<T> {
     }
 
     /// The items from `index` on.
+    ///
+    /// # Panics
+    /// If the blocks hold fewer items than the length says.
     pub fn iter_from(&self, index: usize) -> impl ExactSizeIterator<Item = &T> {
         (index..self.len).map(|at| self.get(at).expect("it is below the length"))
     }

@@ -59,7 +59,7 @@ impl Flags {
     /// Not while loading asynchronously.
     pub const NO_ASYNC_LOADING: Self = Self(1 << 18);
     /// May access keys that are not among its arguments.
-    pub const TOUCHES_ARBITRARY_KEYS: Self = Self(1 << 19);
+    pub(crate) const TOUCHES_ARBITRARY_KEYS: Self = Self(1 << 19);
 
     /// May be called without keys although it takes some.
     pub const NO_MANDATORY_KEYS: Self = Self(1 << 20);

@@ -133,10 +133,8 @@ pub struct GroupFile {
     /// The members' addresses, in the syntax of the `peers` setting. They are needed to reach a member that is being removed.
     pub peers: String,
     /// The member whose directory this is. Without one, the file has format 1.
-    #[doc(hidden)]
     pub node: Option<NodeId>,
     /// `host:port` of the external Redis server that the group replicates from.
-    #[doc(hidden)]
     pub redis: Option<String>,
 }
 

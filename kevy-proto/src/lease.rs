@@ -14,7 +14,7 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 /// The expiry time of a lease that never ends, because its holder is a quorum by itself.
-pub const FOREVER: Instant = Instant::from_nanos(u64::MAX);
+pub(crate) const FOREVER: Instant = Instant::from_nanos(u64::MAX);
 
 /// More than half of all configured members, whether or not they are up.
 pub const fn quorum(members: usize) -> usize {
@@ -92,7 +92,7 @@ impl Quorum {
     }
 
     /// Whether every majority of the current member list, and of any pending one, includes one of `members`.
-    pub fn intersects(&self, members: impl Iterator<Item = usize>) -> bool {
+    pub(crate) fn intersects(&self, members: impl Iterator<Item = usize>) -> bool {
         let members = bits(members);
         [self.current, self.next].iter().all(|list| {
             (list.places & members).count_ones() as usize + quorum(list.count) > list.count
@@ -274,7 +274,7 @@ impl Lease {
     }
 
     /// Ends the lease, but keeps the peers' grants, from which it can be renewed.
-    pub fn revoke(&mut self) {
+    pub(crate) fn revoke(&mut self) {
         self.end = None;
     }
 

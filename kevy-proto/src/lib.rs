@@ -21,22 +21,18 @@
 
 extern crate alloc;
 
-#[doc(hidden)]
 pub mod block_queue;
 pub mod command;
 mod contact;
-#[doc(hidden)]
 pub mod domain;
 pub mod election;
 pub mod group;
-#[doc(hidden)]
 pub mod heap;
 pub mod ids;
 pub mod lease;
 pub mod log;
 mod mutants;
 pub mod number;
-#[doc(hidden)]
 pub mod pacing;
 pub mod replication;
 pub mod resp;
@@ -45,7 +41,6 @@ pub mod rounds;
 pub mod scope;
 pub mod sealed;
 pub mod slot;
-#[doc(hidden)]
 pub mod slotted;
 pub mod time;
 

@@ -10,7 +10,6 @@
 ///
 /// The names are variants of the calling crate's `mutants::Mutation`, and the first argument has the method `is_mutant`. The guard is
 /// evaluated only if the bug is injected. Without the calling crate's feature `mutations`, the statement is type-checked but yields no code.
-#[doc(hidden)]
 #[macro_export]
 #[expect(clippy::crate_in_macro_def, reason = "each crate has its own bugs")]
 macro_rules! mutant {

@@ -28,7 +28,7 @@ impl Rounds {
     }
 
     /// Records that a new round is sent at `now`.
-    pub fn begin(&mut self, now: Instant) {
+    pub(crate) fn begin(&mut self, now: Instant) {
         if self.sent.len() == self.limit {
             self.sent.pop_front();
         }

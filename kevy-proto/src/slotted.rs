@@ -41,6 +41,9 @@ const fn slot_bytes_for(text_bytes: usize) -> usize {
 }
 
 /// Returns the content of a new file that holds `text`.
+///
+/// # Panics
+/// If `text` does not fit the slot that was sized for it.
 pub fn create(text: &str) -> (Version, String) {
     let version = Version {
         slot_bytes: slot_bytes_for(text.len()),

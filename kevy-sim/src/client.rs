@@ -20,14 +20,14 @@ use turmoil::net::TcpStream;
 use turmoil::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 
 /// The name of the only node in the simulated network.
-pub const NODE: &str = "node";
+pub(crate) const NODE: &str = "node";
 
 /// In simulated time: a request that is not answered within this is a failure of the node.
-pub const ANSWER_WITHIN: Duration = Duration::from_secs(20);
+pub(crate) const ANSWER_WITHIN: Duration = Duration::from_secs(20);
 
 /// What all clients of a simulation share.
 #[derive(Clone)]
-pub struct Context {
+pub(crate) struct Context {
     /// What the seed decided.
     pub options: Rc<Options>,
     /// The trace.
@@ -44,7 +44,7 @@ pub struct Context {
 
 /// Why a client could not go on. None of these may happen in a simulation.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Failure {
+pub(crate) enum Failure {
     /// The node refused the connection.
     Refused,
     /// The node closed the connection, or reset it, while replies were missing.
@@ -62,7 +62,7 @@ pub enum Failure {
 }
 
 /// One connection of a client.
-pub struct Client {
+pub(crate) struct Client {
     context: Context,
     number: u32,
     session: u32,
@@ -82,7 +82,11 @@ impl Client {
     ///
     /// # Errors
     /// [`Failure::Refused`]
-    pub async fn connect(context: Context, number: u32, rng: &mut Rng) -> Result<Self, Failure> {
+    pub(crate) async fn connect(
+        context: Context,
+        number: u32,
+        rng: &mut Rng,
+    ) -> Result<Self, Failure> {
         let connecting = timeout(ANSWER_WITHIN, TcpStream::connect((context.node, MAIN_PORT)));
         let stream = connecting
             .await
@@ -130,7 +134,7 @@ impl Client {
     ///
     /// # Errors
     /// What failed last, after many attempts.
-    pub async fn connect_when_serving(
+    pub(crate) async fn connect_when_serving(
         context: Context,
         number: u32,
         rng: &mut Rng,
@@ -154,7 +158,7 @@ impl Client {
     }
 
     /// Sends requests without waiting for replies.
-    pub fn send(&mut self, requests: Vec<Request>) {
+    pub(crate) fn send(&mut self, requests: Vec<Request>) {
         let mut bytes = BytesMut::with_capacity(64 * requests.len());
         for request in requests {
             encode_request(request.iter().map(Vec::as_slice), &mut bytes);
@@ -172,7 +176,7 @@ impl Client {
     ///
     /// # Errors
     /// Any [`Failure`] but [`Failure::Refused`].
-    pub async fn receive(&mut self) -> Result<Reply, Failure> {
+    pub(crate) async fn receive(&mut self) -> Result<Reply, Failure> {
         let Some(operation) = self.pending.front().copied() else {
             return Err(Failure::Malformed("no request waits".to_owned()));
         };
@@ -239,7 +243,7 @@ impl Client {
     ///
     /// # Errors
     /// Any [`Failure`] but [`Failure::Refused`].
-    pub async fn call(&mut self, request: Request) -> Result<Reply, Failure> {
+    pub(crate) async fn call(&mut self, request: Request) -> Result<Reply, Failure> {
         self.send(vec![request]);
         self.receive().await
     }
@@ -259,7 +263,7 @@ impl Client {
     ///
     /// # Errors
     /// Any [`Failure`] but [`Failure::Refused`].
-    pub async fn insist(&mut self, request: Request) -> Result<Reply, Failure> {
+    pub(crate) async fn insist(&mut self, request: Request) -> Result<Reply, Failure> {
         loop {
             let reply = self.call(request.clone()).await?;
             if !matches!(reply, Reply::Error(_)) {
@@ -270,7 +274,7 @@ impl Client {
     }
 
     /// Ends the connection at once, whatever is under way.
-    pub fn vanish(self) {
+    pub(crate) fn vanish(self) {
         if !self.pending.is_empty() {
             self.context.marks.meet(Mark::VanishedMidPipeline);
         }
@@ -375,7 +379,7 @@ async fn write(
 }
 
 /// A client that reconnects after it vanished: one actor of a workload.
-pub struct Player {
+pub(crate) struct Player {
     /// What it shares with the others.
     pub context: Context,
     /// Its number.
@@ -400,7 +404,7 @@ const PAUSE_MAX_MILLIS: u64 = 4;
 
 impl Player {
     /// Player `number` of a simulation.
-    pub fn new(context: Context, number: u32) -> Self {
+    pub(crate) fn new(context: Context, number: u32) -> Self {
         let seed = context.options.seed ^ (u64::from(number) + 1) << 48;
         Self {
             context,
@@ -412,7 +416,7 @@ impl Player {
     }
 
     /// A number that names the player's current connection among all its connections.
-    pub fn generation(&self) -> u32 {
+    pub(crate) fn generation(&self) -> u32 {
         self.vanished
     }
 
@@ -421,7 +425,10 @@ impl Player {
     ///
     /// # Errors
     /// Any [`Failure`].
-    pub async fn batch(&mut self, requests: Vec<Request>) -> Result<Option<Vec<Reply>>, Failure> {
+    pub(crate) async fn batch(
+        &mut self,
+        requests: Vec<Request>,
+    ) -> Result<Option<Vec<Reply>>, Failure> {
         let crashes = self.context.options.disk.is_some();
         match self.try_batch(requests).await {
             Err(Failure::Refused | Failure::Closed { .. } | Failure::Unanswered { .. })

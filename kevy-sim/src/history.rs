@@ -60,7 +60,7 @@ impl Operation {
     }
 
     /// Request and reply on one line.
-    pub fn describe(&self) -> String {
+    pub(crate) fn describe(&self) -> String {
         let args: Vec<_> = self.request.iter().map(|a| a.escape_ascii()).collect();
         let asked = args.iter().map(ToString::to_string).collect::<Vec<_>>();
         let who = format!("client {} session {}", self.client, self.session);
@@ -93,7 +93,7 @@ struct Inner {
 
 impl History {
     /// One that keeps requests only until they are answered: for runs whose clients judge their replies themselves.
-    pub fn of_unanswered() -> Self {
+    pub(crate) fn of_unanswered() -> Self {
         Self {
             forgets_answered: true,
             ..Self::default()
@@ -101,7 +101,7 @@ impl History {
     }
 
     /// Numbers a new connection.
-    pub fn open_session(&self) -> u32 {
+    pub(crate) fn open_session(&self) -> u32 {
         let mut inner = self.inner.borrow_mut();
         inner.sessions += 1;
         inner.sessions
@@ -150,7 +150,7 @@ impl History {
     }
 
     /// How many requests were sent.
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         let inner = self.inner.borrow();
         inner.operations.len() - inner.messages
     }
@@ -161,7 +161,7 @@ impl History {
     }
 
     /// The operation of that number.
-    pub fn operation(&self, number: usize) -> Option<Operation> {
+    pub(crate) fn operation(&self, number: usize) -> Option<Operation> {
         self.inner.borrow().operations.get(number).cloned()
     }
 

@@ -2,7 +2,7 @@
 
 use crate::swarm::{Options, pick};
 use crate::world::simulated_time;
-use kevy_node::internal::{Task, Worker};
+use kevy_node::{Task, Worker};
 use kevy_proto::rng::Rng;
 use std::cell::Cell;
 use std::time::Duration;

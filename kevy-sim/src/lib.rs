@@ -21,7 +21,6 @@ mod changes;
 pub mod checks;
 pub mod client;
 pub mod cluster;
-#[doc(hidden)]
 pub mod compression;
 mod events;
 mod faults;
@@ -34,7 +33,7 @@ pub mod mishaps;
 pub mod moving;
 pub mod mutant;
 mod node_log;
-pub mod replication;
+mod replication;
 pub mod reply;
 pub mod scopes;
 pub mod simulation;

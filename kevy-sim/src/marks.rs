@@ -172,7 +172,6 @@ impl Mark {
     pub const SCOPED: &'static [Self] = Self::ALL.split_at(56).1;
 
     /// Whether no run can meet it any more.
-    #[doc(hidden)]
     pub fn is_retired(self) -> bool {
         matches!(
             self,
@@ -308,7 +307,6 @@ impl Marks {
     }
 
     /// The names of the `mark!` statements that this run has reached. [`Marks::add`] does not carry them over.
-    #[doc(hidden)]
     pub fn reached(&self) -> Vec<&'static str> {
         self.reached.borrow().iter().copied().collect()
     }
@@ -375,7 +373,7 @@ impl Marks {
     }
 
     /// Counts one meeting.
-    pub fn meet(&self, mark: Mark) {
+    pub(crate) fn meet(&self, mark: Mark) {
         self.counts.borrow_mut()[mark as usize] += 1;
     }
 

@@ -1,6 +1,6 @@
 //! The bugs that a simulation can inject into a node. A check that stays silent under the bug that it is meant for checks nothing.
 
-use kevy_node::shard::Mutation;
+use kevy_node::Mutation;
 
 /// A bug that some check must find.
 #[derive(

@@ -17,12 +17,12 @@ pub fn bulk(text: impl AsRef<[u8]>) -> Reply {
 }
 
 /// An error reply.
-pub fn error(text: impl AsRef<[u8]>) -> Reply {
+pub(crate) fn error(text: impl AsRef<[u8]>) -> Reply {
     Reply::Error(Bytes::copy_from_slice(text.as_ref()))
 }
 
 /// The number in an integer reply or in a string.
-pub fn number(reply: &Reply) -> Option<i64> {
+pub(crate) fn number(reply: &Reply) -> Option<i64> {
     if let Reply::Integer(number) = reply {
         return Some(*number);
     }
@@ -30,7 +30,7 @@ pub fn number(reply: &Reply) -> Option<i64> {
 }
 
 /// The elements of an array.
-pub fn elements(reply: &Reply) -> Option<&[Reply]> {
+pub(crate) fn elements(reply: &Reply) -> Option<&[Reply]> {
     if let Reply::Array(elements) = reply {
         Some(elements)
     } else {

@@ -135,7 +135,7 @@ fn simulate_kind(options: Options, run: &Run) -> Report {
 }
 
 /// Runs one simulation of shards that `make_shard` makes.
-pub fn simulate_with(options: Options, run: &Run, make_shard: MakeShard) -> Report {
+pub(crate) fn simulate_with(options: Options, run: &Run, make_shard: MakeShard) -> Report {
     let stage = Stage::new(options, run, make_shard);
     let _events = crate::events::subscribe(&stage.context.marks, |_, _| {});
     let mut sim = stage.sim();

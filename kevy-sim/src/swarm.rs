@@ -6,8 +6,7 @@ use crate::replication::ReplicationOptions;
 use crate::scopes::ScopesOptions;
 use crate::turmoil_host::DiskFaults;
 use crate::workloads::Workload;
-use kevy_config::AppendFsync;
-use kevy_config::Settings;
+use kevy_config::{AppendFsync, Settings};
 use kevy_proto::rng::Rng;
 use std::fmt;
 use std::ops::RangeInclusive;
@@ -338,7 +337,7 @@ impl Faults {
     }
 
     /// Whether anything goes wrong.
-    pub fn any(&self) -> bool {
+    pub(crate) fn any(&self) -> bool {
         *self != Self::default()
     }
 }

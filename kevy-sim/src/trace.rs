@@ -9,7 +9,7 @@ use std::time::Duration;
 
 /// One thing that happened. Numbers are as small as they are so that an event is one line in a dump.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Event<'a> {
+pub(crate) enum Event<'a> {
     /// A shard accepted a connection at a slot.
     Connected {
         /// The shard.
@@ -154,7 +154,7 @@ impl Trace {
 
     /// The same trace, for events of a node.
     #[must_use]
-    pub fn of_node(&self, node: u8) -> Self {
+    pub(crate) fn of_node(&self, node: u8) -> Self {
         Self {
             inner: Rc::clone(&self.inner),
             node,
@@ -162,7 +162,7 @@ impl Trace {
     }
 
     /// Records that `event` happened at `at` of simulated time.
-    pub fn record(&self, at: Duration, event: Event<'_>) {
+    pub(crate) fn record(&self, at: Duration, event: Event<'_>) {
         let mut inner = self.inner.borrow_mut();
         inner.events += 1;
         inner.faults += u64::from(matches!(
@@ -181,7 +181,7 @@ impl Trace {
     }
 
     /// Writes down what a node says of itself. It is no event.
-    pub fn say(&self, at: Duration, who: &str, text: &str) {
+    pub(crate) fn say(&self, at: Duration, who: &str, text: &str) {
         if let Some(dump) = &mut self.inner.borrow_mut().text {
             // Writing to a string cannot fail.
             let _ = writeln!(dump, "{:>12} {who} says: {text}", at.as_nanos());
@@ -194,17 +194,17 @@ impl Trace {
     }
 
     /// How many events there were.
-    pub fn events(&self) -> u64 {
+    pub(crate) fn events(&self) -> u64 {
         self.inner.borrow().events
     }
 
     /// How often something went wrong on purpose: crashes, shards and processes that stood still, links, disks.
-    pub fn faults(&self) -> u64 {
+    pub(crate) fn faults(&self) -> u64 {
         self.inner.borrow().faults
     }
 
     /// The dump, if it was asked for: one line an event, nanoseconds of simulated time first.
-    pub fn take_text(&self) -> Option<String> {
+    pub(crate) fn take_text(&self) -> Option<String> {
         self.inner.borrow_mut().text.take()
     }
 }

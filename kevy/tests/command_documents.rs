@@ -1,6 +1,6 @@
 //! Checks that docs/COMMANDS.md matches the command metadata and docs/COMPATIBILITY.md. `KEVY_BLESS=1` regenerates it.
 
-use kevy_node::commands::document;
+use kevy_node::document;
 use std::path::Path;
 
 #[test]

@@ -10,6 +10,7 @@ pub mod layers;
 pub mod manifest;
 pub mod mutants;
 pub mod node;
+pub mod old;
 pub mod source;
 pub mod text;
 

@@ -6,7 +6,7 @@ use std::path::Path;
 
 use kevy_tests::binary::repository;
 use kevy_tests::tidy::text::{LONG_LINES, LONGEST_LINES, LongFile};
-use kevy_tests::tidy::{SourceFile, layers, manifest, mutants, node, text, tracked_files};
+use kevy_tests::tidy::{SourceFile, layers, manifest, mutants, node, old, text, tracked_files};
 
 /// Source files above 500 lines without tests. This list only shrinks.
 const LONG_FILES: &[LongFile] = &[];
@@ -52,6 +52,11 @@ fn imports_follow_the_layers() {
 #[test]
 fn the_folders_of_the_node_are_layers() {
     hold(node::broken_layers, is_source);
+}
+
+#[test]
+fn old_formats_are_read_only_when_a_directory_is_opened() {
+    hold(old::forbidden_imports, is_source);
 }
 
 #[test]

@@ -17,7 +17,7 @@ pub(crate) const REDIS_FILES: [&str; 3] = ["appendonlydir", "appendonly.aof", "d
 const REDIS_FILES_KEY: &str = "redis_files";
 
 /// How many databases there are unless it is set otherwise, as in Redis.
-pub const DEFAULT_DATABASES: u32 = 16;
+pub(crate) const DEFAULT_DATABASES: u32 = 16;
 
 /// A callback that reads the files matching the path of an `include`, or returns an error message.
 pub type Include<'a> = &'a dyn Fn(&str) -> Result<Vec<ConfigFile>, String>;

@@ -3,7 +3,7 @@
 use super::directive::{Live, RESTART};
 
 /// The Redis settings with fixed values.
-pub const CONSTANTS: [Constant; 7] = [
+pub(crate) const CONSTANTS: [Constant; 7] = [
     Constant {
         name: "requirepass",
         value: "",
@@ -52,13 +52,12 @@ pub const CONSTANTS: [Constant; 7] = [
         live: Live::Fixed("kevy loads without delay"),
         about: "Loading is not slowed down; shown only to who asks for this very name.",
         is_hidden: true,
-        ..CONSTANT
     },
 ];
 
 /// A setting of Redis with the only value it has in kevy.
 #[derive(Clone, Copy, Debug)]
-pub struct Constant {
+pub(crate) struct Constant {
     /// Redis's name.
     pub name: &'static str,
     /// The value.

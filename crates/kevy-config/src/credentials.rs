@@ -8,7 +8,8 @@ use kevy_proto::resp::{Args, ErrorReply};
 use toml_edit::Value;
 
 /// The Redis and Valkey names of the password setting, then those of the user setting. They are also keys in `[replication]`.
-pub const NAMES: [[&str; 2]; 2] = [["masterauth", "primaryauth"], ["masteruser", "primaryuser"]];
+pub(crate) const NAMES: [[&str; 2]; 2] =
+    [["masterauth", "primaryauth"], ["masteruser", "primaryuser"]];
 pub(super) const SECTION: &str = "replication";
 
 /// The password and user for logging in to a Redis or Valkey primary. An empty value means unset.
@@ -16,13 +17,12 @@ pub(super) const SECTION: &str = "replication";
 pub struct Credentials([Vec<u8>; 2]);
 
 /// The index of a name in [`NAMES`], ignoring case.
-pub fn position(name: &[u8]) -> Option<usize> {
+pub(crate) fn position(name: &[u8]) -> Option<usize> {
     let is_it = |known: &&str| name.eq_ignore_ascii_case(known.as_bytes());
     NAMES.iter().position(|names| names.iter().any(is_it))
 }
 
 /// Argument `at` of a request as `MONITOR` and `SLOWLOG` show it: user names and passwords are replaced.
-#[doc(hidden)]
 pub fn redacted(args: Args<'_>, at: usize) -> &[u8] {
     let is = |at, word: &[u8]| args.at(at).eq_ignore_ascii_case(word);
     let is_secret = (at > 0 && is(0, b"auth"))
@@ -36,16 +36,18 @@ pub fn redacted(args: Args<'_>, at: usize) -> &[u8] {
 }
 
 impl Credentials {
+    /// The value of `masterauth`, which is empty if it is not set.
     pub fn password(&self) -> &[u8] {
         &self.0[0]
     }
 
+    /// The value of `masteruser`, which is empty if it is not set.
     pub fn user(&self) -> &[u8] {
         &self.0[1]
     }
 
     /// Each name with its value.
-    pub fn iter(&self) -> impl Iterator<Item = (&'static str, &[u8])> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (&'static str, &[u8])> {
         let all = NAMES.iter().zip(&self.0);
         all.flat_map(|(names, value)| names.map(|name| (name, &value[..])))
     }
@@ -57,7 +59,7 @@ impl Credentials {
     }
 
     /// Applies the credentials among the arguments of a `CONFIG SET`, and removes them from the list. Returns whether there were any.
-    pub fn extract(&mut self, arguments: &mut Vec<&[u8]>) -> Result<bool, ErrorReply> {
+    pub(crate) fn extract(&mut self, arguments: &mut Vec<&[u8]>) -> Result<bool, ErrorReply> {
         let (mut seen, mut next) = ([false; 2], 0);
         while let Some(&[name, value]) = arguments.get(next..next + 2) {
             let Some(at) = position(name) else {
@@ -89,7 +91,7 @@ impl Credentials {
     ///
     /// # Errors
     /// If a value is not UTF-8, or the text is not a valid configuration file.
-    pub fn rewritten(&self, text: &str) -> Result<String, String> {
+    pub(crate) fn rewritten(&self, text: &str) -> Result<String, String> {
         let mut text = text.to_owned();
         for (names, value) in NAMES.iter().zip(&self.0) {
             let value = str::from_utf8(value).map_err(|_| format!("{} is not UTF-8", names[0]))?;

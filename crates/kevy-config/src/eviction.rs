@@ -18,7 +18,7 @@ pub enum ClientMemory {
 
 impl ClientMemory {
     /// The limit in force; 0 if there is none.
-    pub fn bytes(self, maxmemory: u64) -> u64 {
+    pub(crate) fn bytes(self, maxmemory: u64) -> u64 {
         let bytes = match self {
             Self::Bytes(bytes) => bytes,
             Self::Percent(percent) => {

@@ -36,9 +36,9 @@ macro_rules! named_choices {
 
         impl $choice {
             /// Every choice, in the order of [`Self::NAMES`].
-            pub const ALL: &'static [Self] = &[$(Self::$variant,)+];
+            pub(crate) const ALL: &'static [Self] = &[$(Self::$variant,)+];
             /// The names as a user writes them.
-            pub const NAMES: &'static [&'static str] = &[$($name,)+];
+            pub(crate) const NAMES: &'static [&'static str] = &[$($name,)+];
 
             /// The name as a user writes it.
             pub fn name(self) -> &'static str {
@@ -49,33 +49,31 @@ macro_rules! named_choices {
 }
 
 mod configuration;
-pub mod constants;
-#[doc(hidden)]
+mod constants;
 pub mod credentials;
-pub mod directive;
+mod directive;
 mod discovery;
 pub mod document;
-pub mod eviction;
-pub mod fault;
+mod eviction;
+mod fault;
 mod file;
 pub mod live;
 mod membership;
-pub mod metrics;
+mod metrics;
 pub mod monitoring;
 mod notification;
-#[doc(hidden)]
 pub mod redis;
 pub mod replication;
-pub mod rewrite;
-pub mod save_points;
+mod rewrite;
+mod save_points;
 mod settings;
-pub mod sources;
-#[doc(hidden)]
+mod sources;
 pub mod text;
 mod together;
 mod value;
 
-pub use configuration::{Configuration, DEFAULT_DATABASES, Include, Permission};
+pub(crate) use configuration::DEFAULT_DATABASES;
+pub use configuration::{Configuration, Include, Permission};
 pub use directive::Live;
 pub use directive::definition::Directive;
 pub use directive::row::{Row, rows};
@@ -145,7 +143,6 @@ named_choices! {
 
 impl HandbackChoice {
     /// Converts to the equivalent type of `kevy-elect`.
-    #[doc(hidden)]
     pub fn as_machine(self) -> kevy_elect::scope::Handback {
         match self {
             Self::Manual => kevy_elect::scope::Handback::Manual,

@@ -190,7 +190,7 @@ fn is_yes_or_no(value: &str) -> bool {
         .any(|word| word.eq_ignore_ascii_case(value))
 }
 
-#[doc(hidden)]
+/// Redis's error for a `CONFIG SET` that fails because of the setting `name`.
 pub fn failed(name: &str, reason: &str) -> ErrorReply {
     let text = format!("ERR CONFIG SET failed (possibly related to argument '{name}') - {reason}");
     ErrorReply::Other(text.into())

@@ -3,7 +3,7 @@
 use super::sources::Draft;
 
 /// The name of `[metrics] listen` as a flag and in a `redis.conf`.
-pub const NAME: &str = "metrics-listen";
+pub(crate) const NAME: &str = "metrics-listen";
 
 impl Draft {
     pub(super) fn check_metrics_port(&mut self) {

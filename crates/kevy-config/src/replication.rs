@@ -4,10 +4,8 @@ use super::value::Invalid;
 use crate::Settings;
 
 /// The default replication port is the client port plus this offset.
-#[doc(hidden)]
 pub const OFFSET_FROM_PORT: u16 = 10_000;
 /// The prefix of an `upstream` that names the primary's client port. The handshake then shows whether the primary is kevy or Redis.
-#[doc(hidden)]
 pub const CLIENT_PORT_SCHEME: &str = "redis://";
 /// Longest host name (RFC 1035).
 const HOST_MAX_BYTES: usize = 253;
@@ -33,12 +31,6 @@ impl Settings {
             0 => self.server.port.saturating_add(OFFSET_FROM_PORT),
             base => base,
         }
-    }
-
-    /// On a replica: `host:port` of the primary's shard `shard`.
-    pub fn upstream_of(&self, shard: u16) -> Option<String> {
-        let (host, base) = split(self.replication.upstream.as_deref()?)?;
-        Some(format!("{host}:{}", base.checked_add(shard)?))
     }
 
     /// The port of [`Settings::replication_port_base`] without saturation, for range checks.
@@ -112,16 +104,6 @@ mod tests {
                 "{text}"
             );
         }
-    }
-
-    #[test]
-    fn the_upstream_port_of_a_shard_is_the_base_port_plus_its_number() {
-        let mut settings = Settings::default();
-        assert_eq!(settings.upstream_of(0), None);
-        settings.replication.upstream = Some("[::1]:65534".into());
-        assert_eq!(settings.upstream_of(0).as_deref(), Some("[::1]:65534"));
-        assert_eq!(settings.upstream_of(1).as_deref(), Some("[::1]:65535"));
-        assert_eq!(settings.upstream_of(2), None);
     }
 
     #[test]

@@ -122,7 +122,7 @@ impl Kind {
     ///
     /// # Errors
     /// If `text` is not a valid value of this kind. `settings` is then unchanged.
-    pub fn set(&self, settings: &mut Settings, text: &str) -> Result<(), Invalid> {
+    pub(crate) fn set(&self, settings: &mut Settings, text: &str) -> Result<(), Invalid> {
         match self {
             Self::Integer {
                 min, max, field, ..
@@ -149,7 +149,7 @@ impl Kind {
     }
 
     /// The field's value as `CONFIG GET` shows it; empty if it is not set.
-    pub fn redis_text(&self, settings: &Settings) -> String {
+    pub(crate) fn redis_text(&self, settings: &Settings) -> String {
         match self {
             Self::Integer { field, .. } => shown(field, settings, i64::to_string),
             Self::Memory { field, .. } => shown(field, settings, u64::to_string),
@@ -170,7 +170,7 @@ impl Kind {
     }
 
     /// The field's value as a TOML literal; `None` if it is not set.
-    pub fn toml_text(&self, settings: &Settings) -> Option<String> {
+    pub(crate) fn toml_text(&self, settings: &Settings) -> Option<String> {
         match self {
             Self::Integer { field, .. } => (field.read)(settings).map(|n| n.to_string()),
             Self::Memory { field, .. } => (field.read)(settings).map(memory_literal),
@@ -186,7 +186,7 @@ impl Kind {
     }
 
     /// Describes the valid values, for messages and documentation: "an integer from 1 to 65535".
-    pub fn expects(&self) -> String {
+    pub(crate) fn expects(&self) -> String {
         match self {
             Self::Integer { min, max, unit: "", .. } => format!("an integer from {min} to {max}"),
             Self::Integer { min, max, unit, .. } => format!("{unit}, an integer from {min} to {max}"),

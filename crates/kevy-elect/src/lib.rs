@@ -15,7 +15,6 @@
 extern crate alloc;
 
 mod event;
-#[doc(hidden)]
 pub mod group;
 mod membership;
 mod memory;
@@ -29,4 +28,4 @@ pub use membership::{MAX_MEMBERS, Member, Membership, MembershipFault, Membershi
 pub use memory::Memory;
 pub use mutants::{Mutation, marks};
 pub use reconfiguration::{Change, Reconfiguration};
-pub use timing::{MAX_CLOCK_DRIFT_PPM, Timing, TimingFault};
+pub use timing::{Timing, TimingFault};

@@ -97,7 +97,7 @@ impl Membership {
     ///
     /// # Errors
     /// The first problem found in `members`.
-    pub fn new(own: NodeId, mut members: Vec<Member>) -> Result<Self, MembershipFault> {
+    pub(crate) fn new(own: NodeId, mut members: Vec<Member>) -> Result<Self, MembershipFault> {
         if members.is_empty() {
             return Err(MembershipFault::Empty);
         }
@@ -170,11 +170,6 @@ impl Membership {
     /// The ids in the `peers` setting, sorted.
     pub fn configured(&self) -> &[NodeId] {
         &self.configured
-    }
-
-    /// The size of a majority of all members, whether they are up or not.
-    pub fn quorum(&self) -> usize {
-        kevy_proto::lease::quorum(self.members.len())
     }
 
     /// The members, in the order of their names.
@@ -357,7 +352,7 @@ mod tests {
     }
 
     #[test]
-    fn a_quorum_is_more_than_half_of_the_members() {
+    fn one_member_and_an_even_number_of_members_get_a_warning() {
         let of = |count: usize| {
             let peers: Vec<_> = ["b", "a", "c", "d", "e"][..count]
                 .iter()
@@ -365,13 +360,13 @@ mod tests {
                 .map(|(at, name)| alloc::format!("{name}@h:{}", at + 1))
                 .collect();
             let table = parse(&peers.join(",")).unwrap();
-            (table.quorum(), table.warning())
+            table.warning()
         };
-        assert_eq!(of(1), (1, Some(MembershipWarning::Alone)));
-        assert_eq!(of(2), (2, Some(MembershipWarning::Two)));
-        assert_eq!(of(3), (2, None));
-        assert_eq!(of(4), (3, Some(MembershipWarning::Even)));
-        assert_eq!(of(5), (3, None));
+        assert_eq!(of(1), Some(MembershipWarning::Alone));
+        assert_eq!(of(2), Some(MembershipWarning::Two));
+        assert_eq!(of(3), None);
+        assert_eq!(of(4), Some(MembershipWarning::Even));
+        assert_eq!(of(5), None);
     }
 
     #[test]

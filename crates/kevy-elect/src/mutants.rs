@@ -7,7 +7,6 @@ use kevy_proto::election::Vote;
 use kevy_proto::lease::Quorum;
 
 /// A deliberate bug in the election. For tests only.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum Mutation {
     /// No bug.
@@ -101,7 +100,6 @@ pub(crate) fn blank_ballot(stem: &Stem) -> Ballot {
 /// ```
 ///
 /// Without the calling crate's feature `mutations`, the statement is type-checked but yields no code.
-#[doc(hidden)]
 #[macro_export]
 macro_rules! mark {
     ($name:ident $(if $guard:expr)?) => {
@@ -112,7 +110,6 @@ macro_rules! mark {
 }
 
 /// Delivers the marks of this crate, the member and the node. These items are internal to kevy, and may change.
-#[doc(hidden)]
 pub mod marks {
     #[cfg(feature = "mutations")]
     extern crate std;

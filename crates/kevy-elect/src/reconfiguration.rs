@@ -70,7 +70,6 @@ impl Reconfiguration {
     }
 
     /// Injects a deliberate bug, for tests.
-    #[doc(hidden)]
     pub fn set_mutation(&mut self, mutation: Mutation) {
         self.mutation = mutation;
     }
@@ -87,7 +86,6 @@ impl Reconfiguration {
 
     /// Whether `configured`, the checksum of the `peers` setting of the server `id`, proposes to add that server. A group of one may add
     /// several at once, so it cannot check the setting.
-    #[doc(hidden)]
     pub fn is_added_by(&self, id: NodeId, configured: u32) -> bool {
         let mut members = self.list.members.clone();
         members.push(id);
@@ -149,7 +147,6 @@ impl Reconfiguration {
     }
 
     /// The proposed list, if all of its members are up and run with it. The change then needs no further restart.
-    #[doc(hidden)]
     pub fn agreed_proposal(&self, now: Instant) -> Option<&[NodeId]> {
         let agrees = |status: &ListStatus| self.agrees(status);
         self.proposal()
@@ -157,7 +154,6 @@ impl Reconfiguration {
     }
 
     /// Whether this member is about to become a voter of a group that survives no failure until then.
-    #[doc(hidden)]
     pub fn is_needed_as_voter(&self, now: Instant) -> bool {
         let voters = &self.list.members;
         voters.len() < 3

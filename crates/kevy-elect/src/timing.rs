@@ -15,7 +15,7 @@
 use core::time::Duration;
 
 /// The maximum supported clock drift in parts per million (10 %). Crystals stay below 200, and a slewed clock below 1000.
-pub const MAX_CLOCK_DRIFT_PPM: u64 = 100_000;
+pub(crate) const MAX_CLOCK_DRIFT_PPM: u64 = 100_000;
 /// The minimum number of heartbeats within the shortest timeout.
 const MIN_ROUNDS: u32 = 2;
 /// The maximum number of heartbeat rounds whose send times are remembered.

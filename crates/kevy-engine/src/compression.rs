@@ -24,8 +24,11 @@ const SAVED_PART: usize = 8;
 /// The type of a compressed value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
+    /// A string.
     String,
+    /// A small hash.
     Hash,
+    /// A JSON document.
     Json,
 }
 
@@ -43,6 +46,7 @@ pub enum Mode {
 /// Why a compression step runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Urgency {
+    /// Memory is not short.
     Background,
     /// Keys would be evicted otherwise, or a data set is being loaded.
     Memory,
@@ -83,6 +87,7 @@ pub trait Codec: Debug + Send + Sync + UnwindSafe + RefUnwindSafe {
 
 /// Expands the values that were compressed with one dictionary.
 pub trait Expander: Debug + Send + Sync + UnwindSafe + RefUnwindSafe {
+    /// Returns the bytes that were compressed to `compressed`.
     fn expand(&self, compressed: &[u8]) -> Vec<u8>;
 }
 
@@ -108,12 +113,16 @@ struct Counters {
 /// The number of compressed values, and the memory that they would take and do take.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Totals {
+    /// The number of values.
     pub values: u64,
+    /// Their memory without compression.
     pub plain_bytes: u64,
+    /// Their memory with compression.
     pub stored_bytes: u64,
 }
 
 impl Totals {
+    /// Adds two totals.
     #[must_use]
     pub fn plus(self, other: Self) -> Self {
         Self {
@@ -125,6 +134,7 @@ impl Totals {
 }
 
 impl Dictionary {
+    /// Creates a dictionary that no value uses yet.
     pub fn new(class: u8, expander: impl Expander + 'static) -> Arc<Self> {
         Arc::new(Self {
             expander: Box::new(expander),
@@ -134,6 +144,7 @@ impl Dictionary {
         })
     }
 
+    /// The totals of the values that use this dictionary.
     pub fn totals(&self) -> Totals {
         Totals {
             values: self.counters.values.load(Relaxed),

@@ -42,7 +42,7 @@ impl Digest {
 
     /// Mixes the database number into a key's digest. Database 0 leaves the digest unchanged.
     #[must_use]
-    pub fn in_database(self, database: u32) -> Self {
+    pub(crate) fn in_database(self, database: u32) -> Self {
         if database == 0 || self == Self::default() {
             return self;
         }

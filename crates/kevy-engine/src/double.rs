@@ -28,7 +28,7 @@ pub fn parse(text: &[u8]) -> Option<f64> {
 
 /// Parses a double as leniently as Redis parses the bounds of a score range. Leading spaces are
 /// skipped, a zero byte ends the text, empty text is 0, and out-of-range numbers become infinity or 0.
-pub fn parse_leniently(text: &[u8]) -> Option<f64> {
+pub(crate) fn parse_leniently(text: &[u8]) -> Option<f64> {
     let end = memchr::memchr(0, text).unwrap_or(text.len());
     let text = &text[..end];
     if text.is_empty() {

@@ -71,7 +71,7 @@ impl Effects {
     }
 
     /// The database that subsequently logged commands apply to.
-    pub fn database(&self) -> u32 {
+    pub(crate) fn database(&self) -> u32 {
         self.database
     }
 
@@ -120,13 +120,11 @@ impl Effects {
     }
 
     /// Enables [labels](LABEL): extra log records that name the keyspace event that a replica should publish.
-    #[doc(hidden)]
     pub fn want_labels(&mut self) {
         self.labels = Labels::All;
     }
 
     /// Enables at least the [`CAUSE_LABELS`].
-    #[doc(hidden)]
     pub fn want_causes(&mut self) {
         self.labels = self.labels.max(Labels::Causes);
     }
@@ -177,7 +175,6 @@ impl Effects {
     }
 
     /// A collector for the effects of a command that runs elsewhere, and that [`Effects::adopt`] brings here later.
-    #[doc(hidden)]
     #[must_use]
     pub fn detached(&self) -> Self {
         Self {
@@ -187,13 +184,11 @@ impl Effects {
     }
 
     /// Whether `other`, which comes from [`Effects::detached`], holds all that would be collected here now.
-    #[doc(hidden)]
     pub fn may_adopt(&self, other: &Self) -> bool {
         self.labels == other.labels
     }
 
     /// Moves the effects and the count of changes of `other` here.
-    #[doc(hidden)]
     pub fn adopt(&mut self, other: &mut Self) {
         self.changes += other.take_changes();
         if !self.wanted {
@@ -228,7 +223,6 @@ impl Effects {
     }
 
     /// The collected effects, in the log's encoding.
-    #[doc(hidden)]
     #[inline]
     pub fn encoded(&self) -> Requests<'_> {
         self.list.requests()
@@ -236,7 +230,6 @@ impl Effects {
 
     /// Moves the collected log commands out together with their buffer, to avoid a copy. Returns `None` and keeps them
     /// if much of the buffer is unused, since handing it over would waste memory.
-    #[doc(hidden)]
     pub fn take_encoded(&mut self) -> Option<RequestList> {
         if self.list.is_sparse() {
             return None;
@@ -247,7 +240,6 @@ impl Effects {
     }
 
     /// Prepares the buffer for the effect of a large request that is still arriving. See [`RequestList::prepare`].
-    #[doc(hidden)]
     pub fn prepare(&mut self, total_bytes: usize, arrived: core::ops::Range<usize>) {
         self.list.prepare(total_bytes, arrived);
     }

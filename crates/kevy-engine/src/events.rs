@@ -33,19 +33,19 @@ impl EventClasses {
     /// `z`: commands for sorted sets.
     pub const SORTED_SET: Self = Self(1 << 7);
     /// `x`: a key has expired.
-    pub const EXPIRED: Self = Self(1 << 8);
+    pub(crate) const EXPIRED: Self = Self(1 << 8);
     /// `e`: a key was evicted.
-    pub const EVICTED: Self = Self(1 << 9);
+    pub(crate) const EVICTED: Self = Self(1 << 9);
     /// `t`: commands for streams.
     pub const STREAM: Self = Self(1 << 10);
     /// `d`: commands for the types that Redis has as modules.
-    pub const MODULE: Self = Self(1 << 11);
+    pub(crate) const MODULE: Self = Self(1 << 11);
     /// `n`: a key is new.
     pub const NEW: Self = Self(1 << 12);
     /// `m`: a command read a key that does not exist.
     pub const MISS: Self = Self(1 << 13);
     /// `A`: all classes but `n` and `m`.
-    pub const ALL: Self = Self(0b1111_1111_1100);
+    pub(crate) const ALL: Self = Self(0b1111_1111_1100);
 
     /// The letters, in the order in which Redis writes them.
     const LETTERS: [(u8, Self); 14] = [
@@ -95,7 +95,7 @@ impl EventClasses {
     /// The classes whose events must be recorded. Without `K` or `E` nothing is published, so the
     /// set is empty.
     #[must_use]
-    pub const fn to_note(self) -> Self {
+    pub(crate) const fn to_note(self) -> Self {
         if self.any(Self::KEYSPACE.with(Self::KEYEVENT)) {
             self
         } else {

@@ -53,7 +53,7 @@ pub struct Corrupted;
 
 /// The register that an element maps to, and the value that it raises the register to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Observation {
+pub(crate) struct Observation {
     /// Which register.
     pub index: usize,
     /// The register's minimum value after the element is added: `1..=51`.
@@ -62,7 +62,7 @@ pub struct Observation {
 
 impl Observation {
     /// Hashes `element` to its register and value.
-    pub fn of(element: &[u8]) -> Self {
+    pub(crate) fn of(element: &[u8]) -> Self {
         let hash = crate::murmur::murmur64a(element, HASH_SEED);
         let run = hash >> INDEX_BITS | 1 << RUN_BITS;
         Self {
@@ -86,7 +86,7 @@ pub fn encoding(bytes: &[u8]) -> Option<Encoding> {
 }
 
 /// An empty `HyperLogLog`.
-pub fn empty() -> Vec<u8> {
+pub(crate) fn empty() -> Vec<u8> {
     let mut bytes = head(Encoding::Sparse);
     sparse::push_zeros(&mut bytes, REGISTERS);
     bytes
@@ -104,7 +104,7 @@ fn head(encoding: Encoding) -> Vec<u8> {
 ///
 /// # Errors
 /// If the registers are corrupted; some bytes may have changed.
-pub fn raise(
+pub(crate) fn raise(
     bytes: &mut Vec<u8>,
     observation: Observation,
     sparse_max_bytes: usize,
@@ -123,7 +123,7 @@ pub fn raise(
 }
 
 /// Raises a register of a dense `HyperLogLog` in place. Returns whether it changed.
-pub fn raise_dense(bytes: &mut [u8], observation: Observation) -> bool {
+pub(crate) fn raise_dense(bytes: &mut [u8], observation: Observation) -> bool {
     bytes
         .get_mut(HEAD_BYTES..)
         .is_some_and(|registers| dense::raise(registers, observation))
@@ -133,7 +133,7 @@ pub fn raise_dense(bytes: &mut [u8], observation: Observation) -> bool {
 ///
 /// # Errors
 /// If the registers are corrupted; nothing changed then.
-pub fn make_dense(bytes: &mut Vec<u8>) -> Result<(), Corrupted> {
+pub(crate) fn make_dense(bytes: &mut Vec<u8>) -> Result<(), Corrupted> {
     if bytes.get(ENCODING_AT) == Some(&(Encoding::Dense as u8)) {
         return Ok(());
     }
@@ -174,7 +174,7 @@ pub fn merge_into(registers: &mut [u8], bytes: &[u8]) -> Result<(), Corrupted> {
 ///
 /// # Errors
 /// If the registers are corrupted.
-pub fn count(bytes: &[u8]) -> Result<i64, Corrupted> {
+pub(crate) fn count(bytes: &[u8]) -> Result<i64, Corrupted> {
     if encoding(bytes) == Some(Encoding::Dense) {
         let mut registers = vec![0; REGISTERS];
         merge_into(&mut registers, bytes)?;
@@ -192,7 +192,7 @@ pub fn count(bytes: &[u8]) -> Result<i64, Corrupted> {
 }
 
 /// Estimates how many different elements `registers` have seen.
-pub fn count_registers(registers: &[u8]) -> i64 {
+pub(crate) fn count_registers(registers: &[u8]) -> i64 {
     // Count the register values in eight histograms, and add those up at the end. Neighbouring registers are often
     // equal, and the CPU cannot overlap consecutive increments of the same counter.
     let mut histograms = [[0; estimate::VALUES]; 8];
@@ -211,7 +211,7 @@ pub fn count_registers(registers: &[u8]) -> i64 {
 
 /// The registers of a sparse `HyperLogLog` as runs, in the notation of `PFDEBUG DECODE`: value (0
 /// for zeros), length, and whether it is written in two bytes.
-pub fn sparse_runs(bytes: &[u8]) -> impl Iterator<Item = (u8, usize, bool)> {
+pub(crate) fn sparse_runs(bytes: &[u8]) -> impl Iterator<Item = (u8, usize, bool)> {
     let runs = sparse::Runs(bytes.get(HEAD_BYTES..).unwrap_or_default());
     runs.map(|run| (run.count, run.length, run.bytes > 1))
 }
@@ -240,21 +240,21 @@ fn whole(registers: usize) -> Result<(), Corrupted> {
 }
 
 /// The estimate cached in the header, if it is still valid.
-pub fn cached_count(bytes: &[u8]) -> Option<i64> {
+pub(crate) fn cached_count(bytes: &[u8]) -> Option<i64> {
     let cached = bytes.get(CACHE_AT..)?.first_chunk()?;
     let cached = i64::from_le_bytes(*cached);
     (cached >= 0).then_some(cached)
 }
 
 /// Caches an estimate in the header.
-pub fn cache_count(bytes: &mut [u8], count: i64) {
+pub(crate) fn cache_count(bytes: &mut [u8], count: i64) {
     if let Some(cache) = bytes.get_mut(CACHE_AT..HEAD_BYTES) {
         cache.copy_from_slice(&count.to_le_bytes());
     }
 }
 
 /// Invalidates the cached estimate.
-pub fn forget_count(bytes: &mut [u8]) {
+pub(crate) fn forget_count(bytes: &mut [u8]) {
     if let Some(flag) = bytes.get_mut(CACHE_FLAG_AT) {
         *flag |= CACHE_INVALID;
     }

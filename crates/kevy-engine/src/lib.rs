@@ -18,7 +18,6 @@
 extern crate alloc;
 
 pub mod commands;
-#[doc(hidden)]
 pub mod compression;
 mod context;
 mod deadline_index;
@@ -26,15 +25,13 @@ pub mod digest;
 pub mod double;
 mod effects;
 mod events;
-#[doc(hidden)]
 pub mod executor;
 pub mod glob;
 mod heap;
 pub mod hyperloglog;
-#[doc(hidden)]
 pub mod index_requests;
 pub mod keyspace;
-pub mod long_double;
+mod long_double;
 mod mover;
 mod murmur;
 pub mod number;
@@ -42,11 +39,9 @@ mod raw;
 pub mod rdb;
 pub mod redis_aof;
 #[cfg(feature = "search")]
-#[doc(hidden)]
 pub mod search;
 mod segmented;
 mod sorted_map;
-#[doc(hidden)]
 pub mod types;
 pub mod value;
 mod varint;
@@ -56,9 +51,7 @@ pub use context::Context;
 pub use effects::Effects;
 pub use events::{Event, EventClasses};
 pub use keyspace::Keyspace;
-#[doc(hidden)]
 pub use raw::prefetch;
-#[doc(hidden)]
 pub use raw::prefetch_for_write;
 pub use wait::{Awaited, Wait, WaiterKind, may_block};
 

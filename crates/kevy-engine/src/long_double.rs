@@ -31,7 +31,7 @@ const SHORT_EXPONENT: usize = 18;
 
 /// A number with a 64-bit mantissa and a 15-bit exponent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct LongDouble {
+pub(crate) struct LongDouble {
     negative: bool,
     magnitude: Magnitude,
 }
@@ -53,7 +53,7 @@ const ZERO: Magnitude = Magnitude::Finite {
 impl LongDouble {
     /// Reads a decimal or hexadecimal number or infinity. `None` for everything else: spaces, NaN, more than 5119 bytes,
     /// numbers too large, and numbers that are not zero but too small.
-    pub fn parse(text: &[u8]) -> Option<Self> {
+    pub(crate) fn parse(text: &[u8]) -> Option<Self> {
         if text.len() > MAX_TEXT_BYTES {
             return None;
         }
@@ -72,12 +72,12 @@ impl LongDouble {
     }
 
     /// Whether the number is infinity, of either sign.
-    pub fn is_infinite(self) -> bool {
+    pub(crate) fn is_infinite(self) -> bool {
         self.magnitude == Magnitude::Infinite
     }
 
     /// The rounded sum, or `None` if it is infinite or NaN.
-    pub fn checked_add(self, other: Self) -> Option<Self> {
+    pub(crate) fn checked_add(self, other: Self) -> Option<Self> {
         let sum = add(
             (self.negative, self.magnitude),
             (other.negative, other.magnitude),
@@ -89,7 +89,7 @@ impl LongDouble {
     }
 
     /// The digits as Redis writes them: up to 17 after the point, never an exponent. `None` for infinity.
-    pub fn to_decimal(self) -> Option<Vec<u8>> {
+    pub(crate) fn to_decimal(self) -> Option<Vec<u8>> {
         let Magnitude::Finite { mantissa, exponent } = self.magnitude else {
             return None;
         };

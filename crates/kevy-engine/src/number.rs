@@ -11,14 +11,6 @@ pub fn integer(text: &[u8]) -> Result<i64, ErrorReply> {
     parse_i64(text).ok_or(ErrorReply::NotInteger)
 }
 
-/// Validates a database index for a server that has only database 0.
-///
-/// # Errors
-/// [`ErrorReply::NotInteger`], or an error if the index exceeds 32 bits or is not 0.
-pub fn database(text: &[u8]) -> Result<(), ErrorReply> {
-    database_below(text, 1).map(drop)
-}
-
 /// The index of one of `count` databases.
 ///
 /// # Errors

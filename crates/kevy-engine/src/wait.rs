@@ -50,11 +50,6 @@ pub enum Awaited {
 }
 
 impl Awaited {
-    /// Whether the blocked request `args` should be retried now that its key holds `entry`.
-    pub fn suits(self, entry: Option<&Entry>, args: Args<'_>) -> bool {
-        self.kind(args).has_news(entry, i64::MAX)
-    }
-
     /// Extracts the condition under which the blocked request `args` should be retried.
     pub fn kind(self, args: Args<'_>) -> WaiterKind {
         WaiterKind(match self {

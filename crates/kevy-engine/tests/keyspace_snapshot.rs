@@ -5,8 +5,8 @@
 use crate::runner::{NOW, divide, empty, replay, run_args};
 use kevy_engine::digest::Digest;
 use kevy_engine::keyspace::{DumpProgress, DumpReader, Expiry, RenameByName, SnapshotProgress};
-use kevy_engine::rdb::file::{FileReader, FileVersion, FileWriter, Item, Step};
 use kevy_engine::rdb::Encoded;
+use kevy_engine::rdb::file::{FileReader, FileVersion, FileWriter, Item, Step};
 use kevy_engine::value::EncodingLimits;
 use kevy_engine::{Effects, Keyspace};
 use kevy_proto::resp::RequestBuffer;

@@ -102,7 +102,6 @@ impl Document {
 
     /// The document as one run of bytes, for compression in memory. A small one keeps its encoding, and a large one becomes text. The last
     /// byte tells which.
-    #[doc(hidden)]
     pub fn to_flat(&self) -> Vec<u8> {
         let Form::Packed(bytes) = &self.0 else {
             let (mut text, mut pieces) = (Vec::new(), crate::TextPieces::new(self));
@@ -117,7 +116,6 @@ impl Document {
     ///
     /// # Panics
     /// If they are something else.
-    #[doc(hidden)]
     pub fn from_flat(mut bytes: Vec<u8>) -> Self {
         if bytes.pop() == Some(0) {
             return Self::of_packed(bytes);

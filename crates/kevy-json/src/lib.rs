@@ -11,7 +11,11 @@
 //! A *location* is the list of positions that leads from the root to a value.
 #![no_std]
 #![forbid(unsafe_code)]
-#![doc(hidden)]
+#![expect(
+    missing_docs,
+    clippy::missing_errors_doc,
+    reason = "only the engine calls this crate"
+)]
 
 extern crate alloc;
 
@@ -31,7 +35,8 @@ mod print;
 mod value;
 
 pub use document::{Document, Removed};
-pub use limits::{Budget, MAX_DEPTH, MAX_TEXT_DEPTH, is_syntax_error};
+pub(crate) use limits::MAX_TEXT_DEPTH;
+pub use limits::{Budget, MAX_DEPTH, is_syntax_error};
 pub use number::{Number, Precision};
 pub use parse::{Parsed, Strictness, parse};
 pub use path::{Ending, Matches, Path, Target, Targets, path_to, push_name};

@@ -7,7 +7,7 @@ use kevy_proto::resp::ErrorReply;
 /// How deeply the arrays and objects of a document may be nested.
 pub const MAX_DEPTH: usize = 256;
 /// The maximum nesting depth of a JSON text in a request. Redis refuses deeper texts, even as a replica.
-pub const MAX_TEXT_DEPTH: usize = 127;
+pub(crate) const MAX_TEXT_DEPTH: usize = 127;
 /// The most memory that a client can make one document take.
 const MAX_DOCUMENT_BYTES: usize = 512 << 20;
 /// The longest path that a client may send.
@@ -163,7 +163,7 @@ impl Budget {
 
     /// Charges the work of copying or comparing `bytes` bytes.
     #[inline]
-    pub fn spend_bytes(&mut self, bytes: usize) -> Result<(), ErrorReply> {
+    pub(crate) fn spend_bytes(&mut self, bytes: usize) -> Result<(), ErrorReply> {
         self.spend(bytes / BYTES_PER_STEP)
     }
 

@@ -51,7 +51,7 @@ impl Kind {
 }
 
 impl<'a> Value<'a> {
-    pub const NULL: Self = Self(Form::Packed(&[NULL]));
+    pub(crate) const NULL: Self = Self(Form::Packed(&[NULL]));
 
     #[inline]
     pub(crate) fn packed(bytes: &'a [u8]) -> Self {
@@ -159,7 +159,7 @@ impl<'a> Value<'a> {
     }
 
     /// The position and the value of an object's member.
-    pub fn member(self, name: &[u8]) -> Option<(usize, Self)> {
+    pub(crate) fn member(self, name: &[u8]) -> Option<(usize, Self)> {
         match self.as_packed() {
             Some(bytes @ [OBJECT, ..]) => items_of(bytes).member(name),
             _ => self

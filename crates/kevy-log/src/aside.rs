@@ -111,7 +111,6 @@ pub async fn is_aside_full(
 ///
 /// # Errors
 /// If a file operation fails.
-#[doc(hidden)]
 pub async fn is_partly_aside(
     disk: &mut impl Disk,
     reason: AsideReason,

@@ -18,7 +18,7 @@ const BLOCK_BYTES: u64 = 512 * 1024;
 const OFFSET_BYTES: u64 = 8;
 /// The minimum length at which a log segment that recovery still needs is compressed. Shorter segments are few, so compressing
 /// them would save little.
-pub const LEAST_LIVE_BYTES: u64 = crate::SEGMENT_BYTES / 4;
+pub(crate) const LEAST_LIVE_BYTES: u64 = crate::SEGMENT_BYTES / 4;
 
 fn index_bytes(length: u64) -> u64 {
     (length.div_ceil(BLOCK_BYTES) + 1) * OFFSET_BYTES
@@ -163,6 +163,9 @@ fn read_frame(
 }
 
 /// Compresses a segment in memory, for tests.
+///
+/// # Panics
+/// If the compressor fails.
 pub fn from_slice(mut segment: &[u8]) -> Vec<u8> {
     let mut out = io::Cursor::new(Vec::new());
     write(

@@ -124,7 +124,9 @@ pub async fn load_with_libraries(
 }
 
 /// Like [`load_with_libraries`], but also returns the state of each scope's copy, if the directory is that of a member with scopes.
-#[doc(hidden)]
+///
+/// # Errors
+/// If a file is missing, unreadable or damaged. Nothing is changed.
 pub async fn load_with_scopes(
     disk: &mut impl Disk,
     opener: &Opener,

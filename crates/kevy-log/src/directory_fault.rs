@@ -26,7 +26,6 @@ pub enum DirectoryFault {
 
 impl DirectoryFault {
     /// The error for a failed read of `file`, which a manifest names.
-    #[doc(hidden)]
     pub fn of_read(file: &str, fault: DiskFault) -> Self {
         if fault.kind == std::io::ErrorKind::NotFound {
             Self::Missing(file.to_owned())

@@ -24,7 +24,6 @@ pub trait Disk {
 ///
 /// # Panics
 /// If the future is pending.
-#[doc(hidden)]
 pub fn at_once<F: Future>(future: F) -> F::Output {
     let mut context = Context::from_waker(Waker::noop());
     match pin!(future).poll(&mut context) {

@@ -85,7 +85,7 @@ impl FileInspection {
 
 impl Count {
     /// Adds another count to this one.
-    pub fn add(&mut self, other: Self) {
+    pub(crate) fn add(&mut self, other: Self) {
         self.frames += other.frames;
         self.entries += other.entries;
     }

@@ -47,13 +47,11 @@ impl FileDisk {
     }
 
     /// The file that was written or synced last, while it is open.
-    #[doc(hidden)]
     pub fn open_file(&self) -> Option<&File> {
         self.open.as_ref().map(|open| &open.file)
     }
 
     /// Closes that file, so that removing it frees its space.
-    #[doc(hidden)]
     pub fn close(&mut self) {
         self.open = None;
     }
@@ -211,7 +209,9 @@ impl Disk for FileDisk {
 }
 
 /// Reads up to `length` bytes at `offset` of the open file `name`, and expands them if it is a compressed segment.
-#[doc(hidden)]
+///
+/// # Errors
+/// If the file cannot be read or expanded.
 pub fn read_open(file: &File, name: &str, offset: u64, length: usize) -> io::Result<Bytes> {
     compressed::read(name, offset, length, |offset, length| {
         read_stored(file, offset, length)
@@ -231,7 +231,9 @@ fn read_stored(mut file: &File, offset: u64, length: usize) -> io::Result<Bytes>
 }
 
 /// The length of the original segment, if `file` is a compressed one.
-#[doc(hidden)]
+///
+/// # Errors
+/// If the file cannot be read.
 pub fn original_length(file: &File) -> io::Result<Option<u64>> {
     Ok(compressed::original_length(&read_stored(
         file,
@@ -242,7 +244,9 @@ pub fn original_length(file: &File) -> io::Result<Option<u64>> {
 
 /// Atomically replaces a compressed segment with its original bytes, and leaves any other file alone. Call it before changing a file:
 /// a repair can make any segment the last one again.
-#[doc(hidden)]
+///
+/// # Errors
+/// If a file operation fails.
 pub fn expand_in_place(directory: &Path, name: &str) -> io::Result<()> {
     let path = directory.join(name);
     if !compressed::applies_to(name) || !path.try_exists()? {

@@ -37,7 +37,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 /// How long a segment grows before the next begins, in bytes.
-pub const SEGMENT_BYTES: u64 = 64 * 1024 * 1024;
+pub(crate) const SEGMENT_BYTES: u64 = 64 * 1024 * 1024;
 
 /// The minimum segment size when the process has a file size limit (`ulimit -f`).
 const SHORTEST_SEGMENT_BYTES: u64 = 256 * 1024;
@@ -101,7 +101,6 @@ pub struct Journal {
     /// The first segment of this server run has been created.
     is_open: bool,
     is_closed: bool,
-    may_lack_writes: bool,
     closing_rolls: u8,
 }
 
@@ -147,7 +146,6 @@ pub enum JournalEvent {
 impl Journal {
     /// Creates a journal that continues the log at `position`. Its first operations create a new segment. `base_bytes`
     /// is the size of the loaded snapshot.
-    #[doc(hidden)]
     pub fn starting_at(
         config: JournalConfig,
         policy: SyncPolicy,
@@ -189,7 +187,6 @@ impl Journal {
             base_bytes,
             is_open: false,
             is_closed: false,
-            may_lack_writes: false,
             closing_rolls: 0,
         }
     }
@@ -202,7 +199,6 @@ impl Journal {
     }
 
     /// Reserves buffer space for `bytes` of entries. See [`LogWriter::reserve`].
-    #[doc(hidden)]
     pub fn reserve(&mut self, bytes: usize) {
         self.writer.reserve(bytes);
     }
@@ -233,13 +229,11 @@ impl Journal {
     }
 
     /// Whether a write or a sync of the log is in flight.
-    #[doc(hidden)]
     pub fn awaits_disk(&self) -> bool {
         self.writer.awaits_disk()
     }
 
     /// Keeps segments well below the file size limit `largest_bytes`, because a full segment keeps growing while it is synced.
-    #[doc(hidden)]
     pub fn limit_files(&mut self, largest_bytes: u64) {
         self.segment_bytes = (largest_bytes / 4).clamp(SHORTEST_SEGMENT_BYTES, SEGMENT_BYTES);
     }
@@ -278,7 +272,7 @@ impl Journal {
     }
 
     /// How many segments there are.
-    pub fn segments(&self) -> u64 {
+    pub(crate) fn segments(&self) -> u64 {
         let (first, last) = self.config.manifest.segments;
         last - first + 1
     }
@@ -317,7 +311,6 @@ impl Journal {
     }
 
     /// Returns only the next log write or sync, for callers that leave snapshots and new segments to another thread.
-    #[doc(hidden)]
     pub fn poll_segment(&mut self, now: Instant) -> Option<DiskOperation> {
         self.switch_if_long(now);
         let operation = self.writer.poll_operation(now)?;
@@ -400,7 +393,6 @@ impl Journal {
     }
 
     /// Returns only the next removal or rename of an obsolete file, for callers that must not start a segment yet.
-    #[doc(hidden)]
     pub fn poll_removal(&mut self) -> Option<DiskOperation> {
         if self.is_removing {
             return None;

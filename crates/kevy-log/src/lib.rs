@@ -11,9 +11,7 @@ mod aside;
 mod backlog;
 mod block;
 mod checkpoint;
-#[doc(hidden)]
 pub mod commit_groups;
-#[doc(hidden)]
 pub mod compressed;
 mod counting;
 #[cfg(test)]
@@ -27,14 +25,12 @@ mod file_inspection;
 mod frame_buffer;
 #[cfg(feature = "fs")]
 pub mod fs;
-#[doc(hidden)]
 pub mod history;
 mod inspection;
 mod journal;
 mod load_fault;
 mod loader;
 mod manifest;
-#[doc(hidden)]
 pub mod memory_disk;
 mod notes;
 mod old;
@@ -44,7 +40,6 @@ mod pieces;
 mod repair;
 mod replay;
 mod rollback;
-#[doc(hidden)]
 pub mod routing;
 mod scrub;
 mod small_file;
@@ -55,16 +50,12 @@ mod successor;
 mod texts;
 mod writer;
 
-#[doc(hidden)]
 pub use aside::AsideJob;
 pub use aside::{
     ASIDE_PREFIX, AsideReason, MOST_COPIES_ASIDE, is_aside_full, is_partly_aside, set_aside,
 };
-#[doc(hidden)]
 pub use backlog::{BacklogRange, BacklogReader};
-#[doc(hidden)]
 pub use block::{Compressor, compress_entries, compress_unsorted, expand_entries};
-#[doc(hidden)]
 pub use checkpoint::{CHECKPOINT_FILE, Checkpoint, ShardImage};
 pub use directory::{
     DirectoryFault, Opener, load_directory, load_with_libraries, load_with_scopes, open_directory,
@@ -74,35 +65,26 @@ pub use directory_writer::DirectoryWriter;
 pub use disk::{Disk, at_once};
 pub use file_inspection::{Count, FileInspection, FileState};
 pub use inspection::{Inspection, Leftover, ShardInspection, inspect_directory, is_damaged};
-pub use journal::{Journal, JournalConfig, JournalEvent, SEGMENT_BYTES};
+pub(crate) use journal::SEGMENT_BYTES;
+pub use journal::{Journal, JournalConfig, JournalEvent};
 pub use load_fault::{LoadFault, LoadReason};
 pub use loader::{Loader, PIECE_BYTES};
-#[doc(hidden)]
 pub use manifest::is_shard_file;
 pub use manifest::{Files, LAYOUT_FILE, Layout, Manifest, ManifestFault, SnapshotFile};
 pub use operation::{
     ALL_ENTRIES, DiskAction, DiskFault, DiskOperation, DiskResult, DiskTask, TEMPORARY_SUFFIX,
 };
 pub use piece::{LoadProgress, Piece, TornTail};
-pub use pieces::FRAME_BYTES;
-#[doc(hidden)]
+pub(crate) use pieces::FRAME_BYTES;
 pub use repair::cut_log_with;
-pub use repair::{
-    Cut, KeptCopy, Remedy, RepairPlan, cut_log, forget_position, plan_repair, remedy,
-};
+pub use repair::{Cut, KeptCopy, RepairPlan, cut_log, forget_position, plan_repair};
 pub use replay::replay;
-#[doc(hidden)]
 pub use replay::{COMMANDS, Effect, Replayer, changes_libraries, prefetcher};
 pub use rollback::check_rollback;
-#[doc(hidden)]
 pub use scrub::{Scrub, ScrubEvent};
-#[doc(hidden)]
 pub use small_file::{SmallFile, SmallFileEvent, rewrite_slots};
 pub use snapshot::SnapshotWriter;
 pub use streamed::{SnapshotFrames, SnapshotReader};
-pub use texts::read_layout;
-#[doc(hidden)]
+pub(crate) use texts::read_layout;
 pub use writer::long_frames::LongFrame;
-pub use writer::{
-    LogWriter, Operation, RETRY_AFTER, SYNC_INTERVAL, SyncPolicy, WRITE_BYTES, WRITE_DELAY,
-};
+pub use writer::{RETRY_AFTER, SyncPolicy};

@@ -138,7 +138,6 @@ impl Loader {
     }
 
     /// Whether the log ends with a clean shutdown, so that it has all that the last run wrote.
-    #[doc(hidden)]
     pub fn is_closed(&self) -> bool {
         self.closing_entries >= 2
     }
@@ -150,7 +149,7 @@ impl Loader {
     }
 
     /// Size of the snapshot, in bytes.
-    pub fn snapshot_bytes(&self) -> u64 {
+    pub(crate) fn snapshot_bytes(&self) -> u64 {
         self.snapshot_bytes
     }
 
@@ -203,7 +202,6 @@ impl Loader {
     }
 
     /// Whether the snapshot has just ended, so that [`Loader::check_snapshot`] needs the number of keys.
-    #[doc(hidden)]
     pub fn has_ended_snapshot(&self) -> bool {
         self.snapshot_keys.is_some()
     }

@@ -80,12 +80,12 @@ pub struct Files {
 
 impl Files {
     /// The manifest of `shard`.
-    pub fn manifest(self, shard: ShardId) -> String {
+    pub(crate) fn manifest(self, shard: ShardId) -> String {
         format!("{}.shard-{shard}.manifest", self.generation)
     }
 
     /// The common prefix of the file names of `shard`.
-    pub fn prefix(self, shard: ShardId) -> String {
+    pub(crate) fn prefix(self, shard: ShardId) -> String {
         format!("{}.shard-{shard}.", self.generation)
     }
 

@@ -9,7 +9,7 @@ use kevy_proto::log::{Entries, Entry, EntryFault, Item, Piece, encode_frame, pus
 
 /// The maximum size of the entries in a frame, excluding the header of a split entry's fragment. It is far below the limits of the length
 /// field and of one write.
-pub const FRAME_BYTES: usize = 64 * 1024 * 1024;
+pub(crate) const FRAME_BYTES: usize = 64 * 1024 * 1024;
 
 /// Calls `frame` with the payload of each frame needed for `entries`, which are split if they exceed `most_bytes`.
 pub(crate) fn in_frames(entries: &[u8], most_bytes: usize, mut frame: impl FnMut(&[u8])) {

@@ -68,7 +68,7 @@ pub struct KeptCopy {
 
 /// How a shard's files can be repaired.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Remedy {
+pub(crate) enum Remedy {
     /// The files are intact, and need no repair.
     Whole,
     /// The shard's log must be truncated.
@@ -79,7 +79,7 @@ pub enum Remedy {
 
 /// Decides how to repair `shard`, given the inspections of `all` shards. `unix_ms` is used in the names of backup
 /// copies. Unlike [`plan_repair`], it ignores dependencies of other logs on this one.
-pub fn remedy(shard: &ShardInspection, all: &[ShardInspection], unix_ms: i64) -> Remedy {
+pub(crate) fn remedy(shard: &ShardInspection, all: &[ShardInspection], unix_ms: i64) -> Remedy {
     let manifest = match &shard.manifest {
         Ok(manifest) => *manifest,
         Err(fault) => return Remedy::Beyond(fault.to_string()),
@@ -202,7 +202,9 @@ pub async fn cut_log(
 }
 
 /// As [`cut_log`], but first offers each backup copy to `make_copy`, which returns whether it has made the copy durable itself.
-#[doc(hidden)]
+///
+/// # Errors
+/// If `make_copy` or a file operation fails.
 pub async fn cut_log_with(
     disk: &mut impl Disk,
     inspection: &Inspection,

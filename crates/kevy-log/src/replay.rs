@@ -12,7 +12,6 @@ use kevy_proto::time::Now;
 use std::sync::{LazyLock, OnceLock};
 
 /// The engine's commands by name. The index lives here because the engine is `no_std` and cannot use `LazyLock`.
-#[doc(hidden)]
 pub static COMMANDS: LazyLock<CommandIndex> = LazyLock::new(CommandIndex::default);
 
 /// The largest reply buffer that is kept for reuse.
@@ -182,7 +181,6 @@ fn replay_within(
 }
 
 /// Returns a function to call before each of the `requests` is applied. It prefetches their keys, several at a time.
-#[doc(hidden)]
 #[inline]
 pub fn prefetcher(requests: Requests<'_>) -> impl FnMut(&Keyspace) {
     let (mut keys, mut count) = (requests.first_arguments(), 0_usize);

@@ -67,7 +67,7 @@ enum State {
 impl SnapshotWriter {
     /// Starts a snapshot of the state at `header.position`. `runs` lists the cross-shard transactions in the preceding
     /// log, and `replicated` is the state's replication position.
-    pub fn new(
+    pub(crate) fn new(
         file: Arc<str>,
         header: &SegmentHeader,
         runs: &[SurveyedRun],
@@ -128,7 +128,7 @@ impl SnapshotWriter {
     }
 
     /// Appends commands that rebuild keys.
-    pub fn push<'a>(&mut self, effects: impl Iterator<Item = Args<'a>>) {
+    pub(crate) fn push<'a>(&mut self, effects: impl Iterator<Item = Args<'a>>) {
         for effect in effects {
             let bytes = effect.iter().map(|word| word.len() + WORD_HEAD_BYTES);
             self.next_frame.reserve(bytes.sum());
@@ -141,7 +141,6 @@ impl SnapshotWriter {
     }
 
     /// Appends commands that are encoded already. They become one entry, unless that would make a long frame.
-    #[doc(hidden)]
     pub fn push_encoded(&mut self, effects: &Requests<'_>) {
         Block::read(effects, |block| self.saved_bytes += block.saved_bytes());
         if effects.is_empty() || effects.bytes().len() > WAITING_BYTES / 4 {
@@ -170,17 +169,17 @@ impl SnapshotWriter {
     }
 
     /// Whether the whole snapshot is durable.
-    pub fn is_synced(&self) -> bool {
+    pub(crate) fn is_synced(&self) -> bool {
         self.state == State::Synced
     }
 
     /// Whether an operation is under way.
-    pub fn is_busy(&self) -> bool {
+    pub(crate) fn is_busy(&self) -> bool {
         self.is_busy
     }
 
     /// How long the file is so far.
-    pub fn len_bytes(&self) -> u64 {
+    pub(crate) fn len_bytes(&self) -> u64 {
         self.written
     }
 
@@ -202,7 +201,6 @@ impl SnapshotWriter {
     }
 
     /// Completes the open frame and computes its checksum, if it is long enough and no other is queued.
-    #[doc(hidden)]
     pub fn seal_if_due(&mut self) {
         if self.waiting.is_empty() && self.next_frame.entries().len() >= FRAME_BYTES {
             self.seal_frame();
@@ -211,7 +209,7 @@ impl SnapshotWriter {
     }
 
     /// Returns the next write or sync of the file, if one is due.
-    pub fn poll_action(&mut self) -> Option<DiskAction> {
+    pub(crate) fn poll_action(&mut self) -> Option<DiskAction> {
         if self.is_busy {
             return None;
         }
@@ -236,7 +234,7 @@ impl SnapshotWriter {
     }
 
     /// Notes that the pending write or sync has succeeded.
-    pub fn handle_done(&mut self) {
+    pub(crate) fn handle_done(&mut self) {
         self.is_busy = false;
         match self.waiting.pop_front() {
             Some(bytes) => {

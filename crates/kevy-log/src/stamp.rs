@@ -11,7 +11,7 @@ const PREFIX: &[u8] = b"\x04\x05STAMP";
 
 /// The start time and data size of a snapshot.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Stamp {
+pub(crate) struct Stamp {
     /// In Unix milliseconds; 0 if it is not known.
     pub time: u64,
     /// The memory used by the keys, in bytes.

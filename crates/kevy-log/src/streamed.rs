@@ -86,13 +86,11 @@ pub struct SnapshotReader {
 impl SnapshotReader {
     /// Lets each shard decompress its own keys: if the snapshot was written with `stores` shards, its blocks are yielded still
     /// compressed. [`route`](crate::routing::route) then finds each block's shard, and [`replay`](crate::replay()) decompresses it.
-    #[doc(hidden)]
     pub fn leave_blocks_to(&mut self, stores: u16) {
         self.joiner.stores = stores;
     }
 
     /// Whether the reader had to decompress a block, because it was written for a different shard count.
-    #[doc(hidden)]
     #[must_use]
     pub fn has_expanded(&self) -> bool {
         self.joiner.has_expanded

@@ -16,7 +16,7 @@ const TEXT_BYTES: usize = 256 * 1024;
 ///
 /// # Errors
 /// If it is missing although there are other files, or cannot be read.
-pub async fn read_layout(disk: &mut impl Disk) -> Result<Option<Layout>, DirectoryFault> {
+pub(crate) async fn read_layout(disk: &mut impl Disk) -> Result<Option<Layout>, DirectoryFault> {
     let Some(text) = read_text(disk, LAYOUT_FILE).await? else {
         return if has_shard_data(disk).await? {
             Err(DirectoryFault::Missing(LAYOUT_FILE.to_owned()))

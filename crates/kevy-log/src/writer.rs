@@ -12,23 +12,17 @@ mod tests;
 use super::frame_buffer::FrameBuffer;
 use super::pieces::{FRAME_BYTES, framed, in_frames};
 use bytes::{Bytes, BytesMut};
-use kevy_proto::log::{SEGMENT_HEADER_BYTES, decode_frame};
+use kevy_proto::log::SEGMENT_HEADER_BYTES;
 use kevy_proto::time::Instant;
 use std::collections::VecDeque;
 use std::time::Duration;
 
 /// The delay before a failed disk operation is retried.
 pub const RETRY_AFTER: Duration = Duration::from_secs(1);
-/// Unused, and kept only for API compatibility. Log entries are written without delay.
-#[doc(hidden)]
-pub const WRITE_DELAY: Duration = Duration::from_millis(10);
-/// Unused, and kept only for API compatibility. Log writes have no minimum size.
-#[doc(hidden)]
-pub const WRITE_BYTES: usize = 64 * 1024;
 /// How many bytes of several frames are joined for one write.
 const JOINED_BYTES: u64 = 1024 * 1024;
 /// How often `everysec` syncs.
-pub const SYNC_INTERVAL: Duration = Duration::from_secs(1);
+pub(crate) const SYNC_INTERVAL: Duration = Duration::from_secs(1);
 /// The number of unsynced bytes that triggers a sync under any policy, since they stay in memory until they are durable.
 const EARLY_SYNC_BYTES: u64 = 2 * 1024 * 1024;
 /// Under `appendfsync always`, the next sync is delayed by the last one's duration divided by this. The clients that were just answered
@@ -50,7 +44,7 @@ pub enum SyncPolicy {
 
 /// A write or a sync of a segment file.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Operation {
+pub(crate) enum Operation {
     /// Write `bytes` at `offset`, and report the result to [`LogWriter::handle_written`].
     Write {
         /// The number of the segment.
@@ -69,7 +63,7 @@ pub enum Operation {
 
 /// Appends entries to one shard's log.
 #[derive(Debug)]
-pub struct LogWriter {
+pub(crate) struct LogWriter {
     policy: SyncPolicy,
     /// How many bytes of entries a frame has at most.
     frame_bytes: usize,
@@ -114,7 +108,7 @@ pub struct LogWriter {
 
 impl LogWriter {
     /// Continues at `position` of the log, at which the segment `segment` has just begun.
-    pub fn new(policy: SyncPolicy, segment: u64, position: u64, now: Instant) -> Self {
+    pub(crate) fn new(policy: SyncPolicy, segment: u64, position: u64, now: Instant) -> Self {
         Self {
             policy,
             frame_bytes: FRAME_BYTES,
@@ -143,22 +137,22 @@ impl LogWriter {
     }
 
     /// The end position of the log. Everything appended so far is durable once [`LogWriter::synced`] reaches it.
-    pub fn end(&self) -> u64 {
+    pub(crate) fn end(&self) -> u64 {
         self.sealed + self.next_frame.len_bytes() as u64
     }
 
     /// The position up to which the log is durable.
-    pub fn synced(&self) -> u64 {
+    pub(crate) fn synced(&self) -> u64 {
         self.synced
     }
 
     /// The position up to which the log has been written to the kernel, and so survives a kill of the process.
-    pub fn written(&self) -> u64 {
+    pub(crate) fn written(&self) -> u64 {
         self.long_frames.boundary_before(self.written)
     }
 
     /// Whether the last disk operation failed. Client writes should then be refused rather than buffered.
-    pub fn is_failing(&self) -> bool {
+    pub(crate) fn is_failing(&self) -> bool {
         self.retry_at.is_some() || self.has_failed_sync
     }
 
@@ -181,12 +175,13 @@ impl LogWriter {
     }
 
     /// The number of log bytes kept in memory because they are not written, or not known to be durable.
-    pub fn held_bytes(&self) -> u64 {
+    pub(crate) fn held_bytes(&self) -> u64 {
         self.end() - self.synced
     }
 
     /// The entries that are not known to be durable, encoded, frame by frame.
-    pub fn undurable(&self) -> impl Iterator<Item = &[u8]> {
+    #[cfg(test)]
+    pub(crate) fn undurable(&self) -> impl Iterator<Item = &[u8]> {
         let mut end = self.synced;
         let runs = self
             .frames
@@ -196,7 +191,7 @@ impl LogWriter {
         let frames = runs.flat_map(move |mut run| {
             end += run.len() as u64;
             std::iter::from_fn(move || {
-                let frame = decode_frame(run, end - run.len() as u64).ok()?;
+                let frame = kevy_proto::log::decode_frame(run, end - run.len() as u64).ok()?;
                 run = &run[frame.len_bytes()..];
                 Some(frame.entries)
             })
@@ -205,14 +200,18 @@ impl LogWriter {
     }
 
     /// Makes room for entries of the given number of bytes, so that they are copied only once.
-    #[doc(hidden)]
-    pub fn reserve(&mut self, bytes: usize) {
+    pub(crate) fn reserve(&mut self, bytes: usize) {
         self.next_frame.reserve(bytes);
     }
 
     /// Appends an entry with `timestamp`, encoded by `push`. All entries of a frame share one timestamp. An entry that is too
     /// long for a frame is split over several, and is valid only once the last is written.
-    pub fn append(&mut self, now: Instant, timestamp: u64, push: impl FnOnce(&mut BytesMut)) {
+    pub(crate) fn append(
+        &mut self,
+        now: Instant,
+        timestamp: u64,
+        push: impl FnOnce(&mut BytesMut),
+    ) {
         if timestamp != self.timestamp {
             self.close_frame();
             if self.next_frame.len_bytes() as u64 >= JOINED_BYTES {
@@ -246,12 +245,12 @@ impl LogWriter {
     }
 
     /// The log position at which the current segment begins.
-    pub fn segment_start(&self) -> u64 {
+    pub(crate) fn segment_start(&self) -> u64 {
         self.segment_start
     }
 
     /// Ends the segment after all appended entries. Returns where the next one begins.
-    pub fn roll(&mut self) -> u64 {
+    pub(crate) fn roll(&mut self) -> u64 {
         self.seal();
         self.roll_at = Some(self.sealed);
         self.request_sync();
@@ -259,12 +258,12 @@ impl LogWriter {
     }
 
     /// Whether the segment is durable to its end, so that the next can begin.
-    pub fn has_drained(&self) -> bool {
+    pub(crate) fn has_drained(&self) -> bool {
         self.roll_at == Some(self.synced) && self.writing.is_none() && self.syncing.is_none()
     }
 
     /// Switches to the new `segment`, at the position that [`LogWriter::roll`] returned.
-    pub fn begin_segment(&mut self, segment: u64) {
+    pub(crate) fn begin_segment(&mut self, segment: u64) {
         if let Some(position) = self.roll_at.take() {
             self.segment = segment;
             self.segment_start = position;
@@ -272,17 +271,17 @@ impl LogWriter {
     }
 
     /// Changes the policy from now on.
-    pub fn set_policy(&mut self, policy: SyncPolicy) {
+    pub(crate) fn set_policy(&mut self, policy: SyncPolicy) {
         self.policy = policy;
     }
 
     /// Requests a sync of everything appended so far, regardless of the policy.
-    pub fn request_sync(&mut self) {
+    pub(crate) fn request_sync(&mut self) {
         self.sync_up_to = self.end();
     }
 
     /// Returns the next write or sync that is due, if any.
-    pub fn poll_operation(&mut self, now: Instant) -> Option<Operation> {
+    pub(crate) fn poll_operation(&mut self, now: Instant) -> Option<Operation> {
         if self.awaits_next_sync() {
             return None;
         }
@@ -406,7 +405,7 @@ impl LogWriter {
     }
 
     /// Handles the completion of the pending write.
-    pub fn handle_written(&mut self, succeeded: bool, now: Instant) {
+    pub(crate) fn handle_written(&mut self, succeeded: bool, now: Instant) {
         let Some((start, end)) = self.writing.take() else {
             return;
         };
@@ -424,7 +423,7 @@ impl LogWriter {
     }
 
     /// Handles the completion of the pending sync.
-    pub fn handle_synced(&mut self, succeeded: bool, now: Instant) {
+    pub(crate) fn handle_synced(&mut self, succeeded: bool, now: Instant) {
         let Some(end) = self.syncing.take() else {
             return;
         };
@@ -472,7 +471,7 @@ impl LogWriter {
     }
 
     /// The latest time at which to call [`LogWriter::poll_operation`] again, if work is pending.
-    pub fn deadline(&self) -> Option<Instant> {
+    pub(crate) fn deadline(&self) -> Option<Instant> {
         if let Some(retry_at) = self.retry_at {
             return Some(retry_at);
         }

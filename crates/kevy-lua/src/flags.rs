@@ -22,11 +22,11 @@ impl ScriptFlags {
     /// The script may run when `maxmemory` is reached.
     pub const ALLOW_OOM: Self = Self(2);
     /// The script may run on a replica with stale data.
-    pub const ALLOW_STALE: Self = Self(4);
+    pub(crate) const ALLOW_STALE: Self = Self(4);
     /// The script must not run in cluster mode.
     pub const NO_CLUSTER: Self = Self(8);
     /// The script's keys may be in several slots. kevy always allows that.
-    pub const CROSS_SLOT: Self = Self(16);
+    pub(crate) const CROSS_SLOT: Self = Self(16);
 
     /// Parses the flags in a script's `#!` line. Returns `None` if the script has no such line.
     ///

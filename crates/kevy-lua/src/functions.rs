@@ -98,9 +98,9 @@ impl Libraries {
         self.by_name.len()
     }
 
-    /// Whether there is no library.
+    /// Whether there are no libraries.
     pub fn is_empty(&self) -> bool {
-        self.by_name.is_empty()
+        self.len() == 0
     }
 
     /// How many functions there are.

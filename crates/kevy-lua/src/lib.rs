@@ -41,7 +41,6 @@ pub use run::{Code, Ending, Outcome};
 pub use sandbox::Vm;
 
 /// The stack that a thread needs for the deepest recursion that a script is allowed. Frames are larger on Arm.
-#[doc(hidden)]
 pub const SCRIPT_STACK_BYTES: usize = if cfg!(target_arch = "x86_64") {
     2 << 20
 } else {

@@ -15,7 +15,6 @@ pub struct MemberConfig {
     /// Whether the host has a disk. Without one, unreplicated writes cannot be saved to a file before a resync.
     pub has_disk: bool,
     /// A deliberately injected bug, for tests.
-    #[doc(hidden)]
     pub mutation: Mutation,
 }
 

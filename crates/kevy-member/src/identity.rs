@@ -126,27 +126,23 @@ impl Identity {
     }
 
     /// Injects a deliberate bug, for tests.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_mutation(self, mutation: Mutation) -> Self {
         Self { mutation, ..self }
     }
 
     /// Sets the data directory's owner. A member started on another member's directory keeps the old owner until it has caught up.
-    #[doc(hidden)]
     pub fn set_owner(&mut self, owner: NodeId) {
         (self.owner, self.saved) = (owner, None);
         self.save();
     }
 
     /// The address of the external Redis server that the group replicates from.
-    #[doc(hidden)]
     pub fn redis(&self) -> Option<&str> {
         self.redis.as_deref()
     }
 
     /// Stores and announces the address of the external Redis server that the group replicates from.
-    #[doc(hidden)]
     pub fn set_redis(&mut self, address: Option<String>) {
         if self.redis != address {
             (self.redis, self.saved) = (address, None);
@@ -177,7 +173,7 @@ impl Identity {
 
     /// Adds the group id and member list to the announcement `own`, for a message to member `to`. Returns the member list's checksum to
     /// send, or `None` if nothing may be sent.
-    pub fn announce(&self, to: usize, own: &mut Announcement, now: Instant) -> Option<u32> {
+    pub(crate) fn announce(&self, to: usize, own: &mut Announcement, now: Instant) -> Option<u32> {
         let peer = &self.peers[to];
         self.introduce(own, peer.nonce);
         own.missing_peer = self.members.missing_from(to).map(ToString::to_string);

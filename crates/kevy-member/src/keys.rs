@@ -32,7 +32,6 @@ pub trait Stores {
     fn record(&mut self, index: usize);
 
     /// Marks the start or end of a `FLUSH*` or `SWAPDB`, which is applied and recorded in every store.
-    #[doc(hidden)]
     fn set_flushing(&mut self, _is_flushing: bool) {}
 
     /// Locks all stores, and sets which keys other members write. The stores do not expire or evict those keys.

@@ -4,7 +4,7 @@
 //!
 //! * [`Router`] says whether a command may run here, by the last [`kevy_elect::scope::View`].
 //! * [`KeepAlives`] renew leases while a slow command holds up the heartbeats.
-//! * `group` replicates the scopes of one member, and [`old`] reads the state files of earlier releases.
+//! * `group` replicates the scopes of one member, and `old` reads the state files of earlier releases.
 //!
 //! The design is in docs/decisions/0015-scopes.md.
 
@@ -12,15 +12,13 @@
 
 mod action;
 mod config;
-#[doc(hidden)]
 pub mod group;
-#[doc(hidden)]
 pub mod health;
 mod identity;
 mod keep_alive;
 mod keys;
 mod mutants;
-pub mod old;
+mod old;
 mod pacing;
 mod rounds;
 mod router;
@@ -28,7 +26,6 @@ mod state_file;
 
 pub use action::{Action, Durability, LinkId, Notice};
 pub use config::{MemberConfig, Policy};
-#[doc(hidden)]
 pub use identity::{Identity, read_former_peers};
 pub use keep_alive::{KEEP_ALIVE_MAGIC, KeepAlive, KeepAlives};
 pub use keys::Stores;

@@ -160,7 +160,6 @@ impl Router {
     ///
     /// # Errors
     /// The error names a scope of which this member has no complete copy.
-    #[doc(hidden)]
     pub fn check_query(&self, view: &View, prefixes: &[Vec<u8>]) -> Result<(), ErrorReply> {
         self.unreadable_under(view, prefixes).map_or(Ok(()), |scope| {
             let prefix = &self.table.scope(scope).prefix;
@@ -172,7 +171,6 @@ impl Router {
     ///
     /// # Errors
     /// The error that `DEL` would get for those keys.
-    #[doc(hidden)]
     pub fn check_deletion(
         &self,
         view: &View,
@@ -192,7 +190,6 @@ impl Router {
 
     /// Yields a representative key for each scope that overlaps `prefixes`, perhaps with repetitions. That lets a check of keys cover
     /// whole prefixes.
-    #[doc(hidden)]
     pub fn sample_keys<'a>(
         &'a self,
         prefixes: &'a [impl AsRef<[u8]>],

@@ -5,7 +5,7 @@ use kevy_proto::block_queue::BlockQueue;
 use kevy_proto::replication::{Epoch, MAX_ENTRY_BYTES};
 
 /// The memory that is counted for each entry in addition to its payload.
-pub const ENTRY_OVERHEAD_BYTES: usize = 64;
+pub(crate) const ENTRY_OVERHEAD_BYTES: usize = 64;
 
 /// The newest entries of a stream, with consecutive offsets. Memory is allocated as entries arrive, and the oldest are
 /// dropped at the byte limit. The newest entry is kept even if it alone exceeds the limit.
@@ -23,30 +23,16 @@ pub struct Backlog {
 
 /// An entry in the backlog.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct StoredEntry {
+pub(crate) struct StoredEntry {
     /// The election epoch in which the entry was written.
     pub epoch: Epoch,
     /// The entry, encoded as in the log.
     pub payload: Bytes,
 }
 
-/// Why the backlog cannot supply the requested entries.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Missing {
-    /// The first requested entry is no longer kept.
-    #[error("the backlog starts at offset {first_kept}")]
-    TooOld {
-        /// The offset of the oldest entry that is kept.
-        first_kept: u64,
-    },
-    /// The offset is beyond the newest entry, so the replica has another history.
-    #[error("the offset is beyond the end of the backlog")]
-    NotYet,
-}
-
 impl Backlog {
     /// An empty backlog whose next entry follows `last_offset`.
-    pub fn new(limit_bytes: usize, last_offset: u64) -> Self {
+    pub(crate) fn new(limit_bytes: usize, last_offset: u64) -> Self {
         Self {
             entries: BlockQueue::default(),
             last_offset,
@@ -57,7 +43,7 @@ impl Backlog {
     }
 
     /// Appends an entry and returns its offset. Drops the oldest entries to stay within the limit.
-    pub fn push(&mut self, epoch: Epoch, payload: Bytes) -> u64 {
+    pub(crate) fn push(&mut self, epoch: Epoch, payload: Bytes) -> u64 {
         if payload.len() > MAX_ENTRY_BYTES {
             // The entry is too large to send, so no partial resync can get past it. Empty the backlog, which forces a full sync.
             self.clear(self.last_offset + 1);
@@ -67,7 +53,7 @@ impl Backlog {
     }
 
     /// As [`Backlog::push`], for a stream that carries entries of any size.
-    pub fn push_any(&mut self, epoch: Epoch, payload: Bytes) -> u64 {
+    pub(crate) fn push_any(&mut self, epoch: Epoch, payload: Bytes) -> u64 {
         self.last_offset += 1;
         self.held_bytes += cost_bytes(&payload);
         self.entries.push_back(StoredEntry { epoch, payload });
@@ -76,7 +62,7 @@ impl Backlog {
     }
 
     /// Drops the entries up to `offset`.
-    pub fn trim(&mut self, offset: u64) {
+    pub(crate) fn trim(&mut self, offset: u64) {
         while self.first_offset() <= offset.min(self.last_offset) {
             self.pop();
         }
@@ -89,7 +75,7 @@ impl Backlog {
 
     /// Lets the entries from an offset on exceed the bound by the given number of bytes, for a full
     /// sync.
-    pub fn set_reserve(&mut self, reserve: Option<(u64, usize)>) {
+    pub(crate) fn set_reserve(&mut self, reserve: Option<(u64, usize)>) {
         self.reserve = reserve;
         self.shrink();
     }
@@ -113,38 +99,18 @@ impl Backlog {
     }
 
     /// Drops all entries. The next entry follows `last_offset`.
-    pub fn clear(&mut self, last_offset: u64) {
+    pub(crate) fn clear(&mut self, last_offset: u64) {
         *self = Self::new(self.limit_bytes, last_offset);
     }
 
     /// Changes the byte limit.
-    pub fn set_limit_bytes(&mut self, limit_bytes: usize) {
+    pub(crate) fn set_limit_bytes(&mut self, limit_bytes: usize) {
         self.limit_bytes = limit_bytes;
         self.shrink();
     }
 
-    /// The entries after `offset`, oldest first.
-    ///
-    /// # Errors
-    /// If some of them have been dropped, or `offset` is beyond the newest entry.
-    pub fn frames_from(
-        &self,
-        offset: u64,
-    ) -> Result<impl ExactSizeIterator<Item = (u64, &StoredEntry)>, Missing> {
-        let first_kept = self.first_offset();
-        if offset > self.last_offset {
-            return Err(Missing::NotYet);
-        }
-        if offset + 1 < first_kept {
-            return Err(Missing::TooOld { first_kept });
-        }
-        let skipped = (offset + 1 - first_kept) as usize;
-        let entries = self.entries.iter_from(skipped).enumerate();
-        Ok(entries.map(move |(at, entry)| (offset + 1 + at as u64, entry)))
-    }
-
     /// The entry at `offset`.
-    pub fn get(&self, offset: u64) -> Option<&StoredEntry> {
+    pub(crate) fn get(&self, offset: u64) -> Option<&StoredEntry> {
         let at = offset.checked_sub(self.first_offset())?;
         self.entries.get(at as usize)
     }
@@ -155,7 +121,7 @@ impl Backlog {
     }
 
     /// The offset of the newest entry.
-    pub fn last_offset(&self) -> u64 {
+    pub(crate) fn last_offset(&self) -> u64 {
         self.last_offset
     }
 
@@ -181,23 +147,12 @@ mod tests {
     #[test]
     fn backlog_entries_are_found_by_offset_until_the_size_limit_evicts_them() {
         let mut backlog = Backlog::new(3 * (ENTRY_OVERHEAD_BYTES + 10), 40);
-        assert_eq!(backlog.frames_from(40).map(|f| f.len()), Ok(0));
         for offset in 41..50 {
             assert_eq!(push(&mut backlog, 10), offset);
         }
-        let first_kept = 47;
-        assert_eq!(backlog.first_offset(), first_kept);
-        let from = |offset| {
-            backlog
-                .frames_from(offset)
-                .map(|f| f.map(|(o, _)| o).collect())
-        };
-        assert_eq!(from(45), Err(Missing::TooOld { first_kept }));
-        assert_eq!(from(46), Ok(vec![47, 48, 49]));
-        assert_eq!(from(48), Ok(vec![49]));
-        assert_eq!(from(49), Ok(vec![]));
-        assert_eq!(from(50), Err(Missing::NotYet));
-        assert!(backlog.get(46).is_none() && backlog.get(47).is_some());
+        assert_eq!(backlog.first_offset(), 47);
+        let kept = (40..60).filter(|offset| backlog.get(*offset).is_some());
+        assert_eq!(kept.collect::<Vec<_>>(), [47, 48, 49]);
     }
 
     #[test]

@@ -20,9 +20,7 @@ pub mod client;
 mod finder;
 mod freshness;
 mod mutants;
-#[doc(hidden)]
 pub mod names;
-#[doc(hidden)]
 pub mod psync;
 mod refusals;
 mod share;
@@ -30,25 +28,20 @@ mod sink;
 mod source;
 pub mod wire;
 
-pub use backlog::{Backlog, ENTRY_OVERHEAD_BYTES, Missing, StoredEntry};
-#[doc(hidden)]
+pub use backlog::Backlog;
 pub use backoff::Backoff;
 pub use client::{ConnectOptions, ReplicaClient, ReplicaError, ReplicaEvent};
 pub use finder::{Finder, FinderEffect};
-#[doc(hidden)]
 pub use freshness::Freshness;
-#[doc(hidden)]
 pub use refusals::RateLimit;
-pub use share::{OwnRequests, Share};
+pub use share::Share;
 pub use sink::{
-    ACK_INTERVAL, Incoming, Position, Sink, SinkConfig, SinkEffect, SinkReport, SinkStatus,
-    UpstreamFilter,
+    Incoming, Position, Sink, SinkConfig, SinkEffect, SinkReport, SinkStatus, UpstreamFilter,
 };
-#[doc(hidden)]
 pub use source::Logged;
 pub use source::{
-    CloseReason, HANDSHAKE_TIMEOUT, HEARTBEAT, LinkId, MAX_SNAPSHOT_ATTEMPTS, NoSnapshot,
-    ReplicaStatus, SNAPSHOT_PENDING_BYTES, SnapshotTransfer, Source, SourceConfig, SourceEvent,
+    CloseReason, LinkId, MAX_SNAPSHOT_ATTEMPTS, NoSnapshot, ReplicaStatus, SNAPSHOT_PENDING_BYTES,
+    SnapshotTransfer, Source, SourceConfig, SourceEvent,
 };
 pub use wire::DecodedFrame;
 

@@ -14,36 +14,15 @@ pub struct Share {
     pub shards: u16,
 }
 
-/// The requests of an entry that concern one shard.
-#[derive(Clone, Debug)]
-pub struct OwnRequests {
-    /// The requests, encoded as one entry.
-    entry: Bytes,
-}
-
-impl OwnRequests {
-    /// The selected requests.
-    pub fn requests(&self) -> Requests<'_> {
-        requests_of(&self.entry)
-    }
-}
-
 impl Share {
-    /// Selects the requests on this shard's keys, and those on whole databases.
-    pub fn own(self, requests: &Requests<'_>) -> OwnRequests {
+    /// An entry with the requests of `payload` that concern this shard's keys or whole databases.
+    pub(crate) fn own_entry(self, payload: &[u8]) -> Bytes {
         let map = SlotMap::new(self.shards);
         let mut entry = BytesMut::new();
-        push_selected_effects(&mut entry, requests, |args| {
+        push_selected_effects(&mut entry, &requests_of(payload), |args| {
             key_of_effect(args).is_none_or(|key| map.owner_of_key(key) == self.shard)
         });
-        OwnRequests {
-            entry: entry.freeze(),
-        }
-    }
-
-    /// An entry with this shard's requests of `payload`.
-    pub(crate) fn own_entry(self, payload: &[u8]) -> Bytes {
-        self.own(&requests_of(payload)).entry
+        entry.freeze()
     }
 }
 

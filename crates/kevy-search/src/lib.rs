@@ -15,7 +15,12 @@
 //! Scores use the statistics of all shards, and ties are ordered by key. So an answer does not depend on how
 //! the keys are divided, except for the neighbours that an HNSW graph misses.
 #![forbid(unsafe_code)]
-#![doc(hidden)]
+#![expect(
+    missing_docs,
+    clippy::missing_errors_doc,
+    clippy::missing_panics_doc,
+    reason = "only the engine calls this crate"
+)]
 
 mod aggregate;
 mod answer;
@@ -41,7 +46,7 @@ mod words;
 pub use answer::Answer;
 pub use content::{Content, Env, Hash, Source};
 pub use cursors::{Cursor, Cursors, Lookup};
-pub use definition::{Definition, INDEX_EXISTS, KeyType, Summary, Synonyms, unknown_index};
+pub use definition::{Definition, INDEX_EXISTS, Summary, Synonyms, unknown_index};
 pub use index::{Compaction, GraphCursor, Index, Scorer, Statistics};
 pub use memory::{Account, Pool};
 pub use meter::TIMEOUT;

@@ -55,7 +55,10 @@ impl<H> Spec<H> {
         self.flags.contains(Flags::WRITE)
     }
 
-    /// Sets the command's kind. It may be set only once.
+    /// Sets the command's kind.
+    ///
+    /// # Panics
+    /// If the kind was set before.
     #[must_use]
     pub const fn of(mut self, kind: Kind) -> Self {
         assert!(matches!(self.kind, Kind::Other), "a command has one kind");

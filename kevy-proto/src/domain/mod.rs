@@ -20,7 +20,7 @@ pub use frame::{
 };
 pub use history::{History, Position};
 pub use regions::{Regions, Shape, Stem, enclosing};
-pub use state::{Ballot, MAX_STATE_BYTES, STATE_FORMAT, SavedKeys, State};
+pub use state::{Ballot, MAX_STATE_BYTES, SavedKeys, State};
 pub use status::{
     Copy, Heartbeat, InSync, Placement, Preferences, Resignation, RoleName, Status, Successor,
 };

@@ -18,7 +18,7 @@ use alloc::vec::Vec;
 use bytes::BytesMut;
 
 /// The number of this format.
-pub const STATE_FORMAT: u32 = 3;
+pub(crate) const STATE_FORMAT: u32 = 3;
 /// The maximum length of the text.
 pub const MAX_STATE_BYTES: usize = 4 * 1024 * 1024;
 

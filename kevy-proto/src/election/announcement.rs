@@ -54,16 +54,12 @@ pub struct Announcement {
     /// The ids of the replication histories that led to the sender's data, if any. They are sent only before the first election.
     pub branches: Vec<HistoryId>,
     /// `host:port` of the external Redis server that the group replicates from, as far as the sender knows.
-    #[doc(hidden)]
     pub redis: Option<String>,
     /// The sender is not ready for clients.
-    #[doc(hidden)]
     pub is_unready: bool,
     /// The members to whose replication port the sender cannot connect, although it exchanges heartbeats with them.
-    #[doc(hidden)]
     pub unreachable: Vec<NodeId>,
     /// The sender has `replica-priority 0`.
-    #[doc(hidden)]
     pub has_priority_zero: bool,
 }
 

@@ -72,7 +72,6 @@ pub enum BallotFault {
 
 impl Ballot {
     /// Creates the ballot of a member. One that `needs_resync` does not vote.
-    #[doc(hidden)]
     pub fn new(epoch: Epoch, vote: Vote, needs_resync: bool) -> Self {
         Self {
             epoch,
@@ -82,7 +81,6 @@ impl Ballot {
     }
 
     /// Whether the member may lack writes that it has acknowledged.
-    #[doc(hidden)]
     pub fn needs_resync(&self) -> bool {
         self.hollow
     }

@@ -37,7 +37,6 @@ impl Discovery {
     }
 
     /// This member's announcement, for the caller to update. The next heartbeats carry the change.
-    #[doc(hidden)]
     pub fn own_mut(&mut self) -> &mut Announcement {
         &mut self.own
     }

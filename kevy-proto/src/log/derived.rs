@@ -8,11 +8,9 @@ use crate::resp::Args;
 use crate::slot::slot_of;
 
 /// The command name that marks a request logged in place of its result.
-#[doc(hidden)]
 pub const DERIVE: &[u8] = b"DERIVE";
 
 /// Returns `request` if `effect` is `DERIVE key request`. The caller must have stripped the database tag.
-#[doc(hidden)]
 #[inline]
 pub fn derived_request(effect: Args<'_>) -> Option<Args<'_>> {
     (effect.len() > 2 && effect.at(0) == DERIVE).then(|| effect.skip(2))
@@ -20,7 +18,6 @@ pub fn derived_request(effect: Args<'_>) -> Option<Args<'_>> {
 
 /// Whether replaying an encoded entry reads keys that a replica may hold on another shard, or not at all. That is true of `DERIVE`, of a
 /// `RENAME` across slots (one slot is never split), and of `SCOPED`, which does not name its keys.
-#[doc(hidden)]
 pub fn needs_other_keys(entry: &[u8]) -> bool {
     let Some(Ok(Entry::Effects(effects) | Entry::Part(_, effects))) = Entries::of(entry).next()
     else {

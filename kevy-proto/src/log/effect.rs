@@ -26,11 +26,9 @@ pub fn split_effect(effect: Args<'_>) -> (u32, Args<'_>) {
 
 /// The name of the snapshot record `FT._GRAPH index shard/shards chunk`, which holds a chunk of one shard's HNSW graphs for a vector
 /// index. It is not an executable command.
-#[doc(hidden)]
 pub const GRAPH: &[u8] = b"FT._GRAPH";
 
 /// Whether a logged command changes search indexes, and no key.
-#[doc(hidden)]
 pub fn changes_indexes(effect: Args<'_>) -> bool {
     effect.at(0).starts_with(b"FT.")
 }

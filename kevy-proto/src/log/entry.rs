@@ -168,7 +168,11 @@ pub fn push_part<'a>(
 }
 
 /// Like [`push_part`], for requests that are already encoded.
-pub fn push_encoded_part(out: &mut BytesMut, part: &TransactionPart, requests: &Requests<'_>) {
+pub(crate) fn push_encoded_part(
+    out: &mut BytesMut,
+    part: &TransactionPart,
+    requests: &Requests<'_>,
+) {
     push_part_head(out, part);
     push_number(out, requests.count);
     out.extend_from_slice(requests.bytes);
@@ -258,7 +262,6 @@ pub fn push_piece(out: &mut BytesMut, piece: &Piece<'_>) {
 }
 
 /// Appends the part of [`push_piece`] that precedes the fragment's bytes.
-#[doc(hidden)]
 pub fn push_piece_head(out: &mut BytesMut, piece: &Piece<'_>) {
     out.extend_from_slice(&[PIECE]);
     push_number(out, piece.number);

@@ -74,7 +74,9 @@ pub fn encode_frame(
 }
 
 /// As [`encode_frame`], for entries that lie in several buffers.
-#[doc(hidden)]
+///
+/// # Panics
+/// If the entries are longer than 4 GiB.
 #[inline]
 pub fn encode_frame_of(
     position: u64,

@@ -1,11 +1,11 @@
-//! Iterates over the frames of a log segment, and reports whether the segment ends cleanly.
+//! Tests how a segment that is cut or damaged is judged, with a plain reader of its frames.
 
 use super::frame::{Frame, FrameFault, Verdict, decode_frame, judge_fault};
 use super::segment::{SEGMENT_HEADER_BYTES, SegmentFault, SegmentHeader};
 
 /// Reads the frames of one segment, in order, up to its end or the first fault.
 #[derive(Clone, Debug)]
-pub struct Frames<'a> {
+struct Frames<'a> {
     header: SegmentHeader,
     /// The bytes after the header.
     bytes: &'a [u8],
@@ -15,7 +15,7 @@ pub struct Frames<'a> {
 
 /// How a segment ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum SegmentEnd {
+enum SegmentEnd {
     /// The segment ends with a whole frame, or with its header.
     Whole,
     /// The segment ends with bytes that are not a valid frame.
@@ -34,7 +34,7 @@ impl<'a> Frames<'a> {
     ///
     /// # Errors
     /// If it does not begin with a segment's header.
-    pub fn of(file: &'a [u8]) -> Result<Self, SegmentFault> {
+    fn of(file: &'a [u8]) -> Result<Self, SegmentFault> {
         let header = SegmentHeader::decode(file)?;
         let bytes = file.get(SEGMENT_HEADER_BYTES..).unwrap_or_default();
         Ok(Self {
@@ -44,18 +44,13 @@ impl<'a> Frames<'a> {
         })
     }
 
-    /// The segment's header.
-    pub fn header(&self) -> &SegmentHeader {
-        &self.header
-    }
-
     /// Where in the log the next frame begins.
-    pub fn next_position(&self) -> u64 {
+    fn next_position(&self) -> u64 {
         self.header.position + self.at as u64
     }
 
     /// Reports whether the segment ends cleanly. Call this after all frames were read.
-    pub fn end(&self) -> SegmentEnd {
+    fn end(&self) -> SegmentEnd {
         let rest = self.rest();
         if rest.is_empty() {
             return SegmentEnd::Whole;

@@ -13,12 +13,10 @@ use bytes::BytesMut;
 pub const LABEL: &[u8] = b"EVENT";
 
 /// The names of the labels that end each step of loading a Redis's snapshot, and its last step. A restore must not stop between them.
-#[doc(hidden)]
 pub const LOAD_LABELS: [&[u8]; 2] = [b"loading", b"loaded"];
 
 /// The names of the labels that every server logs after an expiry, an eviction and a `RESTORE`, so that `kevy undo` can tell those from
 /// other writes.
-#[doc(hidden)]
 pub const CAUSE_LABELS: [&str; 3] = ["expired", "evicted", "restore"];
 
 /// Whether a logged command is an `EVENT` label, which names a keyspace notification and changes no key.

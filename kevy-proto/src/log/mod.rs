@@ -25,6 +25,7 @@ mod derived;
 mod effect;
 mod entry;
 mod frame;
+#[cfg(test)]
 mod frames;
 mod label;
 mod scoped;
@@ -32,25 +33,21 @@ mod segment;
 
 pub use derived::{DERIVE, derived_request, needs_other_keys};
 pub use effect::{DATABASE_TAG, MAX_DATABASES, key_of_effect, split_effect};
-#[doc(hidden)]
 pub use effect::{GRAPH, changes_indexes};
+pub(crate) use entry::push_encoded_part;
 pub use entry::{
     Entries, Entry, EntryFault, Piece, RequestList, Requests, SurveyedRun, TransactionPart,
-    push_dropped, push_earlier_runs_settled, push_effects, push_encoded_effects, push_encoded_part,
-    push_part, push_piece, push_piece_head, push_position, push_reached, push_request,
-    push_selected_effects, push_skipped, push_snapshot_begin, push_snapshot_end,
+    push_dropped, push_earlier_runs_settled, push_effects, push_encoded_effects, push_part,
+    push_piece, push_piece_head, push_position, push_reached, push_request, push_selected_effects,
+    push_skipped, push_snapshot_begin, push_snapshot_end,
 };
-#[doc(hidden)]
 pub use entry::{Item, push_note};
 pub use frame::{
     FRAME_HEADER_BYTES, Frame, FrameCheck, FrameFault, Verdict, decode_frame, encode_frame,
     encode_frame_of, judge_fault,
 };
-pub use frames::{Frames, SegmentEnd};
-#[doc(hidden)]
 pub use label::{CAUSE_LABELS, LOAD_LABELS};
 pub use label::{LABEL, is_label, without_labels};
-#[doc(hidden)]
 pub use scoped::{SCOPED, Scoped};
 pub use segment::{FileKind, SEGMENT_HEADER_BYTES, SegmentFault, SegmentHeader};
 

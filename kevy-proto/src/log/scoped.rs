@@ -6,11 +6,9 @@ use super::split_effect;
 use crate::resp::Args;
 
 /// The command name that restricts a logged `FLUSH*` or `SWAPDB` to some key prefixes.
-#[doc(hidden)]
 pub const SCOPED: &[u8] = b"SCOPED";
 
 /// A parsed `SCOPED` command: a `FLUSH*` or `SWAPDB` that applies only to some key prefixes.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug)]
 pub struct Scoped<'a> {
     /// The `+prefix` and `-prefix` arguments, followed by the command to apply.
@@ -52,7 +50,6 @@ impl<'a> Scoped<'a> {
     }
 
     /// As [`Scoped::selects`], for [rules](Scoped::rules) that were kept apart from their effect.
-    #[doc(hidden)]
     pub fn rules_select<'r>(rules: impl Iterator<Item = (&'r [u8], bool)>, key: &[u8]) -> bool {
         let matching = rules.filter(|(prefix, _)| key.starts_with(prefix));
         let longest = matching.min_by_key(|(prefix, _)| key.len() - prefix.len());

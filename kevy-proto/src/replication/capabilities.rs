@@ -28,7 +28,6 @@ pub struct Capabilities {
     /// `group`: the replica is not a group member, and wants to learn its primary's group identity.
     pub group: bool,
     /// `echo`: the replica measures its staleness with [`Echo`](super::Echo) messages.
-    #[doc(hidden)]
     pub echoes: bool,
     /// The handshake option `MEMBER`: the replica's name, if it takes part in elections.
     pub member: Option<NodeId>,

@@ -7,7 +7,6 @@ use alloc::format;
 use bytes::BytesMut;
 
 /// The primary's answer to `REPLCONF ECHO token`. It also answers the handshake, with the token 0.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Echo {
     /// The token of the latest request.

@@ -12,7 +12,7 @@ use core::fmt;
 
 /// The maximum number of branches (one for each run of a primary) that a history remembers. A position on an older branch is treated as
 /// unknown.
-pub const MAX_BRANCHES: usize = 32;
+pub(crate) const MAX_BRANCHES: usize = 32;
 /// A marker in the high 32 bits of a replication id. It shows that a standalone server, not an elected primary, continued writing to data
 /// that came from a group.
 const OUTSIDE_MARK: u128 = 0x534f_4c4f;
@@ -96,7 +96,6 @@ impl History {
 
     /// Chooses the id and the epoch of a new branch for a primary that was not elected. If the data comes from a group, the epoch is kept,
     /// because epochs cannot decrease, and the id is marked as written outside the group.
-    #[doc(hidden)]
     pub fn next_unelected(&self, random: u128) -> (HistoryId, Epoch) {
         match self.tip().map_or(Epoch(0), |tip| tip.epoch) {
             Epoch(0) => (HistoryId(random), Epoch(0)),
@@ -197,7 +196,6 @@ impl Branch {
 impl HistoryId {
     /// Whether a standalone server generated this replication id for data from a group. Its entries carry the group's election epoch, but
     /// no elected primary wrote them.
-    #[doc(hidden)]
     pub fn is_outside_group(self) -> bool {
         self.0 >> 96 == OUTSIDE_MARK
     }
@@ -255,7 +253,6 @@ impl Position {
     }
 
     /// Drops the replication ids that were added only because a group's data was opened by a standalone server that wrote nothing.
-    #[doc(hidden)]
     pub fn forget_idle_runs(&mut self) {
         self.history
             .branches

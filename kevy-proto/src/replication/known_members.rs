@@ -34,11 +34,6 @@ pub struct KnownMembers {
 }
 
 impl KnownMembers {
-    /// The file's text.
-    pub fn encode(&self) -> String {
-        self.encode_with(None)
-    }
-
     /// The file's text for a replica that follows `group`.
     pub fn encode_with(&self, group: Option<Addressee>) -> String {
         let head = group.map_or(TITLE.into(), |group| {
@@ -92,7 +87,7 @@ mod tests {
         let known = KnownMembers::decode(FORMAT_1).expect("a sound file");
         assert_eq!(known.upstream, address("db.example:16004"));
         assert_eq!(known.members, ["10.0.0.1:16004", "[::1]:7"].map(address));
-        assert_eq!(known.encode().as_bytes(), FORMAT_1);
+        assert_eq!(known.encode_with(None).as_bytes(), FORMAT_1);
     }
 
     #[test]
@@ -100,7 +95,7 @@ mod tests {
         let file = include_bytes!("../../../tests/data/upstream-2/upstream.meta");
         let (known, group) = KnownMembers::decode_with_group(file).expect("a sound file");
         assert_eq!(group, Addressee::parse(b"5b0222de224aa79afe7f92b5dd531cee"));
-        assert_eq!(known.encode().as_bytes(), FORMAT_1);
+        assert_eq!(known.encode_with(None).as_bytes(), FORMAT_1);
         assert_eq!(known.encode_with(group).as_bytes(), file);
     }
 
@@ -128,6 +123,9 @@ mod tests {
         let upstream = address(&format!("{}:65535", ":".repeat(255)));
         let members = alloc::vec![upstream.clone(); MAX_ADDRESSES];
         let known = KnownMembers { upstream, members };
-        assert_eq!(KnownMembers::decode(known.encode().as_bytes()), Some(known));
+        assert_eq!(
+            KnownMembers::decode(known.encode_with(None).as_bytes()),
+            Some(known)
+        );
     }
 }

@@ -38,10 +38,9 @@ pub(crate) mod push;
 
 pub use capabilities::Capabilities;
 pub use decode::{StreamFault, StreamLimits, decode_message, decode_push};
-#[doc(hidden)]
 pub use echo::Echo;
 pub use handshake::{Answer, Handshake, MAX_REPLICA_ID_BYTES, PeerRequest, RequestFault, Terms};
-pub use history::{Branch, Continuity, History, HistoryId, MAX_BRANCHES, Position};
+pub use history::{Branch, Continuity, History, HistoryId, Position};
 pub use known_members::{KnownMembers, MAX_UPSTREAM_FILE_BYTES, UPSTREAM_FILE};
 pub use members::{Address, MAX_ADDRESSES, MEMBERS_REQUEST, Members};
 pub use message::{
@@ -56,7 +55,7 @@ use core::fmt;
 /// The version of the protocol that is spoken, and the newest that is understood.
 pub const VERSION: u32 = 1;
 /// The longest line, without its end.
-pub const MAX_LINE_BYTES: usize = 8 * 1024;
+pub(crate) const MAX_LINE_BYTES: usize = 8 * 1024;
 /// The maximum size of a streamed entry. In place of a larger one, replicas get a snapshot.
 pub const MAX_ENTRY_BYTES: usize = 1 << 30;
 /// The largest chunk of a snapshot.

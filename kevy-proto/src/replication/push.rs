@@ -28,7 +28,6 @@ pub enum Push {
     /// A kind that this version does not know.
     Unknown,
     /// The answer to a replica that measures its staleness.
-    #[doc(hidden)]
     Echo(Echo),
 }
 

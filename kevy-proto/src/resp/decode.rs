@@ -19,11 +19,11 @@ use core::num::NonZeroUsize;
 /// Longest argument, in bytes (Redis's `proto-max-bulk-len`).
 pub const MAX_BULK_BYTES: usize = 512 * 1024 * 1024;
 /// Most arguments of one request, its name included. The limit on the query buffer is usually met first.
-pub const MAX_ARGUMENTS: usize = i32::MAX as usize;
+pub(crate) const MAX_ARGUMENTS: usize = i32::MAX as usize;
 /// Longest inline command, in bytes without its line feed.
-pub const MAX_INLINE_BYTES: usize = 64 * 1024;
+pub(crate) const MAX_INLINE_BYTES: usize = 64 * 1024;
 /// Longest header line (`*3`, `$16`), in bytes without its line end.
-pub const MAX_HEADER_BYTES: usize = 64 * 1024;
+pub(crate) const MAX_HEADER_BYTES: usize = 64 * 1024;
 /// The capacity of the argument list that is retained between requests, so that one huge request does not hold its memory for ever.
 const KEPT_SPANS: usize = 256;
 /// The capacity of the unescaping buffer that is retained between requests.
@@ -114,13 +114,11 @@ impl Decoder {
     }
 
     /// What the decoder holds on the heap, in bytes.
-    #[doc(hidden)]
     pub fn heap_bytes(&self) -> usize {
         self.spans.capacity() * size_of::<Span>() + self.scratch.capacity()
     }
 
     /// Drops the last request's arguments and frees excess capacity. Does nothing in the middle of a request.
-    #[doc(hidden)]
     pub fn release_memory(&mut self) {
         if self.is_idle() {
             self.forget();
@@ -151,7 +149,6 @@ impl Decoder {
 
     /// The fast path for reading ahead in a pipeline. If a complete RESP array of at most `most_arguments` begins at `start`, appends its
     /// arguments to `spans` and returns its end. Otherwise leaves `spans` unchanged, and the caller must use [`Decoder::decode`].
-    #[doc(hidden)]
     #[inline]
     pub fn decode_whole(
         &self,
@@ -201,7 +198,6 @@ impl Decoder {
     }
 
     /// The length that `buffer` must reach to hold the argument that the last decode found incomplete, if its header has arrived.
-    #[doc(hidden)]
     pub fn awaited_bytes(&self, buffer: &[u8]) -> Option<usize> {
         self.missing.filter(|_| !self.complete)?;
         let header = usual_header(buffer.get(self.understood_bytes..)?, b'$')?;

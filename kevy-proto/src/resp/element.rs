@@ -6,9 +6,9 @@ use super::{ProtocolError, Reply};
 use bytes::Bytes;
 
 /// Most elements of one array, map, set or push.
-pub const MAX_REPLY_ELEMENTS: usize = u32::MAX as usize;
+pub(crate) const MAX_REPLY_ELEMENTS: usize = u32::MAX as usize;
 /// Longest line of a reply: a simple string, an error, a number.
-pub const MAX_REPLY_LINE_BYTES: usize = 64 * 1024;
+pub(crate) const MAX_REPLY_LINE_BYTES: usize = 64 * 1024;
 const LINE_END: &[u8; 2] = b"\r\n";
 
 /// One element of a reply: a value, or the header of an aggregate.

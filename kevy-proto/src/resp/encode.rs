@@ -15,11 +15,11 @@ pub enum RespVersion {
 }
 
 /// A large value that is sent as part of a reply by reference, instead of being copied into the reply buffer.
-#[doc(hidden)]
 #[derive(Debug)]
 pub struct Attachment {
     /// The offset in the reply buffer at which these bytes belong.
     pub offset: usize,
+    /// The shared value.
     pub bytes: Bytes,
 }
 
@@ -50,7 +50,6 @@ impl<'a> Encoder<'a> {
     }
 
     /// Lets [`Encoder::bulk_shared`] reference values in `attachments` instead of copying them into the buffer.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_attachments(self, attachments: Option<&'a mut Vec<Attachment>>) -> Self {
         Self {
@@ -153,7 +152,6 @@ impl<'a> Encoder<'a> {
     }
 
     /// Like [`Encoder::bulk`], but references `bytes` without copying if attachments are enabled. They still count towards the limit.
-    #[doc(hidden)]
     pub fn bulk_shared(&mut self, bytes: Bytes) {
         let fits = self.fits(&bytes);
         let Some(attachments) = self.attachments.as_mut().filter(|_| fits) else {

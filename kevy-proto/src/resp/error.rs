@@ -9,7 +9,6 @@ use bytes::BytesMut;
 use core::fmt;
 
 /// The end of the error for an unknown search index. As in Redis, the index's name stands before it, where other errors have their code.
-#[doc(hidden)]
 pub const NO_SUCH_INDEX: &str = ": no such index";
 
 /// An error reply, caused by the request or by the state of the data. The failed command has changed nothing.

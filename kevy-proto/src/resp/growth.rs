@@ -7,7 +7,6 @@ use bytes::BytesMut;
 const ROUNDED_BYTES: usize = 512 * 1024;
 
 /// Like [`BytesMut::reserve`], but rounds small capacities up to a power of two, so that short-lived buffers reuse each other's blocks.
-#[doc(hidden)]
 #[inline]
 pub fn reserve_rounded(buffer: &mut BytesMut, additional: usize) {
     if additional > buffer.capacity() - buffer.len() {

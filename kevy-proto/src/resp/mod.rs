@@ -20,19 +20,13 @@ mod reply_decode;
 pub mod values;
 
 pub use args::{Args, RequestBuffer, Span};
-pub use decode::{
-    Decoded, Decoder, Limits, MAX_ARGUMENTS, MAX_BULK_BYTES, MAX_HEADER_BYTES, MAX_INLINE_BYTES,
-    is_cross_protocol,
-};
+pub use decode::{Decoded, Decoder, Limits, MAX_BULK_BYTES, is_cross_protocol};
 pub use double::DoubleBuffer;
-pub use element::{MAX_REPLY_ELEMENTS, MAX_REPLY_LINE_BYTES};
 pub use encode::{Attachment, Encoder, RespVersion, encode_request};
 pub use error::ErrorReply;
-#[doc(hidden)]
 pub use error::NO_SUCH_INDEX;
 pub use from_reply::{FromReply, Page, StreamEntry};
-#[doc(hidden)]
 pub use growth::reserve_rounded;
 pub use protocol_error::ProtocolError;
 pub use reply::Reply;
-pub use reply_decode::{MAX_REPLY_DEPTH, ReplyDecoder, reply_length};
+pub use reply_decode::{ReplyDecoder, reply_length};

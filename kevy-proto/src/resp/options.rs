@@ -3,7 +3,6 @@
 use alloc::string::ToString;
 
 /// A request that is being built.
-#[doc(hidden)]
 pub trait Words: Sized {
     /// Adds an argument.
     #[must_use]

@@ -8,7 +8,7 @@ use super::{ProtocolError, Reply};
 use alloc::vec::Vec;
 
 /// Deepest nesting of a reply's arrays, maps, sets and attributes.
-pub const MAX_REPLY_DEPTH: usize = 64;
+pub(crate) const MAX_REPLY_DEPTH: usize = 64;
 
 /// Finds replies in the bytes of one connection.
 ///

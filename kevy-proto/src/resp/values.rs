@@ -106,7 +106,7 @@ pub fn is_null(reply: &Reply) -> bool {
 ///
 /// # Errors
 /// For any other reply.
-pub fn done(reply: Reply) -> Result<(), ValueFault> {
+pub(crate) fn done(reply: Reply) -> Result<(), ValueFault> {
     let reply = no_error(reply)?;
     if matches!(reply, Reply::Simple(_)) {
         return Ok(());
@@ -118,7 +118,7 @@ pub fn done(reply: Reply) -> Result<(), ValueFault> {
 ///
 /// # Errors
 /// For any other reply.
-pub fn integer(reply: Reply) -> Result<i64, ValueFault> {
+pub(crate) fn integer(reply: Reply) -> Result<i64, ValueFault> {
     let reply = no_error(reply)?;
     if let Reply::Integer(number) = reply {
         return Ok(number);
@@ -130,7 +130,7 @@ pub fn integer(reply: Reply) -> Result<i64, ValueFault> {
 ///
 /// # Errors
 /// For any other reply.
-pub fn count(reply: Reply) -> Result<usize, ValueFault> {
+pub(crate) fn count(reply: Reply) -> Result<usize, ValueFault> {
     let number = integer(reply)?;
     usize::try_from(number).map_err(|_| ValueFault::unexpected(&Reply::Integer(number)))
 }
@@ -139,7 +139,7 @@ pub fn count(reply: Reply) -> Result<usize, ValueFault> {
 ///
 /// # Errors
 /// For any other reply.
-pub fn boolean(reply: Reply) -> Result<bool, ValueFault> {
+pub(crate) fn boolean(reply: Reply) -> Result<bool, ValueFault> {
     if let Reply::Boolean(value) = reply {
         return Ok(value);
     }
@@ -150,7 +150,7 @@ pub fn boolean(reply: Reply) -> Result<bool, ValueFault> {
 ///
 /// # Errors
 /// For any other reply.
-pub fn double(reply: Reply) -> Result<f64, ValueFault> {
+pub(crate) fn double(reply: Reply) -> Result<f64, ValueFault> {
     let reply = no_error(reply)?;
     if let Reply::Double(number) = reply {
         return Ok(number);
@@ -166,7 +166,7 @@ pub fn double(reply: Reply) -> Result<f64, ValueFault> {
 ///
 /// # Errors
 /// For any other reply.
-pub fn bytes(reply: Reply) -> Result<Vec<u8>, ValueFault> {
+pub(crate) fn bytes(reply: Reply) -> Result<Vec<u8>, ValueFault> {
     let reply = no_error(reply)?;
     let bytes = reply.as_bytes().cloned();
     let bytes = bytes.ok_or_else(|| ValueFault::unexpected(&reply))?;
@@ -179,7 +179,7 @@ pub fn bytes(reply: Reply) -> Result<Vec<u8>, ValueFault> {
 ///
 /// # Errors
 /// For any other reply.
-pub fn text(reply: Reply) -> Result<String, ValueFault> {
+pub(crate) fn text(reply: Reply) -> Result<String, ValueFault> {
     String::from_utf8(bytes(reply)?).map_err(|error| ValueFault::Unexpected(error.to_string()))
 }
 

@@ -8,7 +8,7 @@
 mod prefix;
 mod writers;
 
-pub use prefix::{MAX_PREFIX_BYTES, Prefix, PrefixFault};
+pub use prefix::{Prefix, PrefixFault};
 pub use writers::{WRITERS_FILE, encode_writers};
 
 use core::fmt;
@@ -22,13 +22,7 @@ pub const MAX_SCOPES: usize = 64;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Term(pub u64);
 
-impl Term {
-    /// The next term.
-    #[must_use]
-    pub fn next(self) -> Self {
-        Self(self.0.saturating_add(1))
-    }
-}
+impl Term {}
 
 impl fmt::Display for Term {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

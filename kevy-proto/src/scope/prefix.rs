@@ -4,7 +4,7 @@ use alloc::sync::Arc;
 use core::fmt;
 
 /// The longest prefix, in bytes.
-pub const MAX_PREFIX_BYTES: usize = 128;
+pub(crate) const MAX_PREFIX_BYTES: usize = 128;
 
 /// The key prefix of a scope: 1 to 128 bytes of UTF-8 without whitespace, control characters, `,` and `=`. It is literal, not a glob.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -22,9 +22,6 @@ pub enum PrefixFault {
     /// The prefix has this character, which is white space, a control character, `,` or `=`.
     #[error("the prefix has the character '{}'; anything but white space, control characters, ',' and '=' is allowed", .0.escape_default())]
     Character(char),
-    /// The prefix is not valid UTF-8.
-    #[error("the prefix is not valid UTF-8")]
-    Encoding,
 }
 
 impl Prefix {
@@ -44,18 +41,6 @@ impl Prefix {
             Some(character) => Err(PrefixFault::Character(character)),
             None => Ok(Self(text.into())),
         }
-    }
-
-    /// Validates bytes as a prefix.
-    ///
-    /// # Errors
-    /// If the bytes are empty, are too long or are not all allowed characters.
-    pub fn from_bytes(bytes: &[u8]) -> Result<Self, PrefixFault> {
-        if bytes.len() > MAX_PREFIX_BYTES {
-            return Err(PrefixFault::TooLong);
-        }
-        let text = core::str::from_utf8(bytes).map_err(|_| PrefixFault::Encoding)?;
-        Self::new(text)
     }
 
     /// The text.
@@ -100,7 +85,5 @@ mod tests {
             let text = alloc::format!("a{character}");
             assert_eq!(of(&text), Err(PrefixFault::Character(character)));
         }
-        assert_eq!(Prefix::from_bytes(b"\xff"), Err(PrefixFault::Encoding));
-        assert_eq!(Prefix::from_bytes(&[0xff; 500]), Err(PrefixFault::TooLong));
     }
 }

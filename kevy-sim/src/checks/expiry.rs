@@ -24,7 +24,7 @@ struct Dated {
 ///
 /// # Errors
 /// The first read that saw a key too long, or missed it too early.
-pub fn check(operations: &[Operation], clock: &NodeClock) -> Result<(), Violation> {
+pub(crate) fn check(operations: &[Operation], clock: &NodeClock) -> Result<(), Violation> {
     let dated = dated_keys(operations);
     for operation in operations {
         let seen = read(operation, &dated, clock);

@@ -10,7 +10,7 @@ use std::fmt::Debug;
 use std::hash::Hash;
 
 /// A sequential object.
-pub trait Model {
+pub(crate) trait Model {
     /// What it holds.
     type State: Clone + Eq + Hash + Debug;
     /// What is done to it, with what was observed; an action without observation is one whose outcome is unknown.
@@ -41,7 +41,7 @@ pub trait Model {
 
 /// What an action can leave behind.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Leaves<S> {
+pub(crate) enum Leaves<S> {
     /// This state, if it changes anything.
     Exactly(S),
     /// A state that depends on what it found.
@@ -52,7 +52,7 @@ pub enum Leaves<S> {
 
 /// One operation on the object.
 #[derive(Clone, Debug)]
-pub struct Timed<A> {
+pub(crate) struct Timed<A> {
     /// What was done.
     pub action: A,
     /// The session it was done in.
@@ -65,7 +65,7 @@ pub struct Timed<A> {
 
 /// What the search found.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Verdict {
+pub(crate) enum Verdict {
     /// There is such an order.
     Linearizable,
     /// There is none.
@@ -75,10 +75,10 @@ pub enum Verdict {
 }
 
 /// How many steps a search may take before it is given up.
-pub const STEPS_MAX: u64 = 30_000_000;
+pub(crate) const STEPS_MAX: u64 = 30_000_000;
 
 /// Looks for an order of `operations`.
-pub fn check<M: Model>(model: &M, mut operations: Vec<Timed<M::Action>>) -> Verdict {
+pub(crate) fn check<M: Model>(model: &M, mut operations: Vec<Timed<M::Action>>) -> Verdict {
     operations.sort_by_key(|operation| operation.invoked);
     let mut search = Search {
         model,

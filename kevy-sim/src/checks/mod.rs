@@ -29,7 +29,7 @@ pub struct Violation {
 
 impl Violation {
     /// A broken promise.
-    pub fn new(check: &'static str, what: impl Into<String>) -> Self {
+    pub(crate) fn new(check: &'static str, what: impl Into<String>) -> Self {
         Self {
             check,
             what: what.into(),

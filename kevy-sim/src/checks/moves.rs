@@ -6,16 +6,16 @@ use crate::history::Operation;
 use crate::reply::{Reply, elements, number};
 
 /// The key that is copied, and its copy.
-pub const ORIGINAL: &str = "original";
+pub(crate) const ORIGINAL: &str = "original";
 /// See [`ORIGINAL`].
-pub const COPY: &str = "copy";
+pub(crate) const COPY: &str = "copy";
 
 /// Checks reads of all places against the values `tokens` (in byte order) that were put there, `DBSIZE` against `keys`, and reads of
 /// the original together with its copy.
 ///
 /// # Errors
 /// The first read that is wrong.
-pub fn check(operations: &[Operation], tokens: &[&str], keys: i64) -> Result<(), Violation> {
+pub(crate) fn check(operations: &[Operation], tokens: &[&str], keys: i64) -> Result<(), Violation> {
     for operation in operations {
         let Some(reply) = operation.reply() else {
             continue;

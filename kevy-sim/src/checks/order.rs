@@ -15,7 +15,7 @@ type Keys = BTreeMap<Vec<u8>, Vec<u8>>;
 ///
 /// # Errors
 /// The first reply that differs from the prediction.
-pub fn check(operations: &[Operation]) -> Result<(), Violation> {
+pub(crate) fn check(operations: &[Operation]) -> Result<(), Violation> {
     let mut sessions: BTreeMap<u32, Keys> = BTreeMap::new();
     for operation in operations {
         let keys = sessions.entry(operation.session).or_default();

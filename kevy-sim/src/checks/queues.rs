@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 ///
 /// # Errors
 /// An element that came twice, out of order or from nowhere, or too many that are gone.
-pub fn check(operations: &[Operation]) -> Result<(), Violation> {
+pub(crate) fn check(operations: &[Operation]) -> Result<(), Violation> {
     let broken = |what: String| Err(Violation::new("queues", what));
     // With the connection that sent each.
     let mut pushed = BTreeMap::new();

@@ -17,7 +17,7 @@ const LINES_MAX: usize = 400;
 ///
 /// # Errors
 /// The first group that is no register.
-pub fn check(operations: &[Operation]) -> Result<(), Violation> {
+pub(crate) fn check(operations: &[Operation]) -> Result<(), Violation> {
     let mut groups: BTreeMap<&str, Vec<&Operation>> = BTreeMap::new();
     for operation in operations {
         let key = operation.text(1);

@@ -10,11 +10,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// A node: 0 is the primary.
-pub type NodeNumber = usize;
+pub(crate) type NodeNumber = usize;
 
 /// Something that happened, or that somebody was told.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Fact {
+pub(crate) enum Fact {
     /// A node lost its power or its disk. What only it has shown may be gone.
     Crashed {
         /// Which.
@@ -50,7 +50,7 @@ pub enum Fact {
 
 /// What a writer writes, as it was read.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Read {
+pub(crate) struct Read {
     /// From which node.
     pub node: NodeNumber,
     /// How many facts there were when it was asked.
@@ -67,7 +67,7 @@ pub struct Read {
 
 /// A key whose value is its deadline.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ReadTimed {
+pub(crate) struct ReadTimed {
     /// From which node.
     pub node: NodeNumber,
     /// How many facts there were when it was asked.
@@ -86,7 +86,7 @@ pub struct ReadTimed {
 ///
 /// # Errors
 /// The first that no primary's state explains.
-pub fn check(facts: &[Fact], replicas: usize) -> Result<(), Violation> {
+pub(crate) fn check(facts: &[Fact], replicas: usize) -> Result<(), Violation> {
     let mut seen = Seen::default();
     for (index, fact) in facts.iter().enumerate() {
         match fact {
@@ -272,7 +272,7 @@ fn lacking(
 }
 
 /// Milliseconds of a wall clock that began so long ago.
-pub fn unix_millis(clock: &crate::turmoil_host::NodeClock, elapsed: Duration) -> i64 {
+pub(crate) fn unix_millis(clock: &crate::turmoil_host::NodeClock, elapsed: Duration) -> i64 {
     clock.at(elapsed).unix.0
 }
 

@@ -7,13 +7,13 @@ use crate::reply::{Reply, elements};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The first characters of keys that come and go while others scan.
-pub const CHURN: &str = "churn:";
+pub(crate) const CHURN: &str = "churn:";
 
 /// Checks all iterations. `stable` are the keys that were always there.
 ///
 /// # Errors
 /// The first iteration that missed a key or invented one.
-pub fn check(operations: &[Operation], stable: &BTreeSet<String>) -> Result<(), Violation> {
+pub(crate) fn check(operations: &[Operation], stable: &BTreeSet<String>) -> Result<(), Violation> {
     let mut iterations: BTreeMap<u32, BTreeSet<String>> = BTreeMap::new();
     for operation in operations.iter().filter(|o| o.name() == "SCAN") {
         let Some(reply) = operation.reply() else {
@@ -42,7 +42,7 @@ pub fn check(operations: &[Operation], stable: &BTreeSet<String>) -> Result<(), 
 }
 
 /// The cursor and the keys of one reply.
-pub fn page(reply: &Reply) -> Option<(String, Vec<String>)> {
+pub(crate) fn page(reply: &Reply) -> Option<(String, Vec<String>)> {
     let [Reply::Bulk(cursor), Reply::Array(keys)] = elements(reply)? else {
         return None;
     };

@@ -9,7 +9,7 @@ use crate::reply::{elements, number};
 ///
 /// # Errors
 /// The first read that does not.
-pub fn check(operations: &[Operation], total: i64) -> Result<(), Violation> {
+pub(crate) fn check(operations: &[Operation], total: i64) -> Result<(), Violation> {
     for operation in operations {
         let (name, reply) = (operation.name(), operation.reply());
         let Some(reply) = reply.filter(|_| name == "MGET") else {

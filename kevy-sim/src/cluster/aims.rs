@@ -42,7 +42,7 @@ pub enum Aim {
 
 impl Aim {
     /// All of them; a third of the simulations aims at nothing.
-    pub const ALL: [Self; 18] = [
+    pub(crate) const ALL: [Self; 18] = [
         Self::Anything,
         Self::Anything,
         Self::Anything,
@@ -64,7 +64,7 @@ impl Aim {
     ];
 
     /// Its name in the options of a seed.
-    pub fn name(self) -> &'static str {
+    pub(crate) fn name(self) -> &'static str {
         self.into()
     }
 

@@ -30,7 +30,8 @@ mod words;
 
 pub use aims::Aim;
 pub use mutants::{MUTATIONS, OPERATOR_MUTATIONS, mutation_named, name_of_mutation};
-pub use options::{ClusterOptions, MEMBERS_MAX};
+pub use options::ClusterOptions;
+pub(crate) use options::MEMBERS_MAX;
 
 use crate::checks::Violation;
 use crate::checks::durability::{Counter, PowerLoss};
@@ -42,8 +43,8 @@ use crate::turmoil_host::{Hooks, Node, OnElection};
 use crate::world::{Bell, World, simulated_time};
 use crash_points::CrashPoints;
 use kevy_config::Settings;
+use kevy_node::ShardConfig;
 use kevy_node::events::NodeEvent;
-use kevy_node::internal::ShardConfig;
 use kevy_proto::domain::Heartbeat;
 use kevy_proto::election::NodeId;
 use observer::Observer;

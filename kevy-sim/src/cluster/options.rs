@@ -3,15 +3,14 @@
 use super::aims::Aim;
 use crate::swarm::{DiskOptions, pick};
 use crate::turmoil_host::DiskFaults;
-use kevy_config::AppendFsync;
-use kevy_config::Settings;
+use kevy_config::{AppendFsync, Settings};
 use kevy_elect::Timing;
 use kevy_proto::rng::Rng;
 use std::fmt;
 use std::time::Duration;
 
 /// The most members a cluster has.
-pub const MEMBERS_MAX: usize = 7;
+pub(crate) const MEMBERS_MAX: usize = 7;
 
 /// What `appendfsync` is drawn from. All members have the same.
 const POLICIES: [AppendFsync; 5] = [
@@ -134,7 +133,7 @@ impl ClusterOptions {
     }
 
     /// The constants of the elections: their proportions, and so all that is said of leases, are those of the service.
-    pub fn timing(&self) -> Timing {
+    pub(crate) fn timing(&self) -> Timing {
         let service = Timing::default();
         Timing {
             heartbeat: self.heartbeat,
@@ -151,7 +150,7 @@ impl ClusterOptions {
     }
 
     /// Whether what was acknowledged must survive a failover.
-    pub fn keeps_what_it_acknowledged(&self) -> bool {
+    pub(crate) fn keeps_what_it_acknowledged(&self) -> bool {
         self.min_replicas as usize >= self.members / 2
     }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 /// What a member says that it is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
-pub enum Role {
+pub(crate) enum Role {
     /// It does not run.
     Down,
     /// It follows, or waits.
@@ -24,7 +24,7 @@ pub enum Role {
 
 /// Something that happened to a member.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Moment {
+pub(crate) struct Moment {
     /// When, in true time.
     pub at: Duration,
     /// To whom; as many as there are members, or more: to all.
@@ -35,7 +35,7 @@ pub struct Moment {
 
 /// What happened.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum What {
+pub(crate) enum What {
     /// It says that it is this, in an epoch (0: not said).
     Role(Role, u64),
     /// Something was done to it.

@@ -16,7 +16,8 @@ mod options;
 mod renames;
 mod troubles;
 
-pub use options::{REPLICAS_MAX, ReplicationOptions};
+pub(crate) use options::REPLICAS_MAX;
+pub(crate) use options::ReplicationOptions;
 
 use crate::checks::Violation;
 use crate::checks::durability::PowerLosses;
@@ -37,8 +38,7 @@ use crate::world::{TaskSet, World, WorldConfig, sleep};
 use crate::{events, node_log};
 use actors::Visitor;
 use flaps::Flaps;
-use kevy_config::Settings;
-use kevy_config::{AppendFsync, ReplicationRole};
+use kevy_config::{AppendFsync, ReplicationRole, Settings};
 use kevy_proto::ids::ShardId;
 use kevy_proto::rng::Rng;
 use observer::Observer;

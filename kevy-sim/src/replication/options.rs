@@ -8,7 +8,7 @@ use std::fmt;
 use std::time::Duration;
 
 /// The most replicas a primary has.
-pub const REPLICAS_MAX: usize = 3;
+pub(crate) const REPLICAS_MAX: usize = 3;
 
 /// A primary with replicas.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -22,9 +22,7 @@ mod takeovers;
 mod troubles;
 mod values;
 
-pub use mutants::{
-    COPY_MUTATIONS, EDIT_MUTATIONS, MUTATIONS, mutation_named, mutations, name_of_mutation,
-};
+pub use mutants::{EDIT_MUTATIONS, mutation_named, mutations, name_of_mutation};
 pub use options::ScopesOptions;
 pub(crate) use options::timing;
 
@@ -39,8 +37,8 @@ use administrator::Order;
 use clients::Ledger;
 use kevy_config::Settings;
 use kevy_elect::scope::{ScopeTable, UNSCOPED};
+use kevy_node::ShardConfig;
 use kevy_node::events::NodeEvent;
-use kevy_node::internal::ShardConfig;
 use kevy_proto::domain::State;
 use kevy_proto::scope::{SCOPE_MEMORY_FILE, StreamPosition};
 use observer::Observer;

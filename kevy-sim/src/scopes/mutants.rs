@@ -3,7 +3,7 @@
 use kevy_elect::scope::Mutation;
 
 /// Those of leases and moves.
-pub const MUTATIONS: [(Mutation, &str); 5] = [
+pub(crate) const MUTATIONS: [(Mutation, &str); 5] = [
     (Mutation::SkipLease, "skip-lease"),
     (Mutation::LeaseFromArrival, "lease-from-arrival"),
     (Mutation::ForgetDownAfter, "forget-down-after"),
@@ -12,7 +12,7 @@ pub const MUTATIONS: [(Mutation, &str); 5] = [
 ];
 
 /// Those of the replication of scopes.
-pub const COPY_MUTATIONS: [(Mutation, &str); 7] = [
+pub(crate) const COPY_MUTATIONS: [(Mutation, &str); 7] = [
     (Mutation::TakeOverEmpty, "take-over-empty"),
     (Mutation::TakeOverStale, "take-over-stale"),
     (Mutation::SkipStandbys, "skip-standbys"),

@@ -6,7 +6,7 @@ use kevy_proto::time::{Instant, Now, UnixMillis};
 use std::time::Duration;
 
 /// What the wall clock says when a simulation starts: 2030-01-01 00:00 UTC, so that no date of today matters.
-pub const UNIX_START_MILLIS: i64 = 1_893_456_000_000;
+pub(crate) const UNIX_START_MILLIS: i64 = 1_893_456_000_000;
 
 /// What the monotonic clock says when a simulation starts: not 0, so that code which takes 0 for "never" is found out.
 const MONOTONIC_START: Duration = Duration::from_hours(1);
@@ -15,14 +15,14 @@ const MILLION: u64 = 1_000_000;
 
 /// The clocks of one node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct NodeClock {
+pub(crate) struct NodeClock {
     drift_ppm: i64,
     unix_offset_millis: i64,
 }
 
 impl NodeClock {
     /// Clocks that run `drift_ppm` millionths too fast (negative: too slow), the wall clock `unix_offset_millis` off.
-    pub fn new(drift_ppm: i64, unix_offset_millis: i64) -> Self {
+    pub(crate) fn new(drift_ppm: i64, unix_offset_millis: i64) -> Self {
         Self {
             drift_ppm,
             unix_offset_millis,
@@ -30,7 +30,7 @@ impl NodeClock {
     }
 
     /// What both clocks say at `elapsed` of true time.
-    pub fn at(&self, elapsed: Duration) -> Now {
+    pub(crate) fn at(&self, elapsed: Duration) -> Now {
         let (millis, nanos) = (
             elapsed.as_millis() as u64,
             u64::from(elapsed.subsec_nanos()) % MILLION,
@@ -44,7 +44,7 @@ impl NodeClock {
     }
 
     /// True time from `now` until the monotonic clock says `deadline`, rounded up to the millisecond that timers know.
-    pub fn true_time_until(&self, deadline: Instant, now: Now) -> Duration {
+    pub(crate) fn true_time_until(&self, deadline: Instant, now: Now) -> Duration {
         let seen_nanos = deadline.nanos.saturating_sub(now.monotonic.nanos);
         Duration::from_millis(seen_nanos.div_ceil(self.rate_ppm()))
     }
@@ -61,7 +61,7 @@ pub struct SeededEntropy(Rng);
 
 impl SeededEntropy {
     /// Starts the sequence of `seed`.
-    pub fn from_seed(seed: u64) -> Self {
+    pub(crate) fn from_seed(seed: u64) -> Self {
         Self(Rng::from_seed(seed))
     }
 }

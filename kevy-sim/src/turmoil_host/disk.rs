@@ -45,7 +45,7 @@ impl Default for DiskFaults {
 
 /// What ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Crash {
+pub(crate) enum Crash {
     /// The process: what the system took stays.
     Process,
     /// The machine: what is not synced may be lost.
@@ -79,7 +79,7 @@ struct Inner {
 
 impl SimulatedDisk {
     /// An empty disk.
-    pub fn new(seed: u64, faults: DiskFaults) -> Self {
+    pub(crate) fn new(seed: u64, faults: DiskFaults) -> Self {
         let inner = Inner {
             rng: Rng::from_seed(seed),
             files: BTreeMap::new(),
@@ -99,7 +99,7 @@ impl SimulatedDisk {
 
     /// The same disk, on which nothing fails: for what a node does before it serves.
     #[must_use]
-    pub fn reliable(&self) -> Self {
+    pub(crate) fn reliable(&self) -> Self {
         Self {
             faults: Rc::default(),
             sickness: Rc::default(),
@@ -117,7 +117,7 @@ impl SimulatedDisk {
     }
 
     /// From now on these things go wrong.
-    pub fn set_faults(&self, faults: DiskFaults) {
+    pub(crate) fn set_faults(&self, faults: DiskFaults) {
         self.faults.set(faults);
     }
 
@@ -154,7 +154,7 @@ impl SimulatedDisk {
     }
 
     /// Shows what is in a file, as a reader would see it; nothing if there is none.
-    pub fn look<T>(&self, name: &str, look: impl FnOnce(Option<&[u8]>) -> T) -> T {
+    pub(crate) fn look<T>(&self, name: &str, look: impl FnOnce(Option<&[u8]>) -> T) -> T {
         let inner = self.inner.borrow();
         look(inner.files.get(name).map(|file| &file.content[..]))
     }
@@ -210,7 +210,7 @@ impl SimulatedDisk {
     }
 
     /// It is a new one: nothing is on it.
-    pub fn wipe(&self) {
+    pub(crate) fn wipe(&self) {
         let mut inner = self.inner.borrow_mut();
         inner.files.clear();
         inner.removed.clear();
@@ -220,7 +220,7 @@ impl SimulatedDisk {
     ///
     /// # Panics
     /// If the simulated disk has itself lost a synced write.
-    pub fn crash(&self, crash: Crash) {
+    pub(crate) fn crash(&self, crash: Crash) {
         self.tripwire.disarm();
         let mut inner = self.inner.borrow_mut();
         let Inner {

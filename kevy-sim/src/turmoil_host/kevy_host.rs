@@ -3,11 +3,10 @@
 use super::ShardHost;
 use kevy_log::DiskOperation;
 use kevy_node::host::{
-    Clock, Event, KeepAlive, Load, Peer, Received, Sent, Slot, Spread, Storage, Transport,
-    WaitLimit,
+    ClientFitter, Clock, Event, Host, KeepAlive, Load, Mesh, Peer, Received, Sent, Slot, Spread,
+    Storage, Transport, WaitLimit,
 };
-use kevy_node::internal::{ClientFitter, Host, Mesh, Message, Task};
-use kevy_node::shard::Injection;
+use kevy_node::{Injection, Message, Task};
 use kevy_proto::ids::ShardId;
 use kevy_proto::time::Now;
 use std::io;
@@ -35,7 +34,7 @@ impl Mesh for KevyHost {
     }
 
     fn send_message(&mut self, to: ShardId, message: Message) -> Result<(), Message> {
-        self.0.enqueue(to, kind(&message), message)
+        self.0.enqueue(to, <&str>::from(&message), message)
     }
 
     fn receive_message(&mut self) -> Option<(ShardId, Message)> {
@@ -94,32 +93,5 @@ impl Transport for KevyHost {
 impl Storage for KevyHost {
     fn start(&mut self, operation: DiskOperation) {
         self.0.start(operation);
-    }
-}
-
-/// A message's name in the trace.
-fn kind(message: &Message) -> &'static str {
-    match message {
-        Message::Join(_) => "join",
-        Message::Dispatch(_) => "dispatch",
-        Message::Dispatched(_) => "dispatched",
-        Message::Wake => "wake",
-        Message::Claim(..) => "lock",
-        Message::Granted(_) => "granted",
-        Message::Release(_) => "release",
-        Message::Opened => "opened",
-        Message::Ready => "ready",
-        Message::Ask(..) => "ask",
-        Message::Answer(..) => "told",
-        Message::Listen(..) => "listen",
-        Message::StopListening(_) => "stop-listening",
-        Message::MonitorLeft => "monitor-left",
-        Message::ToNode(_) => "to-node",
-        Message::FromNode(_) => "from-node",
-        Message::Scope(_) => "scope",
-        Message::StopAsking(_) => "stop-asking",
-        Message::Control(_) => "control",
-        Message::ShutDown => "shut-down",
-        Message::Goodbye => "goodbye",
     }
 }

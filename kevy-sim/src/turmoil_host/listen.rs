@@ -13,10 +13,10 @@ use std::rc::Rc;
 use turmoil::net::{TcpListener, TcpStream};
 
 /// The port that serves every key.
-pub const MAIN_PORT: u16 = 6004;
+pub(crate) const MAIN_PORT: u16 = 6004;
 
 /// The port of one shard in cluster mode.
-pub fn shard_port(shard: ShardId) -> u16 {
+pub(crate) fn shard_port(shard: ShardId) -> u16 {
     MAIN_PORT + 1 + shard.0
 }
 
@@ -29,7 +29,7 @@ pub fn replication_port(shard: ShardId) -> u16 {
 }
 
 /// The port of a member's election.
-pub const ELECTION_PORT: u16 = MAIN_PORT + 200;
+pub(crate) const ELECTION_PORT: u16 = MAIN_PORT + 200;
 
 /// Opens all doors of a node.
 pub(crate) async fn open(process: &Rc<Process>) -> io::Result<()> {

@@ -5,7 +5,7 @@ use crate::marks::{Mark, Marks};
 use crate::mutant::Mutant;
 use crate::swarm::Options;
 use crate::trace::{Event, Trace};
-use kevy_node::shard::Mutation;
+use kevy_node::Mutation;
 use kevy_proto::ids::ShardId;
 use kevy_proto::rng::Rng;
 use std::any::Any;

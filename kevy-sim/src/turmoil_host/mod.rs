@@ -19,11 +19,14 @@ mod shard_host;
 mod starting;
 mod table;
 
-pub use clock::{NodeClock, SeededEntropy, UNIX_START_MILLIS};
+pub use clock::SeededEntropy;
+pub(crate) use clock::{NodeClock, UNIX_START_MILLIS};
 pub(crate) use connection::segment_bytes;
-pub use disk::{Crash, DiskFaults, SimulatedDisk};
+pub(crate) use disk::Crash;
+pub use disk::{DiskFaults, SimulatedDisk};
 pub(crate) use gray::{Gray, Sickness, Slow};
-pub use listen::{ELECTION_PORT, MAIN_PORT, replication_port, shard_port};
+pub use listen::replication_port;
+pub(crate) use listen::{ELECTION_PORT, MAIN_PORT};
 pub use shard_host::ShardHost;
 
 use crate::client::Context;
@@ -39,11 +42,9 @@ use kevy_host::KevyHost;
 use kevy_log::{JournalConfig, Opener, open_directory};
 use kevy_node::election::{MemberConfig, is_of_election, read_ballot};
 use kevy_node::host::{Clock, Entropy};
-use kevy_node::internal::{ShardConfig, Tuning};
 use kevy_node::replication::ReplicationConfig;
-use kevy_node::restart::Restart;
 use kevy_node::scopes::{ScopesConfig, read_scopes};
-use kevy_node::shard::{GroupMemory, Shard};
+use kevy_node::{GroupMemory, Restart, Shard, ShardConfig, Tuning};
 use kevy_proto::domain::Heartbeat;
 use kevy_proto::ids::ShardId;
 use kevy_proto::rng::Rng;
@@ -101,7 +102,7 @@ impl Seat {
             id: self.shard,
             settings: Arc::new(settings),
             seed: self.entropy.next_u64(),
-            process: kevy_node::shard::Process::default(),
+            process: kevy_node::Process::default(),
             now: self.host.now(),
             journal: self.journal,
             replication: ReplicationConfig {
@@ -118,7 +119,7 @@ impl Seat {
         if let Some(archive) = self.host.archive() {
             shard.set_archive(archive);
         }
-        Box::pin(kevy_node::drive::drive(shard, KevyHost(self.host), || {}))
+        Box::pin(kevy_node::drive(shard, KevyHost(self.host), || {}))
     }
 }
 
@@ -169,12 +170,12 @@ impl Upstream {
     }
 
     /// Ends those that are there and for which `choose` says so.
-    pub fn sever(&self, mut choose: impl FnMut() -> bool) {
+    pub(crate) fn sever(&self, mut choose: impl FnMut() -> bool) {
         self.sever_lines(|_| choose());
     }
 
     /// Ends those of `shard` over which the log comes. Only shard 0 has any.
-    pub fn sever_stream(&self, shard: ShardId) {
+    pub(crate) fn sever_stream(&self, shard: ShardId) {
         self.sever_lines(|line| line.shard == shard && !line.is_of_election);
     }
 

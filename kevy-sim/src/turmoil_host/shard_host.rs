@@ -64,7 +64,7 @@ impl ShardHost {
         self.process.archive.clone()
     }
 
-    pub(super) fn group_memory(&self) -> &kevy_node::shard::GroupMemory {
+    pub(super) fn group_memory(&self) -> &kevy_node::GroupMemory {
         &self.process.group_memory
     }
 

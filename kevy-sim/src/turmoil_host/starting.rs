@@ -3,10 +3,9 @@
 use super::Node;
 use crate::scopes::ScopesOptions;
 use crate::world::simulated_time;
-use kevy_config::HandbackChoice;
-use kevy_config::Settings;
+use kevy_config::{HandbackChoice, Settings};
+use kevy_node::Restart;
 use kevy_node::healing::{DataSource, set_damaged_files_aside};
-use kevy_node::restart::Restart;
 use kevy_node::switching::{prepare_restart, resume_removed_scopes};
 use kevy_proto::scope::{SCOPE_MEMORY_FILE, WRITERS_FILE};
 use std::io;

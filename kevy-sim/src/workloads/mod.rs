@@ -44,7 +44,7 @@ pub enum Workload {
 
 impl Workload {
     /// All workloads.
-    pub const ALL: [Self; 10] = [
+    pub(crate) const ALL: [Self; 10] = [
         Self::Strings,
         Self::Pairs,
         Self::Transfers,
@@ -58,10 +58,11 @@ impl Workload {
     ];
 
     /// Those that can tell, after crashes, what was lost.
-    pub const DURABLE: [Self; 4] = [Self::Pairs, Self::Transfers, Self::Moves, Self::Registers];
+    pub(crate) const DURABLE: [Self; 4] =
+        [Self::Pairs, Self::Transfers, Self::Moves, Self::Registers];
 
     /// Its name on the command line.
-    pub fn name(self) -> &'static str {
+    pub(crate) fn name(self) -> &'static str {
         self.into()
     }
 
@@ -76,7 +77,7 @@ impl Workload {
     ///
     /// # Errors
     /// Any [`Failure`].
-    pub async fn prepare(self, client: &mut Client) -> Result<(), Failure> {
+    pub(crate) async fn prepare(self, client: &mut Client) -> Result<(), Failure> {
         match self {
             Self::Transfers => atomicity::prepare_transfers(client).await,
             Self::Moves => atomicity::prepare_moves(client).await,
@@ -95,7 +96,7 @@ impl Workload {
     ///
     /// # Errors
     /// Any [`Failure`].
-    pub async fn conclude(self, client: &mut Client) -> Result<(), Failure> {
+    pub(crate) async fn conclude(self, client: &mut Client) -> Result<(), Failure> {
         if self == Self::Queues {
             queues::conclude(client).await?;
         }
@@ -106,7 +107,7 @@ impl Workload {
     ///
     /// # Errors
     /// Any [`Failure`].
-    pub async fn play(self, player: Player) -> Result<(), Failure> {
+    pub(crate) async fn play(self, player: Player) -> Result<(), Failure> {
         match self {
             Self::Strings => strings::play(player).await,
             Self::Pairs => atomicity::play_pairs(player).await,
@@ -125,7 +126,11 @@ impl Workload {
     ///
     /// # Errors
     /// The first promise that was broken.
-    pub fn check(self, operations: &[Operation], clock: &NodeClock) -> Result<(), Violation> {
+    pub(crate) fn check(
+        self,
+        operations: &[Operation],
+        clock: &NodeClock,
+    ) -> Result<(), Violation> {
         match self {
             Self::Strings => order::check(operations),
             Self::Pairs | Self::Registers => register::check(operations),

@@ -7,8 +7,9 @@
 mod scheduler;
 mod waiting;
 
-pub use scheduler::{Task, current_host, rest_of_step, simulated_time, spawn};
-pub use waiting::{Bell, TaskSet, sleep, timeout, yield_now};
+pub(crate) use scheduler::{Task, current_host, rest_of_step, simulated_time, spawn};
+pub use waiting::{Bell, sleep};
+pub(crate) use waiting::{TaskSet, timeout, yield_now};
 
 use crate::swarm::Options;
 use std::io;
@@ -62,7 +63,7 @@ impl World {
     }
 
     /// Adds a host that runs what `start` makes, anew after each [`restart`](Self::restart).
-    pub fn host<F>(&mut self, name: &'static str, start: impl Fn() -> F + 'static)
+    pub(crate) fn host<F>(&mut self, name: &'static str, start: impl Fn() -> F + 'static)
     where
         F: Future<Output = io::Result<()>> + 'static,
     {
@@ -88,7 +89,7 @@ impl World {
     ///
     /// # Errors
     /// The error or the panic of a host, or that `duration_max` is over.
-    pub fn step(&mut self) -> turmoil::Result<bool> {
+    pub(crate) fn step(&mut self) -> turmoil::Result<bool> {
         let end = self.elapsed + self.config.tick;
         let is_due = scheduler::begin_step(self.elapsed..end);
         if is_due || self.is_stirred || self.has_segments_under_way() {
@@ -112,24 +113,24 @@ impl World {
     }
 
     /// True time at the end of the last step.
-    pub fn elapsed(&self) -> Duration {
+    pub(crate) fn elapsed(&self) -> Duration {
         self.elapsed
     }
 
     /// Ends all tasks of a host, wherever they are.
-    pub fn crash(&mut self, name: &str) {
+    pub(crate) fn crash(&mut self, name: &str) {
         self.is_stirred = true;
         self.network.crash(name);
     }
 
     /// Starts a host anew.
-    pub fn restart(&mut self, name: &str) {
+    pub(crate) fn restart(&mut self, name: &str) {
         self.is_stirred = true;
         self.network.bounce(name);
     }
 
     /// Whether a host has neither ended nor crashed.
-    pub fn is_host_running(&mut self, name: &str) -> bool {
+    pub(crate) fn is_host_running(&mut self, name: &str) -> bool {
         self.network.is_host_running(name)
     }
 

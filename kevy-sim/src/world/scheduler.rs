@@ -29,18 +29,18 @@ thread_local! {
 }
 
 /// True time since the simulation began, as only the simulator knows it. Always whole milliseconds.
-pub fn simulated_time() -> Duration {
+pub(crate) fn simulated_time() -> Duration {
     Duration::from_millis(now_millis())
 }
 
 /// True time until the last millisecond of this step. Whatever a host sends until then leaves it at the same moment.
-pub fn rest_of_step() -> Duration {
+pub(crate) fn rest_of_step() -> Duration {
     let end = SCHEDULER.with_borrow(|scheduler| scheduler.step_millis.end);
     Duration::from_millis(end.saturating_sub(now_millis() + 1))
 }
 
 /// The name of the host whose task is running; none between steps.
-pub fn current_host() -> Option<&'static str> {
+pub(crate) fn current_host() -> Option<&'static str> {
     SCHEDULER.with_borrow(|scheduler| Some(scheduler.hosts[scheduler.at_work?].name))
 }
 
@@ -48,7 +48,7 @@ pub fn current_host() -> Option<&'static str> {
 ///
 /// # Panics
 /// If no host is at work.
-pub fn spawn(future: impl Future<Output = ()> + 'static) -> Task {
+pub(crate) fn spawn(future: impl Future<Output = ()> + 'static) -> Task {
     let future = Box::pin(future);
     SCHEDULER.with_borrow_mut(|scheduler| {
         let host = scheduler.at_work.expect("tasks are started by tasks");
@@ -58,14 +58,14 @@ pub fn spawn(future: impl Future<Output = ()> + 'static) -> Task {
 
 /// Names a task. Once that has ended it names nothing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Task {
+pub(crate) struct Task {
     index: u32,
     generation: u32,
 }
 
 impl Task {
     /// It is not polled again, and is dropped in its host's turn.
-    pub fn abort(self) {
+    pub(crate) fn abort(self) {
         SCHEDULER.with_borrow_mut(|scheduler| {
             if let Some(entry) = scheduler.entry(self) {
                 entry.is_aborted = true;

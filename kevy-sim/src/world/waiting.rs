@@ -27,7 +27,7 @@ pub fn sleep(span: Duration) -> impl Future<Output = ()> {
 ///
 /// # Errors
 /// [`io::ErrorKind::TimedOut`]; the future is dropped.
-pub async fn timeout<T>(limit: Duration, future: impl Future<Output = T>) -> io::Result<T> {
+pub(crate) async fn timeout<T>(limit: Duration, future: impl Future<Output = T>) -> io::Result<T> {
     let (mut future, mut over) = (pin!(future), pin!(sleep(limit)));
     poll_fn(|context| {
         if let Poll::Ready(outcome) = future.as_mut().poll(context) {
@@ -40,7 +40,7 @@ pub async fn timeout<T>(limit: Duration, future: impl Future<Output = T>) -> io:
 }
 
 /// Lets the tasks of this host that are ready run first. No time goes by.
-pub fn yield_now() -> impl Future<Output = ()> {
+pub(crate) fn yield_now() -> impl Future<Output = ()> {
     let mut task = Task::current().filter(|_| others_are_ready());
     poll_fn(move |_| {
         let Some(task) = task.take() else {
@@ -60,7 +60,7 @@ pub struct Bell {
 
 impl Bell {
     /// Rings it, from any host or between steps.
-    pub fn ring(&self) {
+    pub(crate) fn ring(&self) {
         self.was_rung.set(true);
         if let Some(task) = self.listener.take() {
             task.schedule();
@@ -68,12 +68,12 @@ impl Bell {
     }
 
     /// Forgets a ring that was kept.
-    pub fn silence(&self) {
+    pub(crate) fn silence(&self) {
         self.was_rung.set(false);
     }
 
     /// Ready once it has been rung since this was ready last.
-    pub fn rung(&self) -> impl Future<Output = ()> {
+    pub(crate) fn rung(&self) -> impl Future<Output = ()> {
         poll_fn(|_| {
             if self.was_rung.take() {
                 return Poll::Ready(());
@@ -85,7 +85,7 @@ impl Bell {
 }
 
 /// Tasks whose outcomes somebody waits for. They are aborted when it is dropped.
-pub struct TaskSet<T> {
+pub(crate) struct TaskSet<T> {
     tasks: Vec<Task>,
     joined: usize,
     outcomes: Rc<(RefCell<VecDeque<T>>, Bell)>,
@@ -93,7 +93,7 @@ pub struct TaskSet<T> {
 
 impl<T: 'static> TaskSet<T> {
     /// Starts one more.
-    pub fn spawn(&mut self, future: impl Future<Output = T> + 'static) {
+    pub(crate) fn spawn(&mut self, future: impl Future<Output = T> + 'static) {
         let shared = Rc::clone(&self.outcomes);
         self.tasks.push(spawn(async move {
             let outcome = future.await;
@@ -104,7 +104,7 @@ impl<T: 'static> TaskSet<T> {
     }
 
     /// The outcome of the next that ends; none when all have.
-    pub async fn join_next(&mut self) -> Option<T> {
+    pub(crate) async fn join_next(&mut self) -> Option<T> {
         let (outcomes, bell) = &*self.outcomes;
         while self.joined < self.tasks.len() {
             if let Some(outcome) = outcomes.borrow_mut().pop_front() {
@@ -117,7 +117,7 @@ impl<T: 'static> TaskSet<T> {
     }
 
     /// Waits until all have ended.
-    pub async fn join_all(mut self) {
+    pub(crate) async fn join_all(mut self) {
         while self.join_next().await.is_some() {}
     }
 }

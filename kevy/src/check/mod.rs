@@ -12,9 +12,9 @@ use crate::startup::{StartError, data_directory};
 use futures_lite::future::block_on;
 use kevy_log::fs::{FileDisk, original_length, sync_directory};
 use kevy_log::{
-    Cut, DirectoryFault, Files, Inspection, LAYOUT_FILE, check_rollback, inspect_directory,
+    Cut, DirectoryFault, Files, Inspection, KeptCopy, LAYOUT_FILE, check_rollback, cut_log_with,
+    forget_position, inspect_directory, plan_repair,
 };
-use kevy_log::{KeptCopy, cut_log_with, forget_position, plan_repair};
 use kevy_node::healing::mark_incomplete;
 use kevy_node::host::{Clock, Entropy};
 use std::fmt::Write as _;

@@ -2,9 +2,8 @@
 //! is reported together with all other configuration errors.
 
 use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches};
-use kevy_config::Kind;
 use kevy_config::redis;
-use kevy_config::{Row, rows};
+use kevy_config::{Kind, Row, rows};
 use std::ffi::OsString;
 
 /// The placeholder for any `--tls-*` flag, since all are rejected with the same error.

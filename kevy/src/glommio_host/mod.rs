@@ -59,9 +59,10 @@ use disk_thread::DiskThreads;
 use executor::Outstanding;
 use kevy_log::{DiskOperation, DiskTask};
 use kevy_node::host::{
-    Clock, Event, Load, Peer, Received, Sent, Slot, Spread, Storage, Transport, WaitLimit,
+    ClientFitter, Clock, Event, HangUpProbe, Host, Load, Mesh, Peer, Received, Sent, Slot, Spread,
+    Storage, Transport, WaitLimit,
 };
-use kevy_node::internal::{ClientFitter, HangUpProbe, Host, Mesh, Message, Task};
+use kevy_node::{Message, Task};
 use kevy_proto::ids::ShardId;
 use kevy_proto::time::Now;
 use listener::Listener;

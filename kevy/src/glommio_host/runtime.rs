@@ -4,7 +4,7 @@ use super::executor::Outstanding;
 use super::probe::{self, Unfit};
 use futures_lite::future::block_on;
 use glommio::{LocalExecutor, LocalExecutorBuilder, Placement};
-use kevy_node::internal::SCRIPT_STACK_BYTES;
+use kevy_node::SCRIPT_STACK_BYTES;
 use std::io;
 use std::sync::Once;
 use std::thread::JoinHandle;

@@ -4,7 +4,7 @@ use super::mesh::Bell;
 use super::priority::give_way_to_shards;
 use super::syncer::leave_core_of_shard;
 use kevy_engine::search::Chore;
-use kevy_node::internal::{SCRIPT_STACK_BYTES, Task, Worker};
+use kevy_node::{SCRIPT_STACK_BYTES, Task, Worker};
 use std::collections::VecDeque;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;

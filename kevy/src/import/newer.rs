@@ -43,16 +43,16 @@ impl Skipped {
             clippy::wildcard_enum_match_arm,
             reason = "few commands suit a key of any type"
         )]
-        match command.kind() {
+        match command.kind {
             Kind::Rename | Kind::RenameIfAbsent | Kind::Copy | Kind::Move
                 if let Some(kind) = self.0.get(&name(1)).cloned() =>
             {
-                let (database, key) = match command.kind() {
+                let (database, key) = match command.kind {
                     Kind::Copy => (copy_database(args).unwrap_or(database), args.at(2)),
                     Kind::Move => (number(2), args.at(1)),
                     _ => (database, args.at(2)),
                 };
-                if command.kind() != Kind::Copy {
+                if command.kind != Kind::Copy {
                     self.0.remove(&name(1));
                 }
                 keyspace.in_database(database, |keyspace| keyspace.take(key));

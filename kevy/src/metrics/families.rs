@@ -4,7 +4,7 @@ use super::board::State;
 use super::fields::{self, Field};
 use super::http::{self, Response};
 use crate::info::Info;
-use kevy_node::histogram::Histogram;
+use kevy_node::Histogram;
 use prometheus::proto::{self, LabelPair, Metric, MetricFamily, MetricType};
 use prometheus::{TEXT_FORMAT, TextEncoder};
 use std::collections::BTreeMap;

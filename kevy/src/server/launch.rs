@@ -21,13 +21,11 @@ use crate::startup::ports::ListenersByShard;
 use crate::startup::server_directory::ServerDirectory;
 use crate::startup::{StartError, signals};
 use kevy_config::Settings;
-use kevy_node::drive::drive;
 use kevy_node::host::{Clock, Entropy, Reclaimer};
-use kevy_node::internal::{Message, ShardConfig, Tuning};
-use kevy_node::internal::{memory_limit, worker_count};
 use kevy_node::replication::ReplicationConfig;
-use kevy_node::restart::Restart;
-use kevy_node::shard::{GroupMemory, Shard};
+use kevy_node::{
+    GroupMemory, Message, Restart, Shard, ShardConfig, Tuning, drive, memory_limit, worker_count,
+};
 use kevy_proto::ids::ShardId;
 use mio::Poll;
 use std::io;

@@ -1,6 +1,6 @@
 //! The memory limit of the process's cgroup.
 
-use kevy_node::internal::fitting_maxmemory;
+use kevy_node::fitting_maxmemory;
 use std::path::Path;
 
 /// The lowest memory limit of the process's cgroups and their ancestors, if it is below the machine's memory.

@@ -7,8 +7,7 @@
 
 use super::StartError;
 use crate::glommio_host::listener::{ListenAddress, Listener, set_tcp_options};
-use kevy_config::ReplicationRole;
-use kevy_config::Settings;
+use kevy_config::{ReplicationRole, Settings};
 use kevy_node::host::ConnectionKind;
 use kevy_proto::ids::ShardId;
 use rustix::fd::OwnedFd;

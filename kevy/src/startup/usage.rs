@@ -1,6 +1,6 @@
 //! Reads the process's memory and CPU usage.
 
-use kevy_node::process::Usage;
+use kevy_node::Usage;
 use nix::sys::resource::{UsageWho, getrusage};
 use nix::sys::time::{TimeVal, TimeValLike};
 use std::fs::File;

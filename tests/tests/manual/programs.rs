@@ -65,7 +65,7 @@ fn files(directory: &Path, extension: &str) -> Vec<PathBuf> {
 
 /// Joins the words of `code` with single spaces, so that its indentation does not matter.
 fn words(code: &str) -> String {
-    Vec::from_iter(code.split_whitespace()).join(" ")
+    code.split_whitespace().collect::<Vec<_>>().join(" ")
 }
 
 #[test]

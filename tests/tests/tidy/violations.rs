@@ -94,6 +94,19 @@ fn layers_of_the_node() {
 }
 
 #[test]
+fn an_import_of_an_old_format_is_found() {
+    let import = ["use crate::old::survey::Survey;"];
+    let rule = old::forbidden_imports;
+    check(
+        rule,
+        "crates/kevy-log/src/journal.rs",
+        &import,
+        &["use crate::old_value::A;"],
+    );
+    check(rule, "crates/kevy-log/src/repair/plan.rs", &[], &import);
+}
+
+#[test]
 fn mutants_in_conditions_are_found() {
     let woven = [
         "if is_due && !env.is_mutant(bug) {}",

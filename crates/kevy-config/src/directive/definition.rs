@@ -34,7 +34,7 @@ pub struct Directive {
 
 impl Directive {
     /// The value as `CONFIG GET` shows it for one of the row's names.
-    pub fn redis_text(&self, settings: &Settings, name: &str) -> String {
+    pub(crate) fn redis_text(&self, settings: &Settings, name: &str) -> String {
         let text = self.kind.redis_text(settings);
         match text.parse::<u64>() {
             // Round up, so that a small value does not show as 0 in the alias's larger unit.
@@ -46,7 +46,7 @@ impl Directive {
     }
 
     /// Converts `value` from the unit of the given name or alias to the setting's own unit.
-    pub fn in_own_units<'a>(&self, value: &'a str, name: &str) -> Cow<'a, str> {
+    pub(crate) fn in_own_units<'a>(&self, value: &'a str, name: &str) -> Cow<'a, str> {
         match value.parse::<i64>() {
             // Only a canonical number is converted. The next arm passes anything else on unchanged, for the parser to report.
             Ok(number) if self.is_in_other_units(name) && number.to_string() == value => {
@@ -66,7 +66,7 @@ impl Directive {
     }
 
     /// Describes the valid values, for messages and documentation.
-    pub fn expects(&self) -> String {
+    pub(crate) fn expects(&self) -> String {
         self.expects.map_or_else(|| self.kind.expects(), Into::into)
     }
 

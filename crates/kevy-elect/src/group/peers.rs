@@ -145,7 +145,7 @@ impl Peers {
     }
 
     /// Whether the elections that follow a start of the whole group may still be under way.
-    pub fn has_just_started(&self) -> bool {
+    pub(crate) fn has_just_started(&self) -> bool {
         self.now < self.heartbeats.startup_end() + self.timing().down_after * 2
     }
 

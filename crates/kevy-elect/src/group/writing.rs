@@ -203,6 +203,9 @@ impl Domain {
 
     /// Gives up `term`, which this member won before its restart, so that the others need not wait until their promises have run out.
     /// The caller must have proof of that victory. A vote for itself is none, because another candidate may have won and may still lead.
+    ///
+    /// # Panics
+    /// If this member leads a term.
     pub fn resign_after_restart(&mut self, term: u64) {
         assert!(!self.leads(), "a restarted member leads no term");
         let successor = None;

@@ -44,9 +44,9 @@ pub struct View {
 }
 
 /// The routing state of one scope.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ScopeView {
+    /// What this member does for the scope.
     pub scope_role: ScopeRole,
     /// The scope's current or designated writer. After a move, `scope_role` may still redirect to the configured writer.
     pub holder: NodeId,
@@ -70,7 +70,7 @@ pub struct Split {
 }
 
 impl View {
-    #[doc(hidden)]
+    /// Creates the view of the member `own`, with one element for each scope of the table.
     pub fn new(own: NodeId, scope_views: Vec<ScopeView>) -> Self {
         Self { own, scope_views }
     }
@@ -112,7 +112,6 @@ impl View {
     }
 
     /// The state of each of the `touched` scopes.
-    #[doc(hidden)]
     pub fn scope_views<'a>(&'a self, touched: &'a Touched) -> impl Iterator<Item = &'a ScopeView> {
         (touched.scopes.iter()).map(|scope| &self.scope_views[scope.index()])
     }

@@ -81,7 +81,6 @@ impl Default for Timing {
 }
 
 /// A deliberate bug, for tests only.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum Mutation {
     /// No bug.

@@ -13,7 +13,6 @@ mod refusal;
 mod restart;
 mod table;
 
-#[doc(hidden)]
 pub use answer::ScopeView;
 pub use answer::{Answer, ScopeRole, Split, View};
 pub use config::{Duties, Handback, Mutation, Timing};

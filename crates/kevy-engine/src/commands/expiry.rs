@@ -290,7 +290,11 @@ fn change_deadline(access: &mut KeyAccess<'_>, deadline: Option<UnixMillis>, eve
 }
 
 fn ttl(cx: &mut Context<'_>, args: Args<'_>, given: Given) -> Result<(), ErrorReply> {
-    let shown = match cx.keyspace.expiry_of(args.at(1), cx.now, cx.effects) {
+    let shown = match cx
+        .keyspace
+        .peek(args.at(1), cx.now, cx.effects)
+        .map(crate::keyspace::Entry::deadline)
+    {
         None => -2,
         Some(None) => -1,
         Some(Some(deadline)) => given.show(deadline, cx.now.unix),

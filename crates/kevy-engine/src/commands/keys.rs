@@ -132,7 +132,6 @@ pub(super) const COMMANDS: &[Command] = &[
 
 /// The internal command that replays a flush or swap restricted by key prefixes ([`Scoped`]). It is
 /// not in the command table, so clients cannot call it.
-#[doc(hidden)]
 pub const SCOPED_EFFECT: &Command = &Command {
     name: "scoped",
     arity: -2,

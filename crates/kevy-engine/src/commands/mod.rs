@@ -8,7 +8,6 @@
 mod bitfield;
 mod bitmap;
 pub(crate) mod columns;
-#[doc(hidden)]
 pub mod cost;
 mod dump;
 mod element_scan;
@@ -35,9 +34,10 @@ pub(crate) use hash::field_expiry::DeadlineChange;
 pub use index::CommandIndex;
 pub(crate) use keys::NameFilter;
 pub use keys::{SCOPED_EFFECT, scan_count};
-pub use sort::{sort_follows_patterns, sort_prefixes, sort_reach};
+pub(crate) use sort::sort_reach;
+pub use sort::{sort_follows_patterns, sort_prefixes};
 pub(crate) use stream::{awaited_group, group_has_news, stream_blocks};
-pub use stream::{claims_idle_entries, has_idle_entries, request_for_stream};
+pub use stream::{claims_idle_entries, has_idle_entries};
 
 use crate::Command;
 use crate::types::TYPES;

@@ -9,7 +9,8 @@ mod order;
 mod pattern;
 mod reach;
 
-pub use reach::{sort_follows_patterns, sort_prefixes, sort_reach};
+pub(crate) use reach::sort_reach;
+pub use reach::{sort_follows_patterns, sort_prefixes};
 
 use super::columns::in_group;
 use super::is_option;

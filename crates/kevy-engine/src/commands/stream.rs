@@ -14,7 +14,7 @@ mod wait;
 pub(super) mod write;
 
 pub(crate) use wait::{awaited_group, group_has_news, stream_blocks};
-pub use wait::{claims_idle_entries, has_idle_entries, request_for_stream};
+pub use wait::{claims_idle_entries, has_idle_entries};
 
 use crate::keyspace::ExpiryMode;
 use crate::value::stream::{Element, Entries, Entry, Group, Pending, Progress, StreamId};

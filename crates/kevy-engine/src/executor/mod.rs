@@ -30,11 +30,17 @@ pub type Ran = Result<Option<Box<Wait>>, ErrorReply>;
 /// A command with its arguments and execution settings.
 #[derive(Clone, Copy, Debug)]
 pub struct Request<'a> {
+    /// The command to run.
     pub command: &'a Command,
+    /// The arguments, beginning with the name of the command.
     pub args: Args<'a>,
+    /// The protocol version of the reply.
     pub version: RespVersion,
+    /// The selected database.
     pub database: u32,
+    /// Tells which shard owns a key.
     pub map: SlotMap,
+    /// The time at which the command runs.
     pub now: Now,
 }
 
@@ -43,12 +49,15 @@ pub struct Request<'a> {
 pub struct QueryOptions {
     /// Without a clock, queries have no time limit.
     pub clock: Option<fn() -> Instant>,
-    /// The defaults for queries without a `TIMEOUT` option and, in the next two fields, without `DIALECT` or `SCORER`.
+    /// The default of the option `TIMEOUT`.
     pub timeout_ms: u64,
+    /// The default of the option `DIALECT`.
     pub dialect: u8,
+    /// The default of the option `SCORER`.
     pub scorer: &'static str,
-    /// The most results of `FT.SEARCH`, and the most rows of `FT.AGGREGATE` without a cursor. -1 means no limit.
+    /// The most results of `FT.SEARCH`. -1 means no limit.
     pub most_results: i64,
+    /// The most rows of `FT.AGGREGATE` without a cursor. -1 means no limit.
     pub most_rows: i64,
 }
 
@@ -67,17 +76,26 @@ impl Default for QueryOptions {
 
 /// Access to the shards that the server or embedded store has locked for one request.
 pub trait Shards {
+    /// The keys of shard `id`.
     fn keyspace(&mut self, id: ShardId) -> &mut Keyspace;
 
+    /// The generator for random choices among the shards.
     fn rng(&mut self) -> &mut Rng;
 
+    /// The settings of search queries.
     fn query_options(&self) -> QueryOptions;
 
     /// Runs the command with `args` on shard `id`, which must own its keys, and logs its changes.
+    ///
+    /// # Errors
+    /// If the command fails.
     fn run_on(&mut self, id: ShardId, args: Args<'_>, out: &mut BytesMut) -> Ran;
 
     /// Runs the command on the first key's shard, after temporarily moving the other keys there. `keys` holds each key's index in `names`
     /// and its owning shard.
+    ///
+    /// # Errors
+    /// If the command fails.
     fn run_with_loans(
         &mut self,
         names: Args<'_>,
@@ -91,6 +109,9 @@ pub trait Shards {
 }
 
 /// Runs a planned command and appends its reply, which may be an error. The caller must continue a `SCAN` across shards itself.
+///
+/// # Errors
+/// If the command fails.
 pub fn execute(
     shards: &mut impl Shards,
     plan: &mut Plan,

@@ -13,6 +13,7 @@ use kevy_proto::slot::SlotMap;
 /// Which shards a command needs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Reach {
+    /// Only this shard.
     One(ShardId),
     /// The shards of the command's keys.
     Several,
@@ -50,6 +51,7 @@ impl Plan {
         self.reach
     }
 
+    /// Which shards the command needs.
     #[inline]
     pub fn reach(&self) -> Reach {
         self.reach
@@ -61,6 +63,7 @@ impl Plan {
         &self.keys
     }
 
+    /// The shard of each key. A shard may occur several times.
     #[inline]
     pub fn stores(&self) -> impl Iterator<Item = ShardId> {
         self.keys.iter().map(|(_, id)| *id)

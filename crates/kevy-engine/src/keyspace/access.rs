@@ -173,7 +173,7 @@ impl Tracker {
 impl AccessReader {
     /// Returns the idle time or frequency of `entry`. An access after `self.now` is treated as if
     /// it happened at `self.now`.
-    pub fn read(&self, entry: &Entry) -> Access {
+    pub(crate) fn read(&self, entry: &Entry) -> Access {
         let clock = entry.clock();
         match self.meaning {
             Meaning::Lru => {
@@ -281,7 +281,7 @@ impl Access {
 
 impl Keyspace {
     /// Whether the keyspace tracks access times (LRU) or frequencies (LFU).
-    pub fn access_tracking(&self) -> AccessTracking {
+    pub(crate) fn access_tracking(&self) -> AccessTracking {
         self.tracker.tracking
     }
 
@@ -293,7 +293,6 @@ impl Keyspace {
 
     /// Tracks the access data that `policy` needs, and has it saved in snapshots if the policy
     /// ranks keys by use.
-    #[doc(hidden)]
     pub fn set_policy(&mut self, policy: Policy) {
         self.set_access_tracking(policy.tracking());
         self.tracker.is_saved = policy.ranks_by_use();
@@ -308,7 +307,7 @@ impl Keyspace {
 
     /// Turns the counting scheme of `allkeys-tinylfu` on or off; it requires [`AccessTracking::Lfu`]. While it is on, the caller must poll
     /// [`Keyspace::take_ageing`] to decay the counts.
-    pub fn set_tiny_lfu(&mut self, is_on: bool) {
+    pub(crate) fn set_tiny_lfu(&mut self, is_on: bool) {
         let is_on = is_on && self.tracker.tracking == AccessTracking::Lfu;
         self.tracker.tiny = is_on.then(|| self.tracker.tiny.take().unwrap_or_default());
     }
@@ -411,11 +410,6 @@ impl Keyspace {
 #[inline]
 pub(super) fn idle_seconds(clock: u32, now: UnixMillis) -> u32 {
     (ticks(now) / TICKS_PER_SECOND).wrapping_sub(clock / TICKS_PER_SECOND) & MOST_IDLE_SECONDS
-}
-
-/// Extracts the counter from an LFU `clock`, applying the default decay.
-pub(super) fn frequency(clock: u32, now: UnixMillis) -> u8 {
-    lfu::read(clock, now, 1).count
 }
 
 #[inline]

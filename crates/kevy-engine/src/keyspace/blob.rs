@@ -179,7 +179,7 @@ impl Blob {
 
     /// The key.
     #[inline]
-    pub fn key(&self) -> &[u8] {
+    pub(crate) fn key(&self) -> &[u8] {
         match self.0.get() {
             Content::Bytes(bytes) => {
                 let layout = Layout::of(self.0.tag(), bytes);
@@ -216,7 +216,7 @@ impl Blob {
 
     /// The string.
     #[inline]
-    pub fn value(&self) -> &[u8] {
+    pub(crate) fn value(&self) -> &[u8] {
         match self.0.get() {
             Content::Bytes(bytes) => &bytes[Layout::of(self.0.tag(), bytes).value_start..],
             Content::Value(long) => long.value.bytes(),

@@ -62,7 +62,6 @@ impl Keyspace {
 
     /// The bytes buffered for keys that changed before the snapshot reached them.
     /// [`Keyspace::advance_snapshot`] drains this buffer.
-    #[doc(hidden)]
     pub fn snapshot_backlog_bytes(&self) -> usize {
         let snapshots = self.others.iter().map(|(_, table)| &table.snapshot);
         let snapshots = snapshots.chain([&self.snapshot]).flatten();
@@ -70,7 +69,6 @@ impl Keyspace {
     }
 
     /// The memory of the large values and flushed tables that are gone from the keyspace, but kept until the snapshot has written them.
-    #[doc(hidden)]
     pub fn snapshot_retained_bytes(&self) -> usize {
         let flushed = self.capture.iter().flat_map(|capture| &capture.flushed);
         let tables = self.others.iter().map(|(_, table)| table);

@@ -17,7 +17,6 @@ fn collection_of<T: Collection>(entry: &Entry) -> Result<&T, ErrorReply> {
 
 impl Entry {
     /// The value, if it is a hash.
-    #[doc(hidden)]
     #[inline]
     pub fn as_hash(&self) -> Option<&crate::value::Hash> {
         collection_of(self).ok()
@@ -34,19 +33,16 @@ impl Keyspace {
     }
 
     /// The default parameters of new Bloom filters.
-    #[doc(hidden)]
-    pub fn bloom_defaults(&self) -> crate::types::BloomDefaults {
+    pub(crate) fn bloom_defaults(&self) -> crate::types::BloomDefaults {
         self.bloom_defaults
     }
 
     /// Sets the default parameters of new Bloom filters.
-    #[doc(hidden)]
     pub fn set_bloom_defaults(&mut self, defaults: crate::types::BloomDefaults) {
         self.bloom_defaults = defaults;
     }
 
     /// Sets the most memory of all keys, which is 0 for no limit. JSON and Bloom commands refuse to make values that could never fit into it.
-    #[doc(hidden)]
     pub fn set_memory_limit(&mut self, bytes: u64) {
         // A value shares the memory with its key, the tables, and the room that eviction keeps free.
         let limit = usize::try_from(bytes - bytes / RESERVED_PART)
@@ -80,7 +76,7 @@ impl Keyspace {
     ///
     /// # Errors
     /// [`ErrorReply::WrongType`] if the key holds something else.
-    pub fn collection<T: Collection>(
+    pub(crate) fn collection<T: Collection>(
         &mut self,
         key: &[u8],
         now: Now,
@@ -119,7 +115,7 @@ impl Keyspace {
     ///
     /// # Errors
     /// [`ErrorReply::WrongType`] if the key holds something else.
-    pub fn edit<T: Collection, R>(
+    pub(crate) fn edit<T: Collection, R>(
         &mut self,
         key: &[u8],
         now: Now,
@@ -138,7 +134,7 @@ impl Keyspace {
     ///
     /// # Errors
     /// [`ErrorReply::WrongType`] if the key holds something else.
-    pub fn edit_or_create<T: Collection + Default, R>(
+    pub(crate) fn edit_or_create<T: Collection + Default, R>(
         &mut self,
         key: &[u8],
         now: Now,
@@ -172,7 +168,7 @@ impl Keyspace {
     /// Replaces the value at `key` with `collection` and clears its expiry; an empty collection
     /// deletes the key. An existing key counts as accessed. Returns whether the key exists
     /// afterwards.
-    pub fn set_collection<T: Collection>(
+    pub(crate) fn set_collection<T: Collection>(
         &mut self,
         key: &[u8],
         collection: T,

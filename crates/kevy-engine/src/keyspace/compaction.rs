@@ -27,7 +27,6 @@ impl Compaction {
     }
 
     /// The bytes that the pass has moved or left in place so far.
-    #[doc(hidden)]
     pub fn inspected_bytes(&self) -> u64 {
         self.inspected_bytes
     }
@@ -42,7 +41,6 @@ impl Keyspace {
     /// Runs one step of a defragmentation pass, and returns whether more follow. `is_sparse`
     /// receives an empty slice at each allocation's address, and returns whether to move the
     /// allocation.
-    #[doc(hidden)]
     pub fn continue_compaction(
         &mut self,
         pass: &mut Compaction,

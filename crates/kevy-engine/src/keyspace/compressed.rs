@@ -23,7 +23,6 @@ use once_cell::race::OnceBox;
 const OVERHEAD_BYTES: usize = TABLE_SHARE_BYTES + size_of::<Object>();
 
 /// The memory of a key whose value the codec has made `output_len` bytes long, as `MEMORY USAGE` reports it.
-#[doc(hidden)]
 pub fn stored_bytes(key_len: usize, output_len: usize, has_deadline: bool) -> usize {
     let deadline_bytes = usize::from(has_deadline) * RECORD_BYTES;
     OVERHEAD_BYTES + allocated(key_len + output_len + size_of::<u32>()) + deadline_bytes

@@ -68,7 +68,6 @@ struct Position {
     next: u64,
 }
 
-#[doc(hidden)]
 impl Keyspace {
     /// Sets which values are compressed. `codec` is called if the keyspace has none yet.
     pub fn set_compression(&mut self, mode: Mode, codec: impl FnOnce() -> Box<dyn Codec>) {

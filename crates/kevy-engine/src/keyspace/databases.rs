@@ -27,13 +27,11 @@ pub struct DatabaseSize {
 
 impl DatabaseSize {
     /// The part of [`Keyspace::used_bytes`] that its table of keys takes.
-    #[doc(hidden)]
     pub fn table_bytes(&self) -> usize {
         self.keys * TABLE_SHARE_BYTES
     }
 
     /// The part of [`Keyspace::used_bytes`] that the database's deadline indexes take.
-    #[doc(hidden)]
     pub fn deadline_bytes(&self) -> usize {
         (self.expiring + self.with_expiring_fields) * RECORD_BYTES
     }
@@ -82,7 +80,6 @@ impl Keyspace {
     }
 
     /// A bit set of the module types, such as JSON, that have keys in any database. See [`bit`](crate::types::ModuleType::bit).
-    #[doc(hidden)]
     pub fn module_types(&self) -> u32 {
         self.others
             .iter()

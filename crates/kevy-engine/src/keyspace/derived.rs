@@ -56,13 +56,11 @@ pub(crate) enum Reads {
 impl Keyspace {
     /// Allows logging requests such as `SUNIONSTORE` instead of their results. The inputs may
     /// belong to other shards, so every reader of the log must hold all of the node's keys.
-    #[doc(hidden)]
     pub fn allow_derived_effects(&mut self, is_allowed: bool) {
         self.deriving.is_allowed = is_allowed;
     }
 
     /// Logs only those requests in place of their results that Redis 7.0 runs with the same result.
-    #[doc(hidden)]
     pub fn derive_for_redis(&mut self, is_for_redis: bool) {
         self.deriving.is_for_redis = is_for_redis;
     }
@@ -75,7 +73,6 @@ impl Keyspace {
 
     /// Returns and resets the number of input bytes that a replay must read to recompute the
     /// results that were logged as requests.
-    #[doc(hidden)]
     pub fn take_derived_bytes(&mut self) -> u64 {
         core::mem::take(&mut self.deriving.read_bytes)
     }

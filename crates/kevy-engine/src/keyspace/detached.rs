@@ -30,7 +30,7 @@ impl Detached {
 
     /// The same entry for another database.
     #[must_use]
-    pub fn with_database(self, database: u32) -> Self {
+    pub(crate) fn with_database(self, database: u32) -> Self {
         Self { database, ..self }
     }
 

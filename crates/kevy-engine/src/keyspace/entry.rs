@@ -18,7 +18,7 @@ use kevy_proto::resp::{Encoder, ErrorReply};
 use kevy_proto::time::{Now, UnixMillis};
 
 /// The longest string that Redis keeps beside its header (`OBJ_ENCODING_EMBSTR_SIZE_LIMIT`), in bytes.
-pub const EMBSTR_LIMIT_BYTES: usize = 44;
+pub(crate) const EMBSTR_LIMIT_BYTES: usize = 44;
 
 /// The table memory charged for each key: its entry, spare capacity and a share of the segment's index.
 pub(super) const TABLE_SHARE_BYTES: usize = 21;
@@ -48,7 +48,7 @@ pub enum Encoding {
 
 impl Encoding {
     /// The encoding that Redis chooses for a string stored by `SET`.
-    pub fn of_string(value: &[u8]) -> Self {
+    pub(crate) fn of_string(value: &[u8]) -> Self {
         if value.len() > EMBSTR_LIMIT_BYTES {
             Self::Raw
         } else if crate::number::parse_i64(value).is_some() {
@@ -162,13 +162,9 @@ impl ValueRef<'_> {
 }
 
 impl Value {
-    /// The name that `TYPE` replies.
-    pub fn type_name(&self) -> &'static str {
-        ValueRef::from(self).type_name()
-    }
-
     /// The encoding that `OBJECT ENCODING` reports.
-    pub fn encoding(&self) -> Encoding {
+    #[cfg(test)]
+    pub(crate) fn encoding(&self) -> Encoding {
         ValueRef::from(self).encoding()
     }
 
@@ -224,7 +220,6 @@ impl Entry {
     ///
     /// # Errors
     /// [`ErrorReply::WrongType`] if it is no string; nothing is written then.
-    #[doc(hidden)]
     #[inline]
     pub fn reply_string(&self, reply: &mut Encoder<'_>) -> Result<(), ErrorReply> {
         let value = self.string()?;
@@ -262,14 +257,8 @@ impl Entry {
 
     /// Seconds since the last access. Valid only under
     /// [`AccessTracking::Lru`](super::AccessTracking::Lru).
-    pub fn idle_seconds(&self, now: Now) -> u32 {
+    pub(crate) fn idle_seconds(&self, now: Now) -> u32 {
         access::idle_seconds(self.clock(), now.unix)
-    }
-
-    /// The logarithmic access counter with the default decay. Valid only under
-    /// [`AccessTracking::Lfu`](super::AccessTracking::Lfu).
-    pub fn frequency(&self, now: Now) -> u8 {
-        access::frequency(self.clock(), now.unix)
     }
 
     /// An estimate of the memory that the key takes, its shares of the table and of the index of deadlines included.

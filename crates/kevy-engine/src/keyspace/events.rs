@@ -15,7 +15,7 @@ impl Keyspace {
 
     /// Queues a keyspace event for `key`, if its class is enabled.
     #[inline]
-    pub fn note_event(&mut self, class: EventClasses, name: &'static str, key: &[u8]) {
+    pub(crate) fn note_event(&mut self, class: EventClasses, name: &'static str, key: &[u8]) {
         self.events.note(class, name, key);
     }
 
@@ -43,7 +43,6 @@ impl Keyspace {
 
     /// Marks the start of a replicated log entry. The replica must not drain the events until it
     /// has applied the whole entry.
-    #[doc(hidden)]
     #[inline]
     pub fn begin_entry(&mut self) {
         self.events.begin_entry();
@@ -51,7 +50,6 @@ impl Keyspace {
 
     /// Call this before applying each command of a replicated entry, without its database prefix. Returns true for a label: a record that
     /// only names the keyspace event to publish, and must not be executed.
-    #[doc(hidden)]
     #[inline]
     pub fn take_label(&mut self, effect: Args<'_>) -> bool {
         let is_label = effect.at(0) == LABEL;

@@ -207,7 +207,6 @@ impl Keyspace {
     }
 
     /// How many keys hold a large value that is still arriving in chunks. [`Keyspace::len`] includes them, but clients do not see them.
-    #[doc(hidden)]
     pub fn hidden_len(&self) -> usize {
         self.tables().map(|table| table.deadlines.hidden).sum()
     }

@@ -156,7 +156,7 @@ impl Keyspace {
     }
 
     /// Swaps the keys that `selects` accepts between two databases, and logs each moved key.
-    pub fn swap_keys(
+    pub(crate) fn swap_keys(
         &mut self,
         [one, other]: [u32; 2],
         selects: impl Fn(&[u8]) -> bool,

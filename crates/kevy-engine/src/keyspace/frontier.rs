@@ -213,7 +213,6 @@ impl Walk {
     }
 }
 
-#[doc(hidden)]
 impl Keyspace {
     /// Begins a walk.
     pub fn begin_walk(&self) -> Walk {

@@ -62,7 +62,7 @@ impl<'a> StringMut<'a> {
     }
 
     /// The bytes, for editing in place.
-    pub fn bytes_mut(&mut self) -> &mut [u8] {
+    pub(crate) fn bytes_mut(&mut self) -> &mut [u8] {
         self.edit(&(0..self.bytes.len()))
     }
 
@@ -89,7 +89,7 @@ impl<'a> StringMut<'a> {
 
     /// Pads the string with zeros to at least `length` bytes. The caller must have checked `length`
     /// against the maximum string length.
-    pub fn extend_to(&mut self, length: usize) {
+    pub(crate) fn extend_to(&mut self, length: usize) {
         if length > self.bytes.len() {
             grow(self.bytes, length);
             self.bytes.resize(length, 0);

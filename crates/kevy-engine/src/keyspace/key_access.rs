@@ -60,25 +60,25 @@ impl<'a> KeyAccess<'a> {
     /// # Errors
     /// [`ErrorReply::WrongType`] if it holds something else.
     #[inline]
-    pub fn string(&self) -> Result<Option<&[u8]>, ErrorReply> {
+    pub(crate) fn string(&self) -> Result<Option<&[u8]>, ErrorReply> {
         self.entry().map(Entry::string).transpose()
     }
 
     /// The key's deadline, if it exists and has one.
-    pub fn expiry(&self) -> Option<UnixMillis> {
+    pub(crate) fn expiry(&self) -> Option<UnixMillis> {
         self.entry()?.deadline()
     }
 
     /// Replaces any value with a string. A string of the same size is overwritten in place where
     /// possible.
     #[inline]
-    pub fn set_string(&mut self, value: &[u8], expiry: Expiry) {
+    pub(crate) fn set_string(&mut self, value: &[u8], expiry: Expiry) {
         self.set_encoded(value, Encoding::of_string(value), expiry);
     }
 
     /// Like `set_string`, but with an explicit encoding, as `INCRBYFLOAT` needs to match Redis.
     #[inline]
-    pub fn set_encoded(&mut self, value: &[u8], encoding: Encoding, expiry: Expiry) {
+    pub(crate) fn set_encoded(&mut self, value: &[u8], encoding: Encoding, expiry: Expiry) {
         let keyspace = &mut *self.keyspace;
         let mut parts = Parts {
             key: self.key,
@@ -131,17 +131,18 @@ impl<'a> KeyAccess<'a> {
     }
 
     /// Makes the key hold `value`, whatever it held.
-    pub fn set_value(&mut self, value: Value, deadline: Option<UnixMillis>) {
+    pub(crate) fn set_value(&mut self, value: Value, deadline: Option<UnixMillis>) {
         self.set_stored(StoredValue::Core(value), deadline);
     }
 
     /// Makes the key hold a value from an RDB file or a `DUMP` payload, whatever it held.
-    #[doc(hidden)]
     pub fn set_loaded(&mut self, value: Decoded<'_>, deadline: Option<UnixMillis>) {
         match value {
             Decoded::Collection(value) => self.set_value(value, deadline),
             Decoded::Module(stored) => self.set_stored(StoredValue::Module(stored), deadline),
-            Decoded::String(text) => self.set_string(&text, deadline.map_or(Expiry::Never, Expiry::At)),
+            Decoded::String(text) => {
+                self.set_string(&text, deadline.map_or(Expiry::Never, Expiry::At));
+            }
         }
     }
 
@@ -156,7 +157,7 @@ impl<'a> KeyAccess<'a> {
     }
 
     /// Sets or removes the key's deadline. Returns whether the key exists.
-    pub fn set_expiry(&mut self, deadline: Option<UnixMillis>) -> bool {
+    pub(crate) fn set_expiry(&mut self, deadline: Option<UnixMillis>) -> bool {
         let keyspace = &mut *self.keyspace;
         let Some(entry) = self.place.and_then(|place| keyspace.table.get_mut(place)) else {
             return false;
@@ -178,7 +179,7 @@ impl<'a> KeyAccess<'a> {
     ///
     /// # Errors
     /// [`ErrorReply::WrongType`] if the key holds something else.
-    pub fn string_mut(mut self, more_bytes: usize) -> Result<StringMut<'a>, ErrorReply> {
+    pub(crate) fn string_mut(mut self, more_bytes: usize) -> Result<StringMut<'a>, ErrorReply> {
         if self.place.is_none() {
             self.set_encoded(b"", Encoding::Raw, Expiry::Never);
         }
@@ -206,7 +207,7 @@ impl<'a> KeyAccess<'a> {
 
     /// Queues a keyspace event for the key, if its class is enabled.
     #[inline]
-    pub fn note_event(&mut self, class: EventClasses, name: &'static str) {
+    pub(crate) fn note_event(&mut self, class: EventClasses, name: &'static str) {
         self.keyspace.note_event(class, name, self.key);
     }
 
@@ -219,7 +220,7 @@ impl<'a> KeyAccess<'a> {
     }
 
     /// Removes the key; says whether it was there.
-    pub fn remove(&mut self) -> bool {
+    pub(crate) fn remove(&mut self) -> bool {
         let place = self.place.take();
         place.is_some_and(|place| self.keyspace.discard_at(self.hash, place))
     }

@@ -62,19 +62,16 @@ mod walk;
 
 pub use access::{Access, AccessReader, AccessTracking};
 pub use blob::Blob;
-#[doc(hidden)]
 pub use compaction::Compaction;
 pub use databases::DatabaseSize;
 pub(crate) use derived::{Derivation, Reads};
 pub use detached::Detached;
 pub use dump::{DumpProgress, DumpReader};
-#[doc(hidden)]
 pub use dump::{Listing, Names};
 pub(crate) use entry::ValueRef;
-pub use entry::{EMBSTR_LIMIT_BYTES, Encoding, Entry, Value};
+pub use entry::{Encoding, Entry, Value};
 pub use expiry::{Expiry, ExpiryMode};
 pub use foreign::ForeignKeys;
-#[doc(hidden)]
 pub use frontier::Walk;
 pub use garbage::Garbage;
 pub(crate) use garbage::LARGE_VALUE_BYTES;
@@ -84,11 +81,9 @@ pub(crate) use indexing::Reader;
 pub use key_access::KeyAccess;
 pub use lending::{Loan, Returned};
 pub use object::Object;
-#[doc(hidden)]
 pub use policy::Policy;
 pub use prefetch::Prefetch;
 pub use rename::RenameByName;
-#[doc(hidden)]
 pub use scratch::Scratch;
 pub use snapshot::SnapshotProgress;
 pub use staging::Staging;
@@ -115,7 +110,7 @@ use kevy_proto::time::{Now, UnixMillis};
 use snapshot::Snapshot;
 
 /// The longest string that a command may make unless it is set otherwise, in bytes: Redis's default `proto-max-bulk-len`.
-pub const LONGEST_STRING_BYTES: usize = 512 * 1024 * 1024;
+pub(crate) const LONGEST_STRING_BYTES: usize = 512 * 1024 * 1024;
 /// The maximum string length during replay, unless `proto-max-bulk-len` is higher. The log may have
 /// been written under a higher limit than the current one.
 const LONGEST_REPLAYED_BYTES: usize = 4 << 30;
@@ -256,13 +251,18 @@ impl Keyspace {
 
     /// Reads a key without updating its LRU or LFU data, as `TTL`, `TYPE` and `EXISTS` do. Counts a
     /// keyspace hit or miss.
-    pub fn peek(&mut self, key: &[u8], now: Now, effects: &mut Effects) -> Option<&Entry> {
+    pub(crate) fn peek(&mut self, key: &[u8], now: Now, effects: &mut Effects) -> Option<&Entry> {
         let place = self.counted(key, now, effects)?;
         self.table.get(place)
     }
 
     /// As [`Keyspace::peek`], but a missing key causes no `keymiss` event.
-    pub fn inspect(&mut self, key: &[u8], now: Now, effects: &mut Effects) -> Option<&Entry> {
+    pub(crate) fn inspect(
+        &mut self,
+        key: &[u8],
+        now: Now,
+        effects: &mut Effects,
+    ) -> Option<&Entry> {
         let place = self.visible(key, now, effects);
         self.count(place.is_some());
         self.table.get(place?)
@@ -335,17 +335,6 @@ impl Keyspace {
         place.is_some_and(|place| self.discard_at(hash, place))
     }
 
-    /// A key's deadline: `None` if there is no such key, `Some(None)` if it never expires. Does not
-    /// update LRU or LFU data.
-    pub fn expiry_of(
-        &mut self,
-        key: &[u8],
-        now: Now,
-        effects: &mut Effects,
-    ) -> Option<Option<UnixMillis>> {
-        self.peek(key, now, effects).map(Entry::deadline)
-    }
-
     /// Sets or removes a key's deadline. Returns whether the key exists.
     pub fn set_expiry(
         &mut self,
@@ -394,7 +383,7 @@ impl Keyspace {
     }
 
     /// This keyspace's shard index and the number of shards.
-    pub fn partition(&self) -> Partition {
+    pub(crate) fn partition(&self) -> Partition {
         self.partition
     }
 
@@ -404,7 +393,7 @@ impl Keyspace {
     }
 
     /// The longest string that a command may make, in bytes.
-    pub fn longest_string_bytes(&self) -> usize {
+    pub(crate) fn longest_string_bytes(&self) -> usize {
         match self.expiry_mode {
             ExpiryMode::Remove | ExpiryMode::Hide => self.longest_string_bytes,
             ExpiryMode::Ignore => self.longest_string_bytes.max(self.longest_replayed_bytes),
@@ -412,7 +401,6 @@ impl Keyspace {
     }
 
     /// Applies `proto-max-bulk-len` to replayed commands too, so that fuzzers do not allocate huge strings.
-    #[doc(hidden)]
     pub fn limit_replayed_strings(&mut self) {
         self.longest_replayed_bytes = 0;
     }

@@ -26,7 +26,6 @@ impl Indexing {
     }
 }
 
-#[doc(hidden)]
 impl Keyspace {
     pub fn has_indexes(&self) -> bool {
         false

@@ -152,7 +152,7 @@ impl Object {
 
     /// The key.
     #[inline]
-    pub fn key(&self) -> &[u8] {
+    pub(crate) fn key(&self) -> &[u8] {
         match &self.0 {
             Layout::Inline { word, key, .. } | Layout::InlineList { word, key, .. } => {
                 &key[..(u32::from_le_bytes(*word) >> CLOCK_BITS) as usize]

@@ -12,7 +12,7 @@ use kevy_proto::time::Now;
 impl Keyspace {
     /// The time against which deadlines of hash fields are compared, in Unix milliseconds. During log replay it is
     /// `i64::MIN`, so that no field expires.
-    pub fn fields_now_ms(&self, now: Now) -> i64 {
+    pub(crate) fn fields_now_ms(&self, now: Now) -> i64 {
         match self.expiry_mode {
             ExpiryMode::Remove | ExpiryMode::Hide => now.unix.0,
             ExpiryMode::Ignore => i64::MIN,

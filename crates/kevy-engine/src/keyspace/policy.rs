@@ -81,7 +81,7 @@ impl Policy {
     }
 
     /// Whether this policy needs each key's last access time (LRU) or its access frequency (LFU).
-    pub fn tracking(self) -> AccessTracking {
+    pub(crate) fn tracking(self) -> AccessTracking {
         if matches!(
             self,
             Self::AllKeysLfu | Self::VolatileLfu | Self::AllKeysTinyLfu
@@ -105,7 +105,7 @@ impl Policy {
     }
 
     /// Whether only the commands that change a key count as accesses.
-    pub fn is_lrm(self) -> bool {
+    pub(crate) fn is_lrm(self) -> bool {
         matches!(self, Self::AllKeysLrm | Self::VolatileLrm)
     }
 

@@ -53,7 +53,6 @@ fn flat_bytes(entry: &Entry) -> Option<&[u8]> {
 
 /// The state of a multi-step prefetch of one key into the CPU cache. It is only a hint, and the
 /// keyspace must not change between the steps.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug)]
 pub struct Prefetch {
     hash: u64,
@@ -62,7 +61,6 @@ pub struct Prefetch {
     prefix: u32,
 }
 
-#[doc(hidden)]
 impl Keyspace {
     /// How many keys are prefetched together: somewhat more misses than a core can have outstanding.
     pub const PREFETCHED_KEYS: usize = 32;

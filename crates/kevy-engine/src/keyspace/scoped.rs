@@ -27,14 +27,12 @@ pub(super) struct Form {
 
 impl Keyspace {
     /// Sets whether all consumers of the log, such as replicas, can apply a prefix-restricted flush or swap as a single command.
-    #[doc(hidden)]
     pub fn allow_scoped_effects(&mut self, is_allowed: bool) {
         self.scoped.is_allowed = is_allowed;
     }
 
     /// Sets whether flushes and swaps of this node's own keys must be logged key by key, because a
     /// running scan of those keys needs that.
-    #[doc(hidden)]
     pub fn suspend_scoped_effects(&mut self, is_suspended: bool) {
         self.scoped.is_suspended = is_suspended;
     }

@@ -32,7 +32,6 @@ struct Terms {
 
 impl Keyspace {
     /// Updates the LRU or LFU data of a key that a command has read in a scratch keyspace.
-    #[doc(hidden)]
     pub fn touch_key(&mut self, key: &[u8], now: Now) {
         let hash = self.locate(key);
         if let Some(place) = self.find(hash, key) {

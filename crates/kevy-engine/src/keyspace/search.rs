@@ -13,7 +13,6 @@ use kevy_proto::time::Now;
 impl Keyspace {
     /// Runs `read` without side effects: no lazy expiry, LRU or LFU updates, hit and miss counts,
     /// or keyspace events.
-    #[doc(hidden)]
     pub fn unobserved<T>(&mut self, read: impl FnOnce(&mut Self) -> T) -> T {
         let before = (self.expiry_mode, self.touching, self.stats);
         let events = core::mem::take(&mut self.events);

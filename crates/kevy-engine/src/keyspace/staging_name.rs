@@ -16,7 +16,6 @@ const SLOT_DIGITS: usize = 6;
 
 /// Whether `key` is named like the temporary key under which a large value is logged before its rename. Such keys cause no keyspace events
 /// or tracking invalidations.
-#[doc(hidden)]
 pub fn is_staging_key(key: &[u8]) -> bool {
     let parts = key.split_last_chunk::<DIGITS>();
     parts.is_some_and(|(name, digits)| {
@@ -25,7 +24,6 @@ pub fn is_staging_key(key: &[u8]) -> bool {
 }
 
 /// Returns the destination key if `effect` is the `RENAME` that moves a large value from its temporary key to its final name.
-#[doc(hidden)]
 pub fn key_of_staged_rename(effect: Args<'_>) -> Option<&[u8]> {
     let (_, request) = split_effect(effect);
     let (name, to) = (request.get(1)?, request.get(2)?);

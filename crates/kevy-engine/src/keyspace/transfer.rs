@@ -167,7 +167,6 @@ impl Keyspace {
 
 /// Whether this atomic write only extends a partly transferred value, which stays hidden from
 /// clients by a deadline in the past.
-#[doc(hidden)]
 pub fn is_hidden_piece(effects: Requests<'_>) -> bool {
     let (mut is_piece, mut ends_hidden, mut first) = (true, false, None);
     if effects.bytes().ends_with(HIDDEN) {
@@ -186,7 +185,6 @@ pub fn is_hidden_piece(effects: Requests<'_>) -> bool {
 
 /// Whether this write is a chunk of an incrementally replicated value, and is large enough to use up one event-loop iteration. A chunk of
 /// short elements has few bytes, but takes as long to apply as any other.
-#[doc(hidden)]
 #[inline]
 pub fn is_full_piece(effects: Requests<'_>) -> bool {
     /// The smallest encoded size at which a chunk counts as full.

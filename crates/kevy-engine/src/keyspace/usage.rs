@@ -80,7 +80,6 @@ impl Keyspace {
     }
 
     /// The memory used by the keys under `prefix` if another node owns it, and otherwise 0.
-    #[doc(hidden)]
     pub fn foreign_bytes_under(&self, prefix: &[u8]) -> usize {
         if self.is_foreign(prefix) {
             self.bytes_under(prefix)
@@ -90,7 +89,6 @@ impl Keyspace {
     }
 
     /// The memory used by the keys under `prefix`, whichever node owns it.
-    #[doc(hidden)]
     pub fn bytes_under(&self, prefix: &[u8]) -> usize {
         let position = self.foreign.position(prefix);
         let tables = self.tables().filter(|table| table.id.prefix == position);
@@ -98,7 +96,6 @@ impl Keyspace {
     }
 
     /// Excludes `bytes` from the memory that [`Keyspace::own_usage`] reports. Does nothing unless key prefixes are assigned to nodes.
-    #[doc(hidden)]
     pub fn set_exempt_bytes(&mut self, bytes: usize) {
         self.exempt_bytes = bytes;
     }

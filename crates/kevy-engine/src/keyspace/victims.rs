@@ -91,7 +91,6 @@ struct Sample<'a> {
 
 impl Keyspace {
     /// How many keys `policy` may evict.
-    #[doc(hidden)]
     pub fn count_evictable(&self, policy: Policy) -> usize {
         let own = self.own_usage();
         let keys = if policy.wants_expiry() {
@@ -121,7 +120,6 @@ impl Keyspace {
     }
 
     /// Samples the keys and returns those to evict; `None` if no key is evictable.
-    #[doc(hidden)]
     pub fn sample_victims(&mut self, policy: Policy, now: Now) -> Option<Victims> {
         let eligible = Some(self.count_evictable(policy)).filter(|count| *count > 0)?;
         let per_victim = self.compared_per_victim(policy);

@@ -5,12 +5,12 @@ use super::primitive::Reader;
 use super::{Kind, intset, listpack, stream, ziplist, zipmap};
 use crate::double;
 use crate::keyspace::Value;
+use crate::types::Stored;
 use crate::value::hash::{Field, LATEST_DEADLINE_MS};
 use crate::value::sorted_set::Accumulator;
 use crate::value::{Collection, EncodingLimits, End, Hash, List, Member, Set, Stream};
 use alloc::borrow::Cow;
 use alloc::boxed::Box;
-use crate::types::Stored;
 
 /// A value decoded from the RDB format.
 #[derive(Debug)]
@@ -20,6 +20,7 @@ pub enum Decoded<'a> {
     /// A collection. Only a stream may be empty.
     Collection(Value),
     /// A value of a [module type](crate::types), such as a JSON document.
+    #[expect(private_interfaces, reason = "other crates only pass the value on")]
     Module(Box<Stored>),
 }
 

@@ -26,7 +26,7 @@ pub enum Element<'a> {
 
 impl Element<'_> {
     /// Whether the element's text is `text`.
-    pub fn is(self, text: &[u8]) -> bool {
+    pub(crate) fn is(self, text: &[u8]) -> bool {
         match self {
             Self::Integer(number) => itoa::Buffer::new().format(number).as_bytes() == text,
             Self::Bytes(bytes) => bytes == text,

@@ -35,5 +35,6 @@ pub use element::Element;
 pub use encode::Encoded;
 pub(crate) use encode::Serialized;
 pub use kind::{Kind, is_newer};
-pub use primitive::{Reader, put_length, put_string};
+pub(crate) use primitive::put_length;
+pub use primitive::{Reader, put_string};
 pub use unsupported::UnsupportedType;

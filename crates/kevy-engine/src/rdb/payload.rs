@@ -43,7 +43,6 @@ pub fn seal(mut value: Vec<u8>, version: u16) -> Vec<u8> {
 
 /// The `DUMP` payload of an entry: the output of [`Serialized::of`], followed by any active times of
 /// stream consumers.
-#[doc(hidden)]
 pub fn of(entry: &Entry, fields_now_ms: i64) -> Option<Vec<u8>> {
     let mut encoded = Serialized::of(entry, FileVersion::Redis7_4, fields_now_ms)?;
     if let Some(times) = active_times(entry) {
@@ -62,14 +61,12 @@ pub fn open(payload: &[u8]) -> Result<&[u8], ErrorReply> {
 }
 
 /// The `DUMP` payload of an entry of any type, without kevy's extensions. `None` for a hash whose fields have all expired.
-#[doc(hidden)]
 pub fn for_redis(entry: &Entry, fields_now_ms: i64) -> Option<Vec<u8>> {
     Serialized::of(entry, FileVersion::Redis7_4, fields_now_ms).map(Serialized::into_payload)
 }
 
 /// Re-encodes the module value in a payload, so that equal values from different servers give equal
 /// bytes. Returns `None` for other payloads.
-#[doc(hidden)]
 pub fn canonical_module_value(payload: &[u8]) -> Option<Vec<u8>> {
     let value = open_with_version(payload, true)
         .ok()?
@@ -130,15 +127,14 @@ pub(crate) fn restore<'a>(
             else {
                 return Err(BAD_FORMAT);
             };
-            Ok((
-                Decoded::Collection(value),
-                older.into_payload().into(),
-            ))
+            Ok((Decoded::Collection(value), older.into_payload().into()))
         }
         Decoded::Collection(_) if version > VERSION_LOGGED => {
             Ok((decoded, seal(bytes.to_vec(), VERSION_LOGGED).into()))
         }
-        Decoded::Collection(_) | Decoded::String(_) | Decoded::Module(_) => Ok((decoded, payload.into())),
+        Decoded::Collection(_) | Decoded::String(_) | Decoded::Module(_) => {
+            Ok((decoded, payload.into()))
+        }
     }
 }
 

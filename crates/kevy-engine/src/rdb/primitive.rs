@@ -28,7 +28,7 @@ impl<'a> Reader<'a> {
     }
 
     /// What was not read yet.
-    pub fn rest(&self) -> &'a [u8] {
+    pub(crate) fn rest(&self) -> &'a [u8] {
         self.rest
     }
 
@@ -40,21 +40,21 @@ impl<'a> Reader<'a> {
     }
 
     /// `N` bytes.
-    pub fn array<const N: usize>(&mut self) -> Option<[u8; N]> {
+    pub(crate) fn array<const N: usize>(&mut self) -> Option<[u8; N]> {
         let (bytes, rest) = self.rest.split_first_chunk()?;
         self.rest = rest;
         Some(*bytes)
     }
 
     /// Reads `count` raw bytes.
-    pub fn bytes(&mut self, count: u64) -> Option<&'a [u8]> {
+    pub(crate) fn bytes(&mut self, count: u64) -> Option<&'a [u8]> {
         let (bytes, rest) = self.rest.split_at_checked(usize::try_from(count).ok()?)?;
         self.rest = rest;
         Some(bytes)
     }
 
     /// A length or another unsigned number.
-    pub fn length(&mut self) -> Option<u64> {
+    pub(crate) fn length(&mut self) -> Option<u64> {
         let first = self.byte()?;
         match first {
             0x00..=0x3f => Some(u64::from(first)),
@@ -143,7 +143,7 @@ pub(super) fn put_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
 }
 
 /// Appends a length or another unsigned number.
-pub fn put_length(out: &mut Vec<u8>, length: u64) {
+pub(crate) fn put_length(out: &mut Vec<u8>, length: u64) {
     if length < 1 << 6 {
         out.push(length as u8);
     } else if length < 1 << 14 {

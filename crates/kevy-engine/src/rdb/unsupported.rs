@@ -23,7 +23,7 @@ pub enum UnsupportedType {
 
 impl UnsupportedType {
     /// The type of the value in a `DUMP` payload, if kevy does not have it.
-    pub fn of_payload(payload: &[u8]) -> Option<Self> {
+    pub(crate) fn of_payload(payload: &[u8]) -> Option<Self> {
         let mut reader = Reader::new(payload);
         Self::read(reader.byte()?, &mut reader).filter(|kind| !kind.is_module_type())
     }

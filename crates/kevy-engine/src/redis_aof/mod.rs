@@ -10,12 +10,10 @@
 //! * [`Manifest`] reads which files there are.
 //! * [`AofReader`] gives the requests of a file. Those of a transaction are given only once all of it has arrived.
 
-#[doc(hidden)]
 pub mod late_fields;
 mod manifest;
-#[doc(hidden)]
 pub mod newer;
 mod reader;
 
 pub use manifest::{MANIFEST_MAX_BYTES, Manifest, ManifestFault};
-pub use reader::{AofFault, AofReader, AofStep, LONGEST_TRANSACTION_BYTES, Tail};
+pub use reader::{AofFault, AofReader, AofStep, Tail};

@@ -128,7 +128,6 @@ pub fn count_delivery(keyspace: &mut Keyspace, now: Now, args: Args<'_>, effects
 
 /// Whether this Redis version caps `XGROUP`'s `ENTRIESREAD` at the number of entries ever added. It
 /// still propagates the uncapped request.
-#[doc(hidden)]
 pub fn limits_entries_read(version: &[u8]) -> bool {
     let major = version.split(|byte| *byte == b'.').next();
     matches!(major.and_then(parse_i64), Some(8..))
@@ -136,7 +135,6 @@ pub fn limits_entries_read(version: &[u8]) -> bool {
 
 /// Caps the `ENTRIESREAD` of an `XGROUP CREATE` or `SETID`, as [Redis 8 and
 /// later](limits_entries_read) do.
-#[doc(hidden)]
 pub fn with_entries_read_limited(keyspace: &Keyspace, args: Args<'_>) -> Option<RequestBuffer> {
     if !is(args.at(0), "XGROUP") {
         return None;

@@ -7,7 +7,7 @@ use kevy_proto::resp::{Args, Decoded, Decoder, Limits, ProtocolError, RequestBuf
 
 /// The maximum total size of the commands between `MULTI` and `EXEC`. The reader buffers all of them until it reaches
 /// the `EXEC`.
-pub const LONGEST_TRANSACTION_BYTES: usize = 4 << 30;
+pub(crate) const LONGEST_TRANSACTION_BYTES: usize = 4 << 30;
 
 /// The longest annotation; Redis's have less than 30 bytes.
 const LONGEST_ANNOTATION_BYTES: usize = 1024;

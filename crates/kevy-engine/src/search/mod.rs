@@ -22,7 +22,8 @@ mod redis_rdb;
 mod rows;
 mod running;
 
-pub use crate::index_requests::{RDB_FIELD, decode, encode, from_redis, is_redis_module, merge};
+pub(crate) use crate::index_requests::RDB_FIELD;
+pub use crate::index_requests::{decode, encode, from_redis, is_redis_module, merge};
 pub(crate) use catalog::Catalog;
 pub use kevy_search::{Part as Hits, Pool};
 pub use query::Query;

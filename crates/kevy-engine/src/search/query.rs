@@ -55,6 +55,9 @@ impl Query {
     ///
     /// # Errors
     /// If the index is unknown or the request is invalid.
+    ///
+    /// # Panics
+    /// If `options` names an unknown scorer.
     pub fn parse(
         keyspace: &Keyspace,
         args: Args<'_>,

@@ -63,6 +63,7 @@ impl Source for NoDocuments {
 }
 
 impl Search {
+    /// Begins to run `query`.
     pub fn new(query: Query, now: UnixMillis, version: RespVersion) -> Self {
         Self {
             query,
@@ -76,6 +77,9 @@ impl Search {
 
     /// Clones the index of the next shard. All shards must be locked meanwhile. Returns false if the query does not
     /// [suit](Query::suits) the keyspace.
+    ///
+    /// # Panics
+    /// If the catalog lacks an index that the query suits.
     #[must_use]
     pub fn add_shard(&mut self, keyspace: &mut Keyspace) -> bool {
         if !self.query.suits(keyspace) {
@@ -118,6 +122,9 @@ impl Search {
     }
 
     /// Takes one short step with the keyspace of [`Search::shard_to_read`].
+    ///
+    /// # Panics
+    /// If the search needs no shard now.
     pub fn read(&mut self, keyspace: &mut Keyspace) {
         let at = self.shard_to_read().expect("a shard is needed").index();
         self.stage = match replace(&mut self.stage, Stage::Finding) {

@@ -45,6 +45,7 @@ pub static TYPES: &[&ModuleType] = &[
 /// A module of Redis whose commands are built in.
 #[derive(Clone, Copy, Debug)]
 pub struct Module {
+    /// The name that `MODULE LIST` shows.
     pub name: &'static str,
     /// The version whose behaviour kevy follows.
     pub version: i64,

@@ -139,7 +139,7 @@ impl Hash {
 
     /// Switches to the `hashtable` encoding if any of `strings` exceeds `hash-max-listpack-value`.
     #[inline]
-    pub fn fit<'a>(
+    pub(crate) fn fit<'a>(
         &mut self,
         strings: impl IntoIterator<Item = &'a [u8]>,
         limits: &EncodingLimits,

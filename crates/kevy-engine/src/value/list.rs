@@ -85,7 +85,7 @@ fn small_form<'a>(elements: impl Iterator<Item = &'a [u8]>) -> Thin<Pieces> {
 
 impl List {
     /// Number of elements.
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         match self.form() {
             Form::Tiny(tiny) => tiny.len(),
             Form::Pieces(pieces) => match pieces {
@@ -96,7 +96,7 @@ impl List {
     }
 
     /// Whether there are no elements.
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
@@ -107,12 +107,12 @@ impl List {
     }
 
     /// The elements from left to right.
-    pub fn iter(&self) -> impl DoubleEndedIterator<Item = &[u8]> {
+    pub(crate) fn iter(&self) -> impl DoubleEndedIterator<Item = &[u8]> {
         self.runs_from(0).flatten()
     }
 
     /// The elements from one end to the other.
-    pub fn iter_from(&self, end: End) -> impl Iterator<Item = &[u8]> {
+    pub(crate) fn iter_from(&self, end: End) -> impl Iterator<Item = &[u8]> {
         let mut elements = self.iter();
         core::iter::from_fn(move || match end {
             End::Left => elements.next(),
@@ -135,14 +135,14 @@ impl List {
     }
 
     /// The elements of `range`, which must lie within the list.
-    pub fn range(&self, range: Range<usize>) -> impl Iterator<Item = &[u8]> {
+    pub(crate) fn range(&self, range: Range<usize>) -> impl Iterator<Item = &[u8]> {
         let (piece, index) = self.locate(range.start);
         let elements = self.runs_from(piece).flatten();
         elements.skip(index).take(range.len())
     }
 
     /// The element at `index`.
-    pub fn get(&self, index: usize) -> Option<&[u8]> {
+    pub(crate) fn get(&self, index: usize) -> Option<&[u8]> {
         if index >= self.len() {
             return None;
         }
@@ -154,7 +154,7 @@ impl List {
     }
 
     /// Adds elements at one end, one after the other.
-    pub fn push<'a>(
+    pub(crate) fn push<'a>(
         &mut self,
         end: End,
         elements: impl Iterator<Item = &'a [u8]> + Clone,
@@ -179,13 +179,13 @@ impl List {
     }
 
     /// Removes `count` elements from one end, or all if there are no more.
-    pub fn pop(&mut self, end: End, count: usize, limits: &EncodingLimits) {
+    pub(crate) fn pop(&mut self, end: End, count: usize, limits: &EncodingLimits) {
         self.remove_at_end(end, count);
         self.shrink(limits);
     }
 
     /// Moves one element from one end to the other.
-    pub fn rotate(&mut self, from: End, limits: &EncodingLimits) {
+    pub(crate) fn rotate(&mut self, from: End, limits: &EncodingLimits) {
         let Some(element) = self.peek(from).map(<[u8]>::to_vec) else {
             return;
         };
@@ -199,7 +199,7 @@ impl List {
     }
 
     /// Puts `element` in the place of the one at `index`; says whether there is one.
-    pub fn set(&mut self, index: usize, element: &[u8], limits: &EncodingLimits) -> bool {
+    pub(crate) fn set(&mut self, index: usize, element: &[u8], limits: &EncodingLimits) -> bool {
         if index >= self.len() {
             return false;
         }
@@ -214,7 +214,7 @@ impl List {
     }
 
     /// Inserts `element` next to the first occurrence of `pivot`, towards `side`. Returns whether the pivot was found.
-    pub fn insert(
+    pub(crate) fn insert(
         &mut self,
         side: End,
         pivot: &[u8],
@@ -245,7 +245,7 @@ impl List {
 
     /// Removes up to `most` elements equal to `element`, starting at the end `from`. Returns the
     /// number removed.
-    pub fn remove_equal(
+    pub(crate) fn remove_equal(
         &mut self,
         from: End,
         element: &[u8],
@@ -261,7 +261,7 @@ impl List {
     }
 
     /// Removes all elements but those of `kept`, which must lie within the list.
-    pub fn trim(&mut self, kept: Range<usize>, limits: &EncodingLimits) {
+    pub(crate) fn trim(&mut self, kept: Range<usize>, limits: &EncodingLimits) {
         self.remove_at_end(End::Right, self.len() - kept.end);
         self.remove_at_end(End::Left, kept.start);
         self.shrink(limits);

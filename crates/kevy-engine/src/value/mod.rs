@@ -19,7 +19,8 @@ pub(crate) mod string;
 pub(crate) use batch::emit_in_batches;
 pub use hash::Hash;
 pub use list::{End, List};
-pub use set::{Member, Set};
+pub(crate) use set::Member;
+pub use set::Set;
 pub use sorted_set::SortedSet;
 pub use stream::Stream;
 
@@ -29,7 +30,6 @@ use crate::keyspace::{Encoding, Value};
 /// A type of value that is a collection.
 pub trait Collection: Sized {
     /// Whether small collections of this type may be compressed in memory.
-    #[doc(hidden)]
     const IS_COMPRESSIBLE: bool = false;
 
     /// The collection in `value`, if it is of this type.
@@ -40,14 +40,12 @@ pub trait Collection: Sized {
 
     /// Returns the list if `Self` is [`List`], and otherwise `None`. Very short lists are stored without a [`Value`]
     /// around them, so [`Collection::view`] cannot reach them.
-    #[doc(hidden)]
     #[inline]
     fn view_list(_list: &List) -> Option<&Self> {
         None
     }
 
     /// Like [`Collection::view_list`], but returns a mutable reference.
-    #[doc(hidden)]
     #[inline]
     fn view_list_mut(_list: &mut List) -> Option<&mut Self> {
         None
@@ -72,7 +70,6 @@ pub trait Collection: Sized {
 
     /// Converts back to the compact representation if few elements are left. The keyspace calls
     /// this after each change.
-    #[doc(hidden)]
     #[inline]
     fn shrink_to_fit(&mut self, _limits: &EncodingLimits) {}
 
@@ -84,9 +81,8 @@ pub trait Collection: Sized {
 /// A hash, set or sorted set that exceeds Redis's listpack limits reports `hashtable` or `skiplist`
 /// from then on. But a table costs hundreds of bytes, so it is still stored compactly up to this
 /// many elements and bytes.
-#[doc(hidden)]
 pub const OUTGROWN_ELEMENTS: usize = 32;
-#[doc(hidden)]
+/// The limit in bytes that goes with [`OUTGROWN_ELEMENTS`].
 pub const OUTGROWN_BYTES: usize = 8192;
 
 /// Whether a collection beyond Redis's listpack limits is still stored in one allocation.

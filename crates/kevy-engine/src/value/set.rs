@@ -11,7 +11,7 @@ mod strings;
 #[cfg(test)]
 mod tests;
 
-pub use member::Member;
+pub(crate) use member::Member;
 
 use super::batch::emit_in_batches;
 use super::capture::Capturable;
@@ -61,7 +61,7 @@ impl Default for Set {
 
 impl Set {
     /// Number of members.
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         match self.view() {
             View::Ints(ints) => ints.len(),
             View::Strings(strings) => strings.len(),
@@ -70,12 +70,12 @@ impl Set {
     }
 
     /// Whether there are no members.
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
     /// Whether `member` is in the set.
-    pub fn contains(&self, member: &[u8]) -> bool {
+    pub(crate) fn contains(&self, member: &[u8]) -> bool {
         match self.view() {
             View::Ints(ints) => parse_i64(member).is_some_and(|number| ints.find(number).is_ok()),
             View::Strings(strings) => strings.find(member).is_some(),
@@ -85,7 +85,7 @@ impl Set {
 
     /// All members: of a set of integers in ascending order, of a small set in the order of insertion, of a large one in no
     /// order.
-    pub fn iter(&self) -> impl Iterator<Item = Member<'_>> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = Member<'_>> {
         let (ints, strings, large) = match self.view() {
             View::Ints(ints) => (Some(ints), None, None),
             View::Strings(strings) => (None, Some(strings), None),
@@ -98,7 +98,7 @@ impl Set {
     }
 
     /// Adds a member; says whether it is new.
-    pub fn add(&mut self, member: &[u8], limits: &EncodingLimits) -> bool {
+    pub(crate) fn add(&mut self, member: &[u8], limits: &EncodingLimits) -> bool {
         match &mut self.form {
             Form::Large(large) => large.add(member),
             Form::Small(bytes) if bytes.is_empty() => {
@@ -150,7 +150,7 @@ impl Set {
     }
 
     /// Removes a member; says whether it was there.
-    pub fn remove(&mut self, member: &[u8]) -> bool {
+    pub(crate) fn remove(&mut self, member: &[u8]) -> bool {
         match &mut self.form {
             Form::Large(large) => large.remove(member),
             Form::Small(bytes) if bytes.is_empty() => false,
@@ -162,7 +162,7 @@ impl Set {
     }
 
     /// A random member; all are equally likely.
-    pub fn random(&self, rng: &mut Rng) -> Option<Member<'_>> {
+    pub(crate) fn random(&self, rng: &mut Rng) -> Option<Member<'_>> {
         let mut pick = |length: usize| rng.below(length as u64) as usize;
         match self.view() {
             View::Ints(ints) => ints.get(pick(ints.len())).map(Member::from),
@@ -172,7 +172,7 @@ impl Set {
     }
 
     /// `count` different random members in random order, or all if there are no more.
-    pub fn sample(&self, count: usize, rng: &mut Rng) -> Vec<Member<'_>> {
+    pub(crate) fn sample(&self, count: usize, rng: &mut Rng) -> Vec<Member<'_>> {
         if let Form::Large(large) = &self.form {
             let chosen = large.sample(count, rng).into_iter();
             return chosen.map(Member::from).collect();
@@ -184,7 +184,7 @@ impl Set {
 
     /// Returns about `count` members from cursor `from` (0 at first), and the next cursor (`None`
     /// at the end). A member that exists throughout the scan is returned at least once.
-    pub fn scan(&self, from: u64, count: usize) -> (Vec<Member<'_>>, Option<u64>) {
+    pub(crate) fn scan(&self, from: u64, count: usize) -> (Vec<Member<'_>>, Option<u64>) {
         let Form::Large(large) = &self.form else {
             let has_ended = from >= POSITIONS && self.encoding() == Encoding::Hashtable;
             return (self.iter().take_while(|_| !has_ended).collect(), None);

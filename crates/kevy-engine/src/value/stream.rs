@@ -20,8 +20,10 @@ pub use crate::rdb::Element;
 pub(crate) use block::Block;
 pub use block::Entry;
 pub use entries::{Entries, Keep, Trim};
-pub use group::{Consumer, ConsumerNumber, Group, Pending};
-pub use id::{IdText, StreamId};
+pub use group::Group;
+pub(crate) use group::{Consumer, ConsumerNumber, Pending};
+pub(crate) use id::IdText;
+pub use id::StreamId;
 pub(crate) use rebuild::Progress;
 
 use super::Collection;
@@ -67,11 +69,7 @@ impl Stream {
     }
 
     /// The groups, by name.
-    #[expect(
-        clippy::missing_panics_doc,
-        reason = "the map has as many items as it says"
-    )]
-    pub fn groups(&self) -> impl ExactSizeIterator<Item = (&[u8], &Group)> {
+    pub(crate) fn groups(&self) -> impl ExactSizeIterator<Item = (&[u8], &Group)> {
         let mut groups = self
             .groups
             .iter()
@@ -80,12 +78,12 @@ impl Stream {
     }
 
     /// The group with this name.
-    pub fn group(&self, name: &[u8]) -> Option<&Group> {
+    pub(crate) fn group(&self, name: &[u8]) -> Option<&Group> {
         self.groups.get(name).map(|group| &**group)
     }
 
     /// Adds a group. Returns false if a group with this name already exists.
-    pub fn create_group(&mut self, name: &[u8], group: Group) -> bool {
+    pub(crate) fn create_group(&mut self, name: &[u8], group: Group) -> bool {
         let free = self.groups.get(name).is_none();
         if free {
             self.group_bytes += group_bytes(name, &group);
@@ -95,7 +93,7 @@ impl Stream {
     }
 
     /// Removes a group; says whether it was there.
-    pub fn destroy_group(&mut self, name: &[u8]) -> bool {
+    pub(crate) fn destroy_group(&mut self, name: &[u8]) -> bool {
         let removed = self.groups.remove(name);
         if let Some(group) = &removed {
             self.group_bytes -= group_bytes(name, group);
@@ -107,7 +105,7 @@ impl Stream {
     }
 
     /// Changes a group, if there is one with this name.
-    pub fn edit_group<R>(
+    pub(crate) fn edit_group<R>(
         &mut self,
         name: &[u8],
         change: impl FnOnce(&Entries, &mut Group) -> R,
@@ -168,7 +166,7 @@ impl Stream {
     ///
     /// # Errors
     /// If the new values are inconsistent with the stream's existing entries.
-    pub fn set_id(
+    pub(crate) fn set_id(
         &mut self,
         last_id: StreamId,
         added: Option<i64>,
@@ -195,7 +193,7 @@ impl Stream {
 impl Entries {
     /// The entries-read counter of a group that has read up to `id`, counted from the first entry
     /// ever added. Returns `None` if it cannot be determined, for example after deletions.
-    pub fn read_up_to(&self, id: StreamId) -> Option<i64> {
+    pub(crate) fn read_up_to(&self, id: StreamId) -> Option<i64> {
         if self.added() == 0 {
             return Some(0);
         }
@@ -221,7 +219,7 @@ impl Entries {
     }
 
     /// Whether an entry at or after `id` may have been deleted, judging by the highest deleted id.
-    pub fn deleted_since(&self, id: StreamId) -> bool {
+    pub(crate) fn deleted_since(&self, id: StreamId) -> bool {
         !self.is_empty() && self.max_deleted_id() != StreamId::MIN && id <= self.max_deleted_id()
     }
 }
@@ -229,7 +227,7 @@ impl Entries {
 impl Group {
     /// Advances the group's last id and entries-read counter after the first delivery of entry
     /// `id`.
-    pub fn advance(&mut self, entries: &Entries, id: StreamId) {
+    pub(crate) fn advance(&mut self, entries: &Entries, id: StreamId) {
         if id <= self.last_id {
             return;
         }
@@ -245,7 +243,7 @@ impl Group {
 
     /// The number of entries that the group has not read yet, or `None` if deletions make that
     /// unknown.
-    pub fn lag(&self, entries: &Entries) -> Option<i64> {
+    pub(crate) fn lag(&self, entries: &Entries) -> Option<i64> {
         if entries.is_empty() {
             return Some(0);
         }

@@ -92,6 +92,9 @@ impl<N: Default> Lanes<N> {
 
     /// Undoes one count of [`Lanes::pin`], after a shard has buffered or abandoned its commit. The caller must call [`Lanes::collect`]
     /// afterwards, since `commit_group` may now be ready for the log.
+    ///
+    /// # Panics
+    /// If the commit group is not pinned.
     pub fn unpin(&self, commit_group: u64) {
         let before = self.pins[parity(commit_group)].fetch_sub(1, SeqCst);
         assert!(before > 0, "the commit group is pinned");
@@ -156,6 +159,9 @@ impl<N: Default> Lanes<N> {
     /// is unfinished; the next call then retries. `take` gets the extra data and the byte length of each non-empty buffer.
     ///
     /// Only one thread may collect at a time. After two successful calls, every commit made before the first call has been collected.
+    ///
+    /// # Panics
+    /// If `closed` still holds the previous commit group.
     pub fn collect(&self, closed: &mut Closed, mut take: impl FnMut(&mut N, usize)) -> bool {
         assert_eq!(closed.used, 0, "the last commit group was cleared");
         // If an unfinished commit held back the last call's commit group, retry that commit group instead of closing another.
@@ -241,7 +247,6 @@ impl Closed {
     }
 
     /// Calls [`Records::keep_at_most`] on the buffers of this commit group, which go back to the lanes.
-    #[doc(hidden)]
     pub fn keep_at_most(&mut self, bytes: usize) {
         for records in &mut self.stores[..self.used] {
             records.keep_at_most(bytes);

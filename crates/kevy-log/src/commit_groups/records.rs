@@ -70,7 +70,6 @@ impl Records {
 
     /// Calls `visit` with each command in order, and with its number if it is a barrier. A barrier that another store holds has no
     /// command.
-    #[doc(hidden)]
     pub fn for_each(&self, mut visit: impl FnMut(Option<u64>, Option<Args<'_>>)) {
         let (mut marks, mut at) = (self.marks.iter().peekable(), 0);
         self.requests().walk(|effect, encoded| {
@@ -108,6 +107,9 @@ impl Records {
     }
 
     /// Takes ownership of a large buffer of commands without copying it. `self` must be empty.
+    ///
+    /// # Panics
+    /// If `self` is not empty.
     pub fn push_long(&mut self, effects: RequestList) {
         assert!(self.is_empty());
         self.count = effects.requests().len();
@@ -116,6 +118,9 @@ impl Records {
 
     /// Marks a barrier, which is a command on several stores, such as `FLUSHALL`. `number` counts from 0 within one command, `EXEC` or
     /// script. At least one of the affected stores must pass the `effect`.
+    ///
+    /// # Panics
+    /// If `number` is not above the previous barrier's.
     pub fn push_barrier(&mut self, number: u64, effect: Option<Args<'_>>) {
         assert!(self.marks.last().is_none_or(|last| last.number < number));
         let start = self.buffer().len();
@@ -127,7 +132,6 @@ impl Records {
     }
 
     /// Lowers the size of the allocations that [`Records::clear`] keeps.
-    #[doc(hidden)]
     pub fn keep_at_most(&mut self, bytes: usize) {
         self.kept_bytes = bytes.min(KEPT_BYTES);
     }

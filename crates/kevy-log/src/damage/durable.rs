@@ -88,17 +88,14 @@ fn scrub_once(scrub: &mut Scrub, journal: &Journal, disk: &mut MemoryDisk) -> Sc
 
 #[test]
 fn damage_after_a_clean_shutdown_is_never_mistaken_for_a_torn_tail() {
-    for may_lack_writes in [false, true] {
-        let (mut journal, mut disk) = running();
-        journal.set_may_lack_writes(may_lack_writes);
-        close(&mut journal, &mut disk);
-        assert_eq!(load(&disk).unwrap().len(), 3);
-        assert!(inspect(&disk).is_whole());
-        for_each_damage(&disk, |mut damaged, what| {
-            assert!(load(&damaged).is_err(), "{what}");
-            assert!(at_once(crate::is_damaged(&mut damaged)), "{what}");
-        });
-    }
+    let (mut journal, mut disk) = running();
+    close(&mut journal, &mut disk);
+    assert_eq!(load(&disk).unwrap().len(), 3);
+    assert!(inspect(&disk).is_whole());
+    for_each_damage(&disk, |mut damaged, what| {
+        assert!(load(&damaged).is_err(), "{what}");
+        assert!(at_once(crate::is_damaged(&mut damaged)), "{what}");
+    });
 }
 
 #[test]
@@ -161,7 +158,4 @@ fn startup_detects_whether_the_last_shutdown_was_clean() {
     journal.settle_earlier_runs(NOW, 1);
     drain(&mut journal, &mut disk);
     assert!(!recover(&mut disk, 2).0);
-    journal.set_may_lack_writes(true);
-    close(&mut journal, &mut disk);
-    assert!(!recover(&mut disk, 3).0);
 }

@@ -39,6 +39,9 @@ impl Cause {
 }
 
 /// Calls `visit` with each effect of an entry that is not a label, and with its cause.
+///
+/// # Panics
+/// If an effect has no cause.
 pub fn for_each_change(requests: &Requests<'_>, mut visit: impl FnMut(Args<'_>, Cause)) {
     let (mut causes, mut last_deleted) = (Vec::new(), None);
     let mut is_load = false;

@@ -18,7 +18,7 @@ mod timeline;
 mod track;
 
 pub use crate::replay::replay_selected;
-pub use crate::stamp::Stamp;
+pub(crate) use crate::stamp::Stamp;
 pub use cause::{Cause, for_each_change};
 pub(crate) use files::empty_snapshot;
 pub use files::{Form, Listing, Name, adopt_superseded, is_kept};

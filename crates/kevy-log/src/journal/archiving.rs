@@ -8,7 +8,6 @@ use crate::{DiskAction, DiskFault};
 use std::io::ErrorKind;
 use std::sync::Arc;
 
-#[doc(hidden)]
 impl Journal {
     /// Sets the archive that retains superseded files for point-in-time recovery. Another thread removes them later.
     pub fn set_archive(&mut self, archive: Option<Arc<Archive>>) {

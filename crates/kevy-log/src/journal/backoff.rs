@@ -52,7 +52,6 @@ impl Journal {
 
     /// Brings the next log rewrite closer, because commands that read `bytes` of source keys were logged instead of their results
     /// (`DERIVE`). Such entries are short but slow to replay, so the log's size alone would not bound the recovery time.
-    #[doc(hidden)]
     pub fn count_derived_bytes(&mut self, bytes: u64) {
         self.derived_bytes += bytes;
     }
@@ -63,7 +62,6 @@ impl Journal {
     }
 
     /// Whether the backoff after a failed snapshot has elapsed for the snapshot of a full sync.
-    #[doc(hidden)]
     pub fn allows_full_sync_snapshot(&self, now: Instant) -> bool {
         self.backoff.is_over(FULL_SYNC, now)
     }

@@ -5,7 +5,6 @@ use crate::LongFrame;
 use bytes::Bytes;
 use kevy_proto::log::RequestList;
 
-#[doc(hidden)]
 impl Journal {
     /// Appends the commands in `effects` as one entry with `timestamp`, reusing their buffer as the frame. Returns the encoded
     /// entry, which shares the buffer. The caller must poll [`Journal::take_long_frame`] afterwards.
@@ -19,6 +18,7 @@ impl Journal {
         self.writer.take_long_frame()
     }
 
+    /// Takes back a frame of [`Journal::take_long_frame`], which now has its checksum.
     pub fn return_long_frame(&mut self, frame: LongFrame) {
         self.writer.return_long_frame(frame);
     }

@@ -5,10 +5,12 @@ use kevy_proto::domain::{Copies, Note};
 use kevy_proto::log::push_note;
 use kevy_proto::time::Instant;
 
-#[doc(hidden)]
 impl Journal {
     /// Logs the replication positions of scopes (key prefixes with their own writer). A [`Note::Records`] or [`Note::Written`] describes
     /// the next entry, so the caller must then call [`Journal::count_entry`] and append that entry.
+    ///
+    /// # Panics
+    /// If the previous note still waits for its entry.
     pub fn append_note(&mut self, now: Instant, timestamp: u64, note: &Note) {
         assert!(self.notes.pending.is_none(), "an entry follows its note");
         self.offer_seek_point();

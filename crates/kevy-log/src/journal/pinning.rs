@@ -19,7 +19,6 @@ pub(super) struct Pin {
 impl Journal {
     /// Protects the current snapshot and segments from removal until [`Journal::unpin`], so that a resync can roll back to them, and
     /// returns their list. If files are already protected, that set is kept instead.
-    #[doc(hidden)]
     pub fn pin(&mut self) -> ShardImage {
         debug_assert!(self.is_open);
         if self.pin.image.is_none() {
@@ -29,7 +28,7 @@ impl Journal {
         *self.pin.image.get_or_insert(image)
     }
 
-    #[doc(hidden)]
+    /// Ends the protection that [`Journal::pin`] began.
     pub fn unpin(&mut self) {
         self.pin.image = None;
         for file in std::mem::take(&mut self.pin.kept) {
@@ -48,7 +47,6 @@ impl Journal {
     }
 
     /// Whether the manifest still lists any file that [`Journal::pin`] has protected from removal.
-    #[doc(hidden)]
     pub fn uses_pinned_files(&self) -> bool {
         let first = self.config.manifest.segments.0;
         self.pin
@@ -66,7 +64,6 @@ impl Journal {
     }
 
     /// The directory layout to which this journal's files belong.
-    #[doc(hidden)]
     pub fn layout(&self) -> Layout {
         Layout {
             generation: self.config.files.generation,
@@ -84,13 +81,12 @@ impl Journal {
     }
 
     /// Schedules a write of `kevy.checkpoint`, which lists the files that an interrupted resync rolls back to. A failed write is retried.
-    #[doc(hidden)]
     pub fn write_checkpoint(&mut self, checkpoint: &Checkpoint) {
         debug_assert!(!self.is_writing_checkpoint());
         self.pin.due = Some(checkpoint.to_string().into());
     }
 
-    #[doc(hidden)]
+    /// Whether a write of the checkpoint file is due or running.
     pub fn is_writing_checkpoint(&self) -> bool {
         self.pin.due.is_some() || matches!(self.file_job, FileJob::Checkpoint(_))
     }

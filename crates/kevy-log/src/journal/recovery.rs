@@ -3,7 +3,7 @@
 use super::{FileJob, Journal, JournalConfig};
 use crate::{Loader, SyncPolicy};
 use bytes::BytesMut;
-use kevy_proto::log::{push_dropped, push_earlier_runs_settled};
+use kevy_proto::log::push_earlier_runs_settled;
 use kevy_proto::time::Instant;
 
 /// The maximum number of new segments that a shutdown starts while entries keep arriving.
@@ -40,12 +40,6 @@ impl Journal {
         self.has_settled_earlier_runs = true;
     }
 
-    /// Sets whether the log may still lack writes lost in an earlier crash. If so, [`Journal::close`] writes a no-op entry instead of the
-    /// shutdown marker, and the next startup does not treat the log as cleanly closed.
-    pub fn set_may_lack_writes(&mut self, may_lack_writes: bool) {
-        self.may_lack_writes = may_lack_writes;
-    }
-
     /// Takes the next step of a clean shutdown; returns whether it is complete.
     ///
     /// The log ends with an empty segment. Only the last segment can be torn, so any change to the data is then detected as damage. In
@@ -56,13 +50,7 @@ impl Journal {
             return false;
         }
         if !std::mem::replace(&mut self.is_closed, true) {
-            let (may_lack_writes, run) = (self.may_lack_writes, self.config.run);
-            self.append(now, timestamp, |out| {
-                if may_lack_writes {
-                    return push_dropped(out, run, &[]);
-                }
-                push_closing(out);
-            });
+            self.append(now, timestamp, push_closing);
             self.request_sync();
             return false;
         }

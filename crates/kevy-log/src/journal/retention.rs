@@ -24,7 +24,6 @@ pub(super) struct Retention {
     first_complete: u64,
 }
 
-#[doc(hidden)]
 impl Journal {
     /// Logs the current replication position.
     pub fn append_position(&mut self, now: Instant, timestamp: u64, position: &Position) {

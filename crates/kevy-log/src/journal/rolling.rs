@@ -30,13 +30,11 @@ pub(super) enum Spare {
 
 impl Journal {
     /// Sets whether a snapshot is waiting to begin. A segment is then prepared for it.
-    #[doc(hidden)]
     pub fn reserve_segment(&mut self, is_wanted: bool) {
         self.is_spare_reserved = is_wanted;
     }
 
     /// Whether the preparation that [`Journal::reserve_segment`] asks for has ended.
-    #[doc(hidden)]
     pub fn has_prepared_segment(&self) -> bool {
         self.spare != Spare::None
     }

@@ -18,7 +18,6 @@ impl Journal {
     }
 
     /// Whether log writes are waiting for a new segment file to be created. False while the disk is failing.
-    #[doc(hidden)]
     pub fn is_starting_segment(&self) -> bool {
         self.writer.is_rolling() && self.fault.is_none()
     }
@@ -86,12 +85,14 @@ impl Journal {
 
     /// Takes the snapshot's writer out, so that the caller can fill it without holding a lock on the journal. Until
     /// [`Journal::return_snapshot`], only entries may be appended, written and synced.
-    #[doc(hidden)]
     pub fn lend_snapshot(&mut self) -> Option<SnapshotWriter> {
         self.snapshot.take()
     }
 
-    #[doc(hidden)]
+    /// Takes back the writer of [`Journal::lend_snapshot`].
+    ///
+    /// # Panics
+    /// If the journal has a snapshot.
     pub fn return_snapshot(&mut self, snapshot: SnapshotWriter) {
         assert!(self.snapshot.replace(snapshot).is_none());
     }
@@ -104,7 +105,6 @@ impl Journal {
     }
 
     /// Appends commands that are already encoded to the snapshot.
-    #[doc(hidden)]
     pub fn push_encoded_entries(&mut self, effects: &Requests<'_>) {
         if let Some(snapshot) = &mut self.snapshot {
             snapshot.push_encoded(effects);

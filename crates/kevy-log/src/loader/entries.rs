@@ -8,13 +8,11 @@ use kevy_proto::log::{Entry, EntryFault, FileKind, Frame, Item, Requests};
 impl Loader {
     /// Lets each shard decompress its own keys: if the snapshot was written with `stores` shards, its blocks are yielded still
     /// compressed. [`route`](crate::routing::route) then finds each block's shard, and [`replay`](crate::replay()) decompresses it.
-    #[doc(hidden)]
     pub fn leave_blocks_to(&mut self, stores: u16) {
         self.stores = stores;
     }
 
     /// The replication state of each scope, as recorded in the loaded files.
-    #[doc(hidden)]
     pub fn copies(&self) -> Option<&Copies> {
         self.notes.copies.as_ref()
     }

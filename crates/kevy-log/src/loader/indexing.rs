@@ -8,7 +8,6 @@ use kevy_proto::replication::Position;
 
 impl Loader {
     /// The operation that reads the snapshot's `.backlog` file for [`Loader::index_backlog`], if there is a snapshot.
-    #[doc(hidden)]
     pub fn backlog_read(&self, files: Files) -> Option<DiskOperation> {
         let number = self.manifest.snapshot?.number;
         Some(DiskOperation {
@@ -19,7 +18,6 @@ impl Loader {
     }
 
     /// Makes the loader index a backlog of `limit_bytes`. `file` is the content of the `.backlog` file, or empty if unreadable.
-    #[doc(hidden)]
     pub fn index_backlog(&mut self, limit_bytes: u64, file: &[u8]) {
         let snapshot = self.manifest.snapshot;
         let index = snapshot.and_then(|snapshot| Index::decode(file, snapshot));

@@ -131,7 +131,7 @@ pub(crate) struct Judgement {
 
 impl Survey {
     /// Records that the following entries were written by server run `run`.
-    pub fn begin_run(&mut self, run: u64) {
+    pub(crate) fn begin_run(&mut self, run: u64) {
         if self.order.last() != Some(&run) {
             self.order.push(run);
             self.closing_entries = 0;
@@ -139,7 +139,8 @@ impl Survey {
     }
 
     /// Whether the last run ended with a clean shutdown, so that the log has all that it wrote.
-    pub fn is_closed(&self) -> bool {
+    #[cfg(test)]
+    pub(crate) fn is_closed(&self) -> bool {
         self.closing_entries >= 2
     }
 
@@ -159,12 +160,12 @@ impl Survey {
     }
 
     /// Tracks the highest commit epoch (logical time) seen.
-    pub fn note_epoch(&mut self, epoch: u64) {
+    pub(crate) fn note_epoch(&mut self, epoch: u64) {
         self.epoch = self.epoch.max(epoch);
     }
 
     /// Updates the state of cross-shard transactions with the next entry of the log.
-    pub fn note(&mut self, entry: &Entry<'_>) {
+    pub(crate) fn note(&mut self, entry: &Entry<'_>) {
         match entry {
             Entry::Effects(_)
             | Entry::Position(_)
@@ -189,7 +190,7 @@ impl Survey {
     }
 
     /// Records this shard's share of a cross-shard transaction, under the server run that is being read.
-    pub fn note_part(&mut self, part: &TransactionPart) {
+    pub(crate) fn note_part(&mut self, part: &TransactionPart) {
         let run = self.order.last().copied().unwrap_or_default();
         if let Some((id, settled)) = self
             .runs
@@ -276,15 +277,10 @@ impl Survey {
 
     /// The cross-shard transactions to record in a snapshot, by server run and in order. The caller logs separately whether the recovery
     /// of earlier runs is final.
-    pub fn surveyed_runs(&self) -> Vec<SurveyedRun> {
+    pub(crate) fn surveyed_runs(&self) -> Vec<SurveyedRun> {
         let empty = OpenParts::default();
         let surveyed = |run: &u64| self.runs.get(run).unwrap_or(&empty).surveyed(*run);
         self.order.iter().map(surveyed).collect()
-    }
-
-    /// Whether the current server run has logged that the recovery of all earlier runs is final.
-    pub fn has_settled_earlier_runs(&self) -> bool {
-        self.settled_before.is_some() && self.settled_before == self.order.last().copied()
     }
 
     /// The server runs in this log that need no more recovery, because a later run in `settled` has logged that its recovery is final.

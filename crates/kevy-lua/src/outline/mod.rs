@@ -21,7 +21,6 @@ pub fn outline(source: &[u8]) -> Option<Outline> {
 
 /// Analyzes all functions of a library together. Returns `None` if it cannot determine which commands they
 /// call, or if they may keep state between calls.
-#[doc(hidden)]
 #[must_use]
 pub fn outline_library(source: &[u8]) -> Option<Outline> {
     let (_, code) = flags::of_library(source).ok()?;
@@ -65,7 +64,6 @@ impl Outline {
     }
 
     /// Whether the script mentions `string.rep`, with which a short script can build a large value.
-    #[doc(hidden)]
     #[must_use]
     pub fn repeats_strings(&self) -> bool {
         self.repeats_strings

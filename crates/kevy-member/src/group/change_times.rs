@@ -70,6 +70,7 @@ impl ChangeTimes {
 
     /// Returns this member's last change of the same name, if `theirs` must replace it.
     ///
+    /// # Errors
     /// If `theirs` must not be applied. `Err(true)` means that the local version is equal or newer. `Err(false)` means an unresolved
     /// conflict: the versions differ, and neither has a timestamp.
     pub fn outdated_by(

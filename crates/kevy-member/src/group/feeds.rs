@@ -101,7 +101,7 @@ impl Changed {
     }
 
     /// Whether `scope` has changed.
-    pub fn contains(self, scope: ScopeIndex) -> bool {
+    pub(crate) fn contains(self, scope: ScopeIndex) -> bool {
         self.all & (1 << scope.index()) != 0
     }
 

@@ -217,12 +217,12 @@ impl Links {
             Err(fault) => fault,
         };
         // A refused peer reconnects all the time, so its line must not be logged each time.
-        let line = format!(
+        let warning = format!(
             "Closing the election port's connection with {}: {fault}",
             link.peer
         );
-        if self.faults.admits(&line, link.heard_at) {
-            tracing::warn!("{line}");
+        if self.faults.admits(&warning, link.heard_at) {
+            tracing::warn!("{warning}");
         }
         self.fail(id, fault);
         None

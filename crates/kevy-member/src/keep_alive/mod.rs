@@ -109,7 +109,6 @@ impl KeepAlives {
     }
 
     /// Records that a search query has ended, for which all shards may have waited. They are not stuck, however many more follow.
-    #[doc(hidden)]
     pub fn note_progress(&self, now: Instant) {
         self.progressed_at.store(now.nanos, Ordering::Relaxed);
     }
@@ -122,7 +121,6 @@ impl KeepAlives {
     }
 
     /// When a shard last looked for the results of its disk operations. That is `now` while it is blocked in one.
-    #[doc(hidden)]
     pub fn polled_disk_at(&self, shard: usize, now: Instant) -> Instant {
         let turn = &self.turns[shard];
         if turn.is_in_disk_call.load(Ordering::Relaxed) {

@@ -150,7 +150,7 @@ impl ScopeState {
     ///
     /// # Errors
     /// As for [`ScopeMemory::decode`].
-    pub fn decode(file: &[u8]) -> Result<Self, ScopeMemoryFault> {
+    pub(crate) fn decode(file: &[u8]) -> Result<Self, ScopeMemoryFault> {
         let body = unseal(file, MAX_SCOPE_STATE_BYTES).ok_or(ScopeMemoryFault::Checksum)?;
         match body.strip_prefix(TITLE) {
             Some(rest) => Self::parse(rest).ok_or(ScopeMemoryFault::Malformed),

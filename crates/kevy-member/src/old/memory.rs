@@ -22,7 +22,7 @@
 use kevy_proto::election::NodeId;
 use kevy_proto::number::parse_digits;
 use kevy_proto::scope::{MAX_SCOPES, Prefix, Term};
-use kevy_proto::sealed::{seal, unseal};
+use kevy_proto::sealed::unseal;
 use std::fmt::{self, Write};
 
 /// The maximum length of the file.
@@ -98,7 +98,7 @@ pub struct Staged {
 
 /// Why `scopes.meta` cannot be decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ScopeMemoryFault {
+pub(crate) enum ScopeMemoryFault {
     /// The checksum is missing or wrong: the file was not written to its end, or is damaged.
     Checksum,
     /// The file is of a newer format.
@@ -109,7 +109,7 @@ pub enum ScopeMemoryFault {
 
 impl ScopeRecord {
     /// Creates a record with only a term and its holder.
-    pub fn new(prefix: Prefix, term: Term, holder: NodeId) -> Self {
+    pub(crate) fn new(prefix: Prefix, term: Term, holder: NodeId) -> Self {
         Self {
             prefix,
             term,
@@ -181,7 +181,7 @@ impl ScopeRecord {
 
 impl ScopeMemory {
     /// Creates a state without any scopes.
-    pub fn empty(node: NodeId) -> Self {
+    pub(crate) fn empty(node: NodeId) -> Self {
         Self {
             node,
             forgotten: false,
@@ -190,10 +190,11 @@ impl ScopeMemory {
     }
 
     /// The file's text.
-    pub fn encode(&self) -> String {
+    #[cfg(test)]
+    pub(crate) fn encode(&self) -> String {
         let mut text = format!("{TITLE}{FORMAT}\n");
         self.write(&mut text);
-        seal(&text)
+        kevy_proto::sealed::seal(&text)
     }
 
     /// Appends the lines between title and checksum.
@@ -212,7 +213,7 @@ impl ScopeMemory {
     ///
     /// # Errors
     /// If the file is damaged, malformed or of a newer format.
-    pub fn decode(file: &[u8]) -> Result<Self, ScopeMemoryFault> {
+    pub(crate) fn decode(file: &[u8]) -> Result<Self, ScopeMemoryFault> {
         let body = unseal(file, MAX_SCOPE_MEMORY_BYTES).ok_or(ScopeMemoryFault::Checksum)?;
         let (title, rest) = body.split_once('\n').ok_or(ScopeMemoryFault::Malformed)?;
         let format = title.strip_prefix(TITLE).and_then(number);

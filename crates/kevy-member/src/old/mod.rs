@@ -7,5 +7,5 @@ mod copies;
 mod memory;
 
 pub(crate) use conversion::convert;
-pub use copies::{CopyState, Generation, ScopeState};
-pub use memory::{Given, MoveId, ScopeMemory, ScopeMemoryFault, ScopeRecord, Staged};
+pub(crate) use copies::{CopyState, Generation, ScopeState};
+pub(crate) use memory::ScopeMemoryFault;

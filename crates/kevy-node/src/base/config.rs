@@ -108,7 +108,6 @@ pub struct MemberConfig {
     /// The timeouts and intervals. Only simulations change the defaults.
     pub timing: kevy_elect::Timing,
     /// An injected bug, with which a simulation tests its own checks.
-    #[doc(hidden)]
     pub mutation: kevy_elect::Mutation,
 }
 
@@ -129,7 +128,6 @@ pub struct ScopesConfig {
     /// The timeouts and intervals. Only simulations change the defaults.
     pub timing: kevy_elect::scope::Timing,
     /// An injected bug, with which a simulation tests its own checks.
-    #[doc(hidden)]
     pub mutation: kevy_elect::scope::Mutation,
 }
 

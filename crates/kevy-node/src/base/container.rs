@@ -19,7 +19,6 @@ fn further_shard_bytes(shards: u16) -> u64 {
 }
 
 /// The largest `maxmemory` that fits into a container with this memory limit, in whole mebibytes.
-#[doc(hidden)]
 pub fn fitting_maxmemory(container_bytes: u64, shards: u16) -> u64 {
     // In a tiny container a quarter is the best advice, although it may not fit.
     let bytes = container_bytes.saturating_sub(OTHER_BYTES + further_shard_bytes(shards))
@@ -29,7 +28,6 @@ pub fn fitting_maxmemory(container_bytes: u64, shards: u16) -> u64 {
 }
 
 /// The memory that buffers are sized from: `maxmemory`, or less if the container is too small for that.
-#[doc(hidden)]
 pub fn memory_limit(settings: &Settings, container_bytes: Option<u64>) -> Option<u64> {
     let (maxmemory, shards) = (settings.server.maxmemory, settings.server.threads);
     let limits = [

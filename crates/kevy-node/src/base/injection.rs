@@ -11,7 +11,6 @@ pub(crate) const CHECKS_INVARIANTS: bool = cfg!(any(debug_assertions, feature = 
 type IsContended = dyn FnMut(&[ShardId]) -> bool;
 
 /// What a host injects into a shard. Without the feature `mutations` it has no effect.
-#[doc(hidden)]
 #[derive(Default)]
 pub struct Injection {
     pub(super) mutation: Option<Mutation>,

@@ -3,13 +3,12 @@
 mod config;
 mod connection;
 mod container;
-#[doc(hidden)]
 pub mod events;
 mod hang_up;
 mod injection;
 mod memory;
 pub(crate) mod mutants;
-pub mod process;
+pub(crate) mod process;
 mod sharing;
 mod signals;
 mod spread;
@@ -27,7 +26,8 @@ pub use injection::Injection;
 pub use mutants::Mutation;
 pub(crate) use sharing::Sharing;
 pub(crate) use signals::Kill;
-pub use signals::{ScriptSignals, SlowScript};
+pub use signals::ScriptSignals;
+pub(crate) use signals::SlowScript;
 pub use spread::{Load, Spread};
 pub use time::Clock;
 pub(crate) use time::{Lease, is_long_wait};

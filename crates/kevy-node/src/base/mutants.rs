@@ -6,7 +6,6 @@
 use super::Env;
 
 /// A bug that the simulator injects. Without the feature `mutations` none has any effect.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Mutation {

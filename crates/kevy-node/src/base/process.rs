@@ -41,7 +41,7 @@ pub struct Process {
 /// file has either the old or the new text.
 ///
 /// If `edit` or the file system fails, the error is returned and the file is unchanged.
-pub type RewriteConfig =
+pub(crate) type RewriteConfig =
     fn(path: &str, edit: &dyn Fn(&str) -> Result<String, String>) -> std::io::Result<()>;
 
 /// The resource usage of the process. A field is zero if the operating system does not report it.

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 /// A script that has exceeded its time limit and is still running.
 #[derive(Clone, Debug)]
-pub struct SlowScript {
+pub(crate) struct SlowScript {
     /// The function's name, or the digest.
     pub name: String,
     /// Whether the script is a function.

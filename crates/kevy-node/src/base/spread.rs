@@ -4,7 +4,6 @@ use super::Env;
 use kevy_proto::ids::ShardId;
 
 /// The load that a shard reports to its host after each event-loop iteration.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Load {
     /// The number of commands that the shard has processed. `CONFIG RESETSTAT` resets it.
@@ -14,7 +13,6 @@ pub struct Load {
 }
 
 /// The host's decision on which shards serve connections.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Spread {
     /// The number of shards that serve connections, counted from shard 0. The other shards sleep, and active shards lock and access their

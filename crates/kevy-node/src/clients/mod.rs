@@ -13,15 +13,15 @@ mod moving;
 mod mutants;
 mod notifications;
 mod output;
-pub mod pause;
+pub(crate) mod pause;
 mod queue;
 mod read_mostly;
 mod relay;
-pub mod reply_order;
-pub mod session;
-pub mod subscriptions;
+pub(crate) mod reply_order;
+pub(crate) mod session;
+pub(crate) mod subscriptions;
 mod tickets;
-pub mod tracking;
+pub(crate) mod tracking;
 
 use crate::base::{ConnectionKind, Env, Peer, Slot};
 use crate::metrics::Metrics;
@@ -211,6 +211,7 @@ impl Clients {
         &self.shared.redirects
     }
 
+    #[cfg(test)]
     pub(crate) fn subscriptions(&self) -> &Subscriptions {
         &self.subscriptions
     }

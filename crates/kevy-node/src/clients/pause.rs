@@ -11,7 +11,7 @@ use kevy_proto::time::Instant;
 
 /// Which requests a pause holds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum PauseMode {
+pub(crate) enum PauseMode {
     /// Requests that write or publish.
     Write,
     /// All requests.

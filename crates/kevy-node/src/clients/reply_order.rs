@@ -28,8 +28,6 @@ pub struct ReplyOrder {
     free_end: u64,
     /// Pairs of an output offset and the log position that the output up to there waits for. Both ascend.
     held: VecDeque<(u64, u64)>,
-    /// The log position that the completed replies in `waiting` must also wait for.
-    waiting_for: u64,
     /// The number of fences in `waiting`. A fence holds later replies back until earlier push messages have arrived.
     fences: usize,
 }
@@ -47,12 +45,12 @@ enum Place {
 
 impl ReplyOrder {
     /// Reserves a position in the reply order, and returns its number. [`ReplyOrder::complete`] supplies the reply later.
-    pub fn begin(&mut self) -> u64 {
+    pub(crate) fn begin(&mut self) -> u64 {
         self.begin_as(Place::Outstanding)
     }
 
     /// As [`ReplyOrder::begin`], for a request whose reply the client does not want to see.
-    pub fn begin_muted(&mut self) -> u64 {
+    pub(crate) fn begin_muted(&mut self) -> u64 {
         self.begin_as(Place::Muted)
     }
 
@@ -95,12 +93,12 @@ impl ReplyOrder {
 
     /// Whether replies can be written to [`ReplyOrder::output_mut`] at once. Each such reply must be followed by
     /// [`ReplyOrder::count_direct`].
-    pub fn is_direct(&self) -> bool {
+    pub(crate) fn is_direct(&self) -> bool {
         self.waiting.is_empty()
     }
 
     /// The buffer to which a reply can be written straight away. Use it only while no earlier reply is outstanding.
-    pub fn output_mut(&mut self) -> &mut BytesMut {
+    pub(crate) fn output_mut(&mut self) -> &mut BytesMut {
         debug_assert!(
             self.waiting.is_empty(),
             "a direct reply would overtake an outstanding one"
@@ -147,7 +145,7 @@ impl ReplyOrder {
     }
 
     /// Counts a request whose reply was written straight to [`ReplyOrder::output_mut`].
-    pub fn count_direct(&mut self) {
+    pub(crate) fn count_direct(&mut self) {
         debug_assert!(
             self.waiting.is_empty(),
             "a direct reply would overtake an outstanding one"
@@ -156,7 +154,7 @@ impl ReplyOrder {
     }
 
     /// Adds the reply of the next request, after all outstanding replies.
-    pub fn push(&mut self, reply: BytesMut) {
+    pub(crate) fn push(&mut self, reply: BytesMut) {
         if self.is_direct() {
             self.output.append(reply);
             return self.count_direct();
@@ -166,7 +164,7 @@ impl ReplyOrder {
     }
 
     /// Fills in the reply of request `number` (empty: it has none). Unknown numbers are ignored.
-    pub fn complete(&mut self, number: u64, reply: BytesMut) {
+    pub(crate) fn complete(&mut self, number: u64, reply: BytesMut) {
         let index = number
             .checked_sub(self.first)
             .and_then(|index| usize::try_from(index).ok());
@@ -194,30 +192,9 @@ impl ReplyOrder {
         }
     }
 
-    /// Removes the newest reply from the output so that it can be completed later, and returns it with its request number.
-    /// `output_before` is the output length before that reply. Nothing else may have been added since.
-    pub fn take_newest(&mut self, output_before: usize) -> Option<(u64, BytesMut)> {
-        let reply = match self.waiting.back_mut() {
-            Some(Place::Ready(reply)) => {
-                let reply = std::mem::take(reply);
-                self.waiting_bytes -= reply.len();
-                self.waiting.pop_back();
-                reply
-            }
-            Some(Place::Outstanding | Place::Muted | Place::Fence(_)) => return None,
-            None => {
-                let newest = self.first.checked_sub(1)?;
-                self.first = newest;
-                let tail = self.output.tail_mut();
-                tail.split_off(output_before.min(tail.len()))
-            }
-        };
-        Some((self.begin(), reply))
-    }
-
     /// Adds an out-of-band message. It follows all completed replies, such as the confirmation of its subscription, and
     /// precedes any later outstanding replies.
-    pub fn push_out_of_band(&mut self, message: &[u8]) {
+    pub(crate) fn push_out_of_band(&mut self, message: &[u8]) {
         let is_fence = |place: &&mut Place| matches!(place, Place::Fence(_));
         if self.has_fences()
             && let Some(Place::Fence(messages)) = self.waiting.iter_mut().find(is_fence)
@@ -250,13 +227,13 @@ impl ReplyOrder {
     }
 
     /// The number of replies that are outstanding or queued after an outstanding one.
-    pub fn outstanding(&self) -> usize {
+    pub(crate) fn outstanding(&self) -> usize {
         self.waiting.len()
     }
 
-    /// The replies that are complete and in order. Under [`drive`](crate::drive::drive) this may be only a prefix,
+    /// The replies that are complete and in order. Under [`drive`](crate::drive) this may be only a prefix,
     /// since large values are separate chunks.
-    pub fn output(&self) -> &[u8] {
+    pub(crate) fn output(&self) -> &[u8] {
         self.output.front()
     }
 
@@ -267,7 +244,7 @@ impl ReplyOrder {
     }
 
     /// The leading bytes of the output that can be sent now.
-    pub fn sendable(&self) -> &[u8] {
+    pub(crate) fn sendable(&self) -> &[u8] {
         let front = self.output.front();
         &front[..self.sendable_bytes().min(front.len())]
     }
@@ -289,14 +266,14 @@ impl ReplyOrder {
 
     /// Makes all output sendable, unless earlier output is still held.
     #[inline]
-    pub fn release_unheld(&mut self) {
+    pub(crate) fn release_unheld(&mut self) {
         if self.held.is_empty() {
             self.free_end = self.end();
         }
     }
 
     /// Holds new output until the log is durable up to `position`. Returns whether no other output is waiting for the log.
-    pub fn hold_until(&mut self, position: u64) -> bool {
+    pub(crate) fn hold_until(&mut self, position: u64) -> bool {
         let end = self.end();
         let last = self.held.back().map_or(self.free_end, |(end, _)| *end);
         if end == last {
@@ -311,21 +288,9 @@ impl ReplyOrder {
         self.held.clear();
     }
 
-    /// Makes the replies that are not in the output yet wait for the log `position` too.
-    pub fn hold_waiting_until(&mut self, position: u64) {
-        if !self.waiting.is_empty() {
-            self.waiting_for = position;
-        }
-    }
-
-    /// The log position that new output has to wait for.
-    pub fn waits_for(&self) -> u64 {
-        self.waiting_for
-    }
-
     /// Releases the output that waited for the log up to `synced`. Returns whether any is still
     /// held.
-    pub fn release(&mut self, synced: u64) -> bool {
+    pub(crate) fn release(&mut self, synced: u64) -> bool {
         while let Some((end, position)) = self.held.front()
             && *position <= synced
         {
@@ -340,7 +305,7 @@ impl ReplyOrder {
     }
 
     /// Bytes held for this connection.
-    pub fn len_bytes(&self) -> usize {
+    pub(crate) fn len_bytes(&self) -> usize {
         self.output.len() + self.waiting_bytes
     }
 
@@ -354,7 +319,7 @@ impl ReplyOrder {
     }
 
     /// Drops the first `count` bytes of the output, after they were sent.
-    pub fn consume(&mut self, count: usize) {
+    pub(crate) fn consume(&mut self, count: usize) {
         let count = count.min(self.output.len());
         self.output.consume(count);
         self.sent += count as u64;

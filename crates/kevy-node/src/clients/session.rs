@@ -242,7 +242,7 @@ impl Session {
     }
 
     /// A session that starts now.
-    pub fn new(id: ConnectionId, slot: Slot, peer: Peer, limits: Limits, now: Now) -> Self {
+    pub(crate) fn new(id: ConnectionId, slot: Slot, peer: Peer, limits: Limits, now: Now) -> Self {
         Self {
             id,
             slot,
@@ -289,7 +289,7 @@ impl Session {
     }
 
     /// Lets the session end once its replies are sent.
-    pub fn drain(&mut self) {
+    pub(crate) fn drain(&mut self) {
         self.state = State::Draining;
         self.input = BytesMut::new();
         self.queue = None;
@@ -380,7 +380,7 @@ impl Session {
     }
 
     /// Whether the session waits in a blocking command.
-    pub fn is_blocked(&self) -> bool {
+    pub(crate) fn is_blocked(&self) -> bool {
         self.blocked.is_some()
     }
 
@@ -390,7 +390,7 @@ impl Session {
     }
 
     /// Bytes of requests not executed yet.
-    pub fn input_bytes(&self) -> usize {
+    pub(crate) fn input_bytes(&self) -> usize {
         self.input.len()
     }
 

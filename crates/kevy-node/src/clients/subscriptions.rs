@@ -20,7 +20,7 @@ const SUBSCRIPTION_BYTES: usize = 448;
 
 /// The kind of a subscription.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Topic {
+pub(crate) enum Topic {
     /// A channel (`SUBSCRIBE`).
     Channel,
     /// All channels that match a pattern (`PSUBSCRIBE`).
@@ -34,7 +34,7 @@ const TOPICS: [Topic; 3] = [Topic::Channel, Topic::Pattern, Topic::ShardChannel]
 
 /// A published message. Clones share the bytes.
 #[derive(Clone, Debug)]
-pub struct Publication {
+pub(crate) struct Publication {
     /// Where the message is published.
     pub channel: Bytes,
     /// The payload.
@@ -57,7 +57,7 @@ impl Publication {
 
 /// Names of one session's subscriptions, per topic.
 #[derive(Clone, Debug, Default)]
-pub struct Subscribed {
+pub(crate) struct Subscribed {
     channels: BTreeSet<Bytes>,
     patterns: BTreeSet<Bytes>,
     shard_channels: BTreeSet<Bytes>,
@@ -66,17 +66,17 @@ pub struct Subscribed {
 
 impl Subscribed {
     /// Whether the session has any subscription.
-    pub fn any(&self) -> bool {
+    pub(crate) fn any(&self) -> bool {
         !(self.channels.is_empty() && self.patterns.is_empty() && self.shard_channels.is_empty())
     }
 
     /// How many subscriptions of one topic it has.
-    pub fn len(&self, topic: Topic) -> usize {
+    pub(crate) fn len(&self, topic: Topic) -> usize {
         self.names(topic).len()
     }
 
     /// The subscription count for a confirmation reply. Channels and patterns are counted together, and shard channels separately.
-    pub fn confirmed(&self, topic: Topic) -> usize {
+    pub(crate) fn confirmed(&self, topic: Topic) -> usize {
         match topic {
             Topic::Channel | Topic::Pattern => self.channels.len() + self.patterns.len(),
             Topic::ShardChannel => self.shard_channels.len(),
@@ -84,7 +84,7 @@ impl Subscribed {
     }
 
     /// The subscriptions of one topic, sorted.
-    pub fn names(&self, topic: Topic) -> &BTreeSet<Bytes> {
+    pub(crate) fn names(&self, topic: Topic) -> &BTreeSet<Bytes> {
         match topic {
             Topic::Channel => &self.channels,
             Topic::Pattern => &self.patterns,
@@ -114,7 +114,7 @@ type Subscribers = BTreeMap<Bytes, BTreeSet<Slot>>;
 
 /// One shard's subscribers, by channel or pattern. The maps are sorted so that the delivery order is deterministic.
 #[derive(Debug, Default)]
-pub struct Subscriptions {
+pub(crate) struct Subscriptions {
     channels: Subscribers,
     patterns: Subscribers,
     shard_channels: Subscribers,
@@ -124,17 +124,17 @@ pub struct Subscriptions {
 
 impl Subscriptions {
     /// Whether nobody listens to anything.
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.channels.is_empty() && self.patterns.is_empty() && self.shard_channels.is_empty()
     }
 
     /// The channels or patterns that have subscribers, sorted.
-    pub fn names(&self, topic: Topic) -> impl Iterator<Item = &Bytes> {
+    pub(crate) fn names(&self, topic: Topic) -> impl Iterator<Item = &Bytes> {
         self.of(topic).keys()
     }
 
     /// How many sessions listen to `name`.
-    pub fn subscribers(&self, topic: Topic, name: &[u8]) -> usize {
+    pub(crate) fn subscribers(&self, topic: Topic, name: &[u8]) -> usize {
         self.of(topic).get(name).map_or(0, BTreeSet::len)
     }
 

@@ -13,7 +13,7 @@ use kevy_proto::ids::ConnectionId;
 
 /// The client on whose behalf a command runs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Asker {
+pub(crate) struct Asker {
     /// The connection, or `None` for the server's own actions, such as expiry.
     pub connection: Option<ConnectionId>,
     /// Whether the keys that the command reads are recorded for `CLIENT TRACKING`.
@@ -22,7 +22,7 @@ pub struct Asker {
 
 /// A notice that clients must drop keys from their caches.
 #[derive(Clone, Debug)]
-pub enum Invalidation {
+pub(crate) enum Invalidation {
     /// A key that connections of the receiving shard have read.
     Key {
         /// The key.
@@ -31,13 +31,6 @@ pub enum Invalidation {
         readers: Vec<ConnectionId>,
         /// The connection that changed the key, if any. With `NOLOOP` it is not notified.
         cause: Option<ConnectionId>,
-    },
-    /// Changed keys that match a connection's `BCAST` prefix, sorted, each with the connection that changed it.
-    Broadcast {
-        /// The connection that registered the prefix.
-        listener: ConnectionId,
-        /// The keys.
-        keys: Vec<(Bytes, Option<ConnectionId>)>,
     },
     /// An invalidation that is redirected to a connection of the receiving shard.
     Redirected {

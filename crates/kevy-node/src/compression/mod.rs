@@ -19,11 +19,17 @@ pub use zstandard::{Encoder, Samples};
 /// Values that are alike enough to share a dictionary.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Class {
+    /// A string that holds JSON.
     JsonText,
+    /// A string that holds HTML or XML.
     Markup,
+    /// Any other text.
     Text,
+    /// A string that is not text.
     Binary,
+    /// A small hash.
     Hash,
+    /// A JSON document.
     Document,
 }
 

@@ -35,6 +35,7 @@ pub struct Samples {
 }
 
 impl Samples {
+    /// Adds the start of `value`, either to train a dictionary or to test it.
     pub fn add(&mut self, value: &[u8]) {
         let sample = &value[..value.len().min(SAMPLE_BYTES)];
         if self.sizes.len() >= (self.held_out.len() + 1) * (HELD_OUT - 1) {

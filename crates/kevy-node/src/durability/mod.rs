@@ -52,7 +52,6 @@ use std::sync::Arc;
 pub(crate) use syncs::{SYNC_BOUNDS_MICROS, SyncStats};
 pub(crate) use walk::{Purpose, Walk, Walked};
 
-#[doc(hidden)]
 pub use saving::{DataDirectory, Listing, SWITCHED_FILE, UNFINISHED_FILE};
 pub use snapshots::{SaveKind, SaveReport};
 

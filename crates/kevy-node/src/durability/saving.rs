@@ -18,15 +18,12 @@ const SAVE_FAILS: ErrorReply = ErrorReply::text(
 
 /// A marker file that exists while a new log is being created. Log files that `kevy.layout` does not list are then leftovers of that
 /// attempt, and no sign of lost data.
-#[doc(hidden)]
 pub const UNFINISHED_FILE: &str = "kevy.importing";
 /// A marker file that records that the log was switched on at run time. The next start loads the log even if `appendonly` is off.
-#[doc(hidden)]
 pub const SWITCHED_FILE: &str = "kevy.switched";
 
 /// Access to the data directory, for a server that may start to persist at run time. Without it the server cannot save
 /// an RDB file or switch its log on and off.
-#[doc(hidden)]
 pub trait DataDirectory: Debug + Send + Sync {
     /// The name of the RDB file that is saved.
     fn dump_file(&self) -> &str;
@@ -40,7 +37,6 @@ pub trait DataDirectory: Debug + Send + Sync {
 }
 
 /// The contents of a data directory.
-#[doc(hidden)]
 #[derive(Debug)]
 pub struct Listing {
     /// The names of its files.

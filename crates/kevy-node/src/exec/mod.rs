@@ -9,7 +9,7 @@
 
 mod admit;
 mod batch;
-pub mod commands;
+pub(crate) mod commands;
 mod control;
 mod jobs;
 mod measuring;
@@ -23,18 +23,16 @@ mod scripting;
 pub(crate) use admit::refusal::Intent;
 pub(crate) use batch::{Sorter, Target};
 pub use control::message::Message;
-pub use control::outbox::OUTBOX_MESSAGES;
 pub(crate) use control::outbox::Outbox;
+pub(crate) use control::query;
 pub(crate) use control::query::{Answer, ClientFilter, Query};
-pub(crate) use control::restart::Restart;
+pub use control::restart::Restart;
 pub(crate) use control::shared::Shared;
-pub use control::summary::Summary;
+pub(crate) use control::summary::Summary;
 pub(crate) use control::{ControlMessage, ControlRequest, DirectoryPhase, DirectoryRequest};
-pub use control::{query, restart};
-pub use parse::command_table;
-pub(crate) use parse::command_table::CommandTable;
-pub use run::blocking::AWAITED_KEYS_PER_CONNECTION;
-pub use run::expiry::EXPIRED_PER_TURN;
+pub use parse::command_table::{CommandTable, Handler};
+#[cfg(test)]
+pub(crate) use run::expiry::EXPIRED_PER_TURN;
 pub(crate) use run::indexing::IndexBuilds;
 pub(crate) use run::prefetch::BATCH_KEYS;
 use run::unit::Unit;
@@ -144,13 +142,13 @@ impl Exec {
 impl Shard {
     /// Which shard this is.
     #[inline]
-    pub fn id(&self) -> ShardId {
+    pub(crate) fn id(&self) -> ShardId {
         self.env.id()
     }
 
     /// How many shards the process has.
     #[inline]
-    pub fn shards(&self) -> u16 {
+    pub(crate) fn shards(&self) -> u16 {
         self.env.shards()
     }
 
@@ -186,7 +184,7 @@ impl Shard {
     }
 
     /// Whether other shards owe us answers.
-    pub fn expects_messages(&self) -> bool {
+    pub(crate) fn expects_messages(&self) -> bool {
         self.awaits_parts() || self.open_questions() > 0 || self.exec.parking.awaits_opening()
     }
 

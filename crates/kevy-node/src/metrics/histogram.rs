@@ -15,7 +15,7 @@ impl Eq for Histogram {}
 
 impl Histogram {
     /// Counts `times` durations of `nanos` nanoseconds each.
-    pub fn record(&mut self, nanos: u64, times: u64) {
+    pub(crate) fn record(&mut self, nanos: u64, times: u64) {
         // The result is ignored: the histogram grows as needed, so no value is out of range.
         _ = self.buckets().record_n(nanos.min(MAX_NANOS), times);
     }
@@ -46,7 +46,7 @@ impl Histogram {
 
     /// The duration, in nanoseconds, that `percentile` percent of all did not exceed: the end of its bucket. 0 if nothing
     /// was recorded.
-    pub fn percentile_nanos(&self, percentile: f64) -> u64 {
+    pub(crate) fn percentile_nanos(&self, percentile: f64) -> u64 {
         // Redis rounds the rank to the nearest integer, but the histogram library rounds up, so the rank is computed here.
         let (wanted, mut seen) = ((percentile / 100.0 * self.total() as f64 + 0.5) as u64, 0);
         let found = self
@@ -61,7 +61,7 @@ impl Histogram {
     }
 
     /// Cumulative counts at doubling bounds, as pairs of microseconds and count. Bounds at which the count does not grow are omitted.
-    pub fn doubling_bounds(&self) -> Vec<(u64, u64)> {
+    pub(crate) fn doubling_bounds(&self) -> Vec<(u64, u64)> {
         let (mut shown, mut seen, mut bound) = (Vec::new(), 0, FIRST_BOUND_NANOS);
         while let Some(buckets) = self.0.as_ref().filter(|buckets| seen < buckets.len()) {
             let count = buckets.count_between(0, bound);
@@ -76,11 +76,11 @@ impl Histogram {
 
 /// A histogram for each command, by its number in the command table.
 #[derive(Clone, Debug, Default)]
-pub struct Histograms(Vec<Histogram>);
+pub(crate) struct Histograms(Vec<Histogram>);
 
 impl Histograms {
     /// Counts durations of a command.
-    pub fn record(&mut self, index: usize, nanos: u64, times: u64) {
+    pub(crate) fn record(&mut self, index: usize, nanos: u64, times: u64) {
         if self.0.len() <= index {
             self.0.resize_with(index + 1, Histogram::default);
         }
@@ -88,7 +88,7 @@ impl Histograms {
     }
 
     /// Adds the counts of `other`, command by command.
-    pub fn merge(&mut self, other: &Self) {
+    pub(crate) fn merge(&mut self, other: &Self) {
         if self.0.len() < other.0.len() {
             self.0.resize_with(other.0.len(), Histogram::default);
         }
@@ -98,7 +98,7 @@ impl Histograms {
     }
 
     /// The histogram of a command, if it was ever measured.
-    pub fn of(&self, index: usize) -> Option<&Histogram> {
+    pub(crate) fn of(&self, index: usize) -> Option<&Histogram> {
         self.0.get(index).filter(|histogram| histogram.total() > 0)
     }
 }

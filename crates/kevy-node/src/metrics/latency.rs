@@ -7,36 +7,33 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 /// Samples kept of each event, as in Redis.
-pub const SAMPLES_PER_EVENT: usize = 160;
+pub(crate) const SAMPLES_PER_EVENT: usize = 160;
 
 /// The kind of operation that caused a latency spike.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Event {
+pub(crate) enum Event {
     /// A command.
     Command,
     /// A command with the `fast` flag, which means constant or logarithmic time.
     FastCommand,
     /// Removing expired keys.
     ExpireCycle,
-    /// Evicting keys at `maxmemory`.
-    EvictionCycle,
 }
 
 impl Event {
     /// Its name in Redis.
-    pub fn name(self) -> &'static str {
+    pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Command => "command",
             Self::FastCommand => "fast-command",
             Self::ExpireCycle => "expire-cycle",
-            Self::EvictionCycle => "eviction-cycle",
         }
     }
 }
 
 /// One latency spike.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Sample {
+pub(crate) struct Sample {
     /// Unix seconds.
     pub at: i64,
     /// How long it took.
@@ -54,7 +51,7 @@ impl Sample {
 
 /// The latest samples of one event.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Series {
+pub(crate) struct Series {
     /// Oldest first; of the samples of one second only the longest is kept.
     pub samples: VecDeque<Sample>,
     /// The longest ever, in milliseconds.
@@ -76,16 +73,16 @@ impl Series {
 
 /// The series of all events.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Latencies(BTreeMap<Event, Series>);
+pub(crate) struct Latencies(BTreeMap<Event, Series>);
 
 impl Latencies {
     /// Records a latency spike.
-    pub fn add(&mut self, event: Event, sample: Sample) {
+    pub(crate) fn add(&mut self, event: Event, sample: Sample) {
         self.0.entry(event).or_default().add(sample);
     }
 
     /// Forgets the named events, or all if `names` is empty. Returns those that existed.
-    pub fn reset(&mut self, names: &[Vec<u8>]) -> Vec<Event> {
+    pub(crate) fn reset(&mut self, names: &[Vec<u8>]) -> Vec<Event> {
         let is_meant = |event: &Event| {
             let is_named = |name: &Vec<u8>| name.eq_ignore_ascii_case(event.name().as_bytes());
             names.is_empty() || names.iter().any(is_named)
@@ -98,7 +95,7 @@ impl Latencies {
     }
 
     /// Merges the series of all shards.
-    pub fn merged(all: impl IntoIterator<Item = Self>) -> Self {
+    pub(crate) fn merged(all: impl IntoIterator<Item = Self>) -> Self {
         let mut samples: BTreeMap<Event, (Vec<Sample>, u64)> = BTreeMap::new();
         for (event, series) in all.into_iter().flat_map(|latencies| latencies.0) {
             let (gathered, max_millis) = samples.entry(event).or_default();
@@ -119,12 +116,13 @@ impl Latencies {
     }
 
     /// The events with their series.
-    pub fn iter(&self) -> impl Iterator<Item = (Event, &Series)> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (Event, &Series)> {
         self.0.iter().map(|(event, series)| (*event, series))
     }
 
     /// The series of the event `name`, ignoring case.
-    pub fn named(&self, name: &[u8]) -> Option<(Event, &Series)> {
+    #[cfg(test)]
+    pub(crate) fn named(&self, name: &[u8]) -> Option<(Event, &Series)> {
         self.iter()
             .find(|(event, _)| name.eq_ignore_ascii_case(event.name().as_bytes()))
     }

@@ -1,11 +1,11 @@
 //! What a shard counts and measures, for `INFO`, `LATENCY`, `SLOWLOG` and `HOTKEYS`.
 
 mod heavy_keys;
-pub mod histogram;
+pub(crate) mod histogram;
 pub(crate) mod hot_keys;
-pub mod latency;
+pub(crate) mod latency;
 mod routing;
-pub mod slow_log;
+pub(crate) mod slow_log;
 pub(crate) mod stats;
 mod stopwatch;
 

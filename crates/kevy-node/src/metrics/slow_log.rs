@@ -16,7 +16,7 @@ const MAX_ENTRIES: u64 = 1 << 20;
 
 /// A request that took long.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct SlowRequest {
+pub(crate) struct SlowRequest {
     /// The entry's id. Ids increase, and never repeat within a process.
     pub id: u64,
     /// When the command was over.

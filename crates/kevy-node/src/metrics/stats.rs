@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// The maximum number of distinct error codes that are counted, as in Redis.
-pub const MAX_ERROR_CODES: usize = 128;
+pub(crate) const MAX_ERROR_CODES: usize = 128;
 /// The codes that tell an operator of trouble. They have places among those, so that the codes of scripts cannot crowd them out.
 const RESERVED_CODES: [&str; 10] = [
     "BUSY",
@@ -23,14 +23,14 @@ const RESERVED_CODES: [&str; 10] = [
 ];
 
 /// The placeholder index of a command that is not counted.
-pub const UNKNOWN_COMMAND: usize = usize::MAX;
+pub(crate) const UNKNOWN_COMMAND: usize = usize::MAX;
 
 /// Each shard copies its changed command counters to shared memory. This many commands share one dirty bit for that.
 const BLOCK_COMMANDS: usize = 8;
 
 /// The counters of one command.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct CommandStats {
+pub(crate) struct CommandStats {
     /// Calls.
     pub calls: u64,
     /// The total duration of the calls. Commands that were timed together get equal shares.
@@ -43,7 +43,7 @@ pub struct CommandStats {
 
 /// The stage at which a command failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Failure {
+pub(crate) enum Failure {
     /// The command was refused before it ran.
     Rejected,
     /// The command ran and returned an error.
@@ -100,7 +100,7 @@ pub(crate) struct ExcessTime {
 
 /// Counters of one shard since its start (or `CONFIG RESETSTAT`).
 #[derive(Clone, Debug)]
-pub struct Stats {
+pub(crate) struct Stats {
     /// Bytes sent to replicas and to the primary.
     pub replicated_output_bytes: u64,
     /// Replicas that got a snapshot.
@@ -203,7 +203,7 @@ pub struct Stats {
 
 impl Stats {
     /// Counters at zero.
-    pub fn new(now: Now) -> Self {
+    pub(crate) fn new(now: Now) -> Self {
         Self {
             replicated_output_bytes: 0,
             full_syncs: 0,
@@ -267,7 +267,7 @@ impl Stats {
 
     /// Counts a call of the command with this number.
     #[inline]
-    pub fn count_call(&mut self, index: usize) {
+    pub(crate) fn count_call(&mut self, index: usize) {
         self.count_calls(index, 1);
     }
 
@@ -280,7 +280,7 @@ impl Stats {
     }
 
     /// Counts how long calls of the command with this number took.
-    pub fn count_time(&mut self, index: usize, nanos: u64) {
+    pub(crate) fn count_time(&mut self, index: usize, nanos: u64) {
         if let Some(command) = self.command(index) {
             command.nanos += nanos;
         }
@@ -313,7 +313,7 @@ impl Stats {
     }
 
     /// Counts an error reply.
-    pub fn count_error(&mut self, error: &ErrorReply) {
+    pub(crate) fn count_error(&mut self, error: &ErrorReply) {
         self.error_replies += 1;
         let code = error.code();
         if let Some(count) = self.errors.get_mut(code) {
@@ -337,13 +337,13 @@ impl Stats {
     }
 
     /// Counts an error of the command with this number: it was refused, or it failed when it ran.
-    pub fn count_command_error(&mut self, index: usize, how: Failure, error: &ErrorReply) {
+    pub(crate) fn count_command_error(&mut self, index: usize, how: Failure, error: &ErrorReply) {
         self.count_error(error);
         self.count_failure(index, how);
     }
 
     /// Counts a failure of the command with this index. The error reply itself is counted separately.
-    pub fn count_failure(&mut self, index: usize, how: Failure) {
+    pub(crate) fn count_failure(&mut self, index: usize, how: Failure) {
         let Some(command) = self.command(index) else {
             return;
         };
@@ -442,7 +442,7 @@ impl Stats {
     }
 
     /// Updates the per-second rates and the memory peak for `INFO`. The cron calls this.
-    pub fn sample(&mut self, now: Now, used_bytes: usize) {
+    pub(crate) fn sample(&mut self, now: Now, used_bytes: usize) {
         self.peak_bytes = self.peak_bytes.max(used_bytes);
         let before = self.sampled;
         let elapsed_ms = now.monotonic.saturating_since(before.at).as_millis() as u64;

@@ -37,7 +37,7 @@ pub(crate) const ELECTED: &str = "the members of [cluster] peers elect their pri
 
 /// Why a node's writes are refused for a while.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Fence {
+pub(crate) enum Fence {
     /// The node is to become a replica.
     Demotion,
     /// The right to write goes to another node.

@@ -61,7 +61,6 @@ pub(super) fn is_partial(branch: HistoryId) -> bool {
 }
 
 /// Whether a group's keys at `position` are only a part of a Redis's snapshot.
-#[doc(hidden)]
 pub fn is_half_loaded(position: &Position) -> bool {
     // A branch opens with an empty entry, so the keys are still whole after the first entry of a load.
     [position.offset, position.offset.saturating_sub(1)]

@@ -87,7 +87,6 @@ pub(super) const REDIS_LINK: u64 = 1 << 56;
 
 /// Whether connection `number` must wait for a slow DNS lookup instead of using the cached address. That applies to a
 /// Redis: the address may have been reassigned, and Redis has no id by which the wrong server could be detected.
-#[doc(hidden)]
 pub fn needs_fresh_address(number: u64) -> bool {
     (number & !QUESTION) >> 56 == 1
 }

@@ -10,7 +10,7 @@ use kevy_proto::time::Instant;
 
 /// The report that a replication step has completed.
 #[derive(Clone, Debug)]
-pub enum NodeMessage {
+pub(crate) enum NodeMessage {
     /// The node has stopped serving reads.
     Hidden,
     /// Everything logged before `Settle` is durable.
@@ -32,7 +32,7 @@ pub enum NodeMessage {
 
 /// A step that replication is to take.
 #[derive(Clone, Debug)]
-pub enum ShardMessage {
+pub(crate) enum ShardMessage {
     /// Stop serving reads, and answer `Hidden`.
     Hide,
     /// No shard serves reads, and the rollback checkpoint is on disk, so a snapshot may replace the keys.

@@ -47,27 +47,23 @@ mod visibility;
 mod waits;
 
 pub use crate::base::ReplicationConfig;
-pub use change::Fence;
+pub(crate) use change::Fence;
 pub(crate) use change::{ELECTED, Next};
 pub(crate) use config::backlog_bytes;
-#[doc(hidden)]
 pub use cut_over::is_half_loaded;
 pub(crate) use events::Notice;
-#[doc(hidden)]
 pub use full_sync::SENDING_FILE;
 pub(crate) use links::Side;
-#[doc(hidden)]
 pub use links::needs_fresh_address;
 pub(crate) use redis::{RedisReport, RedisStep};
 pub(crate) use refusal::{LOADING, NOREPLICAS};
 pub use report::{ReplicationReport, ReportedRole};
 pub use requests::RoleRequest;
-#[doc(hidden)]
 pub use spool::SPOOL_FILE;
 pub(crate) use target::address_of;
 pub use upstream::Upstream;
-pub use waits::{Awaited, ReplicaQuestion, ReplicaWait, Token};
 pub(crate) use waits::{FollowerWait, Progress, Waits};
+pub use waits::{ReplicaQuestion, Token};
 
 use crate::base::Env;
 use crate::clients::Clients;

@@ -54,7 +54,7 @@ pub enum ReportedRole {
 
 impl ReportedRole {
     /// The primary's host and client port, or its replication port while the client port is unknown.
-    pub fn primary(&self) -> Option<(String, u16)> {
+    pub(crate) fn primary(&self) -> Option<(String, u16)> {
         match self {
             Self::Alone | Self::Primary => None,
             Self::Replica { upstream, link, .. } => {

@@ -14,7 +14,7 @@ pub struct Upstream {
 
 impl Upstream {
     /// Reads `host:port`.
-    pub fn parse(text: &str) -> Option<Self> {
+    pub(crate) fn parse(text: &str) -> Option<Self> {
         let (host, port) = text.rsplit_once(':')?;
         let bare = host
             .strip_prefix('[')
@@ -28,7 +28,7 @@ impl Upstream {
     }
 
     /// The replication address of the primary's `shard`.
-    pub fn address_of(&self, shard: ShardId) -> String {
+    pub(crate) fn address_of(&self, shard: ShardId) -> String {
         let port = u32::from(self.port_base) + u32::from(shard.0);
         if self.host.contains(':') {
             format!("[{}]:{port}", self.host)

@@ -76,7 +76,7 @@ pub struct Token {
 
 impl Token {
     /// Reads what `Display` writes.
-    pub fn parse(text: &[u8]) -> Option<Self> {
+    pub(crate) fn parse(text: &[u8]) -> Option<Self> {
         let text = std::str::from_utf8(text).ok()?;
         let (branch, offsets) = text.split_once(':')?;
         let offsets = offsets.split(',').map(str::parse);
@@ -101,7 +101,7 @@ impl fmt::Display for Token {
 
 /// The condition that ends a client's wait.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Awaited {
+pub(crate) enum Awaited {
     /// Enough replicas have applied all entries up to an offset.
     Applied {
         /// The number of replicas required.
@@ -201,7 +201,7 @@ impl ReplicaWait {
 
 /// A client that waits for replicas or for the log.
 #[derive(Debug)]
-pub struct ReplicaWait {
+pub(crate) struct ReplicaWait {
     caller: Caller,
     awaited: Awaited,
     until: Option<Instant>,

@@ -7,7 +7,7 @@ use kevy_proto::ids::ShardId;
 
 /// A message about scopes between the shards of one member.
 #[derive(Clone, Debug)]
-pub enum ScopeMessage {
+pub(crate) enum ScopeMessage {
     /// To shard 0: the sender has finished loading.
     Started,
     /// To shard 0: a client wants to write to a scope for which this member was elected as the fallback. That makes it start its term as
@@ -25,7 +25,7 @@ pub enum ScopeMessage {
 
 /// A shard's confirmation to shard 0.
 #[derive(Clone, Debug)]
-pub enum StepResult {
+pub(crate) enum StepResult {
     /// Confirms a [`ScopeMessage::Mark`]: no command on the sender still runs under an earlier scope assignment.
     Barrier(u64),
     /// Confirms a [`ScopeMessage::Flush`]: all earlier commits have this durability.

@@ -30,7 +30,6 @@ impl LibrarySet {
     }
 
     /// The name and the source of each library, in name order.
-    #[doc(hidden)]
     pub fn named_codes(&self) -> impl Iterator<Item = (&str, &[u8])> {
         (self.0.libraries.iter()).map(|(name, library)| (name, &library.code[..]))
     }

@@ -13,7 +13,7 @@ mod payload;
 mod sharing;
 mod side_vm;
 
-pub use crate::base::{ScriptSignals, SlowScript};
+pub use crate::base::ScriptSignals;
 pub(crate) use cache::digest_of;
 pub(crate) use confinement::Confinement;
 pub use library_set::LibrarySet;

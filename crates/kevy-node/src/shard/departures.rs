@@ -4,7 +4,7 @@
 //! replies. Such a client closes at once, whereas one that gives up has waited first.
 
 use super::Shard;
-use super::mesh::Host;
+use super::host::Host;
 use crate::base::is_long_wait;
 use crate::clients::{Session, State};
 use kevy_proto::time::Instant;

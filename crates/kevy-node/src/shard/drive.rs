@@ -24,11 +24,11 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
 
 /// Size of the buffer that bytes are read into, one per shard. A request that arrives whole is executed from there.
-pub const READ_BUFFER_BYTES: usize = 256 * 1024;
+pub(crate) const READ_BUFFER_BYTES: usize = 256 * 1024;
 /// How many buffers are read from one connection before the others get their turn.
-pub const READS_PER_TURN: usize = 2;
+pub(crate) const READS_PER_TURN: usize = 2;
 /// How many messages are handled before connections get their turn again.
-pub const MESSAGES_PER_TURN: usize = 1024;
+pub(crate) const MESSAGES_PER_TURN: usize = 1024;
 /// After a read of this many bytes the shard lets the host rebalance connections, since a turn of deep pipelines can take long.
 const LONG_READ_BYTES: usize = 4096;
 /// The most log writes before replies are sent: one for this shard's commits, and one for those that other shards made meanwhile.
@@ -38,7 +38,7 @@ const WRITES_PER_TURN: usize = 2;
 ///
 /// # Errors
 /// If [`Transport::wait`](crate::host::Transport::wait) fails, or the shard cannot load or write its data. A request to
-/// restart the shards is returned as a [`Restart`](crate::restart::Restart) error.
+/// restart the shards is returned as a [`Restart`](crate::Restart) error.
 #[expect(
     clippy::await_holding_refcell_ref,
     reason = "while the host waits nothing else asks it for anything"

@@ -41,7 +41,6 @@ pub enum DataSource {
 
 impl DataSource {
     /// The source for a node with these settings. `None` if it has no other node to resync from.
-    #[doc(hidden)]
     pub fn for_settings(settings: &Settings) -> Option<Self> {
         let has_peers = matches!(settings.membership(), Ok(Some(of)) if of.members().len() > 1);
         if settings.has_scopes() {
@@ -90,7 +89,6 @@ impl From<ScopesError> for HealingError {
 ///
 /// # Errors
 /// If the disk fails, or too many directories of damaged files already exist.
-#[doc(hidden)]
 pub async fn set_damaged_files_aside(
     disk: &mut impl Disk,
     source: DataSource,

@@ -1,14 +1,13 @@
 //! The traits through which the node uses the operating system. Two hosts implement them: glommio in production (`kevy`), and turmoil in
 //! simulation (`kevy-sim`). No other code of the node touches sockets, files, clocks or entropy.
 //!
-//! One host value belongs to one shard. [`drive`](crate::drive::drive) owns both and is the only place that awaits.
+//! One host value belongs to one shard. [`drive`](crate::drive) owns both and is the only place that awaits.
 
 use crate::base::Injection;
+pub use crate::base::{ClientFitter, Clock, ConnectionKind, HangUpProbe, Peer, Slot};
+pub use crate::base::{Load, Spread};
 use crate::exec::Message;
 use crate::jobs::Task;
-pub use crate::base::{ClientFitter, HangUpProbe, Clock, ConnectionKind, Peer, Slot};
-#[doc(hidden)]
-pub use crate::base::{Load, Spread};
 pub use crate::store::{Garbage, Reclaimer};
 pub use kevy_log::Disk;
 use kevy_log::{DiskOperation, DiskResult, DiskTask};
@@ -196,21 +195,18 @@ pub trait Transport {
 
     /// Moves the connection to shard `to`, which gets an [`Event::Connected`] with `peer`. The connection has no unread input. The slot
     /// is free from the next event-loop iteration on. The default closes the connection, so that replicas must use a replication port.
-    #[doc(hidden)]
     fn pass_on(&mut self, slot: Slot, _to: ShardId, _peer: Peer) {
         self.close(slot);
     }
 
     /// Receives the shard's load after each event-loop iteration and during long ones, and appends the connections that should move to
     /// another shard. Returns the set of active shards if it has changed.
-    #[doc(hidden)]
     fn balance(&mut self, _load: Load, _leaving: &mut Vec<Slot>) -> Option<Spread> {
         None
     }
 
     /// Moves a connection that [`Transport::balance`] has selected to another shard. Returns that shard and the connection's new slot, or
     /// `None` if it stays. No [`Event::Connected`] is reported. The old slot is free from the next event-loop iteration on.
-    #[doc(hidden)]
     fn move_connection(&mut self, _slot: Slot) -> Option<(ShardId, Slot)> {
         None
     }

@@ -36,7 +36,6 @@ impl Shard {
     }
 
     /// Tells the shard the memory limit of the server's container.
-    #[doc(hidden)]
     pub fn set_container_bytes(&mut self, bytes: Option<u64>) {
         self.env.set_container_bytes(bytes);
     }

@@ -20,7 +20,7 @@ mod discovery;
 mod disk;
 mod dispatch;
 mod draining;
-pub mod drive;
+pub(crate) mod drive;
 mod events;
 mod following;
 pub mod healing;
@@ -29,7 +29,7 @@ mod loading;
 mod memory;
 mod moving;
 mod pending_shutdown;
-pub(crate) mod reporting;
+pub mod reporting;
 mod roles;
 mod shutdown;
 mod snapshots;
@@ -37,7 +37,7 @@ pub mod switching;
 mod waiting;
 
 use crate::base::Env;
-pub use crate::base::GroupMemory;
+use crate::base::GroupMemory;
 use crate::clients::Clients;
 use crate::durability::Durability;
 use crate::election::ElectionState;
@@ -58,13 +58,8 @@ use shutdown::Shutdown;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-pub use crate::base::process::Process;
-pub use crate::base::{Injection, Mutation};
-pub use crate::exec::{EXPIRED_PER_TURN, OUTBOX_MESSAGES};
-pub use shutdown::SHUTDOWN_GRACE;
-
 /// How many bytes a session that waits for other shards buffers before it is no longer read.
-pub const BLOCKED_INPUT_BYTES: usize = 64 * 1024;
+pub(crate) const BLOCKED_INPUT_BYTES: usize = 64 * 1024;
 
 /// One core's data plane.
 #[derive(Debug)]
@@ -132,7 +127,6 @@ struct Lifecycle {
 
 impl Shard {
     /// Creates a shard without keys or sessions. `memory` is the group state from the data directory.
-    #[doc(hidden)]
     pub fn create(config: crate::base::ShardConfig, memory: &GroupMemory) -> Self {
         let (env, commands) = (Env::new(config, memory), CommandTable::new());
         let (config, is_first) = (env.config(), env.id() == ShardId(0));
@@ -192,7 +186,7 @@ impl Shard {
     }
 
     /// Begins an event-loop turn at `now`, and runs the timers and background work that are due.
-    pub fn handle_time(&mut self, now: Now) {
+    pub(crate) fn handle_time(&mut self, now: Now) {
         if let Some(replication) = &mut self.replication {
             replication.begin_turn();
             self.begin_turn_for_member();
@@ -231,7 +225,7 @@ impl Shard {
     }
 
     /// Advances the log, replication and the replies that wait for them: once per event-loop iteration, after all input is handled.
-    pub fn replicate(&mut self) {
+    pub(crate) fn replicate(&mut self) {
         if !self.stores.has_joined() {
             return;
         }
@@ -309,8 +303,7 @@ impl Shard {
     }
 
     /// Handles a message from another shard.
-    #[doc(hidden)]
-    pub fn deliver(&mut self, from: ShardId, message: Message) {
+    pub(crate) fn deliver(&mut self, from: ShardId, message: Message) {
         self.stores.count(crate::base::Sharing::Messages);
         // No separate wake-up is sent while another message is queued, so every message also acts as a wake-up.
         self.durability.look_again();
@@ -323,7 +316,7 @@ impl Shard {
     }
 
     /// When [`Shard::handle_time`] is due at the latest.
-    pub fn deadline(&self) -> Instant {
+    pub(crate) fn deadline(&self) -> Instant {
         if self.has_yielded()
             || self.has_due_batches()
             || self.has_own_parts()
@@ -368,13 +361,12 @@ impl Shard {
     }
 
     /// The fatal error for which the process has to stop, if any.
-    pub fn failure(&self) -> Option<&str> {
+    pub(crate) fn failure(&self) -> Option<&str> {
         self.env.failure()
     }
 
     /// The next message for the shard `to`.
-    #[doc(hidden)]
-    pub fn next_message(&mut self, to: ShardId) -> Option<Message> {
+    pub(crate) fn next_message(&mut self, to: ShardId) -> Option<Message> {
         self.collect_messages();
         (to != self.env.id()).then(|| self.outbox.pop(to)).flatten()
     }

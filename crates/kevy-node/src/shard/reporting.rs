@@ -52,7 +52,6 @@ pub(super) struct Reporting {
 
 impl Shard {
     /// Has the shard report to `receiver` from now on.
-    #[doc(hidden)]
     pub fn report_to(&mut self, receiver: Box<dyn Receiver>) {
         self.lifecycle.reporting = Some(Reporting {
             receiver,

@@ -11,7 +11,7 @@ use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
 /// How long a shutdown waits for replies that are outstanding.
-pub const SHUTDOWN_GRACE: Duration = Duration::from_secs(2);
+pub(crate) const SHUTDOWN_GRACE: Duration = Duration::from_secs(2);
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Shutdown {
@@ -63,7 +63,7 @@ impl Shard {
     }
 
     /// The process was asked to stop: no more requests are read, outstanding replies are sent.
-    pub fn handle_shutdown(&mut self) {
+    pub(crate) fn handle_shutdown(&mut self) {
         if self.lifecycle.shutdown != Shutdown::No {
             return;
         }
@@ -80,12 +80,12 @@ impl Shard {
     }
 
     /// Whether the shard has done everything and can be dropped.
-    pub fn has_finished(&self) -> bool {
+    pub(crate) fn has_finished(&self) -> bool {
         self.lifecycle.shutdown == Shutdown::Finished
     }
 
     /// Whether a shutdown is under way: no connection is to be accepted any more.
-    pub fn is_shutting_down(&self) -> bool {
+    pub(crate) fn is_shutting_down(&self) -> bool {
         self.lifecycle.shutdown != Shutdown::No
     }
 

@@ -15,7 +15,6 @@ const LATCH_AGAIN_AFTER: Duration = Duration::from_millis(50);
 impl Shard {
     /// Sets the archive for superseded log files, which the host has to trim. Must be called on every shard before its first event-loop
     /// iteration.
-    #[doc(hidden)]
     pub fn set_archive(&mut self, archive: std::sync::Arc<kevy_log::history::Archive>) {
         self.durability.set_archive(archive);
     }

@@ -20,7 +20,6 @@ use std::io::ErrorKind;
 ///
 /// # Errors
 /// If the disk fails, or a newer version has written the member's state.
-#[doc(hidden)]
 pub async fn resume_removed_scopes(
     disk: &mut impl Disk,
     settings: &mut Settings,

@@ -65,9 +65,9 @@ impl Process {
             id: ShardId(id),
             settings: Arc::clone(&settings),
             seed: seed + u64::from(id),
-            process: super::Process {
+            process: crate::Process {
                 fine_clock,
-                ..super::Process::default()
+                ..crate::Process::default()
             },
             now: Now::default(),
             journal: None,

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 /// The lock mode of a claim.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Access {
+pub(crate) enum Access {
     /// A read, which is compatible with other reads.
     Shared,
     /// A write, which conflicts with every other claim.

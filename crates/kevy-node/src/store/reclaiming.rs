@@ -19,7 +19,6 @@ pub trait Reclaimer {
     fn purge(&self);
 
     /// Returns the pages of a buffer to the system. The buffer stays usable, and its contents do not matter.
-    #[doc(hidden)]
     fn discard(&self, _buffer: &mut [u8]) {}
 
     /// A recent reading of the process's resident memory, excluding code.

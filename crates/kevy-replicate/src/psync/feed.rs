@@ -159,6 +159,9 @@ impl Feed {
     ///
     /// # Errors
     /// If the stores disagree about commands that they ran together, such as `FLUSHDB`. The stream must then end.
+    ///
+    /// # Panics
+    /// If no cut has begun.
     pub fn add_segment(
         &mut self,
         store: usize,
@@ -223,6 +226,9 @@ impl Feed {
     }
 
     /// Starts a full sync of a replica at the current end of the stream. Returns the reply to its `PSYNC`.
+    ///
+    /// # Panics
+    /// If a cut is unfinished.
     pub fn begin_dump(
         &mut self,
         replica_hello: &ReplicaHello,
@@ -359,7 +365,6 @@ impl Feed {
     }
 
     /// Whether a replica has loaded its dump, or needed none.
-    #[doc(hidden)]
     pub fn is_streaming(&self, connection: u64) -> bool {
         let is_it = |replica: &Replica| {
             replica.connection == connection && replica.state == State::Streaming

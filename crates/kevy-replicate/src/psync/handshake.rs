@@ -29,7 +29,6 @@ pub struct Login<'a> {
 
 impl Login<'_> {
     /// The `AUTH` request, if there is a password.
-    #[doc(hidden)]
     pub fn auth_request(&self) -> Option<Bytes> {
         match (self.user, self.password) {
             (_, []) => None,

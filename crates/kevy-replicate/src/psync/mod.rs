@@ -41,9 +41,9 @@ use stream::{Parsed, Stream};
 use transfer::Transfer;
 
 /// How many bytes are read ahead of what is applied, unless one request or transaction is longer.
-pub const INPUT_BYTES: usize = 1 << 20;
+pub(crate) const INPUT_BYTES: usize = 1 << 20;
 /// For how long the primary may be silent: Redis's default `repl-timeout`.
-pub const TIMEOUT: Duration = Duration::from_mins(1);
+pub(crate) const TIMEOUT: Duration = Duration::from_mins(1);
 const HEARTBEAT: Duration = Duration::from_secs(1);
 const RECONNECT_MIN: Duration = Duration::from_millis(100);
 const RECONNECT_MAX: Duration = Duration::from_secs(2);

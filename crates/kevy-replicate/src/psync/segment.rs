@@ -90,7 +90,6 @@ impl Segment {
     }
 
     /// Adds a command that uses keys of several stores. Each of them passes the same `number`, and one the command with its database.
-    #[doc(hidden)]
     pub fn push_ordered(&mut self, number: u64, command: Option<(u32, Args<'_>)>) {
         self.end_run();
         let start = self.bytes.len();
@@ -125,7 +124,6 @@ impl Segment {
     }
 
     /// Records which Redis modules, such as JSON, a replica needs to apply these commands. `modules` has a bit for each.
-    #[doc(hidden)]
     pub fn need_modules(&mut self, modules: u32) {
         self.modules |= modules;
     }

@@ -80,7 +80,6 @@ impl Psync {
     }
 
     /// Whether the link is up and the snapshot has been loaded.
-    #[doc(hidden)]
     pub fn is_streaming(&self) -> bool {
         matches!(self.state, State::Streaming(_))
     }

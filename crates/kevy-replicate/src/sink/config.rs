@@ -25,7 +25,6 @@ pub struct SinkConfig {
     /// Size limits for the primary's messages.
     pub limits: StreamLimits,
     /// An injected bug (feature `mutations`): handshakes compare only offsets.
-    #[doc(hidden)]
     pub ignores_epochs: bool,
 }
 

@@ -69,7 +69,7 @@ impl Sink {
                 self.lose(SinkReport::Refused(text), now);
             }
             (message, _) if self.shows_old_primary(&message) => {
-                self.lose(SinkReport::UnknownPeer, now)
+                self.lose(SinkReport::UnknownPeer, now);
             }
             (StreamMessage::Answer(Answer::Refused(text)), _) => {
                 self.lose(SinkReport::Refused(text), now);

@@ -39,7 +39,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 /// A replica acknowledges its offset at least this often.
-pub const ACK_INTERVAL: Duration = Duration::from_secs(1);
+pub(crate) const ACK_INTERVAL: Duration = Duration::from_secs(1);
 /// The buffer capacity for encoding one `REPLCONF ACK` without reallocating.
 const ACK_BYTES: usize = 128;
 
@@ -347,16 +347,6 @@ impl Sink {
         self.upstream_filter = upstream_filter;
     }
 
-    /// Which upstreams are accepted.
-    pub fn upstream_filter(&self) -> UpstreamFilter {
-        self.upstream_filter
-    }
-
-    /// Whether the sink has stopped replicating.
-    pub fn is_stopped(&self) -> bool {
-        matches!(self.state, State::Stopped)
-    }
-
     /// Reconnects immediately, because the primary's address has changed.
     pub fn retarget(&mut self, now: Instant) {
         if !matches!(self.state, State::Stopped | State::Resting { .. }) {
@@ -420,7 +410,6 @@ impl Sink {
     }
 
     /// Makes the next sync a full one, without disturbing the snapshot that is arriving.
-    #[doc(hidden)]
     pub fn forget_position(&mut self) {
         self.position = None;
     }

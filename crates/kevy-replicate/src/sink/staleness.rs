@@ -102,7 +102,6 @@ impl Sink {
     }
 
     /// Makes the replica measure its staleness often enough to stay within `bound`. Zero means that there is no bound.
-    #[doc(hidden)]
     pub fn set_staleness_bound(&mut self, bound: Duration) {
         self.staleness.interval = if bound.is_zero() {
             ACK_INTERVAL

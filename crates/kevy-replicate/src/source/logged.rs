@@ -17,7 +17,6 @@ pub struct Logged {
     pub uses_reserve: bool,
 }
 
-#[doc(hidden)]
 impl Source {
     /// Sets which entries the log can supply. While this is set, the extra entries that full syncs need are kept in the
     /// log and not in memory.

@@ -41,9 +41,9 @@ use std::fmt;
 use std::time::Duration;
 
 /// How often a primary sends a heartbeat.
-pub const HEARTBEAT: Duration = Duration::from_secs(1);
+pub(crate) const HEARTBEAT: Duration = Duration::from_secs(1);
 /// How long a connection may take to send its handshake.
-pub const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
+pub(crate) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The configuration of the primary's side of a stream.
 #[derive(Clone, Debug)]
@@ -59,7 +59,6 @@ pub struct SourceConfig {
     /// The maximum number of replicas, including disconnected ones that are still remembered.
     pub max_replicas: usize,
     /// An injected bug (feature `mutations`): handshakes compare only offsets.
-    #[doc(hidden)]
     pub ignores_epochs: bool,
 }
 
@@ -352,7 +351,7 @@ impl Source {
     }
 
     /// The epoch that new entries are written in.
-    pub fn epoch(&self) -> Epoch {
+    pub(crate) fn epoch(&self) -> Epoch {
         self.history.tip().map_or(Epoch(0), |tip| tip.epoch)
     }
 

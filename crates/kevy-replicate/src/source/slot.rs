@@ -127,7 +127,6 @@ impl Slot {
 
 impl Source {
     /// A number that changes whenever a connected replica takes more of a snapshot, or acknowledges more entries.
-    #[doc(hidden)]
     pub fn transferred(&self) -> u64 {
         let synced = self.links.values().filter_map(|link| link.synced_bytes);
         let connected = self.slots.values().filter_map(|slot| {
@@ -164,7 +163,6 @@ impl Source {
     }
 
     /// Whether a connected or recently disconnected replica needs the results of commands such as `COPY` instead of the commands.
-    #[doc(hidden)]
     pub fn needs_values(&self) -> bool {
         self.slots.values().any(|slot| slot.needs_values)
     }
@@ -252,7 +250,6 @@ impl Source {
     }
 
     /// Whether a connected member of the group has sent an acknowledgement at or after `since`.
-    #[doc(hidden)]
     pub fn has_heard_member(&self, since: Instant) -> bool {
         let mut connected = self.slots.values().filter(|slot| slot.link.is_some());
         connected.any(|slot| self.is_member(slot) && slot.heard_at >= Some(since))
@@ -271,7 +268,6 @@ impl Source {
 
     /// The lowest offset among the replicas heard from within `silence`: the acknowledged one, or that of the snapshot
     /// being sent. `u64::MAX` if none of them needs the backlog.
-    #[doc(hidden)]
     pub fn slowest_offset(&self, now: Instant, silence: Duration) -> u64 {
         let offset = |slot: &Slot| {
             let link = self.links.get(&slot.link?);

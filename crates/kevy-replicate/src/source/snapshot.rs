@@ -109,7 +109,7 @@ impl Source {
     }
 
     /// Abandons a connection's snapshot, for example because its keys were removed. The replica waits for a new one.
-    pub fn snapshot_restart(&mut self, id: LinkId) {
+    pub(crate) fn snapshot_restart(&mut self, id: LinkId) {
         if let Some(link) = self.links.get_mut(&id)
             && matches!(link.state, LinkState::Loading { .. })
         {
@@ -134,7 +134,6 @@ impl Source {
     }
 
     /// The first entry that full syncs need, and by how many bytes the backlog may grow for them.
-    #[doc(hidden)]
     pub fn sync_reserve(&self) -> Option<(u64, usize)> {
         let links = self.links.values().filter(|link| !link.is_suspect);
         let needs = links.filter_map(|link| {

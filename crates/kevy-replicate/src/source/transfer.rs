@@ -45,13 +45,11 @@ impl SnapshotTransfer {
     }
 
     /// The shard whose keys the snapshot holds, or `None` for all keys.
-    #[doc(hidden)]
     pub fn view(&self) -> Option<Share> {
         self.view
     }
 
     /// Whether all receiving replicas support compressed blocks.
-    #[doc(hidden)]
     pub fn may_compress(&self, source: &Source) -> bool {
         let mut links = self.links.iter().filter_map(|link| source.links.get(link));
         links.all(|link| link.capabilities.blocks)

@@ -54,7 +54,7 @@ impl Source {
     }
 
     /// The last entry that replicas may get.
-    pub fn sendable_offset(&self) -> u64 {
+    pub(crate) fn sendable_offset(&self) -> u64 {
         self.last_offset().min(self.sendable)
     }
 

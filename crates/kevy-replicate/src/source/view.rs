@@ -11,7 +11,6 @@ use kevy_proto::time::Instant;
 
 impl Source {
     /// As [`Source::handle_open`], for a connection to the listener of one of the node's shards.
-    #[doc(hidden)]
     pub fn handle_open_view(&mut self, link: LinkId, peer: &str, listener: Share, now: Instant) {
         let mut open = Link::new(peer.into(), now);
         open.listener = Some(listener);
@@ -19,7 +18,6 @@ impl Source {
     }
 
     /// Whether any connection is open.
-    #[doc(hidden)]
     pub fn has_links(&self) -> bool {
         !self.links.is_empty()
     }

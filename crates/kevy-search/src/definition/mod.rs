@@ -33,7 +33,7 @@ pub fn unknown_index(name: &[u8]) -> ErrorReply {
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum KeyType {
+pub(crate) enum KeyType {
     #[default]
     Hash,
     Json,
@@ -148,7 +148,7 @@ impl Definition {
         check_size(self.text_bytes + synonym_bytes)
     }
 
-    pub fn heap_bytes(&self) -> usize {
+    pub(crate) fn heap_bytes(&self) -> usize {
         size_of::<Self>()
             + 2 * self.text_bytes
             + BYTES_PER_WORD * (self.option_words.len() + self.schema_words.len())
@@ -276,7 +276,7 @@ impl Definition {
         &self.name
     }
 
-    pub fn key_type(&self) -> KeyType {
+    pub(crate) fn key_type(&self) -> KeyType {
         self.key_type
     }
 
@@ -285,7 +285,7 @@ impl Definition {
         &self.prefixes
     }
 
-    pub fn covers(&self, key: &[u8]) -> bool {
+    pub(crate) fn covers(&self, key: &[u8]) -> bool {
         self.prefixes.iter().any(|prefix| key.starts_with(prefix))
     }
 

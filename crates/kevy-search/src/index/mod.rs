@@ -212,6 +212,7 @@ impl Index {
         self.layers.iter().map(current).sum()
     }
 
+    /// Whether the index has no keys.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }

@@ -9,7 +9,7 @@ use crate::column::BATCH;
 use crate::definition::Switch;
 use crate::postings::Postings;
 use crate::query::{Node, Terms};
-use crate::words::{name_of, named};
+use crate::words::named;
 use roaring::RoaringBitmap;
 
 /// The parameters of BM25. Redis's scores show that it has `K1` in single precision.
@@ -45,10 +45,6 @@ const SCORERS: &[(&str, Scorer)] = &[
 impl Scorer {
     pub fn named(name: &[u8]) -> Option<Self> {
         named(SCORERS, name)
-    }
-
-    pub fn name(self) -> &'static str {
-        name_of(SCORERS, &self)
     }
 }
 

@@ -28,7 +28,6 @@ pub fn push_note(out: &mut BytesMut, note: &Note) {
 
 impl<'a> Entries<'a> {
     /// Iterates over the ordinary entries and the scopes' replication metadata (notes), in log order.
-    #[doc(hidden)]
     pub fn items(mut self) -> impl Iterator<Item = Result<Item<'a>, EntryFault>> {
         core::iter::from_fn(move || self.next_item())
     }

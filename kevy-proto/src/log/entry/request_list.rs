@@ -17,7 +17,6 @@ const PAGE_BYTES: usize = 4096;
 const LONG_WORD_BYTES: usize = 4096;
 
 /// Encoded requests that can become a frame without being copied.
-#[doc(hidden)]
 #[derive(Debug, Default)]
 pub struct RequestList {
     /// Invariant: empty, or [`ROOM_BYTES`] and then `count` requests.

@@ -38,7 +38,6 @@ impl<'a> Requests<'a> {
     }
 
     /// The encoded requests, without the leading count.
-    #[doc(hidden)]
     pub fn bytes(&self) -> &'a [u8] {
         self.bytes
     }
@@ -49,7 +48,6 @@ impl<'a> Requests<'a> {
     }
 
     /// The first argument after each request's command name, which is usually its key.
-    #[doc(hidden)]
     pub fn first_arguments(self) -> impl Iterator<Item = &'a [u8]> {
         let mut reader = Entries { rest: self.bytes };
         (0..self.count).map(move |_| {
@@ -68,7 +66,6 @@ impl<'a> Requests<'a> {
 
     /// Hands the first four words of each request to `run`. They suffice for [`key_of_effect`](crate::log::key_of_effect), and need no
     /// allocation.
-    #[doc(hidden)]
     #[inline]
     pub fn for_each_head(&self, mut run: impl FnMut(Args<'_>)) {
         let (mut reader, mut spans) = (Entries { rest: self.bytes }, [Span::default(); 4]);
@@ -83,7 +80,6 @@ impl<'a> Requests<'a> {
     }
 
     /// Hands each request to `run`, with its bytes as they are encoded.
-    #[doc(hidden)]
     pub fn walk(&self, mut run: impl FnMut(Args<'_>, &[u8])) {
         let mut reader = Entries { rest: self.bytes };
         let mut spans = Vec::new();

@@ -7,9 +7,8 @@ use crate::turmoil_host::NodeClock;
 use bytes::BytesMut;
 use kevy_config::Settings;
 use kevy_node::host::{ConnectionKind, Peer, Slot};
-use kevy_node::internal::{ShardConfig, Tuning};
 use kevy_node::replication::ReplicationConfig;
-use kevy_node::shard::{Process, Shard};
+use kevy_node::{Process, Shard, ShardConfig, Tuning};
 use kevy_proto::ids::ShardId;
 use kevy_proto::resp::{ReplyDecoder, encode_request};
 use std::collections::{BTreeMap, BTreeSet};
@@ -214,7 +213,7 @@ fn one_shard(connections: usize) -> Shard {
         scopes: None,
         tuning: Tuning::default(),
     };
-    let mut shard = Shard::create(config, &kevy_node::shard::GroupMemory::default());
+    let mut shard = Shard::create(config, &kevy_node::GroupMemory::default());
     for index in 0..connections {
         let peer = Peer {
             door: ConnectionKind::Main,

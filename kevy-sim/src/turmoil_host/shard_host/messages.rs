@@ -3,7 +3,7 @@
 use super::{Process, ShardHost};
 use crate::marks::Mark;
 use crate::world::simulated_time;
-use kevy_node::shard::Injection;
+use kevy_node::Injection;
 use kevy_proto::ids::ShardId;
 use kevy_proto::rng::Rng;
 use std::any::Any;

@@ -30,7 +30,7 @@ pub fn sort_prefixes(args: Args<'_>) -> Vec<&[u8]> {
 /// All distinct keys that this `SORT` or `SORT_RO` would access now: its key arguments, and its
 /// patterns expanded for each element. The source key must be in this keyspace. If it cannot be
 /// sorted, only the key arguments are returned, and the command reports the error.
-pub fn sort_reach(cx: &mut Context<'_>, args: Args<'_>) -> RequestBuffer {
+pub(crate) fn sort_reach(cx: &mut Context<'_>, args: Args<'_>) -> RequestBuffer {
     let mut keys = alloc::vec![args.at(1).to_vec()];
     if let Some(options) = sort_options(args) {
         keys.extend(options.destination.map(<[u8]>::to_vec));

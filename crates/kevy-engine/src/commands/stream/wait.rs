@@ -59,21 +59,6 @@ impl Read<'_> {
     }
 }
 
-/// Rewrites an `XREAD` or `XREADGROUP` request to read only the stream at `key`.
-pub fn request_for_stream(args: Args<'_>, key: &[u8]) -> RequestBuffer {
-    let Some(read) = parse(args) else {
-        return RequestBuffer::from_args(args);
-    };
-    let mut request = RequestBuffer::new();
-    args.iter()
-        .take(read.keys_at)
-        .for_each(|arg| request.push(arg));
-    let wanted = || (read.keys_at..read.keys_at + read.streams).filter(|at| args.at(*at) == key);
-    wanted().for_each(|at| request.push(args.at(at)));
-    wanted().for_each(|at| request.push(args.at(at + read.streams)));
-    request
-}
-
 /// The group name of an `XREADGROUP`, and the minimum idle time of its `CLAIM` option.
 pub(crate) fn awaited_group(args: Args<'_>) -> Option<(&[u8], Option<i64>)> {
     let group = parse(args)?.group?;
@@ -169,7 +154,9 @@ mod tests {
 
         fn has_news(&self, key: &str, line: &str) -> bool {
             let keyspace = self.keyspace.as_ref().unwrap();
-            Awaited::Group.suits(keyspace.held(key.as_bytes()), request(line).args())
+            let request = request(line);
+            let (group, _) = awaited_group(request.args()).unwrap();
+            group_has_news(keyspace.held(key.as_bytes()), group, None)
         }
     }
 
@@ -195,8 +182,6 @@ mod tests {
         assert_eq!((wait.sources, wait.awaited), (2, Awaited::Stream));
         let again = wait.request.unwrap();
         assert_eq!(words(&again), "XREAD BLOCK 100 COUNT 1 STREAMS s t 5-0 0-0");
-        let one = request_for_stream(again.args(), b"t");
-        assert_eq!(words(&one), "XREAD BLOCK 100 COUNT 1 STREAMS t 0-0");
         let (reply, wait) = host.run(again.args());
         assert!(reply == NOTHING && wait.is_some());
         // Two entries are added before the retry. With `COUNT 1`, the reader must get the first.

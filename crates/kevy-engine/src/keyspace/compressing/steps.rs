@@ -30,7 +30,6 @@ struct Work {
 impl Keyspace {
     /// Runs one step of compression. Returns how many hundredths of its work were useful. Looking for values and failing to compress them
     /// are not.
-    #[doc(hidden)]
     pub fn continue_compression(&mut self, urgency: Urgency) -> usize {
         self.drop_cached_values();
         self.with_compression(|state, keyspace| {
@@ -44,7 +43,6 @@ impl Keyspace {
     }
 
     /// Compresses the value that was just loaded, and a few more if there is a backlog.
-    #[doc(hidden)]
     pub fn compress_loaded(&mut self) {
         self.with_compression(|state, keyspace| {
             for _ in 0..VALUES_PER_LOADED {

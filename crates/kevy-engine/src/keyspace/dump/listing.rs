@@ -79,7 +79,6 @@ impl Listing {
     }
 }
 
-#[doc(hidden)]
 impl Keyspace {
     /// Begins to list about `count` keys of the selected database as they are now, from the scan position `from` on. Reduces `count`
     /// by their number, and returns the cursor after them.

@@ -40,8 +40,8 @@ pub(super) struct Indexing {
     pool: Arc<Pool>,
 }
 
-#[doc(hidden)]
 impl Keyspace {
+    /// Whether the keyspace has a catalog of search indexes.
     #[inline]
     pub fn has_indexes(&self) -> bool {
         self.indexing.catalog.is_some()
@@ -81,6 +81,7 @@ impl Keyspace {
             })
     }
 
+    /// Whether a search index is still being built.
     pub fn has_unbuilt_index(&self) -> bool {
         self.catalog().is_some_and(Catalog::is_building_any)
     }

@@ -31,7 +31,8 @@ mod writer;
 
 pub use fault::{Fault, FaultKind, ModuleId};
 pub use item::{Item, KeyItem, Step, UnsupportedKey};
-pub use reader::{FileReader, LONGEST_RECORD_BYTES};
+pub use reader::FileReader;
+pub(crate) use reader::LONGEST_RECORD_BYTES;
 pub use writer::{FileVersion, FileWriter, NeedsNewer, Records};
 
 /// The first byte of each record type other than a key.

@@ -3,7 +3,6 @@
 mod modules;
 mod vacant;
 
-
 use super::super::unsupported::{ARRAY, MODULE_1, MODULE_2};
 use super::super::{Kind, Reader, UnsupportedType, decode, payload};
 use super::extent::{self, Extent, Part};
@@ -20,7 +19,7 @@ use core::ops::Range;
 use kevy_proto::time::UnixMillis;
 
 /// The longest record that is read: key and value of one key, as they are written. All of it is in memory at once.
-pub const LONGEST_RECORD_BYTES: u64 = 8 << 30;
+pub(crate) const LONGEST_RECORD_BYTES: u64 = 8 << 30;
 
 /// The first version that ends with a checksum.
 const CHECKSUM_SINCE: u16 = 5;
@@ -147,7 +146,8 @@ impl FileReader {
     }
 
     /// The capacity of the input buffer.
-    pub fn held_bytes(&self) -> usize {
+    #[cfg(test)]
+    pub(crate) fn held_bytes(&self) -> usize {
         self.buffer.capacity()
     }
 

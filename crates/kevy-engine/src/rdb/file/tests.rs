@@ -4,7 +4,7 @@ use super::super::tests::{NOW, examples, line, shown};
 use super::super::{Kind, payload};
 use super::*;
 use crate::Effects;
-use crate::keyspace::{Entry, Expiry, Keyspace};
+use crate::keyspace::{Entry, Keyspace};
 use crate::value::EncodingLimits;
 use alloc::format;
 use alloc::string::String;

@@ -57,7 +57,6 @@ pub struct FileWriter {
 #[cfg(feature = "search")]
 impl FileWriter {
     /// Writes the commands that define search indexes as auxiliary RDB fields, which Redis ignores.
-    #[doc(hidden)]
     pub fn indexes(&mut self, definitions: &[kevy_proto::resp::RequestBuffer]) {
         for definition in definitions {
             self.aux(crate::search::RDB_FIELD, &crate::search::encode(definition));

@@ -31,7 +31,7 @@ pub struct Field<'a> {
 impl<'a> Field<'a> {
     /// Whether the field has expired. As in Redis, that is strictly after its deadline.
     #[inline]
-    pub fn is_due(&self, now_ms: i64) -> bool {
+    pub(crate) fn is_due(&self, now_ms: i64) -> bool {
         self.deadline.is_some_and(|deadline| now_ms > deadline)
     }
 

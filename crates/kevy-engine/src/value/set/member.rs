@@ -8,7 +8,7 @@ const MOST_DIGITS: usize = 20;
 /// A set member that dereferences to its bytes. An intset's member is formatted into an inline
 /// buffer.
 #[derive(Clone, Copy, Debug)]
-pub enum Member<'a> {
+pub(crate) enum Member<'a> {
     /// A string that the set holds.
     Text(&'a [u8]),
     /// An integer.

@@ -11,14 +11,14 @@ use alloc::vec::Vec;
 /// Unsorted members with scores. Sorting them once at the end is cheaper than inserting each in
 /// order.
 #[derive(Debug)]
-pub struct Accumulator {
+pub(crate) struct Accumulator {
     members: Members,
     limits: EncodingLimits,
 }
 
 impl Accumulator {
     /// Creates an empty accumulator. `limits` determine the result's encoding.
-    pub fn new(limits: &EncodingLimits) -> Self {
+    pub(crate) fn new(limits: &EncodingLimits) -> Self {
         Self {
             members: Members::new(limits.hash_seed),
             limits: *limits,
@@ -26,17 +26,17 @@ impl Accumulator {
     }
 
     /// Number of members.
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.members.len()
     }
 
     /// Whether there is no member.
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
     /// Adds a member. If it already exists, its score becomes `combine(old, new)`.
-    pub fn add(&mut self, member: &[u8], score: f64, combine: impl FnOnce(f64, f64) -> f64) {
+    pub(crate) fn add(&mut self, member: &[u8], score: f64, combine: impl FnOnce(f64, f64) -> f64) {
         match self.members.find(member) {
             Some(id) => {
                 let combined = combine(self.members.score(id), score);
@@ -49,7 +49,7 @@ impl Accumulator {
     }
 
     /// Takes out a member, if it is there.
-    pub fn remove(&mut self, member: &[u8]) {
+    pub(crate) fn remove(&mut self, member: &[u8]) {
         if let Some(id) = self.members.find(member) {
             self.members.remove(id);
         }
@@ -57,14 +57,14 @@ impl Accumulator {
 
     /// Sorts the members into a temporary set for a reply. It always uses the large representation,
     /// which preserves a score of -0.
-    pub fn into_large(self) -> SortedSet {
+    pub(crate) fn into_large(self) -> SortedSet {
         SortedSet {
             form: Form::Large(Box::new(Large::from_members(self.members))),
         }
     }
 
     /// Ranks the members; the set is stored compactly if it is small enough.
-    pub fn into_set(mut self) -> SortedSet {
+    pub(crate) fn into_set(mut self) -> SortedSet {
         let (members, limits) = (&self.members, &self.limits);
         let fits = members.len() <= limits.zset_max_listpack_entries
             && members

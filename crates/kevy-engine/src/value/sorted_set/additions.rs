@@ -10,7 +10,7 @@ const MEMBERS: usize = 128;
 const MEMBER_BYTES: usize = 64 * 1024;
 
 /// Emits `ZADD`s that give `elements` to the sorted set at `key`.
-pub fn emit_additions<'a>(
+pub(crate) fn emit_additions<'a>(
     key: &[u8],
     elements: impl Iterator<Item = (&'a [u8], f64)>,
     effects: &mut Effects,
@@ -54,7 +54,7 @@ fn emit_addition(key: &[u8], elements: &[(&[u8], f64)], effects: &mut Effects) {
 }
 
 /// Emits `ZREM`s that take `members` out of the sorted set at `key`.
-pub fn emit_removals<'a>(
+pub(crate) fn emit_removals<'a>(
     key: &[u8],
     members: impl Iterator<Item = &'a [u8]>,
     effects: &mut Effects,

@@ -16,8 +16,8 @@ mod packed;
 mod ranking;
 mod score;
 
-pub use accumulator::Accumulator;
-pub use additions::{emit_additions, emit_removals};
+pub(crate) use accumulator::Accumulator;
+pub(crate) use additions::{emit_additions, emit_removals};
 
 use super::capture::Capturable;
 use super::{Collection, EncodingLimits, becomes_compact, stays_compact};
@@ -55,19 +55,19 @@ pub struct Cursor(u32);
 
 impl Cursor {
     /// Decodes a client's cursor. Returns `None`, which ends the scan, if it is out of range.
-    pub fn from_external(external: u64) -> Option<Self> {
+    pub(crate) fn from_external(external: u64) -> Option<Self> {
         u32::try_from(external).ok().map(Self)
     }
 
     /// The cursor number that clients see; 0 is the start.
-    pub fn external(self) -> u64 {
+    pub(crate) fn external(self) -> u64 {
         u64::from(self.0)
     }
 }
 
 impl SortedSet {
     /// Number of members.
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         match &self.form {
             Form::Packed(packed) => packed.len(),
             Form::Large(large) => large.len(),
@@ -75,12 +75,12 @@ impl SortedSet {
     }
 
     /// Whether there is no member.
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
     /// The score of a member.
-    pub fn score(&self, member: &[u8]) -> Option<f64> {
+    pub(crate) fn score(&self, member: &[u8]) -> Option<f64> {
         match &self.form {
             Form::Packed(packed) => packed.find(member).map(|(_, score)| score),
             Form::Large(large) => large.score(member),
@@ -88,7 +88,7 @@ impl SortedSet {
     }
 
     /// The rank and the score of a member.
-    pub fn rank(&self, member: &[u8]) -> Option<(usize, f64)> {
+    pub(crate) fn rank(&self, member: &[u8]) -> Option<(usize, f64)> {
         match &self.form {
             Form::Packed(packed) => packed.find(member),
             Form::Large(large) => large.find(member),
@@ -97,7 +97,7 @@ impl SortedSet {
 
     /// The number of leading elements whose scores satisfy `before`, which must hold for a prefix
     /// of the order.
-    pub fn position_by_score(&self, before: impl Fn(f64) -> bool) -> usize {
+    pub(crate) fn position_by_score(&self, before: impl Fn(f64) -> bool) -> usize {
         match &self.form {
             Form::Packed(packed) => packed
                 .iter()
@@ -109,7 +109,7 @@ impl SortedSet {
 
     /// The number of leading elements whose members satisfy `before`. Meaningful only if all scores
     /// are equal.
-    pub fn position_by_member(&self, before: impl Fn(&[u8]) -> bool) -> usize {
+    pub(crate) fn position_by_member(&self, before: impl Fn(&[u8]) -> bool) -> usize {
         match &self.form {
             Form::Packed(packed) => packed
                 .iter()
@@ -120,7 +120,7 @@ impl SortedSet {
     }
 
     /// The element at `rank`, if there is one.
-    pub fn at(&self, rank: usize) -> Option<(&[u8], f64)> {
+    pub(crate) fn at(&self, rank: usize) -> Option<(&[u8], f64)> {
         match &self.form {
             Form::Packed(packed) => packed.iter().nth(rank),
             Form::Large(large) => large.at(rank),
@@ -128,7 +128,7 @@ impl SortedSet {
     }
 
     /// The elements of these ranks, the highest first if `reverse`.
-    pub fn range(&self, ranks: Range<usize>, reverse: bool) -> Elements<'_> {
+    pub(crate) fn range(&self, ranks: Range<usize>, reverse: bool) -> Elements<'_> {
         let end = ranks.end.min(self.len());
         let ranks = ranks.start.min(end)..end;
         match &self.form {
@@ -148,13 +148,13 @@ impl SortedSet {
     }
 
     /// All elements in order.
-    pub fn elements(&self) -> Elements<'_> {
+    pub(crate) fn elements(&self) -> Elements<'_> {
         self.range(0..self.len(), false)
     }
 
     /// Calls `decide` with the member's score, or with `None` if it is absent, and sets the score returned. Nothing
     /// changes if that is `None` or equals the old score.
-    pub fn update(
+    pub(crate) fn update(
         &mut self,
         member: &[u8],
         limits: &EncodingLimits,
@@ -217,12 +217,12 @@ impl SortedSet {
     }
 
     /// Gives a member a score, adding it if it is missing.
-    pub fn set(&mut self, member: &[u8], score: f64, limits: &EncodingLimits) {
+    pub(crate) fn set(&mut self, member: &[u8], score: f64, limits: &EncodingLimits) {
         self.update(member, limits, |_| Some(score));
     }
 
     /// Takes out a member; gives its score if it was there.
-    pub fn remove(&mut self, member: &[u8]) -> Option<f64> {
+    pub(crate) fn remove(&mut self, member: &[u8]) -> Option<f64> {
         match &mut self.form {
             Form::Packed(packed) => {
                 let (_, score) = packed.find(member)?;
@@ -251,7 +251,7 @@ impl SortedSet {
     }
 
     /// Takes out the elements of these ranks.
-    pub fn remove_range(&mut self, ranks: Range<usize>) {
+    pub(crate) fn remove_range(&mut self, ranks: Range<usize>) {
         let end = ranks.end.min(self.len());
         let ranks = ranks.start.min(end)..end;
         match &mut self.form {
@@ -263,7 +263,7 @@ impl SortedSet {
     /// Calls `visit` for about `count` elements, and returns the next cursor (`None` at the end).
     /// An element that exists throughout the scan is visited at least once. A small set is visited
     /// in one step.
-    pub fn scan<'a>(
+    pub(crate) fn scan<'a>(
         &'a self,
         from: Cursor,
         count: usize,
@@ -290,7 +290,7 @@ fn enlarged(packed: &Packed, limits: &EncodingLimits) -> Large {
 }
 
 /// Whether two scores differ. As in Redis, -0 equals 0.
-pub fn is_change(old: f64, new: f64) -> bool {
+pub(crate) fn is_change(old: f64, new: f64) -> bool {
     score::compare(old, new).is_ne()
 }
 
@@ -302,7 +302,7 @@ fn to_store(old: Option<f64>, new: f64) -> Option<f64> {
 
 /// An iterator over a range of ranks.
 #[derive(Clone, Debug)]
-pub struct Elements<'a>(Walk<'a>);
+pub(crate) struct Elements<'a>(Walk<'a>);
 
 #[derive(Clone, Debug)]
 enum Walk<'a> {

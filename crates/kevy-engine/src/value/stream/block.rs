@@ -300,9 +300,9 @@ impl<'a> Entry<'a> {
         self.count
     }
 
-    /// Whether the entry has no fields, which is never so.
+    /// Whether the entry has no fields.
     pub fn is_empty(&self) -> bool {
-        self.count == 0
+        self.len() == 0
     }
 
     /// Iterates over the field names and values, alternating.

@@ -306,12 +306,12 @@ impl Entries {
     }
 
     /// The oldest entry.
-    pub fn first(&self) -> Option<Entry<'_>> {
+    pub(crate) fn first(&self) -> Option<Entry<'_>> {
         self.range(StreamId::MIN, StreamId::MAX).next()
     }
 
     /// The newest entry.
-    pub fn last(&self) -> Option<Entry<'_>> {
+    pub(crate) fn last(&self) -> Option<Entry<'_>> {
         self.range_back(StreamId::MIN, StreamId::MAX).next()
     }
 

@@ -37,7 +37,7 @@ type Ids = SortedMap<StreamId, ()>;
 
 /// An entry delivered and not acknowledged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Pending {
+pub(crate) struct Pending {
     /// The consumer that got the entry.
     pub consumer: ConsumerNumber,
     /// The time of the last delivery, in Unix milliseconds.
@@ -48,11 +48,11 @@ pub struct Pending {
 
 /// A consumer's index within its group. It is valid until the consumer is removed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct ConsumerNumber(pub(super) u32);
+pub(crate) struct ConsumerNumber(pub(super) u32);
 
 /// A consumer of a group.
 #[derive(Clone, Debug)]
-pub struct Consumer {
+pub(crate) struct Consumer {
     name: Name,
     /// When the consumer last attempted a read or claim, in Unix milliseconds.
     pub seen_ms: i64,
@@ -64,7 +64,7 @@ pub struct Consumer {
 
 impl Consumer {
     /// Its name.
-    pub fn name(&self) -> &[u8] {
+    pub(crate) fn name(&self) -> &[u8] {
         &self.name
     }
 
@@ -86,14 +86,14 @@ impl Consumer {
     }
 
     /// Number of entries pending for it.
-    pub fn pending_len(&self) -> usize {
+    pub(crate) fn pending_len(&self) -> usize {
         self.pending.as_ref().map_or(0, |ids| ids.len())
     }
 }
 
 impl Group {
     /// Creates a group without consumers, whose last delivered id is `last_id`.
-    pub fn new(last_id: StreamId, entries_read: Option<i64>) -> Self {
+    pub(crate) fn new(last_id: StreamId, entries_read: Option<i64>) -> Self {
         Self {
             last_id,
             entries_read,
@@ -102,29 +102,29 @@ impl Group {
     }
 
     /// The consumers, by name.
-    pub fn consumers(&self) -> impl Iterator<Item = &Consumer> + Clone {
+    pub(crate) fn consumers(&self) -> impl Iterator<Item = &Consumer> + Clone {
         self.numbers
             .iter()
             .filter_map(|(_, number)| self.consumer(*number))
     }
 
     /// Number of consumers.
-    pub fn consumers_len(&self) -> usize {
+    pub(crate) fn consumers_len(&self) -> usize {
         self.numbers.len()
     }
 
     /// The number of the consumer with this name.
-    pub fn find(&self, name: &[u8]) -> Option<ConsumerNumber> {
+    pub(crate) fn find(&self, name: &[u8]) -> Option<ConsumerNumber> {
         self.numbers.get(name).copied()
     }
 
     /// The consumer with this number.
-    pub fn consumer(&self, number: ConsumerNumber) -> Option<&Consumer> {
+    pub(crate) fn consumer(&self, number: ConsumerNumber) -> Option<&Consumer> {
         self.consumers.get(number.0 as usize)?.as_ref()
     }
 
     /// Finds or creates a consumer, and updates its seen time. Also returns whether it was created.
-    pub fn see(&mut self, name: &[u8], now_ms: i64) -> (ConsumerNumber, bool) {
+    pub(crate) fn see(&mut self, name: &[u8], now_ms: i64) -> (ConsumerNumber, bool) {
         if let Some(number) = self.find(name) {
             if let Some(consumer) = self.slot(number) {
                 consumer.seen_ms = now_ms;
@@ -151,7 +151,7 @@ impl Group {
     }
 
     /// Updates a consumer's active time when it receives an entry.
-    pub fn note_active(&mut self, consumer: ConsumerNumber, now_ms: i64) {
+    pub(crate) fn note_active(&mut self, consumer: ConsumerNumber, now_ms: i64) {
         if let Some(consumer) = self.slot(consumer) {
             consumer.active_ms = Some(now_ms);
         }
@@ -174,7 +174,7 @@ impl Group {
 
     /// Removes a consumer and its pending entries. Returns their number, or `None` if there is no
     /// such consumer.
-    pub fn remove_consumer(&mut self, name: &[u8]) -> Option<usize> {
+    pub(crate) fn remove_consumer(&mut self, name: &[u8]) -> Option<usize> {
         let number = self.numbers.remove(name)?;
         let consumer = self.consumers.get_mut(number.0 as usize)?.take()?;
         self.consumer_bytes -= consumer.heap_bytes();
@@ -190,17 +190,17 @@ impl Group {
     }
 
     /// Number of pending entries.
-    pub fn pending_len(&self) -> usize {
+    pub(crate) fn pending_len(&self) -> usize {
         self.pending.len()
     }
 
     /// The pending entry with this id.
-    pub fn pending(&self, id: StreamId) -> Option<&Pending> {
+    pub(crate) fn pending(&self, id: StreamId) -> Option<&Pending> {
         self.pending.get(&id)
     }
 
     /// The pending entries with ids in `start..=end`.
-    pub fn pending_range(
+    pub(crate) fn pending_range(
         &self,
         start: StreamId,
         end: StreamId,
@@ -211,7 +211,7 @@ impl Group {
     }
 
     /// One consumer's pending entries with ids in `start..=end`.
-    pub fn pending_of(
+    pub(crate) fn pending_of(
         &self,
         consumer: ConsumerNumber,
         start: StreamId,
@@ -225,7 +225,7 @@ impl Group {
     }
 
     /// Makes entry `id` pending for `pending.consumer`, taking it from any previous owner.
-    pub fn assign(&mut self, id: StreamId, pending: Pending) {
+    pub(crate) fn assign(&mut self, id: StreamId, pending: Pending) {
         if !self.edit_ids_of(pending.consumer, |ids| _ = ids.insert(id, ())) {
             return;
         }
@@ -293,7 +293,7 @@ impl Group {
 
     /// Makes an entry immediately claimable, as Redis's `XNACK` does. It becomes pending for the
     /// consumer with the empty name, which is also how Redis reports it.
-    pub fn assign_to_nobody(&mut self, id: StreamId, deliveries: i64) {
+    pub(crate) fn assign_to_nobody(&mut self, id: StreamId, deliveries: i64) {
         let consumer = self.find(b"").unwrap_or_else(|| self.see(b"", 0).0);
         let pending = Pending {
             consumer,
@@ -304,7 +304,7 @@ impl Group {
     }
 
     /// Makes an entry no longer pending; says whether it was.
-    pub fn release(&mut self, id: StreamId) -> bool {
+    pub(crate) fn release(&mut self, id: StreamId) -> bool {
         let Some(pending) = self.pending.remove(&id) else {
             return false;
         };

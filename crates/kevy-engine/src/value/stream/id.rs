@@ -36,7 +36,7 @@ impl StreamId {
     }
 
     /// The id as clients see it: `ms-seq`.
-    pub fn text(self) -> IdText {
+    pub(crate) fn text(self) -> IdText {
         let mut text = IdText {
             bytes: [0; LONGEST_BYTES],
             length: 0,
@@ -67,14 +67,14 @@ const LONGEST_BYTES: usize = 41;
 
 /// The text of an id, without an allocation.
 #[derive(Clone, Copy, Debug)]
-pub struct IdText {
+pub(crate) struct IdText {
     bytes: [u8; LONGEST_BYTES],
     length: usize,
 }
 
 impl IdText {
     /// The text.
-    pub fn as_bytes(&self) -> &[u8] {
+    pub(crate) fn as_bytes(&self) -> &[u8] {
         &self.bytes[..self.length]
     }
 

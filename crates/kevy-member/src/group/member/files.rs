@@ -133,6 +133,9 @@ impl Member {
     }
 
     /// The next operation on a file. One runs at a time.
+    ///
+    /// # Panics
+    /// If the file that is wanted changes while another is being written.
     pub fn poll_disk(&mut self, now: Instant, journal: Option<&Journal>) -> Option<DiskOperation> {
         let (cx, files) = (&mut self.cx, &mut self.files);
         if files.under_way.is_some() {

@@ -57,7 +57,7 @@ impl Member {
     }
 
     /// The live members whose `scopes` setting has different prefixes from this member's, or is empty.
-    pub fn differing_members(&self, _now: Instant) -> impl Iterator<Item = NodeId> {
+    pub(crate) fn differing_members(&self, _now: Instant) -> impl Iterator<Item = NodeId> {
         let peers = self.cx.peers();
         let differs = |index: &usize| {
             self.cx
@@ -123,7 +123,6 @@ impl Member {
     }
 
     /// `SCOPE POSITIONS`: for each prefix, with the empty one, the address of its writer, or its position if this member writes it.
-    #[doc(hidden)]
     pub fn positions(&self) -> Lines {
         let line = |scope: &Scope| {
             let state = match (self.scope_role(scope), self.cx.copy(scope.index).position()) {

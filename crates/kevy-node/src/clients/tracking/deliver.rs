@@ -32,7 +32,6 @@ impl Clients {
                     self.tell_changed(env, reader, keys);
                 }
             }
-            Invalidation::Broadcast { listener, keys } => self.tell_changed(env, listener, keys),
             Invalidation::Redirected { from, to, keys } => {
                 self.tell_in_place(env, from, to, keys.as_deref());
             }

@@ -70,7 +70,7 @@ pub(crate) type Queues = queues::Queues<Box<Part>>;
 
 /// One store's part of a batch of requests, on its way between shards. Hosts only carry it.
 #[derive(Debug, Default)]
-pub struct Pipelines(Box<Part>);
+pub(crate) struct Pipelines(Box<Part>);
 
 // This type was unwind safe in earlier releases, and must stay so. That is harmless, since a host cannot reach the mutex inside.
 impl std::panic::UnwindSafe for Pipelines {}

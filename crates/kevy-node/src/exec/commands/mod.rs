@@ -47,7 +47,7 @@ use kevy_proto::resp::{Args, Encoder, ErrorReply};
 
 /// The outcome of a node command.
 #[derive(Debug)]
-pub enum Outcome {
+pub(crate) enum Outcome {
     /// The reply was written.
     Replied,
     /// There is no reply at all (`CLIENT REPLY OFF`).
@@ -59,16 +59,16 @@ pub enum Outcome {
 }
 
 /// The result of a node command: an outcome, or an error to reply with.
-pub type Answered = Result<Outcome, ErrorReply>;
+pub(crate) type Answered = Result<Outcome, ErrorReply>;
 
 /// The handler of a node command. It writes its reply to the buffer, in the session's protocol version.
-pub type Run = fn(&mut Shard, &mut Session, Args<'_>, &mut BytesMut) -> Answered;
+pub(crate) type Run = fn(&mut Shard, &mut Session, Args<'_>, &mut BytesMut) -> Answered;
 
 /// A node command's metadata and handler.
-pub type NodeCommand = Spec<Run>;
+pub(crate) type NodeCommand = Spec<Run>;
 
 /// Every command of the node, family by family. A new file of commands is added here.
-pub fn families() -> impl Iterator<Item = &'static [NodeCommand]> {
+pub(crate) fn families() -> impl Iterator<Item = &'static [NodeCommand]> {
     [
         connection::COMMANDS,
         backup::COMMANDS,

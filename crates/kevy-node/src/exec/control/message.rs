@@ -13,7 +13,9 @@ use kevy_proto::ids::{ConnectionId, TransactionId};
 use std::sync::Arc;
 
 /// A message between two shards.
-#[derive(Debug)]
+#[derive(Debug, strum::IntoStaticStr)]
+#[strum(serialize_all = "kebab-case")]
+#[expect(private_interfaces, reason = "a host only carries messages")]
 pub enum Message {
     /// Shard 0's first message, with the state that all shards share.
     Join(Arc<Shared>),

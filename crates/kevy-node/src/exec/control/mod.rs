@@ -2,9 +2,9 @@
 
 pub(super) mod message;
 pub(super) mod outbox;
-pub mod query;
+pub(crate) mod query;
 pub(super) mod questions;
-pub mod restart;
+pub(crate) mod restart;
 pub(super) mod shared;
 pub(super) mod summary;
 
@@ -16,7 +16,7 @@ use std::time::Duration;
 
 /// A step of a shutdown, a failover or another change that concerns several shards.
 #[derive(Clone, Copy, Debug)]
-pub enum ControlMessage {
+pub(crate) enum ControlMessage {
     /// Asks shard 0 to wait for the followers of scopes. It answers with `Answer`.
     AwaitFollowers(TransactionId, FollowerWait),
     /// Pause writes for this shutdown, and reply with `ShutdownPrepared`.
@@ -55,7 +55,7 @@ pub enum ControlMessage {
 
 /// What a client asks of shard 0.
 #[derive(Clone, Copy, Debug)]
-pub enum ControlRequest {
+pub(crate) enum ControlRequest {
     Shutdown,
     AbortShutdown,
     /// `FAILOVER` without a target, with its timeout.

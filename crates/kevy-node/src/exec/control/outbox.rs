@@ -9,7 +9,7 @@ use kevy_proto::ids::ShardId;
 use std::collections::VecDeque;
 
 /// How many messages may wait for one full queue before clients are no longer read.
-pub const OUTBOX_MESSAGES: usize = 1024;
+pub(crate) const OUTBOX_MESSAGES: usize = 1024;
 
 /// One shard's messages for each shard, itself included.
 #[derive(Debug)]

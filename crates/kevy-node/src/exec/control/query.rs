@@ -17,7 +17,7 @@ use std::time::Duration;
 
 /// A query or an instruction for a shard.
 #[derive(Clone, Debug)]
-pub enum Query {
+pub(crate) enum Query {
     /// Report the shard's counters (`INFO`).
     Summary {
         /// Whether to include the command histograms.
@@ -83,7 +83,7 @@ pub enum Query {
 
 /// A shard's answer.
 #[derive(Debug)]
-pub enum Answer {
+pub(crate) enum Answer {
     /// The shard's counters.
     Summary(Box<Summary>),
     /// The id and the `CLIENT LIST` line of each session.
@@ -134,7 +134,7 @@ impl Query {
 #[expect(clippy::wildcard_enum_match_arm, reason = "each takes one variant")]
 impl Answer {
     /// The keys of a `Keys` answer; empty for other variants.
-    pub fn keys(self) -> Vec<Vec<u8>> {
+    pub(crate) fn keys(self) -> Vec<Vec<u8>> {
         match self {
             Self::Keys(keys) => keys,
             _ => Vec::new(),
@@ -142,7 +142,7 @@ impl Answer {
     }
 
     /// The counts of a `Counts` answer; empty for other variants.
-    pub fn counts(self) -> Vec<usize> {
+    pub(crate) fn counts(self) -> Vec<usize> {
         match self {
             Self::Counts(counts) => counts,
             _ => Vec::new(),
@@ -182,7 +182,7 @@ impl Answer {
     }
 
     /// The counts of all answers, added up.
-    pub fn total(answers: &[Self]) -> usize {
+    pub(crate) fn total(answers: &[Self]) -> usize {
         let count = |answer: &Self| match answer {
             Self::Count(count) => *count,
             _ => 0,
@@ -193,7 +193,7 @@ impl Answer {
 
 /// Selects sessions for `CLIENT LIST` and `CLIENT KILL`.
 #[derive(Clone, Debug, Default)]
-pub struct ClientFilter {
+pub(crate) struct ClientFilter {
     /// These ids; all if empty.
     pub ids: Vec<u64>,
     /// Only the client with this remote address.
@@ -215,7 +215,7 @@ impl ClientFilter {
     ///
     /// # Errors
     /// If Redis has no such type.
-    pub fn set_type(&mut self, name: &[u8]) -> Result<(), ErrorReply> {
+    pub(crate) fn set_type(&mut self, name: &[u8]) -> Result<(), ErrorReply> {
         match name.to_ascii_lowercase().as_slice() {
             b"normal" => self.subscribed = Some(false),
             b"pubsub" => self.subscribed = Some(true),
@@ -251,7 +251,7 @@ impl ClientFilter {
 type FinishFn = dyn FnOnce(&mut Shard, Slot, Vec<Answer>, &mut Encoder<'_>);
 
 /// Builds the client's reply from the shards' answers, which are in shard order. It also receives the asking session's slot.
-pub struct Finish(Box<FinishFn>, pub(super) Reach);
+pub(crate) struct Finish(Box<FinishFn>, pub(super) Reach);
 
 /// Which shards must wake up to answer a [`Query::Summary`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -265,7 +265,7 @@ pub(crate) enum Reach {
 
 impl Finish {
     /// Wraps the function.
-    pub fn new(
+    pub(crate) fn new(
         finish: impl FnOnce(&mut Shard, Slot, Vec<Answer>, &mut Encoder<'_>) + 'static,
     ) -> Self {
         Self(Box::new(finish), Reach::All)
@@ -276,12 +276,12 @@ impl Finish {
     }
 
     /// Replies `OK` once every shard has answered.
-    pub fn ok() -> Self {
+    pub(crate) fn ok() -> Self {
         Self::new(|_, _, _, reply| reply.ok())
     }
 
     /// Calls the function.
-    pub fn call(
+    pub(crate) fn call(
         self,
         shard: &mut Shard,
         slot: Slot,

@@ -127,6 +127,10 @@ impl Shard {
         });
     }
 
+    #[expect(
+        clippy::wildcard_enum_match_arm,
+        reason = "most queries go to every shard"
+    )]
     fn ask_next(&mut self, mut pending: Pending) {
         let Some(asking) = pending.questions.front() else {
             return self.conclude(pending);

@@ -7,7 +7,7 @@ use kevy_elect::scope::Exit;
 use std::{fmt, io};
 
 /// The shards have stopped cleanly, and ask their host to open the data directory and start them again. It is the error that
-/// [`drive`](crate::drive::drive) returns on each of them.
+/// [`drive`](crate::drive) returns on each of them.
 #[derive(Clone, Debug)]
 pub struct Restart {
     pub(crate) settings: Settings,
@@ -22,7 +22,6 @@ impl Restart {
     }
 
     /// The settings to restart with: those that were in force when the shards stopped.
-    #[doc(hidden)]
     pub fn next_settings(&self) -> &Settings {
         &self.settings
     }

@@ -25,7 +25,7 @@ use std::sync::{Arc, OnceLock};
 
 /// The state that all shards of a process share. Hosts only transport it, in a message.
 #[derive(Debug)]
-pub struct Shared {
+pub(crate) struct Shared {
     pub(crate) stores: Arc<SharedStores>,
     pub(in crate::exec) queues: Queues,
     /// The first request that a store could not replay, until shard 0 takes it.

@@ -1,7 +1,6 @@
 //! One shard's statistics, for `INFO`.
 
 use crate::base::Sharing;
-use crate::clients::Topic;
 use crate::durability::SaveReport;
 use crate::election::{ElectionState, Elector};
 use crate::group::FailoverState;
@@ -11,13 +10,12 @@ use crate::replication::ReportedRole;
 use crate::scripting::ScriptingReport;
 use crate::shard::Shard;
 use crate::store::Store;
-use bytes::Bytes;
 use kevy_proto::ids::ShardId;
 use kevy_proto::time::Now;
 
 /// A snapshot of one shard's statistics.
 #[derive(Clone, Debug)]
-pub struct Summary {
+pub(crate) struct Summary {
     /// Its counters.
     pub stats: Stats,
     /// Counters of its keys.
@@ -48,8 +46,6 @@ pub struct Summary {
     pub is_loading: bool,
     /// The number of long-lived locks on the shard's store, such as that of `DEBUG RELOAD`, that are held or awaited.
     pub claims: usize,
-    /// Requests that wait for answers of other shards.
-    pub transactions: usize,
     /// Scripts and functions.
     pub scripting: ScriptingReport,
     /// Sessions that track what they read.
@@ -60,26 +56,12 @@ pub struct Summary {
     pub tracked_items: usize,
     /// The number of `BCAST` prefixes, counting the clients of all shards.
     pub tracked_prefixes: usize,
-    /// Channels that sessions listen to; other shards may name the same.
-    pub channels: Vec<Bytes>,
-    /// Patterns that sessions listen to.
-    pub patterns: Vec<Bytes>,
-    /// Shard channels that sessions listen to.
-    pub shard_channels: Vec<Bytes>,
     /// The highest sampled size of its keys and values, in bytes.
     pub peak_bytes: usize,
     /// Bytes that its sessions hold.
     pub client_bytes: usize,
     /// The command latency histograms, if they were requested.
     pub histograms: Option<Histograms>,
-}
-
-impl Summary {
-    fn set_topics(&mut self, names: impl Fn(Topic) -> Vec<Bytes>) {
-        self.channels = names(Topic::Channel);
-        self.patterns = names(Topic::Pattern);
-        self.shard_channels = names(Topic::ShardChannel);
-    }
 }
 
 /// The part of a [`Summary`] that comes from the store.
@@ -140,13 +122,6 @@ impl StoreFigures {
 }
 
 impl Shard {
-    /// Returns a snapshot of this shard's statistics.
-    pub fn summary(&self) -> Summary {
-        let mut summary = self.counters();
-        summary.set_topics(|topic| self.clients.subscriptions().names(topic).cloned().collect());
-        summary
-    }
-
     /// Adds to the statistics how often this shard has accessed locks and counters that it shares with other cores.
     pub(crate) fn gather_sharing(&mut self) {
         let totals = &mut self.metrics.stats().routing.sharing;
@@ -256,15 +231,11 @@ impl Shard {
             replication: self.replication_report(),
             is_loading: self.is_loading(),
             claims: self.stores.claims(),
-            transactions: self.open_questions(),
             scripting: self.scripts.scripting_report(),
             tracking_clients: self.clients.tracking_sessions(),
             tracked_keys: figures.tracked_keys,
             tracked_items: figures.tracked_items,
             tracked_prefixes: figures.tracked_prefixes,
-            channels: Vec::new(),
-            patterns: Vec::new(),
-            shard_channels: Vec::new(),
             peak_bytes: self.metrics.read_stats().peak_bytes.max(figures.bytes),
             client_bytes: buffers.all,
             histograms: None,
@@ -325,7 +296,7 @@ impl Shard {
     }
 
     /// Whether the shard's data is still being loaded.
-    pub fn is_loading(&self) -> bool {
+    pub(crate) fn is_loading(&self) -> bool {
         self.durability.is_loading()
     }
 }

@@ -19,6 +19,7 @@ pub enum Handler {
     /// Runs on keys.
     Engine(&'static Command),
     /// Runs on the session or the control plane.
+    #[expect(private_interfaces, reason = "only a shard runs such a command")]
     Node(&'static NodeCommand),
 }
 
@@ -173,7 +174,7 @@ impl Remembered {
 
 /// A command under its full name.
 #[derive(Clone, Debug)]
-pub struct Named {
+pub(crate) struct Named {
     /// `get`, `client|id`.
     pub full_name: &'static str,
     /// The command.
@@ -249,7 +250,7 @@ impl CommandTable {
     }
 
     /// All commands and subcommands, indexed by [`Found::index`].
-    pub fn all(&self) -> &[Named] {
+    pub(crate) fn all(&self) -> &[Named] {
         &self.rows.all
     }
 
@@ -297,7 +298,7 @@ impl CommandTable {
     }
 
     /// The table index of the top-level command `name`, ignoring case.
-    pub fn position(&self, name: &[u8]) -> Option<usize> {
+    pub(crate) fn position(&self, name: &[u8]) -> Option<usize> {
         let mut lower = [0; LONGEST_NAME];
         self.rows
             .by_name
@@ -321,7 +322,7 @@ impl CommandTable {
     }
 
     /// The table index of the command with this full name, such as `config|get`.
-    pub fn position_of_full_name(&self, name: &str) -> Option<usize> {
+    pub(crate) fn position_of_full_name(&self, name: &str) -> Option<usize> {
         self.rows
             .all
             .iter()
@@ -413,7 +414,7 @@ impl Found {
 
 impl Handler {
     /// The command's own name, without its container's.
-    pub fn name(self) -> &'static str {
+    pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Engine(row) => row.name,
             Self::Node(row) => row.name,
@@ -429,7 +430,7 @@ impl Handler {
     }
 
     /// The command's flags.
-    pub fn flags(self) -> Flags {
+    pub(crate) fn flags(self) -> Flags {
         match self {
             Self::Engine(row) => row.flags,
             Self::Node(row) => row.flags,

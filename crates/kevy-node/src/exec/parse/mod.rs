@@ -1,4 +1,4 @@
 //! Decodes requests and finds their commands.
 
-pub mod command_table;
+pub(crate) mod command_table;
 pub(super) mod lookahead;

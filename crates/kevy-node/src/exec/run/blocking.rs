@@ -21,7 +21,7 @@ use parking_lot::Mutex;
 use std::sync::Arc;
 
 /// How many keys one connection may wait for at once.
-pub const AWAITED_KEYS_PER_CONNECTION: usize = 65_536;
+pub(crate) const AWAITED_KEYS_PER_CONNECTION: usize = 65_536;
 
 const HUNG_UP: ErrorReply = ErrorReply::text(
     "ERR the client closed its connection while this command was held up, so nothing was taken",

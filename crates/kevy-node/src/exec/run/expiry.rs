@@ -5,7 +5,7 @@ use crate::shard::Shard;
 use kevy_engine::keyspace::ExpiryMode;
 
 /// How many expired keys one event-loop iteration removes, per level of `active-expire-effort`.
-pub const EXPIRED_PER_TURN: usize = 200;
+pub(crate) const EXPIRED_PER_TURN: usize = 200;
 
 impl Shard {
     /// Removes expired keys. If more are due, it continues in the next event-loop iteration. The budget then grows by

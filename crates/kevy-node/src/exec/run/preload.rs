@@ -9,7 +9,6 @@ use kevy_proto::resp::{Args, ErrorReply};
 
 impl Shard {
     /// Inserts a key into its store without logging it. Call it on shard 0, before the event loop starts.
-    #[doc(hidden)]
     pub fn preload_key(&mut self, entry: Detached) {
         let owner = self.env.map().owner_of_key(entry.key());
         self.latch_alone(owner).keyspace.put(entry);
@@ -20,7 +19,6 @@ impl Shard {
     ///
     /// # Errors
     /// The definition is invalid.
-    #[doc(hidden)]
     pub fn preload_index(&mut self, request: Args<'_>) -> Result<(), ErrorReply> {
         let now = self.env.now();
         let defined = self.env.all_shards().try_for_each(|id| {
@@ -40,7 +38,6 @@ impl Shard {
     ///
     /// # Errors
     /// The library cannot be loaded.
-    #[doc(hidden)]
     pub fn preload_library(&mut self, request: Args<'_>) -> Result<(), ErrorReply> {
         self.scripts.apply_to_libraries(request)
     }

@@ -17,7 +17,6 @@ const WAITING_JOBS: usize = 64;
 
 impl Shard {
     /// Lets the server save without a log, and switch its log. To be called on every shard before its first event-loop iteration.
-    #[doc(hidden)]
     pub fn set_data_directory(&mut self, directory: Arc<dyn DataDirectory>) {
         self.durability.saving().directory.get_or_init(|| directory);
     }

@@ -2,8 +2,8 @@
 
 use crate::base::Slot;
 use crate::shard::Shard;
-use crate::shard::host::Sent;
 use crate::shard::host::Host;
+use crate::shard::host::Sent;
 use smallvec::SmallVec;
 use std::cell::RefCell;
 use std::io::IoSlice;

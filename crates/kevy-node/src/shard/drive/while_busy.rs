@@ -4,8 +4,8 @@ use super::{MESSAGES_PER_TURN, Pending, READ_BUFFER_BYTES, send_messages, send_r
 use crate::base::Slot;
 use crate::shard::Shard;
 use crate::shard::connections::Owner;
-use crate::shard::host::{Event, Received};
 use crate::shard::host::Host;
+use crate::shard::host::{Event, Received};
 use std::cell::RefCell;
 use std::rc::Rc;
 

@@ -1,7 +1,7 @@
 //! A push replies only after the clients that it unblocks were served, on any shard.
 
 use super::*;
-use crate::session::Session;
+use crate::clients::Session;
 
 /// Sends `request`, delivers messages only until the reply is complete, and asserts that it equals `reply`.
 fn ask_only(process: &mut Process, client: Client, request: &str, reply: &str) {

@@ -1,6 +1,7 @@
 //! Tests that neither client output nor expired keys grow without bound.
 
 use super::*;
+use crate::exec::EXPIRED_PER_TURN;
 
 #[test]
 fn writes_do_not_outrun_active_expiry() {
@@ -24,7 +25,7 @@ fn writes_do_not_outrun_active_expiry() {
         let left: usize = process
             .shards
             .iter()
-            .map(|shard| shard.summary().keys)
+            .map(|shard| shard.counters().keys)
             .sum();
         if left == 0 {
             return;
@@ -46,7 +47,7 @@ fn a_pipeline_stops_at_the_output_limit() {
         );
         process.ask(client, &format!("GET {key}\r\n").repeat(100));
         assert_eq!(process.shards[0].poll_close(), Some(client.1));
-        assert!(process.shards[1].summary().keyspace.hits <= 2);
+        assert!(process.shards[1].counters().keyspace.hits <= 2);
     }
 }
 

@@ -1,6 +1,7 @@
 //! A randomized test of list producers and blocking consumers: no element is lost or delivered twice.
 
 use super::*;
+use crate::Injection;
 
 /// A request that adds the elements `one` and `one + 1`.
 fn push(kind: u64, a: &str, b: &str, one: u64) -> String {

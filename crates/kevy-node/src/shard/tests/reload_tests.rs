@@ -72,7 +72,7 @@ impl Durable {
             id: ShardId(id),
             settings: Arc::clone(&settings),
             seed: run + u64::from(id),
-            process: super::super::Process {
+            process: crate::Process {
                 fine_clock,
                 ..Default::default()
             },

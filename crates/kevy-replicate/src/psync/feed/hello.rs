@@ -40,7 +40,6 @@ impl ReplicaHello {
     }
 
     /// Adds modules that the replica has, with the bits of [`Segment::need_modules`](super::Segment::need_modules).
-    #[doc(hidden)]
     #[must_use]
     pub fn with_modules(mut self, modules: u32) -> Self {
         self.modules |= modules;
@@ -49,7 +48,6 @@ impl ReplicaHello {
 
     /// Whether the replica has announced support for field deadlines, or has loaded a dump with
     /// them.
-    #[doc(hidden)]
     pub fn knows_field_deadlines(&self) -> bool {
         self.knows_field_deadlines == Some(true)
     }

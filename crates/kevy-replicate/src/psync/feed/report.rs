@@ -7,7 +7,6 @@ use std::time::Duration;
 #[non_exhaustive]
 pub struct ReplicaReport {
     /// The connection number from the replica's [`ReplicaHello`](super::ReplicaHello).
-    #[doc(hidden)]
     pub connection: u64,
     /// The replica's client address.
     pub address: (String, u16),

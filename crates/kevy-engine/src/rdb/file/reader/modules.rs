@@ -7,7 +7,11 @@ use core::mem;
 
 impl FileReader {
     #[cfg(feature = "search")]
-    pub(super) fn indexes_in(&self, record: Record, length: usize) -> Option<alloc::vec::Vec<kevy_proto::resp::RequestBuffer>> {
+    pub(super) fn indexes_in(
+        &self,
+        record: Record,
+        length: usize,
+    ) -> Option<alloc::vec::Vec<kevy_proto::resp::RequestBuffer>> {
         use super::Plain;
         use crate::search::{RDB_FIELD, decode, definitions_in};
 
@@ -43,7 +47,7 @@ impl FileReader {
             deadline: attributes.deadline,
             idle_seconds: attributes.idle_seconds,
             frequency: attributes.frequency,
-offset,
+            offset,
         })
     }
 }

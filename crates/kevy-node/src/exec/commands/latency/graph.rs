@@ -58,7 +58,7 @@ fn age(seconds: i64) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::latency::{Event, Latencies, Sample};
+    use crate::metrics::latency::{Event, Latencies, Sample};
 
     #[test]
     fn the_latency_graph_scales_its_columns_between_the_lowest_and_highest_sample() {
