@@ -70,15 +70,7 @@ pub(crate) fn dispatch(mut line: CommandLine) -> Result<Findings, Error> {
     }
 }
 
-/// Runs what the options ask for; the findings, if any, are why the gate is shut.
-///
-/// # Errors
-/// When the options contradict each other or a server cannot be measured.
-pub fn run(options: &Options) -> Result<Vec<String>, Error> {
-    run_basic_mode(&Harness::new(options)?)
-}
-
-/// Runs one of the modes that the public `Options` can select.
+/// Measures the sweep, or what an idle server or its keys take.
 fn run_basic_mode(harness: &Harness<'_>) -> Result<Findings, Error> {
     let Harness {
         options,

@@ -62,7 +62,6 @@ impl fmt::Display for GroupId {
 
 /// The voting members of a group (docs/decisions/0023-changing-members.md). The names are sorted.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct MemberList {
     /// The number of membership changes so far.
     pub version: u64,
@@ -112,7 +111,6 @@ impl MemberList {
 
 /// A member's view of the group's membership, sent with each heartbeat.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct ListStatus {
     /// The newest member list that the sender knows. `list.next` is filled in only after the sender has stored it durably.
     pub list: MemberList,
@@ -124,7 +122,6 @@ pub struct ListStatus {
 
 /// The content of [`GROUP_FILE`].
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct GroupFile {
     /// The group.
     pub id: GroupId,
@@ -188,7 +185,6 @@ impl GroupFile {
 
 /// The group id and the nonces that a member sends with each heartbeat.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Hello {
     /// None until the sender has learned the id.
     pub group: Option<GroupId>,

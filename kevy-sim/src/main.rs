@@ -475,7 +475,7 @@ impl Total {
     }
 
     fn print_marks(&self) {
-        for mark in Mark::ALL.into_iter().filter(|mark| !mark.is_retired()) {
+        for mark in Mark::ALL {
             println!("{:>24} {}", mark.name(), self.marks.count(mark));
         }
         println!("{:>24} {}", "connection-moved", self.marks.moves());

@@ -36,18 +36,10 @@ pub enum Mark {
     DiskFailed,
     /// A crash tore the end of a log.
     TornTail,
-    /// Retired: only a log for each shard could lead to it.
-    TransactionDropped,
     /// A snapshot took the place of a log.
     SnapshotTaken,
-    /// Retired: only a log for each shard could lead to it.
-    ReleasedTogether,
     /// A replica hid its state.
     StateHidden,
-    /// Retired: only a log for each shard could lead to it.
-    HeldTooMuch,
-    /// Retired: only a log for each shard could lead to it.
-    ReleaseRefused,
     /// A replica came and got a snapshot.
     FullSync,
     /// A replica came and continued.
@@ -118,8 +110,6 @@ pub enum Mark {
     CrashedInCatchUp,
     /// A node rolled back to the copy from before an interrupted resync.
     RolledBack,
-    /// Retired: only a log for each shard could lead to it.
-    ShardsAdopted,
     /// A member crashed again within the first disk operations after a start.
     CrashedInRecovery,
     /// The simulator destroyed a disk that a majority needed: an operator has to decide.
@@ -128,8 +118,6 @@ pub enum Mark {
     MoveCommitted,
     /// A move was off while writes that had begun were finished.
     MoveOffQuiescing,
-    /// Retired: a move has no such phase.
-    MoveOffBeginning,
     /// A move was off while keys were sent.
     MoveOffSending,
     /// A move was off while its target made everything durable.
@@ -162,31 +150,18 @@ impl Mark {
     /// Those that need no disk.
     pub const IN_MEMORY: &'static [Self] = Self::ALL.split_at(9).0;
     /// Those that only a node with a disk meets.
-    pub const ON_DISK: &'static [Self] = Self::ALL.split_at(9).1.split_at(5).0;
+    pub const ON_DISK: &'static [Self] = Self::ALL.split_at(9).1.split_at(4).0;
     /// Those that only a primary with replicas meets.
-    pub const REPLICATED: &'static [Self] = Self::ALL.split_at(14).1.split_at(19).0;
+    pub const REPLICATED: &'static [Self] = Self::ALL.split_at(13).1.split_at(16).0;
     /// Those that members of a cluster meet, but [`Mark::OperatorNeeded`], which nobody wants.
-    pub const ELECTED: &'static [Self] = Self::ALL.split_at(33).1.split_at(22).0;
+    pub const ELECTED: &'static [Self] = Self::ALL.split_at(29).1.split_at(21).0;
 
     /// Those that members with scopes meet.
-    pub const SCOPED: &'static [Self] = Self::ALL.split_at(56).1;
-
-    /// Whether no run can meet it any more.
-    pub fn is_retired(self) -> bool {
-        matches!(
-            self,
-            Self::TransactionDropped
-                | Self::MoveOffBeginning
-                | Self::ReleasedTogether
-                | Self::HeldTooMuch
-                | Self::ReleaseRefused
-                | Self::ShardsAdopted
-        )
-    }
+    pub const SCOPED: &'static [Self] = Self::ALL.split_at(51).1;
 
     /// Whether a sweep must meet it. A winner hardly ever has to catch up, so a test that elects stale members covers that.
     fn is_required(self) -> bool {
-        !self.is_retired() && !matches!(self, Self::CaughtUp | Self::CrashedInCatchUp)
+        !matches!(self, Self::CaughtUp | Self::CrashedInCatchUp)
     }
 
     /// The mark's name in reports.
@@ -198,7 +173,6 @@ impl Mark {
 /// What the operator has done. Like a mark, each must occur in a run over many seeds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, strum::IntoStaticStr, VariantArray)]
 #[strum(serialize_all = "kebab-case")]
-#[non_exhaustive]
 pub enum Operation {
     /// A bit of a stopped member's log, snapshot or manifest flipped.
     BitRot,

@@ -104,7 +104,7 @@ pub enum Mutant {
     StaleAddress,
     /// A connection moves while the shards are asked about their clients.
     MoveDuringQuestion,
-    /// A unit joins a commit group that was chosen before it had its latches. The name was released when those were called epochs.
+    /// A unit joins a commit group that was chosen before it had its latches.
     EarlyEpoch,
     /// A frame ends between the stores of a unit.
     SplitUnit,

@@ -35,7 +35,6 @@ pub struct Configuration {
 
 /// Which clients may send a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Permission {
     /// All.
     Yes,

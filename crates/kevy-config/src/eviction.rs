@@ -8,7 +8,6 @@ const LEAST_CLIENT_BYTES: u64 = 128 * 1024;
 
 /// How much memory all clients may take. 0 is no limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum ClientMemory {
     /// A number of bytes.
     Bytes(u64),

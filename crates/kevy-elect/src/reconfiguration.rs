@@ -35,7 +35,6 @@ pub struct Reconfiguration {
 
 /// How a member's `peers` setting relates to the group's member list.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Change {
     /// The setting names the members of the group.
     None,

@@ -25,7 +25,6 @@ pub const MOST_COPIES_ASIDE: usize = 3;
 
 /// Why data is moved to a `kevy.replaced.*` directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub enum AsideReason {
     /// A full sync replaced the data, which shares the primary's replication history but has writes that the primary lacks.
     Diverged,

@@ -32,7 +32,6 @@ pub struct Scrub {
 
 /// The outcome of one scrub operation.
 #[derive(Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum ScrubEvent {
     /// Nothing to report.
     Nothing,

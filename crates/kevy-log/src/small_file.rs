@@ -40,7 +40,6 @@ struct Running {
 
 /// The result of a successful read or change.
 #[derive(Debug)]
-#[non_exhaustive]
 pub enum SmallFileEvent {
     /// The content; empty if there is no file.
     Read(Bytes),

@@ -29,7 +29,6 @@ const PRIORITY_ZERO: u8 = 46;
 
 /// Information about a member that the `peers` setting lacks, such as the addresses that its clients use.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Announcement {
     /// The host name to advertise to clients, if it differs from the one in `peers`.
     pub host: Option<String>,

@@ -101,7 +101,7 @@ pub struct TransactionPart {
     pub settled_below: u64,
     /// The shards whose logs must contain their share of the transaction, this one included.
     pub participants: Vec<ShardId>,
-    /// The logical time of the commit, under its released name. Shards exchange their logical times, so nothing has an earlier
+    /// The logical time of the commit. Shards exchange their logical times, so nothing has an earlier
     /// one than what it depends on. The entries up to any logical time therefore form a consistent state.
     pub epoch: u64,
     /// No client saw the transaction's changes before they were durable on all its shards. So recovery can drop it without also dropping

@@ -22,7 +22,7 @@ pub struct Frame<'a> {
 }
 
 impl Frame<'_> {
-    /// When the entries were logged. The field keeps its released name, but has nothing to do with the epochs of elections.
+    /// When the entries were logged. Despite its name, the field has nothing to do with the epochs of elections.
     pub fn time(&self) -> u64 {
         self.epoch
     }

@@ -8,7 +8,6 @@ use alloc::vec::Vec;
 
 /// The optional parts of the protocol that a replica understands and wants. A primary skips those that it does not know.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 #[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 pub struct Capabilities {
     /// `publish`: the replica wants the pub/sub messages that are published on the primary.

@@ -35,7 +35,6 @@ pub struct Address {
 
 /// The list of members and the current primary, which a group member sends to replicas outside the group.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Members {
     /// The newest epoch that the member knows.
     pub epoch: Epoch,

@@ -16,7 +16,6 @@ const GROUP: &str = "group";
 
 /// An out-of-band message in the replication stream. It does not advance the offset.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Push {
     /// Pub/sub messages that were published on the primary.
     Publications(Publications),

@@ -12,7 +12,6 @@ mod ending;
 mod file;
 mod gray;
 mod history;
-mod kevy_host;
 mod listen;
 mod mesh;
 mod shard_host;
@@ -38,7 +37,6 @@ use crate::world::{Bell, Task, TaskSet, simulated_time, sleep, spawn};
 use connection::{Connection, Inbox};
 use kevy_config::Settings;
 use kevy_elect::Memory;
-use kevy_host::KevyHost;
 use kevy_log::{JournalConfig, Opener, open_directory};
 use kevy_node::election::{MemberConfig, is_of_election, read_ballot};
 use kevy_node::host::{Clock, Entropy};
@@ -119,7 +117,7 @@ impl Seat {
         if let Some(archive) = self.host.archive() {
             shard.set_archive(archive);
         }
-        Box::pin(kevy_node::drive(shard, KevyHost(self.host), || {}))
+        Box::pin(kevy_node::drive(shard, self.host, || {}))
     }
 }
 

@@ -1,5 +1,6 @@
 //! What one shard of a simulated node sees of the world.
 
+mod mesh;
 mod messages;
 mod storage;
 
@@ -241,7 +242,6 @@ impl Clock for ShardHost {
     }
 }
 
-// `KevyHost` must forward each method that is implemented here.
 impl Transport for ShardHost {
     async fn wait(&mut self, patience: WaitLimit, events: &mut Vec<Event>) -> io::Result<()> {
         self.table().begin_turn();

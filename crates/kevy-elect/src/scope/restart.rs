@@ -4,7 +4,6 @@ use kevy_proto::scope::Term;
 
 /// How a member restarts as part of a group without scopes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Exit {
     /// As an empty replica, which resyncs from the primary.
     Replica,

@@ -47,7 +47,6 @@ pub enum AccessTracking {
 
 /// A key's idle time or access frequency, as stored in files.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Access {
     /// Seconds since the last access.
     Idle(u32),

@@ -11,7 +11,6 @@ use kevy_proto::time::Now;
 
 /// The key counts of one database.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct DatabaseSize {
     /// The database number.
     pub database: u32,

@@ -12,9 +12,7 @@ use alloc::vec::Vec;
 /// A value as the keyspace holds it.
 #[derive(Debug)]
 pub(crate) enum StoredValue {
-    /// One of Redis's six core types. New types cannot be added to the public enum [`Value`],
-    /// because downstream code matches it exhaustively. A real `Value` must be stored here, because
-    /// public methods return `&Value`.
+    /// One of Redis's six core types.
     Core(Value),
     /// Any of the types in [`crate::types`].
     Module(Box<Stored>),

@@ -20,7 +20,6 @@ pub struct KeyspaceStats {
 
 /// The count and size of a set of keys.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Usage {
     /// The number of keys.
     pub keys: usize,

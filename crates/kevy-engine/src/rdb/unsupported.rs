@@ -13,7 +13,6 @@ pub(super) const ARRAY: u8 = 28;
 
 /// A type that kevy does not have.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum UnsupportedType {
     /// An array (Redis 8.8).
     Array,

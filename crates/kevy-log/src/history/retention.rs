@@ -222,9 +222,6 @@ impl Archive {
     }
 }
 
-// `Journal` holds an `Archive` and must stay unwind safe for API compatibility. `wake` is never called under the lock.
-impl std::panic::RefUnwindSafe for Archive {}
-
 impl fmt::Debug for Archive {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.shared.fmt(f)

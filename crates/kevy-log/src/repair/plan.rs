@@ -10,7 +10,6 @@ use kevy_proto::log::{Entry, FileKind, Frame, SEGMENT_HEADER_BYTES};
 
 /// What a repair does to a directory.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct RepairPlan {
     /// The truncations for [`cut_log`](super::cut_log), in order. Damaged logs come last, so no server starts after a partial repair.
     pub cuts: Vec<Cut>,

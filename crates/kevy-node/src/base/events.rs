@@ -6,7 +6,6 @@ use kevy_replicate::{SinkEffect, SourceEvent};
 
 /// Something that happened inside a shard and that clients cannot see.
 #[derive(Clone, Copy, Debug)]
-#[non_exhaustive]
 pub enum NodeEvent<'a> {
     /// An event of the election in a group without scopes. A decision is reported before it is carried out.
     Election(kevy_elect::Event),

@@ -7,7 +7,6 @@ use super::Env;
 
 /// A bug that the simulator injects. Without the feature `mutations` none has any effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Mutation {
     /// A session runs its next command while an earlier one is still on its way to another shard.
     ReorderedPipeline,

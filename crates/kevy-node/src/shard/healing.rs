@@ -29,7 +29,6 @@ pub const STATE_FILES: [&str; 5] = [
 
 /// Where a node can fetch its data again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum DataSource {
     /// From the primary that its group elects.
     ElectedPrimary,

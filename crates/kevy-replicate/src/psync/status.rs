@@ -24,7 +24,6 @@ pub struct Progress {
 
 /// The link as `INFO replication` and `ROLE` show it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Status {
     /// `connect`, `connecting`, `handshake`, `sync` or `connected`, as `ROLE` says.
     pub state: &'static str,

@@ -8,7 +8,6 @@ use kevy_log::{DiskAction, DiskOperation, DiskTask};
 use kevy_node::host::{Disk, Event, Storage};
 use std::rc::Rc;
 
-// `KevyHost` must forward each method that is implemented here.
 impl Storage for ShardHost {
     fn start(&mut self, operation: DiskOperation) {
         let DiskOperation { task, file, action } = operation;

@@ -87,7 +87,6 @@ pub struct KeyItem<'a> {
 
 /// A key of a type that kevy does not have.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct UnsupportedKey<'a> {
     /// Its name.
     pub key: Cow<'a, [u8]>,

@@ -72,10 +72,6 @@ pub(crate) type Queues = queues::Queues<Box<Part>>;
 #[derive(Debug, Default)]
 pub(crate) struct Pipelines(Box<Part>);
 
-// This type was unwind safe in earlier releases, and must stay so. That is harmless, since a host cannot reach the mutex inside.
-impl std::panic::UnwindSafe for Pipelines {}
-impl std::panic::RefUnwindSafe for Pipelines {}
-
 /// The batches of one shard's sessions. A session is in one of them at most.
 #[derive(Debug, Default)]
 pub(super) struct Batches {

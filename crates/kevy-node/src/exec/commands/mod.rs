@@ -135,7 +135,7 @@ fn needs_unit(_: &mut Shard, _: &mut Session, _: Args<'_>, _: &mut BytesMut) -> 
 }
 
 impl Shard {
-    /// Calls the handler of a node command. The few that need the unit are named below, because the public [`Run`] cannot pass it.
+    /// Calls the handler of a node command. The few that need the unit are named below, because [`Run`] cannot pass it.
     #[inline]
     pub(in crate::exec) fn run_node_command(
         &mut self,

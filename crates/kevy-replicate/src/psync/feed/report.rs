@@ -4,7 +4,6 @@ use std::time::Duration;
 
 /// A connected replica, as `INFO replication` shows it.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct ReplicaReport {
     /// The connection number from the replica's [`ReplicaHello`](super::ReplicaHello).
     pub connection: u64,
