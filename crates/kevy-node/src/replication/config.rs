@@ -54,10 +54,10 @@ pub(super) fn new_sink(env: &mut Env, position: Option<Position>) -> Sink {
         .filter(|_| env.elects());
     capabilities.databases = true;
     capabilities.blocks = true;
-    capabilities.labels = true;
+    // A primary refuses a server that asks for labels but not for echoes.
     let echoes = true;
     mutant!(env, StalenessByArrival, echoes = false);
-    capabilities.echoes = echoes;
+    (capabilities.labels, capabilities.echoes) = (echoes, echoes);
     capabilities.derive = !env.needs_values();
     sink.set_capabilities(capabilities);
     sink.set_staleness_bound(staleness_bound(env));

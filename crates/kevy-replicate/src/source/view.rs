@@ -59,7 +59,7 @@ impl Link {
     /// Decides whether this connection gets one shard's keys or the whole stream.
     ///
     /// # Errors
-    /// If a replica asks for per-shard streams. They are not atomic across shards, so a replica must not be built from them.
+    /// If the replica runs a release before 0.2.1. The oldest of them ask for per-shard streams, which are not atomic across shards.
     pub(super) fn choose_view(&mut self, handshake: &Handshake) -> Result<(), String> {
         let Some(listener) = self.listener else {
             return Ok(());
@@ -69,7 +69,10 @@ impl Link {
         // count and `PORT`. An embedded replica may not know the shard count yet, but asks for the member list.
         let is_replica =
             (handshake.shards.is_some() && handshake.port.is_some()) || self.capabilities.members;
-        if shards > 1 && is_replica {
+        // Only servers ask for labels, and since 0.2.1 they ask for echoes too.
+        let is_old_server =
+            handshake.port.is_some() && self.capabilities.labels && !self.capabilities.echoes;
+        if (shards > 1 && is_replica) || is_old_server {
             // The text must not contain "shard count mismatch", on which such a replica moves its data files away.
             return Err(format!("ERR this replica {UNKNOWN_PEER}"));
         }

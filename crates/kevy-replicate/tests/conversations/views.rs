@@ -68,6 +68,10 @@ fn replicas_that_expect_a_stream_for_each_shard_are_told_to_upgrade() {
         (share(0, 1), "SHARDS 4 SHARD 0 PORT 6004"),
         (share(0, 4), "CAPA publish,members,databases"),
         (share(1, 4), "SHARDS 4 SHARD 1 CAPA members,databases,cuts"),
+        (
+            share(0, 4),
+            "SHARDS 1 SHARD 0 PORT 7000 CAPA publish,databases,labels",
+        ),
     ] {
         let answer = connect(&mut node(), 1, listener, &format!("FROM 0 ID r {pairs}"));
         assert!(answer.contains(UNKNOWN_PEER), "{answer}");

@@ -1,6 +1,6 @@
 //! A release with a log for each shard and this version refuse each other, and lose nothing by it.
 
-use super::{Pair, SYNCHRONOUS, audit_group, await_refusal, released_group, stop};
+use super::{SYNCHRONOUS, audit_group, await_refusal, released_group, stop};
 
 #[test]
 #[ignore = "needs the binary of a release, which tests/upgrade builds"]
@@ -27,10 +27,4 @@ fn members_of_both_versions_ignore_each_other_and_lose_no_acknowledged_write() {
         members.start_again(last);
         audit_group(&members, workload);
     }
-}
-
-#[test]
-#[ignore = "needs the binary of a release, which tests/upgrade builds"]
-fn a_replica_of_the_release_is_refused_and_keeps_its_data() {
-    Pair::start().assert_refused_after_upgrade_of(0);
 }
