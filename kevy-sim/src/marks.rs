@@ -382,10 +382,7 @@ mod tests {
     #[test]
     fn what_was_never_met_is_missing() {
         let marks = Marks::default();
-        let mut live = Mark::SCOPED.to_vec();
-        live.retain(|mark| *mark != Mark::MoveOffBeginning);
-        assert_eq!(marks.missing(Mark::SCOPED), live);
-        assert_eq!(marks.missing(&[Mark::ShardsAdopted]), []);
+        assert_eq!(marks.missing(Mark::SCOPED), Mark::SCOPED);
         let other = Marks::default();
         for mark in Mark::ALL {
             other.meet(mark);

@@ -54,8 +54,10 @@ impl Reconfiguration {
         down_after: Duration,
         now: Instant,
     ) -> Self {
-        let mut first = MemberList::default();
-        first.members = membership.configured().to_vec();
+        let first = MemberList {
+            members: membership.configured().to_vec(),
+            ..MemberList::default()
+        };
         Self {
             heard: vec![None; membership.members().len()],
             membership,

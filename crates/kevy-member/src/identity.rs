@@ -387,7 +387,7 @@ impl Identity {
             Change::Pending(_) => tracing::warn!(
                 "The members change from {old} to {new} when all of these run with the new [cluster] peers and have caught up"
             ),
-            Change::None | _ => {}
+            Change::None => {}
         }
     }
 

@@ -36,13 +36,15 @@ impl<'a> Follower<'a> {
             Rng::from_seed(random()),
             now,
         );
-        let mut capabilities = Capabilities::default();
-        capabilities.publications = true;
-        capabilities.members = true;
-        capabilities.group = true;
-        capabilities.databases = true;
-        capabilities.blocks = true;
-        capabilities.derive = true;
+        let capabilities = Capabilities {
+            publications: true,
+            members: true,
+            group: true,
+            databases: true,
+            blocks: true,
+            derive: true,
+            ..Capabilities::default()
+        };
         sink.set_capabilities(capabilities);
         Self {
             replica,

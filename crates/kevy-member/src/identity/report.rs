@@ -17,7 +17,7 @@ impl Identity {
             Change::Pending(names) => ("pending", names),
             Change::Conflict(names) => ("conflict", names),
             Change::Refused => ("refused", Vec::new()),
-            Change::None | _ => ("none", Vec::new()),
+            Change::None => ("none", Vec::new()),
         };
         [
             ("group_members", members.unwrap_or_default()),

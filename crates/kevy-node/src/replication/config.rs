@@ -45,21 +45,22 @@ pub(crate) fn backlog_bytes(env: &Env) -> usize {
 pub(super) fn new_sink(env: &mut Env, position: Option<Position>) -> Sink {
     let rng = Rng::from_seed(env.rng().next_u64());
     let mut sink = Sink::new(sink_config(env), position, rng, env.now().monotonic);
-    let mut capabilities = Capabilities::default();
-    capabilities.publications = true;
-    (capabilities.members, capabilities.group) = (!env.elects(), !env.elects());
-    capabilities.member = env
-        .membership()
-        .map(|table| table.own().id)
-        .filter(|_| env.elects());
-    capabilities.databases = true;
-    capabilities.blocks = true;
-    // A primary refuses a server that asks for labels but not for echoes.
     let echoes = true;
     mutant!(env, StalenessByArrival, echoes = false);
-    (capabilities.labels, capabilities.echoes) = (echoes, echoes);
-    capabilities.derive = !env.needs_values();
-    sink.set_capabilities(capabilities);
+    let member = env.membership().map(|table| table.own().id);
+    sink.set_capabilities(Capabilities {
+        publications: true,
+        members: !env.elects(),
+        group: !env.elects(),
+        member: member.filter(|_| env.elects()),
+        databases: true,
+        blocks: true,
+        // A primary refuses a server that asks for labels but not for echoes.
+        labels: echoes,
+        echoes,
+        derive: !env.needs_values(),
+        addressee: None,
+    });
     sink.set_staleness_bound(staleness_bound(env));
     sink
 }

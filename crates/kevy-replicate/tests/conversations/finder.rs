@@ -300,9 +300,11 @@ fn acknowledgements_of_a_joining_member_count_only_once_it_is_a_voter() {
 #[test]
 fn a_replica_that_followed_a_group_refuses_a_primary_whose_handshake_reply_has_no_group_id() {
     let mut sink = Sink::new(SinkConfig::new("r"), None, Rng::from_seed(1), NOW);
-    let mut capabilities = Capabilities::default();
-    capabilities.group = true;
-    capabilities.addressee = Addressee::parse(&[b'7'; 32]);
+    let capabilities = Capabilities {
+        group: true,
+        addressee: Addressee::parse(&[b'7'; 32]),
+        ..Capabilities::default()
+    };
     sink.set_capabilities(capabilities);
     sink.handle_timeout(NOW);
     sink.handle_connected(LinkId(1), NOW);

@@ -9,9 +9,10 @@ use kevy_proto::replication::{
 use kevy_replicate::{LinkId, PUBLICATION_BYTES, Sink, Source};
 
 fn capabilities(publications: bool) -> Capabilities {
-    let mut capabilities = Capabilities::default();
-    capabilities.publications = publications;
-    capabilities
+    Capabilities {
+        publications,
+        ..Capabilities::default()
+    }
 }
 
 fn published(message: &[u8]) -> Published<'_> {

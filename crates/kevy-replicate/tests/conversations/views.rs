@@ -61,7 +61,7 @@ fn a_per_shard_stream_has_only_that_shards_keys_and_keyless_writes_with_unchange
 }
 
 #[test]
-fn replicas_that_expect_a_stream_for_each_shard_are_told_to_upgrade() {
+fn replicas_of_earlier_releases_are_told_to_upgrade() {
     for (listener, pairs) in [
         (share(0, 4), "SHARDS 4 SHARD 0 PORT 6004"),
         (share(0, 4), "SHARDS 2 SHARD 0 PORT 6004"),
