@@ -90,10 +90,41 @@ const I32_MAX: i64 = i32::MAX as i64;
 const I64_MAX: i64 = i64::MAX;
 
 #[cfg(test)]
-mod tests {
+pub(crate) mod tests {
     use super::*;
     use crate::{Directive, rows};
     use std::collections::BTreeSet;
+
+    /// A non-default value for the setting.
+    pub(crate) fn other_value(row: &Directive) -> String {
+        match &row.kind {
+            Kind::Integer { .. } if row.name == "port" => "1".into(),
+            Kind::Integer { min, .. } => {
+                let default: i64 = row.default_toml().map_or(0, |text| text.parse().unwrap());
+                let other = if default == *min { min + 1 } else { *min };
+                other.to_string()
+            }
+            Kind::Memory { max, .. } => max.to_string(),
+            Kind::Mode(_) => "750".into(),
+            Kind::Switch(_) => (row.default_toml().as_deref() != Some("true")).to_string(),
+            Kind::Choice { names, .. } => {
+                let is_default = |name: &&&str| row.default_toml() == Some(format!("\"{name}\""));
+                (*names.iter().find(|name| !is_default(name)).unwrap()).into()
+            }
+            Kind::Addresses(_) => "::1".into(),
+            Kind::Text { .. } => "else \"where\"".into(),
+            Kind::OutputLimits(_) => "normal 1 2 3".into(),
+            Kind::Notation { .. } => match row.key {
+                "notify_keyspace_events" => "KEl",
+                "upstream" => "kevy.example:16004",
+                "maxmemory_clients" => "5%",
+                "bf_error_rate" => "0.125",
+                "listen" => "127.0.0.1:9121",
+                _ => "10 20 30 40",
+            }
+            .into(),
+        }
+    }
 
     fn distinct<'a>(names: impl Iterator<Item = &'a str>) -> bool {
         let mut seen = BTreeSet::new();
@@ -139,30 +170,9 @@ mod tests {
 
     #[test]
     fn changing_one_setting_leaves_all_others_at_their_defaults() {
-        let other_value = |row: &Directive| match row.kind {
-            Kind::Integer { max: 10, .. } => "7",
-            Kind::Integer { .. } => "77",
-            Kind::Memory { .. } => "77mb",
-            Kind::Mode(_) => "750",
-            Kind::Switch(_) if row.default_toml().as_deref() == Some("true") => "false",
-            Kind::Switch(_) => "true",
-            Kind::Choice { names, .. } => {
-                if row.default_toml() == Some(format!("\"{}\"", names[0])) {
-                    names[1]
-                } else {
-                    names[0]
-                }
-            }
-            Kind::Addresses(_) => "::1",
-            Kind::Text { .. } => "elsewhere",
-            Kind::OutputLimits(_) => "normal 1 2 3",
-            Kind::Notation { .. } if row.name == "notify-keyspace-events" => "KEl",
-            Kind::Notation { .. } if row.key == "upstream" => "kevy.example:16004",
-            Kind::Notation { .. } => "10 20",
-        };
         for row in rows() {
             let mut settings = crate::Settings::default();
-            row.kind.set(&mut settings, other_value(row)).unwrap();
+            row.kind.set(&mut settings, &other_value(row)).unwrap();
             let changed =
                 |other: &&Directive| other.kind.toml_text(&settings) != other.default_toml();
             let names: Vec<&str> = rows().filter(changed).map(|other| other.name).collect();

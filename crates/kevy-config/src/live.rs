@@ -286,7 +286,10 @@ mod tests {
         let constants = CONSTANTS.iter().filter(|constant| !constant.is_hidden);
         assert_eq!(
             names(&["*"]).len(),
-            rows().count() + aliases + constants.count()
+            rows().count()
+                + aliases
+                + constants.count()
+                + crate::credentials::NAMES.as_flattened().len()
         );
     }
 
@@ -324,7 +327,7 @@ mod tests {
     }
 
     /// The error texts are those of redis-server 7.0.15, except for the last seven, which refuse things that Redis supports.
-    const REFUSALS: [(&[&str], &str, &str); 27] = [
+    const REFUSALS: [(&[&str], &str, &str); 26] = [
         (
             &["maxmemory", "abc"],
             "maxmemory",
@@ -411,11 +414,6 @@ mod tests {
             &["MAXMEMORY", "1mb", "maxmemory-policy", "foo"],
             "maxmemory-policy",
             POLICIES,
-        ),
-        (
-            &["lfu-log-factor", "3"],
-            "lfu-log-factor",
-            "kevy supports only the default factor",
         ),
         (&["save", "900 1 5"], "save", "Invalid save parameters"),
         (

@@ -136,32 +136,7 @@ fn put(document: &mut DocumentMut, row: Row, value: Option<String>) -> Result<()
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::Directive;
-    use crate::Kind;
-
-    /// A non-default value for the setting.
-    fn other_value(row: &Directive) -> String {
-        match &row.kind {
-            Kind::Integer { .. } if row.name == "port" => "1".into(),
-            Kind::Integer { min, .. } => {
-                let default: i64 = row.default_toml().map_or(0, |text| text.parse().unwrap());
-                let other = if default == *min { min + 1 } else { *min };
-                other.to_string()
-            }
-            Kind::Memory { max, .. } => max.to_string(),
-            Kind::Mode(_) => "750".into(),
-            Kind::Switch(_) => (row.default_toml().as_deref() != Some("true")).to_string(),
-            Kind::Choice { names, .. } => {
-                let is_default = |name: &&&str| row.default_toml() == Some(format!("\"{name}\""));
-                (*names.iter().find(|name| !is_default(name)).unwrap()).into()
-            }
-            Kind::Addresses(_) => "::1".into(),
-            Kind::Text { .. } => "else \"where\"".into(),
-            Kind::OutputLimits(_) => "normal 1 2 3".into(),
-            Kind::Notation { .. } if row.name == "notify-keyspace-events" => "KEl".into(),
-            Kind::Notation { .. } => "10 20 30 40".into(),
-        }
-    }
+    use crate::directive::tests::other_value;
 
     fn base() -> Settings {
         let mut settings = Settings::default();
@@ -318,7 +293,8 @@ mod tests {
             );
             assert_eq!(after.replication.credentials.password(), b"secret");
             for row in rows().filter(|row| {
-                flags.iter().any(|(name, _)| *name == row.name) || changes.contains(row.name)
+                flags.iter().any(|(name, _)| *name == row.name)
+                    || changes.split(' ').any(|word| word == row.name)
             }) {
                 assert_ne!(row.toml_text(&after), row.default_toml(), "{}", row.name);
             }

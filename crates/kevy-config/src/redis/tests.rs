@@ -274,6 +274,18 @@ fn no_redis_conf_directive_is_listed_as_both_supported_and_ignored() {
 }
 
 #[test]
+fn single_source_is_ignored_with_a_warning() {
+    let expected = read("[replication]\n").settings;
+    let ignored = read("[replication]\nsingle_source = true\n");
+    assert_eq!(ignored.settings, expected);
+    let warning = ignored.warnings[0].to_string();
+    assert!(
+        warning.contains("ignored: replication-single-source"),
+        "{warning}"
+    );
+}
+
+#[test]
 fn a_rewritten_file_keeps_its_comments_and_parses_to_the_current_settings() {
     let text = "# cache\nsave 1 2\nlogfile x\nsave 3 4\nreplicaof h 1\nlua-time-limit 7\n";
     let mut settings = read(text).settings;

@@ -1,5 +1,9 @@
 //! Takes the place of `indexing` without the feature `search`, where a keyspace never has an index.
-#![allow(clippy::unused_self, reason = "the signatures are those of `indexing`")]
+#![allow(
+    missing_docs,
+    clippy::unused_self,
+    reason = "the signatures are those of `indexing`"
+)]
 
 use super::dump::Location;
 use super::{Entry, Keyspace, TableId};
