@@ -12,6 +12,7 @@ use kevy_proto::resp::{Args, Decoded, Decoder, RequestBuffer, encode_request};
 
 /// The name of the RDB auxiliary field in which kevy saves one [encoded](encode) definition of a search index, alias or
 /// dictionary. Redis ignores the field.
+#[cfg(feature = "search")]
 pub(crate) const RDB_FIELD: &[u8] = b"kevy-index";
 
 /// Maps the search commands that Redis writes to its replication stream and AOF (named here without `FT.`) to the

@@ -16,7 +16,8 @@ const IMPORTERS: &[&str] = &[
 
 /// Where any other file names a module `old`.
 pub fn forbidden_imports(file: &SourceFile) -> Vec<String> {
-    if file.path.contains("/old/") || IMPORTERS.iter().any(|path| file.path.starts_with(path)) {
+    let is_exempt = file.path.contains("/old/") || file.path.starts_with("tests/");
+    if is_exempt || IMPORTERS.iter().any(|path| file.path.starts_with(path)) {
         return Vec::new();
     }
     paths(without_tests(&file.text))

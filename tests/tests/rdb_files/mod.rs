@@ -208,14 +208,7 @@ fn deadlines_of_fields_come_back() {
     let said = succeeds(&["export", "--rdb", &rdb, "--dir", &text(data.path())]).stdout;
     assert_eq!(said, format!("exported 1 keys to {rdb} (RDB version 12)\n"));
     let data = directory();
-    succeeds(&[
-        "import",
-        &rdb,
-        "--dir",
-        &text(data.path()),
-        "--threads",
-        "2",
-    ]);
+    succeeds(&["import", &rdb, "--dir", &text(data.path())]);
     let server = Spec::threads(2).durable().start_in(data);
     let found = server.connect().run("HPEXPIRETIME hash FIELDS 3 a b c");
     let at = Reply::Integer(4_000_000_000_123);

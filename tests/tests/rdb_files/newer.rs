@@ -47,14 +47,7 @@ pub(super) fn assert_holds_sample(connection: &mut Connection) {
 /// The data directory that an import makes, and what it says.
 fn import(source: &str, flags: &[&str]) -> (TempDir, String) {
     let data = directory();
-    let arguments = [
-        "import",
-        source,
-        "--dir",
-        &text(data.path()),
-        "--threads",
-        "2",
-    ];
+    let arguments = ["import", source, "--dir", &text(data.path())];
     let said = succeeds(&[&arguments, flags].concat()).stdout;
     (data, said)
 }

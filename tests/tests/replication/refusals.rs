@@ -104,7 +104,10 @@ fn a_replica_of_a_replica_is_refused() {
 #[test]
 fn a_handshake_with_only_from_and_id_is_served_whichever_databases_have_keys() {
     let primary = Node::primary(1, "");
-    run(&mut primary.connect(), "SET k v; SELECT 1; SET k w");
+    let mut client = primary.connect();
+    for line in ["SET k v", "SELECT 1", "SET k w"] {
+        run(&mut client, line);
+    }
     await_same(&primary, &Node::replica_of(&primary, ""));
     let mut link = Connection::connect(primary.port_base()).expect("it listens");
     let answer = link.run("REPLICATE FROM 0 ID reader");

@@ -33,6 +33,7 @@ impl Keyspace {
     }
 
     /// The default parameters of new Bloom filters.
+    #[cfg(feature = "bloom")]
     pub(crate) fn bloom_defaults(&self) -> crate::types::BloomDefaults {
         self.bloom_defaults
     }

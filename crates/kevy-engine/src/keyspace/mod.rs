@@ -383,6 +383,7 @@ impl Keyspace {
     }
 
     /// This keyspace's shard index and the number of shards.
+    #[cfg(feature = "search")]
     pub(crate) fn partition(&self) -> Partition {
         self.partition
     }

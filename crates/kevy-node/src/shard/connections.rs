@@ -84,7 +84,7 @@ impl Shard {
     }
 
     /// The number and address of the next connection that the host must open.
-    pub(crate) fn poll_connect(&mut self) -> Option<(u64, String)> {
+    pub(super) fn poll_connect(&mut self) -> Option<(u64, String)> {
         self.peers
             .poll_connect()
             .or_else(|| self.lifecycle.keep_alive_links.as_mut()?.poll_connect())
@@ -94,7 +94,7 @@ impl Shard {
     }
 
     /// Handles the failure to open the outgoing connection `number`.
-    pub(crate) fn handle_not_connected(&mut self, number: u64, reason: &str) {
+    pub(super) fn handle_not_connected(&mut self, number: u64, reason: &str) {
         match Owner::of_number(number) {
             // The cron retries keep-alive connections.
             _ if is_of_keep_alive(number) => {}
@@ -277,7 +277,7 @@ impl Shard {
 
     /// Handles the end of a client's input. Earlier requests still run and are answered. A second call means that the
     /// client is gone.
-    pub(crate) fn handle_disconnected(&mut self, slot: Slot) {
+    pub(super) fn handle_disconnected(&mut self, slot: Slot) {
         if self.close_link(slot) {
             return;
         }
@@ -382,7 +382,7 @@ impl Shard {
     }
 
     /// Whether [`Shard::poll_output`] may return something.
-    pub(crate) fn has_output(&self) -> bool {
+    pub(super) fn has_output(&self) -> bool {
         self.env.has_output()
             || self
                 .replication
@@ -420,12 +420,12 @@ impl Shard {
     }
 
     /// The next connection to close.
-    pub(crate) fn poll_close(&mut self) -> Option<Slot> {
+    pub(super) fn poll_close(&mut self) -> Option<Slot> {
         self.env.sockets().poll_close()
     }
 
     /// The next connection whose reading was paused and should resume.
-    pub(crate) fn poll_readable(&mut self) -> Option<Slot> {
+    pub(super) fn poll_readable(&mut self) -> Option<Slot> {
         // While reading from clients is paused for backpressure, return none: the connection would only be queued again.
         if self.is_congested() {
             return None;
@@ -434,12 +434,12 @@ impl Shard {
     }
 
     /// Whether [`Shard::poll_readable`] would return a session.
-    pub(crate) fn has_readable(&self) -> bool {
+    pub(super) fn has_readable(&self) -> bool {
         self.env.has_readable() && !self.is_congested()
     }
 
     /// Whether the connection at `slot` should be read now. If not, [`Shard::poll_readable`] returns it later.
-    pub(crate) fn wants_bytes(&mut self, slot: Slot) -> bool {
+    pub(super) fn wants_bytes(&mut self, slot: Slot) -> bool {
         match self.owner_of(slot) {
             Owner::Clients => {}
             Owner::Replication => {

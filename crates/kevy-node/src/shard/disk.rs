@@ -16,7 +16,7 @@ const PIN_ROUNDS: usize = 3;
 
 impl Shard {
     /// The next disk operation to start, if any.
-    pub(crate) fn poll_disk(&mut self) -> Option<DiskOperation> {
+    pub(super) fn poll_disk(&mut self) -> Option<DiskOperation> {
         if let Some(operation) = self.durability.poll_read(&mut self.env, &self.stores) {
             return Some(operation);
         }
@@ -60,7 +60,7 @@ impl Shard {
     }
 
     /// Handles a completed disk operation.
-    pub(crate) fn handle_disk(&mut self, task: DiskTask, result: DiskResult) {
+    pub(super) fn handle_disk(&mut self, task: DiskTask, result: DiskResult) {
         if let Err(fault) = &result {
             self.durability.note_startup_fault(&self.env, fault);
             if matches!(task, DiskTask::Load | DiskTask::Ballot | DiskTask::Scopes) {

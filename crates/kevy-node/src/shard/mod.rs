@@ -186,7 +186,7 @@ impl Shard {
     }
 
     /// Begins an event-loop turn at `now`, and runs the timers and background work that are due.
-    pub(crate) fn handle_time(&mut self, now: Now) {
+    fn handle_time(&mut self, now: Now) {
         if let Some(replication) = &mut self.replication {
             replication.begin_turn();
             self.begin_turn_for_member();
@@ -225,7 +225,7 @@ impl Shard {
     }
 
     /// Advances the log, replication and the replies that wait for them: once per event-loop iteration, after all input is handled.
-    pub(crate) fn replicate(&mut self) {
+    fn replicate(&mut self) {
         if !self.stores.has_joined() {
             return;
         }
@@ -303,7 +303,7 @@ impl Shard {
     }
 
     /// Handles a message from another shard.
-    pub(crate) fn deliver(&mut self, from: ShardId, message: Message) {
+    fn deliver(&mut self, from: ShardId, message: Message) {
         self.stores.count(crate::base::Sharing::Messages);
         // No separate wake-up is sent while another message is queued, so every message also acts as a wake-up.
         self.durability.look_again();
@@ -316,7 +316,7 @@ impl Shard {
     }
 
     /// When [`Shard::handle_time`] is due at the latest.
-    pub(crate) fn deadline(&self) -> Instant {
+    fn deadline(&self) -> Instant {
         if self.has_yielded()
             || self.has_due_batches()
             || self.has_own_parts()
@@ -361,12 +361,12 @@ impl Shard {
     }
 
     /// The fatal error for which the process has to stop, if any.
-    pub(crate) fn failure(&self) -> Option<&str> {
+    fn failure(&self) -> Option<&str> {
         self.env.failure()
     }
 
     /// The next message for the shard `to`.
-    pub(crate) fn next_message(&mut self, to: ShardId) -> Option<Message> {
+    fn next_message(&mut self, to: ShardId) -> Option<Message> {
         self.collect_messages();
         (to != self.env.id()).then(|| self.outbox.pop(to)).flatten()
     }

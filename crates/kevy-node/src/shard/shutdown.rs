@@ -63,7 +63,7 @@ impl Shard {
     }
 
     /// The process was asked to stop: no more requests are read, outstanding replies are sent.
-    pub(crate) fn handle_shutdown(&mut self) {
+    pub(super) fn handle_shutdown(&mut self) {
         if self.lifecycle.shutdown != Shutdown::No {
             return;
         }
@@ -80,12 +80,12 @@ impl Shard {
     }
 
     /// Whether the shard has done everything and can be dropped.
-    pub(crate) fn has_finished(&self) -> bool {
+    pub(super) fn has_finished(&self) -> bool {
         self.lifecycle.shutdown == Shutdown::Finished
     }
 
     /// Whether a shutdown is under way: no connection is to be accepted any more.
-    pub(crate) fn is_shutting_down(&self) -> bool {
+    pub(super) fn is_shutting_down(&self) -> bool {
         self.lifecycle.shutdown != Shutdown::No
     }
 
