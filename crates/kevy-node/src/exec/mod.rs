@@ -90,6 +90,7 @@ pub(crate) struct Exec {
     expiry_backlog: Option<usize>,
     /// No command on keys is admitted any more.
     is_stopped: bool,
+    is_shutting_down: bool,
     /// Whether this shard's running script has exceeded `busy-reply-threshold`.
     is_busy: bool,
     /// The shard is serving clients from within a slow script, or while it waits for one.
@@ -181,6 +182,16 @@ impl Shard {
             }
         }
         self.stores.release();
+    }
+
+    /// Records that a shutdown has begun, which cannot be undone.
+    pub(crate) fn note_shutdown(&mut self) {
+        self.exec.is_shutting_down = true;
+    }
+
+    /// Whether a shutdown is under way: no connection is to be accepted any more.
+    pub(crate) fn is_shutting_down(&self) -> bool {
+        self.exec.is_shutting_down
     }
 
     /// Whether other shards owe us answers.

@@ -68,6 +68,7 @@ impl Shard {
             return;
         }
         let until = self.env.now().monotonic + SHUTDOWN_GRACE;
+        self.note_shutdown();
         self.lifecycle.shutdown = Shutdown::Draining {
             until,
             others_left: self.shards() - 1,
@@ -82,11 +83,6 @@ impl Shard {
     /// Whether the shard has done everything and can be dropped.
     pub(super) fn has_finished(&self) -> bool {
         self.lifecycle.shutdown == Shutdown::Finished
-    }
-
-    /// Whether a shutdown is under way: no connection is to be accepted any more.
-    pub(super) fn is_shutting_down(&self) -> bool {
-        self.lifecycle.shutdown != Shutdown::No
     }
 
     /// Shuts down if another shard has exited, even if its message has not arrived.
