@@ -7,19 +7,20 @@
 //! or every [`Fault`] at once. A setting comes from the command line, else from the environment, else from the file,
 //! else it has its default.
 //!
-//! * [`directive`]: the table. A setting is added as one row there and one field in `settings.rs`.
+//! * `directive`: the table. A setting is added as one row there and one field in `settings.rs`.
 //! * `value`: how the text of a value becomes a value, and back.
-//! * [`sources`]: from inputs to settings; `file` reads `kevy.toml`, `redis` Redis's names and `redis.conf`,
+//! * `sources`: from inputs to settings; `file` reads `kevy.toml`, `redis` Redis's names and `redis.conf`,
 //!   `together` judges what binds several settings.
 //! * [`live`]: `CONFIG GET` and `CONFIG SET`.
-//! * [`rewrite`]: `CONFIG REWRITE`.
+//! * `rewrite`: `CONFIG REWRITE`.
 //! * [`document`]: `docs/CONFIGURATION.md`, `kevy.toml.example` and the effective settings as TOML.
 //!
 //! ```
-//! use kevy_config::{Inputs, Settings};
+//! use kevy_config::{Configuration, Inputs};
 //!
 //! let inputs = Inputs { flags: vec![("--port", "7000".into())], ..Inputs::default() };
-//! let settings = Settings::resolve(&inputs, 4).expect("no faults");
+//! let include = |_: &str| Err("no file is read here".into());
+//! let settings = Configuration::resolve(&inputs, 4, &include).expect("no faults").settings;
 //! assert_eq!((settings.server.port, settings.server.threads), (7000, 4));
 //! ```
 
