@@ -5,7 +5,7 @@ use bytes::Bytes;
 use std::collections::VecDeque;
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::{self, Read, Seek, SeekFrom, Write};
-use std::os::unix::fs::FileExt;
+use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
 /// The name of the lock file. It contains the owner's pid, for information only.
@@ -24,8 +24,9 @@ const LOST_DATA: [i32; 4] = [5, 61, 74, 117];
 #[derive(Debug)]
 pub struct FileDisk {
     directory: PathBuf,
-    /// A cached handle of the last written file, which is usually the log's current segment.
-    open: Option<OpenFile>,
+    /// The handles of the files with unsynced writes, followed by that of the last used file. Linux reports a failed write-back only to
+    /// descriptors that were open at the time, so a file must stay open until its sync.
+    open: Vec<OpenFile>,
     /// The files whose names this value has made durable most recently. For these, `fdatasync` suffices.
     named: VecDeque<String>,
 }
@@ -34,6 +35,7 @@ pub struct FileDisk {
 struct OpenFile {
     name: String,
     file: File,
+    is_dirty: bool,
 }
 
 impl FileDisk {
@@ -41,19 +43,25 @@ impl FileDisk {
     pub fn new(directory: &Path) -> Self {
         Self {
             directory: directory.to_owned(),
-            open: None,
+            open: Vec::new(),
             named: VecDeque::new(),
         }
     }
 
     /// The file that was written or synced last, while it is open.
     pub fn open_file(&self) -> Option<&File> {
-        self.open.as_ref().map(|open| &open.file)
+        self.open.last().map(|open| &open.file)
     }
 
-    /// Closes that file, so that removing it frees its space.
+    /// Closes the files that are synced, or that somebody else has removed or renamed, so that removed ones free their space.
     pub fn close(&mut self) {
-        self.open = None;
+        let inode =
+            |metadata: io::Result<fs::Metadata>| metadata.ok().map(|metadata| metadata.ino());
+        self.open.retain(|open| {
+            open.is_dirty
+                && inode(fs::metadata(self.directory.join(&open.name)))
+                    == inode(open.file.metadata())
+        });
     }
 
     /// Performs `action` on the file `name`.
@@ -73,7 +81,7 @@ impl FileDisk {
                 let target =
                     |open: &str| matches!(&action, DiskAction::Rename { to } if **to == *open);
                 self.open
-                    .take_if(|open| open.name == name || target(&open.name));
+                    .retain(|open| open.name != name && !target(&open.name));
                 self.named.retain(|named| named != name && !target(named));
             }
             DiskAction::Write { .. }
@@ -84,7 +92,9 @@ impl FileDisk {
         let path = || self.directory.join(name);
         match action {
             DiskAction::Write { offset, bytes } => {
-                self.opened(name, true)?.file.write_all_at(&bytes, offset)?;
+                let open = self.opened(name, true)?;
+                open.is_dirty = true;
+                open.file.write_all_at(&bytes, offset)?;
             }
             DiskAction::Sync => self.sync(name)?,
             DiskAction::Replace(bytes) => {
@@ -132,9 +142,11 @@ impl FileDisk {
     }
 
     fn opened(&mut self, name: &str, creates: bool) -> io::Result<&mut OpenFile> {
-        if let Some(open) = self.open.take().filter(|open| open.name == name) {
-            return Ok(self.open.insert(open));
+        if let Some(at) = self.open.iter().position(|open| open.name == name) {
+            let open = self.open.remove(at);
+            return Ok(self.open.push_mut(open));
         }
+        self.close();
         expand_in_place(&self.directory, name)?;
         if !self.directory.join(name).exists() {
             self.named.retain(|named| named != name);
@@ -146,13 +158,15 @@ impl FileDisk {
                 .create(creates)
                 .truncate(false)
                 .open(self.directory.join(name))?,
+            is_dirty: false,
         };
-        Ok(self.open.insert(open))
+        Ok(self.open.push_mut(open))
     }
 
     fn sync(&mut self, name: &str) -> io::Result<()> {
         let is_named = self.named.iter().any(|named| named == name);
         let open = self.opened(name, false)?;
+        open.is_dirty = false;
         if is_named {
             return open.file.sync_data();
         }
@@ -389,6 +403,22 @@ mod tests {
                 is_damage
             );
         }
+    }
+
+    #[test]
+    fn a_file_stays_open_until_it_is_synced_or_removed() {
+        let directory = tempfile::tempdir().unwrap();
+        let mut disk = FileDisk::new(directory.path());
+        for name in ["synced", "removed", "dirty"] {
+            let bytes = Bytes::from_static(b"x");
+            disk.act(name, DiskAction::Write { offset: 0, bytes })
+                .unwrap();
+        }
+        assert_eq!(disk.open.len(), 3);
+        disk.act("synced", DiskAction::Sync).unwrap();
+        fs::remove_file(directory.path().join("removed")).unwrap();
+        disk.close();
+        assert!(matches!(&disk.open[..], [open] if open.name == "dirty"));
     }
 
     #[test]

@@ -17,7 +17,8 @@ use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::time::Duration;
 
-/// How long a thread without work keeps its last file open. Another thread may remove that file, which frees its space only then.
+/// How often a thread without work closes the files that it no longer needs. Another thread may have removed one, which frees its space
+/// only then.
 const OPEN_FOR: Duration = Duration::from_secs(1);
 
 /// A shard's handle to its disk threads, which start on demand and exit when this is dropped. The queues are bounded because each
