@@ -21,8 +21,6 @@ x-settings: &settings
   KEVY_THREADS: "2"
   KEVY_CLUSTER_PEERS: a@kevy-a:6204:6004,b@kevy-b:6204:6004,c@kevy-c:6204:6004
   KEVY_REPLICATION_LISTEN_PORT_BASE: "16004"
-  # A failover loses no acknowledged write.
-  KEVY_MIN_REPLICAS_TO_WRITE: "1"
   KEVY_METRICS_LISTEN: 0.0.0.0:9121
 
 services:

@@ -76,8 +76,6 @@ spec:
             - {name: KEVY_DIR, value: /data}
             - {name: KEVY_THREADS, value: "2"}
             - {name: KEVY_REPLICATION_LISTEN_PORT_BASE, value: "16004"}
-            # A failover loses no acknowledged write.
-            - {name: KEVY_MIN_REPLICAS_TO_WRITE, value: "1"}
             # The limit below also has to cover backlogs, full syncs and clients' buffers.
             - {name: KEVY_MAXMEMORY, value: 1gb}
             - {name: KEVY_METRICS_LISTEN, value: "0.0.0.0:9121"}

@@ -33,7 +33,8 @@ const NOW: Now = Now {
     unix: UnixMillis(1_000_000),
 };
 const POLICY: Policy = Policy {
-    min_replicas: 0,
+    min_replicas: None,
+    is_always: true,
     outside_replicas: 0,
     max_lag: Duration::from_secs(10),
     max_staleness: None,

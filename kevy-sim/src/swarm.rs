@@ -196,7 +196,7 @@ impl Options {
         settings.server.accept_shards = Some(self.accept_shards);
         settings.persistence.aof = true;
         if let Some(disk) = &self.disk {
-            settings.persistence.appendfsync = disk.appendfsync;
+            settings.persistence.appendfsync = Some(disk.appendfsync);
             settings.persistence.auto_aof_rewrite_min_size = disk.rewrite_bytes;
         }
         if self.large_value_bytes().is_some() {
@@ -284,7 +284,8 @@ impl Options {
         // Pauses of shards, vanishing clients and clocks are drawn for whole members.
         self.faults = Faults::default();
         self.drift_ppm = 0;
-        let cluster = ClusterOptions::draw(&mut rng, faulty);
+        let mut cluster = ClusterOptions::draw(&mut rng, faulty);
+        cluster.vary_settings(&mut Rng::from_seed(self.seed ^ 0xdefa));
         self.shards = self.shards.max(cluster.aim.shards_min());
         self.socket_bytes = self.socket_bytes.min(cluster.aim.socket_bytes_max());
         self.cluster = Some(cluster);
@@ -301,6 +302,9 @@ impl Options {
         let mut rng = Rng::from_seed(self.seed ^ 0x5c09);
         self.cluster = self.cluster.map(|cluster| cluster.for_scopes(&mut rng));
         self.scopes = Some(ScopesOptions::draw(&mut rng));
+        if let Some(cluster) = &mut self.cluster {
+            cluster.vary_scope_settings(&mut rng);
+        }
         self
     }
 

@@ -12,7 +12,7 @@ use kevy_sim::simulation::Run;
 use kevy_sim::swarm::Options;
 
 /// The default sweep, which has to catch every mutant.
-const SEEDS: u64 = 108;
+const SEEDS: u64 = 156;
 
 /// The seeds with an operator, in order, each without and with scopes.
 fn operated(number: u64) -> Options {

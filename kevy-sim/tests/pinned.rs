@@ -8,7 +8,7 @@ use kevy_sim::swarm::Options;
 use kevy_sim::workloads::Workload;
 use std::time::Duration;
 
-/// How many schedules a seed of a group tries. They differ in the longest pause of the clients.
+/// How many schedules a seed with several nodes tries. They differ in the longest pause of the clients.
 const SCHEDULES: u64 = 24;
 
 /// Asserts that a run of the seed reaches `mark`, and that it and all runs before it pass every check.
@@ -19,10 +19,12 @@ fn pinned(options: &Options, mark: &str) {
         if seeds::run(&options).marks.reached().contains(&mark) {
             return;
         }
-        let Some(cluster) = &mut options.cluster else {
-            break;
+        let pause_max = match (&mut options.cluster, &mut options.replication) {
+            (Some(cluster), _) => &mut cluster.pause_max,
+            (None, Some(replication)) => &mut replication.pause_max,
+            (None, None) => break,
         };
-        cluster.pause_max += Duration::from_millis(1);
+        *pause_max += Duration::from_millis(1);
     }
     panic!("seed {} no longer reaches {mark}", options.seed);
 }
@@ -112,5 +114,5 @@ fn a_stuck_writer_keeps_sending_heartbeats_until_a_standby_knows_of_a_current_co
 
 #[test]
 fn a_rollout_goes_on_when_an_edit_leaves_a_winner_without_its_majority() {
-    pinned(&scopes(17_004_812), "outvoted_winner_is_not_awaited");
+    pinned(&scopes(17_005_316), "outvoted_winner_is_not_awaited");
 }

@@ -311,6 +311,11 @@ fn run_shards(
         if !addresses_for_replicas.is_empty() {
             tracing::info!("Ready to accept replicas on {addresses_for_replicas}");
         }
+        let members = settings.membership().ok().flatten();
+        tracing::info!(
+            "{}",
+            settings.guarantee(members.map_or(0, |all| all.configured().len()))
+        );
         tracing::info!("Ready to accept connections on {addresses}");
         notify(State::Ready);
     } else {

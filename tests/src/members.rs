@@ -2,6 +2,7 @@
 
 mod disks;
 mod readiness;
+mod settings;
 mod writers;
 
 pub use writers::{Writers, assert_kept};
@@ -46,6 +47,9 @@ struct Member {
     threads: u16,
     directory: TempDir,
 }
+
+/// The `config` under which replies wait for no other member, so that a failover can lose them.
+pub const ASYNCHRONOUS: &str = "min_replicas_to_write = 0\n";
 
 /// Where things are in a member's range of ports.
 const CLIENTS: u16 = 0;
@@ -105,26 +109,6 @@ impl Members {
         }
     }
 
-    /// Sets the table of `scopes` for the next start of each member; `cluster` is more of `[cluster]`.
-    pub fn set_scopes(&mut self, scopes: &str, cluster: &str) {
-        self.cluster = format!("scopes = \"{scopes}\"\n{cluster}");
-    }
-
-    /// Sets who is in `peers` at the next start of each member: their letters.
-    pub fn set_peers(&mut self, names: &str) {
-        self.listed = Some(names.into());
-    }
-
-    /// Sets more of `[cluster]` for the next start of each member.
-    pub fn set_cluster(&mut self, cluster: &str) {
-        cluster.clone_into(&mut self.cluster);
-    }
-
-    /// Gives each member a port for each shard and a Sentinel port, from its next start.
-    pub fn open_all_ports(&mut self) {
-        self.has_all_ports = true;
-    }
-
     /// A member's Sentinel port, after [`Members::open_all_ports`].
     pub fn sentinel_port(&self, index: usize) -> u16 {
         self.all[index].ports.at(STREAMS + self.shards)
@@ -135,31 +119,9 @@ impl Members {
         self.sentinel_port(index) + 1 + shard
     }
 
-    /// Sets where the first number's member finds the second one's.
-    pub fn set_hosts(&mut self, host: fn(usize, usize) -> Ipv4Addr) {
-        self.host = host;
-    }
-
-    /// Gives a member that is down other ports.
-    pub fn set_new_ports(&mut self, index: usize) {
-        assert!(self.all[index].process.is_none(), "it is running");
-        self.all[index].ports = ports::free_ports(STREAMS + 2 * self.shards + 1);
-    }
-
-    /// Sets a member's `threads` for its next start.
-    pub fn set_threads(&mut self, index: usize, threads: u16) {
-        assert!(threads <= self.shards, "it has too few ports");
-        self.all[index].threads = threads;
-    }
-
     /// A member's `threads`.
     pub fn threads(&self, index: usize) -> u16 {
         self.all[index].threads
-    }
-
-    /// Sets another build of kevy for the next start of each member.
-    pub fn set_binary(&mut self, binary: Option<PathBuf>) {
-        self.binary = binary;
     }
 
     /// Starts all members.

@@ -7,15 +7,16 @@
 
 use fastrand::Rng;
 use kevy_tests::chaos::{Cluster, OrderAudit, ScopedCluster, Workload, audit};
-use kevy_tests::members::Members;
+use kevy_tests::members::{ASYNCHRONOUS, Members};
 use kevy_tests::reply::Reply;
 use std::time::{Duration, Instant};
 
 /// After this long the data is audited and flushed, so that a long run stays small.
 const ROUND: Duration = Duration::from_mins(1);
 /// About 400 writes fit into the backlog.
-const REPLICATION: &str = "min_replicas_to_write = 1\nreplication_buffer_size = 100000\n";
-const ALWAYS: &str = "[persistence]\nappendfsync = \"always\"\n";
+const BACKLOG: &str = "replication_buffer_size = 100000\n";
+const EVERYSEC: &str = "[persistence]\nappendfsync = \"everysec\"\n";
+const ONE_FOLLOWER: &str = "min_replicas_to_write = 1\n";
 
 fn variable(name: &str) -> Option<u64> {
     let text = std::env::var(name).ok()?;
@@ -72,8 +73,8 @@ fn survives_chaos(config: &str) {
         let members = &cluster.members;
         members.write_everywhere("SET audited 1");
         members.await_same();
-        // Without it a failover may lose the last writes.
-        if config.contains("min_replicas_to_write") {
+        // Otherwise a failover may lose the last writes.
+        if !config.contains(ASYNCHRONOUS) {
             for index in 0..members.count() {
                 let mut connection = members.connect(index);
                 histories
@@ -86,8 +87,8 @@ fn survives_chaos(config: &str) {
     }
 }
 
-fn scopes_survive_chaos(persistence: &str) {
-    let mut cluster = ScopedCluster::start(&format!("{REPLICATION}{persistence}"), seeded());
+fn scopes_survive_chaos(config: &str) {
+    let mut cluster = ScopedCluster::start(&format!("{BACKLOG}{config}"), seeded());
     let end = Instant::now() + Duration::from_secs(variable("KEVY_CHAOS_SECONDS").unwrap_or(0));
     for round in (0..).take_while(|round| *round == 0 || Instant::now() < end) {
         let loads = cluster.load(round);
@@ -100,30 +101,30 @@ fn scopes_survive_chaos(persistence: &str) {
 
 #[test]
 #[ignore = "long; .ci/full chaos runs it"]
-fn with_the_default_everysec() {
-    survives_chaos(REPLICATION);
+fn with_the_defaults() {
+    survives_chaos(BACKLOG);
 }
 
 #[test]
 #[ignore = "long; .ci/full chaos runs it"]
 fn with_asynchronous_replication() {
-    survives_chaos("replication_buffer_size = 100000\n");
+    survives_chaos(&format!("{BACKLOG}{ASYNCHRONOUS}{EVERYSEC}"));
 }
 
 #[test]
 #[ignore = "long; .ci/full chaos runs it"]
-fn with_always() {
-    survives_chaos(&format!("{REPLICATION}{ALWAYS}"));
+fn with_everysec() {
+    survives_chaos(&format!("{BACKLOG}{EVERYSEC}"));
 }
 
 #[test]
 #[ignore = "long; .ci/full chaos runs it"]
-fn scopes_with_the_default_everysec() {
+fn scopes_with_the_defaults() {
     scopes_survive_chaos("");
 }
 
 #[test]
 #[ignore = "long; .ci/full chaos runs it"]
-fn scopes_with_always() {
-    scopes_survive_chaos(ALWAYS);
+fn scopes_with_everysec_and_a_minimum() {
+    scopes_survive_chaos(&format!("{ONE_FOLLOWER}{EVERYSEC}"));
 }

@@ -51,7 +51,10 @@ impl Settings {
         let mut text = format!("[{section}]\n");
         for row in rows.filter(|row| row.section == section) {
             if let Some(value) = row.toml_text(self) {
-                let _ = writeln!(text, "{} = {value}", row.key);
+                // A default is only a comment, so that the file follows the defaults of later releases.
+                let is_default = row.default_toml().as_ref() == Some(&value);
+                let mark = if is_default { "# " } else { "" };
+                let _ = writeln!(text, "{mark}{} = {value}", row.key);
             }
         }
         text
@@ -88,8 +91,8 @@ The names of `CONFIG GET` and `CONFIG SET` are Redis's where Redis has the setti
     kevy check-config /etc/redis/redis.conf > kevy.toml     # or convert it
 
 A file is read as a `redis.conf` if its first setting has that form and its name does not end in `.toml`. Each `CONFIG` name below is a directive.
-Redis's defaults then apply for `port` (6379), `dir` (the working directory), `appendonly`, `save` and `protected-mode`. The rules in this table
-hold for flags and variables too.
+Redis's defaults then apply for `port` (6379), `dir` (the working directory) and `protected-mode`. If either `appendonly` or `save` is set, the other
+has Redis's default too; with neither, kevy's log is on. The rules in this table hold for flags and variables too.
 
 | directive | in kevy |
 | --- | --- |
@@ -175,7 +178,8 @@ fn example_value(row: Row) -> &'static str {
         "cluster-scopes" => "\"app:billing:=a|b, app:auth:=c\"",
         "cluster-peers" => "\"a@10.0.0.1:6204:6004,b@10.0.0.2:6204:6004,c@10.0.0.3:6204:6004\"",
         "cluster-follow" => "\"app:billing:\"",
-        "accept-shards" => "1",
+        "accept-shards" | "min-replicas-to-write" => "1",
+        "appendfsync" => "\"always\"",
         _ => "6004",
     }
 }

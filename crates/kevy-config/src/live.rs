@@ -23,7 +23,10 @@ impl Settings {
             .credentials
             .iter()
             .filter(|(name, _)| is_wanted(name));
-        let others = self.get_of(patterns, &matches).into_iter();
+        let mut in_force = self.clone();
+        in_force.persistence.appendfsync = Some(self.persistence.fsync());
+        in_force.replication.min_replicas_to_write.get_or_insert(0);
+        let others = in_force.get_of(patterns, &matches).into_iter();
         secrets
             .map(|(name, value)| (name.into(), value.into()))
             .chain(others.map(|(name, value)| (name, value.into())))
@@ -44,16 +47,17 @@ impl Settings {
 
     /// Undoes the `CONFIG SET` that led from `before` to `after`. Changes that were made since stay.
     pub fn revert(&mut self, before: &Self, after: &Self) {
-        if self.replication.credentials == after.replication.credentials {
-            self.replication.credentials = before.replication.credentials.clone();
+        // No text stands for an unset value, so this starts from `before` and repeats the later changes.
+        let current = std::mem::replace(self, before.clone());
+        if current.replication.credentials != after.replication.credentials {
+            self.replication.credentials = current.replication.credentials.clone();
         }
         for row in rows().filter(|row| matches!(row.live, Live::Yes)) {
-            let [old, new, current] =
-                [before, after, self].map(|settings| row.config_text(settings, row.name));
-            if old != new && current == new {
-                let reverted = Target::Directive(row, row.name).set(self, &old);
+            let text = row.config_text(&current, row.name);
+            if text != row.config_text(after, row.name) {
+                let repeated = Target::Directive(row, row.name).set(self, &text);
                 debug_assert!(
-                    reverted.is_ok(),
+                    repeated.is_ok(),
                     "{} takes the text that it gives",
                     row.name
                 );
@@ -246,7 +250,7 @@ mod tests {
             ("unixsocketperm", "0"),
             ("cluster-enabled", "no"),
             ("appendonly", "yes"),
-            ("appendfsync", "everysec"),
+            ("appendfsync", "always"),
             ("auto-aof-rewrite-min-size", "67108864"),
             ("save", ""),
             ("databases", "16"),
@@ -310,7 +314,7 @@ mod tests {
             ),
             ("save", "", ""),
             ("appendonly", "yes", "yes"),
-            ("appendfsync", "ALWAYS", "always"),
+            ("appendfsync", "EVERYSEC", "everysec"),
             ("repl-backlog-size", "1mb", "1048576"),
             ("replica-max-staleness-ms", "5", "5"),
             ("min-replicas-to-write", "2", "2"),

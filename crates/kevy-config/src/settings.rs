@@ -354,8 +354,8 @@ impl Default for Cluster {
 pub struct Persistence {
     /// Whether writes are logged to disk.
     pub aof: bool,
-    /// When the log is synced to disk.
-    pub appendfsync: AppendFsync,
+    /// When the log is synced to disk, if the user has chosen that. [`Persistence::fsync`] gives the policy in force.
+    pub appendfsync: Option<AppendFsync>,
     /// The log growth that triggers a snapshot, as a percentage of the last snapshot's size; 0: never.
     pub auto_aof_rewrite_percentage: u32,
     /// The minimum log size for an automatic snapshot, in bytes.
@@ -382,7 +382,7 @@ impl Default for Persistence {
     fn default() -> Self {
         Self {
             aof: true,
-            appendfsync: AppendFsync::Everysec,
+            appendfsync: None,
             auto_aof_rewrite_percentage: 100,
             auto_aof_rewrite_min_size: 64 << 20,
             save: Vec::new(),
@@ -417,7 +417,7 @@ pub struct Replication {
     /// In milliseconds; 0 allows any staleness.
     pub replica_max_staleness_ms: u64,
     /// 0 disables the check.
-    pub min_replicas_to_write: u32,
+    pub min_replicas_to_write: Option<u32>,
     pub min_replicas_max_lag_ms: u64,
     /// `masterauth` and `masteruser`.
     pub credentials: Credentials,
@@ -435,7 +435,7 @@ impl Default for Replication {
             reconnect_window_ms: 60_000,
             replica_read_only: true,
             replica_max_staleness_ms: 0,
-            min_replicas_to_write: 0,
+            min_replicas_to_write: None,
             min_replicas_max_lag_ms: 10_000,
             credentials: Credentials::default(),
             replica_priority: None,

@@ -36,9 +36,9 @@ const REAPER_SAMPLES: usize = 200;
 pub enum AppendFsync {
     /// A write is synced before its call returns, and before any read that sees it returns. While the disk
     /// fails, only the reads that could see an unsynced write fail.
-    Always,
-    /// A write is synced within a second.
     #[default]
+    Always,
+    /// A write is synced within a second, so a power loss can lose it after its call has returned.
     EverySecond,
     /// The operating system decides when to sync.
     Never,
@@ -80,7 +80,7 @@ pub struct Config {
     pub(crate) elect_port_base: Option<u16>,
     pub(crate) elect_bind: Option<String>,
     pub(crate) follow: Option<String>,
-    pub(crate) min_replicas_to_write: usize,
+    pub(crate) min_replicas_to_write: Option<usize>,
     pub(crate) auto_handback: bool,
 }
 
@@ -108,7 +108,7 @@ impl Default for Config {
             elect_port_base: None,
             elect_bind: None,
             follow: None,
-            min_replicas_to_write: 0,
+            min_replicas_to_write: None,
             auto_handback: false,
         }
     }

@@ -10,6 +10,7 @@
 
 mod archiving;
 mod backoff;
+mod confirming;
 mod endings;
 mod health;
 mod long_entries;
@@ -90,6 +91,7 @@ pub struct Journal {
     /// The last disk error, until a retry succeeds.
     fault: Option<DiskFault>,
     health: health::Health,
+    confirming: confirming::Confirming,
     /// Size of the snapshot that the log builds on, in bytes.
     base_bytes: u64,
     /// How many bytes compression has saved in that snapshot.
@@ -184,6 +186,7 @@ impl Journal {
             notes: Notes::default(),
             fault: None,
             health: health::Health::default(),
+            confirming: confirming::Confirming::default(),
             base_bytes,
             is_open: false,
             is_closed: false,
@@ -246,6 +249,16 @@ impl Journal {
     /// Requests a sync of everything appended so far, regardless of `appendfsync`.
     pub fn request_sync(&mut self) {
         self.writer.request_sync();
+    }
+
+    /// Under `always`, delays the next write and its sync until `until`, because more entries are expected.
+    pub fn gather_until(&mut self, until: Instant) {
+        self.writer.gather_until(until);
+    }
+
+    /// Ends that delay, because the entries have arrived.
+    pub fn end_gathering(&mut self) {
+        self.writer.end_gathering();
     }
 
     /// The file names, the current manifest and the run id.

@@ -5,6 +5,7 @@
 //! unknown which bytes reached the disk, so they are written again.
 
 pub(crate) mod long_frames;
+mod scheduling;
 mod switching;
 #[cfg(test)]
 mod tests;
@@ -97,6 +98,8 @@ pub(crate) struct LogWriter {
     syncs: u64,
     /// Under `always`, no sync begins before this time.
     sync_after: Instant,
+    /// Under `always`, nothing is written before this time, because the caller expects more entries for the next sync.
+    gathers_until: Option<Instant>,
 
     /// The log must be synced up to here, whatever the policy.
     sync_up_to: u64,
@@ -129,6 +132,7 @@ impl LogWriter {
             last_sync: now,
             syncs: 0,
             sync_after: now,
+            gathers_until: None,
 
             sync_up_to: position,
             retry_at: None,
@@ -167,6 +171,11 @@ impl LogWriter {
 
     pub(super) fn is_syncing(&self) -> bool {
         self.syncing.is_some()
+    }
+
+    /// The timestamp of the last entry.
+    pub(super) fn timestamp(&self) -> u64 {
+        self.timestamp
     }
 
     /// How many syncs have ended.
@@ -282,6 +291,7 @@ impl LogWriter {
 
     /// Returns the next write or sync that is due, if any.
     pub(crate) fn poll_operation(&mut self, now: Instant) -> Option<Operation> {
+        self.gathers_until.take_if(|until| *until <= now);
         if self.awaits_next_sync() {
             return None;
         }
@@ -306,13 +316,6 @@ impl LogWriter {
             offset: SEGMENT_HEADER_BYTES as u64 + (self.written - start),
             bytes,
         })
-    }
-
-    /// Whether a write should wait. Under `always` it gains nothing until a sync can follow, so entries accumulate meanwhile.
-    pub(super) fn awaits_next_sync(&self) -> bool {
-        self.policy == SyncPolicy::Always
-            && self.syncing.is_some()
-            && self.end() - self.written < JOINED_BYTES
     }
 
     /// Completes the open frame, and queues it for writing.
@@ -383,27 +386,6 @@ impl LogWriter {
         Some(Operation::Sync { segment })
     }
 
-    fn sync_is_due(&self, now: Instant) -> bool {
-        self.synced < self.sync_up_to
-            || match self.policy {
-                SyncPolicy::Always => now >= self.sync_after,
-                SyncPolicy::EverySecond => now >= self.next_periodic_sync(),
-                SyncPolicy::Never => self.holds_too_much(),
-            }
-    }
-
-    fn holds_too_much(&self) -> bool {
-        self.written() - self.synced >= EARLY_SYNC_BYTES
-    }
-
-    fn next_periodic_sync(&self) -> Instant {
-        if self.holds_too_much() {
-            self.last_sync
-        } else {
-            self.last_sync + SYNC_INTERVAL
-        }
-    }
-
     /// Handles the completion of the pending write.
     pub(crate) fn handle_written(&mut self, succeeded: bool, now: Instant) {
         let Some((start, end)) = self.writing.take() else {
@@ -468,26 +450,5 @@ impl LogWriter {
         }
         debug_assert_eq!(self.synced, position, "syncs end at buffer boundaries");
         self.long_frames.forget_before(position);
-    }
-
-    /// The latest time at which to call [`LogWriter::poll_operation`] again, if work is pending.
-    pub(crate) fn deadline(&self) -> Option<Instant> {
-        if let Some(retry_at) = self.retry_at {
-            return Some(retry_at);
-        }
-        let waits = self.written() > self.synced && self.syncing.is_none();
-        let sync = match self.policy {
-            _ if self.switch.is_some() => (self.end_of_switching_sync())
-                .filter(|_| self.syncing.is_none())
-                .map(|_| self.last_sync),
-            SyncPolicy::EverySecond if waits => Some(self.next_periodic_sync()),
-            SyncPolicy::Always if waits => Some(self.sync_after),
-            SyncPolicy::Never if waits && self.holds_too_much() => Some(self.last_sync),
-            SyncPolicy::EverySecond | SyncPolicy::Always | SyncPolicy::Never => None,
-        };
-        let may_write =
-            self.writing.is_none() && self.roll_at.is_none() && !self.awaits_next_sync();
-        let write = self.collecting_since.filter(|_| may_write);
-        Instant::earliest(&[sync, write])
     }
 }

@@ -53,6 +53,8 @@ pub enum Notice {
     Wrote(ScopeIndex, StreamPosition),
     /// This member follows the scope, and acknowledges its stream up to this position.
     Applied(ScopeIndex, StreamPosition),
+    /// This member follows the scope, and acknowledges that it has synced its stream up to this position.
+    Synced(ScopeIndex, StreamPosition),
     /// This member has begun to replicate the scope, with a full sync if the flag is true, or else a partial one.
     Subscribed(ScopeIndex, bool),
     /// An entry of the writer's replication stream could not be applied.

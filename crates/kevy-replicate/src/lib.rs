@@ -40,8 +40,8 @@ pub use sink::{
 };
 pub use source::Logged;
 pub use source::{
-    CloseReason, LinkId, MAX_SNAPSHOT_ATTEMPTS, NoSnapshot, ReplicaStatus, SNAPSHOT_PENDING_BYTES,
-    SnapshotTransfer, Source, SourceConfig, SourceEvent,
+    Acknowledgement, CloseReason, LinkId, MAX_SNAPSHOT_ATTEMPTS, NoSnapshot, ReplicaStatus,
+    SNAPSHOT_PENDING_BYTES, SnapshotTransfer, Source, SourceConfig, SourceEvent,
 };
 pub use wire::DecodedFrame;
 

@@ -28,6 +28,8 @@ pub struct Capabilities {
     pub group: bool,
     /// `echo`: the replica measures its staleness with [`Echo`](super::Echo) messages.
     pub echoes: bool,
+    /// `sync`: the replica syncs its log at once while the primary [asks for that](super::Push::Sync).
+    pub syncs: bool,
     /// The handshake option `MEMBER`: the replica's name, if it takes part in elections.
     pub member: Option<NodeId>,
     /// The handshake option `TO`: the server that the replica expects. Any other must refuse it.
@@ -57,6 +59,7 @@ impl Capabilities {
             capabilities.labels |= name == b"labels";
             capabilities.derive |= name == b"derive";
             capabilities.echoes |= name == b"echo";
+            capabilities.syncs |= name == b"sync";
             capabilities.blocks |= name == b"blocks";
         }
         capabilities
@@ -73,6 +76,7 @@ impl Capabilities {
             (self.derive, "derive"),
             (self.blocks, "blocks"),
             (self.echoes, "echo"),
+            (self.syncs, "sync"),
         ];
         let names: Vec<_> = all
             .iter()

@@ -13,6 +13,7 @@ pub(super) const PUBLISH: &str = "publish";
 pub(super) const MEMBERS: &str = "members";
 pub(super) const ECHO: &str = "echo";
 const GROUP: &str = "group";
+const SYNC: &str = "sync";
 
 /// An out-of-band message in the replication stream. It does not advance the offset.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -28,6 +29,8 @@ pub enum Push {
     Unknown,
     /// The answer to a replica that measures its staleness.
     Echo(Echo),
+    /// Whether replies wait for this replica's syncs from now on, so that it must not put them off.
+    Sync(bool),
 }
 
 impl Push {
@@ -41,6 +44,7 @@ impl Push {
             Ok(MEMBERS) => Members::parse(&payload).map(Self::Members),
             Ok(GROUP) => Addressee::parse(&payload).map(Self::Group),
             Ok(ECHO) => Echo::parse(&payload).map(Self::Echo),
+            Ok(SYNC) => matches!(&payload[..], b"0" | b"1").then(|| Self::Sync(payload[0] == b'1')),
             Ok(_) | Err(_) => Some(Self::Unknown),
         };
         push.ok_or(StreamFault::Envelope)
@@ -52,6 +56,13 @@ pub fn push_group(out: &mut BytesMut, group: Addressee) {
     let text = group.to_string();
     push_frame(out, GROUP, text.len(), |out| {
         out.extend_from_slice(text.as_bytes());
+    });
+}
+
+/// Appends a [`Push::Sync`] message.
+pub fn push_sync(out: &mut BytesMut, is_wanted: bool) {
+    push_frame(out, SYNC, 1, |out| {
+        out.extend_from_slice(if is_wanted { b"1" } else { b"0" });
     });
 }
 

@@ -69,9 +69,9 @@ impl Play {
         (self.waits_for_half() || is_calm) && !self.incidents.has_forced()
     }
 
-    /// Whether `min_replicas_to_write` is half of the members.
+    /// Whether `min_replicas_to_write` is half of the members, or unset.
     fn waits_for_half(&self) -> bool {
-        self.options().min_replicas > 0 || self.orchestrator.is_some()
+        self.options().awaits_followers() || self.orchestrator.is_some()
     }
 
     /// A backup was restored: this is another group.
@@ -110,6 +110,8 @@ impl Scene for Play {
             members, scopes, ..
         } = self.rollout.start(member);
         if let Some(cluster) = &mut options.cluster {
+            // The orchestrator's incidents destroy disks. With scopes, only a minimum keeps each write on a second one.
+            cluster.has_defaults &= self.orchestrator.is_none() || scopes.is_none();
             if self.waits_for_half() {
                 cluster.min_replicas = cluster.members as u32 / 2;
             }

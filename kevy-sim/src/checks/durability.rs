@@ -14,6 +14,8 @@ use std::time::Duration;
 pub(crate) struct Ack {
     pub(crate) sent: Duration,
     pub(crate) received: Duration,
+    /// The member that gave it waits for the syncs of its followers, so that no power loss may undo it.
+    pub(crate) is_synced: bool,
     /// With scopes, the position of the write in its scope's log.
     pub(crate) record: Option<StreamPosition>,
 }
@@ -24,6 +26,7 @@ impl Ack {
         Self {
             sent,
             received: simulated_time(),
+            is_synced: false,
             record: None,
         }
     }
@@ -47,9 +50,12 @@ impl PowerLoss {
     /// `None` if it can cost nothing.
     pub(crate) fn of(number: usize, node: &Node, at: Duration) -> Option<Self> {
         let (options, disk) = (node.options.disk?, node.disk.as_ref()?);
+        // A follower acknowledges before its sync if its elected primary does not wait for that.
+        let acknowledges_early = node.options.scopes.is_none()
+            && (node.options.cluster).is_some_and(|cluster| cluster.has_mixed_policies());
         let since = match options.appendfsync {
-            AppendFsync::Always => return None,
-            AppendFsync::Everysec => disk.stalls.synced_before(at),
+            AppendFsync::Always if !acknowledges_early => return None,
+            AppendFsync::Always | AppendFsync::Everysec => disk.stalls.synced_before(at),
             AppendFsync::No => Duration::ZERO,
         };
         Some(Self {
@@ -79,7 +85,7 @@ pub(crate) trait Losses {
 impl Losses for PowerLosses {
     fn may_lose(&self, ack: Ack) -> bool {
         let covers = |loss: &PowerLoss| ack.sent <= loss.until && loss.since <= ack.received;
-        self.0.borrow().iter().any(covers)
+        !ack.is_synced && self.0.borrow().iter().any(covers)
     }
 }
 
@@ -134,6 +140,7 @@ mod tests {
             let ack = Ack {
                 sent,
                 received: sent,
+                is_synced: false,
                 record: None,
             };
             counter.count(n as i64, ack, &losses).unwrap();

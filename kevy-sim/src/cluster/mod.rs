@@ -154,7 +154,7 @@ impl Scene for Play {
 
     fn adjust(settings: &mut Settings, options: &Options) {
         if let Some(cluster) = &options.cluster {
-            settings.replication.min_replicas_to_write = cluster.min_replicas;
+            cluster.set_durability(settings);
             settings.replication.replication_buffer_size = cluster.buffer_bytes;
             if cluster.aim == Aim::Abandoned {
                 settings.replication.min_replicas_max_lag_ms =

@@ -12,7 +12,7 @@ use std::time::Duration;
 /// The most members a cluster has.
 pub(crate) const MEMBERS_MAX: usize = 7;
 
-/// What `appendfsync` is drawn from. All members have the same.
+/// What `appendfsync` is drawn from.
 const POLICIES: [AppendFsync; 5] = [
     AppendFsync::Always,
     AppendFsync::Always,
@@ -30,6 +30,10 @@ pub struct ClusterOptions {
     pub members: usize,
     /// `min_replicas_to_write`: half of the members, or 0; then acknowledged writes may be lost.
     pub min_replicas: u32,
+    /// `min_replicas_to_write` is not set, and neither is `appendfsync` where it is `always`. `min_replicas` is the minimum in force.
+    pub has_defaults: bool,
+    /// The members that follow all scopes, as a bit mask. With a minimum all do, since each scope then needs a follower at all times.
+    pub follows_all: u8,
     /// The disks of the members.
     pub disks: [DiskOptions; MEMBERS_MAX],
     /// How fast the clocks of members run, in millionths off the true rate.
@@ -70,6 +74,8 @@ impl ClusterOptions {
         let mut drawn = Self {
             members,
             min_replicas: pick(rng, &[half, half, 0]),
+            has_defaults: false,
+            follows_all: 0,
             disks: std::array::from_fn(|_| disk(rng, faulty)),
             drifts_ppm: std::array::from_fn(|_| pick(rng, &[0, drift_max, -drift_max])),
             lasts: Duration::from_secs(pick(rng, &[20, 40, 40, 60])),
@@ -118,6 +124,51 @@ impl ClusterOptions {
             wipes_max: 0,
             ..drawn
         }
+    }
+
+    /// Leaves settings unset in some seeds, and lets the members' policies differ in others.
+    pub(crate) fn vary_settings(&mut self, rng: &mut Rng) {
+        self.has_defaults = self.min_replicas > 0 && rng.below(2) == 0;
+        if self.disks[0].appendfsync != AppendFsync::Always && rng.below(3) == 0 {
+            for disk in &mut self.disks {
+                disk.appendfsync = pick(rng, &[disk.appendfsync, AppendFsync::Always]);
+            }
+        }
+    }
+
+    /// Sets `min_replicas_to_write`, and unsets the defaults.
+    pub(crate) fn set_durability(&self, settings: &mut Settings) {
+        settings.replication.min_replicas_to_write =
+            (!self.has_defaults).then_some(self.min_replicas);
+        (settings.persistence.appendfsync)
+            .take_if(|fsync| self.has_defaults && *fsync == AppendFsync::Always);
+    }
+
+    /// Whether replies wait for other members.
+    pub(crate) fn awaits_followers(&self) -> bool {
+        self.has_defaults || self.min_replicas > 0
+    }
+
+    /// Whether no power loss may cost a write that `member` has acknowledged, whatever the policies of the others are.
+    pub(crate) fn awaits_syncs(&self, member: usize) -> bool {
+        let is_always = |disk: &DiskOptions| disk.appendfsync == AppendFsync::Always;
+        self.awaits_followers() && self.disks.get(member).is_some_and(is_always)
+    }
+
+    pub(crate) fn has_mixed_policies(&self) -> bool {
+        (self.disks.iter()).any(|disk| disk.appendfsync != self.disks[0].appendfsync)
+    }
+
+    /// Draws the settings of members with scopes.
+    pub(crate) fn vary_scope_settings(&mut self, rng: &mut Rng) {
+        self.has_defaults = rng.below(3) == 0;
+        self.min_replicas *= u32::from(!self.has_defaults);
+        self.follows_all = pick(rng, &[0, u8::MAX]) & rng.next_u64() as u8;
+    }
+
+    /// Whether `member` has `follow = "*"`.
+    pub(crate) fn follows_all(&self, member: usize) -> bool {
+        self.min_replicas > 0 || self.follows_all & 1 << member != 0
     }
 
     /// The same for members with scopes: fewer of them, and no disk is lost.
@@ -175,7 +226,15 @@ impl fmt::Display for ClusterOptions {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "members {}", self.members)?;
         write!(f, " min_replicas {}", self.min_replicas)?;
-        write!(f, " appendfsync {}", self.disks[0].appendfsync.name())?;
+        write!(
+            f,
+            " defaults {} follows_all {:#b}",
+            self.has_defaults, self.follows_all
+        )?;
+        let policies = self.disks[..self.members]
+            .iter()
+            .map(|disk| disk.appendfsync.name());
+        write!(f, " appendfsync {}", policies.collect::<Vec<_>>().join(","))?;
         let drifts = &self.drifts_ppm[..self.members];
         write!(f, " drifts {drifts:?} ppm")?;
         write!(f, " lasts {} s", self.lasts.as_secs())?;

@@ -69,7 +69,10 @@ impl<P: Scene> Visitor<P> {
         let sent = simulated_time();
         let asked = timeout(self.patience, self.try_to_ask(requests)).await;
         if let Ok(Ok(replies)) = asked {
-            self.ack = Ack::since(sent);
+            self.ack = Ack {
+                is_synced: self.play.options().awaits_syncs(self.node),
+                ..Ack::since(sent)
+            };
             return Some(replies);
         }
         self.client = None;

@@ -166,7 +166,7 @@ impl Operator {
         // Writes that wait for nobody leave a stale fallback in sync, so it would take over.
         if !(writes
             && self.play.context().options.scopes.is_some()
-            && self.play.options().min_replicas == 0)
+            && !self.play.options().awaits_followers())
         {
             self.start(&[stale, &[member]].concat()).await;
             self.try_to_write(prefix).await?;

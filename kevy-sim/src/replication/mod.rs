@@ -283,8 +283,8 @@ fn make_shard(number: NodeNumber, is_standalone: bool, mutant: Option<Mutant>) -
     Rc::new(move |seat: Seat| {
         let mut settings = settings(number, is_standalone, &seat.options);
         let policy = &mut settings.persistence.appendfsync;
-        if mutant == Some(Mutant::LateSync) && *policy == AppendFsync::Everysec {
-            *policy = AppendFsync::No;
+        if mutant == Some(Mutant::LateSync) && *policy == Some(AppendFsync::Everysec) {
+            *policy = Some(AppendFsync::No);
         }
         let held_bytes = seat
             .options

@@ -137,7 +137,7 @@ fn must_follow(play: &Play, member: usize, scope: usize) -> bool {
         .iter()
         .filter(|(index, _)| index.index() == scope);
     is_reader
-        || play.options().min_replicas > 0
+        || play.options().follows_all(member)
         || rows.any(|(index, row)| {
             row.fallback.is_some_and(is_member) || play.table.unscoped() == Some(index)
         })

@@ -5,6 +5,7 @@
 //! anywhere sees them whole.
 
 use super::observer::COUNT_FROM;
+use super::takeovers::Wait;
 use super::values::{Kind, Known};
 use super::{Play, forwarding};
 use crate::checks::Violation;
@@ -52,11 +53,20 @@ struct ScopeLosses<'a> {
     reader: StreamPosition,
 }
 
+fn wait_of(play: &Play, writer: usize) -> Wait {
+    let options = play.options();
+    Wait {
+        in_sync_set: options.awaits_followers(),
+        follower: options.min_replicas > 0,
+        syncs: options.awaits_syncs(writer),
+    }
+}
+
 impl Losses for ScopeLosses<'_> {
     fn may_lose(&self, ack: Ack) -> bool {
-        let is_synchronous = self.play.options().min_replicas > 0;
+        let wait_of = |writer| wait_of(self.play, writer);
         let takeovers = self.play.observer.takeovers(self.scope);
-        (ack.record).is_some_and(|write| takeovers.may_lose(write, self.reader, is_synchronous))
+        (ack.record).is_some_and(|write| takeovers.may_lose(write, self.reader, wait_of))
     }
 }
 
@@ -347,9 +357,13 @@ impl Round {
                     },
                 );
                 ledger.counter.count(counted, ack, &losses)?;
-                if play.options().min_replicas > 0 {
-                    play.observer
-                        .see_replicated_write(visitor.node, scope, reader);
+                if play.options().awaits_followers() {
+                    play.observer.see_replicated_write(
+                        visitor.node,
+                        scope,
+                        reader,
+                        wait_of(play, visitor.node),
+                    );
                 }
                 for (kind, seen) in self.kinds.iter().zip(replies[2..].chunks(2)) {
                     let known = &ledger.values[*kind as usize];

@@ -149,10 +149,15 @@ impl Scene for Play {
 
     fn adjust(settings: &mut Settings, options: &Options) {
         if let (Some(scopes), Some(cluster)) = (&options.scopes, &options.cluster) {
-            settings.replication.min_replicas_to_write = cluster.min_replicas;
+            cluster.set_durability(settings);
             settings.replication.replication_buffer_size = cluster.buffer_bytes;
-            // Every scope needs a follower then, also while its writer is down.
-            settings.cluster.follow = (cluster.min_replicas > 0).then(|| "*".into());
+            let member = settings
+                .cluster
+                .node_id
+                .as_deref()
+                .and_then(members::number_of);
+            let follows_all = cluster.follows_all(member.expect("a member has its name"));
+            settings.cluster.follow = follows_all.then(|| "*".into());
             settings.cluster.scopes = Some(scopes.table.into());
             settings.cluster.handback = scopes.handback;
         }

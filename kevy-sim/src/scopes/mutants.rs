@@ -12,10 +12,11 @@ pub(crate) const MUTATIONS: [(Mutation, &str); 5] = [
 ];
 
 /// Those of the replication of scopes.
-pub(crate) const COPY_MUTATIONS: [(Mutation, &str); 7] = [
+pub(crate) const COPY_MUTATIONS: [(Mutation, &str); 8] = [
     (Mutation::TakeOverEmpty, "take-over-empty"),
     (Mutation::TakeOverStale, "take-over-stale"),
     (Mutation::SkipStandbys, "skip-standbys"),
+    (Mutation::SkipFollowerSync, "skip-follower-sync"),
     (Mutation::DiscardTail, "discard-tail"),
     (Mutation::SkipRecordsInSync, "skip-records-in-sync"),
     (Mutation::SkipLastPiece, "skip-last-piece"),

@@ -5,11 +5,11 @@
 //! | --- | --- |
 //! | `one_writer_per_prefix` | acknowledgements at the moment at which they are sent: nobody writes the scope in a higher term |
 //! | `ingest_all_or_nothing` | the target of a move begins to write only with the source's last record |
-//! | `in_sync_has_acked` | the in-sync set, when a client gets an acknowledgement under `min_replicas_to_write` |
+//! | `in_sync_has_acked` | the in-sync set, when a client gets an acknowledgement, unless `min_replicas_to_write` is 0 |
 //! | `what members say` | files that are damaged or that nobody knows |
 
 use super::in_sync::InSyncSets;
-use super::takeovers::Takeovers;
+use super::takeovers::{Takeovers, Wait};
 use crate::events::is_bug;
 use crate::marks::{Mark, Marks};
 use crate::members::{Findings, Loss, What, name_of, number_of};
@@ -226,6 +226,7 @@ impl Observer {
                 takeovers[scope.index()].applied(member, position, now);
                 sets[scope.index()].note_applied(member, position);
             }
+            Notice::Synced(scope, position) => sets[scope.index()].note_synced(member, position),
             Notice::Subscribed(scope, is_full) => {
                 self.findings
                     .note(member, What::Says(format!("{notice:?}")));
@@ -366,8 +367,14 @@ impl Observer {
         }
     }
 
-    /// Under `min_replicas_to_write`, `member` has acknowledged the write in `record`.
-    pub(super) fn see_replicated_write(&self, member: usize, scope: usize, record: StreamPosition) {
+    /// `member`, whose replies wait for followers, has acknowledged the write in `record`.
+    pub(super) fn see_replicated_write(
+        &self,
+        member: usize,
+        scope: usize,
+        record: StreamPosition,
+        wait: Wait,
+    ) {
         let seen = self.seen.borrow();
         let (stand, sets) = (&seen.stands[member][scope], &seen.sets[scope]);
         let accuse = |absent: &str| {
@@ -375,7 +382,7 @@ impl Observer {
             let what = format!("n{member} acknowledges {record:?} of '{prefix}' without {absent}");
             self.findings.accuse("in_sync_has_acked", &what);
         };
-        if !sets.is_replicated(record, member) {
+        if wait.follower && !sets.is_replicated(record, member) {
             accuse("any follower");
         }
         // The set of a term that has ended no longer matters. Events count terms from 0, and ballots from 1.
@@ -383,7 +390,7 @@ impl Observer {
             && stand.is_open
             && stand.stream == record.stream
             && let Some(follower) =
-                sets.follower_without(record, term.0 + 1, seen.stands.len() / 2 + 1)
+                sets.follower_without(record, term.0 + 1, seen.stands.len() / 2 + 1, wait.syncs)
         {
             accuse(name_of(follower));
         }

@@ -61,13 +61,24 @@ impl Holding {
     }
 }
 
+/// What the replies of a writer wait for.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Wait {
+    /// The members of the in-sync set, which may be empty, have the write.
+    pub(super) in_sync_set: bool,
+    /// At least one follower has it.
+    pub(super) follower: bool,
+    /// The writer and all that it waits for have synced it.
+    pub(super) syncs: bool,
+}
+
 impl Takeovers {
     /// Whether the transaction that was logged at `reader` may miss the acknowledged `write`.
     pub(super) fn may_lose(
         &self,
         write: StreamPosition,
         reader: StreamPosition,
-        is_synchronous: bool,
+        wait_of: impl Fn(usize) -> Wait,
     ) -> bool {
         let Some(index) = self.index_of(write) else {
             return false;
@@ -79,13 +90,15 @@ impl Takeovers {
         };
         let mut later = self.streams[index + 1..].iter().filter(leaves_out);
         !self.includes(Some(reader), write)
-            && later.any(|stream| self.may_leave_out(stream, write, is_synchronous))
+            && later.any(|stream| {
+                self.may_leave_out(stream, write, wait_of(self.streams[index].writer))
+            })
     }
 
-    /// Whether the writer of `stream` was allowed to begin without `write`. `is_synchronous` stands for `min_replicas_to_write`.
-    fn may_leave_out(&self, stream: &Stream, write: StreamPosition, is_synchronous: bool) -> bool {
+    /// Whether the writer of `stream` was allowed to begin without `write`.
+    fn may_leave_out(&self, stream: &Stream, write: StreamPosition, wait: Wait) -> bool {
         let has = |copy: &Holding| self.includes(copy.position(), write);
-        let has_lost = |copy: &Holding| self.has_lost_power_with(copy, write);
+        let has_lost = |copy: &Holding| !wait.syncs && self.has_lost_power_with(copy, write);
         let own = stream.copies.get(&stream.writer);
         if own.is_some_and(has) {
             return false;
@@ -100,7 +113,15 @@ impl Takeovers {
         let author = self.stream_of(write).map(|stream| stream.writer);
         let mut followers = (stream.copies.iter())
             .filter_map(|(member, copy)| (Some(*member) != author).then_some(copy));
-        !is_synchronous || (followers.clone().any(has_lost) && !followers.any(has))
+        // Without a minimum, the author may have had the only copy, and the operator may have destroyed that.
+        let is_destroyed = self
+            .stream_of(write)
+            .is_some_and(|stream| stream.is_destroyed);
+        let is_only_copy_lost = !wait.follower
+            && (stream.copies.values().any(has_lost)
+                || (is_destroyed && !stream.copies.values().any(has)));
+        !wait.in_sync_set
+            || ((followers.clone().any(has_lost) || is_only_copy_lost) && !followers.any(has))
     }
 
     /// Whether a write that a reader has missed must be in a file of unreplicated keys, now that `writer` writes the scope.
@@ -315,7 +336,12 @@ mod tests {
     /// The records of stream 1 that a reader in the last stream may miss.
     fn losable(takeovers: &Takeovers, is_synchronous: bool) -> Vec<u64> {
         let reader = takeovers.streams.last().unwrap().end;
-        let may_lose = |offset: &u64| takeovers.may_lose(at(1, *offset), reader, is_synchronous);
+        let wait = Wait {
+            in_sync_set: is_synchronous,
+            follower: is_synchronous,
+            syncs: false,
+        };
+        let may_lose = |offset: &u64| takeovers.may_lose(at(1, *offset), reader, |_| wait);
         (2..=5).filter(may_lose).collect()
     }
 

@@ -75,9 +75,6 @@ impl Idleness {
         let (poller, is_idle) = &*self.pollers[self.own];
         if !has_events {
             is_idle.store(true, SeqCst);
-            // Round the timeout up to whole milliseconds, so that this `poll` sleeps as long as the `epoll_wait` that it
-            // replaces.
-            let timeout = Duration::from_millis(timeout.as_micros().div_ceil(1000) as u64);
             let timeout = Timespec::try_from(timeout).unwrap_or_default();
             if poll(&mut [PollFd::new(poller, PollFlags::IN)], Some(&timeout)) == Ok(0) {
                 return None;
@@ -105,6 +102,20 @@ impl Idleness {
             }
         }
     }
+}
+
+/// Sleeps until `poller` has events if `timeout` is short, since `epoll_wait` would round it up to a millisecond. Returns the timeout
+/// that is left for `epoll_wait`, or `None` if there are no events.
+pub(super) fn await_briefly(poller: &Poll, timeout: Duration) -> Option<Duration> {
+    if timeout.is_zero() || timeout >= Duration::from_millis(1) {
+        return Some(timeout);
+    }
+    let (poller, timeout) = (
+        poller.registry().as_fd(),
+        Timespec::try_from(timeout).unwrap_or_default(),
+    );
+    (poll(&mut [PollFd::new(&poller, PollFlags::IN)], Some(&timeout)) != Ok(0))
+        .then_some(Duration::ZERO)
 }
 
 #[cfg(test)]

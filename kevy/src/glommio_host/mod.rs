@@ -355,14 +355,6 @@ impl Storage for GlommioHost {
         }
     }
 
-    fn await_sync(&mut self) {
-        if let Some(syncer) = &mut self.syncer {
-            syncer.wait();
-            // An fsync that finished during `wait` sends no wake-up, so the shard must poll for its result before it sleeps again.
-            self.has_slept = false;
-        }
-    }
-
     fn poll_ended(&mut self, events: &mut Vec<Event>) {
         if let Some(disk) = &self.disk {
             disk.collect(events);

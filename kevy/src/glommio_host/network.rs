@@ -13,7 +13,7 @@ use super::connecting::{Connecting, Made};
 pub(crate) use super::count::ConnectionCount;
 use super::count::Counted;
 use super::descriptors::Reserve;
-use super::idleness::Idleness;
+use super::idleness::{self, Idleness};
 use super::listener::Listener;
 use super::read_ahead::{AHEAD_BYTES, Ahead, FEWEST_CONNECTIONS, ReadAhead};
 use super::socket::{end_stream, retry};
@@ -200,6 +200,9 @@ impl Network {
             None => timeout,
         };
         let Some(timeout) = self.idleness.await_events(timeout, !events.is_empty()) else {
+            return Ok(());
+        };
+        let Some(timeout) = idleness::await_briefly(&self.poll, timeout) else {
             return Ok(());
         };
         match self.poll.poll(&mut self.ready, Some(timeout)) {

@@ -16,16 +16,16 @@ use std::io;
 use std::sync::atomic::Ordering::SeqCst;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::mpsc::{Sender, channel};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::{Duration, Instant};
-
-/// The longest time, from the start of an fsync, for which a shard may block on it.
-const LONGEST_WAIT: Duration = Duration::from_millis(1);
 
 /// Lets the calling helper thread run on all of the process's cores, since its shard's core may be busy. Errors are ignored.
 pub(super) fn leave_core_of_shard() {
     let _ = sched_getaffinity(Some(getpid())).map(|all| sched_setaffinity(None, &all));
 }
+
+/// How often the thread looks for pages to release. After each sync, that would delay the next.
+const RELEASE_INTERVAL: Duration = Duration::from_millis(5);
 
 /// A file to sync, and the handle that wakes the requesting shard.
 type Request = (Arc<File>, Bell);
@@ -42,9 +42,6 @@ pub(crate) struct SyncThread {
 struct Outcome {
     result: Mutex<Option<io::Result<()>>>,
     has_result: AtomicBool,
-    ended: Condvar,
-    /// The requesting shard is blocked on `ended`, so it needs no eventfd wake-up. This changes only under the lock of `result`.
-    is_awaited: AtomicBool,
     /// The number of fsync results that shards have consumed.
     taken: AtomicU64,
 }
@@ -54,8 +51,8 @@ pub(crate) struct Syncer {
     requests: Sender<Request>,
     outcome: Arc<Outcome>,
     bell: Bell,
-    /// When this shard last requested an fsync, and the value of `Outcome::taken` then. The fsync is pending until that value changes.
-    began: Option<(Instant, u64)>,
+    /// The value of `Outcome::taken` when this shard last requested an fsync. The fsync is pending until that value changes.
+    began: Option<u64>,
 }
 
 /// The segment that was synced last, and the offset before which its pages have left the page cache.
@@ -95,20 +92,18 @@ impl SyncThread {
         let outcome = Arc::clone(&self.outcome);
         let work = move || {
             leave_core_of_shard();
-            let mut cached = Cached::default();
+            let (mut cached, mut release_at) = (Cached::default(), Instant::now());
             for (file, bell) in requested {
                 let result = file.sync_data();
                 let mut slot = lock(&outcome.result);
                 *slot = Some(result);
                 outcome.has_result.store(true, SeqCst);
-                let is_awaited = outcome.is_awaited.swap(false, SeqCst);
                 drop(slot);
-                if is_awaited {
-                    outcome.ended.notify_one();
-                } else {
-                    bell.ring();
+                bell.ring();
+                if release_at <= Instant::now() {
+                    cached.release_synced(&file);
+                    release_at = Instant::now() + RELEASE_INTERVAL;
                 }
-                cached.release_synced(&file);
             }
         };
         std::thread::Builder::new()
@@ -119,8 +114,7 @@ impl SyncThread {
 }
 
 impl Syncer {
-    /// Starts the thread, unless another shard has. It wakes this shard through `bell` after each of its syncs that ends outside of
-    /// [`Syncer::wait`].
+    /// Starts the thread, unless another shard has. It wakes this shard through `bell` after each of its syncs.
     ///
     /// # Errors
     /// If the thread cannot be spawned.
@@ -135,7 +129,7 @@ impl Syncer {
 
     /// Asks the fsync thread to flush `file`, without waiting for it.
     pub(crate) fn sync(&mut self, file: Arc<File>) {
-        self.began = Some((Instant::now(), self.outcome.taken.load(SeqCst)));
+        self.began = Some(self.outcome.taken.load(SeqCst));
         self.requests
             .send((file, self.bell.clone()))
             .expect("the thread outlives this");
@@ -144,31 +138,7 @@ impl Syncer {
     /// Whether an fsync that this shard requested is still pending.
     pub(crate) fn is_busy(&self) -> bool {
         self.began
-            .is_some_and(|(_, taken)| taken == self.outcome.taken.load(SeqCst))
-    }
-
-    /// Blocks until this shard's sync finishes, for up to [`LONGEST_WAIT`] from its start. A sync that finishes meanwhile sends no eventfd
-    /// wake-up, so the shard must call [`Syncer::poll`] before it sleeps again.
-    pub(crate) fn wait(&mut self) {
-        if let Some((began, _)) = self.began.filter(|_| self.is_busy())
-            && let Some(left) = LONGEST_WAIT.checked_sub(began.elapsed())
-        {
-            self.wait_at_most(left);
-        }
-    }
-
-    fn wait_at_most(&self, timeout: Duration) {
-        let outcome = &self.outcome;
-        let is_running = |result: &mut Option<_>| result.is_none() && self.is_busy();
-        let mut slot = lock(&outcome.result);
-        if is_running(&mut slot) {
-            outcome.is_awaited.store(true, SeqCst);
-            let waited = outcome.ended.wait_timeout_while(slot, timeout, is_running);
-            let (_slot, waited) = waited.unwrap_or_else(PoisonError::into_inner);
-            if waited.timed_out() {
-                outcome.is_awaited.store(false, SeqCst);
-            }
-        }
+            .is_some_and(|taken| taken == self.outcome.taken.load(SeqCst))
     }
 
     /// Takes the result of a finished sync, whichever shard started it.
@@ -218,38 +188,5 @@ mod tests {
             assert_eq!((task, result.is_ok()), (DiskTask::LogSync, succeeds));
             assert!(!shards[0].is_busy() && shards[0].poll().is_none());
         }
-    }
-
-    #[test]
-    fn a_finished_fsync_wakes_epoll_only_if_the_shard_is_not_already_waiting_for_the_result() {
-        let mut poll = Poll::new().unwrap();
-        let waker = Waker::new(poll.registry(), Token(0)).unwrap();
-        let doorbells: Arc<[Doorbell]> = Arc::new([Doorbell::new(waker)]);
-        let (bell, thread) = (mesh::<()>(&doorbells)[0].bell(), SyncThread::default());
-        let mut shard = Syncer::start(bell, &thread).unwrap();
-        // Intercept the requests to the thread, so that the test controls when each sync runs.
-        let (requests, held) = channel();
-        let to_thread = std::mem::replace(&mut shard.requests, requests);
-        let (file, mut rung) = (
-            Arc::new(tempfile::tempfile().unwrap()),
-            Events::with_capacity(1),
-        );
-
-        shard.sync(Arc::clone(&file));
-        std::thread::scope(|scope| {
-            scope.spawn(|| shard.wait_at_most(Duration::from_mins(1)));
-            while !thread.outcome.is_awaited.load(SeqCst) {
-                std::thread::yield_now();
-            }
-            to_thread.send(held.recv().unwrap()).unwrap();
-        });
-        poll.poll(&mut rung, Some(Duration::ZERO)).unwrap();
-        assert!(rung.is_empty() && shard.poll().is_some());
-
-        shard.sync(file);
-        shard.wait_at_most(Duration::ZERO);
-        to_thread.send(held.recv().unwrap()).unwrap();
-        poll.poll(&mut rung, Some(Duration::from_mins(1))).unwrap();
-        assert!(!rung.is_empty() && shard.poll().is_some());
     }
 }

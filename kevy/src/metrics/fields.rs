@@ -13,6 +13,7 @@ pub(super) struct Field(
 #[rustfmt::skip]
 pub(super) const PROCESS: &[Field] = &[
     Field("uptime_in_seconds", "uptime_seconds", 1.0, "Time since the shards started."),
+    Field("durability_full", "durability_full", 1.0, "Whether no setting lets a kill, a power loss or a failover lose acknowledged writes."),
     Field("connected_clients", "connected_clients", 1.0, "Client connections."),
     Field("active_shards", "active_shards", 1.0, "Shards that work for the clients of the main port. The others sleep."),
     Field("connection_moves", "connection_moves_total", 1.0, "Times that a connection has moved to another shard."),

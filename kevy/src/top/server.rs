@@ -29,6 +29,11 @@ pub(super) struct Server {
     pub(super) history_pinned: bool,
     /// Why `maxmemory` does not fit the server's container.
     pub(super) memory_warning: Option<String>,
+    /// The failures that acknowledged writes survive, as in `INFO`.
+    pub(super) durability_survives: Option<String>,
+    pub(super) durability_weakened_by: Option<String>,
+    /// How long a sync of the log has taken recently.
+    pub(super) sync_usec: Option<u64>,
     pub(super) state: String,
 }
 
@@ -59,6 +64,10 @@ impl Server {
                 )
             }),
             damaged_files: whole(info.and_then(|info| info.number("scrub_damaged_files"))),
+            durability_survives: text("durability_survives"),
+            durability_weakened_by: text("durability_weakened_by"),
+            sync_usec: whole(info.and_then(|info| info.number("aof_fsync_recent_usec")))
+                .filter(|micros| *micros > 0),
             state: match &sample.info {
                 Ok(info) => match trouble(info) {
                     Some((words, _)) => words.into(),

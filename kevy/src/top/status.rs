@@ -5,7 +5,9 @@ use super::group::Group;
 use super::scopes::Scope;
 use super::screen::{Style, line, table};
 use crate::endpoint::Endpoint;
+use kevy_config::Guarantee;
 use kevy_log::history::Shortfall;
+use std::collections::BTreeMap;
 use std::io::{self, Write};
 use std::process::ExitCode;
 
@@ -91,6 +93,7 @@ fn text(report: &Report) -> String {
             report.scopes.iter().map(cells).collect(),
         ));
     }
+    lines.extend(guarantees(report));
     lines.extend(histories(report));
     for (setting, values) in &report.differences {
         let values: Vec<_> = values
@@ -110,6 +113,38 @@ fn text(report: &Report) -> String {
         .map(|text| line(text, Style::Plain).text)
         .collect();
     lines.join("\n")
+}
+
+/// A paragraph that says what a reply promises, and how long the syncs take that it waits for.
+fn guarantees(report: &Report) -> Vec<String> {
+    let (mut names_by_text, mut syncs) = (BTreeMap::<_, Vec<&str>>::new(), Vec::new());
+    for server in &report.servers {
+        let name = server.name.as_ref().unwrap_or(&server.address);
+        if let (Some(survives), Some(weakened_by)) =
+            (&server.durability_survives, &server.durability_weakened_by)
+        {
+            let text = Guarantee::of_fields(survives, weakened_by).to_string();
+            names_by_text.entry(text).or_default().push(name);
+        }
+        syncs.extend(
+            server
+                .sync_usec
+                .map(|micros| format!("{:.2} ms on {name}", micros as f64 / 1e3)),
+        );
+    }
+    let line = |(text, names): (&String, &Vec<&str>)| {
+        if names.len() == report.servers.len() {
+            format!("{text}.")
+        } else {
+            format!("{}: {text}.", names.join(", "))
+        }
+    };
+    let mut lines: Vec<_> = names_by_text.iter().map(line).collect();
+    lines.extend(
+        (!syncs.is_empty()).then(|| format!("A sync of the log takes {}.", syncs.join(", "))),
+    );
+    lines.extend((!lines.is_empty()).then(String::new));
+    lines
 }
 
 /// A paragraph that says how far back each server can be restored.

@@ -2,7 +2,7 @@
 #![allow(clippy::unwrap_used, reason = "a test reports by panicking")]
 
 use kevy_tests::connection::{Connection, request};
-use kevy_tests::members::Members;
+use kevy_tests::members::{ASYNCHRONOUS, Members};
 use kevy_tests::process::{Signal, poll};
 use kevy_tests::reply::Reply;
 use kevy_tests::slots::key_on_each_shard;
@@ -154,8 +154,8 @@ fn slow_commands_depose_no_scope_writer() {
 }
 
 #[test]
-fn other_shards_acknowledge_writes_while_shard_0_is_busy() {
-    let mut members = Members::new(3, 2, "");
+fn without_a_minimum_other_shards_acknowledge_writes_while_shard_0_is_busy() {
+    let mut members = Members::new(3, 2, ASYNCHRONOUS);
     (0..3).for_each(|index| members.set_threads(index, 2));
     members.open_all_ports();
     let members = members.start_all();

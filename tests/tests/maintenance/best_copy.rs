@@ -1,7 +1,7 @@
 //! A scope goes on with its best copy after restarts, restored images and swapped volumes.
 
 use super::{await_status, await_value, files, stop};
-use kevy_tests::members::Members;
+use kevy_tests::members::{ASYNCHRONOUS, Members};
 use kevy_tests::process::Signal;
 use kevy_tests::reply::Reply;
 
@@ -153,7 +153,7 @@ fn a_crashed_writer_saves_no_key_that_its_successor_had_received() {
 
 #[test]
 fn status_says_where_unreplicated_writes_are_and_how_to_read_them() {
-    let mut members = start("bill:=a|b", "");
+    let mut members = start("bill:=a|b", ASYNCHRONOUS);
     members.kill(B);
     members.kill(C);
     assert_eq!(members.connect(A).run("SET bill:lost 1"), Reply::ok());

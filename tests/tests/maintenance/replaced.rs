@@ -1,7 +1,7 @@
 //! A sync sets aside what its source never had, and nothing else.
 
 use super::{await_value, files};
-use kevy_tests::members::Members;
+use kevy_tests::members::{ASYNCHRONOUS, Members};
 use kevy_tests::process::{Signal, poll};
 use kevy_tests::replicas::{Node, await_same};
 use kevy_tests::reply::Reply;
@@ -120,7 +120,7 @@ fn a_replica_keeps_what_its_primary_never_had() {
 
 #[test]
 fn a_deposed_primary_keeps_its_unreplicated_writes() {
-    let mut members = Members::start(3, 2, "");
+    let mut members = Members::start(3, 2, ASYNCHRONOUS);
     let old = members.primary();
     members.write(old, "MSET a 1 b 1");
     members.await_same();

@@ -6,7 +6,7 @@
 
 use kevy_proto::log::{SegmentHeader, decode_frame};
 use kevy_tests::binary::repository;
-use kevy_tests::process::Signal;
+use kevy_tests::process::{Signal, poll};
 use kevy_tests::reply::Reply;
 use kevy_tests::server::{Ended, Spec, run_kevy};
 use kevy_tests::slots::key_on_each_shard;
@@ -123,6 +123,26 @@ fn file_names(directory: &Path, part: &str) -> Vec<String> {
     let names = entries.map(|entry| entry.expect("an entry").file_name());
     let names = names.map(|name| name.into_string().expect("a plain name"));
     names.filter(|name| name.contains(part)).collect()
+}
+
+#[test]
+fn a_flipped_bit_in_the_last_write_of_an_idle_server_is_no_torn_tail() {
+    let server = durable(1).start();
+    assert_eq!(
+        server.connect().run("SET order the-last-value"),
+        Reply::ok()
+    );
+    let find = |bytes: &[u8]| bytes.windows(14).position(|at| at == b"the-last-value");
+    let confirmed = poll(|| {
+        let bytes = fs::read(server.directory().join(SEGMENT)).ok()?;
+        let value = find(&bytes)?;
+        (frames(&bytes).last() > Some(&value)).then_some(value)
+    });
+    let value = confirmed.expect("a later frame");
+    let (_, directory) = server.stop(Signal::KILL);
+    assert_ended(&check(directory.path(), false), 0, &[]);
+    change(directory.path(), SEGMENT, |bytes| bytes[value] ^= 1);
+    assert_ended(&check(directory.path(), false), 1, &[SEGMENT, "damage"]);
 }
 
 /// Damage to what was durable, at `offset` of a file: the server says so, and a repair leaves `expected`.

@@ -319,15 +319,22 @@ fn a_full_disk_refuses_writes_and_nothing_else_until_there_is_room_again() {
         connection.run("SET after 1").error(),
         "MISCONF Errors writing to the AOF file: File too large"
     );
+    // Nobody waits for the disk to have room: the writer is disconnected, and reads that could show its write are refused.
+    let replies = blocked.read_to_end().expect("the connection ends");
+    assert!(matches!(&replies[..], b"" | b"+OK\r\n"), "{replies:?}");
+    for read in ["GET big", "SCAN 0"] {
+        assert!(
+            connection.run(read).error().starts_with("MISCONF"),
+            "{read}"
+        );
+    }
+    assert_eq!(connection.run("GET before"), Reply::bulk("1"));
     assert_eq!(connection.run("PING"), Reply::Simple("PONG".to_owned()));
     let info = connection.run("INFO persistence").text();
     assert!(info.contains("aof_last_write_status:err"), "{info}");
     prlimit(pid, Resource::Fsize, limit(None)).expect("it is our process");
     let works = poll(|| (connection.run("SET after 2") == Reply::ok()).then_some(()));
     assert!(works.is_some(), "writes resume");
-    for _ in 0..3 {
-        blocked.read().expect("what waited is answered");
-    }
     let (_, directory) = server.stop(Signal::KILL);
     let server = start(1, directory);
     let mut connection = server.connect();

@@ -6,6 +6,7 @@ use kevy_tests::reply::Reply;
 use kevy_tests::server::{Server, Spec, run_kevy};
 use std::fs;
 use std::process::Command;
+use std::time::Duration;
 use tempfile::TempDir;
 
 /// Other files, and a new segment while it is empty, are synced as usual.
@@ -119,6 +120,31 @@ fn a_read_waits_only_for_writes_to_its_own_keys() {
 }
 
 #[test]
+fn no_read_waits_for_the_deletion_of_an_expired_key() {
+    for (threads, is_active) in [(1, 0), (4, 0), (4, 1)] {
+        let disk = Disk::new();
+        let server = disk.start(threads, "always");
+        let mut client = server.connect();
+        assert_eq!(
+            client.run(&format!("DEBUG SET-ACTIVE-EXPIRE {is_active}")),
+            Reply::ok()
+        );
+        assert_eq!(client.run("SET kept 1"), Reply::ok());
+        assert_eq!(client.run("SET brief 1 PX 500"), Reply::ok());
+        disk.hang();
+        let read = if is_active == 1 {
+            "DBSIZE"
+        } else {
+            "EXISTS brief"
+        };
+        poll(|| (client.run(read) == Reply::Integer(is_active)).then_some(())).expect("it expires");
+        assert_eq!(client.run("GET brief"), Reply::Null);
+        assert_eq!(client.run("KEYS *").items(), [Reply::bulk("kept")]);
+        server.stop(Signal::KILL);
+    }
+}
+
+#[test]
 fn a_library_is_not_shown_before_it_is_durable() {
     let library = "#!lua name=lib\nredis.register_function('f', function() return 1 end)";
     for threads in [1, 4] {
@@ -185,6 +211,36 @@ fn a_slow_sync_shows_in_info_latency_the_log_and_the_status() {
         .expect("a sample");
     assert_eq!(client.run("LATENCY RESET aof-fsync"), Reply::Integer(1));
     assert!(!field(&mut client, "aof_fsync_usec").starts_with("count=0"));
+}
+
+#[test]
+fn no_job_is_taken_for_a_worker_that_leaves_while_a_sync_is_overdue() {
+    for policy in ["always", "everysec"] {
+        let disk = Disk::new();
+        let server = disk.start(2, policy);
+        let (mut writer, mut client) = (server.connect(), server.connect());
+        assert_eq!(client.run("RPUSH jobs a b c"), Reply::Integer(3));
+        assert_eq!(client.run("WAITAOF 1 0 0").items()[0], Reply::Integer(1));
+        disk.hang();
+        writer.send(b"SET other 1\r\n").expect("it is sent");
+        await_field(&mut client, "aof_writes_held", |flag| flag == "1");
+        let mut worker = server.connect();
+        worker.limit(Duration::from_millis(500));
+        assert!(worker.try_ask(&["BRPOP", "jobs", "1"]).is_err(), "{policy}");
+        drop(worker);
+        let is_alone = || {
+            client
+                .run("INFO clients")
+                .text()
+                .contains("connected_clients:2\r")
+                .then_some(())
+        };
+        poll(is_alone).expect("the worker's connection is closed");
+
+        disk.recover();
+        assert_eq!(writer.read().expect("a reply"), Reply::ok());
+        assert_eq!(client.run("RPUSH jobs d"), Reply::Integer(4), "{policy}");
+    }
 }
 
 #[test]

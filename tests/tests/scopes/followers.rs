@@ -4,7 +4,7 @@ mod limits;
 mod scripts;
 
 use kevy_tests::connection::request;
-use kevy_tests::members::Members;
+use kevy_tests::members::{ASYNCHRONOUS, Members};
 use kevy_tests::process::{self, Signal};
 use kevy_tests::reply::Reply;
 use std::fs;
@@ -246,7 +246,7 @@ fn min_replicas_to_write_counts_the_followers_of_each_scope() {
 
 #[test]
 fn a_returning_writer_saves_the_writes_that_were_not_replicated() {
-    let mut members = start("handback = \"auto\"", "");
+    let mut members = start("handback = \"auto\"", ASYNCHRONOUS);
     members.write(A, "MSET bill:same 1 bill:changed old");
     // These are sent, compared and saved in pieces.
     let fill = "for n = 1, 20000 do for _, key in ipairs(KEYS) do redis.call('HSET', key, n, 'value') end end";

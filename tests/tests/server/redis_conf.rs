@@ -61,7 +61,9 @@ fn check_config_converts_a_file_with_the_files_that_it_includes() {
     assert_eq!(converted.stderr.lines().count(), 1, "{converted:?}");
     let again = run_kevy(&["check-config"], &[("kevy.toml", &converted.stdout)]);
     let without_threads = |text: &str| -> Vec<String> {
-        let lines = text.lines().filter(|line| !line.starts_with("threads = "));
+        let lines = text
+            .lines()
+            .filter(|line| !line.trim_start_matches("# ").starts_with("threads = "));
         lines.map(String::from).collect()
     };
     assert_eq!(
@@ -132,7 +134,7 @@ fn flags_are_taken_in_the_forms_that_deployments_use() {
     for (flags, lines) in [
         (
             &["--include", "a.conf", "--include", "b c.conf"][..],
-            &["hz = 40", "maxclients = 9", "aof = true"][..],
+            &["hz = 40", "maxclients = 9", "# aof = true"][..],
         ),
         (
             &["--maxmemory 1gb", "--save 60 1", "--unixsocket \"\""],
@@ -140,7 +142,7 @@ fn flags_are_taken_in_the_forms_that_deployments_use() {
         ),
         (
             &["a.conf", "--save", "--appendonly", "no"],
-            &["save = \"\"", "aof = false"],
+            &["# save = \"\"", "aof = false"],
         ),
         (
             &["--loglevel", "nothing", "--tls-replication", "no"],

@@ -3,7 +3,7 @@
 use super::super::AppendFsync;
 use super::super::save_points::{parse_save_points, save_points_text};
 use super::definition::Directive;
-use super::fields::{choice, number, plain};
+use super::fields::{number, plain};
 use super::{I32_MAX, I64_MAX, Live, ROW};
 use crate::configuration::is_file_name;
 use crate::value::{Field, Invalid, Kind};
@@ -23,8 +23,14 @@ pub(super) static ROWS: &[Directive] = &[
         section: "persistence",
         key: "appendfsync",
         name: "appendfsync",
-        kind: choice!(persistence.appendfsync: AppendFsync),
-        about: "When the log is synced to disk: before each reply, every second, or when the kernel decides.",
+        kind: Kind::Choice {
+            names: AppendFsync::NAMES,
+            field: Field {
+                read: |settings| settings.persistence.appendfsync.map(|fsync| fsync as usize),
+                write: |settings, at| settings.persistence.appendfsync = Some(AppendFsync::ALL[at]),
+            },
+        },
+        about: "When the log is synced to disk: before each reply, every second, or when the kernel decides. Unset: `always`. With the others, a power loss can lose acknowledged writes.",
         ..ROW
     },
     Directive {

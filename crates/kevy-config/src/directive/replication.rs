@@ -106,9 +106,9 @@ pub(super) static ROWS: &[Directive] = &[
             min: 0,
             max: I32_MAX,
             unit: "",
-            field: number!(replication.min_replicas_to_write: u32),
+            field: optional_number!(replication.min_replicas_to_write: u32),
         },
-        about: "A primary refuses writes with fewer up-to-date replicas than this. 0: no minimum.",
+        about: "How many replicas or followers must have a write before its reply; with fewer, writes are refused. Unset: a majority in a group, those that may take over with scopes, and none otherwise. 0: replies wait for nobody, and a failover can lose writes.",
         ..ROW
     },
     Directive {

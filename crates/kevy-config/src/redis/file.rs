@@ -16,13 +16,8 @@ const MAX_FAULTS: usize = 50;
 pub(super) const KEVY_ONLY: &str = "#@kevy ";
 
 /// Redis's defaults that differ from kevy's in a way that clients or operators would notice.
-const REDIS_DEFAULTS: [(&str, &str); 5] = [
-    ("port", "6379"),
-    ("dir", "."),
-    ("appendonly", "no"),
-    ("save", "3600 1 300 100 60 10000"),
-    ("protected-mode", "yes"),
-];
+const REDIS_DEFAULTS: [(&str, &str); 3] =
+    [("port", "6379"), ("dir", "."), ("protected-mode", "yes")];
 
 /// Whether the file is a `redis.conf`. Its first setting decides, since a TOML file may have any name.
 pub(crate) fn is_redis_conf(file: &ConfigFile) -> bool {

@@ -29,6 +29,9 @@ pub const INCLUDE: &str = "include";
 const PROTECTIONS: [&str; 3] = ["user", "aclfile", "rename-command"];
 /// The directives that name the Redis data files to import at the first start, in the order of [`DeferredDirectives::files`].
 const FILE_NAMES: [&str; 3] = ["appenddirname", "appendfilename", "dbfilename"];
+/// Redis's defaults for persistence. A `redis.conf` that names one of them expects Redis's default for the other.
+const PERSISTENCE_DEFAULTS: [(&str, &str); 2] =
+    [("appendonly", "no"), ("save", "3600 1 300 100 60 10000")];
 /// The rules of the default user when nothing is restricted. Redis's `CONFIG REWRITE` writes such a line.
 const OPEN_RULES: [&str; 10] = [
     "on",
@@ -226,6 +229,15 @@ impl Draft {
 
     /// Applies the Redis directives that depend on each other, once all inputs are read.
     pub(super) fn settle_redis_names(&mut self) {
+        let is_unset =
+            PERSISTENCE_DEFAULTS.map(|(name, _)| self.origin_of(&[name]) == Origin::Default);
+        if self.deferred.has_redis_defaults && is_unset.contains(&false) {
+            for ((name, value), _) in
+                (PERSISTENCE_DEFAULTS.into_iter().zip(is_unset)).filter(|it| it.1)
+            {
+                self.set_by_name(name, value, Origin::Default);
+            }
+        }
         let deferred = std::mem::take(&mut self.deferred);
         self.choose_redis_files(&deferred);
         // `--no-aof` or `KEVY_AOF` may have overridden `appendonly`.
@@ -284,8 +296,8 @@ impl Draft {
                 file.clone_from(named);
             }
         }
-        // With `appendonly no`, load only the RDB file, as Redis does. An old AOF may be long out of date.
-        if let Some((false, _)) = deferred.appendonly {
+        // With `appendonly no`, which is Redis's default, Redis loads only the RDB file. An old AOF may be long out of date.
+        if (deferred.appendonly.as_ref()).map_or(deferred.has_redis_defaults, |(is_on, _)| !is_on) {
             files.drain(..FILE_NAMES.len() - 1);
         }
     }

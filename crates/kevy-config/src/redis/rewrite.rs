@@ -21,6 +21,12 @@ const ROLE_NAMES: [&str; 2] = ["replication-role", "replication-upstream"];
 
 /// The `redis.conf` part of [`Settings::rewritten`], which then verifies the result.
 pub(crate) fn rewritten_conf(text: &str, wanted: &Settings) -> Result<String, String> {
+    // A file that gets its first line for `appendonly` or `save` also gets Redis's default for the other. The second pass corrects that.
+    with_changes(&with_changes(text, wanted)?, wanted)
+}
+
+/// Writes the settings that differ from those that `text` gives.
+fn with_changes(text: &str, wanted: &Settings) -> Result<String, String> {
     let before = resolved(text, wanted)?;
     let (old, new) = (&before, wanted);
     // Under `appendonly no`, the log is still enabled if the server replicates and has save points. A change to `save` or to the role
@@ -29,10 +35,9 @@ pub(crate) fn rewritten_conf(text: &str, wanted: &Settings) -> Result<String, St
         && (old.persistence.save != new.persistence.save
             || old.replication.role != new.replication.role);
     let mut text = text.to_owned();
-    for row in rows() {
-        if !(must_write(row, wanted, &before) || may_lose_log && row.name == "appendonly") {
-            continue;
-        }
+    for row in rows()
+        .filter(|row| must_write(row, wanted, &before) || may_lose_log && row.name == "appendonly")
+    {
         text = if ROLE_NAMES.contains(&row.name) {
             with_role(&text, wanted)
         } else {

@@ -42,11 +42,26 @@ fn warnings(text: &str) -> Vec<String> {
 }
 
 #[test]
-fn an_empty_redis_conf_gets_the_defaults_of_redis() {
+fn an_empty_redis_conf_gets_the_defaults_of_redis_except_for_persistence() {
     let settings = read("# nothing").settings;
     assert_eq!((settings.server.port, &*settings.server.dir), (6379, "."));
-    assert!(!settings.persistence.aof && !settings.reachable_from_outside());
-    assert_eq!(settings.persistence.save.len(), 3);
+    assert!(settings.persistence.aof && !settings.reachable_from_outside());
+    assert_eq!(settings.persistence.save, []);
+    assert_eq!(read("appendonly yes").settings.persistence.save.len(), 3);
+}
+
+#[test]
+fn a_rewrite_names_both_settings_of_persistence_once_one_changes() {
+    let text = "port 7000\n";
+    for (change, added) in [
+        (["hz", "20"], "hz 20\n"),
+        (["save", "60 1"], "appendonly yes\nsave 60 1\n"),
+        (["appendonly", "no"], "appendonly no\nsave \"\"\n"),
+    ] {
+        let mut settings = read(text).settings;
+        settings.config_set(&change.map(str::as_bytes)).unwrap();
+        assert_eq!(settings.rewritten(text).unwrap(), format!("{text}{added}"));
+    }
 }
 
 #[test]
@@ -80,7 +95,7 @@ fn lines_are_read_as_redis_reads_them() {
         (server.maxmemory, &*server.dir, server.hz),
         (1 << 30, "/a b!", 50)
     );
-    assert_eq!(persistence.appendfsync, AppendFsync::Always);
+    assert_eq!(persistence.appendfsync, Some(AppendFsync::Always));
     let point = |(seconds, changes)| SavePoint { seconds, changes };
     assert_eq!(persistence.save, [(1, 2), (5, 6), (3, 4)].map(point));
     assert_eq!(replication.min_replicas_max_lag_ms, 3000);
@@ -98,7 +113,7 @@ fn a_redis_conf_converted_to_toml_gives_the_same_settings() {
     let first =
         read("bind 127.0.0.1 -::1\ndbfilename 'a \"b\"'\nshutdown-timeout 3\nreplicaof h 1");
     let text = first.to_toml();
-    assert!(text.contains("\nthreads = 0\n"), "{text}");
+    assert!(text.contains("\n# threads = 0\n"), "{text}");
     let second = resolve(&named("kevy.toml", &text)).unwrap();
     assert_eq!(second.settings, first.settings);
 }
@@ -115,8 +130,9 @@ fn rewriting_changed_save_points_leaves_appendonly_unchanged() {
 }
 
 #[test]
-fn aof_is_enabled_by_appendonly_yes_or_for_a_primary_with_save_points() {
+fn aof_is_enabled_by_silence_by_appendonly_yes_or_for_a_primary_with_save_points() {
     for (text, is_logged) in [
+        ("port 7000", true),
         ("appendonly no", false),
         ("save \"\"\nsave 60 1", false),
         ("appendonly no\nreplication-role primary", true),
@@ -258,7 +274,7 @@ fn every_setting_is_accepted_as_a_flag_and_as_an_environment_variable() {
     };
     let persistence = resolve(&inputs).unwrap().settings.persistence;
     assert_eq!(
-        (persistence.aof, persistence.appendfsync),
+        (persistence.aof, persistence.fsync()),
         (false, AppendFsync::No)
     );
 }

@@ -298,7 +298,7 @@ fn the_replication_section_is_parsed_for_the_primary_and_replica_roles() {
     assert_eq!(replica.role, ReplicationRole::Replica);
     assert_eq!(replica.upstream.as_deref(), Some("kevy.example:17000"));
     assert_eq!(replica.replication_buffer_size, 1 << 30);
-    assert_eq!(replica.min_replicas_to_write, 1);
+    assert_eq!(replica.min_replicas_to_write, Some(1));
     assert!(replica.replica_read_only);
     assert_eq!(settings.replication_port_base(), 17_000);
 }

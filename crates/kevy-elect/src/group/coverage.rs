@@ -72,7 +72,9 @@ impl Domain {
                 let is_undisputed =
                     writer_has_keys && !covered.iter().any(|report| report.copy.is_partial());
                 mark!(partial_copy_disputes_unknown_keys if best.is_none() && missing.is_empty() && writer_has_keys && !is_undisputed);
-                let is_last_copy = best.map_or(is_undisputed, |best| best >= set.end);
+                let is_last_copy = best.map_or(is_undisputed, |best| {
+                    best >= set.end && !self.may_lack_lone_writes(peers, set, covered, best)
+                });
                 trusted.any(|report| self.is_witness(peers, set, report))
                     || (missing.is_empty() && is_last_copy)
             }
@@ -83,6 +85,24 @@ impl Domain {
         is_covered
             .then_some(())
             .ok_or_else(|| Obstacle::NoCurrentCopy(stem.clone()))
+    }
+
+    /// Whether `best` is a follower's copy, and may lack writes that the writer of `set` has acknowledged alone. By default a writer goes on
+    /// while no follower is in sync. If it comes back without its copy, its volume may only be unmounted.
+    fn may_lack_lone_writes(
+        &self,
+        peers: &Peers,
+        set: &InSync,
+        covered: &[Report],
+        best: Position,
+    ) -> bool {
+        // An untrusted member may run on the writer's own directory.
+        let mut holders = covered
+            .iter()
+            .filter(|report| report.copy.position == Some(best));
+        self.local.min_replicas.is_none()
+            && set.followers.is_empty()
+            && holders.all(|report| peers.id(report.index) != set.writer && report.is_trusted)
     }
 
     /// Whether the copy in `report` has every acknowledged write. After a change of `scopes`, a follower qualifies only if writes have
@@ -101,7 +121,7 @@ impl Domain {
         let has_joined = |(member, joined_at): &(NodeId, Position)| {
             *member == id && copy.position >= Some(*joined_at)
         };
-        self.local.min_replicas > 0 && set.followers.iter().any(has_joined)
+        self.local.min_replicas != Some(0) && set.followers.iter().any(has_joined)
     }
 
     /// Whether the first term of a scope may begin without the `missing` members. That is safe if the group has had an elected primary,
@@ -116,7 +136,8 @@ impl Domain {
         };
         let is_down = |id| peers.index_of(id).is_some_and(|index| peers.is_down(index));
         let holders = covered.iter().filter(has_log).map(|report| report.index);
-        self.local.min_replicas >= peers.quorum.members() / 2
+        // An unset minimum proves nothing here, because the log may be from a release whose primary waited for nobody by default.
+        self.local.min_replicas.unwrap_or(0) >= peers.quorum.members() / 2
             && missing.iter().all(is_down)
             && peers.quorum().is_met_by(holders)
     }

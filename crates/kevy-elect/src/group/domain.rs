@@ -98,8 +98,8 @@ pub struct Local {
     /// The host acknowledges no more writes of terms before this one, so its position is final even if that term is not stored yet.
     /// The term and the vote can then be stored together.
     pub sealed_term: u64,
-    /// How many followers have each acknowledged write (`min_replicas_to_write`).
-    pub min_replicas: usize,
+    /// How many followers have each acknowledged write (`min_replicas_to_write`). If that is unset, those in the in-sync set have it.
+    pub min_replicas: Option<usize>,
     /// This member has no election state because the group has only just got its first scope. Its copy is intact.
     pub is_converted: bool,
 }
@@ -154,7 +154,7 @@ impl Domain {
                 is_finishing_sync: false,
                 lease_in_use: None,
                 sealed_term: 0,
-                min_replicas: 0,
+                min_replicas: Some(0),
                 is_converted: false,
             },
             heard: vec![None; members],

@@ -123,4 +123,6 @@ pub enum Mutation {
     ForgetForeignSets,
     /// A member deletes its copy of a scope that it no longer follows, although the scope's followers lack acknowledged writes.
     DeleteFormerCopy,
+    /// Under `appendfsync always`, a writer counts a follower that has a write in its log, but has not synced it.
+    SkipFollowerSync,
 }

@@ -96,10 +96,11 @@ impl Config {
     }
 
     /// Makes each write of a full member wait until this many followers (members that replicate the key's prefix) have it. Writes
-    /// are refused while fewer are available. With 1, a take-over by the fallback loses no acknowledged write.
+    /// are refused while fewer are available. By default a write waits for the followers that may take over, and is not
+    /// refused without them. With 0 it waits for nobody, and a take-over can lose it.
     #[must_use]
     pub fn with_min_replicas_to_write(mut self, followers: usize) -> Self {
-        self.min_replicas_to_write = followers;
+        self.min_replicas_to_write = Some(followers);
         self
     }
 
@@ -116,7 +117,10 @@ impl Config {
             (self.elect_port_base.is_some(), "with_elect_port_base"),
             (self.elect_bind.is_some(), "with_elect_bind"),
             (self.follow.is_some(), "with_follow"),
-            (self.min_replicas_to_write > 0, "with_min_replicas_to_write"),
+            (
+                self.min_replicas_to_write > Some(0),
+                "with_min_replicas_to_write",
+            ),
             (self.auto_handback, "with_auto_handback"),
         ];
         match given.iter().find(|(is_given, _)| *is_given) {

@@ -102,6 +102,7 @@ impl Worker<'_> {
     fn sleep(&self, idle: Duration) {
         let now = self.log.clock.monotonic();
         let mut state = self.log.lock();
+        state.journal.confirm_if_idle(now);
         if std::mem::take(&mut state.is_poked) {
             return;
         }

@@ -128,7 +128,7 @@ impl Member {
             has_disk: directory.is_some(),
             mutation: Mutation::None,
         };
-        let policy = policy(config);
+        let policy = policy(config, log);
         let feeds = Arc::new(Feeds::new(router.table().clone()));
         let shared = (Arc::clone(&router), Arc::clone(&feeds));
         let recovered = Recovered {
@@ -228,7 +228,7 @@ impl Member {
             }
         };
         for scope in touched.scopes.into_iter().filter(|_| command.is_write()) {
-            let wanted = self.policy.min_replicas;
+            let wanted = self.policy.least_followers();
             if wanted > 0 && self.feeds.good_followers(scope) < wanted {
                 return Err(unavailable("NOREPLICAS Not enough good replicas to write."));
             }
@@ -320,8 +320,8 @@ impl Member {
                 })
             })
         };
-        let wanted = self.policy.min_replicas;
-        if wanted > 0 && !writes.0.is_empty() {
+        let wanted = self.policy.least_followers();
+        if self.policy.awaits_followers() && !writes.0.is_empty() {
             let written = self
                 .feeds
                 .ends(|scope| writes.0.iter().any(|(written, _)| *written == scope));
@@ -353,9 +353,10 @@ impl Member {
     }
 }
 
-fn policy(config: &Config) -> Policy {
+fn policy(config: &Config, log: Option<&Log>) -> Policy {
     Policy {
         min_replicas: config.min_replicas_to_write,
+        is_always: log.is_some_and(|log| log.is_always),
         outside_replicas: 0,
         max_lag: MAX_LAG,
         max_staleness: None,

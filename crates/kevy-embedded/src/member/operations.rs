@@ -38,7 +38,7 @@ impl Store {
         };
         let is_open = || {
             scope_view().is_some_and(|(answer, _)| answer == Answer::Here)
-                && member.feeds.good_followers(scope) >= member.policy.min_replicas
+                && member.feeds.good_followers(scope) >= member.policy.least_followers()
         };
         let is_taken_over =
             || scope_view().is_some_and(|(_, scope_role)| scope_role == ScopeRole::FirstWrite);

@@ -23,11 +23,11 @@ pub(super) struct Health {
 
 /// The position at which progress has stopped, and since when.
 #[derive(Debug, Default)]
-struct Stall(Option<(u64, Instant)>);
+pub(super) struct Stall(Option<(u64, Instant)>);
 
 impl Stall {
     /// Whether the position `at` has not moved for `limit`. It is `None` while no work is pending.
-    fn lasts(&mut self, at: Option<u64>, limit: Duration, now: Instant) -> bool {
+    pub(super) fn lasts(&mut self, at: Option<u64>, limit: Duration, now: Instant) -> bool {
         let known = self.0.filter(|(known, _)| Some(*known) == at);
         self.0 = known.or(at.map(|at| (at, now)));
         self.0.is_some_and(|(_, since)| since + limit <= now)

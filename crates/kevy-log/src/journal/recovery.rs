@@ -38,6 +38,7 @@ impl Journal {
     pub fn settle_earlier_runs(&mut self, now: Instant, timestamp: u64) {
         self.append(now, timestamp, push_earlier_runs_settled);
         self.has_settled_earlier_runs = true;
+        self.confirming.skip_to(self.writer.end());
     }
 
     /// Takes the next step of a clean shutdown; returns whether it is complete.

@@ -48,6 +48,27 @@ fn removes(operation: &DiskOperation, file: &str) -> bool {
     matches!(operation.action, DiskAction::Remove) && &*operation.file == file
 }
 
+#[test]
+fn an_idle_log_confirms_its_last_frame_once() {
+    let mut journal = journal();
+    assert_eq!(run(&mut journal, BEGIN, |_| false), None);
+    journal.append(BEGIN, 5, kevy_proto::log::push_earlier_runs_settled);
+    assert_eq!(run(&mut journal, BEGIN, |_| false), None);
+    let (end, mut frames) = (journal.end(), Vec::new());
+    for tenth in 0..30 {
+        let now = BEGIN + Duration::from_millis(100 * tenth);
+        journal.confirm_if_idle(now);
+        run(&mut journal, now, |operation| {
+            if let DiskAction::Write { bytes, .. } = &operation.action {
+                let frame = kevy_proto::log::decode_frame(bytes, end).expect("a frame");
+                frames.push((tenth, frame.synced, frame.time()));
+            }
+            false
+        });
+    }
+    assert_eq!(frames, [(5, end, 5)]);
+}
+
 /// Even if the keys are replaced while the new manifest is written, the snapshot must stay, or the node could not restart.
 #[test]
 fn a_snapshot_cannot_be_abandoned_while_it_is_being_added_to_the_manifest() {

@@ -78,6 +78,8 @@ pub(super) struct Logged {
 pub(super) struct Acks {
     /// The applied and the durable offset of each fully synced follower.
     pub(super) followers: Vec<(u64, u64)>,
+    /// Replies wait for the durable offsets.
+    pub(super) awaits_syncs: bool,
     /// The lowest offset acknowledged by the followers that must have every acknowledged write (the in-sync set), if there are any.
     pub(super) in_sync: Option<u64>,
     /// The lowest offset that a connected follower has reached, including followers in a full sync.
@@ -285,7 +287,7 @@ impl Feeds {
     /// no longer the writer of that term: the caller's lease check then decides.
     pub fn is_replicated(&self, written: &Written, count: usize) -> bool {
         self.all(written, |feed, record| {
-            feed.acks.covers(record.offset) && feed.count(record, false) >= count
+            feed.acks.covers(record.offset) && feed.count(record, feed.acks.awaits_syncs) >= count
         })
     }
 

@@ -306,7 +306,7 @@ pub(super) fn first_followers(cx: &Context, scope: ScopeIndex) -> Vec<(NodeId, P
     });
     // Members that only keep a former copy count while they are the only ones that have the writes.
     let counts_former =
-        cx.policy.min_replicas > 0 && !followers.clone().any(|(follows, _)| follows);
+        cx.policy.awaits_followers() && !followers.clone().any(|(follows, _)| follows);
     followers
         .filter_map(|(follows, follower)| (follows || counts_former).then_some(follower))
         .collect()
@@ -328,7 +328,7 @@ pub(super) fn is_former_copy_needed(cx: &Context, scope: ScopeIndex) -> bool {
     let has_fallback = (cx.row(scope).fallback)
         .is_some_and(|id| id != set.writer && peers.index_of(&id).is_some());
     let is_followed = has_fallback || followers.clone().next().is_some();
-    let needed = cx.policy.min_replicas.max(is_followed.into());
+    let needed = cx.policy.least_followers().max(is_followed.into());
     let mut copies = followers
         .filter(|(_, status)| status.ballot.is_trusted)
         .map(|(id, status)| (id, *status.copies.outer()));

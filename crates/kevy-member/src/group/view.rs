@@ -72,7 +72,7 @@ impl Scope {
             "only an established writer admits writes"
         );
         let lacks_followers = cx.feeds.good_followers(self.index) + cx.policy.outside_replicas
-            < cx.policy.min_replicas;
+            < cx.policy.least_followers();
         match term.in_transit {
             Some((to, until)) if cx.now < until => ScopeRole::Moving(to),
             // While followers are still connecting, reply `-QUIESCED`, which clients retry, instead of `-NOREPLICAS`.

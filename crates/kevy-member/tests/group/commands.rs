@@ -82,6 +82,7 @@ impl Members {
             match *option {
                 "handback=auto" => settings.handback = Handback::Auto,
                 "min-replicas=1" => settings.min_replicas = 1,
+                "defaults" => settings.has_defaults = true,
                 "max-staleness=1s" => settings.max_staleness = Some(Duration::from_secs(1)),
                 "follow=*" => settings.follows_all = true,
                 _ => panic!("no such option: {option}"),

@@ -193,8 +193,8 @@ impl Running {
                 .expect("it was admitted");
             let reply = if !view.may_acknowledge(scope, world.now) {
                 "unconfirmed"
-            } else if policy.min_replicas == 0
-                || store.feeds.is_replicated(written, policy.min_replicas)
+            } else if !policy.awaits_followers()
+                || store.feeds.is_replicated(written, policy.least_followers())
             {
                 "OK"
             } else {

@@ -24,6 +24,8 @@ pub(crate) struct Settings {
     pub(crate) follows_all: bool,
     pub(crate) handback: Handback,
     pub(crate) min_replicas: usize,
+    /// `min_replicas_to_write` is unset, and replies wait for syncs.
+    pub(crate) has_defaults: bool,
     pub(crate) max_staleness: Option<Duration>,
     pub(crate) timing: Timing,
     pub(crate) mutation: Mutation,
@@ -100,7 +102,8 @@ impl Process {
             mutation: settings.mutation,
         };
         let policy = Policy {
-            min_replicas: settings.min_replicas,
+            min_replicas: (!settings.has_defaults).then_some(settings.min_replicas),
+            is_always: settings.has_defaults,
             outside_replicas: 0,
             max_lag: Duration::from_secs(10),
             max_staleness: settings.max_staleness,

@@ -10,7 +10,7 @@ use kevy_proto::scope::WRITERS_FILE;
 use kevy_proto::time::Instant;
 use kevy_replicate::RateLimit;
 use parking_lot::Mutex;
-use std::sync::atomic::{AtomicBool, AtomicU16, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU16, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -91,6 +91,8 @@ impl GroupMemory {
 pub(crate) struct SharedGroup {
     pub(super) id: OnceLock<GroupId>,
     pub(super) voters: Mutex<Vec<NodeId>>,
+    /// The length of `voters`, which every write needs.
+    pub(super) voter_count: AtomicUsize,
     pub(super) followed: Mutex<Followed>,
     pub(super) refusals: Mutex<RateLimit>,
     owner: Option<NodeId>,
@@ -124,6 +126,7 @@ impl SharedGroup {
         Self {
             id: OnceLock::new(),
             voters: Mutex::default(),
+            voter_count: AtomicUsize::new(0),
             followed: Mutex::new(Followed {
                 group: memory.followed,
                 addressee: memory.followed,

@@ -224,6 +224,30 @@ impl Env {
         self.group.voters.lock()
     }
 
+    pub(crate) fn set_voters(&self, voters: &[NodeId]) {
+        voters.clone_into(&mut self.voters());
+        self.group.voter_count.store(voters.len(), Ordering::SeqCst);
+    }
+
+    /// How many followers make a majority with the primary. It is 0 unless this node's group elects one.
+    #[inline]
+    pub(crate) fn majority_followers(&self) -> usize {
+        self.group.voter_count.load(Ordering::SeqCst) / 2
+    }
+
+    /// The `min_replicas_to_write` in force.
+    #[inline]
+    pub(crate) fn min_replicas(&self) -> usize {
+        let set = self.settings.replication.min_replicas_to_write;
+        set.map_or_else(|| self.majority_followers(), |count| count as usize)
+    }
+
+    /// Whether replies wait for other servers. With scopes they wait for the in-sync set even without a minimum.
+    pub(crate) fn awaits_followers(&self) -> bool {
+        let is_unset = self.settings.replication.min_replicas_to_write.is_none();
+        self.min_replicas() > 0 || (is_unset && self.has_scopes())
+    }
+
     /// Records that this shard's disk has become unhealthy, or has recovered.
     pub(crate) fn count_unhealthy_disk(&self, is_unhealthy: bool) {
         // The addition wraps, so adding `u16::MAX` subtracts one.

@@ -23,7 +23,10 @@ use std::time::Duration;
 
 /// Under `everysec` nothing is acknowledged while a commit of this age is not durable. That bounds what a power loss costs.
 const POWER_LOSS_WINDOW: Duration = Duration::from_secs(2);
-/// To enforce `POWER_LOSS_WINDOW`, the log remembers when each unsynced commit was made. Commits
+/// Once a write has waited this long for its sync under `always`, or for followers, new writes wait before they run. Their clients could
+/// otherwise time out, and never learn what they have taken from a queue.
+const OVERDUE_AFTER: Duration = Duration::from_secs(1);
+/// To enforce these limits, the log remembers when each unsynced commit was made. Commits
 /// within this interval share one timestamp.
 const AGE_RESOLUTION: Duration = Duration::from_millis(50);
 
@@ -37,7 +40,7 @@ pub(super) struct Unsettled {
     forced: u64,
     /// The commit groups whose replies still wait, oldest first. Backpressure from the log and from replicas bounds them.
     commit_groups: VecDeque<LoggedCommitGroup>,
-    /// Under `everysec`: since when the log up to each position has waited to become durable.
+    /// Unless `appendfsync` is `no`: since when the log up to each position has waited to become durable.
     ages: VecDeque<(Instant, u64)>,
     /// Callers to answer once the log is durable up to their position, in order.
     callers: VecDeque<(u64, Caller)>,
@@ -45,6 +48,10 @@ pub(super) struct Unsettled {
     spare: Closed,
     /// Acknowledgements are held because a sync is overdue.
     is_overdue: bool,
+    /// New writes wait before they run, because a sync or the followers are overdue.
+    holds_writes: bool,
+    /// Where the last entry ends that this node has originated. Later ones came from a node that answers for their durability.
+    own_end: u64,
 }
 
 #[derive(Debug)]
@@ -63,6 +70,10 @@ impl Unsettled {
         );
         let last = self.commit_groups.back();
         assert!(last.is_none_or(|last| last.end <= end && last.commit_group <= self.logged));
+    }
+
+    pub(super) fn holds_writes(&self) -> bool {
+        self.holds_writes
     }
 
     pub(super) fn logged(&self) -> u64 {
@@ -114,7 +125,7 @@ impl Log {
     }
 
     fn log_closed(&mut self, env: &Env, stores: &Stores, mut closed: Closed, scopes: Changed) {
-        let commit_group = closed.commit_group();
+        let (commit_group, is_own) = (closed.commit_group(), !closed.is_empty());
         if let Some(feeds) = stores.feeds().filter(|_| !closed.is_empty()) {
             let mut entry = Bytes::new();
             let (written, wakes) = feeds.log(scopes, |note| {
@@ -141,7 +152,10 @@ impl Log {
         unsettled
             .commit_groups
             .push_back(LoggedCommitGroup { commit_group, end });
-        if self.fsync == AppendFsync::Everysec {
+        if is_own {
+            unsettled.own_end = end;
+        }
+        if self.fsync == AppendFsync::Everysec || (self.fsync == AppendFsync::Always && is_own) {
             // Commits that are close in time share one timestamp, which keeps this queue short.
             match unsettled.ages.back_mut() {
                 Some((since, last)) if now < *since + AGE_RESOLUTION => *last = end,
@@ -196,6 +210,7 @@ impl Log {
             self.begin_entry(payload.len());
             self.append(env, |out| push_encoded_effects(out, &requests));
         }
+        self.hasten_received();
         self.close_with_direct(env, stores)
     }
 
@@ -205,6 +220,7 @@ impl Log {
         push_encoded_effects(&mut entry, &Requests::none());
         self.append_entry(env, &entry);
         self.stream(env, entry.freeze(), Written::default());
+        self.unsettled.own_end = self.end();
         self.close_with_direct(env, stores)
     }
 
@@ -222,8 +238,16 @@ impl Log {
             self.append_entry(env, entry);
             self.stream(env, entry.clone(), Written::default());
         }
+        self.hasten_received();
         let offset = self.backlog_offset();
         (self.close_with_direct(env, stores), offset)
+    }
+
+    /// Under `always`, writes and syncs received entries without waiting for more. Their sender has gathered them already.
+    fn hasten_received(&mut self) {
+        if self.is_always() {
+            self.request_sync();
+        }
     }
 
     fn close_with_direct(&mut self, env: &Env, stores: &Stores) -> u64 {
@@ -292,10 +316,18 @@ impl Log {
 
     /// The log position up to which replies may be sent.
     fn settled(&mut self, env: &Env) -> u64 {
-        let is_old =
-            |(since, _): &(Instant, u64)| *since + POWER_LOSS_WINDOW <= env.now().monotonic;
+        let is_older = |since: Option<Instant>, limit| {
+            since.is_some_and(|since| since + limit <= env.now().monotonic)
+        };
+        let unsynced = self.unsettled.ages.front().map(|(since, _)| *since);
         let is_overdue =
-            self.fsync == AppendFsync::Everysec && self.unsettled.ages.front().is_some_and(is_old);
+            self.fsync == AppendFsync::Everysec && is_older(unsynced, POWER_LOSS_WINDOW);
+        self.unsettled.holds_writes = is_overdue
+            || (self.is_always() && is_older(unsynced, OVERDUE_AFTER))
+            || is_older(
+                self.replicated.as_ref().and_then(Replicated::oldest),
+                OVERDUE_AFTER,
+            );
         let is_holding = is_overdue && !self.unsettled.commit_groups.is_empty();
         if !std::mem::replace(&mut self.unsettled.is_overdue, is_holding) && is_holding {
             self.syncs.count_delay();
@@ -304,6 +336,9 @@ impl Log {
         // Once a sync is overdue, only durable writes are acknowledged. That bounds the loss from a power failure.
         let here = if is_overdue {
             self.stable()
+        } else if self.unsettled.own_end <= self.stable() {
+            // Reads of received entries do not wait for this node's sync.
+            self.written()
         } else {
             self.safe()
         };
@@ -313,13 +348,11 @@ impl Log {
         replicated.map_or(here, |replicated| replicated.min(here))
     }
 
-    /// A full disk may stay full for hours, so the pending writes are never acknowledged, which disconnects their clients. Only under
-    /// `appendfsync always` do clients keep waiting.
+    /// A full disk may stay full for hours, so the pending writes are never acknowledged, which disconnects their clients.
     #[cold]
     fn give_up_if_full(&self, env: &mut Env, stores: &Stores) {
         if let Some(last) = self.unsettled.commit_groups.back()
             && self.fault().is_some_and(DiskFault::is_lack_of_room)
-            && !self.is_always()
             && !stores.watermark().is_given_up(last.commit_group)
         {
             (stores.watermark()).give_up(last.commit_group, |shard| env.wake(shard));

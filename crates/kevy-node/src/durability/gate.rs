@@ -15,6 +15,10 @@ use std::sync::Arc;
 pub(crate) struct Gate {
     held: BTreeMap<Slot, VecDeque<Hold>>,
     next_number: u64,
+    /// How many sessions have entered `held` since the last [`Durability::report_waiters`].
+    arrived: u64,
+    /// The length of `held` at that call.
+    reported: u64,
     /// Held output has to be checked again, because more writes may be durable and replicated, or this node's right to write (its lease)
     /// may have changed.
     is_due: bool,
@@ -111,10 +115,19 @@ impl Durability {
         self.gate.is_due && !self.gate.held.is_empty()
     }
 
-    /// Whether several clients wait for an fsync under `appendfsync always`. A single client is ignored, since it sends
-    /// nothing while it waits.
-    pub(crate) fn awaits_sync(&self) -> bool {
-        self.gate.held.len() > 1 && self.is_always()
+    /// Tells the log how many clients have begun and ceased to wait. Returns whether that may let a sync begin.
+    #[inline]
+    pub(crate) fn report_waiters(&mut self) -> bool {
+        let (arrived, held) = (self.gate.arrived, self.gate.held.len() as u64);
+        if !self.is_always() || (arrived == 0 && held == self.gate.reported) {
+            return false;
+        }
+        let left = std::mem::replace(&mut self.gate.reported, held) + arrived - held;
+        self.shared.log.waiters.add(arrived, left);
+        self.gate.arrived = 0;
+        let may_sync = arrived > 0 && self.is_gathering();
+        self.has_log_work |= may_sync;
+        may_sync
     }
 
     /// Decides whether a session's new output can be sent now, or must wait until the writes that it reveals are durable and replicated.
@@ -151,6 +164,7 @@ impl Durability {
             return true;
         }
         session.replies.hold_until(number);
+        self.gate.arrived += u64::from(is_first);
         self.gate.held.entry(slot).or_default().push_back(hold);
         self.release_output(env, stores, clients, slot, authority)
     }

@@ -5,6 +5,7 @@
 use super::Event;
 use super::disk_clock::DiskClock;
 use super::frames::Unsettled;
+use super::gathering::{Gathering, Waiters};
 use super::reloading::Reloads;
 use super::replicated::Replicated;
 use super::snapshots::SnapshotControl;
@@ -19,6 +20,7 @@ use kevy_proto::ids::ShardId;
 use kevy_proto::mutant;
 use kevy_proto::time::Instant;
 use std::collections::VecDeque;
+use std::sync::Arc;
 
 /// Writes wait once this many log bytes are waiting for the disk or for replication.
 const HELD_BYTES: u64 = 256 * 1024 * 1024;
@@ -52,6 +54,8 @@ pub(crate) struct Log {
     is_unhealthy: bool,
     disk_clock: DiskClock,
     pub(super) syncs: Syncs,
+    pub(super) gathering: Gathering,
+    pub(super) waiters: Arc<Waiters>,
     /// Whether the log's entries are replicated.
     pub(super) is_streamed: bool,
     /// A replica is waiting for new entries, so shard 0 is woken for every frame.
@@ -76,7 +80,7 @@ pub(crate) struct Appended {
 
 impl Log {
     pub(super) fn new(journal: Journal, env: &Env) -> Self {
-        let fsync = env.settings().persistence.appendfsync;
+        let fsync = env.settings().persistence.fsync();
         let mut opened = Self {
             journal,
             snapshots: SnapshotControl::new(env.now()),
@@ -94,6 +98,8 @@ impl Log {
             is_unhealthy: false,
             disk_clock: DiskClock::default(),
             syncs: Syncs::default(),
+            gathering: Gathering::default(),
+            waiters: Arc::default(),
             is_streamed: false,
             has_readers: false,
             wakes_member: false,
@@ -130,7 +136,7 @@ impl Log {
     }
 
     /// Whether writes must be durable before their replies are sent (`appendfsync always`).
-    pub(super) fn is_always(&self) -> bool {
+    pub(crate) fn is_always(&self) -> bool {
         self.fsync == AppendFsync::Always
     }
 
@@ -161,12 +167,28 @@ impl Log {
         }
     }
 
+    /// Marks the last frame of an idle log as durable. Called by the cron.
+    pub(crate) fn confirm_if_idle(&mut self, env: &Env) {
+        if self.is_serving && !self.is_stopped {
+            self.journal.confirm_if_idle(env.now().monotonic);
+        }
+    }
+
     /// Records that this shard starts a disk operation of the journal.
     pub(super) fn note_started(&mut self, env: &Env, task: DiskTask) {
         self.operations += 1;
         self.disk_clock.set_waiter(task, Some(env.id()));
         if task == DiskTask::LogSync {
             self.syncs.begin(env.clock());
+            self.gathering.handle_sync(&self.waiters);
+        }
+    }
+
+    /// Lets the next sync begin if the clients that it has waited for are back.
+    #[inline]
+    pub(super) fn end_gathering_if_complete(&mut self) {
+        if self.gathering.poll_complete(&self.waiters) {
+            self.journal.end_gathering();
         }
     }
 
@@ -180,7 +202,13 @@ impl Log {
         self.operations -= 1;
         self.disk_clock.set_waiter(task, None);
         if task == DiskTask::LogSync {
-            self.syncs.end(env.clock());
+            let took = self.syncs.end(env.clock());
+            let now = env.now().monotonic;
+            if self.is_always()
+                && let Some(until) = self.gathering.handle_synced(&self.waiters, took, now)
+            {
+                self.journal.gather_until(until);
+            }
         }
         if result.is_err() {
             self.failed_at = Some(env.now().monotonic);

@@ -16,6 +16,7 @@ mod dump;
 mod frames;
 mod full_disk;
 mod gate;
+mod gathering;
 mod history;
 mod loading;
 mod log;

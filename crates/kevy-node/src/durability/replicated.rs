@@ -35,7 +35,7 @@ struct Waiting {
 
 impl Replicated {
     /// The time at which the oldest write that has not timed out began to wait.
-    fn oldest(&self) -> Option<Instant> {
+    pub(super) fn oldest(&self) -> Option<Instant> {
         Some(self.waiting.get(self.abandoned)?.since)
     }
 
@@ -100,18 +100,15 @@ impl Log {
         self.replicated = awaits.then(Replicated::default);
     }
 
-    /// Releases the writes that enough replicas now have. `acknowledged(count, durably)` returns the last offset that
-    /// `count` replicas have applied, or synced if `durably`. Returns whether a write has timed out.
+    /// Releases the writes that enough replicas now have. `acknowledged(count)` returns the last offset that
+    /// `count` replicas have, as durably as `appendfsync` requires. Returns whether a write has timed out.
     pub(crate) fn note_replicated(
         &mut self,
         env: &Env,
         (lease, feeds): (Lease, Option<&Feeds>),
-        acknowledged: impl Fn(usize, bool) -> u64,
+        acknowledged: impl Fn(usize) -> u64,
     ) -> bool {
-        let wanted = env.settings().replication.min_replicas_to_write as usize;
-        // Under `always` replicas must sync too, so that a crash of one cannot undo an acknowledged
-        // write.
-        let durably = self.is_always();
+        let wanted = env.min_replicas();
         // This node's lease (its right to write, checked below) could expire during a disk write. So acknowledge only
         // the writes that are already as durable as `appendfsync` requires.
         let synced = if env.elects() || env.has_scopes() {
@@ -123,12 +120,12 @@ impl Log {
             return false;
         };
         // Without a lease another primary may have been elected, so nothing is acknowledged.
-        match (wanted, feeds) {
+        match feeds {
             _ if !lease.holds(env) => replicated.settle(0, synced),
-            (0, _) => replicated.settle(u64::MAX, synced),
-            (_, None) => replicated.settle(acknowledged(wanted, durably), synced),
-            (_, Some(feeds)) => replicated.settle_while(|waiting| {
-                let has_it = |count: &usize| acknowledged(*count, durably) >= waiting.offset;
+            _ if !env.awaits_followers() => replicated.settle(u64::MAX, synced),
+            None => replicated.settle(acknowledged(wanted), synced),
+            Some(feeds) => replicated.settle_while(|waiting| {
+                let has_it = |count: &usize| acknowledged(*count) >= waiting.offset;
                 // Count the plain replicas that have the write first. The remaining acknowledgements must come from members that
                 // replicate the written scopes (key prefixes).
                 let outside = (1..=wanted).take_while(has_it).count();
@@ -137,10 +134,10 @@ impl Log {
         }
         if replicated.has_abandoned() {
             // If failovers must be lossless, a timed-out write becomes readable only once a majority has it.
-            let half = env.voters().len() / 2;
+            let half = env.majority_followers();
             let needs_majority = env.elects() && wanted >= half;
             mutant!(env, ShownAbandoned, needs_majority = false);
-            replicated.show_abandoned(acknowledged(if needs_majority { half } else { 0 }, durably));
+            replicated.show_abandoned(acknowledged(if needs_majority { half } else { 0 }));
         }
         self.replicated_deadline(env)
             .is_some_and(|due| due <= env.now().monotonic)
@@ -149,14 +146,10 @@ impl Log {
     /// Releases the replies to writes that need a valid primary lease but no replica. Any shard may call
     /// this, so they need not wait for shard 0.
     pub(crate) fn note_leased(&mut self, env: &Env, lease: Lease) {
-        let needs_no_replica = env.settings().replication.min_replicas_to_write == 0;
-        if needs_no_replica
-            && self
-                .replicated
-                .as_ref()
-                .is_some_and(|replicated| !replicated.has_abandoned())
+        if (self.replicated.as_ref()).is_some_and(|replicated| !replicated.has_abandoned())
+            && !env.awaits_followers()
         {
-            self.note_replicated(env, (lease, None), |_, _| 0);
+            self.note_replicated(env, (lease, None), |_| 0);
         }
     }
 

@@ -1,5 +1,6 @@
 //! The lock through which shards share the log, and the state that they can read without the lock.
 
+use super::gathering::Waiters;
 use super::log::Log;
 use super::{Durability, Event, SaveReport};
 use crate::base::Env;
@@ -10,17 +11,20 @@ use kevy_log::{DiskFault, DiskOperation};
 use kevy_proto::time::Instant;
 use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 use std::ops::{Deref, DerefMut};
+use std::sync::Arc;
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release, SeqCst};
-use std::sync::atomic::{AtomicU8, AtomicU64};
+use std::sync::atomic::{AtomicU8, AtomicU16, AtomicU64};
 
 /// The bits of [`SharedLog::state`].
-const IS_ALWAYS: u8 = 1;
-const AWAITS_REPLICAS: u8 = 1 << 1;
-const HAS_FAULT: u8 = 1 << 2;
-const IS_CONGESTED: u8 = 1 << 3;
-const IS_SAVING: u8 = 1 << 4;
-const IS_RELOADING: u8 = 1 << 5;
-const HAS_CALLERS: u8 = 1 << 6;
+const IS_ALWAYS: u16 = 1;
+const AWAITS_REPLICAS: u16 = 1 << 1;
+const HAS_FAULT: u16 = 1 << 2;
+const IS_CONGESTED: u16 = 1 << 3;
+const IS_SAVING: u16 = 1 << 4;
+const IS_RELOADING: u16 = 1 << 5;
+const HAS_CALLERS: u16 = 1 << 6;
+const IS_OVERDUE: u16 = 1 << 7;
+const IS_GATHERING: u16 = 1 << 8;
 
 /// The values of [`SharedLog::writer`].
 const NOT_WRITING: u8 = 0;
@@ -36,10 +40,11 @@ pub(super) struct SharedLog {
     /// `Some` while the log is open.
     log: CachePadded<Mutex<Option<Log>>>,
     /// Flags that seldom change. They are updated whenever the lock is released.
-    state: AtomicU8,
+    state: AtomicU16,
     /// Whether a shard is writing to the log, and whether other shards have left their commits for it to log afterwards.
     writer: CachePadded<AtomicU8>,
     fault: Mutex<Option<DiskFault>>,
+    pub(super) waiters: Arc<Waiters>,
     /// The change count of all stores, as of each shard's last cron.
     changes: AtomicU64,
     /// How many bytes recently logged commands such as `SUNIONSTORE` would read from their source keys during recovery.
@@ -72,11 +77,13 @@ impl Drop for LogGuard<'_> {
     #[inline]
     fn drop(&mut self) {
         let log = &self.log;
-        let bit = |is_set, bit| u8::from(is_set) * bit;
+        let bit = |is_set, bit| u16::from(is_set) * bit;
         let state = bit(log.is_always(), IS_ALWAYS)
             | bit(log.awaits_replicas(), AWAITS_REPLICAS)
             | bit(log.fault().is_some(), HAS_FAULT)
             | bit(log.is_congested(), IS_CONGESTED)
+            | bit(log.unsettled.holds_writes(), IS_OVERDUE)
+            | bit(log.gathering.is_waiting(), IS_GATHERING)
             | bit(log.has_callers(), HAS_CALLERS)
             | bit(log.is_saving(), IS_SAVING)
             | bit(log.is_reloading(), IS_RELOADING);
@@ -94,7 +101,8 @@ impl SharedLog {
         Some(LogGuard { log, shared: self })
     }
 
-    pub(super) fn open(&self, log: Log) {
+    pub(super) fn open(&self, mut log: Log) {
+        log.waiters = Arc::clone(&self.waiters);
         *self.log.lock() = Some(log);
         self.writer.store(NOT_WRITING, SeqCst);
         // Dropping the guard publishes the new log's flags in `state`.
@@ -108,7 +116,7 @@ impl SharedLog {
     }
 
     #[inline]
-    fn has(&self, bit: u8) -> bool {
+    fn has(&self, bit: u16) -> bool {
         self.state.load(Acquire) & bit != 0
     }
 }
@@ -186,6 +194,24 @@ impl Durability {
         self.shared.log.has(IS_CONGESTED) || self.is_walk_congested()
     }
 
+    /// Whether a sync or the followers are overdue, so that clients' writes must wait before they run.
+    #[inline]
+    pub(crate) fn is_overdue(&self) -> bool {
+        self.shared.log.has(IS_OVERDUE)
+    }
+
+    /// Whether the log is congested or overdue. This reads the shared flags only once.
+    #[inline]
+    pub(crate) fn may_hold_writes(&self) -> bool {
+        self.shared.log.has(IS_CONGESTED | IS_OVERDUE) || self.is_walk_congested()
+    }
+
+    /// Whether the next sync waits for more clients.
+    #[inline]
+    pub(super) fn is_gathering(&self) -> bool {
+        self.shared.log.has(IS_GATHERING)
+    }
+
     /// Whether the disk fails.
     #[inline]
     pub(crate) fn has_log_fault(&self) -> bool {
@@ -239,6 +265,7 @@ impl Durability {
             log = self.shared.log.lock()?;
             log.journal.return_long_frame(frame);
         }
+        log.end_gathering_if_complete();
         let operation = if self.has_torn_tail() {
             // Startup is still copying the log's half-written tail to a separate file, so no segment may be created yet. Only file
             // removals may run, since the copy may need their disk space.

@@ -43,6 +43,8 @@ pub(super) struct Syncs {
 #[derive(Debug, Default)]
 pub(crate) struct SyncStats {
     pub(crate) counts: SyncCounts,
+    /// A moving average of the syncs' durations, in which the latest weigh most.
+    pub(crate) recent: Duration,
     /// The last sync or the running one is slow.
     pub(crate) is_slow: bool,
     /// The syncs that reached `latency-monitor-threshold`.
@@ -55,13 +57,15 @@ impl Syncs {
         self.running_since = Some(now);
     }
 
-    pub(super) fn end(&mut self, now: Instant) {
+    /// Returns how long the sync has taken.
+    pub(super) fn end(&mut self, now: Instant) -> Duration {
         let took = now.saturating_since(self.running_since.take().unwrap_or(now));
         (self.last, self.longest) = ((now, took), self.longest.max(took));
         (self.counts.count, self.counts.total) = (self.counts.count + 1, self.counts.total + took);
         for (count, bound) in self.counts.up_to.iter_mut().zip(SYNC_BOUNDS_MICROS) {
             *count += u64::from(took <= Duration::from_micros(bound));
         }
+        took
     }
 
     pub(super) fn count_delay(&mut self) {
@@ -106,6 +110,14 @@ impl Durability {
         let longest = std::mem::take(&mut log.syncs.longest);
         drop(log);
         let mut stats = self.sync_stats();
+        if let Some(mean) = counts.total.checked_div(counts.count as u32) {
+            let earlier = if stats.counts.count == 0 {
+                mean
+            } else {
+                stats.recent
+            };
+            stats.recent = (earlier * 3 + mean) / 4;
+        }
         stats.counts.add(&counts);
         stats.is_slow = current >= SLOW_SYNC;
         if let Some(sample) = Sample::reaching_threshold(env, longest) {

@@ -24,7 +24,7 @@ impl Elector {
         let members = self.identity.members();
         if !members.staying().eq(self.reported_voters.iter().copied()) {
             self.reported_voters = members.staying().collect();
-            cx.env.voters().clone_from(&self.reported_voters);
+            cx.env.set_voters(&self.reported_voters);
             self.reported_lease = self.lease_end();
             cx.replication
                 .tell_shards(ShardMessage::Lease(self.reported_lease));

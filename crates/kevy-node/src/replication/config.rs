@@ -55,6 +55,7 @@ pub(super) fn new_sink(env: &mut Env, position: Option<Position>) -> Sink {
         member: member.filter(|_| env.elects()),
         databases: true,
         blocks: true,
+        syncs: true,
         // A primary refuses a server that asks for labels but not for echoes.
         labels: echoes,
         echoes,

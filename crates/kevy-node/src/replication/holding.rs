@@ -71,7 +71,7 @@ impl Replication {
     #[inline]
     pub(crate) fn poll_hold(&mut self, env: &Env, stores: &Stores) -> bool {
         let Some(hold) = self.hold else { return false };
-        let wanted = env.settings().replication.min_replicas_to_write as usize;
+        let wanted = env.min_replicas();
         let is_overdue = self
             .hold_deadline()
             .is_some_and(|until| until <= env.now().monotonic);

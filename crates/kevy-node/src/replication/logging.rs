@@ -105,11 +105,11 @@ impl Replication {
         self.marks.has_entry_of_turn = false;
         let (log, now) = (&mut *cx.log, cx.env.now().monotonic);
         let news = self.marks.settle(log.stable());
-        let awaits_replicas = cx.env.settings().replication.min_replicas_to_write > 0;
+        let awaits_replicas = cx.env.min_replicas() > 0;
         let is_paced =
             self.source.has_links() && !(self.is_replica() || awaits_replicas || has_waits);
-        // Replicas are sent nothing that the primary could lose in a restart.
-        let safe = (self.marks.offset_at(log.safe()), log.safe());
+        // Replicas outside the group are sent nothing that the primary could lose in a restart.
+        let safe = (self.safe_offset(log), log.safe());
         // Entries are delayed briefly so that several share a send. Cap the delayed bytes well below the in-memory backlog, so that they
         // need not be read back from disk.
         let most_bytes = if is_paced {
@@ -122,18 +122,42 @@ impl Replication {
             awaits_replicas || (self.source.has_links() && self.pacing.deadline().is_none()),
         );
         match &mut self.role {
-            Role::Primary => self.source.set_sendable(sendable),
+            Role::Primary => {
+                self.source.set_sendable(sendable);
+                // Members that replies wait for get each batch once it is written, which is when its sync begins.
+                let written = self.marks.offset_at(log.written());
+                (self.source).set_sendable_to_members(if awaits_replicas { written } else { 0 });
+                // A cut-over from a Redis waits for a majority, whatever the minimum is.
+                let for_cut_over = self
+                    .redis
+                    .as_ref()
+                    .map_or(0, |_| cx.env.majority_followers());
+                let awaited = cx.env.min_replicas().max(for_cut_over);
+                (self.source).set_synced_replicas(if log.is_always() { awaited } else { 0 });
+            }
             Role::Replica(_) if self.redis.is_some() => {}
             Role::Replica(following) => {
                 self.source.set_sendable(u64::MAX);
+                // A primary that waits for the sync has no use for an earlier acknowledgement.
+                let acknowledged = if following.sink.is_asked_to_sync() {
+                    log.request_sync();
+                    log.stable()
+                } else {
+                    log.written()
+                };
                 following
                     .sink
-                    .limit_acks(self.marks.offset_at(log.written()));
+                    .limit_acks(self.marks.offset_at(acknowledged));
                 if let Some(offset) = news {
                     following.sink.durable(offset);
                 }
             }
         }
+    }
+
+    /// The last entry that is as durable here as `appendfsync` requires.
+    pub(super) fn safe_offset(&self, log: &Log) -> u64 {
+        self.marks.offset_at(log.safe())
     }
 
     /// Logs the current replication position.

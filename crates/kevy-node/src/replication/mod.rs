@@ -81,11 +81,12 @@ pub(crate) use events::Event;
 use full_sync::FullSync;
 pub(crate) use install::IncomingKeys;
 use install::Install;
+use kevy_config::AppendFsync;
 use kevy_proto::election::LogPosition;
 use kevy_proto::replication::{Epoch, History, Position};
 use kevy_proto::time::Instant;
 use kevy_replicate::psync::Psync;
-use kevy_replicate::{Incoming, Sink, Source};
+use kevy_replicate::{Acknowledgement, Incoming, Sink, Source};
 use links::Links;
 use logging::Marks;
 use node::Node;
@@ -325,9 +326,15 @@ impl Replication {
         self.source.last_offset()
     }
 
-    /// The last entry that at least `replicas` replicas have applied, or made durable.
-    pub(crate) fn acknowledged_offset(&self, replicas: usize, durably: bool) -> u64 {
-        self.source.acknowledged_offset(replicas, durably)
+    /// The last entry that at least `replicas` replicas have. Under `always` they must have synced it, so that a power loss cannot undo an
+    /// acknowledged write.
+    pub(crate) fn acknowledged_offset(&self, env: &Env, replicas: usize) -> u64 {
+        let required = match env.settings().persistence.appendfsync {
+            None => Acknowledgement::SyncedOnRequest,
+            Some(AppendFsync::Always) => Acknowledgement::Synced,
+            Some(AppendFsync::Everysec | AppendFsync::No) => Acknowledgement::Logged,
+        };
+        self.source.acknowledged_offset(replicas, required)
     }
 
     /// The election epoch and the offset of this node's last entry.

@@ -25,7 +25,7 @@ impl SharedStreams {
         } else if writes && !lease.covers(env.now().monotonic) {
             Some(FENCED)
         } else if writes {
-            let wanted = env.settings().replication.min_replicas_to_write as usize;
+            let wanted = env.min_replicas();
             // If key prefixes have their own writers (scopes), `min_replicas_to_write` is checked for each key's scope instead.
             (wanted > 0 && !env.has_scopes() && self.good_replicas() < wanted).then_some(NOREPLICAS)
         } else if !role.is_replica() && !role.is_incomplete() {

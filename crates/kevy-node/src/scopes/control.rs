@@ -6,6 +6,7 @@ use super::{Context, Event};
 use crate::base::{Caller, Env, NodeEvent};
 use crate::durability::Durability;
 use crate::group::{Status, own_announcement};
+use kevy_config::AppendFsync;
 use kevy_elect::Membership;
 use kevy_log::DiskOperation;
 use kevy_member::group::{Member, Recovered};
@@ -37,7 +38,8 @@ fn policy(cx: &Context<'_>) -> Policy {
     let settings = &cx.env.settings().replication;
     let staleness = Duration::from_millis(settings.replica_max_staleness_ms);
     Policy {
-        min_replicas: settings.min_replicas_to_write as usize,
+        min_replicas: settings.min_replicas_to_write.map(|count| count as usize),
+        is_always: cx.env.settings().persistence.fsync() == AppendFsync::Always,
         outside_replicas: cx.outside_replicas,
         max_lag: cx.env.max_lag(),
         max_staleness: Some(staleness).filter(|most| !most.is_zero()),

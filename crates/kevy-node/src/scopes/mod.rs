@@ -178,6 +178,14 @@ impl Scoping {
         (view.answer(scope, now) == kevy_elect::scope::Answer::Here).then_some(scope)
     }
 
+    /// Whether this member may write some scope at `now`.
+    pub(crate) fn writes_any(&self, now: Instant) -> bool {
+        let mut scopes = self.router.table().iter();
+        self.view.as_ref().is_some_and(|view| {
+            scopes.any(|(scope, _)| view.answer(scope, now) == kevy_elect::scope::Answer::Here)
+        })
+    }
+
     /// The scope of the keys outside all others, unless this member is fenced for it at `now`.
     pub(crate) fn unfenced_unscoped(&self, now: Instant) -> Option<ScopeIndex> {
         let (view, scope) = (self.view.as_ref()?, self.router.table().unscoped()?);

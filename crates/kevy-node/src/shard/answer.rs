@@ -200,7 +200,7 @@ impl Shard {
     }
 
     fn take_settings(&mut self, caller: Caller) {
-        let was_always = self.env.settings().persistence.appendfsync == AppendFsync::Always;
+        let was_always = self.env.settings().persistence.fsync() == AppendFsync::Always;
         self.configure();
         self.own_store();
         self.clients
@@ -210,7 +210,7 @@ impl Shard {
         // After a switch to `always`, all earlier writes must be durable before the reply. That also applies if a
         // concurrent `CONFIG SET` has already applied the switch and is still waiting for the sync.
         let is_stricter = (!was_always || self.durability.has_callers())
-            && self.env.settings().persistence.appendfsync == AppendFsync::Always;
+            && self.env.settings().persistence.fsync() == AppendFsync::Always;
         if is_stricter {
             self.log_all();
         }

@@ -31,6 +31,7 @@ impl Shard {
         }
         self.with_own_log(|log, env, stores| {
             log.watch_disk(env);
+            log.confirm_if_idle(env);
             log.trim_unstreamed_backlog(env);
             log.settle(env, stores);
         });

@@ -197,9 +197,7 @@ impl Shard {
             return;
         };
         let is_wanted = is_primary
-            && (self.env.settings().replication.min_replicas_to_write > 0
-                || self.env.elects()
-                || self.env.has_scopes());
+            && (self.env.awaits_followers() || self.env.elects() || self.env.has_scopes());
         if is_wanted != self.durability.awaits_replicas() {
             if !is_primary {
                 // This node has become a replica, so it cannot acknowledge the writes that still
@@ -217,7 +215,7 @@ impl Shard {
     fn release_replicated(&mut self, lease: Lease) -> bool {
         let has_timed_out = self.with_replication(|replication, cx| {
             let feeds = cx.stores.feeds().map(|feeds| &**feeds);
-            let acknowledged = |count, durably| replication.acknowledged_offset(count, durably);
+            let acknowledged = |count| replication.acknowledged_offset(cx.env, count);
             cx.log.note_replicated(cx.env, (lease, feeds), acknowledged)
         });
         has_timed_out == Some(true)
@@ -225,8 +223,7 @@ impl Shard {
 
     /// Gives up on the writes that wait for replicas. With scopes only their keys stay hidden, so that the other scopes go on.
     fn abandon_unreplicated(&mut self) {
-        let hides =
-            self.env.has_scopes() && self.env.settings().replication.min_replicas_to_write > 0;
+        let hides = self.env.has_scopes() && self.env.awaits_followers();
         mutant!(self.env, ShownAbandoned, hides = false);
         if hides {
             // The latches wait for the reads that have passed their check for hidden keys.

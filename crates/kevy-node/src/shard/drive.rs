@@ -70,9 +70,6 @@ pub async fn drive<H: Host + 'static>(
             deadline: shard.deadline(),
             expects_messages: shard.expects_messages() || shard.durability.awaits_log_writes(),
         };
-        if !wait_limit.none && !wait_limit.expects_messages && shard.durability.awaits_sync() {
-            host.borrow_mut().await_sync();
-        }
         host.borrow_mut()
             .wait(wait_limit, &mut driver.events)
             .await?;
@@ -195,6 +192,9 @@ impl Driver {
 
         let blocked = send_messages(shard, host);
         send_replies(shard, host);
+        // Clients count as waiting only once their replies have reached the gate, so the sync that has waited for them can begin only now.
+        let writes_left = writes_left
+            | (shard.durability.report_waiters() && self.write_log(shard, host, |_| true));
         while let Some(task) = shard.jobs.poll_task() {
             host.borrow_mut().start_task(task);
         }

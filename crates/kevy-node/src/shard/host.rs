@@ -245,10 +245,6 @@ pub trait Storage {
     /// event-loop iteration. A host may leave them for [`Transport::wait`].
     fn poll_ended(&mut self, _events: &mut Vec<Event>) {}
 
-    /// The shard has nothing to do, and replies wait for the sync of its log. A host may block for a moment until that ends, so that
-    /// new requests gather for the next sync instead of waking the shard one by one.
-    fn await_sync(&mut self) {}
-
     /// Tells the host that the log is closed and has no operation in flight, so that it can close cached files.
     fn close_log_files(&mut self) {}
 

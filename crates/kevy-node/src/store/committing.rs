@@ -127,10 +127,16 @@ impl Stores {
         self.committing.first_barrier
     }
 
-    /// Adds the uncommitted writes of store `id` to a group of commits that is logged as one entry, and returns the group's number
-    ///. `choose` gets the current number and returns the one to use. The caller must hold the store's latch.
+    /// Adds the uncommitted writes of store `id` to a group of commits that is logged as one entry, and returns the group's number.
+    /// `choose` gets the current number and returns the one to use. Reads of their keys wait for the group
+    /// if `is_shown`. The caller must hold the store's latch.
     #[inline]
-    pub(crate) fn commit(&mut self, id: ShardId, choose: impl FnOnce(u64) -> u64) -> u64 {
+    pub(crate) fn commit(
+        &mut self,
+        id: ShardId,
+        is_shown: bool,
+        choose: impl FnOnce(u64) -> u64,
+    ) -> u64 {
         if self.get(id).tap.is_some() {
             self.tap_staged(id);
         }
@@ -145,8 +151,11 @@ impl Stores {
         };
         let choose = |open, staged: &Records| {
             let commit_group = choose(open);
-            log.shown
-                .add(staged.requests(), commit_group, &shared.watermark);
+            if is_shown {
+                log.shown
+                    .add(staged.requests(), commit_group, &shared.watermark);
+            }
+            log.expired = 0;
             commit_group
         };
         let staged = (&mut log.staged, committing.first_barrier);

@@ -89,6 +89,6 @@ impl Stores {
         if self.get(id).tap.is_some() {
             self.tap_staged(id);
         }
-        self.get(id).log.staged.clear();
+        self.get(id).log.clear_staged();
     }
 }

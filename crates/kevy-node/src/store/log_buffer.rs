@@ -31,6 +31,8 @@ pub(crate) struct LogBuffer {
     /// The uncommitted effects of the running command, transaction or script.
     pub(crate) staged: Records,
     pub(crate) shown: Shown,
+    /// How many of the uncommitted effects come from expiry.
+    pub(crate) expired: u64,
 }
 
 /// The commit groups with the last writes that a client could see. A reply waits until those that it reveals are settled.
@@ -87,6 +89,20 @@ impl LogBuffer {
     #[inline]
     pub(crate) fn has_staged(&self) -> bool {
         !self.staged.is_empty()
+    }
+
+    /// Whether all uncommitted writes come from expiry. No reply waits for those, because the keys stay expired even if they are lost.
+    #[inline]
+    pub(crate) fn has_only_expired(&self) -> bool {
+        self.expired > 0
+            && self.expired == self.staged.requests().len()
+            && !self.staged.has_barriers()
+    }
+
+    /// Drops the uncommitted writes.
+    pub(crate) fn clear_staged(&mut self) {
+        self.staged.clear();
+        self.expired = 0;
     }
 
     /// Whether the uncommitted writes are only a chunk of a large value, logged under a hidden key ahead of a `RENAME`.

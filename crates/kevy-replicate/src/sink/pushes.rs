@@ -28,11 +28,13 @@ pub(super) struct Pushes {
     group: Option<Addressee>,
     /// The upstream has said on this connection that it is not the primary, or has no lease.
     is_fenced: bool,
+    /// The upstream has asked on this connection for a sync after each write.
+    is_asked_to_sync: bool,
 }
 
 impl Pushes {
     pub(super) fn begin_link(&mut self) {
-        (self.is_fenced, self.group) = (false, None);
+        (self.is_fenced, self.is_asked_to_sync, self.group) = (false, false, None);
     }
 
     fn hold(&mut self, branch: HistoryId, publications: Publications) {
@@ -91,6 +93,8 @@ impl Sink {
         self.input.advance(length);
         if let Push::Echo(echo) = push {
             self.take_echo(echo, now);
+        } else if let Push::Sync(is_asked) = push {
+            self.pushes.is_asked_to_sync = is_asked;
         } else if let Push::Group(group) = push {
             self.pushes.group = Some(group);
         } else if let Push::Members(members) = push {
@@ -104,6 +108,11 @@ impl Sink {
             self.pushes.hold(branch, publications);
         }
         Ok(true)
+    }
+
+    /// Whether the primary's replies wait for this replica's syncs, so that the caller must sync each entry at once.
+    pub fn is_asked_to_sync(&self) -> bool {
+        self.pushes.is_asked_to_sync && matches!(self.state, State::Streaming)
     }
 
     /// The member list that the upstream has sent since the last call, if any.

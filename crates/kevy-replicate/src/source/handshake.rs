@@ -264,6 +264,7 @@ impl Source {
         slot.is_outside =
             view.is_some() || capabilities.is_some_and(|capabilities| capabilities.members);
         slot.needs_values = capabilities.is_none_or(|capabilities| !capabilities.derive);
+        slot.syncs_on_request = capabilities.is_some_and(|capabilities| capabilities.syncs);
         slot.member = capabilities.and_then(|capabilities| capabilities.member);
         if let Some(before) = before {
             self.close(before, CloseReason::Replaced);

@@ -86,6 +86,7 @@ impl fmt::Display for CloseReason {
 }
 
 #[derive(Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 pub(super) struct Link {
     pub(super) peer: String,
     pub(super) state: LinkState,
@@ -126,6 +127,8 @@ pub(super) struct Link {
     pub(super) members_due: bool,
     /// The token of the replica's latest request for an echo, until it is answered.
     pub(super) echo_due: Option<u64>,
+    /// The replica was last told that replies wait for its syncs.
+    pub(super) is_asked_to_sync: bool,
 }
 
 impl Link {
@@ -154,6 +157,7 @@ impl Link {
             publications: Unsent::default(),
             members_due: false,
             echo_due: None,
+            is_asked_to_sync: false,
         }
     }
 

@@ -24,7 +24,7 @@ mod view;
 
 pub use link::{CloseReason, LinkId};
 pub use logged::Logged;
-pub use slot::ReplicaStatus;
+pub use slot::{Acknowledgement, ReplicaStatus};
 pub use snapshot::{MAX_SNAPSHOT_ATTEMPTS, NoSnapshot, SNAPSHOT_PENDING_BYTES};
 pub use transfer::SnapshotTransfer;
 
@@ -199,6 +199,10 @@ pub struct Source {
     role: Role,
     /// The last offset that may be sent.
     sendable: u64,
+    /// The last offset that may be sent to members of the group, if that is further.
+    sendable_to_members: u64,
+    /// How many replicas must have synced a write before its reply.
+    synced_replicas: usize,
     links: BTreeMap<LinkId, Link>,
     slots: BTreeMap<SlotKey, Slot>,
     /// The events that have not been polled. The number of links bounds them, since the caller drains them after each call.
@@ -237,6 +241,8 @@ impl Source {
             history,
             role: Role::Follows { upstream: None },
             sendable: u64::MAX,
+            sendable_to_members: 0,
+            synced_replicas: 0,
             links: BTreeMap::new(),
             slots: BTreeMap::new(),
             events: VecDeque::new(),
@@ -317,6 +323,17 @@ impl Source {
     /// Holds back the entries after `offset`, because this node could still lose them in a crash. `u64::MAX` means no limit.
     pub fn set_sendable(&mut self, offset: u64) {
         self.sendable = offset;
+    }
+
+    /// Lets the members of the group have the entries up to `offset` before other replicas, so that their syncs overlap with this node's.
+    /// If this node loses those entries, an election decides whether they stay.
+    pub fn set_sendable_to_members(&mut self, offset: u64) {
+        self.sendable_to_members = offset;
+    }
+
+    /// Sets how many replicas must have synced a write before its reply. Those that can count for it are asked to sync at once.
+    pub fn set_synced_replicas(&mut self, count: usize) {
+        self.synced_replicas = count;
     }
 
     /// Changes the size limit of the in-memory backlog.

@@ -25,6 +25,18 @@ impl SlotKey {
     }
 }
 
+/// What a replica must have done with an entry, so that its acknowledgement counts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Acknowledgement {
+    /// It has applied the entry, and written it to its log.
+    Logged,
+    /// It has synced the entry, if it can be asked to. An embedded replica or a server of release 0.2.1 need only have logged it, since
+    /// each reply would otherwise wait for that replica's next periodic sync.
+    SyncedOnRequest,
+    /// It has synced the entry.
+    Synced,
+}
+
 /// What a connected replica has acknowledged for all keys.
 #[derive(Clone, Copy)]
 struct Progress<'a> {
@@ -33,6 +45,7 @@ struct Progress<'a> {
     durable: u64,
     fresh_at: Option<Instant>,
     is_member: bool,
+    syncs_on_request: bool,
 }
 
 /// The record of a connected or recently disconnected replica.
@@ -51,6 +64,7 @@ pub(super) struct Slot {
     pub(super) is_outside: bool,
     /// The replica needs the results of commands such as `COPY`, because it cannot compute a key from other keys.
     pub(super) needs_values: bool,
+    pub(super) syncs_on_request: bool,
     /// The replica's name in the group, if it takes part in elections.
     pub(super) member: Option<NodeId>,
     full_syncs: u64,
@@ -205,6 +219,7 @@ impl Source {
                 durable: slot.durable,
                 fresh_at: slot.freshness.at(),
                 is_member: self.is_member(slot),
+                syncs_on_request: slot.syncs_on_request,
             });
             progress.acked = progress.acked.min(slot.acked);
             progress.durable = progress.durable.min(slot.durable);
@@ -286,24 +301,32 @@ impl Source {
         self.live().filter(|slot| slot.durable >= offset).count()
     }
 
-    /// The highest offset that at least `replicas` replicas have applied, or synced if `durably`
+    /// The highest offset that at least `replicas` replicas have acknowledged as `required`
     /// (`min_replicas_to_write`). `u64::MAX` if `replicas` is 0.
-    pub fn acknowledged_offset(&self, replicas: usize, durably: bool) -> u64 {
+    pub fn acknowledged_offset(&self, replicas: usize, required: Acknowledgement) -> u64 {
         let members = self.live().filter(|replica| replica.is_member);
-        let on_members = offset_on(members, replicas.min(self.members_needed), durably);
+        let on_members = offset_on(members, replicas.min(self.members_needed), required);
         if replicas <= self.members_needed {
             return on_members;
         }
-        on_members.min(offset_on(self.live(), replicas, durably))
+        on_members.min(offset_on(self.live(), replicas, required))
     }
 }
 
 /// The highest offset that `count` of these replicas have reached.
-fn offset_on<'a>(slots: impl Iterator<Item = Progress<'a>>, count: usize, durably: bool) -> u64 {
+fn offset_on<'a>(
+    slots: impl Iterator<Item = Progress<'a>>,
+    count: usize,
+    required: Acknowledgement,
+) -> u64 {
     let Some(at) = count.checked_sub(1) else {
         return u64::MAX;
     };
-    let acked = slots.map(|slot| if durably { slot.durable } else { slot.acked });
+    let acked = slots.map(|slot| match required {
+        Acknowledgement::SyncedOnRequest if !slot.syncs_on_request => slot.acked,
+        Acknowledgement::Logged => slot.acked,
+        Acknowledgement::SyncedOnRequest | Acknowledgement::Synced => slot.durable,
+    });
     let mut acked: Vec<_> = acked.collect();
     acked.sort_unstable_by(|a, b| b.cmp(a));
     acked.get(at).copied().unwrap_or(0)

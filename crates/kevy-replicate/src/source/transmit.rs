@@ -1,11 +1,13 @@
 //! Produces the output for replicas. Entries are read from the backlog only when a connection has room.
 
-use super::link::{LinkId, LinkState};
+use super::link::{Link, LinkId, LinkState};
 use super::snapshot::fall_out;
 use super::{Role, Source};
 use bytes::{Bytes, BytesMut};
 use kevy_proto::log::{needs_other_keys, without_labels};
-use kevy_proto::replication::{Answer, Echo, LINE_END, push_entry, push_entry_header, push_ping};
+use kevy_proto::replication::{
+    Answer, Echo, LINE_END, push_entry, push_entry_header, push_ping, push_sync,
+};
 
 /// The most bytes that small entries are gathered into.
 const BATCH_BYTES: usize = 64 * 1024;
@@ -45,7 +47,8 @@ impl Source {
                     LinkState::Live => {
                         link.is_heartbeat_due
                             || link.echo_due.is_some()
-                            || (link.next <= self.sendable_offset() && !self.awaits_log(link))
+                            || link.is_asked_to_sync != self.awaits_syncs_of(link)
+                            || (link.next <= self.sendable_to(link) && !self.awaits_log(link))
                             || link.publications.is_due(link.next)
                     }
                     LinkState::Handshaking | LinkState::Closing => false,
@@ -56,6 +59,25 @@ impl Source {
     /// The last entry that replicas may get.
     pub(crate) fn sendable_offset(&self) -> u64 {
         self.last_offset().min(self.sendable)
+    }
+
+    fn sendable_to(&self, link: &Link) -> u64 {
+        let early = self.sendable_to_members * u64::from(self.is_link_to_member(link));
+        self.last_offset().min(self.sendable.max(early))
+    }
+
+    fn is_link_to_member(&self, link: &Link) -> bool {
+        self.voters.is_some() && link.capabilities.member.is_some()
+    }
+
+    /// Whether replies may wait for the syncs of this replica, and it can be told so.
+    fn awaits_syncs_of(&self, link: &Link) -> bool {
+        let taken_by_others = if self.is_link_to_member(link) {
+            0
+        } else {
+            self.members_needed
+        };
+        link.capabilities.syncs && self.synced_replicas > taken_by_others
     }
 
     /// Whether this node is the primary and, in a group, holds the lease.
@@ -71,6 +93,7 @@ impl Source {
         let Some(link) = self.links.get(&id) else {
             return;
         };
+        let awaits_syncs = self.awaits_syncs_of(link);
         let unannounced = matches!(link.state, LinkState::Waiting { announced: false });
         if unannounced {
             let terms = self.terms(link.view, self.last_offset());
@@ -89,6 +112,11 @@ impl Source {
             let mut out = BytesMut::new();
             Echo { token, last }.encode(&mut out);
             link.queue(out.freeze());
+        } else if matches!(link.state, LinkState::Live) && link.is_asked_to_sync != awaits_syncs {
+            link.is_asked_to_sync = awaits_syncs;
+            let mut out = BytesMut::new();
+            push_sync(&mut out, awaits_syncs);
+            link.queue(out.freeze());
         } else if link.is_heartbeat_due && link.is_accepted() {
             link.is_heartbeat_due = false;
             let mut out = BytesMut::new();
@@ -105,7 +133,7 @@ impl Source {
     }
 
     fn refill_entries(&mut self, id: LinkId, room: usize) {
-        let last = self.sendable_offset();
+        let last = self.links.get(&id).map_or(0, |link| self.sendable_to(link));
         let Some(link) = self.links.get_mut(&id) else {
             return;
         };

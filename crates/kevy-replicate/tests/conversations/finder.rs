@@ -8,7 +8,7 @@ use kevy_proto::replication::{Address, Capabilities, Epoch, MEMBERS_REQUEST, Mem
 use kevy_proto::rng::Rng;
 use kevy_proto::time::Instant;
 use kevy_replicate::SinkConfig;
-use kevy_replicate::{Finder, FinderEffect, LinkId, Sink};
+use kevy_replicate::{Acknowledgement, Finder, FinderEffect, LinkId, Sink};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -202,7 +202,7 @@ fn a_replica_outside_the_group_counts_for_min_replicas_only_once_enough_members_
     source.handle_bytes(LinkId(1), &request, NOW);
     ack(&mut source, 1, 3, NOW);
     assert_eq!(source.acknowledged_by(3), 1);
-    assert_eq!(source.acknowledged_offset(1, false), 0);
+    assert_eq!(source.acknowledged_offset(1, Acknowledgement::Logged), 0);
     assert_eq!(source.good_replicas(NOW, Duration::ZERO), 0);
 
     // A program that names no member does not count as one either.
@@ -210,7 +210,7 @@ fn a_replica_outside_the_group_counts_for_min_replicas_only_once_enough_members_
     reader.id = "reader".into();
     greet(&mut source, 3, &reader);
     ack(&mut source, 3, 3, NOW);
-    assert_eq!(source.acknowledged_offset(1, false), 0);
+    assert_eq!(source.acknowledged_offset(1, Acknowledgement::Logged), 0);
     source.handle_closed(LinkId(3), NOW);
 
     let (mut request, mut capabilities) = (BytesMut::new(), Capabilities::default());
@@ -221,7 +221,7 @@ fn a_replica_outside_the_group_counts_for_min_replicas_only_once_enough_members_
     said(&mut source, 2);
     ack(&mut source, 2, 2, NOW);
     assert_eq!(
-        [1, 2, 3].map(|count| source.acknowledged_offset(count, false)),
+        [1, 2, 3].map(|count| source.acknowledged_offset(count, Acknowledgement::Logged)),
         [2, 2, 0]
     );
     ack(&mut source, 2, 3, NOW);
@@ -278,6 +278,55 @@ fn the_member_list_is_persisted_once_for_each_change() {
 }
 
 #[test]
+fn members_get_unsynced_entries_and_are_asked_to_sync_them_if_they_can_be() {
+    let names = ["a", "b", "c"].map(|name| NodeId::new(name).expect("a name"));
+    let mut source = source(1 << 20, 3);
+    source.set_voters(names.to_vec());
+    source.set_sendable(2);
+    source.set_sendable_to_members(3);
+    source.set_synced_replicas(1);
+    let replicas = [
+        (1, Some(names[1]), true),
+        (2, Some(names[2]), false),
+        (3, None, true),
+    ];
+    let sent = replicas.map(|(link, member, syncs)| {
+        let (mut request, mut handshake) = (BytesMut::new(), at(A, 1, 2));
+        handshake.id = format!("replica-{link}");
+        handshake.encode_with(
+            Capabilities {
+                syncs,
+                member,
+                ..Capabilities::default()
+            },
+            &mut request,
+        );
+        source.handle_open(LinkId(link), "127.0.0.1:9", NOW);
+        source.handle_bytes(LinkId(link), &request, NOW);
+        let text = said(&mut source, link);
+        (
+            text.contains("sync\r\n$1\r\n1\r\n"),
+            text.contains(":3\r\n"),
+        )
+    });
+    assert_eq!(sent, [(true, true), (false, true), (false, false)]);
+
+    let levels = [Acknowledgement::SyncedOnRequest, Acknowledgement::Synced];
+    source.handle_ack(LinkId(1), 3, Some(2), NOW);
+    assert_eq!(
+        levels.map(|level| source.acknowledged_offset(1, level)),
+        [2, 2]
+    );
+    source.handle_ack(LinkId(2), 3, Some(2), NOW);
+    assert_eq!(
+        levels.map(|level| source.acknowledged_offset(1, level)),
+        [3, 2]
+    );
+    source.set_synced_replicas(0);
+    assert!(said(&mut source, 1).contains("sync\r\n$1\r\n0\r\n"));
+}
+
+#[test]
 fn acknowledgements_of_a_joining_member_count_only_once_it_is_a_voter() {
     let names = ["a", "b", "c", "d"].map(|name| NodeId::new(name).expect("a name"));
     let mut source = source(1 << 20, 3);
@@ -292,9 +341,9 @@ fn acknowledgements_of_a_joining_member_count_only_once_it_is_a_voter() {
         source.handle_bytes(LinkId(link), &request, NOW);
         ack(&mut source, link, offset, NOW);
     }
-    assert_eq!(source.acknowledged_offset(1, false), 2);
+    assert_eq!(source.acknowledged_offset(1, Acknowledgement::Logged), 2);
     source.set_voters(names.to_vec());
-    assert_eq!(source.acknowledged_offset(1, false), 3);
+    assert_eq!(source.acknowledged_offset(1, Acknowledgement::Logged), 3);
 }
 
 #[test]

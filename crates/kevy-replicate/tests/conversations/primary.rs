@@ -4,7 +4,8 @@ use crate::world::{config, effects};
 use bytes::Bytes;
 use kevy_proto::replication::{Epoch, Handshake, History};
 use kevy_replicate::{
-    CloseReason, LinkId, MAX_SNAPSHOT_ATTEMPTS, SNAPSHOT_PENDING_BYTES, Source, SourceEvent,
+    Acknowledgement, CloseReason, LinkId, MAX_SNAPSHOT_ATTEMPTS, SNAPSHOT_PENDING_BYTES, Source,
+    SourceEvent,
 };
 use std::time::Duration;
 
@@ -130,8 +131,8 @@ fn a_replica_counts_as_having_a_write_only_after_acknowledging_it_on_its_current
     );
     assert_eq!(
         (
-            source.acknowledged_offset(0, false),
-            source.acknowledged_offset(1, false)
+            source.acknowledged_offset(0, Acknowledgement::Logged),
+            source.acknowledged_offset(1, Acknowledgement::Logged)
         ),
         (u64::MAX, 0)
     );
@@ -142,8 +143,10 @@ fn durable_acknowledgements_are_counted_apart_from_applied_ones() {
     let mut source = source(1 << 20, 10);
     greet(&mut source, 1, &at(A, 1, 4));
     while source.poll_transmit(LinkId(1), 1 << 20).is_some() {}
-    let offsets =
-        |source: &Source| [true, false].map(|durably| source.acknowledged_offset(1, durably));
+    let offsets = |source: &Source| {
+        [Acknowledgement::Synced, Acknowledgement::Logged]
+            .map(|required| source.acknowledged_offset(1, required))
+    };
     source.handle_ack(LinkId(1), 8, None, NOW);
     assert_eq!(offsets(&source), [0, 8]);
     source.handle_ack(LinkId(1), 8, Some(6), NOW);
@@ -184,14 +187,14 @@ fn the_offset_in_a_handshake_does_not_count_as_an_acknowledgement() {
     let mut sink = crate::conversations::streaming(10);
     sink.withhold_acks(true);
     greet(&mut source, 1, &at(A, 1, 10));
-    assert_eq!(source.acknowledged_offset(1, false), 0);
+    assert_eq!(source.acknowledged_offset(1, Acknowledgement::Logged), 0);
     sink.handle_timeout(seconds(2));
     source.handle_bytes(LinkId(1), &sink.poll_transmit().expect("an ack"), NOW);
     assert_eq!(source.acknowledged_by(10), 0);
     assert_eq!(source.good_replicas(NOW, Duration::from_secs(10)), 0);
     sink.withhold_acks(false);
     source.handle_bytes(LinkId(1), &sink.poll_transmit().expect("an ack"), NOW);
-    assert_eq!(source.acknowledged_offset(1, false), 10);
+    assert_eq!(source.acknowledged_offset(1, Acknowledgement::Logged), 10);
 }
 
 #[test]

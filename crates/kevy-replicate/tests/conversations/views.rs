@@ -8,7 +8,7 @@ use kevy_proto::ids::ShardId;
 use kevy_proto::log::push_effects;
 use kevy_proto::replication::{Epoch, History};
 use kevy_proto::resp::RequestBuffer;
-use kevy_replicate::{LinkId, Share, SnapshotTransfer, Source, SourceConfig};
+use kevy_replicate::{Acknowledgement, LinkId, Share, SnapshotTransfer, Source, SourceConfig};
 use std::time::Duration;
 
 fn node() -> Source {
@@ -108,7 +108,7 @@ fn a_client_with_one_stream_per_shard_counts_as_a_replica_once_it_has_acknowledg
         let good = source.good_replicas(NOW, Duration::from_secs(1));
         (
             source.acknowledged_by(1),
-            source.acknowledged_offset(1, false),
+            source.acknowledged_offset(1, Acknowledgement::Logged),
             good,
         )
     };

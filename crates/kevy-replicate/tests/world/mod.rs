@@ -10,8 +10,8 @@ use kevy_proto::resp::RequestBuffer;
 use kevy_proto::rng::Rng;
 use kevy_proto::time::Instant;
 use kevy_replicate::{
-    Incoming, LinkId, Position, Sink, SinkConfig, SinkEffect, SinkReport, Source, SourceConfig,
-    SourceEvent,
+    Acknowledgement, Incoming, LinkId, Position, Sink, SinkConfig, SinkEffect, SinkReport, Source,
+    SourceConfig, SourceEvent,
 };
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -374,7 +374,10 @@ impl World {
     /// Asserts that the replica has every entry that the primary counts as acknowledged.
     pub(crate) fn check_acknowledged(&self) {
         let connected = self.wire.source_link.is_some() && self.wire.sink_link.is_some();
-        let acked = self.primary.source.acknowledged_offset(1, false);
+        let acked = self
+            .primary
+            .source
+            .acknowledged_offset(1, Acknowledgement::Logged);
         let acked = if connected { acked as usize } else { 0 };
         let (here, there) = (
             self.primary.log.get(..acked),

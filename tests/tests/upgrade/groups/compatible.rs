@@ -11,8 +11,13 @@ use kevy_tests::chaos::ScopedCluster;
 #[ignore = "needs the binary of a release, which tests/upgrade builds"]
 fn a_rolling_upgrade_of_a_group_loses_no_acknowledged_write() {
     // The primary goes last, first, and in between.
-    for steps in [[1, 2, 0], [0, 1, 2], [1, 0, 2]] {
-        let (mut members, workload) = released_group(2, SYNCHRONOUS);
+    let orders = [[1, 2, 0], [0, 1, 2], [1, 0, 2]];
+    // Without settings, the members differ in their policy until all are upgraded.
+    for (config, steps) in [SYNCHRONOUS, ""]
+        .into_iter()
+        .flat_map(|config| orders.map(|steps| (config, steps)))
+    {
+        let (mut members, workload) = released_group(2, config);
         let primary = members.primary();
         for index in steps.map(|step| (primary + step) % 3) {
             stop(&mut members, index);
@@ -29,12 +34,32 @@ fn a_rolling_upgrade_of_a_group_loses_no_acknowledged_write() {
 #[test]
 #[ignore = "needs the binary of a release, which tests/upgrade builds"]
 fn a_rolling_upgrade_of_a_group_with_scopes_loses_no_acknowledged_write() {
-    for order in [[0, 1, 2, 3], [3, 2, 1, 0]] {
-        let mut cluster = ScopedCluster::start_on(Some(released()), SYNCHRONOUS, Rng::with_seed(1));
+    for (config, order) in [
+        (SYNCHRONOUS, [0, 1, 2, 3]),
+        (SYNCHRONOUS, [3, 2, 1, 0]),
+        ("", [0, 1, 2, 3]),
+    ] {
+        let mut cluster = ScopedCluster::start_on(Some(released()), config, Rng::with_seed(1));
         let loads = cluster.load(0);
         cluster.restart_in_turn(order, &loads);
         cluster.audit(loads);
     }
+}
+
+#[test]
+#[ignore = "needs the binary of a release, which tests/upgrade builds"]
+fn a_new_primary_does_not_wait_for_followers_that_cannot_be_asked_to_sync() {
+    let (mut members, workload) = released_group(2, "[persistence]\nappendfsync = \"no\"\n");
+    let upgraded = (members.primary() + 1) % 3;
+    stop(&mut members, upgraded);
+    members.set_config("");
+    members.start_again(upgraded);
+    members.await_following(upgraded);
+    let handover = format!("FAILOVER TO 127.0.0.1 {}", members.port(upgraded));
+    members.write(members.primary(), &handover);
+    // Under `no`, the followers would not sync these writes for a long time.
+    members.write(upgraded, "SET led 1");
+    audit_group(&members, workload);
 }
 
 #[test]

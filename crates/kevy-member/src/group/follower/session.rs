@@ -35,8 +35,8 @@ pub(super) struct Session {
     /// Pending log flushes by number, each with the replication offset to acknowledge when it completes. Flow control bounds the queue's
     /// length.
     unflushed: VecDeque<(u64, u64)>,
-    /// The number of a pending log sync, and the replication position that it makes durable.
-    unsynced: Option<(u64, Position)>,
+    /// At most two pending log syncs by number, each with the replication position that it makes durable.
+    unsynced: VecDeque<(u64, Position)>,
     applied: Option<u64>,
     sent_ack: Option<(u64, u64)>,
 }
@@ -91,7 +91,7 @@ impl Session {
             link,
             phase: Phase::Waiting,
             unflushed: VecDeque::new(),
-            unsynced: None,
+            unsynced: VecDeque::new(),
             applied: None,
             sent_ack: None,
         }
@@ -228,7 +228,8 @@ impl Session {
                     self.enter(cx, Phase::Streaming);
                 }
                 (Frame::FullSync(history), Phase::Waiting | Phase::Streaming) => {
-                    (self.unflushed, self.unsynced, self.applied) = (VecDeque::new(), None, None);
+                    (self.unflushed, self.unsynced, self.applied) =
+                        (VecDeque::new(), VecDeque::new(), None);
                     let phase = self.begin_full_sync(cx, history.clone().as_ref(), install)?;
                     self.enter(cx, phase);
                 }
@@ -326,10 +327,10 @@ impl Session {
     }
 
     fn request_sync(&mut self, cx: &mut Context, kind: Durability) {
-        self.unsynced = cx
-            .copy(self.scope)
-            .position()
-            .map(|position| (cx.flushes.request(kind), position));
+        // The oldest sync stays, so that frequent requests cannot keep the durable offset from advancing.
+        self.unsynced.truncate(1);
+        let position = cx.copy(self.scope).position();
+        (self.unsynced).extend(position.map(|position| (cx.flushes.request(kind), position)));
     }
 
     fn acknowledge(&mut self, cx: &mut Context) {
@@ -340,15 +341,15 @@ impl Session {
             self.applied = Some(offset);
         }
         let is_trusted = cx.domain(self.scope).ballot().is_trusted;
-        if let Some((_, position)) = self
+        while let Some((_, position)) = self
             .unsynced
-            .take_if(|(flush, _)| cx.flushes.is_done(Durability::Synced, *flush))
+            .pop_front_if(|(flush, _)| cx.flushes.is_done(Durability::Synced, *flush))
         {
             cx.copies[self.scope.index()].synced = Some(position);
             cx.has_news |= !is_trusted;
         }
         let (position, synced) = (cx.copy(self.scope).position(), cx.copy(self.scope).synced);
-        if synced != position && self.unsynced.is_none() {
+        if synced != position && self.unsynced.is_empty() {
             // A member counts in elections after a loss of data, and is ready after a start, only once it has synced. Force that, since
             // `appendfsync no` may never do it.
             let has_caught_up = cx.domain(self.scope).caught_up_at().is_some();
@@ -374,13 +375,9 @@ impl Session {
             );
             self.sent_ack = ack;
             cx.links.send(self.link, &Frame::Ack(applied, durable));
-            cx.notice(Notice::Applied(
-                self.scope,
-                in_stream(Position {
-                    offset: applied,
-                    ..position
-                }),
-            ));
+            let at = |offset| in_stream(Position { offset, ..position });
+            cx.notice(Notice::Applied(self.scope, at(applied)));
+            cx.notice(Notice::Synced(self.scope, at(durable)));
         }
     }
 

@@ -62,11 +62,11 @@ impl Source {
         cx.domain_mut(self.scope).propose(followers, self.at(end));
     }
 
-    /// Whether a lagging follower stays in the in-sync set until its replacement has joined. Under
-    /// `min_replicas_to_write` the set should not be empty in between, because no member could then take over.
+    /// Whether a lagging follower stays in the in-sync set until its replacement has joined. While
+    /// replies wait for the set, it should not be empty in between, because no member could then take over.
     fn awaits_replacement(&self, cx: &Context, index: usize) -> bool {
         let current_at = self.followers[index].freshness.at().unwrap_or_default();
-        cx.policy.min_replicas > 0
+        cx.policy.awaits_followers()
             && cx.now < current_at + patience(cx) * 3 / 2
             && self.followers.iter().any(|other| other.joins_at.is_some())
     }
@@ -95,8 +95,8 @@ impl Source {
         })
     }
 
-    /// Whether a follower belongs in the in-sync set, whose members must have every acknowledged write. Under `min_replicas_to_write`
-    /// each of them delays writes, so followers that cannot take over are included only while none that can is.
+    /// Whether a follower belongs in the in-sync set, whose members must have every acknowledged write. Unless `min_replicas_to_write`
+    /// is 0, each of them delays writes, so followers that cannot take over are included only while none that can is.
     fn is_wanted(&self, cx: &Context, index: usize) -> bool {
         let follows = |other| {
             cx.status(self.scope, other)
@@ -105,7 +105,7 @@ impl Source {
         if !follows(index) {
             // A member keeps its former copy until a follower is in the set. Meanwhile it may be the only one to acknowledge writes.
             let is_replaced = |other| follows(other) && self.is_in_set(cx, other);
-            return cx.policy.min_replicas > 0
+            return cx.policy.awaits_followers()
                 && (cx.status(self.scope, index))
                     .is_some_and(|status| status.copies.outer().position.is_some())
                 && !cx.peers().others().any(is_replaced);
@@ -121,7 +121,7 @@ impl Source {
         let is_named =
             row.writer == id || row.fallback == Some(id) || cx.is_candidate(self.scope, index);
         let is_reader = !(cx.is_unscoped(self.scope) || is_named);
-        !(cx.policy.min_replicas > 0
+        !(cx.policy.awaits_followers()
             && is_reader
             && cx
                 .peers()
@@ -129,7 +129,7 @@ impl Source {
                 .any(|other| other != index && is_standby(other)))
     }
 
-    /// Whether a follower lags enough to leave the in-sync set. Under `min_replicas_to_write` it stays unless others can replace it.
+    /// Whether a follower lags enough to leave the in-sync set. It stays if `min_replicas_to_write` cannot be met without it.
     fn is_late(&self, cx: &Context, index: usize) -> bool {
         let (follower, end) = (&self.followers[index], cx.copy(self.scope).end());
         // A term begins with an empty log entry. A follower that lacks only that entry does not count as lagging.
@@ -139,15 +139,14 @@ impl Source {
         let is_slow = follower.freshness.at().unwrap_or_default() + patience(cx) < cx.now;
         let is_absent = follower.ack().is_none()
             && (follower.acked.is_some() || !self.expects_followers(cx.now));
-        if cx.policy.min_replicas == 0 {
+        if !cx.policy.awaits_followers() {
             return is_slow || (follower.ack().is_none() && cx.is_leaving);
         }
         let ahead = self
             .followers
             .iter()
-            .filter_map(Follower::ack)
-            .filter(|(applied, _)| Some(*applied) > follower.acked)
+            .filter(|other| other.counted(cx) > follower.acked)
             .count();
-        ahead + cx.policy.outside_replicas >= cx.policy.min_replicas && (is_slow || is_absent)
+        ahead + cx.policy.outside_replicas >= cx.policy.least_followers() && (is_slow || is_absent)
     }
 }

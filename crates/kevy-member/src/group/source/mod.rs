@@ -42,7 +42,7 @@ pub(super) struct Source {
 #[derive(Debug, Default)]
 struct Follower {
     subscriber: Option<Subscriber>,
-    /// The last offset that the follower has acknowledged, on any connection.
+    /// The last offset that the follower has acknowledged, on any connection. If replies wait for its syncs, it has synced that offset.
     acked: Option<u64>,
     /// The writer's last offset when the follower was last connected. Its copy cannot be further.
     offered: Option<u64>,
@@ -240,7 +240,7 @@ impl Source {
         self.connects_until
             .get_or_insert(cx.now + cx.timing().beat * CONNECT_HEARTBEATS);
         let is_urgent = cx.feeds.take_waited(scope)
-            || cx.policy.min_replicas > 0
+            || cx.policy.awaits_followers()
             || cx.domain(scope).handover().is_some();
         let is_paused = self.pacing.is_paused(is_urgent, cx.now);
         cx.take_written(scope, !is_paused && self.subscribers().next().is_some());
@@ -256,19 +256,30 @@ impl Source {
                 .map(|subscriber| subscriber.drive(cx, is_paused));
             follower.offered = result.as_ref().map_or(follower.offered, |_| Some(end));
             follower.note_result(cx, (scope, index), result);
-            follower.acked = follower
-                .acked
-                .max(follower.ack().map(|(applied, _)| applied));
+            follower.acked = follower.acked.max(follower.counted(cx));
             follower
                 .freshness
                 .acknowledge(follower.acked.unwrap_or(0), end, cx.now);
         }
+        self.ask_for_syncs(cx);
         self.serve_guests(cx, |guest, cx| guest.drive(cx, is_paused));
         self.publish_acks(cx);
         if cx.domain(scope).may_propose() {
             self.revise_in_sync_set(cx, end);
         }
         self.trim(cx);
+    }
+
+    /// Asks the followers that replies wait for to sync what they have applied, in case their own policy would put that off.
+    fn ask_for_syncs(&mut self, cx: &mut Context) {
+        for index in 0..self.followers.len() {
+            if awaits_syncs(cx)
+                && (cx.policy.least_followers() > 0 || self.is_awaited(cx, index))
+                && let Some(subscriber) = &mut self.followers[index].subscriber
+            {
+                subscriber.sync_applied(cx);
+            }
+        }
     }
 
     fn at(&self, offset: u64) -> Position {
@@ -308,11 +319,11 @@ impl Source {
     pub(super) fn is_acknowledged(&self, cx: &Context) -> bool {
         let end = Some(cx.copy(self.scope).end());
         let has_all = |index: &usize| self.followers[*index].acked >= end;
-        let is_enough = cx.peers().others().filter(has_all).count() >= cx.policy.min_replicas;
+        let is_enough = cx.peers().others().filter(has_all).count() >= cx.policy.least_followers();
         let matters = |index: &usize| {
             self.followers[*index].ack().is_some() && (!is_enough || self.is_awaited(cx, *index))
         };
-        cx.policy.min_replicas == 0
+        !cx.policy.awaits_followers()
             || cx
                 .peers()
                 .others()
@@ -332,6 +343,7 @@ impl Source {
         mutant!(cx.config, SkipStandbys, in_sync = None);
         let acks = Acks {
             followers: self.followers.iter().filter_map(Follower::ack).collect(),
+            awaits_syncs: awaits_syncs(cx),
             in_sync,
             slowest: self.subscribers().map(Subscriber::reached).min(),
         };
@@ -368,15 +380,26 @@ impl Source {
     }
 }
 
-/// How far a member of the in-sync set may lag. Writes wait that long under `min_replicas_to_write`.
+fn awaits_syncs(cx: &Context) -> bool {
+    mutant!(cx.config, SkipFollowerSync => return false);
+    cx.policy.awaits_syncs()
+}
+
+/// How far a member of the in-sync set may lag. Writes wait that long, unless `min_replicas_to_write` is 0.
 fn patience(cx: &Context) -> Duration {
-    cx.timing().down_after / if cx.policy.min_replicas > 0 { 2 } else { 1 }
+    cx.timing().down_after / if cx.policy.awaits_followers() { 2 } else { 1 }
 }
 
 impl Follower {
     /// The follower's applied and durable offsets, if it is connected and fully synced.
     fn ack(&self) -> Option<(u64, u64)> {
         self.subscriber.as_ref()?.ack()
+    }
+
+    /// The last offset that counts as acknowledged on the current connection.
+    fn counted(&self, cx: &Context) -> Option<u64> {
+        let (applied, durable) = self.ack()?;
+        Some(if awaits_syncs(cx) { durable } else { applied })
     }
 
     fn is_within(&self, lag: Duration, now: Instant) -> bool {

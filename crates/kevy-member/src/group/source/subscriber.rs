@@ -150,6 +150,15 @@ impl Subscriber {
         is_durable
     }
 
+    /// Asks the follower to sync the records that it has applied, unless an earlier request is still unanswered.
+    pub(super) fn sync_applied(&mut self, cx: &mut Context) {
+        if let Some((applied, durable)) = self.ack
+            && self.sync_requested <= Some(durable)
+        {
+            self.sync_to(cx, applied);
+        }
+    }
+
     pub(in crate::group) fn drive(&mut self, cx: &mut Context, is_paused: bool) -> Result<(), End> {
         while let Some(frame) = cx.links.pop(self.link) {
             match (frame, &self.phase) {

@@ -59,7 +59,17 @@ impl Shard {
     /// Whether writes may have to wait, because the log, a snapshot, eviction or compaction cannot keep up with them.
     #[inline]
     pub(in crate::exec) fn has_write_backpressure(&self) -> bool {
-        self.is_disk_behind() || self.exec.pacing.is_active(self.env.now().monotonic)
+        self.durability.may_hold_writes()
+            || self.stores.admission_elsewhere().is_congested
+            || self.exec.pacing.is_active(self.env.now().monotonic)
+    }
+
+    /// Whether writes wait because a sync or the followers are overdue. A node that may not write refuses or redirects them instead.
+    pub(super) fn awaits_overdue_writes(&self) -> bool {
+        self.durability.is_overdue()
+            && self.role_refusal(true).is_none()
+            && (self.scopes.as_ref())
+                .is_none_or(|scoping| scoping.writes_any(self.env.now().monotonic))
     }
 
     /// Whether the log or a snapshot has buffered so much that all writes must wait.
@@ -82,7 +92,7 @@ impl Shard {
 
     /// Whether a scope has too few good followers and replicas for `min_replicas_to_write`.
     pub(super) fn lacks_followers(&self, scope: ScopeIndex) -> bool {
-        let wanted = self.env.settings().replication.min_replicas_to_write as usize;
+        let wanted = self.env.min_replicas();
         wanted > 0
             && self
                 .stores

@@ -131,7 +131,10 @@ impl Shard {
             && !flags.contains(Flags::PUBSUB)
             && (session.queue.is_none() || found.handler.kind() == Kind::Exec)
             && writes(self, session, found, args)
-            && (self.is_disk_behind() || !self.admit_at_pace(session, args));
+            && (self.is_disk_behind()
+                || self.awaits_overdue_writes()
+                || (self.exec.pacing.is_active(self.env.now().monotonic)
+                    && !self.admit_at_pace(session, args)));
         if waits {
             self.park_for(session, BACKPRESSURE_RETRY_INTERVAL);
         }

@@ -55,7 +55,7 @@ impl Shard {
             return None;
         }
         // A node that does not replicate never has the replicas that `min_replicas_to_write` asks for.
-        if self.env.settings().replication.min_replicas_to_write > 0
+        if self.env.settings().replication.min_replicas_to_write > Some(0)
             && !self.role().streams()
             && !self.durability.is_starting()
         {
@@ -89,7 +89,7 @@ impl Shard {
         self.role().streams()
             || self.durability.has_log_fault()
             || self.durability.is_starting()
-            || self.env.settings().replication.min_replicas_to_write > 0
+            || self.env.settings().replication.min_replicas_to_write > Some(0)
             || own.writes.is_some()
             || others.writes.is_some()
     }

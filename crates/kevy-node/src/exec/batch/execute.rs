@@ -244,7 +244,7 @@ impl Shard {
                 self.want_effects(id);
             }
             if number == at.step {
-                self.record_any_effects(unit, id);
+                self.record_any_effects(unit, id, part.writes);
                 if part.stamp.sender != self.env.id() {
                     replies.prefetch_room();
                 }
@@ -265,7 +265,7 @@ impl Shard {
             }
         }
 
-        self.record_any_effects(unit, id);
+        self.record_any_effects(unit, id, part.writes);
         if take(&mut unit.reply_limit).is_exceeded {
             replies.overflowed.push(caller.pipeline);
         }

@@ -80,6 +80,7 @@ fn get(shard: &mut Shard, session: &mut Session, args: Args<'_>, reply: &mut Byt
     let patterns: Vec<&[u8]> = args.skip(2).iter().collect();
     let mut all = shard.env.settings().clone();
     all.replication.replica_priority = Some(all.replication.priority(shard.may_follow_redis()));
+    all.replication.min_replicas_to_write = Some(shard.env.min_replicas() as u32);
     let found = all.config_get(&patterns, kevy_engine::glob::matches);
     let mut reply = Encoder::new(reply, session.client.version);
     reply.map(found.len());
@@ -234,7 +235,7 @@ impl Shard {
             self.clients.count_all_memory(&self.env);
         }
         if let Some(mut log) = self.durability.own_log() {
-            log.set_policy(self.env.settings().persistence.appendfsync);
+            log.set_policy(self.env.settings().persistence.fsync());
         }
         if let Some(replication) = &mut self.replication {
             replication.apply_settings(&self.env);

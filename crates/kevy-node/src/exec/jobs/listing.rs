@@ -76,7 +76,7 @@ impl Shard {
             .database(database)
             .expire_listed(names, self.env.now(), effects);
         let unit = &mut Unit::default();
-        self.record_any_effects(unit, id);
+        self.record_any_effects(unit, id, false);
         self.end_unit(unit, &mut Dependencies::default());
     }
 }

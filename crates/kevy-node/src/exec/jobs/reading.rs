@@ -134,7 +134,7 @@ impl Shard {
             let keyspace = store.database(database);
             keyspace.set_touching(!unit.no_touch);
             keyspace.lookup(key, self.env.now(), effects);
-            self.record_any_effects(unit, id);
+            self.record_any_effects(unit, id, false);
         }
         unit.asker.connection = connection;
     }

@@ -251,7 +251,7 @@ impl Shard {
             let keyspace = store.database(*database);
             keyspace.set_touching(!unit.no_touch);
             keyspace.is_alive(key, now, effects);
-            self.record_any_effects(unit, id);
+            self.record_any_effects(unit, id, false);
         }
         unit.asker.connection = connection;
         for (database, key) in &keys {
@@ -268,7 +268,7 @@ impl Shard {
             .report_to(&mut self.stores.get(host).keyspace, has_changes);
         let outcome = result.conclude(self.stores.effects());
         if keys.iter().all(|(_, key)| map.owner_of_key(key) == host) {
-            self.record_any_effects(unit, host);
+            self.record_any_effects(unit, host, true);
         } else {
             self.record_effects_by_key(unit, host);
         }

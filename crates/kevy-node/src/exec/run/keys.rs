@@ -150,16 +150,26 @@ impl Shard {
     ) -> Ran {
         let asker = unit.asker;
         let ran = self.call_engine(unit, id, call, out);
-        self.record_any_effects(unit, id);
+        self.record_any_effects(unit, id, call.command.is_write());
         unit.asker = asker;
         ran
     }
 
+    /// Passes on the effects of the commands that have just run, if there are any. Unless one `may_write`, they come from expiry.
     #[inline]
-    pub(in crate::exec) fn record_any_effects(&mut self, unit: &Unit, id: ShardId) {
+    pub(in crate::exec) fn record_any_effects(
+        &mut self,
+        unit: &Unit,
+        id: ShardId,
+        may_write: bool,
+    ) {
         let (store, effects) = self.stores.with_effects(id);
         if effects.changes() > 0 || !effects.is_empty() || store.keyspace.has_events() {
-            self.record_effects(unit, id);
+            if may_write {
+                self.record_effects(unit, id);
+            } else {
+                self.record_expiry(unit, id);
+            }
         }
     }
 

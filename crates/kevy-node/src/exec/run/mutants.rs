@@ -26,7 +26,7 @@ impl Shard {
     /// `EarlyEpoch`: commits to a commit group that later commands join, although it was chosen before they took their latches.
     pub(super) fn commit_to_pinned_commit_group(&mut self, unit: &mut Unit) {
         let commit_group = self.pin_for_a_while();
-        self.commit_held(unit, commit_group, crate::store::ScopeSet::ALL);
+        self.commit_held(unit, commit_group, crate::store::ScopeSet::ALL, true);
     }
 
     /// `SplitUnit`: logs the first store's writes in an earlier commit group than the others. Returns whether it could.
@@ -35,7 +35,7 @@ impl Shard {
             return false;
         };
         self.stores.number_barriers();
-        self.stores.commit(first, |open| open);
+        self.stores.commit(first, true, |open| open);
         if let Some(mut log) = self.durability.log() {
             log.collect(&self.env, &self.stores);
         }

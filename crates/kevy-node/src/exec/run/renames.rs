@@ -371,7 +371,7 @@ impl Shard {
                 let scopes = self.stores.note_changed_scopes(false);
                 // The chunk can join the current commit group. No queued write is tied to an earlier one, since the global lock is held
                 // and the stores' queues are empty.
-                let commit_group = self.stores.commit(destination, |open| open);
+                let commit_group = self.stores.commit(destination, true, |open| open);
                 self.stores.get(destination).log.shown.hide_behind(shown);
                 if waiter.pieces.len() == UNSETTLED_PIECES {
                     waiter.pieces.pop_front();

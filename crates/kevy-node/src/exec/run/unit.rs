@@ -215,10 +215,19 @@ impl Shard {
     /// Commits and announces this shard's background changes to its own store, such as expiry.
     pub(crate) fn commit_own_effects(&mut self) {
         let unit = &mut Unit::default();
-        self.record_effects(unit, self.env.id());
+        self.record_expiry(unit, self.env.id());
         self.commit_staged(unit);
         self.clients.mail_broadcasts();
         self.post_mail(&unit.dependencies);
+    }
+
+    /// As [`Shard::record_effects`], for the effects of a read or of active expiry.
+    #[inline(never)]
+    pub(super) fn record_expiry(&mut self, unit: &Unit, id: ShardId) {
+        let before = self.stores.get(id).log.staged.requests().len();
+        self.record_effects(unit, id);
+        let log = &mut self.stores.get(id).log;
+        log.expired += log.staged.requests().len() - before;
     }
 
     /// Ends a command, transaction or script: serves the clients that it has unblocked, commits, and releases the
@@ -255,7 +264,7 @@ impl Shard {
             Some(commit_group) => {
                 let has_written = std::mem::take(&mut unit.has_written);
                 let scopes = self.note_changed_scopes(unit, has_written);
-                self.commit_held(unit, commit_group, scopes);
+                self.commit_held(unit, commit_group, scopes, has_written);
             }
             None => self.commit_staged(unit),
         }
@@ -304,9 +313,13 @@ impl Shard {
                     .first_pinned(id)
                     .map_or(open, |pinned| pinned.min(open))
             };
-            let commit_group = self.stores.commit(id, before_queued);
-            let view = self.leased_view(unit);
-            return unit.dependencies.add_of(scopes, commit_group, view);
+            let is_awaited = has_written || !self.stores.get(id).log.has_only_expired();
+            let commit_group = self.stores.commit(id, is_awaited, before_queued);
+            if is_awaited {
+                let view = self.leased_view(unit);
+                unit.dependencies.add_of(scopes, commit_group, view);
+            }
+            return;
         }
         let open = self.stores.pin();
         let pinned = self
@@ -314,20 +327,29 @@ impl Shard {
             .held()
             .iter()
             .filter_map(|id| queues.first_pinned(*id));
-        self.commit_held(unit, pinned.fold(open, u64::min), scopes);
+        self.commit_held(unit, pinned.fold(open, u64::min), scopes, has_written);
         self.stores.unpin(open);
     }
 
     /// Adds the uncommitted writes of the locked stores to `commit_group`. The caller must have kept that group from being
     /// logged, with `Lanes::pin`.
-    pub(super) fn commit_held(&mut self, unit: &mut Unit, commit_group: u64, scopes: ScopeSet) {
+    pub(super) fn commit_held(
+        &mut self,
+        unit: &mut Unit,
+        commit_group: u64,
+        scopes: ScopeSet,
+        has_written: bool,
+    ) {
         self.stores.number_barriers();
         for at in 0..self.stores.held().len() {
             let id = self.stores.held()[at];
             if self.stores.get(id).log.has_staged() {
-                self.stores.commit(id, |_| commit_group);
-                let view = self.leased_view(unit);
-                unit.dependencies.add_of(scopes, commit_group, view);
+                let is_awaited = has_written || !self.stores.get(id).log.has_only_expired();
+                self.stores.commit(id, is_awaited, |_| commit_group);
+                if is_awaited {
+                    let view = self.leased_view(unit);
+                    unit.dependencies.add_of(scopes, commit_group, view);
+                }
             }
         }
     }
@@ -341,7 +363,7 @@ impl Shard {
     /// Abandons a script that a shutdown has interrupted. Its writes are not logged, and no client may see them.
     pub(in crate::exec) fn abandon_unit(&mut self) {
         for at in 0..self.stores.held().len() {
-            self.held_store(at).log.staged.clear();
+            self.held_store(at).log.clear_staged();
             self.held_store(at).is_abandoned = true;
         }
 

@@ -125,8 +125,9 @@ impl Replication {
             self.events.push(Event::Redis(RedisStep::RecordLink));
         }
         self.stream_appended(cx.log);
-        let is_on_majority =
-            self.acknowledged_offset(cx.env.voters().len() / 2, false) >= self.last_offset();
+        // Members get entries before this node has synced them, so its own copy must be checked too.
+        let on_members = self.acknowledged_offset(cx.env, cx.env.majority_followers());
+        let is_on_majority = on_members.min(self.safe_offset(cx.log)) >= self.last_offset();
         let (now, is_wanted) = (
             cx.env.now().monotonic,
             !self.is_changing() && !self.is_link_fenced(),

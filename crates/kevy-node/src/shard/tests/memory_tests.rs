@@ -372,7 +372,11 @@ fn a_rename_within_a_shard_logs_no_value_and_notifies_for_both_keys() {
     let before = field(&mut durable.process, client, "aof_current_size");
     durable.ask(client, "RENAME b c");
     let logged = field(&mut durable.process, client, "aof_current_size") - before;
-    assert_eq!(logged, 53, "a frame with DEL c and RENAME b c");
+    assert_eq!(
+        logged,
+        53 + 35,
+        "a frame with DEL c and RENAME b c, and one that confirms it"
+    );
     assert_eq!(durable.ask(watcher, "MULTI\r\nEXEC"), "+OK\r\n*-1\r\n");
     durable.ask(client, "RENAME {a}1 {a}2");
     assert_eq!(durable.ask(waiter, ""), "*2\r\n$4\r\n{a}2\r\n$1\r\nx\r\n");

@@ -60,7 +60,7 @@ impl Durable {
         fine_clock: Option<fn() -> Instant>,
     ) -> Self {
         settings.server.threads = shards;
-        settings.persistence.appendfsync = fsync;
+        settings.persistence.appendfsync = Some(fsync);
         let settings = Arc::new(settings);
         let opener = Opener {
             run,

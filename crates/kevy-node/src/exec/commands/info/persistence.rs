@@ -3,6 +3,7 @@
 use super::{Total, section, zeros};
 use crate::durability::{SYNC_BOUNDS_MICROS, SaveKind, SaveReport, SyncStats};
 use crate::shard::Shard;
+use kevy_config::Guarantee;
 use kevy_log::history::Shortfall;
 use std::fmt::Write;
 use std::time::Duration;
@@ -15,8 +16,10 @@ pub(super) fn persistence(shard: &Shard, total: &Total) -> String {
     let reports = total.save_reports();
     let mut fields = snapshot_fields(shard, total, &reports);
     fields.extend(log_fields(total, &reports));
+    fields.extend(guarantee_fields(shard));
     if !reports.is_empty() {
         fields.extend(sync_fields(&shard.durability.sync_stats()));
+        fields.push(("aof_writes_held", flag(shard.durability.may_hold_writes())));
         fields.extend(file_fields(shard));
     }
     section("Persistence", &fields) + &zeros(FORK_FIELDS)
@@ -121,6 +124,19 @@ fn log_fields(total: &Total, reports: &[SaveReport]) -> Fields {
     fields
 }
 
+fn guarantee_fields(shard: &Shard) -> Fields {
+    let members = (shard.env.membership()).map_or(0, |members| members.configured().len());
+    let Guarantee {
+        survives,
+        weakened_by,
+    } = shard.env.settings().guarantee(members);
+    vec![
+        ("durability_full", flag(weakened_by.is_empty())),
+        ("durability_survives", Guarantee::field(&survives)),
+        ("durability_weakened_by", Guarantee::field(&weakened_by)),
+    ]
+}
+
 fn sync_fields(syncs: &SyncStats) -> Fields {
     let (counts, status) = (&syncs.counts, if syncs.is_slow { "slow" } else { "ok" });
     let mut histogram = format!("count={},sum={}", counts.count, counts.total.as_micros());
@@ -131,6 +147,10 @@ fn sync_fields(syncs: &SyncStats) -> Fields {
         ("aof_delayed_fsync", counts.delays.to_string()),
         ("aof_fsync_status", status.to_owned()),
         ("aof_fsync_usec", histogram),
+        (
+            "aof_fsync_recent_usec",
+            syncs.recent.as_micros().to_string(),
+        ),
     ]
 }
 

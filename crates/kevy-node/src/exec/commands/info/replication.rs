@@ -57,7 +57,7 @@ fn replicas(shard: &Shard, report: &ReplicationReport) -> String {
     });
     let rows: Vec<String> = of_kevy.chain(of_redis).collect();
     let mut text = lines(&[("connected_slaves", rows.len().to_string())]);
-    if shard.env.settings().replication.min_replicas_to_write > 0 {
+    if shard.env.min_replicas() > 0 {
         let _ = write!(text, "min_slaves_good_slaves:{}\r\n", report.good_replicas);
     }
     for (at, row) in rows.into_iter().enumerate() {

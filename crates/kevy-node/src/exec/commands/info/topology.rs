@@ -25,7 +25,7 @@ pub(super) fn shards(shard: &Shard, total: &Total) -> String {
         ],
     );
     // Under `appendfsync no` the sync lag is unknown, since the kernel decides when to write back.
-    let syncs = shard.env.settings().persistence.appendfsync != AppendFsync::No;
+    let syncs = shard.env.settings().persistence.fsync() != AppendFsync::No;
     // There is one log for all shards, and only shard 0's summary has its figures. They are
     // repeated in every shard's line.
     let log = total
