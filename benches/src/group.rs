@@ -1,4 +1,4 @@
-//! Starts three members of a group, with default settings.
+//! Starts three members of a group.
 
 use std::fs;
 use std::sync::Arc;

@@ -34,6 +34,8 @@ const LOG_TAIL_BYTES: usize = 2000;
 
 /// kevy's configuration file when it logs, in the scratch directory; `appendfsync` has no flag.
 pub(crate) const KEVY_CONFIG: &str = "perfgate.toml";
+/// With this variable in perfgate's own environment, kevy gets that policy and otherwise keeps its defaults.
+const FSYNC_VARIABLE: &str = "KEVY_APPENDFSYNC";
 /// In a command that has it this stands for the policy; else [`LOGGING_WORDS`] follow the command.
 const FSYNC_PLACE: &str = "{fsync}";
 /// Makes redis-server log its writes, and load nothing but that log: no rewrite turns it into a snapshot.
@@ -385,6 +387,11 @@ fn run_words(
     {
         // A given number is measured as a fixed one. Older releases would refuse a flag.
         command.env("KEVY_ADAPTIVE_SHARDS", "no");
+    }
+    if target.fsync.is_none() && std::env::var_os(FSYNC_VARIABLE).is_none() {
+        // By default the peers reply before a write is synced or replicated, so kevy is told to do the same.
+        command.env(FSYNC_VARIABLE, "everysec");
+        command.env("KEVY_MIN_REPLICAS_TO_WRITE", "0");
     }
     let begun = Instant::now();
     let mut running = Running {

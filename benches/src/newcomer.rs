@@ -1,4 +1,4 @@
-//! `--newcomer`: kevy with default settings under `redis-benchmark` on the same cores, beside a peer with its log and beside one shard.
+//! `--newcomer`: kevy with its log under `redis-benchmark` on the same cores, beside a peer with its log and beside one shard.
 
 use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -44,7 +44,7 @@ const WORK: [Work; 6] = [
 /// The options of `--newcomer`.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct NewcomerOptions {
-    /// Measure instead: default settings under redis-benchmark with nothing pinned, against --baseline with its log and against one shard
+    /// Measure instead: kevy with its log under redis-benchmark with nothing pinned, against --baseline with its log and against one shard
     #[arg(id = "newcomer", long = "newcomer", group = "mode", conflicts_with_all = ["workloads", "commands", "pipeline", "connections", "threads", "gate", "fsync", "no_kevy", "cluster", "accept_shards", "hop", "generator", "svg", "server_cores", "load_cores"])]
     pub(crate) is_on: bool,
     /// Round trips in each run of --newcomer

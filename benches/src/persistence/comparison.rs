@@ -1,4 +1,4 @@
-//! Measures named figures of kevy with its default settings, and of a peer with its log.
+//! Measures named figures of kevy and of a peer, both with their log.
 
 use serde::Serialize;
 

@@ -1,6 +1,6 @@
 //! `--lifecycle`: an operator's waits for a snapshot, a restart and a full sync, and the bytes on disk, beside a peer with its log.
 //!
-//! Both servers have their default settings and all cores. Half of the keys are JSON texts of about 300 bytes, and the others are small
+//! Both servers have their log and all cores. Half of the keys are JSON texts of about 300 bytes, and the others are small
 //! hashes, sorted sets and counters.
 
 use std::fs;
@@ -37,7 +37,7 @@ const CLEAN_UP_TIME: Duration = Duration::from_secs(1);
 /// The flags of `--lifecycle`.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct LifecycleOptions {
-    /// Measure instead: a snapshot, the bytes on disk, a restart and a full sync with default settings, against --baseline with its log
+    /// Measure instead: a snapshot, the bytes on disk, a restart and a full sync with the log on, against --baseline with its log
     #[arg(id = "lifecycle", long = "lifecycle", group = "mode", conflicts_with_all = ["workloads", "commands", "threads", "gate", "fsync", "no_kevy", "server_cores"])]
     pub(crate) is_on: bool,
     /// Keys of --lifecycle

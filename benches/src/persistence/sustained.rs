@@ -33,7 +33,7 @@ const PIPELINE_BYTES: usize = 250_000;
 /// The flags of `--sustained`.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct SustainedOptions {
-    /// Measure instead: steady writes of 1 KB and 30 KB with default settings, against --baseline with its log
+    /// Measure instead: steady writes of 1 KB and 30 KB with the log on, against --baseline with its log
     #[arg(id = "sustained", long = "sustained", group = "mode", conflicts_with_all = ["workloads", "commands", "threads", "gate", "fsync", "no_kevy", "server_cores"])]
     pub(crate) is_on: bool,
     /// Megabytes of values that --sustained overwrites
