@@ -50,7 +50,7 @@ fn a_slow_command_on_the_shard_that_awaits_a_sync_is_not_taken_for_a_hung_disk()
     // The slow command must begin while its shard has a write in flight, which busy clients and slow disks make likely.
     let mut options = cluster(9_726_859);
     if let Some(cluster) = &mut options.cluster {
-        cluster.pause_max = Duration::from_millis(40);
+        cluster.pause_max = Duration::from_millis(70);
         for disk in &mut cluster.disks {
             disk.faults.latency_max = Duration::from_millis(30);
         }

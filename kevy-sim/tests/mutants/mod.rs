@@ -33,6 +33,7 @@ const HINTS: &[(&str, u64)] = &[
     ("reply-before-write", 38),
     ("shard-ahead", 91),
     ("shown-abandoned", 130),
+    ("skip-follower-sync", 12),
     ("skip-last-piece", 11),
     ("skip-lease", 11),
     ("skip-lease", 43),
