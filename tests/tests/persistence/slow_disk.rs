@@ -4,6 +4,7 @@ use kevy_tests::connection::{Connection, request};
 use kevy_tests::process::{Signal, poll};
 use kevy_tests::reply::Reply;
 use kevy_tests::server::{Server, Spec, run_kevy};
+use kevy_tests::slots::key_on_each_shard;
 use std::fs;
 use std::process::Command;
 use std::time::Duration;
@@ -145,6 +146,116 @@ fn no_read_waits_for_the_deletion_of_an_expired_key() {
 }
 
 #[test]
+fn scans_and_searches_wait_only_for_writes_that_they_show() {
+    let unaffected = [
+        "SCAN 0 MATCH other:* COUNT 1000",
+        "SCAN 0 MATCH other:* TYPE hash COUNT 1000",
+        "KEYS other:*",
+        "FT.SEARCH others * NOCONTENT",
+        "FT.AGGREGATE others * LOAD 1 @__key",
+    ];
+    for (threads, write) in [
+        (1, "HSET doc:2 n 2"),
+        (4, "HSET doc:2 n 2"),
+        (4, "DEL doc:1"),
+    ] {
+        let disk = Disk::new();
+        let server = disk.start(threads, "always");
+        let [mut writer, mut client] = [(); 2].map(|()| server.connect());
+        for name in ["doc", "other"] {
+            let create = format!("FT.CREATE {name}s PREFIX 1 {name}: SCHEMA n NUMERIC");
+            assert_eq!(client.run(&create), Reply::ok());
+            assert_eq!(client.run(&format!("HSET {name}:1 n 1")), Reply::Integer(1));
+        }
+        let before = unaffected.map(|line| client.run(line));
+        disk.hang();
+        writer
+            .send(format!("{write}\r\n").as_bytes())
+            .expect("it is sent");
+        await_field(&mut client, "aof_buffer_length", |bytes| bytes != "0");
+        assert_eq!(unaffected.map(|line| client.run(line)), before);
+
+        let affected = ["SCAN 0 COUNT 1000", "KEYS doc:*", "FT.SEARCH docs *"];
+        assert_eq!(client.run("CONFIG RESETSTAT"), Reply::ok());
+        let calls = ["scan:calls=1", "keys:calls=1", "search:calls=1"];
+        assert_held_until_a_kill(server, &affected, &calls);
+    }
+}
+
+#[test]
+fn a_scan_does_not_wait_for_a_write_to_a_key_that_it_has_not_reached() {
+    let disk = Disk::new();
+    let server = disk.start(1, "always");
+    let [mut writer, mut client] = [(); 2].map(|()| server.connect());
+    let pairs: Vec<_> = (0..10_000).map(|number| format!("k{number} 1")).collect();
+    for pairs in pairs.chunks(1000) {
+        assert_eq!(
+            client.run(&format!("MSET {}", pairs.join(" "))),
+            Reply::ok()
+        );
+    }
+    let first = client.run("SCAN 0");
+    let is_returned = |key: &String| first.items()[1].items().contains(&Reply::bulk(key));
+    let other = (0..10_000)
+        .map(|number| format!("k{number}"))
+        .find(|key| !is_returned(key));
+    disk.hang();
+    let write = request(&["SET", &other.expect("a key"), "2"]);
+    writer.send(&write).expect("it is sent");
+    await_field(&mut client, "aof_buffer_length", |bytes| bytes != "0");
+    assert_eq!(client.run("SCAN 0"), first);
+    server.stop(Signal::KILL);
+}
+
+#[test]
+fn no_read_across_shards_waits_for_the_deletion_of_an_expired_key() {
+    for (write, read) in [("SET {} 1", "MGET"), ("SADD {} 1", "SUNION")] {
+        let disk = Disk::new();
+        let server = disk.start(4, "always");
+        let (mut client, keys) = (server.connect(), key_on_each_shard("brief:", 4));
+        assert_eq!(client.run("DEBUG SET-ACTIVE-EXPIRE 0"), Reply::ok());
+        for key in &keys {
+            client.run(&write.replace("{}", key));
+            assert_eq!(client.run(&format!("PEXPIRE {key} 1")), Reply::Integer(1));
+        }
+        disk.hang();
+        let read = format!("{read} {}", keys.join(" "));
+        let mut have_expired = || {
+            client
+                .run(&read)
+                .items()
+                .iter()
+                .all(|it| *it == Reply::Null)
+        };
+        poll(|| have_expired().then_some(())).expect("they expire");
+        assert_eq!(client.run("DBSIZE"), Reply::Integer(0));
+        server.stop(Signal::KILL);
+    }
+}
+
+/// Sends each of `lines` on a connection of its own, and waits until `INFO commandstats` has all `calls`. Then asserts that none is
+/// answered before the server is killed.
+fn assert_held_until_a_kill(server: Server, lines: &[&str], calls: &[&str]) {
+    let send = |line: &&str| {
+        let mut reader = server.connect();
+        let request = format!("{line}\r\n");
+        reader.send(request.as_bytes()).expect("it is sent");
+        reader
+    };
+    let (readers, mut client): (Vec<_>, _) = (lines.iter().map(send).collect(), server.connect());
+    let have_run = poll(|| {
+        let stats = client.run("INFO commandstats").text().to_lowercase();
+        calls.iter().all(|call| stats.contains(call)).then_some(())
+    });
+    have_run.expect("the reads run");
+
+    server.stop(Signal::KILL);
+    for (mut held, line) in readers.into_iter().zip(lines) {
+        assert_eq!(held.read_to_end().unwrap_or_default(), b"", "{line}");
+    }
+}
+
+#[test]
 fn a_library_is_not_shown_before_it_is_durable() {
     let library = "#!lua name=lib\nredis.register_function('f', function() return 1 end)";
     for threads in [1, 4] {
@@ -156,23 +267,8 @@ fn a_library_is_not_shown_before_it_is_durable() {
         writer.send(&load).expect("it is sent");
         await_field(&mut client, "aof_buffer_length", |bytes| bytes != "0");
         let lines = ["FCALL f 0", "FCALL f 1 k", "FUNCTION LIST", "FUNCTION DUMP"];
-        let readers = lines.map(|line| {
-            let mut reader = server.connect();
-            let request = format!("{line}\r\n");
-            reader.send(request.as_bytes()).expect("it is sent");
-            reader
-        });
-        let have_run = poll(|| {
-            let stats = client.run("INFO commandstats").text();
-            let calls = ["fcall:calls=2", "list:calls=1", "dump:calls=1"];
-            calls.iter().all(|call| stats.contains(call)).then_some(())
-        });
-        have_run.expect("the reads run");
-
-        server.stop(Signal::KILL);
-        for mut held in readers {
-            assert_eq!(held.read_to_end().unwrap_or_default(), b"");
-        }
+        let calls = ["fcall:calls=2", "list:calls=1", "dump:calls=1"];
+        assert_held_until_a_kill(server, &lines, &calls);
     }
 }
 

@@ -197,22 +197,25 @@ struct Filter<'a> {
 impl Filter<'_> {
     fn accepts(&self, entry: &Entry) -> bool {
         let wanted = |name: &[u8]| name.eq_ignore_ascii_case(entry.type_name().as_bytes());
+        self.matches(entry.key()) && self.type_name.is_none_or(wanted)
+    }
+
+    fn matches(&self, key: &[u8]) -> bool {
         // `*` alone matches the empty key too, as in Redis.
-        (self.pattern == b"*" || glob::matches(self.pattern, entry.key()))
-            && self.type_name.is_none_or(wanted)
+        self.pattern == b"*" || glob::matches(self.pattern, key)
     }
 }
 
-/// A [`Filter`] that outlives its request.
+/// The pattern and type filters of a `KEYS` or `SCAN` request, which may outlive it.
 #[derive(Debug)]
-pub(crate) struct NameFilter {
+pub struct NameFilter {
     pattern: Vec<u8>,
     type_name: Option<Vec<u8>>,
 }
 
 impl NameFilter {
     /// Reads the filter, the cursor and the count of a `KEYS` or `SCAN` request.
-    pub(crate) fn parse(args: Args<'_>) -> Option<(Self, Cursor, usize)> {
+    pub fn parse(args: Args<'_>) -> Option<(Self, Cursor, usize)> {
         let (filter, cursor, count) = if is_option(args, 0, "scan") {
             let (filter, count) = scan_options(args).ok()?;
             (filter, parse_cursor(args.at(1))?, count)
@@ -233,12 +236,25 @@ impl NameFilter {
         Some((owned, Cursor::from_external(cursor), count))
     }
 
+    /// Whether `key` fits the pattern.
+    pub fn matches(&self, key: &[u8]) -> bool {
+        self.borrowed().matches(key)
+    }
+
+    /// Whether the request asks for keys of one type.
+    pub fn has_type(&self) -> bool {
+        self.type_name.is_some()
+    }
+
     pub(crate) fn accepts(&self, entry: &Entry) -> bool {
+        self.borrowed().accepts(entry)
+    }
+
+    fn borrowed(&self) -> Filter<'_> {
         Filter {
             pattern: &self.pattern,
             type_name: self.type_name.as_deref(),
         }
-        .accepts(entry)
     }
 }
 

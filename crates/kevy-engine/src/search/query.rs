@@ -106,6 +106,11 @@ impl Query {
         })
     }
 
+    /// The name or alias of the index.
+    pub fn index(&self) -> &[u8] {
+        &self.name
+    }
+
     /// Whether the query may use [`Query::search`] and [`Query::reply`]. Otherwise it must be a [`Search`](super::Search).
     pub fn runs_in_parallel(&self) -> bool {
         !self.request.wants_cursor()

@@ -175,6 +175,20 @@ impl Stores {
         commit_group
     }
 
+    /// As [`Stores::commit`], but returns the commit group only if replies must wait for it. They need not if no command `has_written`,
+    /// and all effects come from expiry.
+    #[inline]
+    pub(crate) fn commit_awaited(
+        &mut self,
+        id: ShardId,
+        has_written: bool,
+        choose: impl FnOnce(u64) -> u64,
+    ) -> Option<u64> {
+        let is_awaited = has_written || !self.get(id).log.has_only_expired();
+        let commit_group = self.commit(id, is_awaited, choose);
+        is_awaited.then_some(commit_group)
+    }
+
     /// Makes reads of the keys of `effects`, or else of the uncommitted writes of store `id`, wait for `commit_group`. This is for
     /// writes that are logged without a commit.
     pub(crate) fn show(&mut self, id: ShardId, effects: Option<Requests<'_>>, commit_group: u64) {

@@ -187,7 +187,7 @@ pub(super) fn shrink<K: Eq + Hash, V>(map: &mut HashMap<K, V, impl BuildHasher>)
     }
 }
 
-pub(super) fn exists(keyspace: &mut Keyspace, key: KeyRef<'_>, now: Now) -> bool {
+pub(crate) fn exists(keyspace: &mut Keyspace, key: KeyRef<'_>, now: Now) -> bool {
     keyspace.select(key.database);
     let mode = keyspace.expiry_mode();
     keyspace.set_expiry_mode(ExpiryMode::Hide);

@@ -10,6 +10,7 @@ use kevy_log::commit_groups::Records;
 use kevy_proto::log::{DERIVE, Requests, Scoped, changes_indexes, key_of_effect, split_effect};
 use kevy_proto::number::parse_i64;
 use kevy_proto::resp::{Args, RequestBuffer};
+use smallvec::SmallVec;
 use std::hash::{BuildHasher, Hasher};
 use std::mem::take;
 
@@ -17,6 +18,8 @@ use std::mem::take;
 const MOST_KEYS: usize = 100_000;
 /// Settled writes are not looked for while fewer keys than this are listed.
 const FEW_KEYS: usize = 100;
+/// The name of a longer key is not kept, so every scan and search waits for its write.
+const LONGEST_NAME_BYTES: usize = 1024;
 /// How many unsettled flushes and swaps a store tells apart. Beyond that, reads of all its keys wait for them.
 const MOST_FLUSHES: usize = 16;
 /// The most bytes of effects that are kept unparsed, and their largest average size. Copying larger ones costs more than parsing them.
@@ -42,12 +45,14 @@ pub(crate) struct Shown {
     last: u64,
     /// The commit group of the last write that may have changed every key, such as the start of a primary's epoch.
     of_all: u64,
+    /// The commit group of the last change of a search index's definition.
+    of_definitions: u64,
     /// The last write to each key. Settled writes are removed from time to time.
     by_key: HashTable<KeyWrite>,
     /// The recent flushes and swaps, with their commit groups.
     flushes: Vec<(u64, RequestBuffer)>,
-    /// The hashes of the keys that an uncommitted `RENAME` in another store has replaced.
-    renamed_to: Vec<u64>,
+    /// The keys that an uncommitted `RENAME` in another store has replaced.
+    renamed_to: Vec<Box<[u8]>>,
     /// The size of `by_key` after settled writes were last removed.
     kept: usize,
     /// The effects that are not in `by_key` yet. Most are settled before any read asks about them, and so are never parsed.
@@ -56,9 +61,11 @@ pub(crate) struct Shown {
     commits: Vec<(usize, u64, u64)>,
 }
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Debug)]
 struct KeyWrite {
     hash: u64,
+    /// `None` if the name is too long, or if several names have this hash.
+    name: Option<SmallVec<[u8; 32]>>,
     commit_group: u64,
     /// `None` if keys of this name may have been written in several databases.
     database: Option<u32>,
@@ -143,6 +150,38 @@ impl Shown {
         }
     }
 
+    /// The commit group that a search waits for, whatever keys it covers.
+    pub(crate) fn of_definitions(&self) -> u64 {
+        self.of_definitions
+    }
+
+    /// The commit group that a read of those keys of `database` waits for that `is_read` accepts. It is asked only about writes
+    /// after the commit group `settled`. [`Shown::index`] must precede this call.
+    pub(crate) fn of_keys(
+        &self,
+        database: u32,
+        settled: u64,
+        mut is_read: impl FnMut(&[u8]) -> bool,
+    ) -> u64 {
+        assert!(self.commits.is_empty(), "the recent effects are indexed");
+        let mut found = self.of_many_keys().max(settled);
+        for write in &self.by_key {
+            if write.commit_group > found
+                && write.database.is_none_or(|written| written == database)
+                && write.name.as_deref().is_none_or(&mut is_read)
+            {
+                found = write.commit_group;
+            }
+        }
+        found
+    }
+
+    /// The commit group of the last write whose keys are not listed.
+    fn of_many_keys(&self) -> u64 {
+        let flushes = self.flushes.iter().map(|(commit_group, _)| *commit_group);
+        flushes.fold(self.of_all, u64::max)
+    }
+
     #[cold]
     fn last_flush_of(&self, database: Option<u32>, key: &[u8]) -> u64 {
         let flushes = self.flushes.iter();
@@ -162,12 +201,7 @@ impl Shown {
             .by_key
             .iter()
             .filter(|write| !watermark.is_settled(write.commit_group));
-        let of_many = self
-            .flushes
-            .iter()
-            .map(|(commit_group, _)| *commit_group)
-            .fold(self.of_all, u64::max);
-        (self.commits.is_empty() && watermark.is_settled(of_many))
+        (self.commits.is_empty() && watermark.is_settled(self.of_many_keys()))
             .then(|| writes.map(|write| write.hash))
     }
 
@@ -180,7 +214,7 @@ impl Shown {
     pub(crate) fn note_lent(&mut self, effect: Args<'_>) {
         let (_, request) = split_effect(effect);
         if request.at(0) == b"RENAME" {
-            self.renamed_to.push(hash_key(request.at(2)));
+            self.renamed_to.push(request.at(2).into());
         }
     }
 
@@ -198,8 +232,8 @@ impl Shown {
             self.forget_settled(watermark);
         }
         self.last = self.last.max(commit_group);
-        while let Some(hash) = self.renamed_to.pop() {
-            self.add_key(hash, None, commit_group);
+        while let Some(key) = self.renamed_to.pop() {
+            self.add_key(&key, None, commit_group);
         }
         let bytes = effects.bytes();
         if self.recent.len() + bytes.len() > RECENT_BYTES {
@@ -251,11 +285,11 @@ impl Shown {
                 (None, _) => has_flush = true,
                 (Some(key), b"RENAME") => {
                     for key in [key, request.get(2).unwrap_or_default()] {
-                        self.add_key(hash_key(key), Some(database), commit_group);
+                        self.add_key(key, Some(database), commit_group);
                     }
                 }
-                (Some(key), b"MOVE" | DERIVE) => self.add_key(hash_key(key), None, commit_group),
-                (Some(key), _) => self.add_key(hash_key(key), Some(database), commit_group),
+                (Some(key), b"MOVE" | DERIVE) => self.add_key(key, None, commit_group),
+                (Some(key), _) => self.add_key(key, Some(database), commit_group),
             }
         });
         if has_flush {
@@ -265,7 +299,10 @@ impl Shown {
 
     #[cold]
     fn add_if_flush(&mut self, effect: Args<'_>, commit_group: u64) {
-        // Scripts wait for a change of a library, and queries for all writes, by themselves.
+        if changes_indexes(effect) {
+            self.of_definitions = self.of_definitions.max(commit_group);
+        }
+        // Scripts wait for a change of a library by themselves.
         let keeps_keys =
             changes_libraries(effect) || (changes_indexes(effect) && !deletes_documents(effect));
         if key_of_effect(effect).is_some() || keeps_keys {
@@ -280,17 +317,21 @@ impl Shown {
     }
 
     #[inline]
-    fn add_key(&mut self, hash: u64, database: Option<u32>, commit_group: u64) {
+    fn add_key(&mut self, key: &[u8], database: Option<u32>, commit_group: u64) {
+        let hash = hash_key(key);
         let entry = (self.by_key).entry(hash, |write| write.hash == hash, |write| write.hash);
-        let last = entry
-            .or_insert(KeyWrite {
+        entry
+            .and_modify(|last| {
+                last.commit_group = commit_group.max(last.commit_group);
+                last.database = database.filter(|_| last.database == database);
+                last.name.take_if(|name| **name != *key);
+            })
+            .or_insert_with(|| KeyWrite {
                 hash,
+                name: (key.len() <= LONGEST_NAME_BYTES).then(|| SmallVec::from_slice(key)),
                 commit_group,
                 database,
-            })
-            .into_mut();
-        last.commit_group = commit_group.max(last.commit_group);
-        last.database = database.filter(|_| last.database == database);
+            });
     }
 
     #[inline(never)]
@@ -374,6 +415,24 @@ mod tests {
         assert_eq!(of("a:k"), [3; 5]);
         assert_eq!(shown.of_key(Some(6), b"m"), 6);
         assert!(shown.unsettled(&watermark).is_none());
+    }
+
+    #[test]
+    fn a_read_of_many_keys_waits_for_the_writes_that_it_accepts_and_for_those_without_a_name() {
+        let (mut shown, watermark) = (Shown::default(), Watermark::new(1));
+        let long = format!("DEL {}", "x".repeat(LONGEST_NAME_BYTES + 1));
+        let lines = [&long, "DEL a:1", "FT.ALIASDEL i", "DEL b:1", "@3 DEL a:2"];
+        for (commit_group, line) in (1..).zip(lines) {
+            add(&mut shown, line, commit_group, &watermark);
+        }
+        let of = |shown: &mut Shown, database, prefix: &str| {
+            (shown.index()).of_keys(database, 0, |key| key.starts_with(prefix.as_bytes()))
+        };
+        let found = [(0, "c:"), (0, "a:"), (0, ""), (3, "a:"), (3, "b:")];
+        let found = found.map(|(database, prefix)| of(&mut shown, database, prefix));
+        assert_eq!((found, shown.of_definitions()), ([1, 2, 4, 5, 0], 3));
+        add(&mut shown, "FLUSHALL", 6, &watermark);
+        assert_eq!(of(&mut shown, 0, "c:"), 6);
     }
 
     #[test]

@@ -34,7 +34,7 @@ use claims::Claims;
 pub(crate) use claims::Waiting;
 use committing::Committing;
 pub(crate) use compressing::{compression_mode, set_compression};
-pub(crate) use data::{Replacement, Store, key_of, track_access};
+pub(crate) use data::{Replacement, Store, exists, key_of, track_access};
 pub(crate) use database_key::{DatabaseKey, KeyRef};
 use std::cell::Cell;
 

@@ -293,11 +293,6 @@ impl Shard {
         self.prefetch_in(unit, part.store, &keys);
     }
 
-    fn want_effects(&mut self, id: ShardId) {
-        let (store, effects) = self.stores.with_effects(id);
-        effects.want(store.is_observed() || self.durability.has_log());
-    }
-
     #[expect(clippy::inline_always, reason = "the call costs as much as the body")]
     #[inline(always)]
     pub(super) fn run_step(

@@ -173,8 +173,10 @@ impl Shard {
     ) {
         let (id, replies) = (part.store, &mut part.replies);
         (unit.is_admitted, unit.admitted_view) = (true, part.stamp.view);
-        if self.durability.has_log() {
-            self.depend_on(unit, id);
+        if self.durability.has_log() && self.is_unsettled(id) {
+            for parsed in queries {
+                self.depend_on_documents(unit, id, parsed.query.index());
+            }
         }
         self.metrics.start_stopwatch(&self.env);
         let began = self.metrics.last_reading();

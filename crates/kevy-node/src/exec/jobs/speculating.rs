@@ -270,7 +270,7 @@ impl Shard {
         if keys.iter().all(|(_, key)| map.owner_of_key(key) == host) {
             self.record_any_effects(unit, host, true);
         } else {
-            self.record_effects_by_key(unit, host);
+            self.record_effects_by_key(unit, host, true);
         }
         outcome
     }

@@ -1,12 +1,14 @@
 //! Finds the writes that a reply reveals, so that it waits for those and for no others.
 
 use super::keys::Call;
+use super::shared_indexes::searched_index;
 use crate::exec::Unit;
 use crate::shard::Shard;
-use crate::store::Dependencies;
+use crate::store::{Dependencies, KeyRef, Store, exists};
 use kevy_engine::Command;
+use kevy_engine::commands::NameFilter;
 use kevy_engine::executor::follows_patterns;
-use kevy_proto::command::Flags;
+use kevy_proto::command::{Cost, Flags};
 use kevy_proto::ids::ShardId;
 use kevy_proto::mutant;
 use kevy_proto::resp::{Args, ErrorReply};
@@ -27,6 +29,11 @@ impl Shard {
     #[inline]
     pub(in crate::exec) fn depend_on(&mut self, unit: &mut Unit, id: ShardId) {
         let commit_group = self.stores.get(id).log.shown.last();
+        self.depend_on_commit_group(unit, commit_group);
+    }
+
+    #[inline]
+    fn depend_on_commit_group(&self, unit: &mut Unit, commit_group: u64) {
         if !self.stores.watermark().is_settled(commit_group) {
             let view = self.leased_view(unit);
             unit.dependencies.add(commit_group, view);
@@ -100,13 +107,81 @@ impl Shard {
                 }
             }
         } else if let Some(id) = only {
-            self.depend_on(unit, id);
+            self.depend_on_unnamed(unit, id, command, args);
         } else {
             for at in 0..self.stores.held().len() {
-                self.depend_on(unit, self.stores.held()[at]);
+                self.depend_on_unnamed(unit, self.stores.held()[at], command, args);
             }
         }
         unit.key_positions = positions;
+    }
+
+    /// Makes the reply wait for the writes to store `id` that a command may show which does not name all its keys.
+    fn depend_on_unnamed(
+        &mut self,
+        unit: &mut Unit,
+        id: ShardId,
+        command: &Command,
+        args: Args<'_>,
+    ) {
+        if let Some(index) = searched_index(command.kind, args) {
+            self.depend_on_documents(unit, id, index);
+        } else if matches!(command.cost, Cost::Keyspace)
+            && let Some((filter, ..)) = NameFilter::parse(args)
+        {
+            let (database, settled) = (unit.selection.database, self.stores.watermark().settled());
+            let shown = self.stores.get(id).log.shown.index();
+            let commit_group = shown.of_keys(database, settled, |key| filter.matches(key));
+            self.depend_on_commit_group(unit, commit_group);
+        } else {
+            self.depend_on(unit, id);
+        }
+    }
+
+    /// Makes the reply of a search wait for the definitions of indexes, and for the writes to the keys of store `id` that `index` covers.
+    pub(in crate::exec) fn depend_on_documents(
+        &mut self,
+        unit: &mut Unit,
+        id: ShardId,
+        index: &[u8],
+    ) {
+        let settled = self.stores.watermark().settled();
+        let store = self.stores.get(id);
+        // An unknown index shows no key, but its drop may be unsettled.
+        let prefixes = store.keyspace.index_prefixes(index).unwrap_or_default();
+        let is_covered = |key: &[u8]| prefixes.iter().any(|prefix| key.starts_with(prefix));
+        let shown = store.log.shown.index();
+        let commit_group = shown
+            .of_keys(0, settled, is_covered)
+            .max(shown.of_definitions());
+        self.depend_on_commit_group(unit, commit_group);
+    }
+
+    /// Makes the reply of one step of `SCAN` wait for the writes to the keys that it has `returned` from store `id`. It also waits for
+    /// the writes that may have kept a key from it, since a scan must return each key that exists throughout.
+    pub(super) fn depend_on_scan<'a>(
+        &mut self,
+        unit: &mut Unit,
+        id: ShardId,
+        args: Args<'_>,
+        returned: impl Iterator<Item = &'a [u8]>,
+    ) {
+        let is_awaited = self.durability.has_log() && self.is_unsettled(id);
+        let Some((filter, ..)) = is_awaited.then(|| NameFilter::parse(args)).flatten() else {
+            return;
+        };
+        let (database, now) = (unit.selection.database, self.env.now());
+        for key in returned {
+            self.depend_on_key(unit, id, Some(database), key);
+        }
+        let settled = self.stores.watermark().settled();
+        let Store { keyspace, log, .. } = self.stores.get(id);
+        let is_omitted = |key: &[u8]| {
+            filter.matches(key)
+                && (filter.has_type() || !exists(keyspace, KeyRef::new(database, key), now))
+        };
+        let commit_group = log.shown.index().of_keys(database, settled, is_omitted);
+        self.depend_on_commit_group(unit, commit_group);
     }
 
     /// Refuses a read if it would reveal an unacknowledged write that a failover or a restart may still undo.

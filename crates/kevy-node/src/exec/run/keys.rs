@@ -90,13 +90,13 @@ impl Shard {
                 self.run_on(unit, id, call, out)
             }
             (_, Placement::EveryShard(_)) => self.run_sharded(unit, call, out),
+            (_, Placement::Cursor(_)) => self.run_scan(unit, call.for_part(), out),
             (Reach::One(id), placement) => {
                 if matches!(placement, Placement::Split(_)) {
                     self.prefetch_keys_in(unit, id, command, args);
                 }
                 self.run_on(unit, id, call, out)
             }
-            (_, Placement::Cursor(_)) => self.run_scan(unit, call.for_part(), out),
             _ if command.kind == Kind::MultiGet => {
                 self.run_mget(unit, call, out);
                 Ok(None)
@@ -129,13 +129,17 @@ impl Shard {
         call: Call<'_>,
         out: &mut BytesMut,
     ) -> Ran {
-        let is_observed = self.stores.get(id).is_observed();
-        self.stores
-            .effects()
-            .want(is_observed || self.durability.has_log());
+        self.want_effects(id);
         let ran = self.run_and_record(unit, id, call, out);
         self.depend_on_read(unit, Some(id), call);
         ran
+    }
+
+    /// Makes the next command on store `id` collect its effects, if the log or a client needs them.
+    #[inline]
+    pub(in crate::exec) fn want_effects(&mut self, id: ShardId) {
+        let (store, effects) = self.stores.with_effects(id);
+        effects.want(store.is_observed() || self.durability.has_log());
     }
 
     /// Runs a command, and passes its writes (effects) on to the log and to interested clients. The caller must already have chosen
@@ -262,7 +266,7 @@ impl Shard {
             // The only effects of `MGET` are expirations. The client did not cause them, so `asker` is cleared and
             // `NOLOOP` does not hide their invalidations.
             let asker = std::mem::take(&mut unit.asker);
-            self.record_effects(unit, id);
+            self.record_expiry(unit, id);
             unit.asker = asker;
         }
     }

@@ -11,7 +11,7 @@ use kevy_engine::commands::scan_count;
 use kevy_engine::executor::{Ran, body, by_cursor, number};
 use kevy_engine::keyspace::Cursor;
 use kevy_proto::ids::ShardId;
-use kevy_proto::resp::{Encoder, RequestBuffer};
+use kevy_proto::resp::{Encoder, ErrorReply, RequestBuffer};
 
 impl Shard {
     /// The one store that the session's `SCAN`, `KEYS` and `DBSIZE` cover, unless they cover all.
@@ -23,7 +23,23 @@ impl Shard {
         (self.env.settings().cluster.local_scan || self.env.is_node_local()).then_some(id)
     }
 
-    /// Runs one `SCAN` step that covers a single store.
+    /// Runs `SCAN` on store `id`, and returns its reply. The reply of an error is appended to `out` instead.
+    fn scan_step(
+        &mut self,
+        unit: &mut Unit,
+        id: ShardId,
+        call: Call<'_>,
+        out: &mut BytesMut,
+    ) -> Result<BytesMut, ErrorReply> {
+        let mut reply = BytesMut::new();
+        self.want_effects(id);
+        self.run_and_record(unit, id, call, &mut reply)
+            .inspect_err(|_| out.extend_from_slice(&reply))?;
+        self.depend_on_scan(unit, id, call.args, names_in(cursor_and_keys(&reply).1));
+        Ok(reply)
+    }
+
+    /// Runs a `SCAN` that covers a single store.
     fn scan_store(
         &mut self,
         unit: &mut Unit,
@@ -44,9 +60,8 @@ impl Shard {
             None => request.push(call.args.at(1)),
         }
         call.args.skip(2).iter().for_each(|arg| request.push(arg));
-        let (args, mut reply) = (request.args(), BytesMut::new());
-        self.run_on(unit, id, Call { args, ..call }, &mut reply)
-            .inspect_err(|_| out.extend_from_slice(&reply))?;
+        let args = request.args();
+        let reply = self.scan_step(unit, id, Call { args, ..call }, out)?;
         let (cursor, keys) = cursor_and_keys(&reply);
         let goes_on = read_cursor(cursor).is_some_and(|next| next.partition == id.0);
         let mut encoder = Encoder::new(out, call.version);
@@ -70,13 +85,8 @@ impl Shard {
         let mut request = RequestBuffer::from_args(call.args);
         let (mut found, mut names) = (0, BytesMut::new());
         loop {
-            let mut reply = BytesMut::new();
-            let step = Call {
-                args: request.args(),
-                ..call
-            };
-            self.run_on(unit, id, step, &mut reply)
-                .inspect_err(|_| out.extend_from_slice(&reply))?;
+            let args = request.args();
+            let reply = self.scan_step(unit, id, Call { args, ..call }, out)?;
             let (cursor, keys) = cursor_and_keys(&reply);
             found += number(keys) as usize;
             names.extend_from_slice(body(keys));
@@ -109,4 +119,14 @@ fn cursor_and_keys(reply: &[u8]) -> (&[u8], &[u8]) {
     let bulk = body(reply);
     let digits = body(bulk);
     (&digits[..number(bulk) as usize], body(digits))
+}
+
+/// The names in an encoded array of keys. It may be cut short, if it has exceeded the client's limit.
+fn names_in(array: &[u8]) -> impl Iterator<Item = &[u8]> {
+    let mut rest = body(array);
+    std::iter::from_fn(move || {
+        let (name, after) = body(rest).split_at_checked(number(rest) as usize)?;
+        rest = after.get(2..)?;
+        Some(name)
+    })
 }

@@ -14,6 +14,12 @@ use kevy_proto::ids::ShardId;
 use kevy_proto::resp::{Args, ErrorReply, RequestBuffer, RespVersion};
 use std::sync::Arc;
 
+/// The name of the index whose documents a command reads, if it is a search command.
+pub(super) fn searched_index(kind: Kind, args: Args<'_>) -> Option<&[u8]> {
+    let at = if kind == Kind::QueryCursor { 2 } else { 1 };
+    matches!(kind, Kind::Query | Kind::QueryCursor | Kind::DescribeIndex).then(|| args.get(at))?
+}
+
 impl Shard {
     /// Refuses a query if this member lacks some of the keys that its index covers.
     pub(in crate::exec) fn admit_query(&self, args: Args<'_>) -> Result<(), ErrorReply> {
@@ -34,12 +40,9 @@ impl Shard {
     /// Returns a representative key for each scope (key prefix) that a search command's index covers. The
     /// command names no keys, so these decide which member it is forwarded to.
     pub(in crate::exec) fn sample_keys_of_query(&self, kind: Kind, args: Args<'_>) -> Vec<Vec<u8>> {
-        let (Some(router), Kind::Query | Kind::QueryCursor | Kind::DescribeIndex) =
-            (self.env.router(), kind)
-        else {
+        let (Some(router), Some(name)) = (self.env.router(), searched_index(kind, args)) else {
             return Vec::new();
         };
-        let name = args.at(if kind == Kind::QueryCursor { 2 } else { 1 });
         let prefixes = self.stores.shared_definitions().prefixes(name);
         router.sample_keys(&prefixes).map(<[u8]>::to_vec).collect()
     }

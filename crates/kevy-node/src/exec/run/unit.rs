@@ -164,14 +164,21 @@ impl Shard {
     }
 
     /// Like [`Shard::record_effects`], for a multi-store command that ran on store `host`. Each effect goes to its key's store.
-    pub(in crate::exec) fn record_effects_by_key(&mut self, unit: &Unit, host: ShardId) {
+    /// Unless the command `may_write`, the effects come from expiry.
+    pub(in crate::exec) fn record_effects_by_key(
+        &mut self,
+        unit: &Unit,
+        host: ShardId,
+        may_write: bool,
+    ) {
         if self.durability.has_log() {
             let effects = std::mem::take(self.stores.effects());
             for effect in effects.iter() {
                 let owner = self.stores.stage_by_key(&self.env, host, effect);
-                let keyspace = &mut self.stores.get(owner).keyspace;
-                if keyspace.has_stagings() {
-                    keyspace.note_for_stagings(effect);
+                let store = self.stores.get(owner);
+                store.log.expired += u64::from(!may_write);
+                if store.keyspace.has_stagings() {
+                    store.keyspace.note_for_stagings(effect);
                 }
             }
             *self.stores.effects() = effects;
@@ -313,9 +320,7 @@ impl Shard {
                     .first_pinned(id)
                     .map_or(open, |pinned| pinned.min(open))
             };
-            let is_awaited = has_written || !self.stores.get(id).log.has_only_expired();
-            let commit_group = self.stores.commit(id, is_awaited, before_queued);
-            if is_awaited {
+            if let Some(commit_group) = self.stores.commit_awaited(id, has_written, before_queued) {
                 let view = self.leased_view(unit);
                 unit.dependencies.add_of(scopes, commit_group, view);
             }
@@ -343,13 +348,14 @@ impl Shard {
         self.stores.number_barriers();
         for at in 0..self.stores.held().len() {
             let id = self.stores.held()[at];
-            if self.stores.get(id).log.has_staged() {
-                let is_awaited = has_written || !self.stores.get(id).log.has_only_expired();
-                self.stores.commit(id, is_awaited, |_| commit_group);
-                if is_awaited {
-                    let view = self.leased_view(unit);
-                    unit.dependencies.add_of(scopes, commit_group, view);
-                }
+            if self.stores.get(id).log.has_staged()
+                && (self
+                    .stores
+                    .commit_awaited(id, has_written, |_| commit_group))
+                .is_some()
+            {
+                let view = self.leased_view(unit);
+                unit.dependencies.add_of(scopes, commit_group, view);
             }
         }
     }
