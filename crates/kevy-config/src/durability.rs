@@ -9,7 +9,7 @@ use core::fmt;
 pub struct Guarantee {
     /// Some of `kill`, `power-loss` and `failover`. The last applies only to members of a group.
     pub survives: Vec<&'static str>,
-    /// The names of the settings that weaken the guarantee.
+    /// The names of the settings that weaken the guarantee, and `old-followers` during an upgrade.
     pub weakened_by: Vec<&'static str>,
 }
 
@@ -58,6 +58,12 @@ impl Settings {
 }
 
 impl Guarantee {
+    /// Records that replies count followers of an earlier release, which cannot be asked to sync.
+    pub fn note_old_followers(&mut self) {
+        self.survives.retain(|failure| *failure != "power-loss");
+        self.weakened_by.push(OLD_FOLLOWERS);
+    }
+
     /// Writes a list of this type as a value of `INFO`.
     pub fn field(names: &[&str]) -> String {
         if names.is_empty() {
@@ -69,15 +75,15 @@ impl Guarantee {
 
     /// Reads the two fields of `INFO`. Unknown words are skipped.
     pub fn of_fields(survives: &str, weakened_by: &str) -> Self {
-        let known = |all: [(&'static str, &str); 3], field: &str| {
-            let names = all.into_iter().map(|(name, _)| name);
+        let known = |all: &[(&'static str, &str)], field: &str| {
+            let names = all.iter().map(|(name, _)| *name);
             names
                 .filter(|name| field.split(',').any(|word| word == *name))
                 .collect()
         };
         Self {
-            survives: known(FAILURES, survives),
-            weakened_by: known(SETTINGS, weakened_by),
+            survives: known(&FAILURES, survives),
+            weakened_by: known(&WEAKENINGS, weakened_by),
         }
     }
 }
@@ -88,11 +94,22 @@ const FAILURES: [(&str, &str); 3] = [
     ("power-loss", "a power loss"),
     ("failover", "a failover"),
 ];
-/// Each setting that can weaken the guarantee, with the failure that can then lose writes.
-const SETTINGS: [(&str, &str); 3] = [
-    ("appendonly", "a restart"),
-    ("appendfsync", "a power loss"),
-    ("min-replicas-to-write", "a failover"),
+const OLD_FOLLOWERS: &str = "old-followers";
+/// Each cause of a weaker guarantee by its name in `INFO`, and in a sentence with the failure that can then lose writes.
+const WEAKENINGS: [(&str, &str); 4] = [
+    ("appendonly", "Because of the setting appendonly, a restart"),
+    (
+        "appendfsync",
+        "Because of the setting appendfsync, a power loss",
+    ),
+    (
+        "min-replicas-to-write",
+        "Because of the setting min-replicas-to-write, a failover",
+    ),
+    (
+        OLD_FOLLOWERS,
+        "Until all followers are upgraded, a power loss",
+    ),
 ];
 
 impl fmt::Display for Guarantee {
@@ -106,12 +123,11 @@ impl fmt::Display for Guarantee {
                 vec![format!("Acknowledged writes survive {first} and {last}")]
             }
         };
-        let weakening = SETTINGS
+        let weakening = WEAKENINGS
             .iter()
             .filter(|it| self.weakened_by.contains(&it.0));
-        sentences.extend(weakening.map(|(name, failure)| {
-            format!("Because of the setting {name}, {failure} can lose acknowledged writes")
-        }));
+        sentences
+            .extend(weakening.map(|(_, cause)| format!("{cause} can lose acknowledged writes")));
         f.write_str(&sentences.join(". "))
     }
 }
@@ -136,6 +152,27 @@ mod tests {
                 "Acknowledged writes survive a kill, a power loss and a failover"
             ]
         );
+    }
+
+    #[test]
+    fn followers_of_an_earlier_release_weaken_the_guarantee() {
+        let mut guarantee = Settings::default().guarantee(3);
+        guarantee.note_old_followers();
+        assert_eq!(
+            Guarantee::of_fields("kill,failover", "old-followers"),
+            guarantee
+        );
+        assert_eq!(
+            guarantee.to_string(),
+            "Acknowledged writes survive a kill and a failover. Until all followers are upgraded, a power loss can lose acknowledged writes"
+        );
+    }
+
+    #[test]
+    fn the_minimum_auto_restores_the_default() {
+        let mut settings = with(&["min-replicas-to-write", "0"]);
+        (settings.config_set(&[b"min-replicas-to-write", b"AUTO"])).unwrap();
+        assert_eq!(settings, Settings::default());
     }
 
     #[test]

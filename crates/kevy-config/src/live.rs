@@ -25,7 +25,6 @@ impl Settings {
             .filter(|(name, _)| is_wanted(name));
         let mut in_force = self.clone();
         in_force.persistence.appendfsync = Some(self.persistence.fsync());
-        in_force.replication.min_replicas_to_write.get_or_insert(0);
         let others = in_force.get_of(patterns, &matches).into_iter();
         secrets
             .map(|(name, value)| (name.into(), value.into()))
@@ -256,7 +255,7 @@ mod tests {
             ("databases", "16"),
             ("repl-backlog-size", "268435456"),
             ("replica-read-only", "yes"),
-            ("min-replicas-to-write", "0"),
+            ("min-replicas-to-write", "auto"),
             ("min-replicas-max-lag-ms", "10000"),
             ("min-replicas-max-lag", "10"),
         ] {

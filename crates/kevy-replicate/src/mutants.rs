@@ -6,6 +6,8 @@ use crate::{SinkConfig, SourceConfig};
 pub(crate) enum Mutation {
     /// A partial resync needs only a matching offset, not a common history.
     IgnoreEpochs,
+    /// A replica counts as a member without a voter's name.
+    CountReaders,
 }
 
 impl SinkConfig {
@@ -16,6 +18,9 @@ impl SinkConfig {
 
 impl SourceConfig {
     pub(crate) fn is_mutant(&self, mutation: Mutation) -> bool {
-        mutation == Mutation::IgnoreEpochs && self.ignores_epochs
+        match mutation {
+            Mutation::IgnoreEpochs => self.ignores_epochs,
+            Mutation::CountReaders => self.counts_readers,
+        }
     }
 }

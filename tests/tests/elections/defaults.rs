@@ -71,4 +71,18 @@ fn the_log_the_settings_and_the_status_name_the_guarantee() {
         "{name}: Acknowledged writes survive a kill and a power loss. Because of the setting min-replicas-to-write"
     );
     assert!(status().contains(&weakened));
+    members.write(primary, "CONFIG SET min-replicas-to-write auto");
+    assert_eq!(setting(&members, primary, "min-replicas-to-write"), "1");
+    let info = members.connect(primary).run("INFO persistence").text();
+    assert!(info.contains("durability_full:1\r"), "{info}");
+}
+
+#[test]
+fn writing_back_the_reported_minimum_keeps_the_guarantee_of_scopes() {
+    let members = Members::start_with_scopes(3, 1, ("p:=a|b", ""), "");
+    let reported = setting(&members, 0, "min-replicas-to-write");
+    assert_eq!(reported, "auto");
+    members.write(0, &format!("CONFIG SET min-replicas-to-write {reported}"));
+    let info = members.connect(0).run("INFO persistence").text();
+    assert!(info.contains("durability_full:1\r"), "{info}");
 }

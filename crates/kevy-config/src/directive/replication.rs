@@ -108,7 +108,7 @@ pub(super) static ROWS: &[Directive] = &[
             unit: "",
             field: optional_number!(replication.min_replicas_to_write: u32),
         },
-        about: "How many replicas or followers must have a write before its reply; with fewer, writes are refused. Unset: a majority in a group, those that may take over with scopes, and none otherwise. 0: replies wait for nobody, and a failover can lose writes.",
+        about: "How many replicas or followers must have a write before its reply; with fewer, writes are refused. Unset or `auto`: a majority in a group, those that may take over with scopes, and none otherwise. 0: replies wait for nobody, and a failover can lose writes.",
         ..ROW
     },
     Directive {

@@ -34,6 +34,10 @@ pub(crate) fn row_named(name: &str) -> Option<Row> {
     rows().find(|row| row.names().any(|own| own == name))
 }
 
+const MIN_REPLICAS: &str = "min-replicas-to-write";
+/// The value of [`MIN_REPLICAS`] that stands for its default, which follows from the group.
+const AUTO: &str = "auto";
+
 impl Directive {
     pub(crate) fn is_switch(&self) -> bool {
         matches!(self.kind, Kind::Switch(_))
@@ -54,6 +58,9 @@ impl Directive {
                 self.kind.set(settings, "warning")?;
             }
             "unixsocket" if text.is_empty() => settings.server.unixsocket = None,
+            MIN_REPLICAS if text.eq_ignore_ascii_case(AUTO) => {
+                settings.replication.min_replicas_to_write = None;
+            }
             _ => self.kind.set(settings, text)?,
         }
         if self.is_addresses() {
@@ -64,6 +71,9 @@ impl Directive {
 
     /// The value as `CONFIG GET` and a `redis.conf` have it under one of the row's names.
     pub(crate) fn config_text(&self, settings: &Settings, name: &str) -> String {
+        if self.name == MIN_REPLICAS && settings.replication.min_replicas_to_write.is_none() {
+            return AUTO.into();
+        }
         self.mark_optional(self.redis_text(settings, name), " ", settings)
     }
 

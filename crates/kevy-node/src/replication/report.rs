@@ -25,6 +25,8 @@ pub struct ReplicationReport {
     pub replicas: Vec<ReplicaStatus>,
     /// The number of replicas within `min_replicas_max_lag_ms`.
     pub good_replicas: usize,
+    /// Replies count a follower that may not have synced the write, because it runs an earlier release.
+    pub counts_old_followers: bool,
     /// The first offset in the backlog, and the number of backlog bytes in memory.
     pub backlog: (u64, usize),
     /// Further fields of `INFO`: about the backlog, and about the election if there is one.
@@ -124,6 +126,10 @@ impl Replication {
             earlier_branch: earlier.map(|branch| (branch.id, left)),
             replicas: source.replicas(now).collect(),
             good_replicas: source.good_replicas(now, max_lag),
+            counts_old_followers: env.elects()
+                && env.min_replicas() > 0
+                && env.settings().persistence.appendfsync.is_none()
+                && source.has_member_without_sync_requests(),
             backlog: (source.first_offset(), source.backlog().held_bytes()),
             election,
         }

@@ -60,6 +60,8 @@ pub struct SourceConfig {
     pub max_replicas: usize,
     /// An injected bug (feature `mutations`): handshakes compare only offsets.
     pub ignores_epochs: bool,
+    /// Injected bug, for the simulator: a program that only reads the stream counts as a member.
+    pub counts_readers: bool,
 }
 
 impl Default for SourceConfig {
@@ -71,6 +73,7 @@ impl Default for SourceConfig {
             link_timeout: Duration::from_mins(1),
             max_replicas: 64,
             ignores_epochs: false,
+            counts_readers: false,
         }
     }
 }

@@ -5,6 +5,7 @@ use super::link::{LinkId, LinkState};
 use crate::{Freshness, Share};
 use kevy_proto::election::NodeId;
 use kevy_proto::ids::ShardId;
+use kevy_proto::mutant;
 use kevy_proto::time::Instant;
 use std::time::Duration;
 
@@ -270,7 +271,14 @@ impl Source {
         connected.any(|slot| self.is_member(slot) && slot.heard_at >= Some(since))
     }
 
+    /// Whether a connected member of the group cannot be asked to sync, because it runs an earlier release.
+    pub fn has_member_without_sync_requests(&self) -> bool {
+        self.live()
+            .any(|replica| replica.is_member && !replica.syncs_on_request)
+    }
+
     fn is_member(&self, slot: &Slot) -> bool {
+        mutant!(self.config, CountReaders if slot.member.is_none() => return !slot.is_outside);
         let is_among =
             |voters: &Vec<NodeId>| slot.member.is_some_and(|name| voters.contains(&name));
         !slot.is_outside && self.voters.as_ref().is_none_or(is_among)

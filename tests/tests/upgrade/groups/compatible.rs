@@ -59,6 +59,10 @@ fn a_new_primary_does_not_wait_for_followers_that_cannot_be_asked_to_sync() {
     members.write(members.primary(), &handover);
     // Under `no`, the followers would not sync these writes for a long time.
     members.write(upgraded, "SET led 1");
+    members.await_reply(upgraded, "INFO persistence", |info| {
+        info.text()
+            .contains("durability_weakened_by:old-followers\r")
+    });
     audit_group(&members, workload);
 }
 

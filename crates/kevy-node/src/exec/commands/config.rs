@@ -80,7 +80,10 @@ fn get(shard: &mut Shard, session: &mut Session, args: Args<'_>, reply: &mut Byt
     let patterns: Vec<&[u8]> = args.skip(2).iter().collect();
     let mut all = shard.env.settings().clone();
     all.replication.replica_priority = Some(all.replication.priority(shard.may_follow_redis()));
-    all.replication.min_replicas_to_write = Some(shard.env.min_replicas() as u32);
+    // With scopes no number stands for the default, which waits for the in-sync set. A client that wrote 0 back would turn that off.
+    if !shard.env.has_scopes() {
+        all.replication.min_replicas_to_write = Some(shard.env.min_replicas() as u32);
+    }
     let found = all.config_get(&patterns, kevy_engine::glob::matches);
     let mut reply = Encoder::new(reply, session.client.version);
     reply.map(found.len());

@@ -16,7 +16,7 @@ pub(super) fn persistence(shard: &Shard, total: &Total) -> String {
     let reports = total.save_reports();
     let mut fields = snapshot_fields(shard, total, &reports);
     fields.extend(log_fields(total, &reports));
-    fields.extend(guarantee_fields(shard));
+    fields.extend(guarantee_fields(shard, total));
     if !reports.is_empty() {
         fields.extend(sync_fields(&shard.durability.sync_stats()));
         fields.push(("aof_writes_held", flag(shard.durability.may_hold_writes())));
@@ -124,12 +124,16 @@ fn log_fields(total: &Total, reports: &[SaveReport]) -> Fields {
     fields
 }
 
-fn guarantee_fields(shard: &Shard) -> Fields {
+fn guarantee_fields(shard: &Shard, total: &Total) -> Fields {
     let members = (shard.env.membership()).map_or(0, |members| members.configured().len());
+    let mut guarantee = shard.env.settings().guarantee(members);
+    if (total.summaries()).any(|summary| summary.replication.counts_old_followers) {
+        guarantee.note_old_followers();
+    }
     let Guarantee {
         survives,
         weakened_by,
-    } = shard.env.settings().guarantee(members);
+    } = guarantee;
     vec![
         ("durability_full", flag(weakened_by.is_empty())),
         ("durability_survives", Guarantee::field(&survives)),
