@@ -35,7 +35,8 @@ const NOW: Now = Now {
 const POLICY: Policy = Policy {
     min_replicas: None,
     is_always: true,
-    outside_replicas: 0,
+    sync_time: Duration::ZERO,
+outside_replicas: 0,
     max_lag: Duration::from_secs(10),
     max_staleness: None,
     backlog_bytes: 1 << 20,

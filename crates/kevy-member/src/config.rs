@@ -25,6 +25,8 @@ pub struct Policy {
     pub min_replicas: Option<usize>,
     /// Replies wait for the sync of the log (`appendfsync always`), and so also for those of the followers that they wait for.
     pub is_always: bool,
+    /// How long this member's own syncs take at present.
+    pub sync_time: Duration,
     /// How many replicas outside the cluster count towards `min_replicas_to_write` now.
     pub outside_replicas: usize,
     /// `min_replicas_max_lag_ms`.

@@ -357,6 +357,7 @@ fn policy(config: &Config, log: Option<&Log>) -> Policy {
     Policy {
         min_replicas: config.min_replicas_to_write,
         is_always: log.is_some_and(|log| log.is_always),
+        sync_time: Duration::ZERO,
         outside_replicas: 0,
         max_lag: MAX_LAG,
         max_staleness: None,

@@ -84,6 +84,7 @@ impl Members {
                 "min-replicas=1" => settings.min_replicas = 1,
                 "defaults" => settings.has_defaults = true,
                 "max-staleness=1s" => settings.max_staleness = Some(Duration::from_secs(1)),
+                "sync-time=2s" => settings.sync_time = Duration::from_secs(2),
                 "follow=*" => settings.follows_all = true,
                 _ => panic!("no such option: {option}"),
             }

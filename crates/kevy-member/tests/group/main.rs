@@ -5,7 +5,7 @@
 //!
 //! | command | effect |
 //! | --- | --- |
-//! | `new 3 p:=a\|b OPTION...` | creates three stopped members. The options are `handback=auto`, `min-replicas=1`, `defaults` (the minimum is unset and not 0, and replies wait for syncs), `max-staleness=1s` and `follow=*` |
+//! | `new 3 p:=a\|b OPTION...` | creates three stopped members. The options are `handback=auto`, `min-replicas=1`, `defaults` (the minimum is unset and not 0, and replies wait for syncs), `max-staleness=1s`, `sync-time=2s` and `follow=*` |
 //! | `group 3 p:=a\|b OPTION...` | the same, but the script begins when the members have started and elected their writers |
 //! | `scopes p:=a,q:=b` | sets `scopes` for the members that start from now on. Without an argument it removes the last scope |
 //! | `crash a`, `start a`, `restart a` | ends or starts the process, or both. The log keeps all that was written |

@@ -27,6 +27,8 @@ pub(crate) struct Settings {
     /// `min_replicas_to_write` is unset, and replies wait for syncs.
     pub(crate) has_defaults: bool,
     pub(crate) max_staleness: Option<Duration>,
+    /// How long each member believes its own syncs to take.
+    pub(crate) sync_time: Duration,
     pub(crate) timing: Timing,
     pub(crate) mutation: Mutation,
 }
@@ -104,6 +106,7 @@ impl Process {
         let policy = Policy {
             min_replicas: (!settings.has_defaults).then_some(settings.min_replicas),
             is_always: settings.has_defaults,
+            sync_time: settings.sync_time,
             outside_replicas: 0,
             max_lag: Duration::from_secs(10),
             max_staleness: settings.max_staleness,

@@ -1,6 +1,6 @@
 //! Measures the syncs of the log, and reports a slow disk in `INFO`, `LATENCY` and the server's log.
 
-use super::Durability;
+use super::{Durability, Log};
 use crate::base::Env;
 use crate::metrics::{Sample, Series};
 use kevy_proto::time::Instant;
@@ -82,6 +82,13 @@ impl Syncs {
         let last = Some(self.last.1).filter(|_| now < self.last.0 + REPORTED_FOR);
         let running = self.running_since.map(|since| now.saturating_since(since));
         last.max(running).unwrap_or_default()
+    }
+}
+
+impl Log {
+    /// How long the last sync took.
+    pub(crate) fn last_sync_time(&self) -> Duration {
+        self.syncs.last.1
     }
 }
 

@@ -4,7 +4,7 @@
 use super::messages::{ScopeMessage, StepResult};
 use super::{Context, Event};
 use crate::base::{Caller, Env, NodeEvent};
-use crate::durability::Durability;
+use crate::durability::{Durability, Log};
 use crate::group::{Status, own_announcement};
 use kevy_config::AppendFsync;
 use kevy_elect::Membership;
@@ -40,6 +40,7 @@ fn policy(cx: &Context<'_>) -> Policy {
     Policy {
         min_replicas: settings.min_replicas_to_write.map(|count| count as usize),
         is_always: cx.env.settings().persistence.fsync() == AppendFsync::Always,
+        sync_time: (cx.log.as_deref()).map_or(Duration::ZERO, Log::last_sync_time),
         outside_replicas: cx.outside_replicas,
         max_lag: cx.env.max_lag(),
         max_staleness: Some(staleness).filter(|most| !most.is_zero()),

@@ -23,6 +23,8 @@ use subscriber::End;
 
 /// How many heartbeat intervals a new writer allows for its followers to connect.
 const CONNECT_HEARTBEATS: u32 = 3;
+/// How many syncs a follower that keeps up may seem to lag. A write waits for up to two, and [`Freshness`] follows one write at a time.
+const SYNCS_OF_LAG: u32 = 4;
 
 #[derive(Debug)]
 pub(super) struct Source {
@@ -387,7 +389,12 @@ fn awaits_syncs(cx: &Context) -> bool {
 
 /// How far a member of the in-sync set may lag. Writes wait that long, unless `min_replicas_to_write` is 0.
 fn patience(cx: &Context) -> Duration {
-    cx.timing().down_after / if cx.policy.awaits_followers() { 2 } else { 1 }
+    let usual = cx.timing().down_after / if cx.policy.awaits_followers() { 2 } else { 1 };
+    if !cx.policy.awaits_syncs() {
+        return usual;
+    }
+    // A follower whose disk is only as slow as the writer's stays in the set, as long as no write times out for it.
+    (usual + cx.policy.sync_time * SYNCS_OF_LAG).min(cx.policy.max_lag.max(usual))
 }
 
 impl Follower {
